@@ -134,6 +134,8 @@ export interface NodePorts {
   readonly recordCommit?: (() => Promise<void>) | undefined
   /** Records that a leader has restored what the log may have lost. Absent if the log was complete. */
   readonly settle?: (() => Promise<void>) | undefined
+  /** Whether the node joins again if it learns of its removal now. Absent: it never does. */
+  readonly mayRejoin?: (() => boolean) | undefined
 }
 
 /** The result of a restore on this node, and its index in the log. */

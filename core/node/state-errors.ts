@@ -66,6 +66,10 @@ export function restartingError(
   })
 }
 
+/** Whether the node was removed while it was away. The next one has the same history, so streams continue there. */
+export const isRejoining = (error: unknown): boolean =>
+  ConcordError.is(error) && error.details?.['reason'] === 'removed'
+
 /** Empty for a node that was closed. The message of an unexpected error may contain anything, so it stays in the log. */
 export function failureText(cause: unknown): string {
   if (!ConcordError.is(cause)) return cause === undefined ? '' : ' with an unexpected error: see its log'

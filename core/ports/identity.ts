@@ -50,6 +50,8 @@ export interface IdentityStore {
   readonly clusterId: string
   /** The attempt that the node has accepted, and later the one that founded its cluster. */
   readonly founding: Founding | null
+  /** The cluster that removed the previous incarnation while it was away. This one joins no other, and founds none. */
+  readonly formerClusterId?: string | undefined
   /** `cluster.name`; absent until the node has known a leader, and on a single node. */
   readonly clusterName?: string | undefined
   /**
@@ -77,6 +79,8 @@ export interface IdentityStore {
     readonly quarantine?: string
     /** With `quarantine`: the data is intact, but the cluster has another history. */
     readonly hasOtherHistory?: boolean
+    /** The node was removed while it was away: the next start is that of a new incarnation. */
+    readonly mustRejoin?: boolean
     readonly failure?: Failure
     readonly promisedMs?: number
   }): Promise<void>

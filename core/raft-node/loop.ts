@@ -133,7 +133,7 @@ function handleReady(node: RaftNode, ready: Ready, currentAtMs: number): void {
   reader.advance()
   if (ready.compact !== undefined) compact(node, ready.compact)
   if (ready.transfersEnded.length > 0) node.changes.handedOver(ready.transfersEnded)
-  if (ready.removed !== undefined) node.fail(removedError(`at index ${ready.removed.index} of the log`))
+  if (ready.removed !== undefined) node.fail(removedError(node, `at index ${ready.removed.index} of the log`))
 }
 
 /**
@@ -266,7 +266,11 @@ function noLeaderError(node: RaftNode, what: string): ConcordError {
   return noLeader(what, { role, term, voters: membership.voters, waitsFor, dataRefusal })
 }
 
-export function removedError(where: string): ConcordError {
+export function removedError(node: RaftNode, where: string): ConcordError {
+  if (node.ports.mayRejoin?.() === true) {
+    const text = `this node was removed from its cluster while it was away, ${where}, and joins it again as a new incarnation`
+    return new ConcordError('NODE_REMOVED', text, { details: { reason: 'removed' } })
+  }
   const why = `this node was removed from its cluster, ${where}, and its data has no further use: to take part again, start it on an empty directory`
   return new ConcordError('NODE_REMOVED', why)
 }

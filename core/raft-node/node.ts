@@ -334,7 +334,7 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
 
   /** A member reports that this node was removed permanently. */
   wasRemoved(): void {
-    this.fail(loop.removedError('according to one of its members'))
+    this.fail(loop.removedError(this, 'according to one of its members'))
   }
 
   get consensus(): ConsensusView {

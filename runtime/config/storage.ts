@@ -1,4 +1,5 @@
 /** The three kinds of `storage` in a resolved config: memory, a directory, PostgreSQL. */
+import { ConcordError } from '../../core/errors.ts'
 import type { PasswordFunction } from './password.ts'
 import type { PostgresConfig as PostgresData, StorageConfig } from './types.ts'
 
@@ -26,8 +27,18 @@ export const storageKindOf = (config: WithStorage): 'file' | 'memory' | 'postgre
   config.storage === 'memory' ? 'memory' : postgresIn(config) === undefined ? 'file' : 'postgres'
 
 /** The values of `details.reason` of the failures after which a node starts again behind the same `db`. */
-export const restartReasons = (config: WithStorage): readonly string[] =>
-  postgresIn(config)?.onLostHistory === 'reload' ? ['history-lost'] : []
+export const restartReasons = (config: Restartable): readonly string[] => [
+  ...(postgresIn(config)?.onLostHistory === 'reload' ? ['history-lost'] : []),
+  ...(config.membershipPlugin === undefined ? [] : ['removed']),
+]
+
+type Restartable = WithStorage & { readonly membershipPlugin?: string | undefined }
+
+/** Which of `restartReasons` a failure has; undefined if no other node follows it. */
+export function restartReasonOf(config: Restartable, error: unknown): string | undefined {
+  const reason = ConcordError.is(error) ? error.details?.['reason'] : undefined
+  return restartReasons(config).find((each) => each === reason)
+}
 
 /** The longest time between two polls with which an idle process never refuses a token for lack of contact. */
 export function longestPollMs(

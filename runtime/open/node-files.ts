@@ -51,6 +51,7 @@ export async function filesOf(
     snapshots: opened.snapshots,
     changes: opened.changes,
     commits: opened.commits,
+    deleteFormerData: () => opened.deleteFormerData(),
     settle: () => opened.settle(),
     close: (clean) => opened.close(clean),
   }

@@ -7,6 +7,7 @@ import { ownAddress } from '../discovery/own-address.ts'
 import { staticDiscovery } from '../discovery/static.ts'
 import { CommitRecorder } from '../../core/raft-node/cluster/commit-recorder.ts'
 import { HistorySync } from '../../core/raft-node/cluster/history-sync.ts'
+import { RemovalWatch } from '../../core/raft-node/cluster/removal-watch.ts'
 import { ClusterBootstrap, type BootstrapPlan } from '../../core/raft-node/cluster/bootstrap.ts'
 import { Peering } from '../../core/raft-node/peers/peering.ts'
 import { PeerFinder } from '../../core/raft-node/peers/peer-finder.ts'
@@ -74,6 +75,8 @@ export async function listenAddress(
 export interface Peers {
   readonly peering: Peering
   readonly bootstrap: ClusterBootstrap
+  /** Only if a plugin manages the members. */
+  readonly removalWatch: RemovalWatch | undefined
   /** How many voters the cluster should have. */
   readonly voters: number
   /** Starts to search for other nodes. */
@@ -145,6 +148,11 @@ export async function peersOf(
     waitsFor: (problem) => waiting.for(problem),
     nameTaken: (problem) => log.warn(problem),
   })
+  const { formerClusterId } = identity
+  if (formerClusterId !== undefined) {
+    const obstacle = `a member of cluster ${formerClusterId}, to which this node belonged before (to give that cluster up, start it on an empty directory)`
+    bootstrap.restrict({ clusterId: formerClusterId, obstacle: () => obstacle })
+  }
   const waiting = new BootstrapLog({
     clock: system.clock,
     log,
@@ -159,8 +167,18 @@ export async function peersOf(
     hasLeader: () => peering.hasLeader,
     addresses: peering.addresses,
   })
+  const removalWatch =
+    config.membershipPlugin === undefined
+      ? undefined
+      : new RemovalWatch({
+          clock: system.clock,
+          identity,
+          candidates: () => discovery.candidates().filter((at) => at !== address),
+          call: (to, request, deadline) => peering.call(to, request, deadline),
+        })
   return {
     peering,
+    removalWatch,
     bootstrap,
     recordCommit: recorder && (() => recorder.flush()),
     voters: votersOf(cluster),
@@ -172,6 +190,7 @@ export async function peersOf(
     },
     close: async () => {
       finder.stop()
+      removalWatch?.stop()
       historySync.stop()
       bootstrap.stop()
       waiting.stop()

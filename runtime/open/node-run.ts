@@ -5,8 +5,8 @@ import type { NodeLog } from './node-log.ts'
 
 /** One of the nodes that run one after the other behind the same `db`. */
 export interface NodeRun {
-  /** The log of all of them. */
-  readonly nodeLog: NodeLog
+  /** The log of all of them. Absent: each has its own. */
+  readonly nodeLog?: NodeLog | undefined
   /** See `NodeOfPlugins`. */
   readonly restarts: Readonly<Record<string, number>>
   /** The cluster of the previous node. This one must not open another, nor create one. */

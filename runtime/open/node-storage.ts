@@ -3,10 +3,13 @@ import { type ResolvedConfig, filesIn } from '../config/index.ts'
 import type { ChangeStore, Entropy, IdentityStore, LogStore, SnapshotStore } from '../../core/ports.ts'
 import type { FileStorage } from '../storage/file/storage.ts'
 import { MemoryIdentity, openMemoryStorage } from '../storage/memory.ts'
+import type { NodeRun } from './node-run.ts'
 import type { SystemPorts } from '../system/system-ports.ts'
 
 /** The storage of a node: durable files, or memory. */
-export interface NodeStorage extends Partial<Pick<FileStorage, 'dir' | 'commits' | 'verify' | 'watch'>> {
+export interface NodeStorage extends Partial<
+  Pick<FileStorage, 'dir' | 'commits' | 'verify' | 'watch' | 'deleteFormerData'>
+> {
   readonly identity: IdentityStore
   /** Id of this run, and of the previous one; null if there was none, or for storage in memory. */
   readonly runId: string
@@ -30,20 +33,24 @@ export interface NodeStorage extends Partial<Pick<FileStorage, 'dir' | 'commits'
 }
 
 /** Opens the storage of a node: `openStorage`, or a function of a test. Rejects if a node cannot start on it. */
-export type OpenStorage = (config: ResolvedConfig, system: SystemPorts) => Promise<NodeStorage>
+export type OpenStorage = (
+  config: ResolvedConfig,
+  system: SystemPorts & { readonly run?: NodeRun | undefined },
+) => Promise<NodeStorage>
 
 /** Opens the storage that the config selects. A process on PostgreSQL keeps its identity and its change log in memory. */
 export const openStorage: OpenStorage = async (config, system) => {
-  if (filesIn(config) === undefined) return inMemory(config.node.id, system.entropy)
+  const formerClusterId = config.cluster && system.run?.clusterId
+  if (filesIn(config) === undefined) return inMemory(config.node.id, system.entropy, formerClusterId)
   const { filesOf } = await import('./node-files.ts')
   return filesOf(config, system)
 }
 
 /** Creates a new incarnation at every start, because the node has forgotten its votes. */
-function inMemory(name: string, entropy: Entropy): NodeStorage {
+function inMemory(name: string, entropy: Entropy, formerClusterId: string | undefined): NodeStorage {
   const { log, snapshots, changes } = openMemoryStorage()
   return {
-    identity: new MemoryIdentity(name, entropy.id()),
+    identity: new MemoryIdentity(name, entropy.id(), formerClusterId),
     runId: entropy.id(),
     previousRunId: null,
     tailInDoubt: false,

@@ -6,10 +6,11 @@ import { alone, beginning, foundingOf } from '../../core/node/initial-state.ts'
 import { forgetPromise, rememberPromise } from '../../core/raft-node/cluster/lease-promise.ts'
 import type { NodeStart } from '../../core/node/node-state.ts'
 import { LIST_LAG_MS } from '../../core/raft-node/cluster/bootstrap.ts'
+import { isRejoining } from '../../core/node/state-errors.ts'
 import { RaftNode } from '../../core/raft-node/node.ts'
 import { noPeers } from '../../core/node/network.ts'
 import { type Recovery, inSteps, recover } from '../../core/node/recovery.ts'
-import type { Entropy, Founding } from '../../core/ports.ts'
+import type { Entropy, Founding, IdentityStore } from '../../core/ports.ts'
 import { createRaft, recoverRaft, status } from '../../core/raft/index.ts'
 import type { Membership, NodeId, Raft, RaftConfig } from '../../core/raft/index.ts'
 import { DRIFT_MS, type ResolvedConfig } from '../config/index.ts'
@@ -32,6 +33,7 @@ const ELECTIONS = 10
 export async function openRaftLog(parts: LogParts): Promise<OpenedLog> {
   const { id, config, clock, entropy, telemetry, logger, storage, dataDir, peers, changeLog, slices } = parts
   const { identity } = storage
+  if (peers === undefined) checkIsNotRejoining(identity, dataDir)
   const founding = peers === undefined ? await alone(identity, clock, entropy) : foundingOf(identity)
   const promisedMs = await rememberPromise(identity, config.raft.leaseMs)
   const consensus = { ...raftConfig(config, id, promisedMs, entropy), cacheBytes: cacheBytesOf(parts) }
@@ -97,7 +99,13 @@ function createNode(
     // Marks the data as intact for `concord recover`. If the write fails, the node's stop reports that.
     if (isOtherHistory(error))
       identity.update({ quarantine: error.message, hasOtherHistory: true }).catch(() => undefined)
+    if (isRejoining(error)) identity.update({ mustRejoin: true }).catch(() => undefined)
     events.failed(error)
+  }
+  const removalWatch = peers?.removalWatch
+  const leadership: typeof events.leadership = (now) => {
+    events.leadership(now)
+    if (removalWatch !== undefined) clock.soon(() => removalWatch.askLeader())
   }
   const network = peers?.peering ?? noPeers
   const node = new RaftNode(
@@ -113,13 +121,17 @@ function createNode(
       network,
       recordCommit: peers?.recordCommit,
       settle: storage.tailInDoubt ? settle : undefined,
+      mayRejoin: removalWatch && (() => removalWatch.wasAway),
     },
     nodeLimits(parts),
-    { ...events, failed },
+    { ...events, failed, leadership },
   )
   return {
     log: node,
-    listen: async () => void (await peers?.peering.listen(node, peers.bootstrap)),
+    listen: async () => {
+      removalWatch?.start(node)
+      await peers?.peering.listen(node, peers.bootstrap)
+    },
     join: () => {
       const waits = { promisedMs, leaseMs: config.raft.leaseMs, driftMs: DRIFT_MS }
       forgetPromise(
@@ -181,6 +193,7 @@ async function enterCluster(
     return createRaft(consensus, recovered, node.time())
   }
   const patienceMs = Math.max(LIST_LAG_MS, ELECTIONS * consensus.electionTimeoutMs)
+  const { formerClusterId } = storage.identity
   for (;;) {
     if (storage.identity.clusterId === '') {
       const founding = await bootstrap.run()
@@ -188,6 +201,11 @@ async function enterCluster(
       logger.info({ clusterId: founding.id }, 'joined the cluster')
       node.begin(raftOf(founding))
       peering.joined()
+    }
+    if (formerClusterId !== undefined) {
+      storage.deleteFormerData?.().catch((err: unknown) => {
+        logger.warn({ err }, 'cannot delete the data of the previous incarnation; the next start tries again')
+      })
     }
     if (!bootstrap.mayStepBack || !(await bootstrap.wait(patienceMs))) return
     if (node.isStopped || !node.stepBack(raftOf(null))) return
@@ -226,6 +244,13 @@ function raftConfig(
     retainBytes: snapshot.keepBytes,
     seed: Math.floor(entropy.random() * 2 ** 32),
   }
+}
+
+/** @throws `IDENTITY_MISMATCH` - a node without a `cluster` section would found an empty store in place of its cluster. */
+function checkIsNotRejoining({ clusterId, formerClusterId }: IdentityStore, dir: string | undefined): void {
+  if (clusterId !== '' || formerClusterId === undefined) return
+  const text = `cluster: found none, expected the section of the cluster that ${dir ?? 'the data'} is about to join again. Its former data is in the folder before-rejoin there`
+  throw new ConcordError('IDENTITY_MISMATCH', text, { details: { field: 'cluster' } })
 }
 
 /**

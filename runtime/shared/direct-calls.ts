@@ -1,3 +1,6 @@
+import { ConcordError } from '../../core/errors.ts'
+import { isRejoining, restartingError } from '../../core/node/state-errors.ts'
+
 /** Counts the owner's calls that go directly to its node. No client could repeat them, so a handover waits for them. */
 export class DirectCalls {
   #count = 0
@@ -10,6 +13,9 @@ export class DirectCalls {
 
   readonly #rejected = (error: unknown): never => {
     this.#ended()
+    // `STOPPED` would tell the caller to give up.
+    if (ConcordError.is(error) && error.code === 'STOPPED' && isRejoining(error))
+      throw restartingError(error.cause as Error, error)
     throw error
   }
 

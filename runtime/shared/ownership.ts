@@ -11,11 +11,13 @@ import type { Timer } from '../../core/ports.ts'
 import type { Log } from '../../core/host/context-types.ts'
 import { CONTROL } from '../../core/store/internal.ts'
 import type { ResolvedConfig } from '../config/index.ts'
+import { restartReasonOf, restartReasons } from '../config/storage.ts'
 import { dialPath, ignoreFailedWrites } from '../system/local-socket.ts'
 import type { StartAct } from '../open/accept-loss.ts'
 import type { OpenNode } from '../open/embedded-node.ts'
 import { FailurePause } from '../open/failure-pause.ts'
 import { filesIfFree } from '../open/node-files.ts'
+import type { NodeRun } from '../open/node-run.ts'
 import type { NodeStorage } from '../open/node-storage.ts'
 import { type OpenPorts, openResolved } from '../open/open.ts'
 import { type SystemPorts, outside } from '../system/system-ports.ts'
@@ -67,7 +69,10 @@ export class Ownership {
   #lockAtMs = -Infinity
   #claimAtMs = -Infinity
   #withoutNodeSinceMs: number | undefined
-  /** The node that is closing for another process. */
+  /** The failure after which the next node of this process starts, and how often that has happened, by reason. */
+  #restartCause: Error | undefined
+  readonly #restarts: Record<string, number> = {}
+  /** The node that is closing for another process, or for a new start. */
   #handedOver: OpenNode | undefined
   #keepAlive: Timer | undefined
   #reportedRefusal: Error | undefined
@@ -179,8 +184,17 @@ export class Ownership {
         this.obstacle = storage
         // Processes that ask at the same moment may refuse each other.
         this.#lockAtMs = clock.monotonicMs() + LOCK_RETRY_MS * (0.5 + entropy.random())
-      } else this.#own(await openOn(storage, config, handOver, this.#hasSeenNode ? {} : this.#parts.act))
+      } else
+        this.#own(
+          await openOn(
+            storage,
+            config,
+            { handOver, run: this.#nextRun(config) },
+            this.#hasSeenNode ? {} : this.#parts.act,
+          ),
+        )
     } catch (cause) {
+      if (restartReasonOf(this.#parts.config(), cause) !== undefined) return
       if (!this.#hasSeenNode) throw cause
       if (this.#parts.onFailedTakeover(cause)) return
       this.#lockAtMs = clock.monotonicMs() + this.#failurePause.next()
@@ -191,6 +205,39 @@ export class Ownership {
       this.#parts.onRefusal?.(refusal)
       throw refusal
     }
+  }
+
+  /** A shared node starts again by a takeover: its directory is free in between, so any process may run the next one. */
+  #nextRun(config: ResolvedConfig): NodeRun | undefined {
+    const reasons = restartReasons(config)
+    if (reasons.length === 0) return undefined
+    for (const reason of reasons) this.#restarts[reason] ??= 0
+    const after = this.#restartCause
+    this.#restartCause = undefined
+    return {
+      restarts: { ...this.#restarts },
+      clusterId: undefined,
+      after,
+      signal: new AbortController().signal,
+      created: () => undefined,
+      stopping: (node, { error }) => {
+        const reason = restartReasonOf(config, error)
+        if (reason === undefined) return false
+        this.#restartCause = error
+        this.#restarts[reason]!++
+        this.#handedOver = node
+        this.#parts.log.error({ err: error, reason }, `the node starts again: ${error!.message}`)
+        this.#standBy()
+        return true
+      },
+    }
+  }
+
+  /** Keeps the process alive for a while without a node. */
+  #standBy(): void {
+    const { clock } = this.#parts
+    clock.cancel(this.#keepAlive)
+    this.#keepAlive = clock.after(STAND_BY_MS, () => undefined, { keepAlive: true })
   }
 
   #own(node: OpenNode): void {
@@ -214,8 +261,7 @@ export class Ownership {
     log.info('this process hands the shared node over, for a config with more plugins')
     this.#handedOver = node
     this.#defersToSuccessor = true
-    clock.cancel(this.#keepAlive)
-    this.#keepAlive = clock.after(STAND_BY_MS, () => undefined, { keepAlive: true })
+    this.#standBy()
     await withDeadline(clock, config().shutdownMs, this.directCalls.idle(), () => undefined)
     await node.close()
   }
@@ -241,7 +287,7 @@ async function checkHasData(dir: string): Promise<void> {
 async function openOn(
   storage: NodeStorage,
   config: ResolvedConfig,
-  handOver: OpenPorts['handOver'],
+  ports: Pick<OpenPorts, 'handOver' | 'run'>,
   act: StartAct,
 ): Promise<OpenNode> {
   let isTaken = false
@@ -249,7 +295,7 @@ async function openOn(
     isTaken = true
     return storage
   }
-  const node = await openResolved(config, { openStorage, handOver }, act).catch(async (error: unknown) => {
+  const node = await openResolved(config, { ...ports, openStorage }, act).catch(async (error: unknown) => {
     if (!isTaken) await storage.close(false)
     throw error
   })

@@ -31,6 +31,7 @@ export function openMemoryStorage(): MemoryStorage {
 export class MemoryIdentity implements IdentityStore {
   readonly name: string
   readonly incarnation: string
+  readonly formerClusterId: string | undefined
   clusterId = ''
   founding: Founding | null = null
   clusterName: string | undefined
@@ -38,8 +39,9 @@ export class MemoryIdentity implements IdentityStore {
   lossRun: string | undefined
   promisedMs: number | undefined
 
-  constructor(name: string, incarnation: string) {
+  constructor(name: string, incarnation: string, formerClusterId?: string) {
     this.name = name
+    this.formerClusterId = formerClusterId
     this.incarnation = incarnation
   }
 

@@ -31,6 +31,7 @@ import {
   type NodeInfo,
 } from './join-messages.ts'
 import { encodeObjection, encodeRefusal } from './peer-answers.ts'
+import { answerStanding, type WatchedNode } from '../cluster/removal-watch.ts'
 import { lacks, MemberHistory } from '../cluster/member-history.ts'
 import type { ConsensusView } from '../log-status.ts'
 import type { Network } from '../../node/network.ts'
@@ -47,7 +48,7 @@ const ALIVE_MS = 3000
 const READDRESS_MS = 5000
 
 /** The interface of the node for its peers. */
-export interface PeeringNode {
+export interface PeeringNode extends WatchedNode {
   readonly leads: boolean
   readonly consensus: ConsensusView
   readonly changes: Pick<ClusterChanges, 'change'>
@@ -337,6 +338,8 @@ export class Peering implements Network, TransportHandlers {
 
   async answer(from: Caller, request: Uint8Array): Promise<Uint8Array> {
     if (isOfKind('join', request)) return this.#answerJoinRequest(request)
+    if (isOfKind('standing', request))
+      return answerStanding(this.#node, this.#begun ? this.#parts.identity.clusterId : '', from.id, request)
     if (!from.isMember)
       return encodeRefusal(new ConcordError('NOT_READY', `${from.id} is no member of this cluster`))
     return isOfKind('history', request) ? this.#learn(request) : this.#node.answer(request)

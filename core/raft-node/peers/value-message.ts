@@ -5,7 +5,7 @@
 import { MalformedError, Writer } from '../../codec/bytes.ts'
 import { decodeValue, encodeValue } from '../../codec/index.ts'
 
-const FIRST_BYTE = { join: 2, history: 3 } as const
+const FIRST_BYTE = { join: 2, history: 3, standing: 4 } as const
 const MAX_BYTES = 256 * 1024
 
 export type MessageKind = keyof typeof FIRST_BYTE

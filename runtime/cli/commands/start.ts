@@ -11,7 +11,7 @@ import { ConcordError, messageOf } from '../../../core/errors.ts'
 import { type ResolvedConfig, filesIn, postgresIn, withOperatorLog } from '../../config/index.ts'
 import type { StartAct } from '../../open/accept-loss.ts'
 import { memoryOfProcess, type ProcessMemory } from '../../open/memory-limits.ts'
-import { type NodeHandle, openNode } from '../../open/restart/restarting-handle.ts'
+import { openNode } from '../../open/restart/restarting-handle.ts'
 import type { LogConfig } from '../../config/types.ts'
 import { isTextOnStderr } from '../../open/node-log.ts'
 import type { Closed } from '../../../core/api/types.ts'
@@ -24,10 +24,10 @@ import { ignoredDotenv } from '../dotenv.ts'
 import { missingPackages, textOf } from '../missing-packages.ts'
 import { SAME_SIGNAL_MS, SIGNALS, watchNpm } from '../npm.ts'
 import { facts } from '../text.ts'
-import { openDedicated } from '../../shared/dedicated.ts'
+import { type DedicatedNode, openDedicated } from '../../shared/dedicated.ts'
 import { systemPorts } from '../../system/system-ports.ts'
 
-type Closable = Pick<NodeHandle, 'close'>
+type Closable = Pick<DedicatedNode, 'close'>
 type Place = Pick<Where, 'dir' | 'isOnPostgres'>
 
 /** Ends the process; returns only after a failure to start, or when it is stopped while it stands by. */
@@ -82,7 +82,7 @@ export async function start(cli: Cli, act: StartAct): Promise<number> {
 
 const openOrStandBy = (
   ...[config, act, onStandby]: Parameters<typeof openDedicated>
-): Promise<NodeHandle | undefined> =>
+): Promise<DedicatedNode | undefined> =>
   config.shared ? openDedicated(config, act, onStandby) : openNode(config, act)
 
 /** An error about required packages, with the optional ones added: one install is to be enough. */
@@ -123,7 +123,7 @@ function stopper(note: Note, node: Promise<Closable>): (why: string, signal?: nu
 }
 
 /** A node in a cluster may take a while; its log says what it waits for. */
-async function whenReady(node: NodeHandle): Promise<undefined> {
+async function whenReady(node: DedicatedNode): Promise<undefined> {
   const { promise, resolve } = Promise.withResolvers<undefined>()
   node.on('ready', () => resolve(undefined))
   return promise
@@ -142,7 +142,7 @@ function printNotOpen(error: unknown): void {
 
 const NO_HTTP = { url: undefined, docsUrl: undefined }
 
-async function announce(cli: Cli, node: NodeHandle, plugins: ResolvedConfig['plugins']): Promise<void> {
+async function announce(cli: Cli, node: DedicatedNode, plugins: ResolvedConfig['plugins']): Promise<void> {
   const { node: self, storage, keys } = await node[CONTROL].forPlugins.status()
   const socket = node[CONTROL].socketPath
   const { url, docsUrl } = isOn(plugins['http']) ? node.plugin('http') : NO_HTTP
@@ -186,7 +186,7 @@ async function announce(cli: Cli, node: NodeHandle, plugins: ResolvedConfig['plu
 }
 
 /** When the node cannot tell now, the user is not advised to create the first token. */
-const hadTokensIn = (node: NodeHandle): Promise<boolean> =>
+const hadTokensIn = (node: DedicatedNode): Promise<boolean> =>
   node
     .plugin('auth')
     .hadTokens()

@@ -8,10 +8,11 @@ import { sleep } from '../../../core/base/time.ts'
 import { ConcordError, type ErrorCode, messageOf } from '../../../core/errors.ts'
 import type { MethodRunner } from '../../../core/host/client-methods.ts'
 import type { Log } from '../../../core/host/context-types.ts'
+import { isRejoining } from '../../../core/node/state-errors.ts'
 import type { Timer } from '../../../core/ports.ts'
 import { CONTROL } from '../../../core/store/internal.ts'
 import type { ResolvedConfig } from '../../config/index.ts'
-import { restartReasons } from '../../config/storage.ts'
+import { restartReasonOf, restartReasons } from '../../config/storage.ts'
 import { type SystemPorts, outside, systemPorts } from '../../system/system-ports.ts'
 import type { StartAct } from '../accept-loss.ts'
 import { type ConcordEvents, type OpenNode, checkListener, nodeListeners } from '../embedded-node.ts'
@@ -21,7 +22,13 @@ import type { NodeRun } from '../node-run.ts'
 import { type OpenPorts, openResolved } from '../open.ts'
 
 /** The data needs another program or config, so further attempts would only hide that from the operator. */
-const FINAL: ReadonlySet<ErrorCode> = new Set(['SLICE_MISSING', 'UNSUPPORTED', 'IDENTITY_MISMATCH'])
+const FINAL: ReadonlySet<ErrorCode> = new Set([
+  'SLICE_MISSING',
+  'UNSUPPORTED',
+  'IDENTITY_MISMATCH',
+  'NODE_REMOVED',
+])
+const READY_PAUSE_MS = 10
 const LONGEST_TIMER_MS = 2 ** 31 - 1
 
 export class Restarter {
@@ -60,14 +67,20 @@ export class Restarter {
     this.#restarts = Object.fromEntries(restartReasons(config).map((reason) => [reason, 0]))
   }
 
-  /** Opens the first node, which is not tried again. @throws the errors of `open`. */
+  /** Opens the first node. It is tried again only if it learns during its start that it has to rejoin. @throws the errors of `open`. */
   static async open(
     config: ResolvedConfig,
     act: StartAct,
     system: Partial<OpenPorts> = {},
   ): Promise<Restarter> {
     const restarter = new Restarter(config, system)
-    restarter.#adopt(await restarter.#open(config, act))
+    const rejoin = (error: unknown): Promise<OpenNode> => {
+      const cause = restarter.#earlyStop?.error
+      if (!isRejoining(cause)) throw error
+      restarter.#noteRestart('removed', cause!)
+      return restarter.#open(config, {}, cause)
+    }
+    restarter.#adopt(await restarter.#open(config, act).catch(rejoin))
     return restarter
   }
 
@@ -147,18 +160,16 @@ export class Restarter {
     const { error } = why
     if (node !== this.node) {
       this.#earlyStop = why
-      return this.obstacle !== undefined
+      return this.obstacle !== undefined || isRejoining(error)
     }
-    const reason = ConcordError.is(error) ? error.details?.['reason'] : undefined
-    const isRestarted = typeof reason === 'string' && Object.hasOwn(this.#restarts, reason)
-    if (!isRestarted || this.#closing.signal.aborted) {
+    const reason = restartReasonOf(this.config, error)
+    if (reason === undefined || this.#closing.signal.aborted) {
       this.#end(why)
       void node.closed.then(() => this.#finish())
       return false
     }
     this.obstacle = error!
-    this.#restarts[reason]!++
-    this.log.error({ err: error, reason }, `the node starts again: ${error!.message}`)
+    this.#noteRestart(reason, error!)
     const ports = this.#ports()
     // Its servers have kept the process alive, and will again.
     if (ports.size > 0) this.#holdProcess()
@@ -171,6 +182,26 @@ export class Restarter {
     return true
   }
 
+  #noteRestart(reason: string, error: Error): void {
+    this.#restarts[reason]!++
+    this.log.error({ err: error, reason }, `the node starts again: ${error.message}`)
+  }
+
+  /** A new incarnation is empty at first, and `local` must not show that. Also resolves if the node stops, or `close` is called. */
+  async #untilCaughtUp(node: OpenNode): Promise<void> {
+    const { signal } = this.#closing
+    for (;;) {
+      try {
+        return await node.ready({ signal })
+      } catch (error) {
+        if (!ConcordError.is(error) || !error.retryable || signal.aborted || this.#earlyStop !== undefined)
+          return
+        this.obstacle = error
+        await sleep(this.system.clock, READY_PAUSE_MS, { keepAlive: false })
+      }
+    }
+  }
+
   /** Never rejects. */
   async #restart(after: Error, ports: ReadonlyMap<string, number>): Promise<void> {
     const { signal } = this.#closing
@@ -181,6 +212,7 @@ export class Restarter {
         // With jitter, because all processes of a store may have failed together.
         await sleep(clock, this.#pause.next() * (0.5 + entropy.random() / 2), { signal, keepAlive: false })
         const node = await this.#open(config, {}, after)
+        if (isRejoining(after)) await this.#untilCaughtUp(node)
         if (this.result !== undefined) await node.close()
         else if (this.#earlyStop !== undefined) throw this.#earlyStop.error
         else {
@@ -193,7 +225,7 @@ export class Restarter {
         if (this.result !== undefined) break
         const error = thrown instanceof Error ? thrown : new Error(messageOf(thrown))
         const code = ConcordError.is(error) ? error.code : undefined
-        if (code !== undefined && FINAL.has(code)) {
+        if (code !== undefined && FINAL.has(code) && !isRejoining(error)) {
           this.log.fatal({ err: error }, 'the node cannot start again, and stops')
           this.#end({ reason: 'failed', error })
           break

@@ -9,6 +9,7 @@ import { inShell } from '../../../core/base/hints.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import type { Clock, Entropy } from '../../../core/ports.ts'
 import type { Disk } from './disk.ts'
+import { setAside } from './former-data.ts'
 import { readIdentity, writeIdentity } from './identity-files.ts'
 import type { Identity, IdentityFile } from './identity.ts'
 import { isOwn, isTemporary, logDir, snapshotDir } from './layout.ts'
@@ -66,7 +67,7 @@ export async function checkNotForeign(disk: Disk, dir: string): Promise<void> {
 }
 
 /**
- * Reads the identity, or creates one. Rejects with `IDENTITY_MISMATCH` if the directory belongs to another member, and with
+ * Reads the identity, or creates one, also in place of one that must rejoin. Rejects with `IDENTITY_MISMATCH` if the directory belongs to another member, and with
  * `DIVERGED` if the data was set aside.
  */
 export async function identify(
@@ -75,10 +76,21 @@ export async function identify(
   name: string,
   system: { readonly clock: Clock; readonly entropy: Entropy },
 ): Promise<IdentityFile> {
+  const newIdentity = (): Identity => ({
+    clusterId: '',
+    name,
+    incarnation: system.entropy.id(),
+    founding: null,
+    createdAt: system.clock.wallMs(),
+  })
   const found = await readIdentity(disk, dir)
   if (found !== undefined) {
     if (found.identity.quarantine !== undefined) throw quarantined(dir, found.identity.quarantine)
-    if (found.identity.name === name) return found
+    if (found.identity.name === name) {
+      const { mustRejoin, clusterId: formerClusterId, clusterName } = found.identity
+      if (mustRejoin !== true) return found
+      return setAside(disk, dir, found, { ...newIdentity(), formerClusterId, clusterName })
+    }
     const theirs = found.identity.name
     throw new ConcordError('IDENTITY_MISMATCH', `${dir} belongs to node ${theirs}, but node.id is ${name}`, {
       details: { field: 'node.id', found: name, expected: theirs },
@@ -86,14 +98,7 @@ export async function identify(
   }
   await checkNoOrphanedData(disk, dir)
   await checkNoForeignFiles(disk, dir)
-  const identity: Identity = {
-    clusterId: '',
-    name,
-    incarnation: system.entropy.id(),
-    founding: null,
-    createdAt: system.clock.wallMs(),
-  }
-  const content: IdentityFile = { identity, run: null, hasLog: false, dirtyRelaxed: false }
+  const content: IdentityFile = { identity: newIdentity(), run: null, hasLog: false, dirtyRelaxed: false }
   await writeIdentity(disk, dir, content)
   return content
 }

@@ -44,6 +44,8 @@ export interface Disk {
   list(dir: string): Promise<string[] | undefined>
   /** Creates a directory and its parents, with mode 0700. False if it already existed. */
   makeDir(dir: string): Promise<boolean>
+  /** Removes a directory if it is empty. Absent on a disk whose directories take no space. */
+  readonly removeDir?: ((dir: string) => Promise<void>) | undefined
   /** Makes all files created, renamed and unlinked in `dir` durable. */
   syncDir(dir: string): Promise<void>
   /** Undefined if nothing exists at the path. Absent on a disk that no other process can change. */
@@ -171,6 +173,11 @@ export const nodeDisk: Disk = {
   },
 
   makeDir: (dir) => makeDirectory(dir, fs.promises),
+
+  removeDir: (dir) =>
+    fs.promises.rmdir(dir).catch((error: unknown) => {
+      if (errorCode(error) !== 'ENOTEMPTY' && errorCode(error) !== 'EEXIST') throw error
+    }),
 
   async syncDir(dir) {
     if (!HAS_DIRECTORY_SYNC) return

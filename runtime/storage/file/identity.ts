@@ -27,6 +27,8 @@ export interface Identity {
   /** See `IdentityStore`. */
   readonly lossTerm?: number | undefined
   readonly lossRun?: string | undefined
+  readonly formerClusterId?: string | undefined
+  readonly mustRejoin?: boolean | undefined
   readonly history?: readonly MemberRecord[] | undefined
   /** Milliseconds since 1970 UTC. */
   readonly createdAt: number
@@ -152,6 +154,8 @@ const IDENTITY: Record<keyof Identity, Check> = {
   clusterName: (value) => value === undefined || isText(value),
   lossTerm: (value) => value === undefined || isNumber(value),
   lossRun: (value) => value === undefined || isText(value),
+  formerClusterId: (value) => value === undefined || isText(value),
+  mustRejoin: (value) => value === undefined || isFlag(value),
   history: (value) => value === undefined || isListOf(value, (each) => holds(each, RECORD)),
   createdAt: isNumber,
   quarantine: (value) => value === undefined || isText(value),

@@ -12,6 +12,7 @@
  *   snapshots/ballast.zeros                space for one more snapshot
  *   changes/changes-0000000000000001.log   the change log, if a plugin reads it
  *   backups, backup                        files of the plugin backup, which may exist before the node's own
+ *   before-rejoin/                         the data of the previous incarnation, for a while: see former-data.ts
  *   *.tmp                                  incomplete; deleted when the directory is opened
  */
 import { join } from 'node:path'
@@ -31,6 +32,7 @@ const digits = (n: number): string => String(n).padStart(DIGITS, '0')
 export const logDir = (dir: string): string => join(dir, 'log')
 export const snapshotDir = (dir: string): string => join(dir, 'snapshots')
 export const changesDir = (dir: string): string => join(dir, 'changes')
+export const formerDir = (dir: string): string => join(dir, 'before-rejoin')
 export const identityPath = (dir: string): string => join(dir, 'identity.json')
 export const latestIdentityPath = (dir: string): string => join(dir, 'identity')
 export const commitPath = (dir: string): string => join(dir, 'committed')

@@ -21,6 +21,7 @@ import { FileChanges } from './change-store.ts'
 import { CommitFile } from './commit-file.ts'
 import { type Disk, isDiskFull, nodeDisk, statFile } from './disk.ts'
 import { cannotOpen, storageFailed } from './errors.ts'
+import { deleteFormerData } from './former-data.ts'
 import { readIdentity, writeIdentity } from './identity-files.ts'
 import { type Identity, type IdentityFile, mayHaveLost, type Run } from './identity.ts'
 import { type DirectoryLock, SystemLock, lockDirectory } from './lock/lock.ts'
@@ -101,6 +102,8 @@ export interface FileStorage {
   readonly commits: CommitStore
   /** This node has caught up with a leader, or an operator has accepted the loss. */
   settle(): Promise<void>
+  /** Deletes the data of the previous incarnation, once the cluster has admitted this one. A failure leaves the node running. */
+  deleteFormerData(): Promise<void>
   /** Rejects with `STORAGE_FAILED`, and fails the log, if `dir` no longer leads to the files of this node. */
   readonly verify: () => Promise<void>
   /**
@@ -168,6 +171,7 @@ class OpenStorage implements FileStorage {
   #identityStamp = ''
   /** Writes of the identity, one after another. */
   #writing: Promise<void> = Promise.resolve()
+  #deleting: Promise<void> | undefined
 
   constructor(
     options: FileStorageOptions,
@@ -232,6 +236,7 @@ class OpenStorage implements FileStorage {
     return {
       name: now().name,
       incarnation: now().incarnation,
+      formerClusterId: now().formerClusterId,
       get clusterId() {
         return now().clusterId
       },
@@ -285,6 +290,12 @@ class OpenStorage implements FileStorage {
   settle(): Promise<void> {
     assert(this.#content.run?.id === this.runId, 'a node settles after its recovery')
     return this.#replace(() => ({ dirtyRelaxed: false }))
+  }
+
+  deleteFormerData(): Promise<void> {
+    const { name, clusterId } = this.identity
+    assert(clusterId !== '', 'former data is kept until the node is a member again')
+    return (this.#deleting ??= this.verify().then(() => deleteFormerData(this.#host.disk, this.dir, name)))
   }
 
   #replace(change: (content: IdentityFile) => Partial<IdentityFile>): Promise<void> {
@@ -363,6 +374,7 @@ class OpenStorage implements FileStorage {
     } finally {
       // Wait for pending writes of the identity: after the release, another process may use the directory.
       await this.#writing.catch(() => undefined)
+      await this.#deleting?.catch(() => undefined)
       await this.#threads?.release()
       await this.#lock.release()
     }

@@ -1,0 +1,139 @@
+/**
+ * Finds out whether this node is still a member, in a cluster whose members a plugin manages.
+ *
+ * A member asks its leader once a second. The last confirmation separates two kinds of removal: a node that was confirmed a
+ * moment ago was removed on purpose, and stops; any other was removed because it was away, and joins again. Only a round trip
+ * shows that: a paused process reads the leader's old messages when it resumes, and a leader may not hear a node that hears it.
+ *
+ * A node without a confirmation also asks the addresses of its discovery. All members that it knew may have been replaced, and
+ * its tombstone dropped, so that no member would tell it.
+ */
+import { idOf } from '../../base/address.ts'
+import type { CallDeadline, ReplicatedLog } from '../../node/replicated-log.ts'
+import type { Clock, IdentityStore, Timer } from '../../ports.ts'
+import type { NodeId } from '../../raft/index.ts'
+import type { ConsensusView } from '../log-status.ts'
+import { decodeMessage, encodeMessage, isOfKind } from '../peers/value-message.ts'
+
+/** Between two questions, and the time for an answer. */
+const ASK_MS = 1000
+/** A confirmation counts for this long, so one question may be lost. */
+const CONFIRMED_MS = 2500
+
+export interface WatchedNode {
+  readonly leads: boolean
+  readonly consensus: Pick<ConsensusView, 'membership' | 'isSettled'>
+  readPoint: ReplicatedLog['readPoint']
+  status(): { readonly leader: NodeId | null }
+  contactMs(): number
+  nowMs(): number
+  wasRemoved(): void
+}
+
+type Target = NodeId | { readonly address: string }
+
+export interface RemovalWatchParts {
+  readonly clock: Clock
+  readonly identity: IdentityStore
+  /** Addresses at which members may be found, other than this node's. */
+  readonly candidates: () => readonly string[]
+  readonly call: (to: Target, request: Uint8Array, deadline: CallDeadline) => Promise<Uint8Array>
+}
+
+export class RemovalWatch {
+  readonly #parts: RemovalWatchParts
+  /** An earlier run has stopped for good because of its removal. */
+  readonly #wasDismissed: boolean
+  #node: WatchedNode | undefined
+  #confirmedAtMs = -Infinity
+  #searches = 0
+  #timer: Timer
+
+  constructor(parts: RemovalWatchParts) {
+    this.#parts = parts
+    this.#wasDismissed = parts.identity.failure?.code === 'NODE_REMOVED'
+  }
+
+  /** Whether a removal of which the node learns now took place while it was cut off, paused or stopped. */
+  get wasAway(): boolean {
+    return !this.#wasDismissed && !this.#isConfirmed
+  }
+
+  get #isConfirmed(): boolean {
+    return this.#parts.clock.monotonicMs() - this.#confirmedAtMs <= CONFIRMED_MS
+  }
+
+  start(node: WatchedNode): void {
+    this.#node = node
+    this.#timer = this.#parts.clock.after(ASK_MS, () => {
+      this.start(node)
+      this.askLeader()
+      if (!this.#isConfirmed) this.#search()
+    })
+  }
+
+  stop(): void {
+    this.#node = undefined
+    this.#parts.clock.cancel(this.#timer)
+  }
+
+  /** Also called when the leadership changes, so that a node which has just started counts as present. */
+  askLeader(): void {
+    const { clock, identity } = this.#parts
+    const node = this.#node
+    if (node === undefined) return
+    const { leader } = node.status()
+    if (node.leads) this.#confirm(clock.monotonicMs() - node.contactMs())
+    else if (leader !== null && leader !== idOf(identity)) void this.#ask(leader, true)
+  }
+
+  /** One address at a time: all members of a cluster without a leader search. */
+  #search(): void {
+    const { candidates, identity } = this.#parts
+    const addresses = candidates()
+    if (identity.clusterId === '' || addresses.length === 0) return
+    void this.#ask({ address: addresses[this.#searches++ % addresses.length]! }, false)
+  }
+
+  /** Never rejects. */
+  async #ask(to: Target, isLeader: boolean): Promise<void> {
+    const { clock, identity, call } = this.#parts
+    const askedAtMs = clock.monotonicMs()
+    const question = encodeMessage('standing', identity.clusterId)
+    try {
+      const answer = await call(to, question, { deadlineMs: askedAtMs + ASK_MS })
+      // A leader of an earlier version refuses the question. It removes members only for an operator.
+      const isMember = !isOfKind('standing', answer) || decodeMessage('standing', answer)
+      if (isMember === false) this.#node?.wasRemoved()
+      else if (isMember === true && isLeader) this.#confirm(askedAtMs)
+    } catch {
+      // The next round asks again.
+    }
+  }
+
+  #confirm(atMs: number): void {
+    this.#confirmedAtMs = Math.max(this.#confirmedAtMs, atMs)
+  }
+}
+
+/**
+ * Answers whether the asking node is a member: true, false, or null if that is unknown here. Never rejects.
+ *
+ * A node has the cluster's id only after its admission was committed. If a linearizable read then finds it absent, it has been
+ * removed, whether or not its tombstone is left.
+ */
+export async function answerStanding(
+  node: WatchedNode,
+  clusterId: string,
+  from: NodeId,
+  question: Uint8Array,
+): Promise<Uint8Array> {
+  const isListed = (): boolean => Object.hasOwn(node.consensus.membership.members, from)
+  const isMember = async (): Promise<boolean | null> => {
+    if (clusterId === '' || decodeMessage('standing', question) !== clusterId) return null
+    if (isListed()) return true
+    await node.readPoint('strong', 0, { deadlineMs: node.nowMs() + ASK_MS })
+    return isListed() || (node.consensus.isSettled ? false : null)
+  }
+  return encodeMessage('standing', await isMember().catch(() => null))
+}

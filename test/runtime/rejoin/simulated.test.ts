@@ -1,0 +1,115 @@
+// A node that was removed while it was away joins again behind the same `db`; one that was removed in contact stops.
+
+import assert from 'node:assert/strict'
+import { type TestContext, test } from 'node:test'
+import type { Concord } from '../../../runtime/index.ts'
+import { type TestCluster, type TestClusterOptions, testCluster } from '../../../runtime/testing/index.ts'
+
+const PLUGINS = { autopilot: { removeAfterMs: 5000 }, 'event-stream': true, coordination: true }
+const PATIENT = { timeoutMs: 60_000 }
+
+interface Scene {
+  readonly cluster: TestCluster
+  /** The leader. */
+  readonly stays: Concord
+  /** A follower, with its name and its id. */
+  readonly db: Concord
+  readonly name: string
+  readonly id: string
+  /** Resolves when the cluster has removed that follower. */
+  readonly removed: () => Promise<void>
+}
+
+const idOf = async (db: Concord): Promise<string> => (await db.status(PATIENT)).node.id
+
+async function sceneOf(t: TestContext, config: TestClusterOptions['config'] = {}): Promise<Scene> {
+  const cluster = await testCluster({ nodes: 4, discovery: true, config: { plugins: PLUGINS, ...config } })
+  t.after(() => cluster.close())
+  const leader = await cluster.leader()
+  const { db, name } = cluster.nodes.find((node) => node.name !== leader.name)!
+  const id = await idOf(db)
+  await leader.db.put('before', 1)
+  const isGone = async (): Promise<boolean> =>
+    !(await leader.db.cluster.members()).some((one) => one.id === id)
+  return { cluster, stays: leader.db, db, name, id, removed: () => cluster.until(isGone) }
+}
+
+const nextRestart = (db: Concord): Promise<string> =>
+  new Promise((resolve) => db.on('restart', ({ reason }) => resolve(reason)))
+
+for (const [fault, storage] of [
+  ['partition', undefined],
+  ['partition', 'memory'],
+  ['pause', undefined],
+] as const) {
+  test(`a node that is removed during a ${fault} rejoins, ${storage === undefined ? 'on a disk' : 'in memory'}`, async (t) => {
+    const { cluster, stays, db, name, id, removed } = await sceneOf(t, storage && { storage })
+    const restart = nextRestart(db)
+    if (fault === 'pause') cluster.pause(name)
+    else cluster.partition([name])
+    await removed()
+    await stays.put('meanwhile', 2)
+    cluster.resume(name)
+    cluster.heal()
+    assert.equal(await cluster.settle(restart), 'removed')
+
+    const [seen] = await Promise.all([
+      db.get('meanwhile', { ...PATIENT, consistency: 'eventual' }),
+      db.put('after', 3, PATIENT),
+    ])
+    assert.deepEqual([seen, db.local.get('before'), await stays.get('after')], [2, 1, 3])
+    const next = await idOf(db)
+    assert.notEqual(next, id)
+    assert.ok((await stays.cluster.members()).some((member) => member.id === next))
+  })
+}
+
+test('a node that starts on the directory of a removed member rejoins', async (t) => {
+  const { cluster, name, id, removed } = await sceneOf(t)
+  cluster.crash(name, { power: true })
+  await removed()
+  const { db } = await cluster.start(name)
+  await cluster.until(async () => (await idOf(db)) !== id)
+  assert.equal(await db.get('before', PATIENT), 1)
+})
+
+test('a node that is removed in contact stops, and does not rejoin at its next start', async (t) => {
+  const { cluster, stays, db, name } = await sceneOf(t)
+  await stays.cluster.removeMember(name)
+  const stopped = await cluster.settle(db.closed)
+  assert.match(stopped.error!.message, /its data has no further use/)
+
+  cluster.crash(name)
+  const again = await cluster.start(name).then(
+    async (node) => (await cluster.settle(node.db.closed)).error,
+    (error: Error) => error,
+  )
+  assert.match(again!.message, /its data has no further use/)
+  assert.ok((await stays.cluster.members()).every((member) => member.name !== name))
+})
+
+test('a node that has to rejoin neither founds nor joins another cluster', async (t) => {
+  const { cluster, db, name, removed } = await sceneOf(t)
+  const { clusterId } = await db.status()
+  const others = cluster.nodes.filter((node) => node.name !== name)
+  cluster.partition([name])
+  await removed()
+  const restart = nextRestart(db)
+  cluster.heal()
+  await cluster.settle(restart)
+  for (const other of others) cluster.remove(other.name)
+  await cluster.advance(2000)
+  cluster.crash(name)
+
+  const waiting = await cluster.start(name)
+  for (const other of ['m1', 'm2']) await cluster.start(other)
+  await cluster.advance(5000)
+  for (const node of cluster.nodes) assert.equal((await node.db.status()).clusterId, '')
+  assert.match((await waiting.db.status()).waitsFor!, new RegExp(clusterId))
+
+  cluster.crash(name)
+  await (await cluster.start('m3')).db.ready(PATIENT)
+  const late = await cluster.start(name)
+  await cluster.advance(5000)
+  assert.equal((await late.db.status()).clusterId, '')
+})
