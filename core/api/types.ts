@@ -304,7 +304,10 @@ export interface MemberState {
   readonly role: Status['role']
   /** Its current Raft term. */
   readonly term: number
-  /** Like `db.ready()`: a leader is known, and the node has applied everything that it had when it started. */
+  /**
+   * Like `db.ready()`: a leader is known, and the node has applied everything that it had when it started. With a plugin that
+   * manages the members, it also votes or can take a vote, and is not leaving.
+   */
   readonly ready: boolean
   /** Index of the last entry of the log that it knows to be committed. */
   readonly commitIndex: number
@@ -384,7 +387,10 @@ export interface Status {
   readonly term: number
   /** The leader's id, as in `Member`; null when none is known. */
   readonly leader: string | null
-  /** Like `db.ready()`: a leader is known, and the node has applied everything that it had when it started. */
+  /**
+   * Like `db.ready()`: a leader is known, and the node has applied everything that it had when it started. With a plugin that
+   * manages the members, it also votes or can take a vote, and is not leaving.
+   */
   readonly ready: boolean
   /** Index of the last entry of the log that it knows to be committed. */
   readonly commitIndex: number

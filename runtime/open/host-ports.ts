@@ -14,12 +14,7 @@ import { StateOfCluster } from '../../core/host/restore/whole-state.ts'
 import type { FirstState } from '../../core/host/restore/first-state.ts'
 import { activeSlice } from '../../core/machine/index.ts'
 import type { ManagedLog, ReplicatedLog } from '../../core/node/replicated-log.ts'
-import type {
-  EndpointPort,
-  MembershipCallOptions,
-  MembershipControl,
-  NodeOfPlugins,
-} from '../../core/plugin.ts'
+import type { EndpointPort, NodeOfPlugins } from '../../core/plugin.ts'
 import type { Clock, Entropy } from '../../core/ports.ts'
 import { type CallRules, OPTIONS, checkCall } from '../../core/store/call-options.ts'
 import type { Kv } from '../../core/store/kv.ts'
