@@ -15,6 +15,7 @@ import {
   type Timing,
   answers,
   failuresTolerated,
+  majorityOf,
   nextStep,
   targetVoters,
 } from './policy.ts'
@@ -50,6 +51,8 @@ export class Pilot {
   #timer: Timer
   #isRunning = false
   #isStepping = false
+  /** The policy still has a step to take, and the last one did not complete. */
+  #isBlocked = false
   #pausedUntilMs = -Infinity
 
   /** During `setup`. */
@@ -75,12 +78,18 @@ export class Pilot {
         if (isLeader) set(failuresTolerated(members))
       },
     })
+    ctx.metrics.gauge({
+      name: 'blocked',
+      help: '1 while this node leads, has a step to take, and its last step did not complete; else 0.',
+      collect: (set) => set(Number(this.#isBlocked)),
+    })
     membership.onChange(() => this.#check())
   }
 
   start(): void {
     this.#isRunning = true
     // `increase()` of Prometheus misses the first value of a series.
+    for (const kind of Object.keys(DONE)) this.#stepsTaken.add(0, { kind, result: 'ok' })
     this.#failedHandovers.add(0)
     this.#check()
   }
@@ -93,7 +102,8 @@ export class Pilot {
   report(): AutopilotReport {
     const situation = this.#isRunning ? this.#observe()?.situation : undefined
     return bounded({
-      failuresTolerated: situation === undefined ? null : failuresTolerated(situation.members),
+      failuresTolerated:
+        situation === undefined ? this.#toleratedByConnections() : failuresTolerated(situation.members),
       wantedVoters: situation === undefined ? null : targetVoters(situation, this.#timing),
       steps: this.#steps,
       members: (situation?.members ?? []).map(({ id, zone, isLeaving, isCaughtUp }) => ({
@@ -103,6 +113,16 @@ export class Pilot {
         isCaughtUp,
       })),
     })
+  }
+
+  /** Only the leader gets answers from the voters, so the other members count their connections. */
+  #toleratedByConnections(): number | null {
+    if (!this.#isRunning) return null
+    const { raft, members } = this.#ctx.figures()
+    if (raft.leader === null) return null
+    const voters = members.filter(({ role }) => role === 'voter')
+    const connected = voters.filter(({ isSelf, isConnected }) => isSelf || isConnected === true)
+    return Math.max(0, connected.length - majorityOf(voters.length))
   }
 
   /** Undefined unless this node leads. `index` is undefined while the membership is changing. */
@@ -122,13 +142,20 @@ export class Pilot {
     const { clock } = this.#ctx
     clock.cancel(this.#timer)
     const { situation, index } = this.#observe() ?? {}
-    if (situation === undefined || situation.members.length === 1) return
+    if (situation === undefined || situation.members.length === 1) {
+      this.#isBlocked = false
+      return
+    }
     const pauseMs = this.#pausedUntilMs - clock.monotonicMs()
     const delayMs = pauseMs > 0 ? Math.min(pauseMs, this.#checkMs) : this.#checkMs
     this.#timer = untraced(() => clock.after(delayMs, () => this.#check()))
     if (this.#isStepping || pauseMs > 0 || index === undefined) return
     const step = nextStep(situation, this.#timing)
-    if (step === undefined) return
+    if (step === undefined) {
+      this.#isBlocked = false
+      this.#pauses.reset()
+      return
+    }
     this.#isStepping = true
     untraced(() => this.#take(step, index)).catch((error: unknown) => {
       if (this.#isRunning) this.#ctx.log.error({ err: error }, 'cannot check the members')
@@ -139,6 +166,7 @@ export class Pilot {
     const result = await this.#attempt(step, expected).then(() => 'ok', resultOf)
     this.#isStepping = false
     if (!this.#isRunning) return
+    this.#isBlocked = result !== 'ok'
     if (result === 'ok') this.#pauses.reset()
     else this.#pausedUntilMs = this.#ctx.clock.monotonicMs() + this.#pauses.next()
     this.#record(step, result)

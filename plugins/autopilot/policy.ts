@@ -71,9 +71,11 @@ export const answers = (member: ManagedMember): boolean =>
 const isLost = (member: ObservedMember, timing: Timing): boolean =>
   !isHealthy(member) && member.missedMs >= timing.failoverMs
 
+export const majorityOf = (voters: number): number => Math.floor(voters / 2) + 1
+
 /** How many more of these voters may fail at once; negative if those that answer are no majority. */
 function margin(voters: readonly ManagedMember[]): number {
-  return voters.filter(answers).length - (Math.floor(voters.length / 2) + 1)
+  return voters.filter(answers).length - majorityOf(voters.length)
 }
 
 /** How many more voters may fail at once while the cluster accepts writes. Only the leader knows who answers. */

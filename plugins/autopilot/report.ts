@@ -17,7 +17,10 @@ export interface AutopilotStep {
 
 /** `reports.autopilot` of a member of a cluster. */
 export interface AutopilotReport {
-  /** How many more voters may fail at once while the cluster accepts writes. Null unless this node leads. */
+  /**
+   * How many more voters may fail at once while the cluster accepts writes. The leader counts the voters that answer it, another
+   * member those that it is connected to. Null without a leader.
+   */
   readonly failuresTolerated: number | null
   /** The number of voters that the plugin aims at with the members that stay. Null unless this node leads. */
   readonly wantedVoters: number | null

@@ -79,6 +79,15 @@ export const isItUp: readonly Panel[] = [
       'expired leases': times('concord_raft_lease_expired_total'),
     },
   },
+  {
+    title: 'Steps of the autopilot',
+    description:
+      'Votes and leadership that the plugin `autopilot` has moved, and members that it has removed. Normal during a deploy. Empty without the plugin.',
+    queries: {
+      '{{kind}}: {{result}}': `sum by (kind, result) (increase(${of('concord_autopilot_steps_total')}[$__rate_interval]))`,
+      'failed handovers': `sum(increase(${of('concord_autopilot_failed_handovers_total')}[$__rate_interval]))`,
+    },
+  },
 ]
 
 export const isItFast: readonly Panel[] = [

@@ -47,6 +47,32 @@ groups:
           summary: 'One more failure stops all writes of {{ $labels.job }}'
           runbook: docs/runbook.md#concordfaulttolerancelost
 
+      # The autopilot takes the votes of instances that are gone, so ConcordFaultToleranceLost does not see them.
+      - alert: ConcordTooFewInstances
+        expr: |
+          max by (cluster, namespace, job) (concord_autopilot_failures_tolerated) == 0
+          and max by (cluster, namespace, job) (concord_raft_members{role="voter"}) < 3
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $labels.job }} has fewer than three instances that can vote: one failure stops all writes'
+          runbook: docs/runbook.md#concordtoofewinstances
+
+      - alert: ConcordAutopilotBlocked
+        expr: max by (cluster, namespace, job) (concord_autopilot_blocked) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: 'The autopilot of {{ $labels.job }} cannot complete its step'
+          runbook: docs/runbook.md#concordautopilotblocked
+
+      - alert: ConcordHandoverFailed
+        expr: sum by (cluster, namespace, job) (increase(concord_autopilot_failed_handovers_total[1h])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: 'An instance of {{ $labels.job }} stopped before it had handed its vote over'
+          runbook: docs/runbook.md#concordhandoverfailed
+
       - alert: ConcordNodeDown
         expr: up == 0 and on (cluster, namespace, job, instance) concord:targets
         for: 5m

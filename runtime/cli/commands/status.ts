@@ -46,10 +46,13 @@ async function statusOf(node: Store, { consistency, isConsistencyTyped }: Cli): 
   }
 }
 
-/** `watches 3, historyLeft 0.97`. */
+/** `watches 3, historyLeft 0.97`. A list of records does not fit into a line, and is counted. */
 function inWords(report: object): string {
-  const short = (value: unknown): string =>
-    typeof value === 'number' ? String(Math.round(value * 100) / 100) : inCell(value)
+  const short = (value: unknown): string => {
+    if (typeof value === 'number') return String(Math.round(value * 100) / 100)
+    const isOfRecords = Array.isArray(value) && value.some((item) => typeof item === 'object')
+    return isOfRecords ? `[${value.length} in --json]` : inCell(value)
+  }
   return Object.entries(report)
     .map(([name, value]) => `${name} ${short(value)}`)
     .join(', ')

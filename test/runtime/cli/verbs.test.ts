@@ -25,7 +25,7 @@ export default {
 const STREAM = `
 export default {
   name: 'stream', version: '1.0.0', apiVersion: 1,
-  setup: () => undefined,
+  setup: (ctx) => ctx.reports(() => ({ spare: 1, steps: [{ at: 1 }, { at: 2 }], tags: ['a'] })),
   commands: [
     { name: 'stream count', summary: 'Counts.', arguments: [{ name: 'to', summary: 'How far.' }],
       async *run({ arguments: { to } }) { for (let n = 1; n <= Number(to); n++) yield { n } } },
@@ -325,6 +325,7 @@ cliTest('status', async () => {
   const status = (await json(['status'])) as { role: string; plugins: string[] }
   assert.deepEqual([status.role, status.plugins], ['leader', ['acme', 'stream']])
   assert.match(await text(['status']), /^node +n1 .*\ncluster .*\nstate +ready, leader of term 1\n/)
+  assert.match(await text(['status']), /^stream +spare 1, steps \[2 in --json\], tags \["a"\]$/m)
 })
 
 cliTest('config: validate, print, explain, schema', async () => {

@@ -105,9 +105,9 @@ test('no query selects a bucket or a quantile by one of these spellings', () => 
   for (const query of queries) assert.doesNotMatch(query, /\b(?:le|quantile)\s*=~?\s*["']\d+(?:\.0)?["']/)
 })
 
-/** The names and labels of the metrics that the plugin `coordination` declares, from a node that has run a schedule. */
-async function ofCoordination(t: TestContext): Promise<(readonly [string, Set<string>])[]> {
-  const plugins = { coordination: true, prometheus: { listen: false } }
+/** The names and labels of the metrics that `coordination` and `autopilot` declare, from a node that has run a schedule. */
+async function ofPlugins(t: TestContext): Promise<(readonly [string, Set<string>])[]> {
+  const plugins = { coordination: true, autopilot: true, prometheus: { listen: false } }
   const cluster = await testCluster({ nodes: 1, config: { plugins } })
   t.after(() => cluster.close())
   const { db } = await cluster.leader()
@@ -116,7 +116,7 @@ async function ofCoordination(t: TestContext): Promise<(readonly [string, Set<st
   await db.schedule('job', '* * * * * *', () => undefined)
   await cluster.advance(2000)
   const text = await db.plugin('prometheus').text()
-  return [...text.matchAll(/^(concord_coordination_\w+)(\S*)/gm)].map(([, name, labels]) => [
+  return [...text.matchAll(/^(concord_(?:coordination|autopilot)_\w+)(\S*)/gm)].map(([, name, labels]) => [
     name!,
     new Set(labels!.match(/\w+(?==")/g)),
   ])
@@ -127,7 +127,7 @@ test('every metric in a query is exported, with the labels that the query uses',
     ...Object.values(families).flatMap((list) =>
       list.map(({ name, labels = [] }) => [name, new Set<string>(labels)] as const),
     ),
-    ...(await ofCoordination(t)),
+    ...(await ofPlugins(t)),
   ])
   const ofTargets = new Set(['cluster', 'namespace', 'job', 'instance', 'le', 'quantile'])
   const recorded = new Set(

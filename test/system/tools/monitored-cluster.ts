@@ -36,6 +36,7 @@ export async function monitoredCluster(t: TestContext): Promise<readonly Monitor
       prometheus: { port: Number(port) },
       'event-stream': true,
       query: true,
+      autopilot: true,
       coordination: true,
       backup: { schedule: '0 0 1 1 *' },
       'audit-log': true,

@@ -212,3 +212,52 @@ tests:
             exp_annotations:
               summary: 'c does not reach the leader of app: its calls fail'
               runbook: docs/runbook.md#concordnodecutoff
+
+  - name: the autopilot is left with two instances; a cluster without it may have two voters
+    interval: 1m
+    input_series:
+      - series: 'concord_autopilot_failures_tolerated{job="app",instance="a"}'
+        values: '1x9 0x30'
+      - series: 'concord_raft_members{job="app",instance="a",role="voter"}'
+        values: '3x9 2x30'
+      - series: 'concord_raft_members{job="other",instance="b",role="voter"}'
+        values: '2x40'
+    alert_rule_test:
+      - { alertname: ConcordTooFewInstances, eval_time: 24m }
+      - alertname: ConcordTooFewInstances
+        eval_time: 26m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: app }
+            exp_annotations:
+              summary: 'app has fewer than three instances that can vote: one failure stops all writes'
+              runbook: docs/runbook.md#concordtoofewinstances
+
+  - name: the steps of the autopilot fail briefly, and later for long
+    interval: 1m
+    input_series:
+      - series: 'concord_autopilot_blocked{job="app",instance="a"}'
+        values: '1x2 0x6 1x20'
+    alert_rule_test:
+      - { alertname: ConcordAutopilotBlocked, eval_time: 14m }
+      - alertname: ConcordAutopilotBlocked
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: app }
+            exp_annotations:
+              summary: 'The autopilot of app cannot complete its step'
+              runbook: docs/runbook.md#concordautopilotblocked
+
+  - name: one handover has failed
+    interval: 1m
+    input_series:
+      - series: 'concord_autopilot_failed_handovers_total{job="app",instance="a"}'
+        values: '0x9 1x20'
+    alert_rule_test:
+      - { alertname: ConcordHandoverFailed, eval_time: 9m }
+      - alertname: ConcordHandoverFailed
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: app }
+            exp_annotations:
+              summary: 'An instance of app stopped before it had handed its vote over'
+              runbook: docs/runbook.md#concordhandoverfailed
