@@ -4,7 +4,12 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ClusterBootstrap, type BootstrapPlan } from '../../../core/raft-node/cluster/bootstrap.ts'
+import {
+  ClusterBootstrap,
+  type BootstrapPlan,
+  type BootstrapPorts,
+  LIST_LAG_MS,
+} from '../../../core/raft-node/cluster/bootstrap.ts'
 import {
   decodeJoinRequest,
   encodeAnswer,
@@ -49,9 +54,15 @@ class World {
   readonly nodes = new Map<string, Node>()
   passes: (from: string, to: string) => boolean = () => true
   losesAnswer: (from: string, to: string) => boolean = () => false
+  /** Requests to these addresses get no response at all. */
+  hangs: (to: string) => boolean = () => false
   /** How long a request, or a response, is under way. */
   delayMs: () => number = () => 0
   random: () => number = () => 0.5
+  /** Further ports of the nodes that start from now on. */
+  ports: Partial<BootstrapPorts> = {}
+  /** Whether a member admits nodes. */
+  admits: (name: string) => boolean = () => true
   #ids = 0
 
   id(): string {
@@ -71,6 +82,7 @@ class World {
       call: (to, request, { deadlineMs }) => this.#inTime(this.#ask(name, to, request), deadlineMs),
       waitsFor: (problem) => problems.push(problem),
       nameTaken: (problem) => problems.push(problem),
+      ...this.ports,
     })
     const node = { directory: kept, bootstrap, problems, joined: false }
     this.nodes.set(name, node)
@@ -90,9 +102,10 @@ class World {
 
   async #ask(from: string, to: string, request: Uint8Array): Promise<Uint8Array> {
     await this.#underWay()
+    if (this.hangs(to)) return new Promise(() => {})
     const node = this.nodes.get(to)
     if (node === undefined || !this.passes(from, to)) throw new Error('unreachable')
-    const answer = await answered(node, request)
+    const answer = await answered(node, request, this.admits(to))
     await this.#underWay()
     if (this.losesAnswer(from, to)) throw new Error('lost')
     return answer
@@ -115,13 +128,18 @@ class World {
   }
 }
 
-async function answered({ bootstrap, directory }: Node, bytes: Uint8Array): Promise<Uint8Array> {
+async function answered(
+  { bootstrap, directory }: Node,
+  bytes: Uint8Array,
+  admits: boolean,
+): Promise<Uint8Array> {
   try {
     const request = decodeJoinRequest(bytes)
     if (request.kind === 'who') return encodeAnswer(bootstrap.describe())
     if (request.kind === 'accept') await bootstrap.accept(request.founding)
+    else if (request.kind === 'witness') await bootstrap.accept(request.founding, request.node)
     else if (request.kind === 'founded') await bootstrap.founded(request.founding)
-    else if (directory.clusterId !== '') return encodeAnswer({ founding: directory.founding! })
+    else if (directory.clusterId !== '' && admits) return encodeAnswer({ founding: directory.founding! })
     else throw new Error('not a member')
     return encodeAnswer(undefined)
   } catch (error) {
@@ -377,6 +395,161 @@ async function unsteady(seed: number): Promise<number> {
   assert.ok(found[0] !== '' && new Set(found).size === 1, `seed ${seed}: ${found.join()} ${why}`)
   for (const name of all) world.stop(name)
   return isEarly ? 1 : 0
+}
+
+/** A world whose nodes have a list of all instances: by default, of those that run. */
+function listedWorld(list?: () => readonly string[]): World {
+  const world = new World()
+  const lookUp = async (): Promise<readonly string[]> => {
+    await new Promise<void>((resolve) => world.clock.soon(resolve))
+    return list?.() ?? [...world.nodes.keys()]
+  }
+  world.ports = { lookUp, asksAllMembers: true }
+  return world
+}
+
+const startAll = (world: World, all: Iterable<string>): Node[] =>
+  [...all].map((name) => world.start(name, expected, []))
+
+function assertOneCluster(world: World, context = ''): void {
+  const why = [...world.nodes].map(([name, { problems }]) => `${name}: ${problems.at(-1)}`).join('; ')
+  const found = clusters(world)
+  assert.ok(found[0] !== '' && new Set(found).size === 1, `${context} ${found.join()} ${why}`)
+}
+
+test('with a list, 3, 6, 9 and 20 nodes found one cluster of three founders', async () => {
+  for (const count of [3, 6, 9, 20]) {
+    const world = listedWorld()
+    const [first] = startAll(world, 'abcdefghijklmnopqrst'.slice(0, count))
+    await world.clock.advance(1000)
+    assertOneCluster(world)
+    assert.equal(first!.directory.founding!.members.length, 3)
+  }
+})
+
+test('no cluster is founded by a list that fails, lacks the coordinator, or has a silent address', async () => {
+  const cases: readonly [() => readonly string[], RegExp][] = [
+    [() => assert.fail('SERVFAIL'), /^DNS to answer \(SERVFAIL\)/],
+    [() => ['b', 'c'], /^DNS to list this node/],
+    [() => ['a', 'b', 'c', 'x'], /^x to answer, or to be dropped by DNS/],
+  ]
+  for (const [list, problem] of cases) {
+    const world = listedWorld(list)
+    const [a] = startAll(world, 'abc')
+    await world.clock.advance(2000)
+    assert.deepEqual(clusters(world), ['', '', ''])
+    assert.match(a!.bootstrap.waitsFor!, problem)
+  }
+})
+
+test('nodes whose list is older than a cluster that they have witnessed do not found another', async () => {
+  const world = listedWorld()
+  world.admits = () => false
+  // The first round of these three ends without a founding, so that the others can coordinate.
+  let list = ['d', 'e', 'f', 'x']
+  const { ports } = world
+  world.ports = { ...ports, lookUp: async () => list }
+  startAll(world, 'def')
+  world.ports = ports
+  startAll(world, 'abc')
+  await world.clock.advance(1000)
+  world.passes = (from, to) => from < 'd' === to < 'd'
+  list = ['d', 'e', 'f']
+  await world.clock.advance(5000)
+  assert.deepEqual(clusters(world).map(Boolean), [false, false, false, true, true, true])
+  world.passes = world.admits = () => true
+  await world.clock.advance(1000)
+  assertOneCluster(world)
+})
+
+test('an acceptance ends when the list proves that its coordinator is gone', async () => {
+  const world = listedWorld()
+  world.losesAnswer = (from, to) => from === 'a' && world.nodes.get(to)?.directory.founding !== null
+  startAll(world, 'abcd')
+  await world.clock.advance(1000)
+  world.stop('a')
+  await world.clock.advance(LIST_LAG_MS - 2000)
+  assert.deepEqual(clusters(world), ['', '', ''])
+  await world.clock.advance(4000)
+  assertOneCluster(world)
+})
+
+test('a node joins through another member if the first does not admit it, and waits for no silent address', async () => {
+  const dead: string[] = []
+  const world: World = listedWorld(() => [...world.nodes.keys(), ...dead])
+  startAll(world, 'abc')
+  await world.clock.advance(1000)
+  dead.push('x')
+  world.admits = (name) => name === 'c'
+  world.hangs = (to) => to === 'x'
+  startAll(world, 'd')
+  await world.clock.advance(200)
+  assertOneCluster(world)
+})
+
+test('a rule keeps a node from founding and from joining another cluster', async () => {
+  const world = listedWorld()
+  let obstacle: string | undefined = 'the backups'
+  const [a, , , d] = startAll(world, 'abcd')
+  d!.bootstrap.restrict({ obstacle: () => obstacle, clusterId: 'another' })
+  await world.clock.advance(2000)
+  assert.deepEqual(clusters(world), ['', '', '', ''])
+  assert.match(a!.bootstrap.waitsFor!, /d waits for the backups/)
+  obstacle = undefined
+  await world.clock.advance(2000)
+  assert.deepEqual(clusters(world).map(Boolean), [true, true, true, false])
+})
+
+test('beside a node without a list, a cluster is founded only by fewer than twice the expected number', async () => {
+  for (const [others, isFounded] of [
+    ['abcd', true],
+    ['abcde', false],
+  ] as const) {
+    const world = listedWorld()
+    startAll(world, others)
+    world.ports = {}
+    world.start('z', expected, [...others])
+    await world.clock.advance(2000)
+    if (isFounded) assertOneCluster(world)
+    else assert.deepEqual(new Set(clusters(world)), new Set(['']))
+  }
+})
+
+test('H44: with lists that lag, lost messages and nodes that go for good, running nodes never have two clusters', async () => {
+  for (const seed of seeds(3, 2)) await churning(seed)
+})
+
+async function churning(seed: number): Promise<void> {
+  const random = seeded(seed)
+  const lagMs = [0, 1000, 8000][seed % 3]!
+  const history: { readonly atMs: number; readonly names: readonly string[] }[] = []
+  const world: World = listedWorld(() => {
+    if (random() < 0.1) throw new Error('SERVFAIL')
+    const atMs = world.clock.nowMs - random() * lagMs
+    return history.findLast((each) => each.atMs <= atMs)?.names ?? []
+  })
+  world.random = random
+  world.passes = () => random() > 0.05
+  world.losesAnswer = () => random() < 0.05
+  world.delayMs = () => (random() < 0.9 ? 1 : Math.floor(random() * 1200))
+  const run = async (ms: number): Promise<void> => {
+    history.push({ atMs: world.clock.nowMs, names: [...world.nodes.keys()] })
+    await world.clock.advance(ms)
+    assert.ok(new Set(clusters(world).filter(Boolean)).size <= 1, `seed ${seed}: ${clusters(world).join()}`)
+  }
+  for (let step = 0; step < 10; step++) {
+    startAll(world, [`n${Math.floor(random() * 100)}-${step}`])
+    const promised = [...world.nodes].find(([, { directory }]) => directory.founding !== null)?.[1]
+    const coordinator = promised?.directory.founding!.by.name ?? ''
+    if (world.nodes.has(coordinator) && random() < 0.5) world.stop(coordinator)
+    await run(Math.floor(random() * 600))
+  }
+  world.passes = () => true
+  world.losesAnswer = () => false
+  world.delayMs = () => 1
+  for (let waitedMs = 0; waitedMs < 3 * LIST_LAG_MS && clusters(world).includes(''); waitedMs += 1000)
+    await run(1000)
+  assertOneCluster(world, `seed ${seed}:`)
 }
 
 test('a request of another version is refused as malformed', () => {

@@ -40,6 +40,25 @@ test('the pods of a headless service are found by their SRV records, as they com
   await becomes(discovery, [])
 })
 
+test('lookUp asks at once, and rejects instead of giving an old or a cut list', async (t) => {
+  const server = await startDnsServer(t)
+  const questions = [{ host: HOST, port: 4100 }]
+  const discovery = await looking(t, { questions, servers: [server.address], intervalMs: 3_600_000 })
+  assert.deepEqual(await discovery.lookUp!(), [])
+  server.records.set(HOST, [{ type: 'A', address: '10.0.0.1' }])
+  assert.deepEqual(await discovery.lookUp!(), ['10.0.0.1:4100'])
+  server.state = 'failing'
+  await assert.rejects(discovery.lookUp!(), /DNS query for .* failed/)
+  assert.deepEqual(discovery.candidates(), ['10.0.0.1:4100'])
+  const resolver: DnsResolver = {
+    resolve4: async () => Array.from({ length: 300 }, (_, at) => `10.0.${at >> 8}.${at & 255}`),
+    resolve6: async () => [],
+    resolveSrv: async () => [],
+    cancel: () => {},
+  }
+  await assert.rejects((await looking(t, { questions, resolver })).lookUp!(), /256 addresses or more/)
+})
+
 test('merges A, AAAA and SRV records', async (t) => {
   const server = await startDnsServer(t)
   server.records.set(HOST, [

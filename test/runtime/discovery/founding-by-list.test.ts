@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { CONTROL } from '../../../core/store/internal.ts'
+import { seeded, seeds } from '../../support/seeds.ts'
 import { type TestCluster, testCluster } from '../../../runtime/testing/index.ts'
 
 const config = { plugins: { autopilot: true } }
@@ -34,7 +35,7 @@ describe('founding with a plugin that manages the members', () => {
     await cluster.node('n1').db.put('kept', 1)
     for (const name of namesOf('n', 3)) cluster.pause(name)
     await startAll(cluster, namesOf('a', 3))
-    await cluster.advance(40_000)
+    await cluster.advance(10_000)
     assert.match((await cluster.node('a1').db.status()).waitsFor ?? '', /n1:4100, n2:4100, n3:4100 to answer/)
     for (const name of namesOf('n', 3)) cluster.resume(name)
     await assertOneStore(cluster)
@@ -55,12 +56,28 @@ describe('founding with a plugin that manages the members', () => {
     await assertOneStore(cluster)
   })
 
+  test('founding ends in one store when a founder is killed at any moment', async () => {
+    for (const seed of seeds(1)) {
+      const random = seeded(seed)
+      await using cluster = await testCluster({
+        nodes: 0,
+        seed,
+        discovery: { lagMs: 100 * (seed % 3) },
+        config,
+      })
+      await startAll(cluster, namesOf('n', 4))
+      await cluster.advance(random() ** 3 * 600)
+      cluster.remove(`n${1 + Math.floor(random() * 3)}`)
+      await assertOneStore(cluster)
+    }
+  })
+
   test('a member that has seen a leader never gives its cluster up', async () => {
     await using cluster = await testCluster({ discovery: true, config })
     const id = clusterIdOf(cluster, 'n1')
     for (const name of ['n2', 'n3']) cluster.remove(name)
     await startAll(cluster, namesOf('a', 3))
-    await cluster.advance(70_000)
+    await cluster.advance(35_000)
     assert.deepEqual(
       cluster.nodes.map(({ name }) => clusterIdOf(cluster, name)),
       [id, '', '', ''],

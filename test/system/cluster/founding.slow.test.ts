@@ -105,3 +105,20 @@ test(
     assert.deepEqual(await rolesOf(nodes[0]!), { voters: ['a', 'b', 'c'], learners: [] })
   },
 )
+
+test(
+  'with autopilot six nodes found one cluster, although DNS lists them by other addresses than their own',
+  { timeout: 60_000 },
+  async (t) => {
+    const names = ['n1', 'n2', 'n3', 'n4', 'n5', 'n6']
+    const cluster = await localCluster(t, names, { storage: 'memory' })
+    const server = await startDnsServer(t)
+    asking(t, server)
+    server.records.set(SERVICE, records(cluster, names))
+    const plugins = { autopilot: true }
+    const nodes = await Promise.all(names.map((name) => cluster.start(name, { ...byDns, plugins })))
+    await Promise.all(nodes.map((node) => node.ready(LONG_TIMEOUT)))
+    assert.equal(new Set(await Promise.all(nodes.map(clusterOf))).size, 1)
+    for (const name of names) assert.doesNotMatch(cluster.logOf(name), /connected to itself/)
+  },
+)
