@@ -183,7 +183,7 @@ async function findCluster(
 
 /** Resolves when the node belongs to a cluster for good, or has stopped. */
 async function enterCluster(
-  { clock, logger, storage }: LogParts,
+  { logger, storage }: LogParts,
   { bootstrap, peering }: Peers,
   node: RaftNode,
   consensus: RaftConfig,

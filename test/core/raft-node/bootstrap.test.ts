@@ -508,7 +508,7 @@ test('beside a node without a list, a cluster is founded only by fewer than twic
     const world = listedWorld()
     startAll(world, others)
     world.ports = {}
-    world.start('z', expected, [...others])
+    world.start('z', expected, others.split(''))
     await world.clock.advance(2000)
     if (isFounded) assertOneCluster(world)
     else assert.deepEqual(new Set(clusters(world)), new Set(['']))

@@ -1,11 +1,17 @@
 /** Founding by the list of DNS, on whole nodes in simulated time. */
 import assert from 'node:assert/strict'
-import { describe, test } from 'node:test'
+import { describe, test, type TestContext } from 'node:test'
 import { CONTROL } from '../../../core/store/internal.ts'
 import { seeded, seeds } from '../../support/seeds.ts'
-import { type TestCluster, testCluster } from '../../../runtime/testing/index.ts'
+import { type TestCluster, type TestClusterOptions, testCluster } from '../../../runtime/testing/index.ts'
 
 const config = { plugins: { autopilot: true } }
+
+async function clusterFor(t: TestContext, options: TestClusterOptions): Promise<TestCluster> {
+  const cluster = await testCluster(options)
+  t.after(() => cluster.close())
+  return cluster
+}
 
 const namesOf = (prefix: string, count: number): string[] =>
   Array.from({ length: count }, (_, at) => `${prefix}${at + 1}`)
@@ -24,14 +30,14 @@ async function assertOneStore(cluster: TestCluster): Promise<void> {
 }
 
 describe('founding with a plugin that manages the members', () => {
-  test('nine replicas that start together found one cluster, although DNS lags', async () => {
-    await using cluster = await testCluster({ nodes: 0, discovery: { lagMs: 3000 }, config })
+  test('nine replicas that start together found one cluster, although DNS lags', async (t) => {
+    const cluster = await clusterFor(t, { nodes: 0, discovery: { lagMs: 3000 }, config })
     await startAll(cluster, namesOf('a', 9))
     await assertOneStore(cluster)
   })
 
-  test('new instances wait for a cluster that is cut off, and join it afterwards', async () => {
-    await using cluster = await testCluster({ discovery: true, config })
+  test('new instances wait for a cluster that is cut off, and join it afterwards', async (t) => {
+    const cluster = await clusterFor(t, { discovery: true, config })
     await cluster.node('n1').db.put('kept', 1)
     for (const name of namesOf('n', 3)) cluster.pause(name)
     await startAll(cluster, namesOf('a', 3))
@@ -42,8 +48,8 @@ describe('founding with a plugin that manages the members', () => {
     assert.equal(await cluster.node('a1').db.get('kept'), 1)
   })
 
-  test('a founder whose cluster never had a majority founds another with new instances', async () => {
-    await using cluster = await testCluster({ nodes: 0, discovery: true, config })
+  test('a founder whose cluster never had a majority founds another with new instances', async (t) => {
+    const cluster = await clusterFor(t, { nodes: 0, discovery: true, config })
     await startAll(cluster, namesOf('n', 3))
     await cluster.until(() => clusterIdOf(cluster, 'n1') !== '')
     const first = clusterIdOf(cluster, 'n1')
@@ -56,10 +62,10 @@ describe('founding with a plugin that manages the members', () => {
     await assertOneStore(cluster)
   })
 
-  test('founding ends in one store when a founder is killed at any moment', async () => {
+  test('founding ends in one store when a founder is killed at any moment', async (t) => {
     for (const seed of seeds(1)) {
       const random = seeded(seed)
-      await using cluster = await testCluster({
+      const cluster = await clusterFor(t, {
         nodes: 0,
         seed,
         discovery: { lagMs: 100 * (seed % 3) },
@@ -72,8 +78,8 @@ describe('founding with a plugin that manages the members', () => {
     }
   })
 
-  test('a member that has seen a leader never gives its cluster up', async () => {
-    await using cluster = await testCluster({ discovery: true, config })
+  test('a member that has seen a leader never gives its cluster up', async (t) => {
+    const cluster = await clusterFor(t, { discovery: true, config })
     const id = clusterIdOf(cluster, 'n1')
     for (const name of ['n2', 'n3']) cluster.remove(name)
     await startAll(cluster, namesOf('a', 3))
@@ -84,8 +90,8 @@ describe('founding with a plugin that manages the members', () => {
     )
   })
 
-  test('a node that returns without its disk, at another address, is a member again within seconds', async () => {
-    await using cluster = await testCluster({ nodes: 4, discovery: true, config })
+  test('a node that returns without its disk, at another address, is a member again within seconds', async (t) => {
+    const cluster = await clusterFor(t, { nodes: 4, discovery: true, config })
     for (const name of ['n3', 'n4']) await cluster.stop(name).then(() => cluster.remove(name))
     const { db } = await cluster.start('n3', { addressOf: 'n4' })
     await db.ready({ timeoutMs: 5000 })
