@@ -7,8 +7,9 @@ const isReady = async (cluster: TestCluster, name: string): Promise<boolean> =>
   (await cluster.node(name).db.status()).ready
 
 describe('a test cluster with discovery', () => {
-  test('a new node finds the cluster after all founders are gone', async () => {
-    await using cluster = await testCluster({ discovery: true })
+  test('a new node finds the cluster after all founders are gone', async (t) => {
+    const cluster = await testCluster({ discovery: true })
+    t.after(() => cluster.close())
     await cluster.node('n1').db.put('kept', 1)
     for (const old of ['n1', 'n2', 'n3']) {
       const { name, db } = await cluster.start(`new-${old}`)
@@ -28,16 +29,18 @@ describe('a test cluster with discovery', () => {
     await assert.rejects(cluster.start('twin', { addressOf: 'n2' }), /addressOf.*whose address is free/)
   })
 
-  test('new nodes found another cluster after all machines are lost', async () => {
-    await using cluster = await testCluster({ discovery: true })
+  test('new nodes found another cluster after all machines are lost', async (t) => {
+    const cluster = await testCluster({ discovery: true })
+    t.after(() => cluster.close())
     await cluster.node('n1').db.put('lost', 1)
     for (const { name } of cluster.nodes) cluster.remove(name)
     await Promise.all(['a', 'b', 'c'].map((name) => cluster.start(name)))
     assert.equal(await (await cluster.leader()).db.get('lost'), undefined)
   })
 
-  test('nodes do not find each other while DNS lags', async () => {
-    await using cluster = await testCluster({ nodes: 0, discovery: { lagMs: 60_000, expect: 2 } })
+  test('nodes do not find each other while DNS lags', async (t) => {
+    const cluster = await testCluster({ nodes: 0, discovery: { lagMs: 60_000, expect: 2 } })
+    t.after(() => cluster.close())
     await Promise.all(['a', 'b'].map((name) => cluster.start(name)))
     await cluster.advance(1000)
     assert.equal(await isReady(cluster, 'a'), false)
