@@ -187,7 +187,13 @@ export interface LeaderSearch {
   /** See `Network`. */
   readonly waitsFor: string | undefined
   readonly dataRefusal: string | undefined
+  /** A plugin manages the members. Default false. */
+  readonly isManaged?: boolean | undefined
 }
+
+/** What an operator does about a cluster whose members are managed by a plugin, which never guesses. */
+export const LOST_MAJORITY =
+  'If most voters are lost for good, stop all instances, so that new ones found a cluster from the newest backup, if they have one; or keep the data of a survivor with "npx concord-kv recover"'
 
 /** `what` completes "no leader …". */
 export function noLeader(what: string, search: LeaderSearch): ConcordError {
@@ -199,7 +205,8 @@ export function noLeader(what: string, search: LeaderSearch): ConcordError {
   const needed = voters.length > 1 ? ', of which a majority must be running' : ''
   const among = voters.length === 0 ? 'no voters are known' : `voters are ${voters.join(', ')}${needed}`
   const refused = dataRefusal === undefined ? '' : `. A member has refused this node with ${dataRefusal}`
-  const text = `no leader ${what}; this node is a ${role} in term ${term}, ${among}${refused}`
+  const remedy = search.isManaged === true && voters.length > 1 ? `. ${LOST_MAJORITY}` : ''
+  const text = `no leader ${what}; this node is a ${role} in term ${term}, ${among}${refused}${remedy}`
   return new ConcordError('NO_LEADER', text, { details: { role, term, voters } })
 }
 

@@ -20,6 +20,8 @@ export interface Founding {
   readonly members: readonly NodeDescriptor[]
   /** Milliseconds since 1970 UTC: the wall time at which the log begins. */
   readonly foundedAt: number
+  /** The cluster serves no call until its first state is restored (core/host/restore/first-state.ts). */
+  readonly awaitsState?: true | undefined
 }
 
 /** Why a node stopped by itself. */

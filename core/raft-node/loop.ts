@@ -263,7 +263,14 @@ export function tick(node: RaftNode): void {
 function noLeaderError(node: RaftNode, what: string): ConcordError {
   const { role, term, membership } = status(node.raft)
   const { waitsFor, dataRefusal } = node.ports.network
-  return noLeader(what, { role, term, voters: membership.voters, waitsFor, dataRefusal })
+  return noLeader(what, {
+    role,
+    term,
+    voters: membership.voters,
+    waitsFor,
+    dataRefusal,
+    isManaged: node.managed !== undefined,
+  })
 }
 
 export function removedError(node: RaftNode, where: string): ConcordError {

@@ -19,7 +19,8 @@ import type { RestoreOptions, RestoreResult, StateKeeper } from './whole-state-t
 export const FOUNDING_SPACE = '$founding'
 const KEY = 'state'
 const POLL_MS = 50
-const RETRY_MS = 2000
+/** The pause after a failed attempt doubles, since each may download a whole backup. */
+const RETRY_MS = { first: 1000, most: 15_000 } as const
 const MAX_WAITING = 65_536
 const MAX_REASON_LENGTH = 1000
 /** A restore from another cluster continues above this revision, which no new cluster reaches by itself. */
@@ -30,8 +31,7 @@ const AT_STAKE =
 const REMEDY =
   'Give plugins.backup a schedule and a place outside the data directory, and leave its atFounding at "restore"'
 
-export const awaitsState = (founding: Founding | null): boolean =>
-  founding !== null && 'awaitsState' in founding
+export const awaitsState = (founding: Founding | null): boolean => founding?.awaitsState === true
 
 interface Progress {
   readonly isDone?: true
@@ -79,6 +79,7 @@ export class FirstState {
   #timer: Timer
   #attempt: AbortController | undefined
   #retryAtMs = 0
+  #failures = 0
   /** The revision of this node's last write of the key; undefined if a restore may be under way with it. */
   #held: number | undefined
   #loggedProblem: string | undefined
@@ -282,7 +283,7 @@ export class FirstState {
     // The outcome of a restore may be unknown, so the next attempt writes the key again.
     if (progress?.origin !== undefined) this.#held = undefined
     if (signal.aborted) return
-    this.#retryAtMs = clock.monotonicMs() + RETRY_MS
+    this.#retryAtMs = clock.monotonicMs() + Math.min(RETRY_MS.first * 2 ** this.#failures++, RETRY_MS.most)
     const problem = messageOf(error).slice(0, MAX_REASON_LENGTH)
     if (problem !== this.#loggedProblem)
       logger.error(`this new cluster serves no calls until its newest backup is restored: ${problem}`)

@@ -56,7 +56,7 @@ export interface WholeState {
 export interface StateKeeper {
   /**
    * Called on the leader of a new cluster, where the store and the plugins' spaces wait meanwhile. If it resolves without a
-   * restore, the cluster starts empty. If it rejects, `status().waitsFor` has the message, and it is called again after 2 s.
+   * restore, the cluster starts empty. If it rejects, `status().waitsFor` has the message, and it is called again within 15 s.
    */
   restore(call: FoundingCall): Promise<void>
   /** Called when the last voter closes, after its last write: `ctx.state.read` still works. Has `pluginTimeoutMs`. */

@@ -8,6 +8,7 @@ import { dirname, join } from 'node:path'
 import { promisify } from 'node:util'
 import { type ResolvedConfig, filesIn, postgresIn } from '../../config/index.ts'
 import { ConcordError, messageOf } from '../../../core/errors.ts'
+import { LOST_MAJORITY } from '../../../core/node/waiters.ts'
 import { listenAddress } from '../../open/node-peers.ts'
 import { systemPorts } from '../../system/system-ports.ts'
 import { readCertificates } from '../../transport/certificates.ts'
@@ -79,7 +80,7 @@ async function checksOf(cli: Cli): Promise<Check[]> {
     ...(await checkPostgres(config, running)).map(asCheck),
     ...checkNode(cli, running),
     ...(running === undefined || isAbsent(running) ? await checkPort(config) : []),
-    ...(running === undefined || running instanceof Error ? [] : checkMembers(running)),
+    ...(running === undefined || running instanceof Error ? [] : checkMembers(running, config)),
     ...(files === undefined
       ? []
       : await checkDisk(cli, await dataDirectory(cli), files.segmentBytes, config)),
@@ -200,7 +201,7 @@ function checkNode(cli: Cli, running: Running | ConcordError | undefined): Check
   return checks
 }
 
-function checkMembers({ members, tookMs }: Running): Check[] {
+function checkMembers({ members, tookMs }: Running, { membershipPlugin }: ResolvedConfig): Check[] {
   const voters = members.filter(({ role }) => role === 'voter')
   if (voters.length === 0)
     return members.some(({ role }) => role === 'process') ? checkProcesses(members) : []
@@ -212,6 +213,7 @@ function checkMembers({ members, tookMs }: Running): Check[] {
   const states = members.flatMap(({ state }) => state ?? [])
   const clocks = states.map(({ wallMs }) => wallMs)
   const skewMs = Math.round(Math.max(...clocks) - Math.min(...clocks))
+  const next = 'check the logs of this node and of the silent members, and the network between them'
   const isClose = skewMs <= SKEW_MS + tookMs
   return [
     checkResult(
@@ -219,7 +221,7 @@ function checkMembers({ members, tookMs }: Running): Check[] {
       quorum,
       found,
       'all members',
-      'check the logs of this node and of the silent members, and the network between them',
+      spare < 0 && membershipPlugin !== undefined ? `${next}. ${LOST_MAJORITY}` : next,
     ),
     checkResult(
       'clocks',

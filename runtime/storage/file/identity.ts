@@ -138,6 +138,7 @@ const FOUNDING: Record<keyof Founding, Check> = {
   attempt: isNumber,
   members: (value) => isListOf(value, (each) => holds(each, NODE_DESCRIPTOR)),
   foundedAt: isNumber,
+  awaitsState: (value) => value === undefined || value === true,
 }
 const FAILURE: Record<keyof Failure, Check> = { code: isText, message: isText, at: isNumber }
 const RECORD: Record<keyof MemberRecord, Check> = {

@@ -1,7 +1,11 @@
 // A cluster with the autopilot that is lost with all its disks: the next one begins with the newest backup, or says why not.
 import assert from 'node:assert/strict'
+import { buffer } from 'node:stream/consumers'
 import { type TestContext, test } from 'node:test'
 
+import { definePlugin } from '../../../core/plugin.ts'
+import { Keyring } from '../../../plugins/backup/format/keyring.ts'
+import { readBackup } from '../../../plugins/backup/format/read-file.ts'
 import type { BackupOptions } from '../../../plugins/backup/options.ts'
 import type { Config } from '../../../runtime/config/index.ts'
 import { type TestCluster, type TestNode, testCluster } from '../../../runtime/testing/index.ts'
@@ -227,32 +231,90 @@ test('retention deletes the backups of the clusters that were restored, and of n
   assert.deepEqual([...fleet.place.files.keys()], [abandoned, name])
 })
 
+/** The leader of a new cluster of three at a step of its restore of the key `a`, which is 1. */
+async function leaderThat(step: string, t: TestContext): Promise<[Fleet, TestNode]> {
+  const fleet = await Fleet.of(t, 3)
+  const { cluster, place } = fleet
+  const [{ db }] = await Promise.all([fleet.found(), fleet.found(), fleet.found()])
+  await db.put('a', 1)
+  await db.backup.create(LONG)
+  await fleet.lose()
+  const list = t.mock.method(place, 'list', () => Promise.reject(new Error('not yet')))
+  const nodes = await Promise.all([fleet.start(), fleet.start(), fleet.start()])
+  await fleet.waitsFor(nodes[0], /not yet/)
+  const leader = await cluster.leader()
+  const before = await leader.db.status()
+  const read = t.mock.method(place, 'read')
+  list.mock.restore()
+  for (;;) {
+    const { revision, keys } = await leader.db.status()
+    if (step === 'reads the backup' ? read.mock.callCount() > 0 : keys > 0) break
+    // Its record of the backup, the space of the plugin, and the only part.
+    if (step === 'has staged it' && revision >= before.revision + 3) break
+    await cluster.advance(read.mock.callCount() > 0 ? 0.5 : 20)
+  }
+  return [fleet, leader]
+}
+
 for (const step of ['reads the backup', 'has staged it', 'has restored it']) {
   test(`the restore survives the death of a leader that ${step}`, async (t) => {
-    const fleet = await Fleet.of(t, 3)
-    const { cluster, place } = fleet
-    const [{ db }] = await Promise.all([fleet.found(), fleet.found(), fleet.found()])
-    await db.put('a', 1)
-    await db.backup.create(LONG)
-    await fleet.lose()
-    const list = t.mock.method(place, 'list', () => Promise.reject(new Error('not yet')))
-    const nodes = await Promise.all([fleet.start(), fleet.start(), fleet.start()])
-    await fleet.waitsFor(nodes[0], /not yet/)
-    const leader = await cluster.leader()
-    const before = await leader.db.status()
-    const read = t.mock.method(place, 'read')
-    list.mock.restore()
-    for (;;) {
-      const { revision, keys } = await leader.db.status()
-      if (step === 'reads the backup' ? read.mock.callCount() > 0 : keys > 0) break
-      if (step === 'has staged it' && revision >= before.revision + 3) break
-      await cluster.advance(revision > before.revision ? 0.5 : 20)
-    }
+    const [{ cluster }, leader] = await leaderThat(step, t)
     cluster.remove(leader.name)
     for (const node of cluster.nodes) assert.equal(await node.db.get('a', LONG), 1)
     assert.notEqual(await foundedFrom(cluster.nodes[0]!), undefined)
   })
 }
+
+test('a leader that was paused in its restore does not replace later writes', async (t) => {
+  const [{ cluster }, leader] = await leaderThat('has staged it', t)
+  cluster.pause(leader.name)
+  const { db } = cluster.nodes.find(({ name }) => name !== leader.name)!
+  assert.equal(await db.get('a', LONG), 1)
+  await db.put('a', 2)
+  cluster.resume(leader.name)
+  await cluster.advance(3000)
+  assert.equal(await db.get('a', LONG), 2)
+})
+
+test('a restore that arrives after another one has succeeded is refused', async (t) => {
+  const fleet = await Fleet.of(t)
+  const [name] = await fleet.lostWith([1])
+  const { header, state } = await readBackup(fleet.place.read(name!), new Keyring({ oldKeys: [] }))
+  const bytes = await buffer(state)
+  const options = { prefix: '', clusterTime: header.clusterTime, elapsedMs: 0, revision: header.revision }
+  const [began, resumed] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+  async function* bytesAfter(delay?: Promise<void>): AsyncGenerator<Uint8Array> {
+    began.resolve()
+    await delay
+    yield bytes
+  }
+  let late: Promise<unknown> | undefined
+  const keeper = definePlugin({
+    name: 'keeper',
+    version: '1.0.0',
+    apiVersion: 1,
+    setup: (ctx) =>
+      ctx.state.keepWith({
+        async restore(call) {
+          late = call
+            .restore(bytesAfter(resumed.promise), options, {})
+            .catch(({ code }: { code: string }) => code)
+          await began.promise
+          await call.restore(bytesAfter(), options, {})
+        },
+        save: async () => undefined,
+      }),
+  })
+  const { db } = await fleet.cluster.start(
+    'new',
+    {},
+    { use: [keeper], plugins: { autopilot: true, keeper: true } as Plugins },
+  )
+  await db.put('a', 2, LONG)
+  resumed.resolve()
+  assert.equal(await fleet.cluster.settle(late), 'RIGHTS_CHANGED')
+  assert.equal(await db.get('a'), 2)
+})
 
 test('the status says what is at stake without a place, and without a schedule', async (t) => {
   const fleet = await Fleet.of(t)

@@ -16,6 +16,7 @@ import { systemPorts } from '../../../runtime/system/system-ports.ts'
 import { until } from '../../support/until.ts'
 import { type S3Server, s3Server } from './s3-server.ts'
 import { atEnd, temporary } from '../../support/node.ts'
+import { LONG_TIMEOUT, localCluster } from '../../support/local-cluster.ts'
 import { ManualClock } from '../../support/clock.ts'
 
 const AWS = /^AWS_/
@@ -59,6 +60,30 @@ async function largeFile(t: TestContext): Promise<{ readonly file: string; reado
 }
 
 suite('backups in a bucket', () => {
+  test('are restored by a new cluster, which waits while its credentials are wrong', async (t) => {
+    withAws(t, KEYS)
+    const configureBuckets = [{ name: 'backups' }]
+    const directory = await temporary(t)
+    const server = new S3rver({ address: '127.0.0.1', port: 0, silent: true, directory, configureBuckets })
+    const { port } = (await server.run()) as AddressInfo
+    atEnd(t, () => server.close())
+    const backup = { s3: { bucket: 'backups', endpoint: `http://127.0.0.1:${port}` } }
+    const cluster = await localCluster(t, ['a'], {
+      plugins: { autopilot: true, backup },
+      pluginTimeoutMs: 60_000,
+    })
+    const first = await cluster.start('a')
+    await first.put('k', 1, LONG_TIMEOUT)
+    await first.close()
+    cluster.wipe('a')
+    process.env['AWS_ACCESS_KEY_ID'] = 'WRONG'
+    const refused = await cluster.start('a')
+    await until('the reason', async () => /Access Key/.test((await refused.status()).waitsFor ?? ''))
+    await refused.close()
+    Object.assign(process.env, KEYS)
+    assert.equal(await (await cluster.start('a')).get('k', LONG_TIMEOUT), 1)
+  })
+
   test('are made, listed, verified, restored and removed', async (t) => {
     withAws(t, KEYS)
     const dir = await temporary(t)

@@ -1,0 +1,60 @@
+// The restore at founding on real nodes: directories, the log, clients and `concord doctor`.
+import assert from 'node:assert/strict'
+import { writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { test } from 'node:test'
+
+import { CONTROL } from '../../../core/store/internal.ts'
+import { connect } from '../../../runtime/index.ts'
+import type { OpenNode } from '../../../runtime/open/embedded-node.ts'
+import { commands } from '../../support/cli/command.ts'
+import { SECRET, localCluster } from '../../support/local-cluster.ts'
+import { atEnd, temporary } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
+
+test('a node that closes as the last voter and returns empty has its data and higher fencing tokens', async (t) => {
+  const backup = { dir: await temporary(t) }
+  const plugins = { autopilot: true, backup, coordination: true, 'event-stream': true }
+  const cluster = await localCluster(t, ['a'], { plugins, timeoutMs: 60_000 })
+  const first = await cluster.start('a')
+  await first.put('k', 1)
+  assert.match(cluster.logOf('a'), /this new cluster starts empty: the place has no backup/)
+  const before = await first.lock('job', ({ token }) => token)
+  await first.close()
+  cluster.wipe('a')
+
+  const second = await cluster.start('a')
+  const client = await connect(join(cluster.dir, 'a'))
+  atEnd(t, () => client.close())
+  const [mirror, value, after] = await Promise.all([
+    second.mirror({ prefix: 'k' }).then((opened) => opened.get('k')),
+    client.get('k', { consistency: 'eventual', timeoutMs: 60_000 }),
+    second.lock('job', ({ token }) => token),
+  ])
+  assert.deepEqual([mirror, value], [1, 1])
+  assert.ok(after > before)
+  assert.match(cluster.logOf('a'), /has restored a backup that is \d+ s old/)
+})
+
+test('backups in the data directory do not count, and the log and doctor say what is at stake', async (t) => {
+  const plugins = { autopilot: true, backup: true }
+  const cluster = await localCluster(t, ['a', 'b'], { plugins })
+  const [a, b] = (await cluster.startAll()) as OpenNode[]
+  await until('the warning', () => /has founded an empty cluster/.test(cluster.logOf('a')))
+  const config = {
+    node: { id: 'a' },
+    cluster: { name: 'test', secret: SECRET, members: cluster.members },
+    plugins,
+  }
+  await writeFile(join(cluster.dir, 'concord.config.json'), JSON.stringify(config))
+  const doctor = async (): Promise<string> =>
+    (await commands(t, cluster.dir)(['--data', join(cluster.dir, 'a'), 'doctor', '-o', 'json'])).stdout
+  assert.match(await doctor(), /a new cluster starts empty/)
+
+  await b![CONTROL].stop({ reason: 'failed', error: new Error('lost') })
+  await until('no leader', async () => (await a!.status()).leader === null)
+  const remedy = /stop all instances.*concord-kv recover/
+  assert.match(await doctor(), remedy)
+  await assert.rejects(a!.put('k', 1, { timeoutMs: 50 }), { code: 'NO_LEADER', message: remedy })
+  await a![CONTROL].stop({ reason: 'failed', error: new Error('lost') })
+})
