@@ -139,7 +139,8 @@ function votesStep(situation: Situation, timing: Timing): Step | undefined {
   const target = [...chosen, ...leavingLeader, ...thirdVoter(chosen, departing, wantedVoters)]
   const promote = target.filter((member) => !isVoter(member))
   const demote = voters.filter((voter) => !target.includes(voter))
-  if (promote.length + demote.length === 0) return leavingLeader.length > 0 ? transferStep(chosen) : undefined
+  if (promote.length + demote.length === 0)
+    return leavingLeader.length > 0 ? transferStep(chosen, leadsMs) : undefined
 
   if (margin(target) < 0) return undefined
   // Nothing forces this change, so it takes a vote only from a leader that knows its members, and leaves only healthy voters.
@@ -205,8 +206,10 @@ const inFullestZone = (members: Members): number =>
   Math.max(0, ...members.map(({ zone }) => countInZone(members, zone)))
 
 /** Leadership goes to the newest voter, so that it moves once in a deploy. */
-function transferStep(stayingVoters: Members): Step | undefined {
-  const successor = stayingVoters.findLast(isHealthy) ?? stayingVoters.findLast(answers)
+function transferStep(stayingVoters: Members, leadsMs: number): Step | undefined {
+  // A voter that this leader has not heard yet may be leaving too, and would hand leadership back at once.
+  const lagging = leadsMs >= LEARNING_MS ? stayingVoters.findLast(answers) : undefined
+  const successor = stayingVoters.findLast(isHealthy) ?? lagging
   return successor && { ...NO_CHANGE, kind: 'transfer', successor, reason: 'the leader is leaving' }
 }
 
