@@ -3,6 +3,7 @@
  * The leader carries them out; other nodes send it theirs. A change is proposed until the membership is as
  * requested, and the caller is answered when that is committed.
  */
+import { withDeadline } from '../../base/time.ts'
 import { ConcordError, type Outcome } from '../../errors.ts'
 import {
   successorWithFasterDisk,
@@ -62,13 +63,17 @@ export class ClusterChanges implements Leader {
   #pending: Pending[] = []
   #handovers: Handover[] = []
   #yieldsFromMs = -Infinity
+  /** Operations of this node's callers that have not ended, here or on another leader. */
+  #operating = 0
+  /** Called when no requested change is left. */
+  #onNonePending: (() => void) | undefined
 
   constructor(node: RaftNode) {
     this.#node = node
   }
 
   get isIdle(): boolean {
-    return this.#pending.length === 0 && this.#handovers.length === 0
+    return this.#pending.length === 0 && this.#handovers.length === 0 && this.#operating === 0
   }
 
   // --------------------------------------------------------------------------------------- by the leader
@@ -78,6 +83,15 @@ export class ClusterChanges implements Leader {
    * as the caller does.
    */
   async operate(operation: AdminRequest, call: AuthorizedCall): Promise<AdminResult> {
+    this.#operating++
+    try {
+      return await this.#operateAtAnyLeader(operation, call)
+    } finally {
+      this.#operating--
+    }
+  }
+
+  async #operateAtAnyLeader(operation: AdminRequest, call: AuthorizedCall): Promise<AdminResult> {
     for (;;) {
       await this.#node.readPoint('strong', 0, call)
       try {
@@ -94,7 +108,8 @@ export class ClusterChanges implements Leader {
     const leader = this.leader()
     if (this.#node.leads || leader === null) return this.operateHere(operation, call)
     const request = encodeCall({ kind: 'operate', operation, rights: call.rights })
-    return decodeAdminResult(await this.#node.ports.network.call(leader, request, call))
+    const answer = await this.#node.ports.network.call(leader, request, call).catch(asMoved('CANNOT_CONNECT'))
+    return Promise.resolve(answer).then(decodeAdminResult).catch(asMoved('STOPPED'))
   }
 
   /** Runs the operation on this node, if it leads. */
@@ -164,6 +179,7 @@ export class ClusterChanges implements Leader {
   advance(): void {
     if (this.#pending.length === 0) return
     this.#pending = this.#pending.filter((pending) => !this.#advanceOne(pending))
+    if (this.#pending.length === 0) this.#onNonePending?.()
   }
 
   /** Proposes the change that the policy requires, if this node leads. A plugin that manages the members fills up the voters itself. */
@@ -239,6 +255,11 @@ export class ClusterChanges implements Leader {
   async yieldLeadership(timeoutMs: number): Promise<void> {
     if (!this.#node.leads || this.membership.voters.length < 2) return
     const deadline = { deadlineMs: this.#node.time().monotonicMs + timeoutMs }
+    if (this.#pending.length > 0) {
+      // The outcome of a change is unknown to a leader that steps down in the middle of it.
+      const changed = new Promise<void>((resolve) => (this.#onNonePending = resolve))
+      await withDeadline(this.#node.ports.clock, timeoutMs / 2, changed, () => undefined)
+    }
     await this.#node.within(this.handOver(), deadline).catch(() => undefined)
   }
 
@@ -288,6 +309,14 @@ export class ClusterChanges implements Leader {
     this.#handovers = []
   }
 }
+
+/** A leader that has closed before it took the operation is treated like one that has handed over. */
+const asMoved =
+  (code: 'CANNOT_CONNECT' | 'STOPPED') =>
+  (error: unknown): never => {
+    if (!ConcordError.is(error) || error.code !== code || error.outcome !== 'not-applied') throw error
+    throw new ConcordError('NOT_LEADER', 'the leader has closed', { cause: error })
+  }
 
 const HANDOVER_PROBLEMS = {
   timedOut: 'the other node did not take over within an election timeout',
