@@ -444,4 +444,12 @@ export interface Closed {
   readonly reason: 'closed' | 'failed'
   /** The error that ended it. */
   readonly error?: Error | undefined
+  /** With a plugin such as `autopilot`: why `close()` could not hand the vote over. Absent if the node had none, or has handed it over. */
+  readonly keptVote?: KeptVote | undefined
 }
+
+/**
+ * `noSuccessor`: it was the only voter, and no member that stays could take the vote. `noQuorum`: it reached no leader. `timedOut`:
+ * no member took the vote in time. `unmanaged`: the leader has no plugin that manages the members.
+ */
+export type KeptVote = 'noSuccessor' | 'noQuorum' | 'timedOut' | 'unmanaged'

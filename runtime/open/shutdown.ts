@@ -1,5 +1,5 @@
 /** The end of a node, by `close` or by a failure: the order in which its parts stop, and how long each may take. */
-import type { Closed } from '../../core/api/types.ts'
+import type { Closed, KeptVote } from '../../core/api/types.ts'
 import { ConcordError, messageOf } from '../../core/errors.ts'
 import type { MethodRunner } from '../../core/host/client-methods.ts'
 import type { PluginHost } from '../../core/host/host.ts'
@@ -8,13 +8,16 @@ import type { FirstState } from '../../core/host/restore/first-state.ts'
 import type { ManagedLog } from '../../core/node/replicated-log.ts'
 import { stoppedError } from '../../core/node/state-errors.ts'
 import type { Clock, Failure, Timer } from '../../core/ports.ts'
+import type { ResolvedConfig } from '../config/index.ts'
 import type { Sessions } from '../server/sessions.ts'
 import type { Endpoint } from '../server/socket-server.ts'
+import { Departure } from './departure.ts'
 import type { NodeLog } from './node-log.ts'
 import type { Peers } from './node-peers.ts'
 import type { NodeStorage } from './node-storage.ts'
 
 export interface ShutdownParts {
+  readonly config: ResolvedConfig
   readonly clock: Clock
   readonly host: PluginHost
   readonly methods: MethodRunner
@@ -36,15 +39,19 @@ export class Shutdown {
   endpoint: Endpoint | undefined
   /** The failure that ended this run. */
   failure: Failure | undefined
+  readonly departure: Departure
   readonly #parts: ShutdownParts
   readonly #closed = Promise.withResolvers<Closed>()
   #closing: Promise<void> | undefined
   #stopping: Promise<void> | undefined
   #lastError: Error | undefined
+  /** The node is shared, and another process runs it next: it stays in its cluster. */
+  #isPassedOn = false
   #handleMethods: MethodRunner | undefined
 
   constructor(parts: ShutdownParts) {
     this.#parts = parts
+    this.departure = new Departure({ ...parts, log: parts.nodeLog.log })
   }
 
   get closed(): Promise<Closed> {
@@ -72,11 +79,19 @@ export class Shutdown {
   close(handleMethods?: MethodRunner): Promise<void> {
     this.#handleMethods ??= handleMethods
     if (this.#closing !== undefined) return this.#closing
-    const stop = (): Promise<void> => this.stop({ reason: 'closed' })
-    // Before the node refuses calls: an operation of a plugin may consist of several.
-    const dismiss = (): Promise<void> => this.sessions?.dismissStandbys()?.then(stop) ?? stop()
+    const dismiss = (keptVote?: KeptVote): Promise<void> => {
+      const stop = (): Promise<void> =>
+        this.stop({ reason: 'closed', ...(keptVote !== undefined && { keptVote }) })
+      // Before the node refuses calls: an operation of a plugin may consist of several.
+      return this.sessions?.dismissStandbys()?.then(stop) ?? stop()
+    }
+    const leave = (): Promise<void> => {
+      this.#isPassedOn = this.sessions?.hasSuccessor === true
+      const leaving = this.#isPassedOn ? undefined : this.departure.beforeClose()
+      return leaving?.then(dismiss) ?? dismiss()
+    }
     const cleanups = [handleMethods?.close(), this.#parts.methods.close()].filter((one) => one !== undefined)
-    return (this.#closing = cleanups.length === 0 ? dismiss() : Promise.all(cleanups).then(dismiss))
+    return (this.#closing = cleanups.length === 0 ? leave() : Promise.all(cleanups).then(leave))
   }
 
   /**
@@ -122,7 +137,7 @@ export class Shutdown {
     await replicatedLog.yieldLeadership(leftMs / 2).catch(report)
     await replicatedLog.drain(leftMs).catch(report)
     // It still leads only if it has found no successor.
-    if (why.error === undefined && replicatedLog.status().role === 'leader')
+    if (why.error === undefined && !this.#isPassedOn && replicatedLog.status().role === 'leader')
       await this.#parts.firstState?.saveLast()
     operations.close(stopped, 'all')
     host.hooks.stopped.call(why)

@@ -138,6 +138,13 @@ export class Sessions {
     for (const session of this.#sessions) session.announceRestart(cause)
   }
 
+  /** A process that shares the node would take over if it closed now. */
+  get hasSuccessor(): boolean {
+    return (
+      this.#succession.isClaimed || [...this.#sessions].some(({ standby }) => standby?.sinceMs !== undefined)
+    )
+  }
+
   /**
    * Tells the processes that share the node that it closes, and which of them takes over.
    *

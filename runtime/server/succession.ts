@@ -29,6 +29,10 @@ export class Succession {
     this.#options = options
   }
 
+  get isClaimed(): boolean {
+    return this.#claimant !== undefined
+  }
+
   /** Undefined if the node closes, possibly because of this candidacy. */
   admit(session: Standby, candidacy: Candidacy): NodeProfile | undefined {
     if (this.#isClosing) return undefined

@@ -358,8 +358,15 @@ export class SharedHandle extends SharedStore implements Shared {
   async #close(): Promise<void> {
     this.#stopListening()
     this.#listeners.clear()
-    await this.#usage.parts.release(this.#usage.finish())
-    this.#closed.resolve({ reason: 'closed' })
+    const { access, release } = this.#usage.parts
+    let ofNode: Closed | undefined
+    const follow = ({ closed }: OwnedNode): void => void closed.then((why) => (ofNode = why))
+    if (access.owned !== undefined) follow(access.owned)
+    const stopFollowing = access.onOwner(follow)
+    await release(this.#usage.finish())
+    stopFollowing()
+    const keptVote = ofNode?.keptVote
+    this.#closed.resolve({ reason: 'closed', ...(keptVote !== undefined && { keptVote }) })
   }
 
   [Symbol.asyncDispose](): Promise<void> {

@@ -1,6 +1,6 @@
 /** One process among those that share a node: its connection to the node, and its candidacy for running it. */
 import { isDeepStrictEqual } from 'node:util'
-import { sleep } from '../../core/base/time.ts'
+import { sleep, withDeadline } from '../../core/base/time.ts'
 import { ConcordError } from '../../core/errors.ts'
 import type { Timer } from '../../core/ports.ts'
 import { EndpointClient, type Standby } from '../client/client.ts'
@@ -8,6 +8,7 @@ import { LOST, sendWithFailover } from '../client/failover.ts'
 import { type ConfigDigests, differences, digestsOf } from '../config/digests.ts'
 import type { ResolvedConfig } from '../config/index.ts'
 import { preloadPackages } from '../config/packages/unmet.ts'
+import { leaveMsOf } from '../open/departure.ts'
 import type { OpenNode } from '../open/embedded-node.ts'
 import { type NodeLog, createLog } from '../open/node-log.ts'
 import type { Candidacy, HelloToStandby, NodeProfile, PluginVersions } from '../protocol/standby.ts'
@@ -53,6 +54,8 @@ export class Participant implements NodeAccess {
   /** The node of this process that the client was last connected to. */
   #announced: OpenNode | undefined
   #fitTimer: Timer | undefined
+  /** It no longer offers to take over, but still does if the node has already closed in reliance on it. */
+  #isResigning = false
   /** Why this process could not take over, as it was logged last. */
   #unfit: string | undefined
 
@@ -218,6 +221,7 @@ export class Participant implements NodeAccess {
   #candidacy(): Candidacy {
     if (this.#options.isClientOnly === true) return {}
     const { isCandidate, mayClaim } = this.#ownership
+    if (this.#isResigning) return { plugins: this.#plugins }
     return { ...(isCandidate && { sinceMs: this.#sinceMs }), plugins: this.#plugins, claimsNode: mayClaim }
   }
 
@@ -269,14 +273,24 @@ export class Participant implements NodeAccess {
     return () => void this.#ownerListeners.delete(listener)
   }
 
-  /** From now on this process does not take over. */
+  /**
+   * From now on this process does not take over. Where a plugin manages the members, the last owner hands the vote over, and an
+   * owner must know that it is the last: then this takes effect in `close`, when the owner has been told.
+   */
   withdraw(): void {
-    this.#ownership.withdraw()
+    const isManaged = this.#config.membershipPlugin !== undefined && this.hello !== undefined
+    this.#isResigning = isManaged && this.#ownership.isCandidate
+    if (!this.#isResigning) this.#ownership.withdraw()
   }
 
   /** Disconnects, and closes the node if this process runs it. */
   async close(): Promise<void> {
     this.withdraw()
+    if (this.#isResigning) {
+      const told = this.#sendCandidacy().catch(() => undefined)
+      await withDeadline(this.#options.clock, leaveMsOf(this.#config), told, () => undefined)
+      this.#ownership.withdraw()
+    }
     this.#options.clock.cancel(this.#fitTimer)
     await this.client.close()
     await this.#ownership.close()

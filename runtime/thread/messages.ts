@@ -42,6 +42,7 @@ export type FromThread =
 
 interface SentClosed {
   readonly reason: Closed['reason']
+  readonly keptVote: Closed['keptVote']
   readonly error: SentError | undefined
 }
 
@@ -61,17 +62,19 @@ const MAX_CAUSES = 8
 
 export const encodeClosed = ({
   reason,
+  keptVote,
   error,
-}: {
-  reason: Closed['reason']
-  error?: unknown
-}): SentClosed => ({
+}: Omit<Closed, 'error'> & { error?: unknown }): SentClosed => ({
   reason,
+  keptVote,
   error: error === undefined ? undefined : encodeError(error),
 })
 
-export const decodeClosed = ({ reason, error }: SentClosed): Closed =>
-  error === undefined ? { reason } : { reason, error: decodeError(error) }
+export const decodeClosed = ({ reason, keptVote, error }: SentClosed): Closed => ({
+  reason,
+  ...(keptVote !== undefined && { keptVote }),
+  ...(error !== undefined && { error: decodeError(error) }),
+})
 
 export function encodeError(error: unknown, causesLeft = MAX_CAUSES): SentError {
   const { name, stack, code, cause } = Object(error) as Record<string, unknown>

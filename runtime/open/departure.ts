@@ -1,0 +1,181 @@
+/**
+ * A node leaves a cluster whose members a plugin manages, by `close()` or `cluster.leave()`. The plugin on the leader moves the
+ * vote and the leadership. This file decides for how long waiting for that is useful, and reports a vote that has stayed.
+ */
+import type { KeptVote } from '../../core/api/types.ts'
+import { withDeadline } from '../../core/base/time.ts'
+import { ConcordError } from '../../core/errors.ts'
+import type { Log } from '../../core/host/context-types.ts'
+import type { ManagedMember, MembershipView } from '../../core/api/membership-types.ts'
+import type { ManagedMembership } from '../../core/node/managed-membership.ts'
+import type { CallDeadline, ManagedLog } from '../../core/node/replicated-log.ts'
+import type { Clock } from '../../core/ports.ts'
+import { type ResolvedConfig, postgresIn } from '../config/index.ts'
+
+/** For a plugin without the option `leaveMs`. */
+const LEAVE_MS = 20_000
+const CHECK_MS = 50
+/** A node without a leader waits at least this long: it may have just started. A learner waits no longer. */
+const FIRST_CONTACT_MS = 1000
+/** A voter gives up after so many election timeouts without a leader. */
+const ELECTIONS = 5
+/** A member that has been silent for this long is not awaited as a successor. */
+const IN_SIGHT_MS = 3000
+/** The last voter gives members that close with it this long to finish their calls, unless they fall silent earlier. */
+const OTHERS_MS = 2000
+const OTHERS_SILENT_MS = 300
+
+const REASONS: Readonly<Record<KeptVote, string>> = {
+  noSuccessor: 'it is the only voter, and no member that stays can take its vote',
+  noQuorum: 'it reaches no leader, and the vote can move only while a majority of the voters runs',
+  timedOut: 'no other member has taken its vote in time',
+  unmanaged: 'its leader has no plugin that manages the members',
+}
+
+const LAST_COPY =
+  'The cluster stops with this node, and its data is lost unless the node returns with its disk, or a backup is restored'
+const VOTE_IS_MISSED =
+  'Its vote is missing until the node returns with its disk, or a majority of the voters replaces it. Without that majority the cluster accepts no writes'
+
+/** How long `close()` waits for the vote to move, in ms. */
+export function leaveMsOf({ membershipPlugin, plugins }: ResolvedConfig): number {
+  const options = membershipPlugin === undefined ? undefined : plugins[membershipPlugin]
+  const leaveMs: unknown = options ? options['leaveMs'] : undefined
+  return typeof leaveMs === 'number' && leaveMs >= 0 ? leaveMs : LEAVE_MS
+}
+
+export interface DepartureParts {
+  readonly config: ResolvedConfig
+  readonly clock: Clock
+  readonly log: Log
+  readonly replicatedLog: Pick<ManagedLog, 'managed' | 'contactMs' | 'status' | 'isStopped'>
+}
+
+export class Departure {
+  readonly #parts: DepartureParts
+  /** Calls of `leave` that wait. */
+  #waiting = 0
+  /** The node has left, or closes: a call of `leave` that fails does not make it a normal member again. */
+  #isFinal = false
+
+  constructor(parts: DepartureParts) {
+    this.#parts = parts
+  }
+
+  /** See `Cluster.leave`. */
+  async leave(deadline: CallDeadline): Promise<void> {
+    const { config, replicatedLog } = this.#parts
+    const { managed } = replicatedLog
+    // A process on PostgreSQL has neither a vote nor leadership.
+    if (postgresIn(config) !== undefined) return
+    if (managed === undefined) {
+      const why =
+        config.cluster === undefined
+          ? 'it is a single node, and no other one has its data'
+          : 'no plugin manages the members of its cluster. Turn on plugins.autopilot, or demote or remove the member'
+      throw refused('unmanaged', why)
+    }
+    this.#waiting++
+    try {
+      const kept = await this.#handOver(managed, deadline)
+      if (kept !== undefined) throw refused(kept, REASONS[kept])
+      this.#isFinal = true
+    } finally {
+      if (--this.#waiting === 0 && !this.#isFinal) managed.stay()
+    }
+  }
+
+  /**
+   * Hands the vote over before the node closes. Resolves with the reason if the node has kept it; never rejects. Undefined if no
+   * plugin manages the members.
+   */
+  beforeClose(): Promise<KeptVote | undefined> | undefined {
+    const { managed, isStopped } = this.#parts.replicatedLog
+    if (managed === undefined || isStopped) return undefined
+    this.#isFinal = true
+    return this.#beforeClose(managed)
+  }
+
+  async #beforeClose(managed: ManagedMembership): Promise<KeptVote | undefined> {
+    const { config, clock, log } = this.#parts
+    const startedMs = clock.monotonicMs()
+    const deadlineMs = startedMs + leaveMsOf(config)
+    // It rejects only if the node fails meanwhile, which is reported.
+    const kept = await this.#handOver(managed, { deadlineMs }, true).catch(() => null)
+    const { members } = managed.view()
+    const waitedMs = Math.round(clock.monotonicMs() - startedMs)
+    if (kept === undefined && members.length > 0) log.info({ waitedMs }, 'this node has left its cluster')
+    if (kept === undefined || kept === null || !votes(members)) return undefined
+    const voters = members.filter(({ role }) => role === 'voter').map(({ name }) => name)
+    const text = `this node closes with its vote: ${REASONS[kept]}. ${voters.length === 1 ? LAST_COPY : VOTE_IS_MISSED}`
+    // Under a leader without the plugin, votes are the operator's business, as in any cluster without it.
+    log[kept === 'unmanaged' ? 'warn' : 'error']({ reason: kept, voters, waitedMs }, text)
+    return kept
+  }
+
+  /** Undefined: the node may go. Its timers keep the process alive. @throws `STOPPED`, `AbortError` */
+  async #handOver(
+    managed: ManagedMembership,
+    { deadlineMs, signal }: CallDeadline,
+    closes = false,
+  ): Promise<KeptVote | undefined> {
+    const { clock } = this.#parts
+    const startedMs = clock.monotonicMs()
+    const giveUp = new AbortController()
+    const signals = signal === undefined ? giveUp.signal : AbortSignal.any([signal, giveUp.signal])
+    const leaving = managed.leave({ deadlineMs, signal: signals })
+    leaving.catch(() => undefined)
+    let aloneSinceMs: number | undefined
+    try {
+      // A node that has not joined yet is announced as leaving when it does, and so never gets a vote.
+      if (managed.view().members.length === 0) return undefined
+      for (;;) {
+        const outcome = await withDeadline(clock, CHECK_MS, leaving, () => undefined)
+        if (outcome !== undefined) return outcome === 'released' ? undefined : outcome
+        const view = managed.view()
+        const nowMs = clock.monotonicMs()
+        if (nowMs - startedMs >= FIRST_CONTACT_MS && this.#isCutOff(view)) return 'noQuorum'
+        aloneSinceMs = hasNoSuccessor(view) ? (aloneSinceMs ?? nowMs) : undefined
+        if (aloneSinceMs === undefined) continue
+        const areOthersClosing = view.members.some(
+          (one) => one.isLeaving && !one.isSelf && one.silentMs < OTHERS_SILENT_MS,
+        )
+        if (!closes || !areOthersClosing || nowMs - aloneSinceMs >= OTHERS_MS) return 'noSuccessor'
+      }
+    } catch (error) {
+      if (!ConcordError.is(error) || error.code !== 'TIMEOUT') throw error
+      if (this.#parts.replicatedLog.status().leader === null) return 'noQuorum'
+      return hasNoSuccessor(managed.view()) ? 'noSuccessor' : 'timedOut'
+    } finally {
+      giveUp.abort()
+    }
+  }
+
+  #isCutOff({ members }: MembershipView): boolean {
+    const { config, replicatedLog } = this.#parts
+    const contactMs = replicatedLog.contactMs()
+    if (!votes(members)) return contactMs >= FIRST_CONTACT_MS
+    return replicatedLog.status().leader === null && contactMs >= ELECTIONS * config.raft.electionTimeoutMs
+  }
+}
+
+const votes = (members: readonly ManagedMember[]): boolean =>
+  members.some(({ isSelf, role }) => isSelf && role === 'voter')
+
+const staysInSight = ({ isSelf, isLeaving, silentMs }: ManagedMember): boolean =>
+  !isSelf && !isLeaving && silentMs < IN_SIGHT_MS
+
+/** This node is the only voter, and no other member could become one. */
+const hasNoSuccessor = ({ isLeader, isSettled, members }: MembershipView): boolean =>
+  isLeader &&
+  isSettled &&
+  members.every(
+    (one) =>
+      one.isSelf || (one.role === 'learner' && (!staysInSight(one) || one.operatorChoice === 'learner')),
+  )
+
+const refused = (reason: KeptVote, why: string): ConcordError =>
+  new ConcordError('CHANGE_REFUSED', `this node cannot leave: ${why}`, {
+    details: { reason },
+    retryable: reason !== 'unmanaged',
+  })

@@ -1,0 +1,105 @@
+// `close()` and `cluster.leave()` in a cluster whose members the autopilot manages.
+import assert from 'node:assert/strict'
+import { type TestContext, suite, test } from 'node:test'
+import { pino } from 'pino'
+
+import { type TestCluster, testCluster } from '../../../runtime/testing/index.ts'
+import { rolesOf } from '../../support/local-cluster.ts'
+
+/** `errors` has the messages that the nodes log at the level `error`. */
+async function managed(t: TestContext, nodes: number, autopilot: true | { leaveMs: number } = true) {
+  const errors: string[] = []
+  const write = (line: string): void => void errors.push((JSON.parse(line) as { msg: string }).msg)
+  const log = { logger: pino({ level: 'error' }, { write }) }
+  const cluster = await testCluster({ nodes, discovery: true, config: { plugins: { autopilot }, log } })
+  t.after(() => cluster.close())
+  await ready(cluster)
+  await (await cluster.leader()).db.put('kept', 1)
+  return { cluster, errors }
+}
+
+const ready = (cluster: TestCluster): Promise<unknown> =>
+  Promise.all(cluster.nodes.map(({ db }) => db.ready({ timeoutMs: 60_000 })))
+
+/** Closes the nodes at the same time. Resolves with the `keptVote` of each, and the simulated time that it took. */
+async function stop(cluster: TestCluster, ...names: string[]) {
+  const closed = Promise.all(names.map((name) => cluster.node(name).db.closed))
+  const startedMs = cluster.now
+  await Promise.all(names.map((name) => cluster.stop(name)))
+  return { kept: (await closed).map(({ keptVote }) => keptVote), tookMs: cluster.now - startedMs }
+}
+
+suite('close', () => {
+  test('all old instances stop at once, and the new ones have the votes', async (t) => {
+    const { cluster, errors } = await managed(t, 3)
+    for (const name of ['n4', 'n5', 'n6']) await cluster.start(name)
+    await ready(cluster)
+    const { db } = cluster.node('n4')
+    let isStopped = false
+    const counted = (async () => {
+      let count = 0
+      for (; ; count++) {
+        if (isStopped) return count
+        await db.increment('count')
+      }
+    })()
+    const stopped = stop(cluster, 'n1', 'n2', 'n3').finally(() => (isStopped = true))
+    const [{ kept }, count] = await Promise.all([stopped, counted])
+    assert.deepEqual(kept, [undefined, undefined, undefined])
+    assert.deepEqual((await rolesOf(db))['voters'], ['n4', 'n5', 'n6'])
+    assert.deepEqual([await db.get('kept'), await db.get('count'), errors], [1, count, []])
+  })
+
+  test('six instances scale to one, which then says what is at stake', async (t) => {
+    const { cluster, errors } = await managed(t, 6)
+    const { name: leader } = await cluster.leader()
+    const last = cluster.nodes.findLast(({ name }) => name !== leader)!
+    const others = cluster.nodes.map(({ name }) => name).filter((name) => name !== last.name)
+    assert.deepEqual(new Set((await stop(cluster, ...others)).kept), new Set([undefined]))
+    await last.db.put('kept', 2)
+    assert.equal(errors.length, 0)
+    const { kept, tookMs } = await stop(cluster, last.name)
+    assert.deepEqual(kept, ['noSuccessor'])
+    assert.ok(tookMs < 5000, `it took ${tookMs} ms`)
+    assert.match(errors.join(), /closes with its vote.*its data is lost unless/)
+  })
+
+  test('when all instances stop, one keeps the vote, and all return with their disks', async (t) => {
+    const { cluster } = await managed(t, 3)
+    const { kept, tookMs } = await stop(cluster, 'n1', 'n2', 'n3')
+    assert.deepEqual(kept.filter(Boolean), ['noSuccessor'])
+    assert.ok(tookMs < 5000, `it took ${tookMs} ms`)
+    for (const name of ['n1', 'n2', 'n3']) await cluster.start(name)
+    await ready(cluster)
+    assert.equal(await cluster.node('n2').db.get('kept'), 1)
+  })
+
+  for (const role of ['leader', 'follower']) {
+    test(`a ${role} without a quorum gives up before leaveMs, and says so`, async (t) => {
+      const { cluster, errors } = await managed(t, 3)
+      const { name: leader } = await cluster.leader()
+      const left = cluster.nodes.find(({ name }) => (name === leader) === (role === 'leader'))!.name
+      for (const { name } of cluster.nodes) if (name !== left) cluster.crash(name)
+      const { kept, tookMs } = await stop(cluster, left)
+      assert.deepEqual(kept, ['noQuorum'])
+      assert.ok(tookMs < 10_000, `it took ${tookMs} ms`)
+      assert.match(errors.join(), /closes with its vote: it reaches no leader/)
+    })
+  }
+
+  test('waits for a silent successor only for leaveMs', async (t) => {
+    const { cluster } = await managed(t, 1, { leaveMs: 500 })
+    await (await cluster.start('n2')).db.ready({ timeoutMs: 60_000 })
+    await cluster.until(async () => (await rolesOf(cluster.node('n1').db))['voters']!.length === 2)
+    cluster.pause('n2')
+    assert.deepEqual((await stop(cluster, 'n1')).kept, ['timedOut'])
+  })
+
+  test('a node that has not joined closes at once', async (t) => {
+    const cluster = await testCluster({ nodes: 0, discovery: true, config: { plugins: { autopilot: true } } })
+    t.after(() => cluster.close())
+    await cluster.start('n1')
+    const { kept, tookMs } = await stop(cluster, 'n1')
+    assert.deepEqual([kept, tookMs < 500], [[undefined], true])
+  })
+})
