@@ -29,6 +29,7 @@ export class CatchUpLog implements ReplicatedLog {
   readonly #held = new Set<(error?: Error) => void>()
   #heldBytes = 0
   #hasCaughtUp: boolean
+  #holdsEventualReads = false
 
   /**
    * @param maxBytes of the writes that wait.
@@ -45,6 +46,11 @@ export class CatchUpLog implements ReplicatedLog {
     this.#log = log
     this.#maxBytes = maxBytes
     this.#refusal = refusal
+  }
+
+  /** For a node that rejoins: its callers have seen the data, and must not see the empty store with which it begins. */
+  holdEventualReads(): void {
+    this.#holdsEventualReads = true
   }
 
   /** Proposes all writes that wait at once: otherwise a new write could pass those whose own read is still pending. */
@@ -104,10 +110,15 @@ export class CatchUpLog implements ReplicatedLog {
   }
 
   canReadNow(consistency: Consistency): boolean {
-    return (this.#hasCaughtUp || consistency === 'eventual') && this.#log.canReadNow(consistency)
+    return (
+      (this.#hasCaughtUp || (consistency === 'eventual' && !this.#holdsEventualReads)) &&
+      this.#log.canReadNow(consistency)
+    )
   }
 
   async readPoint(consistency: Consistency, minRevision: number, deadline: CallDeadline): Promise<ReadPoint> {
+    if (consistency === 'eventual' && this.#holdsEventualReads && !this.#hasCaughtUp)
+      return this.readPoint('leader', minRevision, deadline)
     const point = await this.#log.readPoint(consistency, minRevision, deadline)
     if (consistency !== 'eventual' && !this.#hasCaughtUp) this.caughtUp()
     const refusal = this.#refusal()

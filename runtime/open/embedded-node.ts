@@ -57,8 +57,9 @@ export interface ConcordEvents extends Omit<NodeEvents, 'started'> {
   /** A leader is known, and this node has caught up with what was committed when it started. */
   ready: { readonly revision: number }
   /**
-   * The node has failed, and starts again behind this `db`. Locks and watches end; calls wait for the next node within their
-   * deadlines, and then reject with `NOT_READY`. `reason` is `history-lost`: PostgreSQL has lost writes, which `error` describes.
+   * The node has failed, and starts again behind this `db`. Locks end; calls wait for the next node within their
+   * deadlines, and then reject with `NOT_READY`. `reason` is `history-lost`: PostgreSQL has lost writes, which `error` describes,
+   * and watches end. Or it is `removed`: the cluster has removed this node while it was away, and watches continue.
    */
   restart: { readonly reason: string; readonly error: Error }
 }
@@ -146,6 +147,8 @@ export interface NodeControl {
   /** For the options of calls. */
   readonly rules: CallRules
   readonly telemetry: Telemetry
+  /** Whether the operation of a plugin is a stream that can continue after a revision. */
+  isResumable(operation: string): boolean
   /** Like `close`, and closes the methods of a handle together with the node's own. */
   closeWith(methods: MethodRunner | undefined): Promise<void>
   /** Adds the sessions of clients, which close with the node. */
@@ -200,6 +203,8 @@ export class OpenNode extends Kv implements Concord {
     const catchUpLog =
       (firstState && new FirstStateLog(firstState, replicatedLog, queueBytes, unguarded)) ??
       (mayLackPlugin ? new CatchUpLog(replicatedLog, queueBytes, unguarded, isOnPostgres) : undefined)
+    if (storage.identity.formerClusterId !== undefined && storage.identity.clusterId === '')
+      catchUpLog?.holdEventualReads()
     const shared = {
       log: catchUpLog ?? replicatedLog,
       clock: parts.clock,
@@ -321,6 +326,7 @@ export class OpenNode extends Kv implements Concord {
       get telemetry() {
         return node.#parts.telemetry
       },
+      isResumable: (name) => node.#parts.host.operations.get(name)?.operation.resumable === true,
       closeWith: (methods) => node.#shutdown.close(methods),
       attach: (sessions) => node.#shutdown.attach(sessions),
       attachSocket: (endpoint) => node.#shutdown.attachSocket(endpoint),

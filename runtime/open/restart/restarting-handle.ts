@@ -43,11 +43,13 @@ import type { StoreOperation } from '../../../core/store/operation.ts'
 import type { ReadHooks } from '../../../core/store/read-hooks-of.ts'
 import { ViewEntries } from '../../../core/store/scan/view-revision.ts'
 import { type PluginMethod, StoreMethods } from '../../../core/store/store-methods.ts'
+import type { StreamInput } from '../../client/stream-position.ts'
 import type { ResolvedConfig } from '../../config/index.ts'
 import { restartReasons } from '../../config/storage.ts'
 import type { StartAct } from '../accept-loss.ts'
 import type { Concord, ConcordEvents, NodeControl, OpenNode } from '../embedded-node.ts'
 import { type OpenPorts, openResolved } from '../open.ts'
+import { continuedStream } from './continued-stream.ts'
 import { Restarter } from './restarter.ts'
 import { WaitingCalls } from './waiting-calls.ts'
 
@@ -231,8 +233,21 @@ class RestartingStore extends StoreMethods {
     })
   }
 
-  /** A stream ends with its node, and with that node's reason: it must not continue in another history. */
+  /** A stream ends with its node, and with that node's reason: it must not continue in another history. A rejoin keeps the history. */
   override [INVOKE_PLUGIN](name: string, method: PluginMethod, given: unknown): unknown {
+    const result = this.#invokePlugin(name, method, given)
+    if (!method.isStream || this.#restarter.config.membershipPlugin === undefined) return result
+    const control = this.#restarter.node[CONTROL]
+    if (!control.isResumable(name)) return result
+    return continuedStream({
+      first: result as OperationStream,
+      input: Object(copyOptions(given)) as StreamInput,
+      calledAt: this.#mustWait ? undefined : control.appliedRevision,
+      open: (input) => this.#invokePlugin(name, method, input) as OperationStream,
+    })
+  }
+
+  #invokePlugin(name: string, method: PluginMethod, given: unknown): unknown {
     if (this.#mustWait) {
       const input = copyOptions(given)
       return method.isStream ? this.#streamLater(name, method, input) : this.#resultLater(name, method, input)

@@ -64,6 +64,34 @@ for (const [fault, storage] of [
   })
 }
 
+test('after a rejoin a watch has each change once, a mirror is current, and a lock has ended', async (t) => {
+  const { cluster, stays, db, name, removed } = await sceneOf(t)
+  const watch = db.watch({ prefix: 'k/' })
+  const unread = db.watch({ prefix: 'k/' })
+  const mirror = await db.mirror({ prefix: 'k/' })
+  const lock = await db.lock('job', { ttl: 600 })
+  const take = async (batches: typeof watch, count: number): Promise<string[]> => {
+    const keys: string[] = []
+    while (keys.length < count) keys.push(...(await batches.next()).value!.changes.map(({ key }) => key))
+    return keys
+  }
+  await stays.put('k/1', 1)
+  assert.deepEqual(await take(watch, 1), ['k/1'])
+  const restart = nextRestart(db)
+  cluster.partition([name])
+  await removed()
+  await stays.put('k/2', 2)
+  const reading = take(watch, 2)
+  cluster.heal()
+  await cluster.settle(restart)
+  await db.put('k/3', 3, PATIENT)
+
+  assert.deepEqual(await reading, ['k/2', 'k/3'])
+  assert.deepEqual(await take(unread, 3), ['k/1', 'k/2', 'k/3'])
+  await cluster.until(() => mirror.size === 3)
+  assert.equal(lock.signal.aborted, true)
+})
+
 test('a node that starts on the directory of a removed member rejoins', async (t) => {
   const { cluster, name, id, removed } = await sceneOf(t)
   cluster.crash(name, { power: true })

@@ -1,0 +1,53 @@
+/** A resumable stream, such as a watch, that continues at the next node when its own joins the cluster again. */
+import type { Revision } from '../../../core/api/types.ts'
+import { ConcordError } from '../../../core/errors.ts'
+import { OperationStream } from '../../../core/host/operations/operation-stream.ts'
+import { isRejoining } from '../../../core/node/state-errors.ts'
+import { type ResumableRecord, type StreamInput, StreamPosition } from '../../client/stream-position.ts'
+
+export interface ContinuedParts {
+  /** The stream at the current node, and the input that opened it. */
+  readonly first: OperationStream
+  readonly input: StreamInput
+  /** Where it begins, unless it says otherwise. */
+  readonly calledAt: Revision | undefined
+  /** Opens the stream at the next node. It ends with `NOT_READY` if that is not there within the call's deadline. */
+  readonly open: (input: StreamInput) => OperationStream
+}
+
+export function continuedStream({ first, input, calledAt, open }: ContinuedParts): OperationStream {
+  const position = new StreamPosition(input)
+  let current = first
+  let isOver = false
+  /** No record has arrived since the stream was opened again. */
+  let isResuming = false
+
+  const reopen = (error: unknown): void => {
+    const isLate = isResuming && ConcordError.is(error) && error.retryable
+    if (isOver || !(isLate || isRejoining(error))) throw error
+    position.begin(first.calledAt ?? calledAt)
+    isResuming = true
+    current = open({ ...position.input(false), heartbeatMs: position.heartbeatMs })
+  }
+
+  const next = async (): Promise<IteratorResult<unknown>> => {
+    for (;;) {
+      const result = await current.next().catch(reopen)
+      if (result === undefined) continue
+      if (result.done === true) return result
+      const isNews = position.take(result.value as ResumableRecord) !== undefined
+      // The first record may only repeat where the stream was resumed.
+      const isRepeated = isResuming && !isNews
+      isResuming = false
+      if (!isRepeated) return result
+    }
+  }
+
+  return new OperationStream(
+    async () => ({ source: async () => ({ [Symbol.asyncIterator]: () => ({ next }) }) }),
+    () => {
+      isOver = true
+      void current.return()
+    },
+  )
+}
