@@ -68,8 +68,10 @@ export class ReplicationTimes {
     }
     const atMs = this.#nowMs()
     for (const { index, term } of ids) this.#appended.push({ index, term, atMs })
-    if (this.#appended.length > 2 * MAX_UNREPLICATED)
-      this.#appended.splice(0, this.#appended.length - MAX_UNREPLICATED)
+    if (this.#appended.length <= 2 * MAX_UNREPLICATED) return
+    this.#appended.splice(0, this.#appended.length - MAX_UNREPLICATED)
+    // Such a follower counts like one that has not responded. It may have been removed.
+    for (const [id, index] of this.#reached) if (index < this.#appended[0]!.index) this.#reached.delete(id)
   }
 
   /** Notes how far the log of a follower is, if the message is a response to this leader. */

@@ -3,7 +3,7 @@
  * seen to its own keys. These records do not affect permissions.
  */
 import type { Context, Key, PluginSpace } from '../../core/plugin.ts'
-import { put } from './changes.ts'
+import { put, remove } from './changes.ts'
 import { TOKENS, USED } from './records.ts'
 import type { Retries } from './retries.ts'
 
@@ -18,6 +18,8 @@ const NOTE_MS = 60_000 - WRITE_MS
 const MAX_NOTED = 10_000
 /** Time after which a recorded use expires, in seconds. */
 const KEPT_SECONDS = 90 * 24 * 3600
+/** Most nodes that have a record of one token: only the latest use counts, and each deploy may bring new names. */
+const MAX_NODES = 16
 
 export class TokenUse {
   readonly #ctx: Context
@@ -69,9 +71,12 @@ export class TokenUse {
     const token = await space.getEntry(TOKENS + id)
     if (token === undefined) return
     const ttl = Math.min(token.ttl ?? Infinity, KEPT_SECONDS)
+    const key = `${USED}${id}/${node}`
+    const others = [...space.local.scan<number>({ prefix: `${USED}${id}/` })].filter((use) => use.key !== key)
+    const oldest = others.sort((a, b) => b.value - a.value).slice(MAX_NODES - 1, 2 * MAX_NODES)
     await space.txn({
       compare: [{ key: token.key, revision: token.revision }],
-      success: [put(`${USED}${id}/${node}`, atMs, ttl)],
+      success: [put(key, atMs, ttl), ...oldest.map((use) => remove(use.key))],
     })
   }
 }

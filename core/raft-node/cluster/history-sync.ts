@@ -55,6 +55,7 @@ export class HistorySync {
     const { history, self, run, committedOn } = this.#parts
     const committed = committedOn()
     for (const [id, entry] of committed) history.had(id, entry, id === self ? run : undefined)
+    for (const id of this.#sent.keys()) if (history.runOf(id) === undefined) this.#sent.delete(id)
     if (history.version === 0) return
     for (const id of history.connected) if (this.#isDue(id, committed.size > 0)) this.#send(id)
   }

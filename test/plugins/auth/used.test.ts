@@ -57,3 +57,22 @@ test('the recorded use of a token is deleted with the token', async () => {
   assert.deepEqual([...(await t.settle(lastUses(space))).keys()], ['lasting'])
   await t.close()
 })
+
+test('only the latest uses of a token are kept, however many names its nodes have had', async () => {
+  let ctx!: Context
+  let use!: TokenUse
+  const setup = (given: Context): void => {
+    ctx = given
+    use = new TokenUse(given, new Retries(given))
+    given.onReady(() => use.begin())
+  }
+  const host = definePlugin({ name: 'host', version: '1.0.0', apiVersion: 1, setup })
+  await using t = await testCluster({ nodes: 1, config: { use: [host], plugins: { host: true } as object } })
+  const { space } = ctx
+  await t.settle(space.put('token/app', {}))
+  for (let atMs = 10; atMs < 40; atMs++) await t.settle(space.put(`used/app/gone-${atMs}`, atMs))
+  use.note('app')
+  await t.advance(20_000)
+  const latest = Array.from({ length: 15 }, (_, at) => `used/app/gone-${25 + at}`)
+  assert.deepEqual(usesOf(space, 'app'), [...latest, 'used/app/n1'])
+})
