@@ -124,6 +124,8 @@ export interface NodeOfPlugins {
    * directory was deleted, moved or replaced: the path may then lead to that of another node. Absent on the command line.
    */
   readonly verifyDataDir?: (() => Promise<void>) | undefined
+  /** New with each empty data directory, each start in memory, and each rejoin. Absent on the command line. */
+  readonly incarnation?: string | undefined
   /** True in `testCluster`: time is simulated, and work in other threads would make runs differ. */
   readonly isSimulated?: boolean | undefined
   /**

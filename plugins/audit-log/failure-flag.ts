@@ -5,7 +5,8 @@
 import type { Context } from '../../core/plugin.ts'
 import type { WriteFailure } from './writer/log-queue.ts'
 
-const PREFIX = 'unwritten/'
+/** Followed by the name of the node. */
+export const FAILURE_FLAGS = 'unwritten/'
 
 /** A previous run that ended while the log could not be written. */
 export interface InterruptedRun {
@@ -27,7 +28,7 @@ export class FailureFlag {
     report: (run: InterruptedRun) => Promise<void>,
   ) {
     this.#space = space
-    this.#key = PREFIX + node.id
+    this.#key = FAILURE_FLAGS + node.id
     this.#report = report
   }
 

@@ -85,6 +85,10 @@ export const auditLog = definePlugin({
     })
     ctx.telemetry.on('request.refused', (request) => log.refusedRequests.add(request))
     ctx.telemetry.on('members.change', (members) => log.membersChanged(members))
+    if (ctx.node.storage !== 'postgres') {
+      ctx.telemetry.on('members.change', (members) => log.formerMembers.membersChanged(members))
+      ctx.on('leader', ({ isSelf }) => log.formerMembers.leaderChanged(isSelf))
+    }
     ctx.telemetry.on('auth.changed', (change) => log.changed(change))
     if (config.sync === 'answers') ctx.holdAnswers(() => log.recorder.settled())
     if (config.failClosed) {

@@ -5,7 +5,8 @@
 import type { Context, Timer } from '../../core/plugin.ts'
 import type { WriteFailure } from './writer/log-queue.ts'
 
-const PREFIX = 'node/'
+/** Followed by the name of the node. */
+export const REPORTS = 'node/'
 /** Time after which a failed report is repeated, in milliseconds. */
 const RETRY_MS = 5000
 /** Interval at which an unchanged report is renewed, in milliseconds. */
@@ -36,8 +37,8 @@ export class MemberReports {
   /** For each member, why it cannot write its log; null if it can. */
   get all(): Readonly<Record<string, string | null>> {
     try {
-      const found = this.#ctx.space.local.scan<string | null>({ prefix: PREFIX })
-      return Object.fromEntries(Array.from(found, ({ key, value }) => [key.slice(PREFIX.length), value]))
+      const found = this.#ctx.space.local.scan<string | null>({ prefix: REPORTS })
+      return Object.fromEntries(Array.from(found, ({ key, value }) => [key.slice(REPORTS.length), value]))
     } catch {
       return {} // the node is still starting, or has stopped
     }
@@ -50,7 +51,7 @@ export class MemberReports {
     const failure = this.#failure()
     const report = failure?.message ?? null
     const isReported = await this.#beforeReport(failure)
-      .then(() => space.put(PREFIX + node.id, report, { ttl: TTL_SECONDS, signal }))
+      .then(() => space.put(REPORTS + node.id, report, { ttl: TTL_SECONDS, signal }))
       .then(
         () => true,
         () => false,

@@ -5,9 +5,11 @@ import { Anchors } from './chain/anchors.ts'
 import type { Head } from './chain/chain.ts'
 import { Digest } from './chain/digest.ts'
 import { KeyRecord } from './chain/key-record.ts'
+import { Succession } from './chain/succession.ts'
 import { verify } from './chain/verify.ts'
 import { FailureFlag } from './failure-flag.ts'
 import { listFiles } from './files.ts'
+import { FormerMembers } from './former-members.ts'
 import { MemberReports } from './member-reports.ts'
 import type { AuditEntry, AuditFilter, AuditReport, AuditStats, ManualEntry } from './methods.ts'
 import type { AuditConfig } from './options.ts'
@@ -41,6 +43,8 @@ export class AuditLog {
   readonly #anchors: Anchors
   readonly #keys: KeyRecord
   readonly #members: MemberReports
+  readonly #succession: Succession
+  readonly formerMembers: FormerMembers
   #isReady = false
   #cleanupTimer: unknown
 
@@ -65,10 +69,14 @@ export class AuditLog {
     const { rotateBytes, retentionDays, plainKeys, key, queueBytes: limitBytes } = config
     // Minutes of simulated time may pass while the thread that writes the log starts.
     const deadlineMs = node.isSimulated === true ? NEVER_MS : config.deadlineMs
+    // A node in memory is a new incarnation at each start, which must not excuse the loss of a log in a directory of its own.
+    const hasOwnLog = node.storage === 'file' || (node.storage === 'memory' && config.dir === undefined)
+    const incarnation = hasOwnLog ? node.incarnation : undefined
     const start = {
       dir,
       lock: guard?.state,
       node: node.id,
+      incarnation,
       rotateBytes,
       retentionDays,
       plainKeys,
@@ -106,12 +114,24 @@ export class AuditLog {
       this.recorder.add({ ...OWN, operation: 'audit.lost' }, undefined, { metadata: jsonOf(run) })
       return this.#written()
     })
+    const record = (operation: string, facts: object): Promise<void> => {
+      this.recorder.add({ ...OWN, operation }, undefined, { metadata: jsonOf(facts) })
+      return this.#written()
+    }
+    this.#succession = new Succession(ctx, {
+      dir,
+      incarnation,
+      written: () => this.#written(),
+      record: (previous) => record('audit.chain', { incarnation, previous }),
+    })
+    this.formerMembers = new FormerMembers(ctx, (forgotten) => record('audit.forgotten', forgotten))
     this.#keys = new KeyRecord(ctx, new Digest(key).keyId)
     this.#members = new MemberReports(
       ctx,
       () => this.#queue.failure,
       async (failure) => {
         await flag.set(failure)
+        await this.#succession.settle()
         await this.#keys.keep(this.#queue.end.head.seq)
       },
     )
@@ -125,10 +145,16 @@ export class AuditLog {
       catchUp,
     })
     this.refusedRequests = new RefusedRequests(this.recorder, clock)
-    this.#anchors = new Anchors(ctx, dir, config.anchorMs, async () => {
-      await this.#written()
-      return this.#queue.end
-    })
+    this.#anchors = new Anchors(
+      ctx,
+      dir,
+      config.anchorMs,
+      async () => {
+        await this.#written()
+        return this.#queue.end
+      },
+      () => this.#succession.settle(),
+    )
   }
 
   /** The error with which `failClosed` refuses writes; undefined while the log can be written. */
@@ -211,7 +237,8 @@ export class AuditLog {
 
   /** @param known an earlier head, with which the log is compared in addition to its anchor. */
   async verify(known?: Head): Promise<AuditReport> {
-    const [anchor, keyUses] = await Promise.all([this.#anchors.newest(), this.#keys.all()])
+    const anchor = await this.#anchors.newest()
+    const keyUses = await this.#keys.all()
     await this.#written()
     const { head: own } = this.#queue.end
     const { key, oldKeys } = this.#config

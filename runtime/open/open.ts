@@ -168,6 +168,7 @@ class NodeBuilder {
       },
     }
     const dataDir = (): string | undefined => this.#dataDir
+    const incarnation = (): string | undefined => this.storage?.identity.incarnation
     const versions = new Map<string, number>()
     // First, so that the operations of plugins that are on take precedence.
     addMethodsOfOffPlugins(config.offPlugins)
@@ -184,6 +185,9 @@ class NodeBuilder {
           storage: storageKindOf(config),
           get dataDir() {
             return dataDir()
+          },
+          get incarnation() {
+            return incarnation()
           },
           verifyDataDir: async () => this.storage?.verify?.(),
           isSimulated: system.isDiskSimulated === true,

@@ -11,19 +11,36 @@ import type { Head } from './chain.ts'
 import { hasEntry, containsEnd } from '../reader/read-log.ts'
 import type { LogEnd } from '../writer/writer-messages.ts'
 
-const PREFIX = 'head/'
+/** Followed by the name of the node. */
+export const ANCHORS = 'head/'
+
+export interface StoredAnchor extends Head {
+  /** Of the node that stored it; absent in the first format. */
+  readonly incarnation?: string | undefined
+}
 
 export class Anchors {
   readonly #ctx: Context
   readonly #dir: string
   readonly #intervalMs: number
   readonly #end: () => Promise<LogEnd>
+  readonly #settle: (() => Promise<void>) | undefined
   #timer: Timer | undefined
   #last: LogEnd | undefined
   #isBroken = false
 
-  /** @param end resolves with the current end of the log, once all pending entries are written. */
-  constructor(ctx: Context, dir: string, intervalMs: number, end: () => Promise<LogEnd>) {
+  /**
+   * @param end resolves with the current end of the log, once all pending entries are written.
+   * @param settle see `Succession.settle`.
+   */
+  constructor(
+    ctx: Context,
+    dir: string,
+    intervalMs: number,
+    end: () => Promise<LogEnd>,
+    settle?: () => Promise<void>,
+  ) {
+    this.#settle = settle
     this.#ctx = ctx
     this.#dir = dir
     this.#intervalMs = intervalMs
@@ -41,8 +58,9 @@ export class Anchors {
   }
 
   /** The stored anchor of this node; undefined if there is none. */
-  newest(): Promise<Head | undefined> {
-    return this.#ctx.space.get<Head>(PREFIX + this.#ctx.node.id)
+  async newest(): Promise<Head | undefined> {
+    await this.#settle?.()
+    return this.#ctx.space.get<Head>(ANCHORS + this.#ctx.node.id)
   }
 
   /** Compares the log with the anchor of the previous run, then stores a new anchor at each interval. */
@@ -70,7 +88,8 @@ export class Anchors {
       this.#reportMismatch(last.head)
     const { seq, hash } = end.head
     if (this.#isBroken || seq === last?.head.seq) return
-    await this.#ctx.space.put(PREFIX + this.#ctx.node.id, { seq, hash })
+    const { incarnation } = this.#ctx.node
+    await this.#ctx.space.put(ANCHORS + this.#ctx.node.id, { seq, hash, ...(incarnation && { incarnation }) })
     this.#last = end
   }
 

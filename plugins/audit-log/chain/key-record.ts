@@ -5,7 +5,8 @@
  */
 import type { Context } from '../../../core/plugin.ts'
 
-const PREFIX = 'keys/'
+/** Followed by the name of the node. */
+export const KEY_USES = 'keys/'
 /**
  * Maximum number of keys in the record. The oldest are dropped: by then, retention has removed the entries that they
  * signed.
@@ -17,18 +18,22 @@ export interface KeyUse {
   readonly keyId: string
   /** Sequence number of an entry. */
   readonly from: number
+  /** Of the node that recorded it; absent in the first format. */
+  readonly incarnation?: string | undefined
 }
 
 export class KeyRecord {
   readonly #space: Context['space']
   readonly #key: string
   readonly #keyId: string | undefined
+  readonly #incarnation: string | undefined
   #isRecorded = false
 
   /** @param keyId id of the current signing key; undefined if entries are not signed. */
   constructor({ space, node }: Pick<Context, 'space' | 'node'>, keyId: string | undefined) {
     this.#space = space
-    this.#key = PREFIX + node.id
+    this.#key = KEY_USES + node.id
+    this.#incarnation = node.incarnation
     this.#keyId = keyId
   }
 
@@ -45,8 +50,14 @@ export class KeyRecord {
   async keep(from: number): Promise<void> {
     if (this.#keyId === undefined || this.#isRecorded || from === 0) return
     const uses = await this.all()
-    if (uses.at(-1)?.keyId !== this.#keyId)
-      await this.#space.put(this.#key, [...uses, { keyId: this.#keyId, from }].slice(-MAX_USES))
+    const last = uses.at(-1)
+    const incarnation = this.#incarnation
+    const own = { ...(incarnation && { incarnation }) }
+    if (last?.keyId !== this.#keyId)
+      await this.#space.put(this.#key, [...uses, { keyId: this.#keyId, from, ...own }].slice(-MAX_USES))
+    // Otherwise the record would count as a predecessor's if the log were deleted.
+    else if (last.incarnation !== incarnation && incarnation !== undefined)
+      await this.#space.put(this.#key, uses.with(-1, { ...last, ...own }))
     this.#isRecorded = true
   }
 }

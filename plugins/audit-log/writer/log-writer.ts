@@ -24,6 +24,8 @@ export interface WriterOptions {
   /** Undefined on a simulated node, which locks nothing: the writer then creates the directory itself. */
   readonly lock?: LockResult | undefined
   readonly node: string
+  /** For the entry of each start. */
+  readonly incarnation?: string | undefined
   readonly rotateBytes: number
   readonly retentionDays: number
   readonly plainKeys: boolean
@@ -216,7 +218,7 @@ export class LogWriter {
   #prepare(): void {
     if (this.#lock?.error !== undefined) throw lockError(this.#lock)
     if (this.#json !== undefined) return
-    const { nowMs, resumption } = this.#options
+    const { nowMs, resumption, incarnation } = this.#options
     let cut = 0
     const json = this.#openDirectory()
     const files = this.#files()
@@ -233,7 +235,8 @@ export class LogWriter {
     }
     this.#json = json
     // The start entry comes first: it shows where this run continues the log, and whether the log can be written.
-    const metadata = cut === 0 ? undefined : jsonOf({ cut_bytes: cut })
+    const facts = { ...(incarnation && { incarnation }), ...(cut > 0 && { cut_bytes: cut }) }
+    const metadata = Object.keys(facts).length === 0 ? undefined : jsonOf(facts)
     const left = resumption === undefined ? [] : unwritten(resumption, this.#head)
     this.#waiting.unshift([ownEntry('audit.start', nowMs, { metadata }), ...left])
   }
