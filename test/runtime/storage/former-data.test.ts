@@ -12,7 +12,7 @@ const FORMER = `${DIR}/before-rejoin`
 async function removedMember(): Promise<{ readonly disk: CrashDisk; readonly incarnation: string }> {
   const disk = new CrashDisk()
   const { storage } = await recoverOn(disk)
-  await storage.log.append({ hardState: voteFor(1), entries: [command(1, 1, 'old')] })
+  await storage.log.append({ hardState: voteFor(1), mustSync: true, entries: [command(1, 1, 'old')] })
   await storage.identity.update({ clusterId: 'ours', mustRejoin: true })
   await storage.close(false)
   return { disk, incarnation: storage.identity.incarnation }
