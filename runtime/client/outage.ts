@@ -4,7 +4,7 @@
  */
 import { withDeadline } from '../../core/base/time.ts'
 import type { Clock } from '../../core/ports.ts'
-import type { ResumableRecord, StreamPosition } from './stream-position.ts'
+import type { ResumableRecord, StreamPosition } from '../protocol/stream-position.ts'
 
 /** A shorter outage is not reported, unless a heartbeat is due: the stream has only moved to another node, or its node has restarted. */
 const REPORT_MS = 2000

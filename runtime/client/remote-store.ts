@@ -54,7 +54,7 @@ import { conditionalWrite, runRemoteTransaction } from './remote-transactions.ts
 import { remoteEntries, remoteRecords } from './remote-pages.ts'
 import type { Reply } from './request.ts'
 import { openRequestValue } from './request-values.ts'
-import { type StreamInput, StreamPosition, beginsAtCall } from './stream-position.ts'
+import { type StreamInput, StreamPosition, beginsAtCall } from '../protocol/stream-position.ts'
 import { traced } from './tracing.ts'
 
 /** The store of a node in another process, with methods to close the connection. */

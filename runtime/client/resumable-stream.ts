@@ -17,7 +17,7 @@ import { Outage } from './outage.ts'
 import type { RemoteCalls, Sending } from './remote-calls.ts'
 import { closeIterator, pages } from './remote-pages.ts'
 import type { Link, Reply } from './request.ts'
-import { HEARTBEAT_MS, type ResumableRecord, type StreamPosition } from './stream-position.ts'
+import { HEARTBEAT_MS, type ResumableRecord, type StreamPosition } from '../protocol/stream-position.ts'
 
 /** A node that has had no leader for this long is left, if there is another endpoint: it gets no changes. */
 const LEADERLESS_MS = 10_000

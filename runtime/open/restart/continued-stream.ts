@@ -3,7 +3,7 @@ import type { Revision } from '../../../core/api/types.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import { OperationStream } from '../../../core/host/operations/operation-stream.ts'
 import { isRejoining } from '../../../core/node/state-errors.ts'
-import { type ResumableRecord, type StreamInput, StreamPosition } from '../../client/stream-position.ts'
+import { type ResumableRecord, type StreamInput, StreamPosition } from '../../protocol/stream-position.ts'
 
 export interface ContinuedParts {
   /** The stream at the current node, and the input that opened it. */

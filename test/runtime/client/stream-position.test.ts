@@ -6,7 +6,7 @@ import {
   HEARTBEAT_MS,
   type ResumableRecord,
   StreamPosition,
-} from '../../../runtime/client/stream-position.ts'
+} from '../../../runtime/protocol/stream-position.ts'
 
 const taken = (position: StreamPosition, ...records: readonly ResumableRecord[]): unknown[] =>
   records.map((record) => position.take(record))

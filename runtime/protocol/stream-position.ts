@@ -17,7 +17,7 @@ export interface ResumableRecord {
   /** In the batches of a watch. */
   readonly changes?: unknown
   readonly clusterTime?: unknown
-  /** Added by the client: see outage.ts. */
+  /** Added by the client: see runtime/client/outage.ts. */
   readonly disconnectedMs?: number | undefined
   readonly disconnectReason?: string | undefined
 }
