@@ -57,7 +57,7 @@ export class KeyRecord {
       await this.#space.put(this.#key, [...uses, { keyId: this.#keyId, from, ...own }].slice(-MAX_USES))
     // Otherwise the record would count as a predecessor's if the log were deleted.
     else if (last.incarnation !== incarnation && incarnation !== undefined)
-      await this.#space.put(this.#key, uses.with(-1, { ...last, ...own }))
+      await this.#space.put(this.#key, uses.with(uses.length - 1, { ...last, ...own }))
     this.#isRecorded = true
   }
 }
