@@ -23,6 +23,8 @@ import { type AutopilotReport, type AutopilotStep, bounded } from './report.ts'
 
 /** Silence causes no event, so the leader looks for it at this interval. */
 const CHECK_MS = 250
+/** The interval while a voter leaves: its step waits for the next answers of the others, which cause no event either. */
+const LEAVING_CHECK_MS = 20
 const STEP_TIMEOUT_MS = 5000
 const FIRST_PAUSE_MS = 50
 const LONGEST_PAUSE_MS = 2000
@@ -147,7 +149,12 @@ export class Pilot {
       return
     }
     const pauseMs = this.#pausedUntilMs - clock.monotonicMs()
-    const delayMs = pauseMs > 0 ? Math.min(pauseMs, this.#checkMs) : this.#checkMs
+    const hasLeaver = situation.members.some(({ role, isLeaving }) => role === 'voter' && isLeaving)
+    const delayMs = Math.min(
+      this.#checkMs,
+      hasLeaver ? LEAVING_CHECK_MS : Infinity,
+      pauseMs > 0 ? pauseMs : Infinity,
+    )
     this.#timer = untraced(() => clock.after(delayMs, () => this.#check()))
     if (this.#isStepping || pauseMs > 0 || index === undefined) return
     const step = nextStep(situation, this.#timing)
