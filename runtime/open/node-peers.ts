@@ -143,6 +143,7 @@ export async function peersOf(
     plan: planOf(cluster),
     lookUp,
     asksAllMembers: isManaged,
+    rejoins: isManaged,
     candidates: () => discovery.candidates(),
     call: (at, request, deadline) => peering.call({ address: at }, request, deadline),
     waitsFor: (problem) => waiting.for(problem),

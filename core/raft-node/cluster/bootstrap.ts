@@ -49,6 +49,8 @@ export interface BootstrapPorts {
   readonly lookUp?: (() => Promise<readonly string[]>) | undefined
   /** Whether this node asks the other members when one does not admit it. Default false. */
   readonly asksAllMembers?: boolean | undefined
+  /** Whether this node joins as a new incarnation when it finds that it was removed (removal-watch.ts). Default false. */
+  readonly rejoins?: boolean | undefined
   call(address: string, request: Uint8Array, deadline: CallDeadline): Promise<Uint8Array>
   /** Receives the reason why the node belongs to no cluster yet, whenever that reason changes. */
   waitsFor(problem: string): void
@@ -398,8 +400,8 @@ export class ClusterBootstrap {
   }
 
   /** Resolves with the reason if a later request may succeed. */
-  async #requestAdmission({ name, address }: NodeInfo): Promise<string | undefined> {
-    const { self } = this.#parts
+  async #requestAdmission({ name, address, founding }: NodeInfo): Promise<string | undefined> {
+    const { self, rejoins } = this.#parts
     try {
       const answer = await this.#ask(
         address,
@@ -408,6 +410,11 @@ export class ClusterBootstrap {
       await this.#enterCluster(decodeJoin(answer).founding)
       return undefined
     } catch (error) {
+      // The answer to an earlier request was lost. As a member, this node learns of its removal like any other.
+      if (ConcordError.is(error) && error.code === 'NODE_REMOVED' && rejoins === true && founding !== null) {
+        await this.#enterCluster(founding)
+        return undefined
+      }
       if (ConcordError.is(error) && error.code === 'IDENTITY_MISMATCH') {
         this.#isNameTaken = true
         this.problem = `a restart under another name: ${error.message}`
