@@ -46,4 +46,6 @@ export interface ManagedMembership {
   leave(deadline: CallDeadline): Promise<LeaveOutcome>
   /** Withdraws the announcement. Calls of `leave` that still wait reject with `CHANGE_REFUSED`. */
   stay(): void
+  /** This node closes with its vote, and admits no node from now on: that would belong to a cluster that ends. */
+  endAdmissions(): void
 }

@@ -106,6 +106,7 @@ export class Departure {
     const waitedMs = Math.round(clock.monotonicMs() - startedMs)
     if (kept === undefined && members.length > 0) log.info({ waitedMs }, 'this node has left its cluster')
     if (kept === undefined || kept === null || !votes(members)) return undefined
+    managed.endAdmissions()
     const voters = members.filter(({ role }) => role === 'voter').map(({ name }) => name)
     const text = `this node closes with its vote: ${REASONS[kept]}. ${voters.length === 1 ? LAST_COPY : VOTE_IS_MISSED}`
     // Under a leader without the plugin, votes are the operator's business, as in any cluster without it.

@@ -34,6 +34,7 @@ export class ManagedMembers implements ManagedMembership {
   /** The view that the listeners have been told of, without `silentMs`. */
   #reported = ''
   #isReportDue = false
+  #admits = true
   /** The state after the previous turn. */
   #seen: { membership: Membership; isSettled: boolean; leader: NodeId | null; leads: boolean } | undefined
 
@@ -199,9 +200,15 @@ export class ManagedMembers implements ManagedMembership {
     this.#own.stay()
   }
 
-  /** Why no change, whoever requests it, may give these votes now. */
+  endAdmissions(): void {
+    this.#admits = false
+  }
+
+  /** Why no change, whoever requests it, may give these votes or add these members now. */
   objectionTo(change: MembershipChange): ConcordError | undefined {
-    const { voters } = this.#node.membership
+    const { voters, members } = this.#node.membership
+    if (!this.#admits && change.learners.some((id) => !Object.hasOwn(members, id)))
+      return refused('leaving', `the leader ${this.#node.id} is closing, and admits no further member`)
     for (const id of change.voters.filter((one) => !voters.includes(one))) {
       const presence = this.#roll.presenceOf(id)
       if (presence?.isLeaving === true)

@@ -1,0 +1,65 @@
+// Two events that the autopilot survives one by one, within a moment of each other.
+import assert from 'node:assert/strict'
+import { type TestContext, test } from 'node:test'
+
+import { type TestCluster, type TestClusterOptions, testCluster } from '../../../runtime/testing/index.ts'
+import { memoryPlace } from '../../plugins/backup/memory-place.ts'
+
+/** Simulated time runs on while files are written, so only the test's own time limit counts. */
+const LONG_MS = 2 ** 31 - 1
+const PATIENT = { timeoutMs: 30_000 }
+
+async function clusterFor(t: TestContext, options: TestClusterOptions): Promise<TestCluster> {
+  const cluster = await testCluster({ discovery: true, config: { plugins: { autopilot: true } }, ...options })
+  t.after(() => cluster.close())
+  return cluster
+}
+
+test('a voter that closes just after another was killed leaves a majority', async (t) => {
+  const cluster = await clusterFor(t, {})
+  const leader = await cluster.leader()
+  await leader.db.put('kept', 1)
+  const [killed, closed] = cluster.nodes.filter(({ name }) => name !== leader.name)
+  cluster.remove(killed!.name)
+  await cluster.stop(closed!.name)
+  assert.equal(await leader.db.get('kept', PATIENT), 1)
+})
+
+test('an instance that starts during the last backup restores it, and does not join the cluster that ends', async (t) => {
+  const place = memoryPlace()
+  const config = { plugins: { autopilot: true, backup: { place: () => place } } }
+  const cluster = await clusterFor(t, { nodes: 0, discovery: { expect: 1 }, config })
+  await (await cluster.start('old')).db.put('kept', 1, { timeoutMs: LONG_MS })
+  const stored = Promise.withResolvers<void>()
+  const storing = t.mock.method(place, 'before', () => stored.promise)
+  const stopped = cluster.stop('old')
+  await cluster.until(() => storing.mock.callCount() > 0, LONG_MS)
+
+  const { db } = await cluster.start('new')
+  await cluster.until(async () => {
+    const { clusterId, waitsFor } = await db.status()
+    return clusterId !== '' || /to admit it/.test(waitsFor ?? '')
+  })
+  assert.equal((await db.status()).clusterId, '')
+  stored.resolve()
+  await stopped
+  cluster.remove('old')
+  assert.equal(await db.get('kept', { timeoutMs: LONG_MS }), 1)
+})
+
+test('a node that is removed before it has learned of its admission joins later', async (t) => {
+  const cluster = await clusterFor(t, { config: { plugins: { autopilot: { removeAfterMs: 3000 } } } })
+  const leader = await cluster.leader()
+  await leader.db.put('kept', 1)
+  const isMember = async (): Promise<boolean> => (await leader.db.status()).members.length === 4
+  const { db } = await cluster.start('late')
+  while (!(await isMember())) await cluster.advance(0.1)
+  cluster.partition(['late'])
+  await cluster.until(async () => !(await isMember()))
+  assert.equal((await db.status()).clusterId, '')
+  const onRestart = t.mock.fn()
+  db.on('restart', onRestart)
+  cluster.heal()
+  await cluster.until(() => onRestart.mock.callCount() > 0)
+  assert.equal(await db.get('kept', PATIENT), 1)
+})
