@@ -53,7 +53,12 @@ const SUCCESSOR_BYTES = 4 * 1024 * 1024
 /** Pause after a transfer that this node has started by itself: it may have failed. */
 const YIELD_AGAIN_MS = 5000
 /** Temporary reasons: the change is proposed again. */
-const TRANSIENT: ReadonlySet<string> = new Set(['notEstablished', 'inProgress', 'changedMeanwhile'])
+const TRANSIENT: ReadonlySet<string> = new Set([
+  'notLeader',
+  'notEstablished',
+  'inProgress',
+  'changedMeanwhile',
+])
 
 /** Permanent reasons. */
 const FINAL: ReadonlySet<string> = new Set(['lastVoter', 'tombstoned', 'invalid'])

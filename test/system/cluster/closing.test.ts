@@ -54,6 +54,26 @@ suite('a leader that closes', () => {
     })
   }
 
+  test('fails no admin call, neither a forwarded one nor its own', async (t) => {
+    const cluster = await testCluster({ nodes: 5 })
+    t.after(() => cluster.close())
+    for (let delayMs = 0; delayMs < 8; delayMs++) {
+      const leader = await cluster.leader()
+      const [caller, target] = cluster.nodes.filter(({ name }) => name !== leader.name)
+      const demoted = Promise.allSettled([leader, caller!].map(({ db }) => db.cluster.demote(target!.name)))
+      await cluster.advance(delayMs)
+      await cluster.stop(leader.name)
+      const results = await cluster.settle(demoted)
+      assert.deepEqual(
+        results.map((one) => (one.status === 'rejected' ? (one.reason as unknown) : 'done')),
+        ['done', 'done'],
+      )
+      await (await cluster.start(leader.name)).db.ready()
+      await cluster.advance(200)
+      await caller!.db.cluster.promote(target!.name)
+    }
+  })
+
   test('fails no write of a follower, on real sockets', async (t) => {
     const cluster = await localCluster(t, ['a', 'b', 'c', 'd'], { storage: 'memory', shutdownMs: 10_000 })
     const nodes = await cluster.startAll()
