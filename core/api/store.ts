@@ -232,6 +232,15 @@ export interface Cluster {
    */
   transferLeadership(to?: string, options?: CallOptions): Promise<{ readonly leader: string | null }>
   /**
+   * Makes this node leave a cluster whose members a plugin such as `autopilot` manages; through a client, the node that serves
+   * the call. Resolves with the node's id when it has neither vote nor leadership, and gets none until it starts again. It
+   * still serves calls, but is not ready. `close()` does the same by itself. On PostgreSQL it resolves at once.
+   *
+   * @throws `CHANGE_REFUSED` - the node is a normal member again. `details.reason` is `noSuccessor`, `noQuorum`, `timedOut`
+   * (after `timeoutMs`), or `unmanaged`: this node or its leader has no such plugin.
+   */
+  leave(options?: CallOptions): Promise<{ readonly member: string }>
+  /**
    * Takes a snapshot of this node's state now and compacts its log; joins a snapshot in progress.
    *
    * @throws `TIMEOUT`, `AbortError` - the call has ended, but the snapshot continues; a retry is safe.

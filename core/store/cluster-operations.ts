@@ -128,6 +128,19 @@ export const clusterOperations: readonly StoreOperation[] = [
     },
   }),
   storeOperation({
+    name: 'cluster.leave',
+    params: {},
+    options: OPTIONS.call,
+    effect: 'cluster',
+    result: 'data',
+    run: async (backend, call) => {
+      await admit(backend, 'leave', call)
+      throwIfAborted(call)
+      await backend.leave(call)
+      return { member: backend.status({ mayReadAllKeys: false }).node.id }
+    },
+  }),
+  storeOperation({
     name: 'cluster.snapshot',
     params: {},
     options: OPTIONS.call,

@@ -93,8 +93,8 @@ interface Scope {
   readonly within: string
 }
 
-function backendOf({ log, clock, admission, monitor, iterators, keyLocks, status }: KvParts): Backend {
-  return { log, clock, admission, monitor, iterators, keyLocks, status, buffers: new BufferRules(log) }
+function backendOf({ log, clock, admission, monitor, iterators, keyLocks, status, leave }: KvParts): Backend {
+  return { log, clock, admission, monitor, iterators, keyLocks, status, leave, buffers: new BufferRules(log) }
 }
 
 export class Kv extends StoreMethods {

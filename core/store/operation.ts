@@ -28,6 +28,8 @@ export interface Backend {
   readonly keyLocks: KeyLocks
   readonly buffers: BufferRules
   readonly status: (reader: StatusReader) => Status
+  /** See `Cluster.leave`. */
+  readonly leave: (call: Call) => Promise<void>
 }
 
 /**

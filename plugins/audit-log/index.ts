@@ -25,7 +25,7 @@ export type {
 export type { Problem } from './chain/verify.ts'
 
 /** The store's own calls that change the cluster without a `write` permission. */
-const MEMBERSHIP_CHANGES = ['addMember', 'removeMember', 'promote', 'demote', 'retire']
+const MEMBERSHIP_CHANGES = ['addMember', 'removeMember', 'promote', 'demote', 'leave', 'retire']
 
 /** Their names and those of the plugins' operations with `isAdminChange`, also in the form of a verb: `backup restore`. */
 const adminChangesOf = (ctx: Context): ReadonlySet<string> =>

@@ -225,7 +225,7 @@ function addCluster(program: Command, run: Run): void {
   const member = program
     .command('member')
     .helpGroup('The cluster:')
-    .usage('add ADDRESS|remove NAME|promote NAME|demote NAME')
+    .usage('add ADDRESS|remove NAME|promote NAME|demote NAME|leave')
     .helpCommand(false)
     .description('Change the members and the voters of the cluster.')
   member
@@ -244,6 +244,10 @@ function addCluster(program: Command, run: Run): void {
     .command('demote <NAME>')
     .description('Turn a voter into a learner: it keeps the data and does not vote.')
     .action(run(async () => (await load()).demote))
+  member
+    .command('leave')
+    .description('With autopilot: the node hands its vote over before it stops; waits up to 20 s.')
+    .action(run(async () => (await load()).leave))
   const leader = program
     .command('leader')
     .helpGroup('The cluster:')

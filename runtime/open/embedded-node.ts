@@ -32,7 +32,7 @@ import {
   pluginSpace,
   stateHash,
 } from '../../core/machine/index.ts'
-import type { ManagedLog } from '../../core/node/replicated-log.ts'
+import type { CallDeadline, ManagedLog } from '../../core/node/replicated-log.ts'
 import { memoryQuotaWarning } from '../../core/node/memory-quota.ts'
 import type { Peers } from './node-peers.ts'
 import type { NodeRun } from './node-run.ts'
@@ -86,6 +86,7 @@ export interface Concord extends Store, AsyncDisposable {
   readonly closed: Promise<Closed>
   /**
    * Ends what methods of plugins hold, such as mirrors and locks; a function that runs under a lock gets `shutdownMs` to end.
+   * With a plugin such as `autopilot`, then hands its vote over within `leaveMs`, or says why not in `closed`.
    * Finishes the calls in progress (in the rest of that time), closes the plugins in reverse order, and marks the log as
    * cleanly stopped. Later calls reject with `STOPPED`. May be called again. When it resolves, the data directory can be
    * opened again, unless the disk has not responded for 30 s: then `close` stops waiting, and the directory stays locked
@@ -219,6 +220,7 @@ export class OpenNode extends Kv implements Concord {
       localRefusal: firstState && (() => firstState.refusal),
       hold: holdingAnswers(host.holds),
       status: (reader: StatusReader) => this.#status(id, reader),
+      leave: (call: CallDeadline) => this.#shutdown.departure.leave(call),
     }
     super({ ...shared, refusal: () => this.#refusal() })
     const forPlugins = new Kv({

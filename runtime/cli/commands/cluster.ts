@@ -45,6 +45,16 @@ export async function demote(cli: Cli, name: string): Promise<void> {
   })
 }
 
+/** The default of `--timeout`: that of the plugin's `leaveMs`. */
+const LEAVE_MS = 20_000
+
+export async function leave(cli: Cli): Promise<void> {
+  await withNode(cli, async (node) => {
+    const { member } = await node.cluster.leave({ timeoutMs: cli.timeoutMs ?? LEAVE_MS })
+    cli.show({ member, left: true }, () => `${member} has no vote, and may be stopped`)
+  })
+}
+
 /** The node finishes the snapshot even if the caller stops waiting. */
 export async function snapshot(cli: Cli): Promise<void> {
   await withNode(cli, async (node) => {

@@ -281,6 +281,7 @@ const CALLS: Record<string, { needs: Needs; call: (db: Store) => Promise<unknown
     needs: { cluster: 'admin' },
     call: (db) => db.cluster.transferLeadership(),
   },
+  'cluster.leave': { needs: { cluster: 'admin' }, call: (db) => db.cluster.leave() },
   'cluster.snapshot': { needs: { cluster: 'admin' }, call: (db) => db.cluster.snapshot() },
   'cluster.retire': { needs: { cluster: 'admin' }, call: (db) => db.cluster.retire('nobody') },
 }

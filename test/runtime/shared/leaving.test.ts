@@ -3,7 +3,8 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 
-import { LONG_TIMEOUT, SECRET, localCluster, rolesOf } from '../../support/local-cluster.ts'
+import { open } from '../../../runtime/index.ts'
+import { LONG_TIMEOUT, SECRET, addresses, localCluster, rolesOf } from '../../support/local-cluster.ts'
 import { atEnd } from '../../support/node.ts'
 import { openParty } from './parties.ts'
 
@@ -46,4 +47,21 @@ test('the handle of the owner says that the last voter has kept its vote', async
   await b.close()
   await owner.close()
   assert.deepEqual(await owner.closed, { reason: 'closed', keptVote: 'noSuccessor' })
+})
+
+test('the handle of a node on a thread says that the last voter has kept its vote', async (t) => {
+  const members = await addresses(['a'])
+  const cluster = { name: 'test', members, secret: SECRET, listen: members['a'] }
+  const db = await open({
+    node: { id: 'a' },
+    storage: 'memory',
+    cluster,
+    log: { level: 'silent' },
+    plugins,
+    thread: true,
+  })
+  atEnd(t, () => db.close())
+  await db.ready(LONG_TIMEOUT)
+  await db.close()
+  assert.deepEqual(await db.closed, { reason: 'closed', keptVote: 'noSuccessor' })
 })

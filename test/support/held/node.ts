@@ -246,6 +246,7 @@ export function storeOn(raftNode: RaftNode, clock: HeldClock): Kv {
     iterators: createBudget(MIB),
     keyLocks: new KeyLocks(clock),
     refusal: () => undefined,
+    leave: () => Promise.reject(new Error('not used')),
     status: () => {
       throw new Error('not used')
     },

@@ -103,3 +103,36 @@ suite('close', () => {
     assert.deepEqual([kept, tookMs < 500], [[undefined], true])
   })
 })
+
+suite('cluster.leave', () => {
+  test('a leader gives up vote and leadership, serves calls, and gets no vote again', async (t) => {
+    const { cluster } = await managed(t, 3)
+    const { db, name } = await cluster.leader()
+    const { member } = await db.cluster.leave()
+    await cluster.advance(2000)
+    await db.put('kept', 2)
+    const { node, role, ready: isReady } = await db.status()
+    assert.deepEqual([member, isReady, role === 'leader'], [node.id, false, false])
+    assert.deepEqual((await rolesOf(db))['learners'], [name])
+  })
+
+  test('the only voter is refused, and is a normal member again', async (t) => {
+    const { cluster } = await managed(t, 1)
+    const { db } = cluster.node('n1')
+    await assert.rejects(db.cluster.leave(), { code: 'CHANGE_REFUSED', details: { reason: 'noSuccessor' } })
+    assert.equal((await db.status()).ready, true)
+    await (await cluster.start('n2')).db.ready({ timeoutMs: 60_000 })
+    await db.cluster.leave()
+    assert.deepEqual((await rolesOf(db))['voters'], ['n2'])
+  })
+
+  test('is refused without the plugin', async (t) => {
+    const cluster = await testCluster({ nodes: 1 })
+    t.after(() => cluster.close())
+    await assert.rejects(cluster.node('n1').db.cluster.leave(), {
+      code: 'CHANGE_REFUSED',
+      message: /plugins\.autopilot/,
+      details: { reason: 'unmanaged' },
+    })
+  })
+})

@@ -13,6 +13,7 @@ export const EXCLUDED: Readonly<Record<string, readonly string[]>> = {
     'cluster.promote',
     'cluster.demote',
     'cluster.transferLeadership',
+    'cluster.leave',
   ],
   'operators call them, not applications': ['cluster.retire', 'tokens.*', 'roles.*', 'backup.*', 'audit.*'],
   'only the page of the console calls it': ['console.keys'],

@@ -82,6 +82,7 @@ const EXAMPLES: Readonly<Record<string, Example | readonly Example[]>> = {
   'cluster.promote': admin('absent'),
   'cluster.demote': admin('absent'),
   'cluster.transferLeadership': admin('absent'),
+  'cluster.leave': admin(),
   'cluster.snapshot': admin(),
   'cluster.retire': { ...admin('query'), scope: 'log' },
 
