@@ -14,6 +14,7 @@ interface Resource {
 }
 
 const VERSIONS: Readonly<Record<string, string>> = {
+  Deployment: 'apps/v1',
   StatefulSet: 'apps/v1',
   Service: 'v1',
   ServiceAccount: 'v1',
@@ -35,15 +36,17 @@ const problemsOf = (resource: Resource): unknown[] => {
     : validate.errors!.map(({ instancePath, message }) => `${instancePath} ${message}`)
 }
 
-describe('kubernetes.yaml', () => {
-  const resources = documents<Resource>('kubernetes.yaml')
-
-  for (const resource of resources) {
+for (const file of ['kubernetes.yaml', '../examples/autopilot/kubernetes.yaml']) {
+  for (const resource of documents<Resource>(file)) {
     test(`${resource.kind} ${resource.metadata.name} is valid`, () => {
       assert.equal(resource.apiVersion, VERSIONS[resource.kind])
       assert.deepEqual(problemsOf(resource), [])
     })
   }
+}
+
+describe('kubernetes.yaml', () => {
+  const resources = documents<Resource>('kubernetes.yaml')
 
   test('the check finds a misspelt member and a wrong value', () => {
     const [set] = resources

@@ -7,6 +7,7 @@ import { Badge, type Column, Panel, Problem, Show, Table } from '../shared/compo
 import { bytes, count, duration } from '../shared/format.ts'
 import { type Member, type MemberState, useMembers } from '../shared/members.ts'
 import { type NodeStatus, useStatus } from '../shared/status.ts'
+import { AutopilotSteps } from './autopilot.tsx'
 import { Chart } from './chart.tsx'
 import { consoleUrlOf } from './console-url.ts'
 import { quorumOf } from './health.ts'
@@ -115,6 +116,7 @@ function Cluster(props: ClusterProps & { readonly reports: ReadonlyMap<string, C
           <p class="notice warn">{text}</p>
         ))}
       </Panel>
+      <AutopilotSteps members={members} />
       {reports.size > 0 && (
         <Charts reports={reports} missing={members.filter(({ id }) => !reports.has(id))} />
       )}
@@ -130,11 +132,13 @@ function leaderOf(members: readonly Member[]): Member | undefined {
 
 function columnsOf({ status, members, isStale, isDisconnected }: ClusterProps): Column<Member>[] {
   const leader = leaderOf(members)
+  const managed = new Map(leader?.state?.reports?.autopilot?.members.map((each) => [each.id, each]))
   const stateCell = (member: Member): VNode => {
     const { id, role, state } = member
     if (isStale ? isDisconnected && id === status.id : state === null)
       return <Badge tone="bad">unreachable</Badge>
     if (isStale || state === null) return <Badge>unknown</Badge>
+    if (managed.get(id)?.isLeaving === true) return <Badge tone="warn">leaving</Badge>
     if (role !== 'process' && member === leader) return <Badge tone="good">leader</Badge>
     if (/candidate/i.test(state.role)) return <Badge tone="warn">candidate</Badge>
     if (!state.ready) return <Badge tone="warn">not ready</Badge>
@@ -142,10 +146,11 @@ function columnsOf({ status, members, isStale, isDisconnected }: ClusterProps): 
   }
   const nameCell = (member: Member): VNode => {
     const url = member.id === status.id ? undefined : consoleUrlOf(member, members, location.href)
+    const zone = managed.get(member.id)?.zone
     return (
       <>
         <strong>{url === undefined ? member.name : <a href={url}>{member.name}</a>}</strong>
-        <div class="muted">{member.address}</div>
+        <div class="muted">{zone == null ? member.address : `${member.address} in ${zone}`}</div>
       </>
     )
   }

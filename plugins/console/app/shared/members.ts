@@ -6,6 +6,24 @@ import { call } from './api.ts'
 import { type Loaded, useLoad } from './hooks.ts'
 import type { NodeStatus } from './status.ts'
 
+export interface AutopilotStep {
+  readonly at: number
+  readonly kind: string
+  readonly members: readonly string[]
+  readonly reason: string
+  readonly result: string
+}
+
+interface AutopilotReport {
+  readonly steps: readonly AutopilotStep[]
+  /** Empty unless the member leads. */
+  readonly members: readonly {
+    readonly id: string
+    readonly zone: string | null
+    readonly isLeaving: boolean
+  }[]
+}
+
 export interface MemberState {
   readonly role: string
   readonly term: number
@@ -13,7 +31,7 @@ export interface MemberState {
   readonly version: string
   readonly urls?: { readonly http?: string }
   readonly memory?: { readonly quotaBytes: number; readonly heapQuotaBytes: number }
-  readonly reports?: { readonly console?: ConsoleReport }
+  readonly reports?: { readonly console?: ConsoleReport; readonly autopilot?: AutopilotReport }
 }
 
 export interface Member {

@@ -6,7 +6,9 @@ import { test } from 'node:test'
 import express from 'express'
 import type { Locator, Page } from 'playwright-core'
 import { open as openStore } from '../../../../runtime/index.ts'
+import { LONG_TIMEOUT, localCluster } from '../../../support/local-cluster.ts'
 import { atEnd, temporary } from '../../../support/node.ts'
+import { freePorts } from '../../../support/ports.ts'
 import { startPostgres, startProxy } from '../../../support/postgres.ts'
 import { ADMIN, spawnedCluster } from './nodes.ts'
 import { checkAppearance, consoleBrowser, press, shows, signIn, typeInto } from './page.ts'
@@ -132,6 +134,26 @@ test('the frame and the Cluster view', async (suite) => {
       assert.ok(!statuses.has(403))
     },
   )
+
+  await suite.test('shows the zones, and the step by which the autopilot has replaced a voter', async (t) => {
+    const cluster = await localCluster(t, ['n1', 'n2', 'n3'])
+    const [spare] = await freePorts(1)
+    const plugins = { autopilot: true, console: true, http: { port: 0 } }
+    const start = (id: string, zone: string, more = {}) =>
+      cluster.start(id, { node: { id, zone }, plugins, cluster: more })
+    const stores = await Promise.all(['a', 'b', 'c'].map((zone, at) => start(`n${at + 1}`, zone)))
+    await Promise.all(stores.map((store) => store.ready(LONG_TIMEOUT)))
+    const address = `127.0.0.1:${spare}`
+    const added = await start('n4', 'c', { listen: address, advertise: address })
+    await added.ready(LONG_TIMEOUT)
+    await added.cluster.transferLeadership('n1', LONG_TIMEOUT)
+    const page = await open(t, { url: added.plugin('http').url })
+    await shows(row(page, 'n4'), `${address} in c learner`)
+    await stores[2]!.close()
+    await shows(page.getByRole('table', { name: 'Steps' }), /replace n4, n3 .+ n\d ok/)
+    await shows(facts(page), 'Tolerates 1 failure')
+    await checkAppearance(page, 'autopilot')
+  })
 
   await suite.test(
     "on PostgreSQL, in an application's server: lists the processes, and warns while the database is away",

@@ -1,0 +1,60 @@
+/** An Express application whose instances are their own store, with sessions, a counter and a scheduled job. */
+/* oxlint-disable oxc/no-async-endpoint-handlers -- Express 5 passes a rejection to the error handler */
+import { once } from 'node:events'
+import type { AddressInfo } from 'node:net'
+import { open } from 'concord-kv'
+import { sessionStore } from 'concord-kv/adapters/express-session'
+import express from 'express'
+import session from 'express-session'
+
+declare module 'express-session' {
+  interface SessionData {
+    visits: number
+  }
+}
+
+const { PORT = '3000', SESSION_SECRET } = process.env
+if (SESSION_SECRET === undefined) throw new Error('SESSION_SECRET is not set')
+
+// Reads concord.config.yaml and the CONCORD_ variables. It does not wait for the other instances.
+const db = await open()
+
+const app = express()
+// Never depends on the store: without a quorum, the platform would kill the instances that have the data.
+app.get('/livez', (_request, response) => void response.sendStatus(200))
+// The platform ends an old instance only when a new one is ready, which means that it can take a vote.
+app.get('/readyz', async (_request, response) => {
+  response.sendStatus((await db.status()).ready ? 200 : 503)
+})
+
+app.use(
+  session({
+    store: sessionStore(session, db),
+    secret: SESSION_SECRET,
+    cookie: { maxAge: 3_600_000 },
+    resave: false,
+    saveUninitialized: false,
+  }),
+)
+app.get('/', async (request, response) => {
+  const total = await db.increment('visits')
+  if (!total.ok) throw new Error(`visits: ${total.reason}`)
+  request.session.visits = (request.session.visits ?? 0) + 1
+  response.json({ yours: request.session.visits, total: total.value })
+})
+
+await db.schedule('report', '* * * * *', async ({ plannedAt, guard }) => {
+  const visits = (await db.get<number>('visits')) ?? 0
+  await db.put(`reports/${plannedAt.toISOString()}`, { visits }, { guard, ttl: 3600 })
+})
+
+const server = app.listen(Number(PORT))
+await once(server, 'listening')
+process.once('SIGTERM', () => void stop())
+console.log(`listening on port ${(server.address() as AddressInfo).port}`)
+
+/** The store closes last, because requests still use it. It then hands its vote to another instance. */
+async function stop(): Promise<void> {
+  await once(server.close(), 'close')
+  await db.close()
+}

@@ -1,0 +1,11 @@
+# The environment has the rest: CONCORD_CLUSTER_DISCOVERY_DNS, CONCORD_CLUSTER_SECRET, and the place of the backups.
+
+storage: { dir: /var/lib/app/data }
+
+cluster: { name: app }
+
+plugins:
+  autopilot: true
+  coordination: true
+  # If all instances are lost at once, the next ones start from the newest backup.
+  backup: { schedule: '*/5 * * * *' }

@@ -1,0 +1,41 @@
+// The Deployment and the Compose file of docs/examples/autopilot fit its config and its image.
+
+import assert from 'node:assert/strict'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { builtins } from '../../../plugins/index.ts'
+import { loadConfig } from '../../../runtime/config/index.ts'
+import { specifiersOf, unmetPackages } from '../../../runtime/config/packages/unmet.ts'
+import { temporary } from '../../support/node.ts'
+import { EXAMPLE, composeApp, composeEnvironment, deployment, podEnvironment } from './autopilot-example.ts'
+import { read } from './files.ts'
+
+const configWith = (env: Readonly<Record<string, string>>) =>
+  loadConfig({ cwd: EXAMPLE, mode: 'production', env, builtins })
+
+/** The longest `close()`: jobs and calls, the handover, and the last backup. */
+const closeSeconds = ({ shutdownMs, pluginTimeoutMs, plugins }: Awaited<ReturnType<typeof configWith>>) =>
+  (shutdownMs + (plugins['autopilot'] as { leaveMs: number }).leaveMs + pluginTimeoutMs) / 1000
+
+test('the pods of the Deployment find each other, have time to close, and have their packages', async (t) => {
+  const config = await configWith(podEnvironment())
+  const [{ spec }, peers] = deployment()
+  assert.deepEqual(config.cluster!.discovery.dns, [
+    `${peers.metadata.name}.shop.svc.cluster.local:${peers.spec.ports[0].port}`,
+  ])
+  assert.equal(peers.spec.publishNotReadyAddresses, true)
+  assert.deepEqual(peers.spec.selector, spec.selector.matchLabels)
+  assert.equal(spec.strategy.rollingUpdate.maxUnavailable, 0)
+  const { containers, terminationGracePeriodSeconds } = spec.template.spec
+  const preStopSeconds = Number(containers[0].lifecycle.preStop.exec.command[1])
+  assert.ok(terminationGracePeriodSeconds > preStopSeconds + closeSeconds(config))
+  const needed = specifiersOf(unmetPackages(config, join(await temporary(t), 'package.json')))
+  assert.notDeepEqual(needed, [])
+  for (const name of needed) assert.ok(read('../examples/autopilot/Dockerfile').includes(` ${name}`), name)
+})
+
+test('the containers of the Compose file have time to close, and share the place of their backups', async () => {
+  const config = await configWith(composeEnvironment())
+  assert.ok(Number.parseInt(composeApp().stop_grace_period, 10) > closeSeconds(config))
+  assert.deepEqual(composeApp().volumes, [`backups:${(config.plugins['backup'] as { dir: string }).dir}`])
+})
