@@ -115,6 +115,13 @@ const TABLE: readonly (readonly [
   ['a learner takes the vote of a leaving voter', 'a b:justLeaving c | d', '+d -b'],
   ['a leaving learner gets no vote', 'a b:lost c | d:leaving', ''],
   ['a leaving leader hands over to the newest voter', 'a:leaving b c | d', '+d, >d, -a'],
+  [
+    'a new leader does not hand over to a voter that it has not heard',
+    'a:leaving b:behind c:behind',
+    '',
+    { leadsMs: 0 },
+  ],
+  ['leadership goes to a voter that is behind if no other stays', 'a:leaving b:behind', '>b, -a'],
   ['all old voters leave together', 'a:leaving b:leaving c:leaving | d e f', '+d +e +f -b -c, >f, -a'],
   ['the old voters leave after a surge', 'a:leaving b:leaving c:leaving e f | d', '+d -b -c, >d, -a'],
   ['six scale to one', 'a:leaving b:leaving c:leaving d:leaving e:leaving | f', '+f -b -c -d -e, >f, -a'],
@@ -259,8 +266,8 @@ test('the report of the largest cluster fits its limit', () => {
   const report = bounded({
     failuresTolerated: 2,
     wantedVoters: 5,
-    steps: Array(20).fill(step),
-    members: Array(64).fill(member),
+    steps: Array.from({ length: 20 }, () => step),
+    members: Array.from({ length: 64 }, () => member),
   })
   assert.ok(JSON.stringify(report).length <= 8192)
   assert.equal(report.steps.length, 3)
