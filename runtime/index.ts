@@ -105,6 +105,8 @@ export type {
   AuditReport,
   AuditStats,
   AuthService,
+  AutopilotReport,
+  AutopilotStep,
   BackupInfo,
   BackupPlace,
   BackupReport,
