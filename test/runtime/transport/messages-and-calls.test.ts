@@ -185,6 +185,20 @@ test('the outcome of a call is unknown only after it was sent', async (t) => {
   assert.equal((last as PromiseRejectedResult).reason.outcome, 'not-applied')
 })
 
+test('a peer that closes tells which calls have not arrived', async (t) => {
+  const [a, b] = [await startNode(t, 'a'), await startNode(t, 'b')]
+  introduce(a, b)
+  await connected(a, b)
+  let asked = 0
+  b.answer = () => new Promise(() => asked++)
+  const call = (): Promise<unknown> => a.transport.call(b.id, bytes('x'), inTime())
+  const arrived = assert.rejects(call(), { code: 'CONNECTION_LOST', outcome: 'unknown' })
+  await until('the first request arrives', () => asked === 1)
+  const underWay = assert.rejects(call(), { code: 'CANNOT_CONNECT', outcome: 'not-applied' })
+  await Promise.all([b.transport.close(), arrived, underWay])
+  assert.equal(asked, 1)
+})
+
 test('takes a response that arrived while the process was blocked', async (t) => {
   let expire: (() => void) | undefined
   const after: Clock['after'] = (delayMs, run, options) =>

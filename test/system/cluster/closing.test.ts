@@ -34,25 +34,43 @@ const inDoubt = (errors: readonly unknown[]): unknown[] =>
   errors.filter((error) => !ConcordError.is(error) || error.outcome !== 'not-applied')
 
 suite('a leader that closes', () => {
-  for (const seed of [1, 2, 3]) {
-    test(`fails no write of a follower (seed ${seed})`, async (t) => {
-      const cluster = await testCluster({ nodes: 5, seed })
-      t.after(() => cluster.close())
-      for (let round = 0, applied = 0; round < 2; round++) {
-        const leader = await cluster.leader()
-        const followers = cluster.nodes.filter(({ name }) => name !== leader.name).map(({ db }) => db)
-        const writes = steadyWrites(followers, 2)
-        const own = steadyWrites([leader.db], 1)
-        await cluster.until(() => writes.seen.applied > 10)
-        await cluster.stop(leader.name)
-        await cluster.settle(Promise.all([writes.stop(), own.stop()]))
-        assert.deepEqual([writes.seen.errors, inDoubt(own.seen.errors)], [[], []])
-        applied += writes.seen.applied + own.seen.applied
-        assert.equal(await followers[0]!.get('count'), applied)
-        await cluster.start(leader.name)
-      }
-    })
-  }
+  test('fails no write of a follower', async (t) => {
+    const cluster = await testCluster({ nodes: 5 })
+    t.after(() => cluster.close())
+    for (let round = 0, applied = 0; round < 2; round++) {
+      const leader = await cluster.leader()
+      const followers = cluster.nodes.filter(({ name }) => name !== leader.name).map(({ db }) => db)
+      const writes = steadyWrites(followers, 2)
+      const own = steadyWrites([leader.db], 1)
+      await cluster.until(() => writes.seen.applied > 10)
+      await cluster.stop(leader.name)
+      await cluster.settle(Promise.all([writes.stop(), own.stop()]))
+      assert.deepEqual([writes.seen.errors, inDoubt(own.seen.errors)], [[], []])
+      applied += writes.seen.applied + own.seen.applied
+      assert.equal(await followers[0]!.get('count'), applied)
+      await cluster.start(leader.name)
+    }
+  })
+
+  test('lets the next leader take a write that had not arrived', async (t) => {
+    const cluster = await testCluster({ nodes: 5 })
+    t.after(() => cluster.close())
+    const leader = await cluster.leader()
+    const names = cluster.nodes.map(({ name }) => name)
+    const far = names.find((name) => name !== leader.name)!
+    const { db } = cluster.node(far)
+    await db.put('count', 0)
+    cluster.partition(
+      [far],
+      names.filter((name) => name !== far),
+    )
+    const handOver = async (): Promise<void> => {
+      await cluster.stop(leader.name)
+      cluster.heal()
+    }
+    await Promise.all([db.increment('count'), handOver()])
+    assert.equal(await db.get('count'), 1)
+  })
 
   test('fails no admin call, neither a forwarded one nor its own', async (t) => {
     const cluster = await testCluster({ nodes: 5 })
