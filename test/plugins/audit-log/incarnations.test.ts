@@ -53,11 +53,12 @@ test('a node with an empty disk begins a new chain and says so; a deleted log is
   assert.equal((await third.audit.verify()).result, 'altered')
 })
 
-test('the store keeps the records of the last 32 former members, and the log gets those that it drops', async () => {
+test('the store keeps the records of the last 32 former members, and the log gets those that it drops', async (context) => {
   let ctx!: Context
   const setup = (given: Context): void => void (ctx = given)
   const host = definePlugin({ name: 'host', version: '1.0.0', apiVersion: 1, setup })
-  await using t = await testCluster({ nodes: 1, config: { use: [host], plugins: { host: true } as object } })
+  const t = await testCluster({ nodes: 1, config: { use: [host], plugins: { host: true } as object } })
+  context.after(() => t.close())
   const names = ['stays', ...Array.from({ length: 34 }, (_, at) => `gone-${at}`)]
   for (const name of names)
     for (const prefix of ['head/', 'keys/', 'node/']) await t.settle(ctx.space.put(prefix + name, name))

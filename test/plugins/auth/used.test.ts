@@ -58,7 +58,7 @@ test('the recorded use of a token is deleted with the token', async () => {
   await t.close()
 })
 
-test('only the latest uses of a token are kept, however many names its nodes have had', async () => {
+test('only the latest uses of a token are kept, however many names its nodes have had', async (context) => {
   let ctx!: Context
   let use!: TokenUse
   const setup = (given: Context): void => {
@@ -67,7 +67,8 @@ test('only the latest uses of a token are kept, however many names its nodes hav
     given.onReady(() => use.begin())
   }
   const host = definePlugin({ name: 'host', version: '1.0.0', apiVersion: 1, setup })
-  await using t = await testCluster({ nodes: 1, config: { use: [host], plugins: { host: true } as object } })
+  const t = await testCluster({ nodes: 1, config: { use: [host], plugins: { host: true } as object } })
+  context.after(() => t.close())
   const { space } = ctx
   await t.settle(space.put('token/app', {}))
   for (let atMs = 10; atMs < 40; atMs++) await t.settle(space.put(`used/app/gone-${atMs}`, atMs))

@@ -12,14 +12,15 @@ const REPLACED = 280
 test(
   'a learner that no member remembers finds the cluster by discovery, and rejoins',
   { skip: !IS_FULL_RUN },
-  async () => {
+  async (context) => {
     const plugins = { autopilot: { failoverMs: 500, removeAfterMs: 1000 } }
-    await using t = await testCluster({
+    const t = await testCluster({
       nodes: 1,
       discovery: true,
       voters: 1,
       config: { storage: 'memory', plugins },
     })
+    context.after(() => t.close())
     const join = async (name: string) => {
       const { db } = await t.start(name)
       if (name !== 'away') t.partition(['away'])
