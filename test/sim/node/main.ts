@@ -3,6 +3,10 @@
  * simulated networks, disks and clocks; ../raft/command-line.ts describes the options.
  */
 import { commandLine } from '../raft/command-line.ts'
+import { DEPLOY_DIRECTIONS } from './deploys/plan.ts'
+import { simulator as deploys } from './deploys/simulator.ts'
 import { simulator } from './simulator.ts'
 
-await commandLine(simulator)
+const words = process.argv.flatMap((word) => word.split('='))
+if (DEPLOY_DIRECTIONS.some((direction) => words.includes(direction))) await commandLine(deploys)
+else await commandLine({ ...simulator, directions: [...simulator.directions, ...DEPLOY_DIRECTIONS] })

@@ -131,7 +131,7 @@ class CommandLine<P extends AnyPlan, N extends Counts> {
     for (const one of await Promise.all(tallies)) addTally(tally, one)
     report(tally)
     if (tally.failed) return this.#explain(tally.failed.options, tally.failed.failure)
-    if (directed !== undefined) return
+    if (directed !== expected.directed) return
     for (const line of shortfalls(expected, tally.counters, tally.events)) {
       console.log(`too seldom: ${line}`)
       process.exitCode = 1

@@ -6,6 +6,7 @@
 import { parseArgs } from 'node:util'
 import { changeMutants } from './mutants/changes.ts'
 import { coordinationMutants } from './mutants/coordination.ts'
+import { deployMutants } from './mutants/deploys.ts'
 import { hunt } from './mutants/hunt.ts'
 import type { Mutant } from './mutants/mutant.ts'
 import { coreMutants, nodeMutants } from './mutants/numbered.ts'
@@ -40,6 +41,7 @@ const wanted = [
   ...coordinationMutants,
   ...scheduleMutants,
   ...olderCopyMutants,
+  ...deployMutants,
 ].filter(isWanted)
 
 const counts: number[] = []

@@ -8,6 +8,7 @@ import { simulator } from './core.ts'
 import { formatIndexes, narrow, parseIndexes } from './narrow.ts'
 import { changeMutants } from './mutants/changes.ts'
 import { coordinationMutants } from './mutants/coordination.ts'
+import { deployMutants } from './mutants/deploys.ts'
 import { coreMutants, nodeMutants } from './mutants/numbered.ts'
 import { otherMutants } from './mutants/others.ts'
 import { scheduleMutants } from './mutants/schedules.ts'
@@ -79,6 +80,7 @@ test('each of the 24 numbered bugs is in the table, and each patch still matches
     ...changeMutants,
     ...coordinationMutants,
     ...scheduleMutants,
+    ...deployMutants,
   ]) {
     for (const { file, find } of edits) {
       const source = readFileSync(new URL(`../../../${file}`, import.meta.url), 'utf8')

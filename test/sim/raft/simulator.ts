@@ -50,7 +50,12 @@ export interface Simulator<P extends AnyPlan, N extends Counts = Counts> {
   /** The value of each rate without faults. */
   readonly calm: Partial<P['profile']>
   /** Minimum counts in `perEvents` events: at most a quarter of what such a run reaches. */
-  readonly expected: { readonly perEvents: number; readonly counts: Partial<N> }
+  readonly expected: {
+    readonly perEvents: number
+    readonly counts: Partial<N>
+    /** The direction for which the counts hold; by default they hold only without one. */
+    readonly directed?: string
+  }
   createCounters(): N
   drawPlan(options: PlanOptions): P
   run(plan: P, trace?: (line: string) => void): Outcome<N> | Promise<Outcome<N>>

@@ -1,4 +1,5 @@
 /** A known bug: a patch of the source. */
+import type { DEPLOY_DIRECTIONS } from '../../node/deploys/plan.ts'
 import type { OLDER_COPY } from '../../node/older-copy.ts'
 import type { DIRECTIONS } from '../../node/plan.ts'
 import type { Direction } from '../directed.ts'
@@ -17,7 +18,7 @@ export interface Mutant {
   /** A star in the test plan: the bug needs a rare coincidence. */
   readonly starred?: true
   /** The coincidence that reveals it; without one, random faults are sufficient. */
-  readonly directed?: Direction | (typeof DIRECTIONS)[number] | typeof OLDER_COPY
+  readonly directed?: Direction | (typeof DIRECTIONS | typeof DEPLOY_DIRECTIONS)[number] | typeof OLDER_COPY
   /** The code is outside the Raft core, and runs only in the simulator of whole nodes. */
   readonly needs?: 'node'
   readonly edits: readonly Edit[]

@@ -1,0 +1,148 @@
+/** One run of deploys: instances found a cluster, go through the steps of the plan, and are left in peace at the end. */
+import { status } from '../../../../core/raft/index.ts'
+import { Stream } from '../../../../runtime/testing/prng.ts'
+import { mix } from '../../raft/hash.ts'
+import { Violation } from '../../raft/invariants.ts'
+import type { Failure, Outcome } from '../../raft/simulator.ts'
+import type { Counters } from './counters.ts'
+import { type Parties, injectFault } from './faults.ts'
+import type { Plan, Step } from './plan.ts'
+import { Platform } from './platform.ts'
+import { Traffic } from './traffic.ts'
+import { brokenPromise, leaderOf } from './votes.ts'
+import { REMOVE_AFTER_MS, type World, createWorld } from './world.ts'
+
+/** For a removal that a change of the leader delays, and the return of a node that was removed. */
+const SETTLE_MS = 3 * REMOVE_AFTER_MS + 20_000
+/** A membership that keeps the promises must not change for so long. */
+const STEADY_MS = 1500
+
+export async function run(plan: Plan, trace?: (line: string) => void): Promise<Outcome<Counters>> {
+  const { seed } = plan.options
+  const world = await createWorld(seed, plan.profile, trace)
+  const traffic = new Traffic(world)
+  const parties = { world, traffic, platform: new Platform(world, traffic) }
+  const { simulation, counters } = world
+  let failure: Failure | undefined
+  world.log(JSON.stringify(plan.profile))
+  try {
+    await world.play(async () => {
+      world.spawn(traffic.run())
+      await found(parties)
+      for (const step of plan.faults) await take(parties, step)
+      await settle(parties)
+      await requireSteady(world)
+      await traffic.checkData(world.instances.at(-1)!.db!)
+    })
+  } catch (error) {
+    const isViolation = error instanceof Violation
+    failure = {
+      invariant: isViolation ? error.invariant : 'no crash',
+      message: `${isViolation ? error.message : (error as Error).stack}\n${describe(world)}`,
+      atEvent: simulation.events,
+      atMs: simulation.now,
+    }
+  }
+  const { events, now } = simulation
+  return { seed, events, simulatedMs: now, traceHash: mix(traffic.hash, events), counters, failure }
+}
+
+async function found(parties: Parties): Promise<void> {
+  const { world, platform } = parties
+  const { nodes, startSpreadMs, dnsLagMs, foundingFault } = world.profile
+  const chance = world.simulation.stream('founding')
+  const fault = async (): Promise<void> => {
+    if (foundingFault === undefined) return
+    // Half of the faults wait for the few milliseconds between the first acceptance and the first leader.
+    if (chance.chance(0.5)) await world.sleep(chance.between(0, startSpreadMs + dnsLagMs + 500))
+    else await untilFounding(world, chance)
+    await injectFault(parties, foundingFault, chance, false)
+  }
+  await Promise.all([platform.startNew(nodes, world.simulation.stream('founders'), startSpreadMs), fault()])
+  await recover(parties)
+  if (foundingFault === undefined) world.orderlySinceMs = world.now
+}
+
+async function untilFounding(world: World, chance: Stream): Promise<void> {
+  const { delayMs, diskMs } = world.profile
+  while (!world.instances.some(({ identity }) => identity?.founding) && world.now < 60_000)
+    await world.sleep(5)
+  await world.sleep(chance.between(0, 6 * (delayMs + diskMs)))
+}
+
+async function take(parties: Parties, { change, fault, settles, pick }: Step): Promise<void> {
+  const { world, platform } = parties
+  let isChanging = change !== undefined
+  const changing = async (): Promise<void> => {
+    if (change !== undefined) await platform.change(change, new Stream(pick, 'change'))
+    isChanging = false
+  }
+  const failing = async (): Promise<void> => {
+    if (fault === undefined) return
+    const chance = new Stream(pick, 'fault')
+    // Most faults in a deploy hit a handover.
+    const waits = chance.chance(0.7)
+    while (waits && isChanging && !world.instances.some(({ isRetiring }) => isRetiring)) await world.sleep(10)
+    await world.sleep(chance.scaled(1, 1000))
+    await injectFault(parties, fault, chance, change !== undefined)
+  }
+  await Promise.all([changing(), failing()])
+  await recover(parties)
+  if (settles) await settle(parties)
+}
+
+/** Nothing is broken any more, so all instances serve, also one that has to join again. */
+async function recover({ world, platform, traffic }: Parties): Promise<void> {
+  await platform.requireReady(world.instances)
+  await traffic.requireWritable(world.instances, SETTLE_MS)
+}
+
+async function settle(parties: Parties): Promise<void> {
+  const { world, platform } = parties
+  const { counters, instances } = world
+  const isKept = () =>
+    world.require('the policy keeps its promises', SETTLE_MS, () => brokenPromise(world, platform.choices))
+  await isKept()
+  if (world.orderlySinceMs === Infinity) {
+    await recover(parties)
+    await isKept()
+    world.orderlySinceMs = world.now
+  }
+  world.log('SETTLED')
+  const { voters, learners } = status(leaderOf(world)!.log!.raft).membership
+  counters.settled++
+  if (voters.length === 5) counters.fiveVoters++
+  if (world.profile.zones > 0 && learners.length > 0) counters.zonesCompared++
+  if (instances.some(({ log }) => (platform.choices.get(log!.id) ?? 'either') !== 'either'))
+    counters.choicesKept++
+}
+
+async function requireSteady(world: World): Promise<void> {
+  const { log } = leaderOf(world)!
+  const rolesNow = (): string => {
+    const { voters, learners } = status(log!.raft).membership
+    return `voters ${voters.join(', ')}, learners ${learners.join(', ')}`
+  }
+  const before = rolesNow()
+  for (const untilMs = world.now + STEADY_MS; world.now < untilMs; await world.sleep(100))
+    if (rolesNow() !== before) throw new Violation('votes stay where they are', `they were ${before}`)
+}
+
+/** What each instance knows, for the report of a failure. */
+function describe({ instances }: World): string {
+  const short = (ids: readonly string[]): string =>
+    ids.map((id) => id.slice(0, id.indexOf('/') + 3)).join(' ')
+  const lines = instances.map(({ name, zone = '', log, isReady, isRetiring, isFaulty }) => {
+    const flags = Object.entries({ isReady, isRetiring, isFaulty }).flatMap(([flag, isSet]) =>
+      isSet ? [flag] : [],
+    )
+    if (log === undefined) return `  ${name} is down`
+    const { id, role, term, commitIndex, lastIndex, membership, membershipIndex } = status(log.raft)
+    const { voters, outgoing, learners } = membership
+    return (
+      `  ${short([id])} ${zone} ${flags.join(' ')}: ${role} in term ${term}, committed ${commitIndex} of ${lastIndex}; ` +
+      `at ${membershipIndex} voters [${short(voters)}] outgoing [${short(outgoing)}] learners [${short(learners)}]`
+    )
+  })
+  return lines.join('\n')
+}
