@@ -10,7 +10,7 @@ import {
   quote,
 } from '../../core/plugin.ts'
 import { type Caller, isCancelled } from './caller.ts'
-import { Catalogue, mustFind, nameOf } from './catalogue.ts'
+import { Catalogue, type Listed, mustFind, nameOf } from './catalogue.ts'
 import { formatFor, type Header } from './format/header.ts'
 import { Keyring } from './format/keyring.ts'
 import { type Origin, originOf } from './founding.ts'
@@ -351,11 +351,14 @@ export class Backups {
       throw new ConcordError('INVALID_ARGUMENT', text, { details: { field: 'cluster' } })
     }
     const cluster = given.cluster ?? (await store.status()).clusterId
-    const former = given.cluster === undefined ? (originOf(this.#ctx)?.formerClusters ?? []) : []
-    const own = [cluster, ...former]
+    const origin = given.cluster === undefined ? originOf(this.#ctx) : undefined
+    const own = [cluster, ...(origin?.formerClusters ?? [])]
     const others = clusters.filter((one) => !own.includes(one))
     if (others.length > 0) log.info({ clusters: others }, 'retention keeps the backups of other clusters')
-    const managed = all.filter((listed) => own.some((one) => isManagedBy(one, listed)))
+    // A former cluster that makes backups after the restore was not lost, and this one does not have their data.
+    const isContinued = ({ info }: Listed): boolean =>
+      origin === undefined || info.cluster === cluster || Date.parse(info.createdAt) <= origin.restoredMs
+    const managed = all.filter((listed) => own.some((one) => isManagedBy(one, listed))).filter(isContinued)
     const nowMs = clock.wallMs()
     const { names, reports } = await selectOld(catalogue, managed, rules, { nowMs, signal })
     const damaged = reports.filter(({ isValid }) => !isValid)

@@ -256,6 +256,21 @@ async function leaderThat(step: string, t: TestContext): Promise<[Fleet, TestNod
   return [fleet, leader]
 }
 
+test('retention keeps what a restored cluster has backed up since, because that one still runs', async (t) => {
+  const fleet = await Fleet.of(t)
+  const former = await fleet.found()
+  const { name: restored } = await former.db.backup.create(LONG)
+  fleet.cluster.crash(former.name)
+  const { db } = await fleet.found()
+  await fleet.cluster.advance(2000)
+  await fleet.cluster.start(former.name, {}, { plugins: fleet.plugins() })
+  await former.db.ready(LONG)
+  await former.db.backup.create(LONG)
+  await fleet.cluster.advance(2000)
+  await db.backup.create(LONG)
+  assert.deepEqual((await db.backup.cleanup({ keepCount: 1, ...LONG })).removed, [restored])
+})
+
 for (const step of ['reads the backup', 'has staged it', 'has restored it']) {
   test(`the restore survives the death of a leader that ${step}`, async (t) => {
     const [{ cluster }, leader] = await leaderThat(step, t)
