@@ -249,6 +249,10 @@ function stateOf(member: ObservedMember): string {
 
 // ---------------------------------------------------------------------------------------------- removal
 
+/** An operator's demotion ends with the membership, and must outlast a restart. */
+const isDispensable = (learner: ManagedMember): boolean =>
+  learner.isLeaving && learner.operatorChoice !== 'learner'
+
 /** A removed node has to fetch all data again, so a learner that may return is removed late. */
 function removalStep(members: Members, timing: Timing): Step | undefined {
   const isCrowded = members.length > CROWDED_MEMBERS
@@ -256,7 +260,7 @@ function removalStep(members: Members, timing: Timing): Step | undefined {
     (member) =>
       !isVoter(member) &&
       isLost(member, timing) &&
-      (isCrowded || member.isLeaving || member.missedMs >= timing.removeAfterMs),
+      (isCrowded || isDispensable(member) || member.missedMs >= timing.removeAfterMs),
   )
   if (remove.length === 0) return undefined
   const reason = isCrowded

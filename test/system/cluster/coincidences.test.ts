@@ -1,4 +1,4 @@
-// Two events that the autopilot survives one by one, within a moment of each other.
+// Two events that the autopilot survives one by one, shortly after each other.
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 
@@ -62,4 +62,18 @@ test('a node that is removed before it has learned of its admission joins later'
   cluster.heal()
   await cluster.until(() => onRestart.mock.callCount() > 0)
   assert.equal(await db.get('kept', PATIENT), 1)
+})
+
+test('a member that an operator has demoted restarts with its disk, and gets no vote', async (t) => {
+  const cluster = await clusterFor(t, {})
+  const leader = await cluster.leader()
+  const { name } = cluster.nodes.find((node) => node.name !== leader.name)!
+  await leader.db.cluster.demote(name)
+  const before = await leader.db.cluster.members()
+  await cluster.stop(name)
+  await cluster.advance(4000)
+  await (await cluster.start(name)).db.ready(PATIENT)
+  await cluster.advance(500)
+  const roles = (members: typeof before): string[] => members.map(({ id, role }) => `${id} ${role}`)
+  assert.deepEqual(roles(await leader.db.cluster.members()), roles(before))
 })
