@@ -19,7 +19,7 @@ import { copyArgument, copyOptions } from '../../../core/codec/copy-argument.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import { MethodRunner, loadedMethods } from '../../../core/host/client-methods.ts'
 import { OperationStream } from '../../../core/host/operations/operation-stream.ts'
-import { restartingError, stoppedError } from '../../../core/node/state-errors.ts'
+import { isRejoining, restartingError, stoppedError } from '../../../core/node/state-errors.ts'
 import type { Plugin, PluginName, ServiceOf } from '../../../core/plugin.ts'
 import {
   type Call,
@@ -327,9 +327,16 @@ class RestartingHandle extends RestartingStore implements NodeHandle {
 
   async ready(options?: CallOptions): Promise<void> {
     const { restarter, waiting, rethrow } = this.#usage
-    if (restarter.obstacle === undefined) return restarter.node.ready(options).catch(rethrow)
     const copy = copyOptions(options)
     const call = checkCall(this[CONTROL].rules, NO_DEFAULTS, copy, OPTIONS.call)
+    if (restarter.obstacle === undefined) {
+      try {
+        return await restarter.node.ready(copy)
+      } catch (error) {
+        // A node that returns with its disk learns of its removal just after `open`, while the application waits here.
+        if (!isStopped(error) || !isRejoining(restarter.obstacle)) return rethrow(error)
+      }
+    }
     return waiting.add(call, undefined, (timeoutMs) => this.ready({ ...copy, timeoutMs }))
   }
 

@@ -97,7 +97,8 @@ test('a node that starts on the directory of a removed member rejoins', async (t
   cluster.crash(name, { power: true })
   await removed()
   const { db } = await cluster.start(name)
-  await cluster.until(async () => (await idOf(db)) !== id)
+  await db.ready(PATIENT)
+  assert.notEqual(await idOf(db), id)
   assert.equal(await db.get('before', PATIENT), 1)
 })
 
