@@ -1,5 +1,6 @@
 /** Asks the other members over the network: for their objections, their status and their memory quotas. */
 import type { MemberState, MemberStatus, MemoryLimits } from '../../api/types.ts'
+import { retry } from '../../base/retry.ts'
 import { type Membership, type NodeId, quorumValue } from '../../raft/index.ts'
 import type { LeaderView, NodePorts, NodeState } from '../../node/node-state.ts'
 import { decodeObjection, decodeState } from '../peers/peer-answers.ts'
@@ -11,11 +12,15 @@ import type { Objection, OtherMembers, Question } from '../../node/agreement/sup
 const ANSWER_MS = 1000
 /** Interval between two requests for a member's report, once it has answered. */
 const POLL_MS = 5000
+/** How long a question waits at most for a silent member of a cluster whose members a plugin manages. */
+const MANAGED_WAIT_MS = 10_000
 
 export interface NodeWithPeers extends NodeState {
   readonly leader: LeaderView
   readonly ports: NodePorts
   readonly membership: Membership
+  /** Present if a plugin manages the members. */
+  readonly managed?: object | undefined
 }
 
 /** What a member has reported last. It also holds while the member is down. */
@@ -38,23 +43,41 @@ export class PeerQueries implements OtherMembers {
 
   async objections(question: Question, deadline: CallDeadline): Promise<Objection[]> {
     const others = Object.entries(this.#node.membership.members).filter(([id]) => id !== this.#node.id)
+    const isFirstUse = question.kind === 'slice' && question.isFirstUse === true
+    // Managed members come and go all the time, and each is silent for a moment as it does.
+    const waits = this.#node.managed !== undefined && !isFirstUse && question.kind !== 'retired'
     const all = await Promise.all(
       others.map(([id, { name: member }]) =>
-        this.#call(id, question, deadline).then(
+        (waits ? this.#askUntilAnswered(id, question, deadline) : this.#call(id, question, deadline)).then(
           (answer): Objection => ({ member, reason: decodeObjection(answer), isAnswer: true }),
           (error: Error): Objection => {
-            const reason = this.#hasReportedSupport(id, question) ? '' : error.message
-            return { member, reason, isAnswer: false }
+            const isSettled = this.#hasReportedSupport(id, question) || (waits && !this.#isMember(id))
+            return { member, reason: isSettled ? '' : error.message, isAnswer: false }
           },
         ),
       ),
     )
-    const isFirstUse = question.kind === 'slice' && question.isFirstUse === true
     const silent = new Set(others.filter((_, at) => !all[at]!.isAnswer).map(([id]) => id))
     // A silent member has had the plugin. If it returns without it, it stops, and the quorum that has answered goes on.
     const ignoresSilent =
       isFirstUse && quorumValue(this.#node.membership, (id) => Number(!silent.has(id))) === 1
     return all.filter(({ reason, isAnswer }) => reason !== '' && (isAnswer || !ignoresSilent))
+  }
+
+  /** Rejects at the deadline, and as soon as the answer is not needed any more. */
+  #askUntilAnswered(id: NodeId, question: Question, deadline: CallDeadline): Promise<Uint8Array> {
+    const node = this.#node
+    const deadlineMs = Math.min(deadline.deadlineMs, node.nowMs() + MANAGED_WAIT_MS)
+    return retry(
+      node.ports.clock,
+      { ...deadline, deadlineMs },
+      () => this.#call(id, question, deadline),
+      () => node.refusal === undefined && this.#isMember(id) && !this.#hasReportedSupport(id, question),
+    )
+  }
+
+  #isMember(id: NodeId): boolean {
+    return Object.hasOwn(this.#node.membership.members, id)
   }
 
   /**
