@@ -127,6 +127,7 @@ export class Departure {
     const leaving = managed.leave({ deadlineMs, signal: signals })
     leaving.catch(() => undefined)
     let aloneSinceMs: number | undefined
+    let hadLeaderAtMs = -Infinity
     try {
       // A node that has not joined yet is announced as leaving when it does, and so never gets a vote.
       if (managed.view().members.length === 0) return undefined
@@ -135,7 +136,9 @@ export class Departure {
         if (outcome !== undefined) return outcome === 'released' ? undefined : outcome
         const view = managed.view()
         const nowMs = clock.monotonicMs()
-        if (nowMs - startedMs >= FIRST_CONTACT_MS && this.#isCutOff(view)) return 'noQuorum'
+        if (this.#parts.replicatedLog.status().leader !== null) hadLeaderAtMs = nowMs
+        if (nowMs - startedMs >= FIRST_CONTACT_MS && this.#isCutOff(view, nowMs - hadLeaderAtMs))
+          return 'noQuorum'
         aloneSinceMs = hasNoSuccessor(view) ? (aloneSinceMs ?? nowMs) : undefined
         if (aloneSinceMs === undefined) continue
         const areOthersClosing = view.members.some(
@@ -152,11 +155,12 @@ export class Departure {
     }
   }
 
-  #isCutOff({ members }: MembershipView): boolean {
+  /** @param leaderlessMs is needed too: the last contact of a node that has just stepped down was before it led. */
+  #isCutOff({ members }: MembershipView, leaderlessMs: number): boolean {
     const { config, replicatedLog } = this.#parts
     const contactMs = replicatedLog.contactMs()
     if (!votes(members)) return contactMs >= FIRST_CONTACT_MS
-    return replicatedLog.status().leader === null && contactMs >= ELECTIONS * config.raft.electionTimeoutMs
+    return Math.min(contactMs, leaderlessMs) >= ELECTIONS * config.raft.electionTimeoutMs
   }
 }
 

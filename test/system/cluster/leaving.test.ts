@@ -87,6 +87,17 @@ suite('close', () => {
     })
   }
 
+  test('a leader that steps down while it closes waits for the election', async (t) => {
+    const { cluster, errors } = await managed(t, 3)
+    await cluster.advance(10_000)
+    const { name: leader } = await cluster.leader()
+    const others = cluster.nodes.map(({ name }) => name).filter((name) => name !== leader)
+    for (const name of others) cluster.pause(name)
+    const resumed = cluster.advance(3000).then(() => others.forEach((name) => cluster.resume(name)))
+    const [{ kept }] = await Promise.all([stop(cluster, leader), resumed])
+    assert.deepEqual([kept, errors], [[undefined], []])
+  })
+
   test('waits for a silent successor only for leaveMs', async (t) => {
     const { cluster } = await managed(t, 1, { leaveMs: 500 })
     await (await cluster.start('n2')).db.ready({ timeoutMs: 60_000 })
