@@ -2,7 +2,6 @@
 
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
-import type { TestContext } from 'node:test'
 
 export type Answer =
   | { readonly type: 'A' | 'AAAA'; readonly address: string }
@@ -52,7 +51,11 @@ function questionIn(query: Buffer): { name: string; type: number; end: number } 
   return { name: parts.join('.').toLowerCase(), type: query.readUInt16BE(at + 1), end: at + 5 }
 }
 
-export async function startDnsServer(t: TestContext): Promise<DnsServer> {
+export async function startDnsServer(
+  t: { after(close: () => void): void },
+  host = '127.0.0.1',
+  port = 0,
+): Promise<DnsServer> {
   const socket = createSocket('udp4')
   const server: DnsServer = { address: '', records: new Map(), state: 'answering', questions: 0 }
   socket.on('message', (query, from) => {
@@ -75,8 +78,8 @@ export async function startDnsServer(t: TestContext): Promise<DnsServer> {
     })
     socket.send(Buffer.concat([head, ...records]), from.port, from.address)
   })
-  socket.bind(0, '127.0.0.1')
+  socket.bind(port, host)
   await once(socket, 'listening')
   t.after(() => socket.close())
-  return Object.assign(server, { address: `127.0.0.1:${socket.address().port}` })
+  return Object.assign(server, { address: `${host}:${socket.address().port}` })
 }

@@ -4,17 +4,15 @@
  */
 import { connectToDirectory } from '../../../runtime/connect.ts'
 import type { Remote } from '../../../runtime/client/remote-store.ts'
-import { ConcordError, type Entry } from '../../../runtime/index.ts'
+import { ConcordError } from '../../../runtime/index.ts'
 import type { Stream } from '../../../runtime/testing/prng.ts'
-import { type Answer, type Call, type Level, type Operation, type Seen, heldOf, valueOf } from './history.ts'
+import { PATIENCE, ask } from './ask.ts'
+import type { Answer, Call, Level, Operation } from './history.ts'
 import type { Recorder } from './recorder.ts'
 
 export const KEYS = Array.from({ length: 16 }, (_, at) => `k${at}`)
 export const COUNTERS = Array.from({ length: 4 }, (_, at) => `count${at}`)
 
-const PATIENCE = { timeoutMs: 2000 }
-/** The average delay between two operations. */
-const THINK_MS = 8
 /** How long a node that has failed is not used; longer if it is unreachable. */
 const AVOID_MS = 500
 const AVOID_GONE_MS = 1000
@@ -34,6 +32,10 @@ export interface ClientOptions {
   readonly isReader: boolean
   /** Reads the state of any node, to show that the checker detects stale reads. */
   readonly isWeak?: boolean | undefined
+  /** Performs a call in place of the target's socket. Such a client does not retry increments either. */
+  readonly send?: ((call: Call) => Promise<Answer>) | undefined
+  /** The average delay between two operations. Default 8. */
+  readonly thinkMs?: number | undefined
 }
 
 export class Client {
@@ -51,7 +53,7 @@ export class Client {
 
   /** Runs until it is stopped, and its last operation has ended. */
   async run(): Promise<void> {
-    const { random } = this.#options
+    const { random, thinkMs = 8 } = this.#options
     while (!this.#stopped) {
       if (this.#good().length === 0) {
         await new Promise((resolve) => setTimeout(resolve, 50))
@@ -59,7 +61,7 @@ export class Client {
       }
       const call = this.#draw()
       this.#learn(await this.#perform(call))
-      await new Promise((resolve) => setTimeout(resolve, random.exponential(THINK_MS)))
+      await new Promise((resolve) => setTimeout(resolve, random.exponential(thinkMs)))
     }
   }
 
@@ -107,7 +109,8 @@ export class Client {
   // --------------------------------------------------------------------------------------- performing
 
   async #perform(call: Call): Promise<Operation> {
-    const { recorder, name } = this.#options
+    const { recorder, name, send } = this.#options
+    if (send !== undefined) return recorder.record(name, this.#pick().name, call, () => send(call))
     if (call.kind !== 'increment') {
       const target = this.#pick()
       return recorder.record(name, target.name, call, () => this.#asked(target, call))
@@ -175,55 +178,4 @@ export class Client {
 function afterTries(error: unknown, tries: number): unknown {
   if (tries === 1 || !ConcordError.is(error) || error.outcome === 'unknown') return error
   return new ConcordError(error.code, error.message, { outcome: 'unknown', cause: error })
-}
-
-/** Performs any call of the workload on a store. */
-export async function ask(store: Remote, call: Call, patience = PATIENCE): Promise<Answer> {
-  switch (call.kind) {
-    case 'get': {
-      const { key, level } = call
-      const entry = await store.getEntry(key, { consistency: level, ...patience })
-      return { kind: 'get', seen: seenOf(entry) }
-    }
-    case 'getMany': {
-      const values = await store.getMany(call.keys, { consistency: call.level, ...patience })
-      return { kind: 'getMany', values: values.map((value) => (value === undefined ? null : heldOf(value))) }
-    }
-    case 'moment': {
-      const success = call.keys.map((key) => ({ op: 'get', key }) as const)
-      const { revision, results } = await store.txn({ compare: [], success }, patience)
-      const seen = results.map((result) => seenOf('entry' in result ? result.entry : undefined))
-      return { kind: 'moment', revision, seen }
-    }
-    case 'put':
-      return { kind: 'put', ...(await store.put(call.key, valueOf(call.value), patience)) }
-    case 'putIf': {
-      const { key, value, revision } = call
-      const condition = revision === 0 ? ({ ifAbsent: true } as const) : { ifRevision: revision }
-      const result = await store.putIf(key, valueOf(value), { ...condition, ...patience })
-      if (result.ok) return { kind: 'putIf', ...result }
-      return { kind: 'putIf', ok: false, reason: result.reason, seen: seenOf(result.current) }
-    }
-    case 'delete': {
-      const { key, requestId } = call
-      return { kind: 'delete', ...(await store.delete(key, { requestId, ...patience })) }
-    }
-    case 'putMany': {
-      const items = call.items.map(({ key, value }) => ({ key, value: valueOf(value) }))
-      const results = await store.putMany(items, patience)
-      return { kind: 'putMany', revisions: results.map(({ revision }) => revision) }
-    }
-    case 'increment': {
-      const { key, requestId } = call
-      const result = await store.increment(key, { requestId, ...patience })
-      if (!result.ok) throw new Error(`increment: ${result.reason}`)
-      return { kind: 'increment', value: result.value, revision: result.revision }
-    }
-  }
-}
-
-export function seenOf(entry: Entry | undefined): Seen | null {
-  if (entry === undefined) return null
-  const { value, revision, createRevision, version } = entry
-  return { value: heldOf(value), revision, createRevision, version }
 }

@@ -96,6 +96,10 @@ export interface Hashed {
 export interface History {
   /** The revision when the clients began. Plugins take some at their first start, without a change of a key. */
   readonly startRevision?: number | undefined
+  /** How many revisions after `startRevision` change no key: those of the settings, and of plugins that start meanwhile. */
+  readonly keylessRevisions?: number | undefined
+  /** Keys below these are written by something other than the operations, such as sessions. */
+  readonly foreignPrefixes?: readonly string[] | undefined
   readonly operations: readonly Operation[]
   readonly histories: readonly ObservedHistory[]
   readonly hashes: readonly Hashed[]

@@ -2,6 +2,7 @@
 import { rmSync } from 'node:fs'
 import { parseArgs } from 'node:util'
 import { runCombined } from './combined/run.ts'
+import { runDeploys } from './deploys/namespaces.ts'
 import { type Episode, runEpisode } from './episode.ts'
 import { FAULTS, faultsNamed } from './faults/faults.ts'
 import { MEASUREMENTS } from './measure/measurements.ts'
@@ -16,6 +17,7 @@ const namesOf = (faults: readonly { readonly name: string }[]): string =>
 
 const USAGE = `npm run chaos                   a cluster under faults, in episodes of ${EPISODE_SECONDS} s with a new cluster and the next seed
 npm run chaos -- combined       all plugins at once
+npm run chaos -- deploys        an Express application with autopilot is deployed, scaled and killed, on dist/
 npm run chaos -- postgres       the log in PostgreSQL; each episode has every fault once
 npm run chaos -- MEASUREMENT    prints one line of JSON: ${Object.keys(MEASUREMENTS).join(', ')}
 
@@ -27,6 +29,11 @@ npm run chaos -- MEASUREMENT    prints one line of JSON: ${Object.keys(MEASUREME
 --weak          all reads are eventual, and the run succeeds if stale ones are detected
 --burst N       combined: puts in a burst; default 2000. Version 1d2f6fa6 needs 500: larger bursts hang it
 --from DIR      combined: begins in the version that is built in DIR, and upgrades member by member
+                deploys: begins with three fixed members of that version, and upgrades them before the deploys
+--instances N   deploys: how many run between two deploys, 3 to 9; default 6
+--replace N     deploys: at least this many instances are replaced in order; default 100
+--kills N       deploys: how many are killed and replaced afterwards; default 30
+--partitions N  deploys: how often one is cut off until it is removed, which takes over a minute; default 1
 --postgres      combined: with the log in PostgreSQL, and faults of processes only
 --tries N       of a measurement
 --quiet         does not print each fault
@@ -38,7 +45,7 @@ Faults with postgres: ${namesOf(POSTGRES_FAULTS)}, boundaries.
 boundaries fails over before each distinct statement. It runs once, before the episodes and their minutes.
 
 Exit code 1: a rule was violated or a limit exceeded; the seed and the directory with the records are printed.
-Exit code 2: the faults had too little effect, so the run proves nothing.`
+Exit code 2: the faults had too little effect, so the run proves nothing; or deploys may not create its namespaces.`
 
 const { values, positionals } = parseArgs({
   allowPositionals: true,
@@ -49,6 +56,10 @@ const { values, positionals } = parseArgs({
     fault: { type: 'string', multiple: true },
     burst: { type: 'string', default: '2000' },
     from: { type: 'string' },
+    instances: { type: 'string', default: '6' },
+    replace: { type: 'string', default: '100' },
+    kills: { type: 'string', default: '30' },
+    partitions: { type: 'string', default: '1' },
     postgres: { type: 'boolean', default: false },
     tries: { type: 'string' },
     weak: { type: 'boolean', default: false },
@@ -61,6 +72,7 @@ const [what] = positionals
 if (values.help) console.log(USAGE)
 else if (what === undefined) process.exitCode = await chaos()
 else if (what === 'combined') process.exitCode = await combined()
+else if (what === 'deploys') process.exitCode = await deploys()
 else if (what === 'postgres') process.exitCode = await postgres()
 else process.exitCode = await measure(what)
 
@@ -90,6 +102,22 @@ async function combined(): Promise<number> {
   else if (missing.length > 0) console.error(`this run does not count: it had no ${missing.join(', ')}`)
   else console.log('ok: nothing broke')
   return violations.length > 0 ? 1 : missing.length > 0 ? 2 : 0
+}
+
+function deploys(): Promise<number> {
+  const instances = number('instances')
+  if (!Number.isInteger(instances) || instances < 3 || instances > 9)
+    throw new RangeError(`--instances ${values.instances}: expected an integer from 3 to 9`)
+  console.log(`deploys: ${instances} instances, seed ${values.seed}`)
+  return runDeploys({
+    seed: number('seed'),
+    instances,
+    replace: number('replace'),
+    kills: number('kills'),
+    partitions: number('partitions'),
+    from: values.from,
+    isQuiet: values.quiet,
+  })
 }
 
 async function measure(name: string): Promise<number> {
@@ -183,8 +211,9 @@ function reportProblems(seed: number, { problems, dir }: Pick<Episode, 'problems
   if (problems.length > 0) console.error(`${problems.length} problems; all records are kept in ${dir}`)
 }
 
-function number(name: 'burst' | 'minutes' | 'seed' | 'nodes' | 'tries'): number {
+function number(name: keyof typeof values): number {
   const value = Number(values[name])
-  if (!Number.isFinite(value) || value < 0) throw new RangeError(`--${name} ${values[name]}: not a number`)
+  if (!Number.isFinite(value) || value < 0)
+    throw new RangeError(`--${name} ${String(values[name])}: not a number`)
   return value
 }

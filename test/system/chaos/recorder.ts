@@ -6,7 +6,7 @@ import { ConcordError } from '../../../core/errors.ts'
 import type { Answer, Call, Operation, Outcome, Problem } from './history.ts'
 
 /** Errors that calls may have during faults; any other is a violation. */
-const EXPECTED: ReadonlySet<string> = new Set([
+export const EXPECTED: ReadonlySet<string> = new Set([
   'NO_LEADER',
   'NOT_LEADER',
   'NOT_READY',

@@ -12,9 +12,9 @@ import { writesOf } from './writes.ts'
 
 export function checkHistory(history: History): Problem[] {
   const { operations, histories, hashes, watchRecords = [] } = history
-  const order = orderOf(histories, history.startRevision)
+  const order = orderOf(histories, history.startRevision, history.keylessRevisions)
   const timeline = timelineOf(order.changes)
-  const writes = writesOf(operations, order.changes, timeline)
+  const writes = writesOf(operations, order.changes, timeline, history.foreignPrefixes)
   return [
     ...order.problems,
     ...timeline.problems,

@@ -16,7 +16,11 @@ export interface Order {
 
 const NO_MORE_THAN = 20
 
-export function orderOf(histories: readonly ObservedHistory[], startRevision = 0): Order {
+export function orderOf(
+  histories: readonly ObservedHistory[],
+  startRevision = 0,
+  keylessRevisions = 0,
+): Order {
   const changes: (Change | undefined)[] = []
   const firsts: string[] = []
   const problems: Problem[] = []
@@ -44,8 +48,9 @@ export function orderOf(histories: readonly ObservedHistory[], startRevision = 0
       }
     }
   }
-  for (let revision = startRevision + 1; revision < changes.length; revision++) {
-    if (changes[revision] === undefined) blame('no gap', `no node has reported revision ${revision}`, [])
+  for (let revision = startRevision + 1, gaps = 0; revision < changes.length; revision++) {
+    if (changes[revision] === undefined && ++gaps > keylessRevisions)
+      blame('no gap', `no node has reported revision ${revision}`, [])
   }
   return { changes, problems }
 }

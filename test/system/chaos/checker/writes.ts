@@ -17,6 +17,7 @@ export function writesOf(
   operations: readonly Operation[],
   changes: readonly (Change | undefined)[],
   timeline: Timeline,
+  foreignPrefixes: readonly string[] = [],
 ): Writes {
   const problems: Problem[] = []
   const blame = (rule: string, message: string, ...evidence: unknown[]): void => {
@@ -26,6 +27,7 @@ export function writesOf(
   const done = new Map<Operation, number>()
   for (const [revision, change] of changes.entries()) {
     if (change === undefined || change.length === 0 || hasTtl(change[0]!.key)) continue
+    if (change.every(({ key }) => foreignPrefixes.some((prefix) => key.startsWith(prefix)))) continue
     const author = authors.get(signOf(change[0]!))
     if (author === undefined) {
       blame('nothing from nowhere', `no call has requested the change at ${revision}`, change)
