@@ -127,7 +127,7 @@ export class Departure {
     const leaving = managed.leave({ deadlineMs, signal: signals })
     leaving.catch(() => undefined)
     let aloneSinceMs: number | undefined
-    let hadLeaderAtMs = -Infinity
+    let hadLeaderAtMs = startedMs
     try {
       // A node that has not joined yet is announced as leaving when it does, and so never gets a vote.
       if (managed.view().members.length === 0) return undefined
