@@ -1,10 +1,10 @@
 /**
  * Keeps the votes of a cluster on members that run, so that instances can be deployed, scaled and killed without a membership
- * command. The leader decides (policy.ts) and acts (pilot.ts). The plugin stores nothing.
+ * command. The leader decides (policy.ts) and acts (controller.ts). The plugin stores nothing.
  */
 import { type Context, definePlugin } from '../../core/plugin.ts'
 import { options } from './options.ts'
-import { Pilot } from './pilot.ts'
+import { Controller } from './controller.ts'
 import type { Timing } from './policy.ts'
 
 export type { AutopilotReport, AutopilotStep } from './report.ts'
@@ -18,11 +18,11 @@ export const autopilot = definePlugin({
   managesMembers: true,
   setup(ctx: Context, timing: Timing): void {
     if (ctx.membership === undefined) return
-    const pilot = new Pilot(ctx, ctx.membership, timing)
-    ctx.reports(() => pilot.report())
-    ctx.reportsToMembers(() => pilot.report())
-    ctx.onReady(() => pilot.start())
-    ctx.onClose(() => pilot.stop())
+    const controller = new Controller(ctx, ctx.membership, timing)
+    ctx.reports(() => controller.report())
+    ctx.reportsToMembers(() => controller.report())
+    ctx.onReady(() => controller.start())
+    ctx.onClose(() => controller.stop())
   },
 })
 

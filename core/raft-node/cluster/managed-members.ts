@@ -1,6 +1,6 @@
 /**
  * The mechanism behind `ctx.membership`, on a node whose config has a plugin that manages the members: the view, the plugin's
- * steps, and the rules that hold whatever the plugin decides. Presence is in own-presence.ts and roll.ts.
+ * steps, and the rules that hold whatever the plugin decides. Presence is in own-presence.ts and presence-table.ts.
  */
 import { invalidArgument } from '../../base/arguments.ts'
 import { within } from '../../base/deadline.ts'
@@ -14,7 +14,7 @@ import type { CurrentMembership, Exchange, Membership, MembershipChange, NodeId 
 import type { RaftNode } from '../node.ts'
 import type { Presence, Verdict } from '../peers/presence-messages.ts'
 import { OwnPresence } from './own-presence.ts'
-import { Roll } from './roll.ts'
+import { PresenceTable } from './presence-table.ts'
 
 /** So long that the queue of changes always notices a deadline first, also after a stall. */
 const GRACE_MS = 60_000
@@ -27,7 +27,7 @@ export class ManagedMembers implements ManagedMembership {
   readonly #node: RaftNode
   readonly #wantedVoters: number | undefined
   readonly #own: OwnPresence
-  readonly #roll: Roll
+  readonly #presences: PresenceTable
   readonly #listeners = new Set<() => void>()
   /** Members that an operator is promoting: the plugin must see the choice as soon as it sees the vote. */
   readonly #beingChosen: NodeId[] = []
@@ -42,7 +42,7 @@ export class ManagedMembers implements ManagedMembership {
     this.#node = node
     this.#wantedVoters = wantedVoters
     this.#own = new OwnPresence(node, zone, (presence) => this.judge(presence))
-    this.#roll = new Roll(node, this.#own, () => this.#reportSoon())
+    this.#presences = new PresenceTable(node, this.#own, () => this.#reportSoon())
     this.confirmed = new Promise((resolve) => void this.#own.confirmation.then(resolve, () => undefined))
   }
 
@@ -56,7 +56,7 @@ export class ManagedMembers implements ManagedMembership {
     const memberOf = (id: NodeId): ManagedMember => {
       const isSelf = id === node.id
       const peer = peers.find((one) => one.id === id)
-      const presence = this.#roll.presenceOf(id)
+      const presence = this.#presences.presenceOf(id)
       const { name, staysLearner } = membership.members[id]!
       const isChosen =
         membership.voters.includes(id) && [...this.#own.chosen, ...this.#beingChosen].includes(id)
@@ -129,7 +129,7 @@ export class ManagedMembers implements ManagedMembership {
       )
     // It may know of an operator's choice that this leader does not know yet.
     const unheard = status(this.#node.raft).peers.find(
-      ({ id, answers }) => answers && demote.includes(id) && this.#roll.presenceOf(id) === undefined,
+      ({ id, answers }) => answers && demote.includes(id) && this.#presences.presenceOf(id) === undefined,
     )
     if (unheard !== undefined)
       throw refused('changedMeanwhile', `${unheard.id} has not told this leader its presence yet`)
@@ -210,7 +210,7 @@ export class ManagedMembers implements ManagedMembership {
     if (!this.#admits && change.learners.some((id) => !Object.hasOwn(members, id)))
       return refused('leaving', `the leader ${this.#node.id} is closing, and admits no further member`)
     for (const id of change.voters.filter((one) => !voters.includes(one))) {
-      const presence = this.#roll.presenceOf(id)
+      const presence = this.#presences.presenceOf(id)
       if (presence?.isLeaving === true)
         return refused('leaving', `${id} is leaving the cluster, and cannot take a vote`)
       if (presence === undefined) return refused('notCaughtUp', `${id} has not answered this leader yet`)
@@ -225,7 +225,7 @@ export class ManagedMembers implements ManagedMembership {
       await promotion()
     } finally {
       // Also after a timeout: the change may be in the log.
-      const told = this.#node.leads ? this.#roll.choose([id]) : undefined
+      const told = this.#node.leads ? this.#presences.choose([id]) : undefined
       this.#beingChosen.splice(this.#beingChosen.indexOf(id), 1)
       this.#reportSoon()
       await told
@@ -253,7 +253,7 @@ export class ManagedMembers implements ManagedMembership {
   }
 
   #update(isUrgent: boolean): void {
-    this.#roll.update()
+    this.#presences.update()
     this.#own.tellLeader(isUrgent)
     this.#reportSoon()
   }
@@ -266,11 +266,11 @@ export class ManagedMembers implements ManagedMembership {
 
   /** On the leader: answers the presence of a member. */
   judge(presence: Presence): Verdict {
-    return this.#roll.judge(presence)
+    return this.#presences.judge(presence)
   }
 
-  /** Answers the leader's roll call. */
-  answerRoll(chosen: readonly NodeId[]): Presence {
+  /** Answers the leader's request for this node's presence. */
+  answerPresenceRequest(chosen: readonly NodeId[]): Presence {
     const { presence } = this.#own
     if (!this.#node.leads) this.#own.chosen = chosen
     return presence

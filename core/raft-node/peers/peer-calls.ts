@@ -36,7 +36,7 @@ export type PeerCall =
   /** From a member to its leader. Answer: `Verdict`. */
   | { readonly kind: 'presence'; readonly presence: Presence }
   /** From the leader, with the voters that an operator has promoted. Answer: `Presence`. */
-  | { readonly kind: 'roll'; readonly chosen: readonly NodeId[] }
+  | { readonly kind: 'askPresence'; readonly chosen: readonly NodeId[] }
   /** Answer: why the called node does not agree, or nothing. */
   | Question
   /**
@@ -62,7 +62,7 @@ const RETIRED = 11
 const SLICE_SETTINGS = 12
 const LAG = 13
 const PRESENCE = 14
-const ROLL = 15
+const ASK_PRESENCE = 15
 
 const MAX_KEYS = 65_536
 /** Initial buffer size, enough for most requests and answers; a waiting call keeps its buffer. */
@@ -116,8 +116,8 @@ export function encodeCall(call: PeerCall): Uint8Array {
       writer.u8(PRESENCE)
       encodeValue(writer, call.presence, MAX_OPERATION_BYTES)
       break
-    case 'roll':
-      writer.u8(ROLL)
+    case 'askPresence':
+      writer.u8(ASK_PRESENCE)
       encodeValue(writer, call.chosen, MAX_OPERATION_BYTES)
       break
     case 'settings':
@@ -187,8 +187,8 @@ function readCall(reader: Reader): PeerCall {
       return { kind: 'state' }
     case PRESENCE:
       return { kind: 'presence', presence: presenceOf(decodeValue(reader.bytes(reader.remaining))) }
-    case ROLL:
-      return { kind: 'roll', chosen: idsOf(decodeValue(reader.bytes(reader.remaining))) }
+    case ASK_PRESENCE:
+      return { kind: 'askPresence', chosen: idsOf(decodeValue(reader.bytes(reader.remaining))) }
     case SETTINGS:
       return { kind: 'settings', values: settingValuesOf(decodeValue(reader.bytes(reader.remaining))) }
     case SLICE:

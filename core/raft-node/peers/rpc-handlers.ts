@@ -47,7 +47,7 @@ export interface ServingNode {
   readonly reader: Pick<Reader, 'pointForPeer' | 'expireHere'>
   readonly changes: Pick<ClusterChanges, 'operateHere'>
   /** Absent unless a plugin manages the members. */
-  readonly managed?: Pick<ManagedMembers, 'judge' | 'answerRoll'> | undefined
+  readonly managed?: Pick<ManagedMembers, 'judge' | 'answerPresenceRequest'> | undefined
   /** Absent when no plugin reads it. */
   readonly changeLog?: Pick<NodeChangeLog, 'blockWith'> | undefined
   readonly memberQueries: Pick<MemberQueries, 'state' | 'objectionTo'>
@@ -76,7 +76,8 @@ async function answer(node: ServingNode, call: PeerCall): Promise<Uint8Array> {
   )
     return encodeObjection(memberQueries.objectionTo(call))
   if (call.kind === 'changes') return changes(node, call)
-  if (call.kind === 'roll') return encodePresenceAnswer(managedOf(node).answerRoll(call.chosen))
+  if (call.kind === 'askPresence')
+    return encodePresenceAnswer(managedOf(node).answerPresenceRequest(call.chosen))
   if (!node.leads)
     throw new ConcordError('NOT_LEADER', 'the node that received the request is not the leader')
   switch (call.kind) {

@@ -89,7 +89,7 @@ test('H105: a member ignores the late verdict of a leader that has been replaced
 test('H105: a leader ignores a presence that a later one has overtaken', async (t) => {
   const { leader, member, step, leave } = await threeVoters(t)
   await step(leader, 'demote')
-  const presence = managedOf(member).answerRoll([])
+  const presence = managedOf(member).answerPresenceRequest([])
   assert.equal(await leave(), 'released')
   await leader.raftNode.answer(encodeCall({ kind: 'presence', presence }))
   await assert.rejects(step(leader, 'promote'), refusal('leaving'))

@@ -38,7 +38,7 @@ export const deployMutants: readonly Mutant[] = [
   ]),
   mutant('A09', 'lets a leaving leader go on leading', [POLICY, 'leavingLeader.length > 0 ?', 'false ?']),
   mutant('A10', 'lets a voter go with its vote', [
-    `${CLUSTER}/roll.ts`,
+    `${CLUSTER}/presence-table.ts`,
     ' && !isVoter && isMembershipSettled(this.#node.raft)',
     '',
   ]),

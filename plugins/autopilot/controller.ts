@@ -39,7 +39,7 @@ const DONE = {
   remove: 'removed silent learners',
 } as const
 
-export class Pilot {
+export class Controller {
   readonly #ctx: Context
   readonly #membership: MembershipControl
   readonly #timing: Timing

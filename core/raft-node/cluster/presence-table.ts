@@ -13,18 +13,18 @@ import { type OwnPresence, PRESENCE_MS } from './own-presence.ts'
 const REFRESH_MS = 5000
 const RETRY_MS = 100
 
-interface Line {
+interface Row {
   /** Undefined: not known yet. Null: the member lacks the plugin, or is of an earlier version, and never announces that it leaves. */
   presence: Presence | null | undefined
   nextAskMs: number
 }
 
-export class Roll {
+export class PresenceTable {
   readonly #node: RaftNode
   readonly #own: OwnPresence
   readonly #onChange: () => void
-  readonly #lines = new Map<NodeId, Line>()
-  /** The term that `#lines` belong to. */
+  readonly #rows = new Map<NodeId, Row>()
+  /** The term that `#rows` belong to. */
   #term: number | undefined
 
   constructor(node: RaftNode, own: OwnPresence, onChange: () => void) {
@@ -33,10 +33,10 @@ export class Roll {
     this.#onChange = onChange
   }
 
-  /** See `Line.presence`. */
+  /** See `Row.presence`. */
   presenceOf(id: NodeId): Presence | null | undefined {
     if (id === this.#node.id) return this.#own.presence
-    return this.#node.leader.ownTerm === this.#term ? this.#lines.get(id)?.presence : undefined
+    return this.#node.leader.ownTerm === this.#term ? this.#rows.get(id)?.presence : undefined
   }
 
   /** Asks the members that are due, and forgets what has ended. Called at every tick, and when the membership changes. */
@@ -45,11 +45,11 @@ export class Roll {
     this.#dropEarlierTerm()
     if (!node.leads) return
     const { membership, peers } = status(node.raft)
-    for (const id of this.#lines.keys()) if (!Object.hasOwn(membership.members, id)) this.#lines.delete(id)
+    for (const id of this.#rows.keys()) if (!Object.hasOwn(membership.members, id)) this.#rows.delete(id)
     const { chosen } = this.#own
     if (chosen.some((id) => !membership.voters.includes(id))) void this.choose(chosen)
     for (const { id, answers } of peers) {
-      if (answers && Object.hasOwn(membership.members, id) && node.nowMs() >= this.#lineOf(id).nextAskMs)
+      if (answers && Object.hasOwn(membership.members, id) && node.nowMs() >= this.#rowOf(id).nextAskMs)
         void this.#ask(id)
     }
   }
@@ -61,7 +61,7 @@ export class Roll {
     const chosen = membership.voters.filter((id) => ids.includes(id) || before.includes(id))
     if (chosen.length === before.length && chosen.every((id) => before.includes(id))) return
     this.#own.chosen = chosen
-    for (const line of this.#lines.values()) line.nextAskMs = -Infinity
+    for (const row of this.#rows.values()) row.nextAskMs = -Infinity
     await Promise.all(peers.filter(({ answers }) => answers).map(({ id }) => this.#ask(id)))
   }
 
@@ -82,20 +82,22 @@ export class Roll {
 
   async #ask(id: NodeId): Promise<void> {
     const node = this.#node
-    const line = this.#lineOf(id)
+    const row = this.#rowOf(id)
     const deadlineMs = node.nowMs() + PRESENCE_MS
-    line.nextAskMs = deadlineMs
+    row.nextAskMs = deadlineMs
     const { chosen } = this.#own
     let isAnswered = false
     try {
-      const answer = await node.ports.network.call(id, encodeCall({ kind: 'roll', chosen }), { deadlineMs })
+      const answer = await node.ports.network.call(id, encodeCall({ kind: 'askPresence', chosen }), {
+        deadlineMs,
+      })
       isAnswered = isUnknownCall(answer)
-      if (isAnswered) line.presence = null
+      if (isAnswered) row.presence = null
       else isAnswered = this.#note({ ...decodePresence(answer), id })
     } catch {
       // It is asked again.
     }
-    line.nextAskMs = node.nowMs() + (isAnswered && chosen === this.#own.chosen ? REFRESH_MS : RETRY_MS)
+    row.nextAskMs = node.nowMs() + (isAnswered && chosen === this.#own.chosen ? REFRESH_MS : RETRY_MS)
     this.#onChange()
   }
 
@@ -104,10 +106,10 @@ export class Roll {
     const { id, term, run, sequence } = presence
     this.#dropEarlierTerm()
     if (term !== this.#term || !Object.hasOwn(this.#node.membership.members, id)) return false
-    const line = this.#lineOf(id)
-    const known = line.presence
+    const row = this.#rowOf(id)
+    const known = row.presence
     if (known?.run === run && known.sequence > sequence) return false
-    line.presence = presence
+    row.presence = presence
     // This node may have restarted since an operator's choice.
     if (known === undefined) void this.choose(presence.chosen)
     if (known?.run !== run || known.sequence !== sequence) this.#onChange()
@@ -116,13 +118,13 @@ export class Roll {
 
   #dropEarlierTerm(): void {
     const term = this.#node.leader.ownTerm
-    if (term !== this.#term) this.#lines.clear()
+    if (term !== this.#term) this.#rows.clear()
     this.#term = term
   }
 
-  #lineOf(id: NodeId): Line {
-    const line = this.#lines.get(id) ?? { presence: undefined, nextAskMs: -Infinity }
-    this.#lines.set(id, line)
-    return line
+  #rowOf(id: NodeId): Row {
+    const row = this.#rows.get(id) ?? { presence: undefined, nextAskMs: -Infinity }
+    this.#rows.set(id, row)
+    return row
   }
 }

@@ -8,7 +8,7 @@ import {
   type ManagedMember,
   type MembershipControl,
 } from '../../../core/plugin.ts'
-import { Pilot } from '../../../plugins/autopilot/pilot.ts'
+import { Controller } from '../../../plugins/autopilot/controller.ts'
 import { ManualClock } from '../../support/clock.ts'
 
 const member = (name: string, more: Partial<ManagedMember> = {}): ManagedMember => ({
@@ -57,8 +57,12 @@ function leader() {
   }
   const line = (_: object, text: string) => state.lines.push(text)
   const ctx = { clock, metrics, log: { info: line, warn: line, debug() {} } } as unknown as Context
-  const pilot = new Pilot(ctx, membership, { failoverMs: 3000, removeAfterMs: 60_000, leaveMs: 20_000 })
-  pilot.start()
+  const controller = new Controller(ctx, membership, {
+    failoverMs: 3000,
+    removeAfterMs: 60_000,
+    leaveMs: 20_000,
+  })
+  controller.start()
   async function pass(ms: number): Promise<void> {
     for (let passed = 0; passed < ms; passed += 50) {
       await setImmediate()
@@ -70,11 +74,11 @@ function leader() {
     gauges[name]?.((found) => (counts[name] = found))
     return counts[name]
   }
-  return { pilot, state, pass, value }
+  return { controller, state, pass, value }
 }
 
 test('a refused step is repeated with bounded pauses, and logged and listed once', async () => {
-  const { pilot, state, pass, value } = leader()
+  const { controller, state, pass, value } = leader()
   await pass(20_000)
   assert.ok(state.attempts >= 10 && state.attempts <= 16, `${state.attempts} attempts`)
   assert.deepEqual([value('blocked'), value('failed_handovers')], [1, 0])
@@ -82,7 +86,7 @@ test('a refused step is repeated with bounded pauses, and logged and listed once
   await pass(2000)
   assert.deepEqual([value('blocked'), value('failed_handovers')], [0, 1])
   assert.deepEqual(
-    pilot.report().steps.map(({ result }) => result),
+    controller.report().steps.map(({ result }) => result),
     ['ok', 'noQuorum'],
   )
   assert.deepEqual(state.lines, [
@@ -94,8 +98,8 @@ test('a refused step is repeated with bounded pauses, and logged and listed once
 
 test('a node that has ceased to lead, or is closed, no longer looks at the members', async () => {
   for (const isClosed of [false, true]) {
-    const { pilot, state, pass } = leader()
-    if (isClosed) pilot.stop()
+    const { controller, state, pass } = leader()
+    if (isClosed) controller.stop()
     else state.isLeader = false
     await pass(500)
     const { views } = state
