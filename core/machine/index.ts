@@ -80,7 +80,7 @@ export {
   restoring,
   restoringIn,
 } from './restore/restore.ts'
-export { MAX_REVISION, type RestorePlan, STAGED_PREFIX } from './restore/restore-plan.ts'
+export { LATER_REVISIONS, MAX_REVISION, type RestorePlan, STAGED_PREFIX } from './restore/restore-plan.ts'
 export type * from './commands/result.ts'
 export {
   BUFFER_VERSION,

@@ -7,8 +7,9 @@
  * leader cannot replace what the cluster has acknowledged since.
  */
 import { within } from '../../base/deadline.ts'
+import { Backoff } from '../../base/time.ts'
 import { ConcordError, messageOf } from '../../errors.ts'
-import { type RightsRevision, STAGED_PREFIX, pluginSpace } from '../../machine/index.ts'
+import { LATER_REVISIONS, type RightsRevision, STAGED_PREFIX, pluginSpace } from '../../machine/index.ts'
 import { stoppedError } from '../../node/state-errors.ts'
 import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import type { Clock, Deadline, Founding, IdentityStore, Timer } from '../../ports.ts'
@@ -20,11 +21,10 @@ export const FOUNDING_SPACE = '$founding'
 const KEY = 'state'
 const POLL_MS = 50
 /** The pause after a failed attempt doubles, since each may download a whole backup. */
-const RETRY_MS = { first: 1000, most: 15_000 } as const
+const FIRST_PAUSE_MS = 1000
+const LONGEST_PAUSE_MS = 15_000
 const MAX_WAITING = 65_536
 const MAX_REASON_LENGTH = 1000
-/** A restore from another cluster continues above this revision, which no new cluster reaches by itself. */
-const RESTORED_REVISION = 1_000_000_000
 
 const AT_STAKE =
   'if all instances are lost with their disks, a new cluster starts empty, and issues fencing tokens again that were used before'
@@ -79,7 +79,7 @@ export class FirstState {
   #timer: Timer
   #attempt: AbortController | undefined
   #retryAtMs = 0
-  #failures = 0
+  readonly #pauses = new Backoff(FIRST_PAUSE_MS, LONGEST_PAUSE_MS)
   /** The revision of this node's last write of the key; undefined if a restore may be under way with it. */
   #held: number | undefined
   #loggedProblem: string | undefined
@@ -236,7 +236,8 @@ export class FirstState {
     // From here on no earlier restore can take effect.
     const { users, revision } = log().machine
     let origin: object | undefined
-    if (revision > RESTORED_REVISION) origin = entry?.value.origin
+    // No new cluster reaches this revision without a restore.
+    if (revision > LATER_REVISIONS) origin = entry?.value.origin
     else if (users.count > 0)
       logger.error('no backup is restored: a member with another config has accepted writes already')
     else if (this.#plugin === undefined)
@@ -283,7 +284,7 @@ export class FirstState {
     // The outcome of a restore may be unknown, so the next attempt writes the key again.
     if (progress?.origin !== undefined) this.#held = undefined
     if (signal.aborted) return
-    this.#retryAtMs = clock.monotonicMs() + Math.min(RETRY_MS.first * 2 ** this.#failures++, RETRY_MS.most)
+    this.#retryAtMs = clock.monotonicMs() + this.#pauses.next()
     const problem = messageOf(error).slice(0, MAX_REASON_LENGTH)
     if (problem !== this.#loggedProblem)
       logger.error(`this new cluster serves no calls until its newest backup is restored: ${problem}`)

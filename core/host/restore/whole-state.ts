@@ -10,6 +10,7 @@ import {
   CONTINUED_REVISIONS_VERSION,
   FACTS,
   isPluginSpace,
+  LATER_REVISIONS,
   type Machine,
   RESTORED_OBSERVERS_VERSION,
   RESTORE_VERSION,
@@ -297,8 +298,6 @@ const isUnknown = (error: unknown): boolean =>
 const partBytesOf = ({ settings }: Machine): number =>
   Math.min(PART_BYTES, settings.valueBytes - PART_OVERHEAD_BYTES)
 
-/** More revisions than the source cluster can have added since the state was read. */
-const LATER_REVISIONS = 1_000_000_000
 /** See `ReplicatedLog.skipsSinceMs`. */
 const SKIPPED_PER_MS = 1000
 const MAX_SAVED_REVISION = MAX_REVISION - LATER_REVISIONS

@@ -35,6 +35,9 @@ export const STAGED_PREFIX = 'restore/'
 /** Leaves more revisions than a cluster can use up, whatever revision a backup claims to have. */
 export const MAX_REVISION = 2 ** 52
 
+/** A cluster that continues another one skips so many revisions: more than the other can have added since. */
+export const LATER_REVISIONS = 1_000_000_000
+
 /** Checks a plan from the log before it is used. */
 export function isPlan(plan: unknown): plan is RestorePlan {
   const {

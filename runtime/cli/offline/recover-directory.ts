@@ -10,7 +10,7 @@ import { rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { assert } from '../../../core/base/assert.ts'
 import type { Machine, Slice } from '../../../core/machine/index.ts'
-import { snapshotSource, stateHash } from '../../../core/machine/index.ts'
+import { LATER_REVISIONS, snapshotSource, stateHash } from '../../../core/machine/index.ts'
 import { idOf } from '../../../core/base/address.ts'
 import { beginning } from '../../../core/node/initial-state.ts'
 import { addRemoved } from '../../../core/raft/index.ts'
@@ -22,8 +22,6 @@ import { type FileStorage, openFileStorage } from '../../storage/file/storage.ts
 import { systemPorts } from '../../system/system-ports.ts'
 import { type Examined, examine } from './examine.ts'
 
-/** Added to the revision: no lost member can be ahead by this many. */
-const REVISIONS = 1_000_000_000
 const CHUNK_BYTES = 64 * 1024
 
 export interface Recovered {
@@ -61,7 +59,7 @@ export async function recoverDirectory(dir: string, examined: Examined): Promise
   assert(machine !== undefined && machine !== null, 'the state was read completely before the recovery')
   const building = buildingDir(dir)
   const old = endOfLog(examined)
-  machine.revision += REVISIONS
+  machine.revision += LATER_REVISIONS
   const storage = await openFileStorage({ dir: building, name: content.identity.name, ...systemPorts })
   let isWhole = false
   try {
