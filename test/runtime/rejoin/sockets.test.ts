@@ -9,7 +9,9 @@ import type { Concord } from '../../../runtime/index.ts'
 import { LONG_TIMEOUT, localCluster } from '../../support/local-cluster.ts'
 import { until } from '../../support/until.ts'
 
-const plugins = { autopilot: true, 'audit-log': { anchorMs: 10, deadlineMs: 60_000 } }
+/** The test removes the member itself, so the plugin must not do that first on a slow machine. */
+const autopilot = { failoverMs: 600_000 }
+const plugins = { autopilot, 'audit-log': { anchorMs: 10, deadlineMs: 60_000 } }
 
 const idOf = async (db: Concord): Promise<string | undefined> =>
   (await db.status(LONG_TIMEOUT).catch(() => undefined))?.node.id
