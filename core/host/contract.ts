@@ -205,8 +205,8 @@ export interface PluginDefinition<
   readonly everyMember?: boolean | undefined
   /**
    * The plugin decides which members of a cluster vote, through `ctx.membership`. The leader then promotes no learner by itself, a
-   * node is ready only when it can take a vote, and `close()` hands the vote over. At most one plugin that is on may set it.
-   * Default: false.
+   * node is ready only when it can take a vote, and `close()` hands the vote over, within the plugin's option `leaveMs` if it has
+   * one, and else 20,000 ms. At most one plugin that is on may set it. Default: false.
    */
   readonly managesMembers?: boolean | undefined
   /** The plugin's part of the replicated state. */
