@@ -147,7 +147,7 @@ test('the frame and the Cluster view', async (suite) => {
     const added = await start('n4', 'c', { listen: address, advertise: address })
     await added.ready(LONG_TIMEOUT)
     await added.cluster.transferLeadership('n1', LONG_TIMEOUT)
-    const page = await open(t, { url: added.plugin('http').url })
+    const page = await open(t, { url: added.plugin('http').url! })
     await shows(row(page, 'n4'), `${address} in c learner`)
     await stores[2]!.close()
     await shows(page.getByRole('table', { name: 'Steps' }), /replace n4, n3 .+ n\d ok/)
