@@ -79,7 +79,7 @@ export const ERROR_CODES = {
   NOT_LEADER: later,
   /** An administrative change conflicts with the current state, such as another membership change in progress. */
   CHANGE_REFUSED: later,
-  /** The node is starting, has not joined a cluster or caught up, or needs a member that does not respond. */
+  /** The node is starting, has not joined a cluster or caught up, awaits a backup, is leaving, or needs a member that does not respond. */
   NOT_READY: later,
   /** A queue of the node or of a client, or the budget for reads, is full. Slow down. */
   OVERLOADED: later,
