@@ -23,8 +23,8 @@ export const deployMutants: readonly Mutant[] = [
   mutant('A05', 'moves no vote to another zone', [POLICY, '? spread : kept', '? kept : kept']),
   mutant('A06', 'takes the vote that an operator has given', [
     POLICY,
-    "member.operatorChoice === 'voter'",
-    'false',
+    '!isLost(member, timing) &&',
+    '!isLost(member, timing) && !isPinned(member) &&',
   ]),
   mutant('A07', 'counts on a learner that an operator has demoted', [
     POLICY,
