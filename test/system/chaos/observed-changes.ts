@@ -12,7 +12,7 @@ const SCHEMA = {
   type: 'object',
   additionalProperties: false,
   required: ['file'],
-  properties: { file: { type: 'string' } },
+  properties: { file: { type: 'string' }, sinceMs: { type: 'number' } },
 } as const
 
 /** A change as a row, because a long run has millions of them. */
@@ -33,11 +33,12 @@ export const reporter = definePlugin({
   name: 'reporter',
   version: '1.0.0',
   apiVersion: 1,
-  options: optionsSchema<{ readonly file: string }>(SCHEMA),
+  options: optionsSchema<{ readonly file: string; readonly sinceMs?: number }>(SCHEMA),
   setup(ctx, options) {
     const file = openSync(options.file, 'a')
     writeSync(file, '\n')
-    ctx.hooks.applied.tap(({ index, term, changes }) => {
+    ctx.hooks.applied.tap(({ index, term, changes, wallTime }) => {
+      if (wallTime < (options.sinceMs ?? 0)) return
       const rows = changes.map((change): Row => {
         const { revision, type, key, createRevision, version, previousRevision, requestId, value } = change
         const held = value === undefined ? null : heldOf(value)

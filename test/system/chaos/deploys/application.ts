@@ -81,17 +81,25 @@ const { open } = (await import(join(version, 'dist/runtime/index.js'))) as typeo
 const { sessionStore } = (await import(
   join(version, 'dist/runtime/adapters/express-session.js')
 )) as typeof Adapter
+/** Older instances have reported what was written before. Each new one replays it, which would cost more and more. */
+const sinceMs = Date.now()
 const observer = definePlugin({
   name: 'observer',
   version: '1.0.0',
   apiVersion: 1,
   setup: (ctx) =>
     ctx.hooks.applied.tap((batch) => {
+      if (batch.wallTime < sinceMs) return
       observeApplied(batch).forEach(observe)
       observeSchedule(batch).forEach(observeRun)
     }),
 })
-const plugins = { ...config.plugins, coordination: true, observer: true, reporter: { file: changesFile } }
+const plugins = {
+  ...config.plugins,
+  coordination: true,
+  observer: true,
+  reporter: { file: changesFile, sinceMs },
+}
 const db = await open({
   ...config,
   use: [observer, reporter],
