@@ -16,6 +16,8 @@ import type { Presence, Verdict } from '../peers/presence-messages.ts'
 export const PRESENCE_MS = 2000
 /** Pause between two calls with the same presence. */
 const REPEAT_MS = 50
+/** A node becomes ready only while it has applied what its leader had committed this long ago. */
+const APPLIED_WITHIN_MS = 1000
 
 /** A promise that may be rejected while nobody waits for it. */
 function deferred<T>(): PromiseWithResolvers<T> {
@@ -132,7 +134,8 @@ export class OwnPresence {
     if (sequence !== this.#sequence || term !== status(this.#node.raft).term) return
     this.#answered = sequence
     this.chosen = chosen
-    if (canVote) this.#confirm()
+    // The leader sees only the log. A node that is still applying a long one would let its callers time out.
+    if (canVote && this.#node.contactMs() <= APPLIED_WITHIN_MS) this.#confirm()
     if (!mayGo) return
     this.#isReleased = true
     this.#depart('released')
