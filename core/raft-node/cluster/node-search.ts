@@ -37,6 +37,9 @@ export interface Search extends SearchResult {
   readonly gap: string | undefined
 }
 
+const NOTHING_LISTED =
+  'DNS to list this node; it lists no address. Check the name in cluster.discovery.dns, and that it includes instances that are not ready'
+
 export class NodeSearch {
   readonly #parts: NodeSearchParts
   /** DNS may list this node under another address than the one that it gives: a name, or that of the other IP version. */
@@ -105,6 +108,7 @@ export class NodeSearch {
   /** A list without this node is older than this node, and may lack others that have started since. */
   #gapIn(listed: readonly string[] | undefined, silent: readonly string[]): string | undefined {
     if (listed === undefined) return 'DNS to answer'
+    if (listed.length === 0) return NOTHING_LISTED
     const missing = silent.filter((address) => listed.includes(address))
     if (missing.length > 0) return `${missing.join(', ')} to answer, or to be dropped by DNS`
     return listed.some((address) => this.#own.has(address)) ? undefined : 'DNS to list this node'

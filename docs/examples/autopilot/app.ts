@@ -2,7 +2,7 @@
 /* oxlint-disable oxc/no-async-endpoint-handlers -- Express 5 passes a rejection to the error handler */
 import { once } from 'node:events'
 import type { AddressInfo } from 'node:net'
-import { open } from 'concord-kv'
+import { ConcordError, open } from 'concord-kv'
 import { sessionStore } from 'concord-kv/adapters/express-session'
 import express from 'express'
 import session from 'express-session'
@@ -43,15 +43,21 @@ app.get('/', async (request, response) => {
   response.json({ yours: request.session.visits, total: total.value })
 })
 
-await db.schedule('report', '* * * * *', async ({ plannedAt, guard }) => {
-  const visits = (await db.get<number>('visits')) ?? 0
-  await db.put(`reports/${plannedAt.toISOString()}`, { visits }, { guard, ttl: 3600 })
-})
-
 const server = app.listen(Number(PORT))
 await once(server, 'listening')
 process.once('SIGTERM', () => void stop())
 console.log(`listening on port ${(server.address() as AddressInfo).port}`)
+
+// After the handler of SIGTERM, because it waits for seconds while there is no cluster yet.
+try {
+  await db.schedule('report', '* * * * *', async ({ plannedAt, guard }) => {
+    const visits = (await db.get<number>('visits')) ?? 0
+    await db.put(`reports/${plannedAt.toISOString()}`, { visits }, { guard, ttl: 3600 })
+  })
+} catch (error) {
+  // SIGTERM came meanwhile. An uncaught error would end the process before close() has handed over the vote.
+  if (!ConcordError.is(error) || error.code !== 'STOPPED') throw error
+}
 
 /** The store closes last, because requests still use it. It then hands its vote to another instance. */
 async function stop(): Promise<void> {

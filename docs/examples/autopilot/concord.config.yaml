@@ -2,7 +2,11 @@
 
 storage: { dir: /var/lib/app/data }
 
+# Without this section the variables have no effect, and each instance is a store of its own.
 cluster: { name: app }
+
+# Why an instance waits, and each change of the members.
+log: { level: info }
 
 plugins:
   autopilot: true

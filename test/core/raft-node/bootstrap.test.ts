@@ -431,6 +431,7 @@ test('no cluster is founded by a list that fails, lacks the coordinator, or has 
   const cases: readonly [() => readonly string[], RegExp][] = [
     [() => assert.fail('SERVFAIL'), /^DNS to answer \(SERVFAIL\)/],
     [() => ['b', 'c'], /^DNS to list this node/],
+    [() => [], /^DNS to list this node; it lists no address\. Check the name in cluster\.discovery\.dns/],
     [() => ['a', 'b', 'c', 'x'], /^x to answer, or to be dropped by DNS/],
   ]
   for (const [list, problem] of cases) {
