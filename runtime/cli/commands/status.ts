@@ -51,7 +51,7 @@ function inWords(report: object): string {
   const short = (value: unknown): string => {
     if (typeof value === 'number') return String(Math.round(value * 100) / 100)
     const isOfRecords = Array.isArray(value) && value.some((item) => typeof item === 'object')
-    return isOfRecords ? `[${value.length} in --json]` : inCell(value)
+    return isOfRecords ? `[${value.length} in -o json]` : inCell(value)
   }
   return Object.entries(report)
     .map(([name, value]) => `${name} ${short(value)}`)

@@ -325,7 +325,7 @@ cliTest('status', async () => {
   const status = (await json(['status'])) as { role: string; plugins: string[] }
   assert.deepEqual([status.role, status.plugins], ['leader', ['acme', 'stream']])
   assert.match(await text(['status']), /^node +n1 .*\ncluster .*\nstate +ready, leader of term 1\n/)
-  assert.match(await text(['status']), /^stream +spare 1, steps \[2 in --json\], tags \["a"\]$/m)
+  assert.match(await text(['status']), /^stream +spare 1, steps \[2 in -o json\], tags \["a"\]$/m)
 })
 
 cliTest('config: validate, print, explain, schema', async () => {
