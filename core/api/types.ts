@@ -377,7 +377,7 @@ export interface Status {
   readonly node: { readonly id: string; readonly name: string; readonly incarnation: string }
   /** Empty while the node belongs to no cluster. */
   readonly clusterId: string
-  /** While the node belongs to no cluster, or its new cluster awaits a backup: what it waits for, and why, in words. Otherwise null. */
+  /** While the node belongs to no cluster, its new cluster awaits a backup, or another cluster runs in place of its own: what it waits for, and why. Otherwise null. */
   readonly waitsFor: string | null
   /** Its version of Concord. */
   readonly version: string

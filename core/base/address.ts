@@ -40,6 +40,9 @@ export function isLoopback(host: string): boolean {
 /** The refusal of a handshake by which a node learns that an address is its own. */
 export const connectedToItself = (id: string): string => `${id} has connected to itself`
 
+/** In the refusal of a handshake between members of two clusters that differ only in their ids. */
+export const OTHER_CLUSTER = 'another cluster of the same name'
+
 /** A node's id in Raft, under which its votes count. */
 export const idOf = ({
   name,

@@ -199,7 +199,8 @@ export const LOST_MAJORITY =
 export function noLeader(what: string, search: LeaderSearch): ConcordError {
   const { role, term, voters, waitsFor, dataRefusal } = search
   if (waitsFor !== undefined) {
-    const text = `no leader ${what}; this node belongs to no cluster yet, and waits for ${waitsFor}`
+    const standing = voters.length === 0 ? 'belongs to no cluster yet, and ' : ''
+    const text = `no leader ${what}; this node ${standing}waits for ${waitsFor}`
     return new ConcordError('NO_LEADER', text, { details: { role, term, voters } })
   }
   const needed = voters.length > 1 ? ', of which a majority must be running' : ''

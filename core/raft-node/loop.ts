@@ -12,6 +12,7 @@ import {
   hasReady,
   propose,
   releasedIndex,
+  setAbstaining,
   setRoom,
   status,
   step,
@@ -46,6 +47,7 @@ export function turn(node: RaftNode): void {
     const { raft } = node
     const time = node.time()
     setRoom(raft, node.ports.log.room())
+    setAbstaining(raft, node.ports.network.abstains === true)
     for (const input of node.inputs.splice(0)) step(raft, time, input)
     appendProposals(node, time)
     if (hasReady(raft)) {

@@ -258,6 +258,10 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
     })
   }
 
+  get unsafe(): readonly string[] {
+    return this.ports.network.unsafe ?? []
+  }
+
   figures(): LogFigures {
     return figuresOf(this, status(this.raft))
   }

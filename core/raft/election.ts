@@ -149,11 +149,12 @@ function lead(raft: RaftState, elected: Candidate): void {
   beginRound(raft, leader)
 }
 
-/** A voter with an active leader refuses to vote for another node (4.2.3). */
+/** A voter with an active leader refuses to vote for another node (4.2.3). So does one that abstains. */
 function protectsLeader(raft: RaftState, reason: CampaignReason): boolean {
   const { config, time } = raft
   if (reason === 'transfer') return false
   if (raft.role.kind === 'leader' || time.monotonicMs < raft.votesFromMs) return true
+  if (raft.abstains) return true
   const least = reason === 'leaderLost' ? config.leaseMs + config.driftMs : config.electionTimeoutMs
   return time.monotonicMs - raft.leaderHeardAtMs < least
 }

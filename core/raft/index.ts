@@ -175,6 +175,11 @@ export function membershipDue(raft: Raft, voters: number): MembershipChange | un
   return membershipDueIn(inside(raft), voters)
 }
 
+/** While set, the node follows a leader, but neither campaigns nor votes, unless a leader hands over. */
+export function setAbstaining(raft: Raft, abstains: boolean): void {
+  inside(raft).abstains = abstains
+}
+
 /** Sets the free space on the disk: to be called before each turn. Without it, space is unlimited. */
 export function setRoom(raft: Raft, room: Room): void {
   inside(raft).room = room

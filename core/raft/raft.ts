@@ -124,6 +124,8 @@ export interface RaftState {
   contact: Contact
   /** No vote before this time: after a restart, a node does not know which lease it had confirmed (6.4.1). */
   votesFromMs: number
+  /** See `setAbstaining`. */
+  abstains: boolean
   /** Until then the leader is assumed to be dead, because the connection to it was lost. */
   leaderLostUntilMs: number
   preVoteRound: number
@@ -221,6 +223,7 @@ export function* recoverRaft(
     leaderHeardAtMs: -Infinity,
     contact: NO_CONTACT,
     votesFromMs: hasNoHistory ? now : now + Math.max(config.leaseMs, config.promisedMs ?? 0) + config.driftMs,
+    abstains: false,
     leaderLostUntilMs: -Infinity,
     preVoteRound: 0,
     install: null,

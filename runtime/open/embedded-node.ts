@@ -267,7 +267,8 @@ export class OpenNode extends Kv implements Concord {
       if (postgresIn(this.#parts.config) !== undefined)
         throw new ConcordError('NOT_READY', error.message, { cause: error })
       const { waitsFor } = this.#replicatedLog.status()
-      const why = waitsFor === null ? '' : `: this node belongs to no cluster yet, and waits for ${waitsFor}`
+      const standing = this.#storage.identity.clusterId === '' ? 'belongs to no cluster yet, and ' : ''
+      const why = waitsFor === null ? '' : `: this node ${standing}waits for ${waitsFor}`
       throw new ConcordError('NOT_READY', `no leader is known in time${why}`, { cause: error })
     }
     if (this.#parts.firstState !== undefined) await this.#parts.firstState.wait(call)

@@ -7,6 +7,7 @@ import { ownAddress } from '../discovery/own-address.ts'
 import { staticDiscovery } from '../discovery/static.ts'
 import { CommitRecorder } from '../../core/raft-node/cluster/commit-recorder.ts'
 import { HistorySync } from '../../core/raft-node/cluster/history-sync.ts'
+import { OtherClusterWatch } from '../../core/raft-node/cluster/other-cluster-watch.ts'
 import { RemovalWatch } from '../../core/raft-node/cluster/removal-watch.ts'
 import { ClusterBootstrap, type BootstrapPlan } from '../../core/raft-node/cluster/bootstrap.ts'
 import { Peering } from '../../core/raft-node/peers/peering.ts'
@@ -77,6 +78,8 @@ export interface Peers {
   readonly bootstrap: ClusterBootstrap
   /** Only if a plugin manages the members. */
   readonly removalWatch: RemovalWatch | undefined
+  /** Only if a plugin manages the members, and DNS lists them. */
+  readonly otherClusters: OtherClusterWatch | undefined
   /** How many voters the cluster should have. */
   readonly voters: number
   /** Starts to search for other nodes. */
@@ -103,6 +106,18 @@ export async function peersOf(
   const discovery = await discoveryOf(cluster, dns, identity.incarnation, address, log, system)
   const lookUp = isManaged && cluster.members === undefined ? dns?.lookUp : undefined
   const fsync = filesIn(config)?.fsync ?? 'never'
+  const otherClusters: OtherClusterWatch | undefined =
+    lookUp &&
+    new OtherClusterWatch({
+      clock: system.clock,
+      clusterId: () => identity.clusterId,
+      lookUp,
+      listed: () => dns?.candidates() ?? [],
+      reached: () => peering.addresses.reached,
+      call: (at, request, deadline) => peering.call({ address: at }, request, deadline),
+      report: (problem) =>
+        problem === undefined ? log.info('DNS lists no other cluster any more') : log.error(problem),
+    })
   const peering = new Peering({
     transport,
     identity,
@@ -112,6 +127,7 @@ export async function peersOf(
     address,
     mayLoseTail: fsync !== 'always',
     replaceAfterMs: cluster.replaceAfterMs,
+    otherClusters,
     report: (notice) => {
       if (QUIET.has(notice.kind)) system.clock.soon(() => historySync.sendDue())
       // That is how a node finds itself in the list of DNS.
@@ -167,6 +183,7 @@ export async function peersOf(
     clusterId: () => identity.clusterId,
     hasLeader: () => peering.hasLeader,
     addresses: peering.addresses,
+    onRound: otherClusters && (() => void otherClusters.look()),
   })
   const removalWatch =
     config.membershipPlugin === undefined
@@ -180,6 +197,7 @@ export async function peersOf(
   return {
     peering,
     removalWatch,
+    otherClusters,
     bootstrap,
     recordCommit: recorder && (() => recorder.flush()),
     voters: votersOf(cluster),
@@ -192,6 +210,7 @@ export async function peersOf(
     close: async () => {
       finder.stop()
       removalWatch?.stop()
+      otherClusters?.stop()
       historySync.stop()
       bootstrap.stop()
       waiting.stop()

@@ -104,6 +104,7 @@ function createNode(
   }
   const removalWatch = peers?.removalWatch
   const leadership: typeof events.leadership = (now) => {
+    if (now.leader !== null) peers?.otherClusters?.leaderKnown()
     events.leadership(now)
     if (removalWatch !== undefined) clock.soon(() => removalWatch.askLeader())
   }
@@ -169,6 +170,7 @@ async function findCluster(
 ): Promise<void> {
   const { config, logger, events } = parts
   await peers.startDiscovery()
+  peers.otherClusters?.start(() => node.input({ type: 'tick' }))
   const others = differing(node, config)
   if (Object.keys(others).length > 0) {
     logger.warn(

@@ -9,7 +9,7 @@
  * older than what its sender has acknowledged since on another connection. The owner limits the duration of
  * the handshake.
  */
-import { connectedToItself, idOf } from '../../core/base/address.ts'
+import { OTHER_CLUSTER, connectedToItself, idOf } from '../../core/base/address.ts'
 import { MalformedError, Reader } from '../../core/codec/bytes.ts'
 import type {
   Acknowledged,
@@ -278,7 +278,7 @@ export function checkPeer(
     isOther
       ? {
           refuse: 'WRONG_CLUSTER',
-          message: `another cluster of the same name: ${id} belongs to ${hello.clusterId}, but ${ownId} to ${own.clusterId}`,
+          message: `${OTHER_CLUSTER}: ${id} belongs to ${hello.clusterId}, but ${ownId} to ${own.clusterId}`,
         }
       : wrong(`expected ${expectedId}, found ${found}`)
   if (hello.clusterName !== own.clusterName) {

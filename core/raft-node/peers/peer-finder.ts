@@ -26,6 +26,8 @@ export interface PeerFinderParts {
   readonly clusterId: () => string
   readonly hasLeader: () => boolean
   readonly addresses: Pick<PeerAddresses, 'reached' | 'missing' | 'dialAt'>
+  /** Called at the time of each search, also when no member is missing. */
+  readonly onRound?: (() => void) | undefined
 }
 
 export class PeerFinder {
@@ -50,7 +52,8 @@ export class PeerFinder {
   }
 
   async #search(): Promise<void> {
-    const { addresses, clusterId } = this.#parts
+    const { addresses, clusterId, onRound } = this.#parts
+    onRound?.()
     if (clusterId() === '' || addresses.missing.length === 0) return
     const found = await this.#queryCandidates()
     if (this.#stopped) return

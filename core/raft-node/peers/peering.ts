@@ -19,7 +19,7 @@ import type {
 } from '../../ports.ts'
 import { readdress } from '../../raft/index.ts'
 import type { EntryId, Index, Membership, Message, NodeId } from '../../raft/index.ts'
-import { idOf } from '../../base/address.ts'
+import { OTHER_CLUSTER, idOf } from '../../base/address.ts'
 import type { ClusterBootstrap } from '../cluster/bootstrap.ts'
 import { decodeHistory } from './history-message.ts'
 import {
@@ -33,6 +33,7 @@ import {
 import { encodeObjection, encodeRefusal } from './peer-answers.ts'
 import { answerStanding, type WatchedNode } from '../cluster/removal-watch.ts'
 import { lacks, MemberHistory } from '../cluster/member-history.ts'
+import type { OtherClusterWatch } from '../cluster/other-cluster-watch.ts'
 import type { ConsensusView } from '../log-status.ts'
 import type { Network } from '../../node/network.ts'
 import type { ChangeRequest } from '../../node/admin.ts'
@@ -77,6 +78,7 @@ export interface PeeringParts {
   readonly mayLoseTail: boolean
   /** A member is replaced by a node of its name at another address when it has been silent for so long. */
   readonly replaceAfterMs: number
+  readonly otherClusters?: Pick<OtherClusterWatch, 'abstains' | 'waitsFor' | 'problem'> | undefined
   report(notice: TransportNotice): void
 }
 
@@ -185,7 +187,17 @@ export class Peering implements Network, TransportHandlers {
   }
 
   get waitsFor(): string | undefined {
-    return this.#parts.identity.clusterId === '' ? this.#bootstrap.waitsFor : undefined
+    const { identity, otherClusters } = this.#parts
+    return identity.clusterId === '' ? this.#bootstrap.waitsFor : otherClusters?.waitsFor
+  }
+
+  get abstains(): boolean {
+    return this.#parts.otherClusters?.abstains === true
+  }
+
+  get unsafe(): readonly string[] {
+    const problem = this.#parts.otherClusters?.problem
+    return problem === undefined ? [] : [problem]
   }
 
   // ---------------------------------------------------------------------------------- from the peers
@@ -238,7 +250,7 @@ export class Peering implements Network, TransportHandlers {
       return denial('WRONG_CLUSTER', `expected cluster ${clusterName}, found ${hello.clusterName}`)
     }
     if (clusterId !== '' && hello.clusterId !== '' && hello.clusterId !== clusterId) {
-      const why = `another cluster of the same name: expected id ${clusterId}, found ${hello.clusterId}`
+      const why = `${OTHER_CLUSTER}: expected id ${clusterId}, found ${hello.clusterId}`
       return denial('WRONG_CLUSTER', why)
     }
     if (expected !== undefined && expected !== id)

@@ -1,0 +1,142 @@
+/**
+ * Finds members of another cluster with the same name among the addresses that DNS lists. Instances that are stopped are not
+ * listed, so empty ones may have founded a cluster in their absence.
+ *
+ * A node that starts on its data takes part in no election until it has looked, and while it finds such a member. It still
+ * follows a leader of its own cluster, and once it has known one it only reports what it finds. A node listens before it
+ * looks, so of two listed nodes that start together at least one finds the other.
+ */
+import { OTHER_CLUSTER } from '../../base/address.ts'
+import { messageOf } from '../../errors.ts'
+import type { CallDeadline } from '../../node/replicated-log.ts'
+import type { Clock, Timer } from '../../ports.ts'
+import { encodeJoinRequest } from '../peers/join-messages.ts'
+
+/** The time for an answer, and the longest that the first look holds back an election. */
+const ANSWER_MS = 1000
+/** Maximum number of addresses in a text. */
+const MAX_NAMED = 3
+
+export interface OtherClusterWatchParts {
+  readonly clock: Clock
+  /** Empty while this node belongs to none. */
+  readonly clusterId: () => string
+  /** See `Discovery.lookUp`. */
+  readonly lookUp: () => Promise<readonly string[]>
+  /** The last response of DNS. */
+  readonly listed: () => readonly string[]
+  /** The addresses of this node and of the members that it is connected to. */
+  readonly reached: () => ReadonlySet<string>
+  readonly call: (address: string, request: Uint8Array, deadline: CallDeadline) => Promise<Uint8Array>
+  /** Called when `problem` appears, and with undefined when it ends. */
+  readonly report: (problem: string | undefined) => void
+}
+
+export class OtherClusterWatch {
+  readonly #parts: OtherClusterWatchParts
+  /** Addresses at which a member of another cluster has answered. */
+  readonly #found = new Set<string>()
+  /** The node has started on the data of a cluster, and has known no leader since. */
+  #isReturning: boolean
+  #hasLooked = false
+  #stopped = false
+  #timer: Timer
+  #wake: () => void = () => {}
+
+  constructor(parts: OtherClusterWatchParts) {
+    this.#parts = parts
+    this.#isReturning = parts.clusterId() !== ''
+  }
+
+  /** Whether the node must neither campaign nor vote. */
+  get abstains(): boolean {
+    return this.#isReturning && (!this.#hasLooked || this.#found.size > 0)
+  }
+
+  /** Completes "waits for"; undefined unless another cluster is the reason that the node abstains. */
+  get waitsFor(): string | undefined {
+    if (!this.#isReturning || this.#found.size === 0) return undefined
+    return `an operator, because ${this.#finding}. This node keeps its data, and takes part in no election. Either empty its data directory, so that it joins that cluster; or stop all instances of that cluster, and this node continues by itself`
+  }
+
+  /** For the log and `status().unsafe`; undefined while no other cluster is found. */
+  get problem(): string | undefined {
+    if (this.#found.size === 0) return undefined
+    return this.#isReturning
+      ? `this node waits for ${this.waitsFor}`
+      : `${this.#finding}. The two share no data: stop the instances of one, and empty their data directories`
+  }
+
+  get #finding(): string {
+    const addresses = [...this.#found].sort()
+    const more = addresses.length > MAX_NAMED ? ` and ${addresses.length - MAX_NAMED} more` : ''
+    return `DNS lists ${OTHER_CLUSTER}, at ${addresses.slice(0, MAX_NAMED).join(', ')}${more}`
+  }
+
+  /**
+   * Takes the first look, once the node listens.
+   *
+   * @param wake called when `abstains` may have ended.
+   */
+  start(wake: () => void): void {
+    if (!this.#isReturning || this.#stopped) return
+    const { clock, lookUp } = this.#parts
+    const looked = (): void => {
+      clock.cancel(this.#timer)
+      this.#hasLooked = true
+      if (!this.#stopped) wake()
+    }
+    this.#wake = wake
+    this.#timer = clock.after(ANSWER_MS, looked)
+    // Discovery reports a failure of DNS.
+    void lookUp()
+      .catch(() => undefined)
+      .then(() => this.look())
+      .then(looked)
+  }
+
+  stop(): void {
+    this.#stopped = true
+    this.#parts.clock.cancel(this.#timer)
+  }
+
+  leaderKnown(): void {
+    this.#isReturning = false
+  }
+
+  /** Asks the listed addresses that are not those of connected members. Never rejects. */
+  async look(): Promise<void> {
+    const { clusterId, listed, reached } = this.#parts
+    if (this.#stopped || clusterId() === '') return
+    const ours = reached()
+    const addresses = [...new Set([...listed(), ...this.#found])]
+    await Promise.all(
+      addresses.map(async (address) =>
+        this.#record(address, !ours.has(address) && (await this.#isOther(address))),
+      ),
+    )
+  }
+
+  async #isOther(address: string): Promise<boolean> {
+    const { clock, call, listed } = this.#parts
+    try {
+      await call(address, encodeJoinRequest({ kind: 'who' }), { deadlineMs: clock.monotonicMs() + ANSWER_MS })
+      return false
+    } catch (error) {
+      // A member that has become silent may only be cut off, until DNS drops it.
+      return (
+        messageOf(error).includes(OTHER_CLUSTER) || (this.#found.has(address) && listed().includes(address))
+      )
+    }
+  }
+
+  #record(address: string, isOther: boolean): void {
+    if (this.#stopped) return
+    const hadFound = this.#found.size > 0
+    if (isOther) this.#found.add(address)
+    else this.#found.delete(address)
+    if (hadFound === this.#found.size > 0) return
+    this.#parts.report(this.problem)
+    if (hadFound) this.#wake()
+  }
+}
