@@ -7,6 +7,7 @@ import { basename, dirname, isAbsolute, join, relative, resolve, sep } from 'nod
 import { ConcordError, type Context, type FoundingCall } from '../../core/plugin.ts'
 import { SUFFIX, headerIn } from './catalogue.ts'
 import { type Header, problemOf } from './format/header.ts'
+import { removeLeftovers } from './leftovers.ts'
 import type { BackupConfig } from './options.ts'
 import type { Backups } from './service.ts'
 import { type BackupPlace, type KeptFile, directoryOf } from './targets/place.ts'
@@ -65,6 +66,7 @@ export async function keepState(ctx: Context, config: BackupConfig, backups: Bac
     save: async (signal) => void (await backups.createLocked({ signal })),
   })
   if (!isKept) return
+  removeLeftovers(ctx, backups, () => originOf(ctx))
   if (config.schedule === undefined)
     ctx.unsafe('no schedule: if all instances are killed, every write since the newest backup is lost')
   ctx.metrics.gauge({

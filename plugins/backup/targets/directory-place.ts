@@ -9,7 +9,7 @@ import { ConcordError, makeDirectory } from '../../../core/plugin.ts'
 import type { BackupPlace, KeptFile } from './place.ts'
 
 /** Not just `.part`, which browsers append to a download. */
-const PART = '.concord.part'
+export const PART = '.concord.part'
 
 /** @param verify precedes each change: `dir` may lie in a data directory that has been replaced. */
 export function directoryPlace(dir: string, verify?: () => Promise<void>): BackupPlace {

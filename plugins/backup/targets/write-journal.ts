@@ -1,6 +1,6 @@
 /**
  * Records each write to the storage place in the replicated state until it is complete. The record is the proof that a
- * partial file or a multipart upload belongs to this cluster: nothing else in the place is ever treated as a leftover.
+ * partial file or a multipart upload belongs to this cluster. For writes without a record, see `leftovers.ts`.
  */
 import { ConcordError, type Context } from '../../../core/plugin.ts'
 import type { BackupPlace } from './place.ts'
@@ -9,7 +9,7 @@ const PREFIX = 'writing/'
 /** In seconds; longer than the interval of a monthly schedule. */
 const TTL = 35 * 86_400
 /** A write that another node began this long ago is no longer running. */
-const ABANDONED_MS = 86_400_000
+export const ABANDONED_MS = 86_400_000
 /** Bound of the records while leftovers cannot be removed; further writes are not recorded. */
 const MAX_RECORDS = 100
 

@@ -1,8 +1,13 @@
 // The backup of the last voter that closes.
 import assert from 'node:assert/strict'
+import { readdir, rename } from 'node:fs/promises'
+import { join } from 'node:path'
 import { test } from 'node:test'
 
 import { type TestNode, testCluster } from '../../../runtime/testing/index.ts'
+import { localCluster } from '../../support/local-cluster.ts'
+import { temporary } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
 import { memoryPlace } from './memory-place.ts'
 
 /** Simulated time runs on while files are read, so only the test's own time limit counts. */
@@ -40,4 +45,32 @@ test('an orderly stop of all instances loses no acknowledged write', async (t) =
   const [next] = await Promise.all(['d', 'e', 'f'].map(start))
   const lost = written.filter((key) => next!.db.local.get(key) === undefined)
   assert.deepEqual(lost, [])
+})
+
+test('last backups and the partial files of lost clusters do not pile up without a schedule', async (t) => {
+  const dir = await temporary(t)
+  const plugins = { autopilot: true, backup: { dir, keepCount: 1, keepDays: 0 } }
+  const cluster = await localCluster(t, ['a'], { plugins, timeoutMs: 60_000 })
+  const files = async (): Promise<string[]> => (await readdir(dir)).toSorted()
+  /** Runs a cluster on an empty disk. Resolves with the name of its last backup. */
+  const run = async (name: string, meanwhile?: () => Promise<unknown>): Promise<string> => {
+    const db = await cluster.start('a', { cluster: { name } })
+    await db.increment('runs')
+    await meanwhile?.()
+    await db.close()
+    cluster.wipe('a')
+    return (await files()).at(-1)!
+  }
+  const asPartial = async (name: string): Promise<string> => {
+    await rename(join(dir, name), join(dir, `${name}.concord.part`))
+    return `${name}.concord.part`
+  }
+  const foreign = await asPartial(await run('other'))
+  const oldest = await run('test')
+  const newest = await run('test')
+  const partial = await asPartial(
+    await run('test', () => until('retention', async () => !(await files()).includes(oldest))),
+  )
+  const last = await run('test', () => until('its removal', async () => !(await files()).includes(partial)))
+  assert.deepEqual(await files(), [foreign, newest, last])
 })

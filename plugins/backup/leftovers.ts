@@ -1,0 +1,64 @@
+/**
+ * Deletes what the ends of clusters leave in the place: last backups, after which no retention runs, and the partial files of
+ * writes that the journal does not know, because it was lost with its cluster, or the last voter accepted no more writes.
+ * The leader does this when it becomes ready: a closing node has no time to verify the backups that stay.
+ */
+import { ConcordError, type Context, untraced } from '../../core/plugin.ts'
+import { headerIn, nameOf } from './catalogue.ts'
+import type { Header } from './format/header.ts'
+import type { Origin } from './founding.ts'
+import type { Backups } from './service.ts'
+import { PART } from './targets/directory-place.ts'
+import type { BackupPlace } from './targets/place.ts'
+import { ABANDONED_MS } from './targets/write-journal.ts'
+
+/** Longest time between two checks of whether the node is ready. */
+const MAX_POLL_MS = 2000
+
+/** Only during `setup`. */
+export function removeLeftovers(ctx: Context, backups: Backups, origin: () => Origin | undefined): void {
+  const { clock, log, node, signal, state } = ctx
+  const startedMs = clock.wallMs()
+  const remove = async (): Promise<void> => {
+    for (let waitMs = 20; !(await ctx.store.status()).ready; waitMs = Math.min(2 * waitMs, MAX_POLL_MS)) {
+      await backups.pause(waitMs)
+      signal.throwIfAborted()
+    }
+    const { role, clusterId } = await ctx.store.status()
+    if (role !== 'leader') return
+    await backups.applyRetention()
+    const { formerClusters = [], restoredMs = -Infinity } = origin() ?? {}
+    const isAbandoned = (header: Header): boolean => {
+      if (header.cluster === clusterId)
+        return header.createdMs < (header.node === node.id ? startedMs : clock.wallMs() - ABANDONED_MS)
+      // Also a cluster that had restored a former one, and was lost before it completed a backup.
+      const lineage = [header.cluster, ...(header.formerClusters ?? [])]
+      const isFormer = formerClusters.some((id) => lineage.includes(id))
+      return isFormer && header.clusterName === state.clusterName && header.createdMs <= restoredMs
+    }
+    await removePartialFiles(backups.place, isAbandoned, signal)
+  }
+  ctx.onReady(() => {
+    void untraced(remove).catch((error: unknown) => {
+      if (!signal.aborted) log.warn({ err: error }, 'cannot delete old backups and partial files')
+    })
+  })
+}
+
+/** Only its header proves whose a partial file is. The parts of an upload to a bucket cannot be read, so they stay. */
+async function removePartialFiles(
+  place: BackupPlace,
+  isAbandoned: (header: Header) => boolean,
+  signal: AbortSignal,
+): Promise<void> {
+  for (const file of await place.list()) {
+    if (!file.name.endsWith(PART)) continue
+    signal.throwIfAborted()
+    const header = await headerIn(place, file).catch((error: unknown) => {
+      if (!ConcordError.is(error) || error.code !== 'CORRUPTED') throw error
+    })
+    if (header === undefined || !isAbandoned(header)) continue
+    const name = nameOf(header.createdMs)
+    if (file.name === `${name}${PART}`) await place.removeUnfinished?.(name, signal)
+  }
+}
