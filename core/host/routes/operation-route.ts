@@ -161,7 +161,10 @@ async function handle(
   hasGuardInQuery: boolean,
   call: RouteCall,
 ): Promise<unknown> {
-  const { params, query, body, headers, signal } = call
+  const { params, query, body, headers } = call
+  // An aborted write would end as `unknown`. Only an operation that takes long declares a timeout of its own.
+  const isLong = operation.stream === true || operation.timeoutMs !== undefined
+  const signal = isLong ? call.signal : call.resultSignal
   const fromQuery = Object.entries(query).filter(([field]) => inQuery.has(field))
   const found: Readonly<Record<string, unknown>> = {
     ...Object.fromEntries(fromQuery),

@@ -167,6 +167,8 @@ export interface RouteCall {
    * server waits for all responses.
    */
   readonly streamSignal: AbortSignal
+  /** For work that ends by itself, such as a write: like `signal`, but a closing node first gives it up to 2 s to finish. */
+  readonly resultSignal: AbortSignal
   /** The first media type in `Accept` that is one of these; undefined: none is named there. */
   accepts(types: readonly string[]): string | undefined
 }

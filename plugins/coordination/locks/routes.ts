@@ -94,7 +94,8 @@ async function renewFor({ store }: RouteCall, input: RenewBody): Promise<number>
 
 async function acquireFor({ clock, log }: RouteContext, call: RouteCall): Promise<object> {
   const { name, id, value, ttl, permits, waitMs = 0 } = call.body as AcquireBody
-  const { store, streamSignal: signal } = call
+  const { store } = call
+  const signal = waitMs === 0 ? call.resultSignal : call.streamSignal
   const startedMs = clock.monotonicMs()
   const options = {
     ttl,
@@ -122,7 +123,7 @@ async function acquireFor({ clock, log }: RouteContext, call: RouteCall): Promis
   const mustRenew = id !== undefined || waitedMs > request.ttl * 100
   try {
     if (mustRenew) await renewFor(call, { name, id: claim.id, fencingToken, ttl: request.ttl })
-    call.signal.throwIfAborted()
+    call.resultSignal.throwIfAborted()
   } catch (error) {
     leave(claim)
     throw error

@@ -13,6 +13,8 @@ export interface CallOwner {
   readonly hasAuth: boolean
   /** Aborts when the node accepts no more requests. */
   readonly signal: AbortSignal
+  /** Aborts some time after `signal`, when the node no longer waits for results. */
+  readonly lateSignal: AbortSignal
   readonly stoppedServers: StoppedServers
   /** The memory of the response to a request. */
   memoryFor(request: FastifyRequest): ResponseMemory
@@ -38,6 +40,7 @@ export class Call implements RouteCall {
   #store: Store | undefined
   #signal: AbortSignal | undefined
   #streamSignal: AbortSignal | undefined
+  #resultSignal: AbortSignal | undefined
 
   constructor(
     owner: CallOwner,
@@ -127,6 +130,11 @@ export class Call implements RouteCall {
     const stopped = (): AbortSignal => this.#owner.stoppedServers.signalFor(this.#response)
     this.#streamSignal ??= AbortSignal.any([this.signal, stopped()])
     return this.#streamSignal
+  }
+
+  get resultSignal(): AbortSignal {
+    this.#resultSignal ??= AbortSignal.any([this.#owner.lateSignal, disconnectSignal(this.#response)])
+    return this.#resultSignal
   }
 
   accepts(types: readonly string[]): string | undefined {

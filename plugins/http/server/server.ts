@@ -51,6 +51,7 @@ export class Server {
   readonly #config: HttpConfig
   readonly #peers: Peers
   readonly #closing = new AbortController()
+  readonly #late = new AbortController()
   readonly #upgrades: Upgrades
   readonly #connections: ConnectionLimit
   readonly #listeners: Listeners
@@ -188,6 +189,7 @@ export class Server {
       tracer: this.#ctx.telemetry.tracer,
       requestEvents: this.#requestEvents,
       signal: this.#closing.signal,
+      lateSignal: this.#late.signal,
       stoppedServers: new StoppedServers(this.#ctx.clock),
       memoryFor: (request: Parameters<ClientKey>[0]) => this.#ctx.endpoint.memoryFor(clientKey(request)),
       authorize,
@@ -266,7 +268,10 @@ export class Server {
     this.#closing.abort(new ConcordError('STOPPED', 'the node is closing'))
     this.#ctx.clock.cancel(this.#renewal)
     this.#listeners.stop()
+    const { clock } = this.#ctx
+    const timer = clock.after(FINISH_MS, () => this.#late.abort(this.#closing.signal.reason))
     await Promise.all([this.#upgrades.finish(), this.#pendingResponses.finish()])
+    clock.cancel(timer)
     this.#listeners.close()
     await this.#app?.close()
   }
@@ -278,6 +283,9 @@ export class Server {
     await this.#app?.close()
   }
 }
+
+/** See `RouteCall.resultSignal`. An operation may wait for others without declaring it. */
+const FINISH_MS = 2000
 
 function urlOf({ tls }: HttpConfig, { address, family, port }: AddressInfo): string {
   const host = family === 'IPv6' ? `[${address}]` : address
