@@ -133,6 +133,8 @@ test('a snapshot and its compaction wait for no standby', async (t) => {
   const db = await node(t, 'no-standby', server.url, config)
   await db.put('k', 1)
   await db.cluster.snapshot()
+  // A process on PostgreSQL has no vote to hand over, and goes on writing.
+  assert.deepEqual(await db.cluster.leave(), { member: (await db.status()).node.name })
   const { revision } = await db.put('k', 2)
   await server.configure({ synchronous_standby_names: 'absent' })
   atEnd(t, () => server.configure({ synchronous_standby_names: null }))

@@ -1,0 +1,114 @@
+// Readiness and the handover on real nodes of a cluster whose members the autopilot manages.
+import assert from 'node:assert/strict'
+import fs from 'node:fs'
+import { writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { test } from 'node:test'
+
+import { CONTROL } from '../../../core/store/internal.ts'
+import type { Concord } from '../../../runtime/index.ts'
+import type { OpenNode } from '../../../runtime/open/embedded-node.ts'
+import { memoryPlace } from '../../plugins/backup/memory-place.ts'
+import { commands, startNode } from '../../support/cli/command.ts'
+import { LONG_TIMEOUT, SECRET, localCluster, rolesOf } from '../../support/local-cluster.ts'
+import { until } from '../../support/until.ts'
+import { IS_FULL_RUN } from '../packaging/shell.ts'
+
+const plugins = { autopilot: true, http: { port: 0 } }
+const readyz = async (db: Concord): Promise<number> => (await fetch(`${db.plugin('http').url}/readyz`)).status
+
+test('/readyz fails while a new cluster awaits its backup', async (t) => {
+  const listed = Promise.withResolvers<[]>()
+  const backup = { place: () => ({ ...memoryPlace(), list: () => listed.promise }) }
+  const db = await (await localCluster(t, ['a'], { plugins: { ...plugins, backup } })).start('a')
+  await until('it leads', async () => (await db.status()).role === 'leader')
+  const before = await readyz(db)
+  listed.resolve([])
+  await db.ready(LONG_TIMEOUT)
+  assert.deepEqual([before, await readyz(db)], [503, 200])
+})
+
+test('/readyz fails while the disk of a learner lags, so that it cannot take a vote', async (t) => {
+  const cluster = await localCluster(t, ['a', 'b'], { plugins })
+  const founders = { cluster: { members: { a: cluster.members['a']! } } }
+  const b = await cluster.start('b', { cluster: { ...founders.cluster, advertise: cluster.members['b'] } })
+  const log = join(cluster.dir, 'b', 'log')
+  const isOfLog = (fd: number): boolean =>
+    fs.readdirSync(log).some((name) => {
+      return fs.statSync(join(log, name), { throwIfNoEntry: false })?.ino === fs.fstatSync(fd).ino
+    })
+  const disk = Promise.withResolvers<void>()
+  const write = fs.write as (...call: unknown[]) => void
+  t.mock.method(fs, 'write', (fd: number, ...rest: unknown[]) => {
+    if (isOfLog(fd)) void disk.promise.then(() => write(fd, ...rest))
+    else write(fd, ...rest)
+  })
+  try {
+    const a = await cluster.start('a', founders)
+    await a.ready(LONG_TIMEOUT)
+    await until('only its disk is missing', () =>
+      b.ready({ timeoutMs: 200 }).then(
+        () => assert.fail('it is ready'),
+        ({ message }: Error) => message.includes('cannot take a vote yet'),
+      ),
+    )
+    assert.equal(await readyz(b), 503)
+  } finally {
+    disk.resolve()
+  }
+  await b.ready(LONG_TIMEOUT)
+  assert.equal(await readyz(b), 200)
+})
+
+test('`concord member leave` hands the vote over, and /readyz then fails', async (t) => {
+  const cluster = await localCluster(t, ['a', 'b'], { plugins })
+  const [a, b] = (await cluster.startAll()) as [Concord, Concord]
+  const leave = (name: string) =>
+    commands(t, cluster.dir)(['--data', join(cluster.dir, name), 'member', 'leave'])
+  assert.equal(await readyz(a), 200)
+  const left = await leave('a')
+  assert.equal(left.code, 0, left.stderr)
+  assert.deepEqual(await rolesOf(b), { voters: ['b'], learners: ['a'] })
+  assert.deepEqual([await readyz(a), await readyz(b)], [503, 200])
+  await a.put('served', 1, LONG_TIMEOUT)
+  await a.close()
+
+  const refused = await leave('b')
+  assert.notEqual(refused.code, 0)
+  assert.match(refused.stderr, /cannot leave: it is the only voter/)
+  assert.equal(await readyz(b), 200)
+})
+
+test('close resolves when the node fails during its handover', async (t) => {
+  const cluster = await localCluster(t, ['a', 'b'], { plugins: { autopilot: true } })
+  const [a, b] = (await cluster.startAll()) as [OpenNode, OpenNode]
+  const failed = { reason: 'failed', error: new Error('lost') } as const
+  // Without a quorum the handover cannot end by itself.
+  await b[CONTROL].stop(failed)
+  const closing = a.close()
+  await until('it is leaving', async () => !(await a.status()).ready)
+  await Promise.all([a[CONTROL].stop(failed), closing])
+  assert.deepEqual(await a.closed, failed)
+  await cluster.start('a').then((again) => (again as OpenNode)[CONTROL].stop(failed))
+})
+
+test('`concord start` hands its vote over on SIGTERM', { skip: !IS_FULL_RUN }, async (t) => {
+  const cluster = await localCluster(t, ['a', 'b'], { plugins: { autopilot: true } })
+  const { members, dir } = cluster
+  const config = {
+    node: { id: 'a' },
+    cluster: { name: 'test', secret: SECRET, members, listen: members['a'] },
+    plugins: { autopilot: true },
+  }
+  await writeFile(join(dir, 'concord.config.json'), JSON.stringify(config))
+  const b = await cluster.start('b')
+  const a = await startNode(t, dir, ['--data', 'a'])
+  await b.ready(LONG_TIMEOUT)
+  await b.cluster.transferLeadership('a', LONG_TIMEOUT)
+  a.child.kill('SIGTERM')
+  const { code, stderr } = await a.ended
+  assert.equal(code, 0, stderr)
+  assert.match(stderr, /this node has left its cluster/)
+  assert.deepEqual((await rolesOf(b))['voters'], ['b'])
+  await b.put('alone', 1, LONG_TIMEOUT)
+})
