@@ -4,11 +4,14 @@ import { execFile } from 'node:child_process'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { promisify } from 'node:util'
+import { temporary } from '../../support/node.ts'
 
-async function apart(script: string): Promise<string> {
+async function apart(script: string, ...args: string[]): Promise<string> {
   const asRoot = process.getuid?.() === 0 ? [] : ['--map-root-user']
-  const command = [...asRoot, '--net', '--mount', process.execPath, join(import.meta.dirname, script)]
-  return (await promisify(execFile)('unshare', command, { timeout: 60_000 })).stdout
+  const namespaces = ['--net', '--mount', '--pid', '--fork', '--kill-child', '--mount-proc']
+  const command = [...asRoot, ...namespaces, process.execPath, join(import.meta.dirname, script), ...args]
+  // While it waits for its child, unshare ignores SIGTERM.
+  return (await promisify(execFile)('unshare', command, { timeout: 180_000, killSignal: 'SIGKILL' })).stdout
 }
 
 test('nodes start without a network, find each other by multicast when there is one, and again after an interruption', async () => {
@@ -17,4 +20,9 @@ test('nodes start without a network, find each other by multicast when there is 
 
 test('DNS servers that the machine gets later are used', async () => {
   assert.equal(await apart('resolvers-change.ts'), '127.0.0.7 127.0.0.8\n')
+})
+
+test('the example of the autopilot keeps a session when all its instances are replaced at once', async (t) => {
+  const visits = [1, 2, 3, 4, 5, 6].map((count) => `{"yours":${count},"total":${count}}\n`)
+  assert.equal(await apart('autopilot-example.ts', await temporary(t)), visits.join(''))
 })
