@@ -133,7 +133,7 @@ async function restoreNewest(ctx: Context, backups: Backups, call: FoundingCall)
   if (first !== undefined) throw new Error(`it has only damaged backups, such as ${first.join(': ')}`)
   const unnamed = found.find(({ header }) => header.clusterName === undefined)
   if (unnamed !== undefined) {
-    const remedy = 'If it is of this one, start empty, and run `concord backup restore`'
+    const remedy = 'If it is of this one, start empty, and run `npx concord-kv backup restore`'
     throw new Error(`${unnamed.file.name} is of an earlier version, and does not name its cluster. ${remedy}`)
   }
   log.warn(

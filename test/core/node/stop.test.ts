@@ -66,7 +66,7 @@ async function nodeThat(close: NodeStorage['close']) {
     consistency: 'leader' as const,
     pluginOptions: new Map(),
   }
-  const storage = { name: 'n1', log, close } as unknown as NodeStorage
+  const storage = { identity: { clusterId: 'c' }, log, close } as unknown as NodeStorage
   const methods = new MethodRunner([], { ...systemPorts, shutdownMs: SHUTDOWN_MS, logOf: notUsed })
   const reads = new ReadBudget(clock, () => Infinity)
   const node = new OpenNode(

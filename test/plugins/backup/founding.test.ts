@@ -261,8 +261,10 @@ test('retention keeps what a restored cluster has backed up since, because that 
   const former = await fleet.found()
   const { name: restored } = await former.db.backup.create(LONG)
   fleet.cluster.crash(former.name)
-  const { db } = await fleet.found()
+  const { db, name } = await fleet.found()
   await fleet.cluster.advance(2000)
+  // It would wait if it found the new cluster.
+  fleet.cluster.partition([former.name], [name])
   await fleet.cluster.start(former.name, {}, { plugins: fleet.plugins() })
   await former.db.ready(LONG)
   await former.db.backup.create(LONG)
