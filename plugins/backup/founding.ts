@@ -63,7 +63,7 @@ export async function keepState(ctx: Context, config: BackupConfig, backups: Bac
         })
       }),
     // Without the lock, which is a write.
-    save: async (signal) => void (await backups.createLocked({ signal })),
+    save: async (signal) => void (await backups.createLocked({ signal, isLast: true })),
   })
   if (!isKept) return
   removeLeftovers(ctx, backups, () => originOf(ctx))

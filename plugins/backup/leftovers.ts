@@ -26,7 +26,7 @@ export function removeLeftovers(ctx: Context, backups: Backups, origin: () => Or
     }
     const { role, clusterId } = await ctx.store.status()
     if (role !== 'leader') return
-    await backups.applyRetention()
+    await backups.removeOldLastBackups()
     const { formerClusters = [], restoredMs = -Infinity } = origin() ?? {}
     const isAbandoned = (header: Header): boolean => {
       if (header.cluster === clusterId)

@@ -10,7 +10,7 @@ import {
   quote,
 } from '../../core/plugin.ts'
 import { type Caller, isCancelled } from './caller.ts'
-import { Catalogue, type Listed, mustFind, nameOf } from './catalogue.ts'
+import { Catalogue, type Listed, headerIn, mustFind, nameOf } from './catalogue.ts'
 import { formatFor, type Header } from './format/header.ts'
 import { Keyring } from './format/keyring.ts'
 import { type Origin, originOf } from './founding.ts'
@@ -41,6 +41,8 @@ interface CleanupRequest extends Retention {
   /** Id of the cluster whose backups are deleted. Default: this one, and those that it has restored at founding. */
   readonly cluster?: string | undefined
 }
+
+type Creator = Caller & Pick<Header, 'isLast'>
 
 interface Download {
   readonly sizeBytes: number
@@ -179,7 +181,7 @@ export class Backups {
   }
 
   /** For callers that already hold the backup lock. */
-  async createLocked(caller: Caller, isTemporary = false, to = this.#configured): Promise<BackupInfo> {
+  async createLocked(caller: Creator, isTemporary = false, to = this.#configured): Promise<BackupInfo> {
     const { clock, log } = this.#ctx
     try {
       const made = await this.#write(caller, isTemporary ? this.temporary : to.writer)
@@ -193,7 +195,7 @@ export class Backups {
     }
   }
 
-  async #write({ signal, progress }: Caller, writer: Destination['writer']): Promise<BackupInfo> {
+  async #write({ signal, progress, isLast }: Creator, writer: Destination['writer']): Promise<BackupInfo> {
     const { state, clock, node } = this.#ctx
     const { level } = this.#config
     const { cipher, encryption } = (await this.#keyring.newCipher(await this.#scryptClusterId())) ?? {}
@@ -207,6 +209,7 @@ export class Backups {
       cluster,
       clusterName: state.clusterName ?? null,
       formerClusters: originOf(this.#ctx)?.formerClusters,
+      isLast,
       createdMs,
       revision,
       skipsSinceMs,
@@ -335,10 +338,12 @@ export class Backups {
     return receive(to, name, content, signal)
   }
 
+  /** @param select narrows the backups that the rules count and delete. */
   async cleanup(
     given: CleanupRequest = {},
     signal: AbortSignal = this.#ctx.signal,
     from = this.#configured,
+    select = async (managed: readonly Listed[]): Promise<readonly Listed[]> => managed,
   ): Promise<Cleaned> {
     const { place, catalogue } = from
     const { store, clock, log } = this.#ctx
@@ -360,7 +365,7 @@ export class Backups {
       origin === undefined || info.cluster === cluster || Date.parse(info.createdAt) <= origin.restoredMs
     const managed = all.filter((listed) => own.some((one) => isManagedBy(one, listed))).filter(isContinued)
     const nowMs = clock.wallMs()
-    const { names, reports } = await selectOld(catalogue, managed, rules, { nowMs, signal })
+    const { names, reports } = await selectOld(catalogue, await select(managed), rules, { nowMs, signal })
     const damaged = reports.filter(({ isValid }) => !isValid)
     for (const { name, problem } of damaged) log.warn({ name, problem }, 'a backup is damaged')
     if (reports.length > 0 && from === this.#configured) this.outcomes.verified(damaged.length === 0)
@@ -375,6 +380,19 @@ export class Backups {
   /** Runs after each scheduled backup. */
   async applyRetention(): Promise<void> {
     if (!this.outcomes.hasFailed) await this.cleanup()
+  }
+
+  /** Applies the rules to last backups alone: without a schedule, one that was requested stays until `cleanup`. */
+  async removeOldLastBackups(): Promise<void> {
+    const { signal } = this.#ctx
+    await this.cleanup({}, signal, this.#configured, async (managed) => {
+      const last: Listed[] = []
+      for (const listed of managed) {
+        signal.throwIfAborted()
+        if ((await headerIn(this.place, listed.file)).isLast === true) last.push(listed)
+      }
+      return last
+    })
   }
 
   /** Yields to other work for this many ms. */

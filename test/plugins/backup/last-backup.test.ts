@@ -4,6 +4,7 @@ import { readdir, rename } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 
+import type { Concord } from '../../../runtime/index.ts'
 import { type TestNode, testCluster } from '../../../runtime/testing/index.ts'
 import { localCluster } from '../../support/local-cluster.ts'
 import { temporary } from '../../support/node.ts'
@@ -47,16 +48,16 @@ test('an orderly stop of all instances loses no acknowledged write', async (t) =
   assert.deepEqual(lost, [])
 })
 
-test('last backups and the partial files of lost clusters do not pile up without a schedule', async (t) => {
+test('without a schedule, a start deletes old last backups and partial files, and no backup made on request', async (t) => {
   const dir = await temporary(t)
   const plugins = { autopilot: true, backup: { dir, keepCount: 1, keepDays: 0 } }
   const cluster = await localCluster(t, ['a'], { plugins, timeoutMs: 60_000 })
   const files = async (): Promise<string[]> => (await readdir(dir)).toSorted()
   /** Runs a cluster on an empty disk. Resolves with the name of its last backup. */
-  const run = async (name: string, meanwhile?: () => Promise<unknown>): Promise<string> => {
+  const run = async (name: string, meanwhile?: (db: Concord) => Promise<unknown>): Promise<string> => {
     const db = await cluster.start('a', { cluster: { name } })
     await db.increment('runs')
-    await meanwhile?.()
+    await meanwhile?.(db)
     await db.close()
     cluster.wipe('a')
     return (await files()).at(-1)!
@@ -66,11 +67,12 @@ test('last backups and the partial files of lost clusters do not pile up without
     return `${name}.concord.part`
   }
   const foreign = await asPartial(await run('other'))
-  const oldest = await run('test')
+  let requested = ''
+  const oldest = await run('test', async (db) => (requested = (await db.backup.create()).name))
   const newest = await run('test')
   const partial = await asPartial(
     await run('test', () => until('retention', async () => !(await files()).includes(oldest))),
   )
   const last = await run('test', () => until('its removal', async () => !(await files()).includes(partial)))
-  assert.deepEqual(await files(), [foreign, newest, last])
+  assert.deepEqual(await files(), [foreign, requested, newest, last])
 })
