@@ -110,6 +110,7 @@ export async function peersOf(
     lookUp &&
     new OtherClusterWatch({
       clock: system.clock,
+      address,
       clusterId: () => identity.clusterId,
       lookUp,
       listed: () => dns?.candidates() ?? [],

@@ -5,12 +5,15 @@
  * A node that starts on its data takes part in no election until it has looked, and while it finds such a member. It still
  * follows a leader of its own cluster, and once it has known one it only reports what it finds. A node listens before it
  * looks, so of two listed nodes that start together at least one finds the other.
+ *
+ * The wait also ends at a survivor: a connected member that has known a leader since its own start. No cluster was founded
+ * while DNS listed that member, so the other one is the stray, and must not keep a lost majority from returning.
  */
 import { OTHER_CLUSTER } from '../../base/address.ts'
 import { messageOf } from '../../errors.ts'
 import type { CallDeadline } from '../../node/replicated-log.ts'
 import type { Clock, Timer } from '../../ports.ts'
-import { encodeJoinRequest } from '../peers/join-messages.ts'
+import { type NodeInfo, decodeNodeInfo, encodeJoinRequest } from '../peers/join-messages.ts'
 
 /** The time for an answer, and the longest that the first look holds back an election. */
 const ANSWER_MS = 1000
@@ -19,6 +22,8 @@ const MAX_NAMED = 3
 
 export interface OtherClusterWatchParts {
   readonly clock: Clock
+  /** Where others reach this node. */
+  readonly address: string
   /** Empty while this node belongs to none. */
   readonly clusterId: () => string
   /** See `Discovery.lookUp`. */
@@ -36,8 +41,9 @@ export class OtherClusterWatch {
   readonly #parts: OtherClusterWatchParts
   /** Addresses at which a member of another cluster has answered. */
   readonly #found = new Set<string>()
-  /** The node has started on the data of a cluster, and has known no leader since. */
+  /** The node has started on the data of a cluster, and has known neither a leader nor a survivor since. */
   #isReturning: boolean
+  #hasKnownLeader = false
   #hasLooked = false
   #stopped = false
   #timer: Timer
@@ -51,6 +57,11 @@ export class OtherClusterWatch {
   /** Whether the node must neither campaign nor vote. */
   get abstains(): boolean {
     return this.#isReturning && (!this.#hasLooked || this.#found.size > 0)
+  }
+
+  /** Whether this node has known a leader of its cluster since it started. */
+  get isSurvivor(): boolean {
+    return this.#hasKnownLeader
   }
 
   /** Completes "waits for"; undefined unless another cluster is the reason that the node abstains. */
@@ -101,6 +112,7 @@ export class OtherClusterWatch {
   }
 
   leaderKnown(): void {
+    this.#hasKnownLeader = true
     this.#isReturning = false
   }
 
@@ -115,12 +127,28 @@ export class OtherClusterWatch {
         this.#record(address, !ours.has(address) && (await this.#isOther(address))),
       ),
     )
+    if (this.#isReturning && this.#found.size > 0) await this.#lookForSurvivor()
+  }
+
+  async #lookForSurvivor(): Promise<void> {
+    const { address: own, clusterId, reached } = this.#parts
+    const members = [...reached()].filter((address) => address !== own)
+    const answers = await Promise.all(members.map((address) => this.#who(address).catch(() => undefined)))
+    if (this.#stopped || !answers.some((node) => node?.isSurvivor && node.clusterId === clusterId())) return
+    this.#isReturning = false
+    this.#wake()
+  }
+
+  async #who(address: string): Promise<NodeInfo> {
+    const { clock, call } = this.#parts
+    const deadlineMs = clock.monotonicMs() + ANSWER_MS
+    return decodeNodeInfo(await call(address, encodeJoinRequest({ kind: 'who' }), { deadlineMs }))
   }
 
   async #isOther(address: string): Promise<boolean> {
-    const { clock, call, listed } = this.#parts
+    const { listed } = this.#parts
     try {
-      await call(address, encodeJoinRequest({ kind: 'who' }), { deadlineMs: clock.monotonicMs() + ANSWER_MS })
+      await this.#who(address)
       return false
     } catch (error) {
       // A member that has become silent may only be cut off, until DNS drops it.

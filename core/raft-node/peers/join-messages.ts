@@ -31,6 +31,8 @@ export interface NodeInfo extends NodeDescriptor {
   readonly clusterId: string | null
   /** It knows the request `witness`. */
   readonly canWitness?: boolean
+  /** See `OtherClusterWatch.isSurvivor`. */
+  readonly isSurvivor?: boolean
 }
 
 /** What a node needs to be a member: the cluster, and the membership that its log begins with. */
@@ -78,6 +80,7 @@ export function decodeNodeInfo(bytes: Uint8Array): NodeInfo {
     founding: value['founding'] === null ? null : founding(value['founding']),
     clusterId: clusterId === null ? null : text(clusterId),
     ...(value['canWitness'] === true && { canWitness: true }),
+    ...(value['isSurvivor'] === true && { isSurvivor: true }),
   }
 }
 

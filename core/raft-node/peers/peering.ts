@@ -78,7 +78,9 @@ export interface PeeringParts {
   readonly mayLoseTail: boolean
   /** A member is replaced by a node of its name at another address when it has been silent for so long. */
   readonly replaceAfterMs: number
-  readonly otherClusters?: Pick<OtherClusterWatch, 'abstains' | 'waitsFor' | 'problem'> | undefined
+  readonly otherClusters?:
+    | Pick<OtherClusterWatch, 'abstains' | 'isSurvivor' | 'waitsFor' | 'problem'>
+    | undefined
   report(notice: TransportNotice): void
 }
 
@@ -380,7 +382,10 @@ export class Peering implements Network, TransportHandlers {
   async #handleJoinRequest(request: JoinRequest): Promise<NodeInfo | JoinAnswer | undefined> {
     switch (request.kind) {
       case 'who':
-        return this.#bootstrap.describe()
+        return {
+          ...this.#bootstrap.describe(),
+          ...(this.#parts.otherClusters?.isSurvivor && { isSurvivor: true }),
+        }
       case 'accept':
         await this.#bootstrap.accept(request.founding)
         return undefined

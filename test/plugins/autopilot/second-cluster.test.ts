@@ -79,6 +79,20 @@ test('a running cluster reports a stray node while it is listed, and its members
   await cluster.until(async () => !(await reportsOther(cluster, name)), 60_000)
 })
 
+test('a stray node stops neither a deploy nor the return of a lost majority beside a survivor', async (t) => {
+  const { cluster } = await replaced(t)
+  await cluster.start('n1')
+  const { name: survivor } = await cluster.leader()
+  const lost = NEW.filter((name) => name !== survivor)
+  for (const name of lost) cluster.crash(name)
+  const { db } = cluster.node(survivor)
+  await cluster.until(async () => (await db.status()).leader === null, 60_000)
+  await start(cluster, lost)
+  assert.equal(await db.get('owner', PATIENT), 'new')
+  assert.equal(await (await cluster.start('z1')).db.get('owner', PATIENT), 'new')
+  await assertWaiting(cluster, ['n1'])
+})
+
 test('two clusters that return together both wait, also while they are cut off from each other', async (t) => {
   const { cluster } = await replaced(t)
   for (const name of NEW) cluster.crash(name)
