@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 
 import { CONTROL } from '../../../core/store/internal.ts'
-import { connect } from '../../../runtime/index.ts'
+import { type ConcordError, connect } from '../../../runtime/index.ts'
 import type { OpenNode } from '../../../runtime/open/embedded-node.ts'
 import { commands } from '../../support/cli/command.ts'
 import { SECRET, localCluster } from '../../support/local-cluster.ts'
@@ -15,7 +15,7 @@ import { until } from '../../support/until.ts'
 test('a node that closes as the last voter and returns empty has its data and higher fencing tokens', async (t) => {
   const backup = { dir: await temporary(t) }
   const plugins = { autopilot: true, backup, coordination: true, 'event-stream': true }
-  const cluster = await localCluster(t, ['a'], { plugins, timeoutMs: 60_000 })
+  const cluster = await localCluster(t, ['a'], { plugins, timeoutMs: 60_000, pluginTimeoutMs: 60_000 })
   const first = await cluster.start('a')
   await first.put('k', 1)
   assert.match(cluster.logOf('a'), /this new cluster starts empty: the place has no backup/)
@@ -52,9 +52,14 @@ test('backups in the data directory do not count, and the log and doctor say wha
   assert.match(await doctor(), /a new cluster starts empty/)
 
   await b![CONTROL].stop({ reason: 'failed', error: new Error('lost') })
-  await until('no leader', async () => (await a!.status()).leader === null)
   const remedy = /stop all instances.*concord-kv recover/
+  // If `b` led, it has handed over, and `a` leads for a while.
+  await until('a write is refused', () =>
+    a!.put('k', 1, { timeoutMs: 50 }).then(
+      () => assert.fail('it has no majority'),
+      ({ code, message }: ConcordError) => code === 'NO_LEADER' && remedy.test(message),
+    ),
+  )
   assert.match(await doctor(), remedy)
-  await assert.rejects(a!.put('k', 1, { timeoutMs: 50 }), { code: 'NO_LEADER', message: remedy })
   await a![CONTROL].stop({ reason: 'failed', error: new Error('lost') })
 })

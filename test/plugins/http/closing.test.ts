@@ -4,10 +4,12 @@ import { once } from 'node:events'
 import { test } from 'node:test'
 
 import { definePlugin, operation } from '../../../core/plugin.ts'
+import { stopSystemClock } from '../../support/clock.ts'
 import { api } from '../../support/http-api.ts'
 import { until } from '../../support/until.ts'
 
 test('a closing node finishes short operations, and ends waits', async (t) => {
+  const clock = stopSystemClock(t)
   const gate = Promise.withResolvers<void>()
   let begun = 0
   const waits = {
@@ -38,7 +40,11 @@ test('a closing node finishes short operations, and ends waits', async (t) => {
     },
     setup() {},
   })
-  const { db, call } = await api(t, {}, { use: [slow], plugins: { slow: true, coordination: true } })
+  const { db, call } = await api(
+    t,
+    {},
+    { use: [slow], plugins: { slow: true, coordination: true } as object },
+  )
   const acquire = (waitMs: number) => call('POST', '/api/v1/locks/acquire', { body: { name: 'job', waitMs } })
   assert.equal((await acquire(0)).status, 200)
   const { revision } = await db.status()
@@ -52,6 +58,7 @@ test('a closing node finishes short operations, and ends waits', async (t) => {
   assert.deepEqual([(await lock).status, (await declared).status], [503, 503])
   gate.resolve()
   assert.deepEqual((await write).body, { status: 'ok', data: 'done' })
+  await clock.advance(2000)
   assert.equal((await undeclared).status, 503)
   await closed
 })

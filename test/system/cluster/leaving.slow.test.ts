@@ -1,10 +1,11 @@
 // Readiness and the handover on real nodes of a cluster whose members the autopilot manages.
 import assert from 'node:assert/strict'
-import fs from 'node:fs'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 
+import { ManagedMembers } from '../../../core/raft-node/cluster/managed-members.ts'
+import type { Presence } from '../../../core/raft-node/peers/presence-messages.ts'
 import { CONTROL } from '../../../core/store/internal.ts'
 import type { Concord } from '../../../runtime/index.ts'
 import type { OpenNode } from '../../../runtime/open/embedded-node.ts'
@@ -28,34 +29,27 @@ test('/readyz fails while a new cluster awaits its backup', async (t) => {
   assert.deepEqual([before, await readyz(db)], [503, 200])
 })
 
-test('/readyz fails while the disk of a learner lags, so that it cannot take a vote', async (t) => {
+test('/readyz fails on a node that has the data, until its leader confirms that it can take a vote', async (t) => {
+  const { judge } = ManagedMembers.prototype
+  const doubting = t.mock.method(
+    ManagedMembers.prototype,
+    'judge',
+    function (this: ManagedMembers, presence: Presence) {
+      return { ...judge.call(this, presence), canVote: false }
+    },
+  )
   const cluster = await localCluster(t, ['a', 'b'], { plugins })
-  const founders = { cluster: { members: { a: cluster.members['a']! } } }
-  const b = await cluster.start('b', { cluster: { ...founders.cluster, advertise: cluster.members['b'] } })
-  const log = join(cluster.dir, 'b', 'log')
-  const isOfLog = (fd: number): boolean =>
-    fs.readdirSync(log).some((name) => {
-      return fs.statSync(join(log, name), { throwIfNoEntry: false })?.ino === fs.fstatSync(fd).ino
-    })
-  const disk = Promise.withResolvers<void>()
-  const write = fs.write as (...call: unknown[]) => void
-  t.mock.method(fs, 'write', (fd: number, ...rest: unknown[]) => {
-    if (isOfLog(fd)) void disk.promise.then(() => write(fd, ...rest))
-    else write(fd, ...rest)
-  })
-  try {
-    const a = await cluster.start('a', founders)
-    await a.ready(LONG_TIMEOUT)
-    await until('only its disk is missing', () =>
-      b.ready({ timeoutMs: 200 }).then(
-        () => assert.fail('it is ready'),
-        ({ message }: Error) => message.includes('cannot take a vote yet'),
-      ),
-    )
-    assert.equal(await readyz(b), 503)
-  } finally {
-    disk.resolve()
-  }
+  const [a, b] = await Promise.all([cluster.start('a'), cluster.start('b')])
+  await a.put('key', 1, LONG_TIMEOUT)
+  assert.equal(await b.get('key', LONG_TIMEOUT), 1)
+  await until('only the confirmation is missing', () =>
+    b.ready({ timeoutMs: 200 }).then(
+      () => assert.fail('it is ready'),
+      ({ message }: Error) => message.includes('cannot take a vote yet'),
+    ),
+  )
+  assert.equal(await readyz(b), 503)
+  doubting.mock.restore()
   await b.ready(LONG_TIMEOUT)
   assert.equal(await readyz(b), 200)
 })

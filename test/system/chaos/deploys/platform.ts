@@ -140,15 +140,17 @@ export class Platform {
     publish()
   }
 
+  /** Ends before SIGTERM: `server.close()` spares a connection that is in use, and further probes would keep it open. */
   async #probe(pod: Pod, state: PodState): Promise<void> {
     void pod.ended.then(() => this.#states.delete(pod))
     for (
       let goodAtMs = -Infinity;
-      !pod.hasEnded;
+      !pod.hasEnded && !state.isTerminating;
       await sleep(state.isReady ? PROBE.periodMs : PROBE.periodUntilReadyMs)
     ) {
       const reply = await pod.send('GET', '/readyz', PROBE.timeoutMs).catch(() => undefined)
-      state.probed = reply?.body as Probed | undefined
+      // With status 500, the body is a `Failure`.
+      state.probed = reply?.status === 500 ? undefined : (reply?.body as Probed | undefined)
       if (state.probed !== undefined) this.#evidence.observeProbe(pod.plan.source, state.probed)
       if (reply?.status === 200) {
         goodAtMs = performance.now()
