@@ -155,7 +155,7 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
     loop.start(this)
   }
 
-  /** The node has joined a cluster, and takes part in its consensus from now on. Only while it has none. */
+  /** The node has joined a cluster, and takes part in its consensus from now on. Only while it has no members. */
   begin(raft: Raft): void {
     assert(this.membership.voters.length === 0, 'a node begins once')
     this.raft = raft
@@ -163,7 +163,7 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
   }
 
   /**
-   * Undoes `begin`, unless this node has heard of an election or has an entry. Returns whether it has.
+   * Undoes `begin`, unless this node has heard of an election or has an entry. Returns false in those cases.
    *
    * @param empty a Raft without members.
    */

@@ -24,7 +24,7 @@ export class FormerMembers {
   #isSweeping = false
   #isDue = false
 
-  /** @param record writes an entry, and resolves with the attempt to write it. */
+  /** @param record adds an entry to the audit log, and resolves once it is written, or cannot be. */
   constructor(ctx: Context, record: (forgotten: Forgotten) => Promise<void>) {
     this.#ctx = ctx
     this.#record = record

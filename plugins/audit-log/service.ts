@@ -131,7 +131,7 @@ export class AuditLog {
       () => this.#queue.failure,
       async (failure) => {
         await flag.set(failure)
-        await this.#succession.settle()
+        await this.#succession.dropPredecessor()
         await this.#keys.keep(this.#queue.end.head.seq)
       },
     )
@@ -153,7 +153,7 @@ export class AuditLog {
         await this.#written()
         return this.#queue.end
       },
-      () => this.#succession.settle(),
+      () => this.#succession.dropPredecessor(),
     )
   }
 
@@ -237,6 +237,7 @@ export class AuditLog {
 
   /** @param known an earlier head, with which the log is compared in addition to its anchor. */
   async verify(known?: Head): Promise<AuditReport> {
+    // First, because it drops the key record of a predecessor.
     const anchor = await this.#anchors.newest()
     const keyUses = await this.#keys.all()
     await this.#written()

@@ -167,7 +167,7 @@ function isConfirmed(target: Members, departing: Members): boolean {
   return heard.length >= majorityOf(target.length)
 }
 
-/** Beside two voters, a lost one keeps its vote: two tolerate no failure either, and it may return. */
+/** If only two voters would remain, a lost one keeps its vote: two voters tolerate no failure either, and it may return. */
 function thirdVoter(chosen: Members, departing: Members, wanted: number = MOST_VOTERS): Members {
   if (chosen.length !== 2 || wanted < 3 || !chosen.every(answers)) return []
   const lost = departing.filter((voter) => !voter.isLeaving)
@@ -249,7 +249,7 @@ function stateOf(member: ObservedMember): string {
 
 // ---------------------------------------------------------------------------------------------- removal
 
-/** An operator's demotion ends with the membership, and must outlast a restart. */
+/** A learner that an operator has demoted is kept for a restart, because its removal would erase that choice. */
 const isDispensable = (learner: ManagedMember): boolean =>
   learner.isLeaving && learner.operatorChoice !== 'learner'
 

@@ -2,6 +2,7 @@
  * The log of a cluster member, which knows only after it has caught up with a leader once whether it lacks a plugin: auth for the
  * cluster's tokens (docs/decisions/0009), or one that every member must run. Until then every call waits for that, so that it
  * bypasses neither. `eventual` reads do not wait: they depend only on the state that is applied here.
+ * The exception is `holdEventualReads`.
  */
 import { Writer } from '../../core/codec/bytes.ts'
 import { ConcordError } from '../../core/errors.ts'

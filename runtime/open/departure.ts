@@ -18,12 +18,13 @@ const CHECK_MS = 50
 /** A node without a leader waits at least this long: it may have just started. A learner waits no longer. */
 const FIRST_CONTACT_MS = 1000
 /** A voter gives up after so many election timeouts without a leader. */
-const ELECTIONS = 5
+const LEADERLESS_TIMEOUTS = 5
 /** A member that has been silent for this long is not awaited as a successor. */
 const IN_SIGHT_MS = 3000
-/** The last voter gives members that close with it this long to finish their calls, unless they fall silent earlier. */
-const OTHERS_MS = 2000
-const OTHERS_SILENT_MS = 300
+/** The last voter gives members that close with it this long to finish their calls. */
+const CLOSING_MEMBERS_MS = 2000
+/** A leaving member that has been silent for this long is taken to have closed. */
+const CLOSED_AFTER_SILENT_MS = 300
 
 const REASONS: Readonly<Record<KeptVote, string>> = {
   noSuccessor: 'it is the only voter, and no member that stays can take its vote',
@@ -100,12 +101,12 @@ export class Departure {
     const { config, clock, log } = this.#parts
     const startedMs = clock.monotonicMs()
     const deadlineMs = startedMs + leaveMsOf(config)
-    // It rejects only if the node fails meanwhile, which is reported.
+    // Null: the node has failed meanwhile, and has logged that.
     const kept = await this.#handOver(managed, { deadlineMs }, true).catch(() => null)
     const { members } = managed.view()
     const waitedMs = Math.round(clock.monotonicMs() - startedMs)
     if (kept === undefined && members.length > 0) log.info({ waitedMs }, 'this node has left its cluster')
-    if (kept === undefined || kept === null || !votes(members)) return undefined
+    if (kept === undefined || kept === null || !hasVote(members)) return undefined
     managed.endAdmissions()
     const voters = members.filter(({ role }) => role === 'voter').map(({ name }) => name)
     const text = `this node closes with its vote: ${REASONS[kept]}. ${voters.length === 1 ? LAST_COPY : VOTE_IS_MISSED}`
@@ -114,7 +115,11 @@ export class Departure {
     return kept
   }
 
-  /** Undefined: the node may go. Its timers keep the process alive. @throws `STOPPED`, `AbortError` */
+  /**
+   * Resolves with undefined if the node may go, or else with the reason. The process stays alive meanwhile.
+   *
+   * @throws `STOPPED`, `AbortError`
+   */
   async #handOver(
     managed: ManagedMembership,
     { deadlineMs, signal }: CallDeadline,
@@ -142,9 +147,9 @@ export class Departure {
         aloneSinceMs = hasNoSuccessor(view) ? (aloneSinceMs ?? nowMs) : undefined
         if (aloneSinceMs === undefined) continue
         const areOthersClosing = view.members.some(
-          (one) => one.isLeaving && !one.isSelf && one.silentMs < OTHERS_SILENT_MS,
+          (one) => one.isLeaving && !one.isSelf && one.silentMs < CLOSED_AFTER_SILENT_MS,
         )
-        if (!closes || !areOthersClosing || nowMs - aloneSinceMs >= OTHERS_MS) return 'noSuccessor'
+        if (!closes || !areOthersClosing || nowMs - aloneSinceMs >= CLOSING_MEMBERS_MS) return 'noSuccessor'
       }
     } catch (error) {
       if (!ConcordError.is(error) || error.code !== 'TIMEOUT') throw error
@@ -159,12 +164,12 @@ export class Departure {
   #isCutOff({ members }: MembershipView, leaderlessMs: number): boolean {
     const { config, replicatedLog } = this.#parts
     const contactMs = replicatedLog.contactMs()
-    if (!votes(members)) return contactMs >= FIRST_CONTACT_MS
-    return Math.min(contactMs, leaderlessMs) >= ELECTIONS * config.raft.electionTimeoutMs
+    if (!hasVote(members)) return contactMs >= FIRST_CONTACT_MS
+    return Math.min(contactMs, leaderlessMs) >= LEADERLESS_TIMEOUTS * config.raft.electionTimeoutMs
   }
 }
 
-const votes = (members: readonly ManagedMember[]): boolean =>
+const hasVote = (members: readonly ManagedMember[]): boolean =>
   members.some(({ isSelf, role }) => isSelf && role === 'voter')
 
 const staysInSight = ({ isSelf, isLeaving, silentMs }: ManagedMember): boolean =>

@@ -27,7 +27,7 @@ const PERSIST_BYTES = 4 * 1024 * 1024
 /** Applied entries stay in memory up to this many of the largest size: four times what is in flight to a follower. */
 const CACHED_ENTRIES = 16
 /** A founder waits at least this many election timeouts for the first election of its cluster. */
-const ELECTIONS = 10
+const FIRST_ELECTION_TIMEOUTS = 10
 
 /** Recovers the state on disk, and creates the node, which is not started yet. */
 export async function openRaftLog(parts: LogParts): Promise<OpenedLog> {
@@ -194,7 +194,7 @@ async function enterCluster(
     const recovered = { hardState: { term: 0, votedFor: null }, snapshot: beginning(founding), entries: [] }
     return createRaft(consensus, recovered, node.time())
   }
-  const patienceMs = Math.max(LIST_LAG_MS, ELECTIONS * consensus.electionTimeoutMs)
+  const patienceMs = Math.max(LIST_LAG_MS, FIRST_ELECTION_TIMEOUTS * consensus.electionTimeoutMs)
   const { formerClusterId } = storage.identity
   for (;;) {
     if (storage.identity.clusterId === '') {

@@ -2,10 +2,10 @@
  * All clients of a node in other processes: one limit on their number and one on their requests, whether they are connected
  * by the node's own socket or by a plugin that takes connections from a network.
  */
-import { isRejoining } from '../../core/node/state-errors.ts'
 import type { Socket } from 'node:net'
 import { withDeadline } from '../../core/base/time.ts'
 import { Writer } from '../../core/codec/bytes.ts'
+import { isRejoining } from '../../core/node/state-errors.ts'
 import { ConcordError } from '../../core/errors.ts'
 import type { Log } from '../../core/host/context-types.ts'
 import type { Clock } from '../../core/ports.ts'
@@ -133,7 +133,7 @@ export class Sessions {
   /** Tells all clients that the node has failed, and that another one follows. From now on no call gets `STOPPED`. */
   announceRestart(cause: Error): void {
     this.#restartCause = cause
-    // The notice ends the streams of clients.
+    // The notice would end the streams of clients, and they continue after a rejoin.
     if (isRejoining(cause)) return
     for (const session of this.#sessions) session.announceRestart(cause)
   }

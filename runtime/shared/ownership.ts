@@ -69,11 +69,12 @@ export class Ownership {
   #lockAtMs = -Infinity
   #claimAtMs = -Infinity
   #withoutNodeSinceMs: number | undefined
-  /** The failure after which the next node of this process starts, and how often that has happened, by reason. */
+  /** The failure after which the next node of this process starts. */
   #restartCause: Error | undefined
+  /** The number of such starts, by reason. */
   readonly #restarts: Record<string, number> = {}
   /** The node that is closing for another process, or for a new start. */
-  #handedOver: OpenNode | undefined
+  #closingNode: OpenNode | undefined
   #keepAlive: Timer | undefined
   #reportedRefusal: Error | undefined
 
@@ -94,7 +95,7 @@ export class Ownership {
 
   /** The node, while this process runs it and is not handing it over. */
   get keptNode(): OpenNode | undefined {
-    return this.node === this.#handedOver ? undefined : this.node
+    return this.node === this.#closingNode ? undefined : this.node
   }
 
   /** Whether this process would ask a node that lacks one of its plugins to close. */
@@ -225,16 +226,16 @@ export class Ownership {
         if (reason === undefined) return false
         this.#restartCause = error
         this.#restarts[reason]!++
-        this.#handedOver = node
+        this.#closingNode = node
         this.#parts.log.error({ err: error, reason }, `the node starts again: ${error!.message}`)
-        this.#standBy()
+        this.#holdProcess()
         return true
       },
     }
   }
 
   /** Keeps the process alive for a while without a node. */
-  #standBy(): void {
+  #holdProcess(): void {
     const { clock } = this.#parts
     clock.cancel(this.#keepAlive)
     this.#keepAlive = clock.after(STAND_BY_MS, () => undefined, { keepAlive: true })
@@ -246,7 +247,7 @@ export class Ownership {
     this.node = node
     void node.closed.then(() => {
       this.node = undefined
-      if (node === this.#handedOver) this.#handedOver = undefined
+      if (node === this.#closingNode) this.#closingNode = undefined
       else this.#lockAtMs = clock.monotonicMs() + this.#failurePause.next()
     })
   }
@@ -259,9 +260,9 @@ export class Ownership {
     const { node } = this
     if (node === undefined) return
     log.info('this process hands the shared node over, for a config with more plugins')
-    this.#handedOver = node
+    this.#closingNode = node
     this.#defersToSuccessor = true
-    this.#standBy()
+    this.#holdProcess()
     await withDeadline(clock, config().shutdownMs, this.directCalls.idle(), () => undefined)
     await node.close()
   }

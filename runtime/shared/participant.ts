@@ -274,8 +274,8 @@ export class Participant implements NodeAccess {
   }
 
   /**
-   * From now on this process does not take over. Where a plugin manages the members, the last owner hands the vote over, and an
-   * owner must know that it is the last: then this takes effect in `close`, when the owner has been told.
+   * From now on this process does not take over. If a plugin manages the members, that takes effect only once `close` has told
+   * the owner: an owner hands the vote over only if it knows that no process succeeds it.
    */
   withdraw(): void {
     const isManaged = this.#config.membershipPlugin !== undefined && this.hello !== undefined

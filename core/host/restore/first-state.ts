@@ -80,8 +80,8 @@ export class FirstState {
   #attempt: AbortController | undefined
   #retryAtMs = 0
   readonly #pauses = new Backoff(FIRST_PAUSE_MS, LONGEST_PAUSE_MS)
-  /** The revision of this node's last write of the key; undefined if a restore may be under way with it. */
-  #held: number | undefined
+  /** The revision of this node's last write of the key. Undefined if a restore that it has fenced may still take effect. */
+  #ownRevision: number | undefined
   #loggedProblem: string | undefined
 
   constructor(ports: FirstStatePorts) {
@@ -231,7 +231,7 @@ export class FirstState {
     const { space, log, logger } = this.#ports
     const entry = await space.getEntry<Progress>(KEY, { consistency: 'strong', signal })
     if (entry?.value.isDone === true) return
-    if (entry === undefined || entry.revision !== this.#held)
+    if (entry === undefined || entry.revision !== this.#ownRevision)
       await this.#record(entry?.value ?? {}, entry?.revision ?? 0, signal)
     // From here on no earlier restore can take effect.
     const { users, revision } = log().machine
@@ -245,7 +245,7 @@ export class FirstState {
         `this new cluster starts empty, since its leader restores no backup: ${AT_STAKE}. ${REMEDY}`,
       )
     else origin = await this.#restoreBy(this.#plugin, signal)
-    await this.#record({ isDone: true, ...(origin && { origin }) }, this.#held!, signal)
+    await this.#record({ isDone: true, ...(origin && { origin }) }, this.#ownRevision!, signal)
   }
 
   async #restoreBy(plugin: KeepingPlugin, signal: AbortSignal): Promise<object | undefined> {
@@ -253,7 +253,7 @@ export class FirstState {
     await plugin.keeper.restore({
       signal,
       restore: async (state, options, origin) => {
-        const revision = await this.#record({ origin }, this.#held!, signal)
+        const revision = await this.#record({ origin }, this.#ownRevision!, signal)
         // The parts of an interrupted restore would count against the quota for hours.
         const parts = Array.from(plugin.space.local.scan({ prefix: STAGED_PREFIX }), ({ key }) => key)
         for (const key of parts) await plugin.space.delete(key, { signal })
@@ -273,24 +273,29 @@ export class FirstState {
       { signal },
     )
     if (!succeeded) throw new ConcordError('CONFLICT', 'another leader has taken over the restore')
-    return (this.#held = revision)
+    return (this.#ownRevision = revision)
   }
 
   /** Tells all members why they wait. Never rejects. */
   async #failed(error: unknown, signal: AbortSignal): Promise<void> {
     const { clock, logger } = this.#ports
     const progress = this.#progress
-    const held = this.#held
+    const ownRevision = this.#ownRevision
     // The outcome of a restore may be unknown, so the next attempt writes the key again.
-    if (progress?.origin !== undefined) this.#held = undefined
+    if (progress?.origin !== undefined) this.#ownRevision = undefined
     if (signal.aborted) return
     this.#retryAtMs = clock.monotonicMs() + this.#pauses.next()
     const problem = messageOf(error).slice(0, MAX_REASON_LENGTH)
     if (problem !== this.#loggedProblem)
       logger.error(`this new cluster serves no calls until its newest backup is restored: ${problem}`)
     this.#loggedProblem = problem
-    if (held === undefined || progress === undefined || progress.isDone || progress.problem === problem)
+    if (
+      ownRevision === undefined ||
+      progress === undefined ||
+      progress.isDone ||
+      progress.problem === problem
+    )
       return
-    await this.#record({ ...progress, problem }, held, signal).catch(() => undefined)
+    await this.#record({ ...progress, problem }, ownRevision, signal).catch(() => undefined)
   }
 }

@@ -16,7 +16,7 @@ import type { Presence, Verdict } from '../peers/presence-messages.ts'
 import { OwnPresence } from './own-presence.ts'
 import { PresenceTable } from './presence-table.ts'
 
-/** So long that the queue of changes always notices a deadline first, also after a stall. */
+/** Added to the deadline of a step, so that the queue of changes reports a timeout first, also after a stall. */
 const GRACE_MS = 60_000
 
 const refused = (reason: string, message: string, retryable = true): ConcordError =>
@@ -30,13 +30,14 @@ export class ManagedMembers implements ManagedMembership {
   readonly #presences: PresenceTable
   readonly #listeners = new Set<() => void>()
   /** Members that an operator is promoting: the plugin must see the choice as soon as it sees the vote. */
-  readonly #beingChosen: NodeId[] = []
+  readonly #promotedByOperator: NodeId[] = []
   /** The view that the listeners have been told of, without `silentMs`. */
   #reported = ''
   #isReportDue = false
-  #admits = true
-  /** The state after the previous turn. */
-  #seen: { membership: Membership; isSettled: boolean; leader: NodeId | null; leads: boolean } | undefined
+  #admitsMembers = true
+  #previousTurn:
+    | { membership: Membership; isSettled: boolean; leader: NodeId | null; leads: boolean }
+    | undefined
 
   constructor(node: RaftNode, { zone, wantedVoters }: ManagedSettings) {
     this.#node = node
@@ -59,7 +60,7 @@ export class ManagedMembers implements ManagedMembership {
       const presence = this.#presences.presenceOf(id)
       const { name, staysLearner } = membership.members[id]!
       const isChosen =
-        membership.voters.includes(id) && [...this.#own.chosen, ...this.#beingChosen].includes(id)
+        membership.voters.includes(id) && [...this.#own.chosen, ...this.#promotedByOperator].includes(id)
       return {
         id,
         name,
@@ -88,7 +89,7 @@ export class ManagedMembers implements ManagedMembership {
     if (node.refusal !== undefined) throw node.refusal
     if (deadline.signal?.aborted === true) throw new AbortError(deadline.signal.reason, 'not-applied')
     const done = node.changes.change((current) => this.#changeFor(current, expected, moves), deadline)
-    // The queue of changes keeps the deadline itself, because it knows the outcome.
+    // Only the queue of changes knows whether a step that timed out is in the log.
     await node
       .within(done, { ...deadline, deadlineMs: deadline.deadlineMs + GRACE_MS })
       .catch((error: unknown) => {
@@ -127,7 +128,7 @@ export class ManagedMembers implements ManagedMembership {
         `an operator has demoted ${marked}, so only an operator can promote it`,
         false,
       )
-    // It may know of an operator's choice that this leader does not know yet.
+    // A voter that has not answered may know that an operator has promoted it, while this leader does not.
     const unheard = status(this.#node.raft).peers.find(
       ({ id, answers }) => answers && demote.includes(id) && this.#presences.presenceOf(id) === undefined,
     )
@@ -201,13 +202,13 @@ export class ManagedMembers implements ManagedMembership {
   }
 
   endAdmissions(): void {
-    this.#admits = false
+    this.#admitsMembers = false
   }
 
   /** Why no change, whoever requests it, may give these votes or add these members now. */
   objectionTo(change: MembershipChange): ConcordError | undefined {
     const { voters, members } = this.#node.membership
-    if (!this.#admits && change.learners.some((id) => !Object.hasOwn(members, id)))
+    if (!this.#admitsMembers && change.learners.some((id) => !Object.hasOwn(members, id)))
       return refused('leaving', `the leader ${this.#node.id} is closing, and admits no further member`)
     for (const id of change.voters.filter((one) => !voters.includes(one))) {
       const presence = this.#presences.presenceOf(id)
@@ -220,13 +221,13 @@ export class ManagedMembers implements ManagedMembership {
 
   /** Runs an operator's promotion, and records it as the operator's choice. */
   async asChoice(id: NodeId, promotion: () => Promise<void>): Promise<void> {
-    this.#beingChosen.push(id)
+    this.#promotedByOperator.push(id)
     try {
       await promotion()
     } finally {
       // Also after a timeout: the change may be in the log.
       const told = this.#node.leads ? this.#presences.choose([id]) : undefined
-      this.#beingChosen.splice(this.#beingChosen.indexOf(id), 1)
+      this.#promotedByOperator.splice(this.#promotedByOperator.indexOf(id), 1)
       this.#reportSoon()
       await told
     }
@@ -237,14 +238,14 @@ export class ManagedMembers implements ManagedMembership {
     const { raft, leads, leader } = this.#node
     const { membership } = membershipNow(raft)
     const isSettled = isMembershipSettled(raft)
-    const seen = this.#seen
+    const seen = this.#previousTurn
     const isSame =
       seen?.membership === membership &&
       seen.isSettled === isSettled &&
       seen.leader === leader.id &&
       seen.leads === leads
     if (isSame) return
-    this.#seen = { membership, isSettled, leader: leader.id, leads }
+    this.#previousTurn = { membership, isSettled, leader: leader.id, leads }
     this.#update(true)
   }
 

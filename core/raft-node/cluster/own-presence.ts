@@ -39,7 +39,7 @@ export class OwnPresence {
   readonly #confirmation = deferred<void>()
   #sequence = 0
   /** The last `sequence` that a leader has answered. */
-  #answered = -1
+  #answeredSequence = -1
   #isReleased = false
   /** What the callers of `leave` wait for. */
   #departure: PromiseWithResolvers<LeaveOutcome> | undefined
@@ -73,7 +73,9 @@ export class OwnPresence {
     this.#announce(true)
     const late = (): Error => {
       const why =
-        this.#answered === this.#sequence ? 'the cluster still needs its vote' : 'no leader has answered'
+        this.#answeredSequence === this.#sequence
+          ? 'the cluster still needs its vote'
+          : 'no leader has answered'
       return new ConcordError('TIMEOUT', `this node may not leave yet: ${why}`, {
         outcome: 'unknown',
         retryable: true,
@@ -101,7 +103,8 @@ export class OwnPresence {
   /** @param isUrgent something has changed that the verdict depends on. */
   tellLeader(isUrgent: boolean): void {
     const node = this.#node
-    const waits = !this.isConfirmed || this.#departure !== undefined || this.#answered !== this.#sequence
+    const waits =
+      !this.isConfirmed || this.#departure !== undefined || this.#answeredSequence !== this.#sequence
     if (!waits || node.isStopped) return
     if (node.leads) return this.#accept(this.#sequence, this.#judge(this.presence))
     const leader = node.leader.otherId
@@ -132,7 +135,7 @@ export class OwnPresence {
   #accept(sequence: number, { term, canVote, mayGo, chosen }: Verdict): void {
     // A later leader may have heard that this node stays, and may promote it.
     if (sequence !== this.#sequence || term !== status(this.#node.raft).term) return
-    this.#answered = sequence
+    this.#answeredSequence = sequence
     this.chosen = chosen
     // The leader sees only the log. A node that is still applying a long one would let its callers time out.
     if (canVote && this.#node.contactMs() <= APPLIED_WITHIN_MS) this.#confirm()
@@ -143,7 +146,7 @@ export class OwnPresence {
 
   #acceptUnmanaged(sequence: number): void {
     if (sequence !== this.#sequence) return
-    this.#answered = sequence
+    this.#answeredSequence = sequence
     this.#confirm()
     this.#depart('unmanaged')
   }

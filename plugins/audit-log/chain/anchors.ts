@@ -24,23 +24,23 @@ export class Anchors {
   readonly #dir: string
   readonly #intervalMs: number
   readonly #end: () => Promise<LogEnd>
-  readonly #settle: (() => Promise<void>) | undefined
+  readonly #dropPredecessor: (() => Promise<void>) | undefined
   #timer: Timer | undefined
   #last: LogEnd | undefined
   #isBroken = false
 
   /**
    * @param end resolves with the current end of the log, once all pending entries are written.
-   * @param settle see `Succession.settle`.
+   * @param dropPredecessor see `Succession.dropPredecessor`.
    */
   constructor(
     ctx: Context,
     dir: string,
     intervalMs: number,
     end: () => Promise<LogEnd>,
-    settle?: () => Promise<void>,
+    dropPredecessor?: () => Promise<void>,
   ) {
-    this.#settle = settle
+    this.#dropPredecessor = dropPredecessor
     this.#ctx = ctx
     this.#dir = dir
     this.#intervalMs = intervalMs
@@ -59,7 +59,7 @@ export class Anchors {
 
   /** The stored anchor of this node; undefined if there is none. */
   async newest(): Promise<Head | undefined> {
-    await this.#settle?.()
+    await this.#dropPredecessor?.()
     return this.#ctx.space.get<Head>(ANCHORS + this.#ctx.node.id)
   }
 

@@ -23,8 +23,8 @@ export interface SuccessionParts {
 export class Succession {
   readonly #ctx: Pick<Context, 'space' | 'node' | 'log'>
   readonly #parts: SuccessionParts
-  #isSettled = false
-  #settling: Promise<void> | undefined
+  #isDone = false
+  #dropping: Promise<void> | undefined
 
   constructor(ctx: Pick<Context, 'space' | 'node' | 'log'>, parts: SuccessionParts) {
     this.#ctx = ctx
@@ -32,12 +32,12 @@ export class Succession {
   }
 
   /** To be awaited before the records are read. Rejects if the store does not respond; the caller then has to try again. */
-  async settle(): Promise<void> {
-    if (this.#isSettled || this.#parts.incarnation === undefined) return
-    await (this.#settling ??= this.#dropPredecessor().finally(() => (this.#settling = undefined)))
+  async dropPredecessor(): Promise<void> {
+    if (this.#isDone || this.#parts.incarnation === undefined) return
+    await (this.#dropping ??= this.#dropRecords().finally(() => (this.#dropping = undefined)))
   }
 
-  async #dropPredecessor(): Promise<void> {
+  async #dropRecords(): Promise<void> {
     const { space, node, log } = this.#ctx
     const { incarnation, written, record } = this.#parts
     const [anchor, uses] = await Promise.all([
@@ -64,7 +64,7 @@ export class Succession {
         if (isOfOther(uses?.at(-1))) await space.delete(KEY_USES + node.id)
       }
     }
-    this.#isSettled = true
+    this.#isDone = true
   }
 
   async #firstEntry(): Promise<{ readonly seq: number; readonly incarnation: unknown } | undefined> {

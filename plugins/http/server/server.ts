@@ -284,7 +284,7 @@ export class Server {
   }
 }
 
-/** See `RouteCall.resultSignal`. An operation may wait for others without declaring it. */
+/** The time that `RouteCall.resultSignal` allows. It is limited, because an operation may wait without declaring a timeout. */
 const FINISH_MS = 2000
 
 function urlOf({ tls }: HttpConfig, { address, family, port }: AddressInfo): string {
