@@ -532,7 +532,11 @@ describe('architecture', () => {
       ['runtime/cli/a.ts', `import { x } from '../../plugins/http/index.ts'`, /only the entries/],
       ['runtime/open/open.ts', `import { t } from '../testing/index.ts'`, /the order in runtime/],
       ['runtime/open/open.ts', `import { t } from '../dev/links.ts'`, /the order in runtime/],
-      ['runtime/postgres/a.ts', `import type { A } from '../open/log-parts.ts'`, /the order in runtime/],
+      [
+        'runtime/postgres/a.ts',
+        `import type { A } from '../open/replicated-log/log-parts.ts'`,
+        /the order in runtime/,
+      ],
       ['runtime/protocol/a.ts', `import { x } from '../server/session.ts'`, /the order in runtime/],
       ['runtime/server/a.ts', `import { x } from '../client/client.ts'`, /the order in runtime/],
       ['runtime/shared/a.ts', `const m = await import('../index.ts')`, /the order in runtime/],
@@ -617,7 +621,10 @@ describe('architecture', () => {
       ['runtime/transport/a.ts', `import { connect } from 'node:net'\natEndOfTick(() => flush())`],
       ['runtime/open/open.ts', `import { FileStorage } from '../storage/file/storage.ts'`],
       ['runtime/config/a.ts', `import { TextDecoder } from 'node:util'\nnew TextDecoder().decode(bytes)`],
-      ['runtime/open/raft-log.ts', `import { RaftNode } from '../../core/raft-node/node.ts'`],
+      [
+        'runtime/open/replicated-log/raft-log.ts',
+        `import { RaftNode } from '../../../core/raft-node/node.ts'`,
+      ],
       ['runtime/index.ts', `export { builtins } from '../plugins/index.ts'`],
       [
         'plugins/http/a.ts',

@@ -31,7 +31,7 @@ import type { NodeRun } from './node-run.ts'
 import { sessionsOf } from './node-sessions.ts'
 import { type NodeStorage, type OpenStorage, openStorage } from './node-storage.ts'
 import { OpenNode } from './embedded-node.ts'
-import { FirstStateLog } from './first-state-log.ts'
+import { FirstStateLog } from './replicated-log/first-state-log.ts'
 import { FOUNDING_SPACE, FirstState, awaitsState } from '../../core/host/restore/first-state.ts'
 import { PluginState } from '../../core/host/state/space.ts'
 import { hostPortsOf, present } from './host-ports.ts'
@@ -42,8 +42,8 @@ import { ReadBudget } from '../../core/store/read-budget.ts'
 import { addMethodsOfOffPlugins } from '../../core/store/store-methods.ts'
 import { type Telemetry, createTelemetry } from '../../core/telemetry.ts'
 import { CONTROL } from '../../core/store/internal.ts'
-import type { LogParts, OpenedLog } from './log-parts.ts'
-import { openRaftLog } from './raft-log.ts'
+import type { LogParts, OpenedLog } from './replicated-log/log-parts.ts'
+import { openRaftLog } from './replicated-log/raft-log.ts'
 import { outside, systemPorts } from '../system/system-ports.ts'
 
 /** All external dependencies of a node: time, randomness, storage, and the transport to its peers. */
@@ -99,7 +99,7 @@ function openError(error: unknown): unknown {
 async function openLog(parts: LogParts): Promise<OpenedLog> {
   const postgres = postgresIn(parts.config)
   if (postgres === undefined) return openRaftLog(parts)
-  const { openPostgresLog } = await import('./postgres-log.ts')
+  const { openPostgresLog } = await import('./replicated-log/postgres-log.ts')
   return openPostgresLog(parts, postgres)
 }
 

@@ -1,7 +1,7 @@
 // The first write with a guard needs the confirmation of every member, and under the autopilot one may just be joining.
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
-import { testCluster } from '../../../runtime/testing/index.ts'
+import { testCluster } from '../../../../runtime/testing/index.ts'
 
 /** `n4` is a member, and has not answered any question yet. */
 async function withSilentJoiner(t: TestContext) {

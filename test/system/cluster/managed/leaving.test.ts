@@ -3,8 +3,8 @@ import assert from 'node:assert/strict'
 import { type TestContext, suite, test } from 'node:test'
 import { pino } from 'pino'
 
-import { type TestCluster, testCluster } from '../../../runtime/testing/index.ts'
-import { rolesOf } from '../../support/local-cluster.ts'
+import { type TestCluster, testCluster } from '../../../../runtime/testing/index.ts'
+import { rolesOf } from '../../../support/local-cluster.ts'
 
 /** `errors` has the messages that the nodes log at the level `error`. */
 async function managed(t: TestContext, nodes: number, autopilot: true | { leaveMs: number } = true) {

@@ -4,22 +4,22 @@
  * bypasses neither. `eventual` reads do not wait: they depend only on the state that is applied here.
  * The exception is `holdEventualReads`.
  */
-import { Writer } from '../../core/codec/bytes.ts'
-import { ConcordError } from '../../core/errors.ts'
-import { type CommandResult, type Machine, encodeInto } from '../../core/machine/index.ts'
-import type { DueKey } from '../../core/node/expiry.ts'
-import type { AdminResult, AdminRequest } from '../../core/node/admin.ts'
-import type { ReadPoint } from '../../core/node/read-waiters.ts'
+import { Writer } from '../../../core/codec/bytes.ts'
+import { ConcordError } from '../../../core/errors.ts'
+import { type CommandResult, type Machine, encodeInto } from '../../../core/machine/index.ts'
+import type { DueKey } from '../../../core/node/expiry.ts'
+import type { AdminResult, AdminRequest } from '../../../core/node/admin.ts'
+import type { ReadPoint } from '../../../core/node/read-waiters.ts'
 import {
   type AuthorizedCall,
   type LogStatus,
   type CallDeadline,
   type ReplicatedLog,
   PostponedProposal,
-} from '../../core/node/replicated-log.ts'
-import { type Observer, observe } from '../../core/node/waiters.ts'
-import { asPromise } from '../../core/store/write/write-order.ts'
-import type { Consistency, Member, MemberStatus } from '../../core/api/types.ts'
+} from '../../../core/node/replicated-log.ts'
+import { type Observer, observe } from '../../../core/node/waiters.ts'
+import { asPromise } from '../../../core/store/write/write-order.ts'
+import type { Consistency, Member, MemberStatus } from '../../../core/api/types.ts'
 
 export class CatchUpLog implements ReplicatedLog {
   readonly #log: ReplicatedLog

@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 
-import { type TestCluster, type TestClusterOptions, testCluster } from '../../../runtime/testing/index.ts'
-import { memoryPlace } from '../../plugins/backup/memory-place.ts'
+import { type TestCluster, type TestClusterOptions, testCluster } from '../../../../runtime/testing/index.ts'
+import { memoryPlace } from '../../../plugins/backup/memory-place.ts'
 
 /** Simulated time runs on while files are written, so only the test's own time limit counts. */
 const LONG_MS = 2 ** 31 - 1

@@ -1,9 +1,9 @@
 // A new instance receives a long log faster than it applies it.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { definePlugin } from '../../../core/plugin.ts'
-import { LONG_TIMEOUT, addresses, localCluster } from '../../support/local-cluster.ts'
-import { until } from '../../support/until.ts'
+import { definePlugin } from '../../../../core/plugin.ts'
+import { LONG_TIMEOUT, addresses, localCluster } from '../../../support/local-cluster.ts'
+import { until } from '../../../support/until.ts'
 
 const slow = definePlugin({
   name: 'slow',

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 
-import { testCluster } from '../../../runtime/testing/index.ts'
+import { testCluster } from '../../../../runtime/testing/index.ts'
 
 test('a voter that closes right after its start waits for an election, and hands its vote over', async (t) => {
   const cluster = await testCluster({ nodes: 2, discovery: true, config: { plugins: { autopilot: true } } })
