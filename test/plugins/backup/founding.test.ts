@@ -293,7 +293,7 @@ test('a leader that was paused in its restore does not replace later writes', as
   assert.equal(await db.get('a', LONG), 2)
 })
 
-test('a restore that arrives after another one has succeeded is refused', async (t) => {
+test('H108: a restore that arrives after another one has succeeded is refused', async (t) => {
   const fleet = await Fleet.of(t)
   const [name] = await fleet.lostWith([1])
   const { header, state } = await readBackup(fleet.place.read(name!), new Keyring({ oldKeys: [] }))

@@ -30,7 +30,7 @@ async function assertOneStore(cluster: TestCluster): Promise<void> {
 }
 
 describe('founding with a plugin that manages the members', () => {
-  test('nine replicas that start together found one cluster, although DNS lags', async (t) => {
+  test('H107: nine replicas that start together found one cluster, although DNS lags', async (t) => {
     const cluster = await clusterFor(t, { nodes: 0, discovery: { lagMs: 3000 }, config })
     await startAll(cluster, namesOf('a', 9))
     await assertOneStore(cluster)
