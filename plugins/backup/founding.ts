@@ -32,8 +32,7 @@ interface Candidate {
 
 /** Bounds the lists of an `Origin`. */
 const MAX_LISTED = 100
-/** Number of files that are read in parallel. */
-const TOGETHER = 8
+const PARALLEL_READS = 8
 const START_EMPTY =
   'To start empty on purpose, start the instances with CONCORD_BACKUP_AT_FOUNDING=empty (plugins.backup.atFounding)'
 
@@ -159,9 +158,9 @@ async function headersIn(
       damaged.set(file.name, problemOf(error))
     }
   }
-  for (let at = 0; at < files.length; at += TOGETHER) {
+  for (let at = 0; at < files.length; at += PARALLEL_READS) {
     signal.throwIfAborted()
-    await Promise.all(files.slice(at, at + TOGETHER).map(read))
+    await Promise.all(files.slice(at, at + PARALLEL_READS).map(read))
   }
   // Buckets archive their old files, which do not matter then.
   const archived = all.find(
@@ -199,9 +198,9 @@ function newestFirst(backups: readonly Candidate[]): Candidate[] {
 }
 
 /**
- * From which `ctx.state.restore` computes the new revision: the highest of all backups, also of damaged ones, plus 1000 for each
- * ms since that backup, which no cluster can write. So the result also exceeds the revisions of a cluster that restored the same
- * backup earlier, and was lost before it made its own.
+ * The highest revision of all backups, also of damaged ones, and its time. `ctx.state.restore` adds 1000 for each ms since then,
+ * which is more than a cluster can write. So the new revision also exceeds those of a cluster that restored the same backup
+ * earlier, and was lost before it made its own.
  */
 function highestRevision(backups: readonly Candidate[]): { revision: number; skipsSinceMs: number } {
   const { revision, createdMs } = backups

@@ -1,6 +1,6 @@
 /**
- * Deletes what the ends of clusters leave in the place: last backups, after which no retention runs, and the partial files of
- * writes that the journal does not know, because it was lost with its cluster, or the last voter accepted no more writes.
+ * Deletes what stopped and lost clusters leave in the place: old last backups, and partial files that the journal does not know.
+ * The journal is lost with its cluster, and the last voter cannot record its last backup there.
  * The leader does this when it becomes ready: a closing node has no time to verify the backups that stay.
  */
 import { ConcordError, type Context, untraced } from '../../core/plugin.ts'

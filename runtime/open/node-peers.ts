@@ -186,15 +186,14 @@ export async function peersOf(
     addresses: peering.addresses,
     onRound: otherClusters && (() => void otherClusters.look()),
   })
-  const removalWatch =
-    config.membershipPlugin === undefined
-      ? undefined
-      : new RemovalWatch({
-          clock: system.clock,
-          identity,
-          candidates: () => discovery.candidates().filter((at) => at !== address),
-          call: (to, request, deadline) => peering.call(to, request, deadline),
-        })
+  const removalWatch = isManaged
+    ? new RemovalWatch({
+        clock: system.clock,
+        identity,
+        candidates: () => discovery.candidates().filter((at) => at !== address),
+        call: (to, request, deadline) => peering.call(to, request, deadline),
+      })
+    : undefined
   return {
     peering,
     removalWatch,

@@ -39,7 +39,7 @@ async function assertWaiting(cluster: TestCluster, names: readonly string[]): Pr
 }
 
 for (const size of [1, 3]) {
-  test(`an old cluster of ${size} waits while the new one runs, and continues when that has stopped`, async (t) => {
+  test(`H109: an old cluster of ${size} waits while the new one runs, and continues when that has stopped`, async (t) => {
     const { cluster, errors } = await replaced(t, size)
     await start(cluster, OLD.slice(0, size))
     const { db } = cluster.node('n1')

@@ -51,7 +51,7 @@ test('an orderly stop of all instances loses no acknowledged write', async (t) =
 test('without a schedule, a start deletes old last backups and partial files, and no backup made on request', async (t) => {
   const dir = await temporary(t)
   const plugins = { autopilot: true, backup: { dir, keepCount: 1, keepDays: 0 } }
-  const cluster = await localCluster(t, ['a'], { plugins, timeoutMs: 60_000 })
+  const cluster = await localCluster(t, ['a'], { plugins, timeoutMs: 60_000, pluginTimeoutMs: 60_000 })
   const files = async (): Promise<string[]> => (await readdir(dir)).toSorted()
   /** Runs a cluster on an empty disk. Resolves with the name of its last backup. */
   const run = async (name: string, meanwhile?: (db: Concord) => Promise<unknown>): Promise<string> => {
