@@ -134,7 +134,7 @@ test('a snapshot and its compaction wait for no standby', async (t) => {
   await db.put('k', 1)
   await db.cluster.snapshot()
   // A process on PostgreSQL has no vote to hand over, and goes on writing.
-  assert.deepEqual(await db.cluster.leave(), { member: (await db.status()).node.name })
+  assert.deepEqual(await db.cluster.leave(), { member: (await db.status()).node.id })
   const { revision } = await db.put('k', 2)
   await server.configure({ synchronous_standby_names: 'absent' })
   atEnd(t, () => server.configure({ synchronous_standby_names: null }))
