@@ -365,7 +365,10 @@ export class ClusterBootstrap {
     if (gap !== undefined) return this.#report(gap, errors)
     const all = [self, ...seen.map(descriptorOf)].sort((a, b) => (a.name < b.name ? -1 : 1))
     const duplicate = all.find(({ name }, at) => all[at - 1]?.name === name)
-    if (duplicate !== undefined) return this.#report(`one of the two nodes named ${duplicate.name} to stop`)
+    if (duplicate !== undefined)
+      return this.#report(
+        `one of the two nodes named ${duplicate.name} to stop: each needs a node.id of its own`,
+      )
     if (plan.kind === 'members') {
       const missing = plan.names.filter((name) => all.every((each) => each.name !== name))
       if (missing.length > 0) return this.#report(`${missing.join(', ')} to answer`, errors)
@@ -380,7 +383,7 @@ export class ClusterBootstrap {
       )
     }
     if (all.length < count) {
-      return this.#report(`${count - all.length} more of ${count} nodes to answer`, errors)
+      return this.#report(`${count - all.length} more of ${count} nodes (cluster.expect) to answer`, errors)
     }
     return all.slice(0, count)
   }

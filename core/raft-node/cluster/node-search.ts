@@ -38,7 +38,7 @@ export interface Search extends SearchResult {
 }
 
 const NOTHING_LISTED =
-  'DNS to list this node; it lists no address. Check the name in cluster.discovery.dns, and that it includes instances that are not ready'
+  'DNS to list this node; it lists no address. Check the name in cluster.discovery.dns, that it has a port unless it names SRV records, and that it includes instances that are not ready'
 
 export class NodeSearch {
   readonly #parts: NodeSearchParts

@@ -431,7 +431,10 @@ test('no cluster is founded by a list that fails, lacks the coordinator, or has 
   const cases: readonly [() => readonly string[], RegExp][] = [
     [() => assert.fail('SERVFAIL'), /^DNS to answer \(SERVFAIL\)/],
     [() => ['b', 'c'], /^DNS to list this node/],
-    [() => [], /^DNS to list this node; it lists no address\. Check the name in cluster\.discovery\.dns/],
+    [
+      () => [],
+      /^DNS to list this node; it lists no address\. Check the name in cluster\.discovery\.dns, that it has a port/,
+    ],
     [() => ['a', 'b', 'c', 'x'], /^x to answer, or to be dropped by DNS/],
   ]
   for (const [list, problem] of cases) {
@@ -441,6 +444,17 @@ test('no cluster is founded by a list that fails, lacks the coordinator, or has 
     assert.deepEqual(clusters(world), ['', '', ''])
     assert.match(a!.bootstrap.waitsFor!, problem)
   }
+})
+
+test('founders with the same name wait, and name the option that tells them apart', async () => {
+  const world = listedWorld()
+  const [a] = startAll(world, 'ab')
+  const twin = new Directory('b', world.id())
+  world.ports = { ...world.ports, self: { name: 'b', incarnation: twin.incarnation, address: 'c' } }
+  world.start('c', expected, [], twin)
+  await world.clock.advance(2000)
+  assert.deepEqual(clusters(world), ['', '', ''])
+  assert.match(a!.bootstrap.waitsFor!, /two nodes named b to stop: each needs a node\.id of its own/)
 })
 
 test('nodes whose list is older than a cluster that they have witnessed do not found another', async () => {

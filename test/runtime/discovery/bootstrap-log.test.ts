@@ -78,6 +78,6 @@ test('the warning says which nodes respond, which do not, and what discovery fin
     discovery: [
       'DNS lists no address for app.default.svc; Kubernetes lists only pods that are ready, unless their service has publishNotReadyAddresses: true',
     ],
-    msg: 'no cluster for 10 s: waits for 2 more of 3 nodes to answer',
+    msg: 'no cluster for 10 s: waits for 2 more of 3 nodes (cluster.expect) to answer',
   })
 })
