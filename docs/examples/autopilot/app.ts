@@ -20,6 +20,11 @@ if (SESSION_SECRET === undefined) throw new Error('SESSION_SECRET is not set')
 const db = await open()
 
 const app = express()
+// server.close() ends only idle connections. One that a proxy keeps using would stay open until SIGKILL.
+app.use((_request, response, next) => {
+  if (!server.listening) response.set('Connection', 'close')
+  next()
+})
 // Never depends on the store: without a quorum, the platform would kill the instances that have the data.
 app.get('/livez', (_request, response) => void response.sendStatus(200))
 // The platform ends an old instance only when a new one is ready, which means that it can take a vote.
@@ -61,6 +66,8 @@ try {
 
 /** The store closes last, because requests still use it. It then hands its vote to another instance. */
 async function stop(): Promise<void> {
+  // A response that never ends must not use up the time for the handover.
+  setTimeout(() => server.closeAllConnections(), 10_000).unref()
   await once(server.close(), 'close')
   await db.close()
 }

@@ -4,7 +4,9 @@ import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdirSync } from 'node:fs'
+import { connect } from 'node:net'
 import { join } from 'node:path'
+import { text } from 'node:stream/consumers'
 import { until } from '../../support/until.ts'
 import { addressOf, createNetwork, inPod } from '../chaos/deploys/network.ts'
 import { EXAMPLE, composeEnvironment } from '../deploy/autopilot-example.ts'
@@ -37,7 +39,20 @@ async function start(serial: number) {
     return (await fetch(`${url}/readyz`).catch(() => undefined))?.ok === true
   })
   const stop = async (): Promise<void> => {
+    // A connection that is in use at SIGTERM must not stay alive: the store would never close.
+    const busy = connect(3000, place.address)
+    await new Promise((sent) => busy.write('GET /livez HTTP/1.1\r\nHost: app\r\n', sent))
+    // A round trip on another connection, so that the server has read those lines.
+    await fetch(`${url}/livez`)
     child.kill('SIGTERM')
+    await until(`${place.name} stops listening`, () =>
+      fetch(`${url}/livez`, { headers: { connection: 'close' } }).then(
+        () => false,
+        () => true,
+      ),
+    )
+    busy.write('\r\n')
+    assert.match(await text(busy), /^HTTP\/1.1 200 .*Connection: close/s)
     assert.deepEqual(await exited, [0, null])
     running.delete(place.address)
     publish()
