@@ -125,7 +125,7 @@ async function restoreNewest(ctx: Context, backups: Backups, call: FoundingCall)
     const ageSeconds = Math.round(ageSecondsOf(origin))
     return log.warn(
       { name, place: place.name, ageSeconds },
-      `this new cluster has restored a backup that is ${ageSeconds} s old: writes after that backup are lost`,
+      `this new cluster has restored a backup that is ${ageSeconds} s old: any later writes are lost`,
     )
   }
   const [first] = damaged

@@ -49,7 +49,9 @@ export async function doctor(cli: Cli): Promise<void> {
   ]
   cli.rows(checks, COLUMNS)
   const toDo = checks.filter(({ result }) => result !== 'ok')
-  if (cli.output === 'table') for (const { check, next } of toDo) cli.hint(`${check}: ${next}`)
+  // The table may cut off the text of an unsafe setting, which says what to change.
+  if (cli.output === 'table')
+    for (const { check, found, next } of toDo) cli.hint(`${check}: ${check === 'safety' ? found : next}`)
   const failed = checks.filter(({ result }) => result === 'failed')
   if (failed.length === 0) return
   const names = failed.map(({ check }) => check).join(', ')

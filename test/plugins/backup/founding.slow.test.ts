@@ -47,9 +47,9 @@ test('backups in the data directory do not count, and the log and doctor say wha
     plugins,
   }
   await writeFile(join(cluster.dir, 'concord.config.json'), JSON.stringify(config))
-  const doctor = async (): Promise<string> =>
-    (await commands(t, cluster.dir)(['--data', join(cluster.dir, 'a'), 'doctor', '-o', 'json'])).stdout
-  assert.match(await doctor(), /a new cluster starts empty/)
+  const doctor = (output: string) =>
+    commands(t, cluster.dir)(['--data', join(cluster.dir, 'a'), 'doctor', '-o', output])
+  assert.match((await doctor('table')).stderr, /^safety: .*a new cluster starts empty.*Give plugins\.backup/m)
 
   await b![CONTROL].stop({ reason: 'failed', error: new Error('lost') })
   const remedy = /stop all instances.*concord-kv recover/
@@ -60,6 +60,6 @@ test('backups in the data directory do not count, and the log and doctor say wha
       ({ code, message }: ConcordError) => code === 'NO_LEADER' && remedy.test(message),
     ),
   )
-  assert.match(await doctor(), remedy)
+  assert.match((await doctor('json')).stdout, remedy)
   await a![CONTROL].stop({ reason: 'failed', error: new Error('lost') })
 })
