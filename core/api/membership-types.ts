@@ -58,7 +58,7 @@ export interface MembershipControl {
   view(): MembershipView
   /**
    * On the leader: carries out the step as one joint change, and resolves when that is committed. It is not recorded as an
-   * operator's choice.
+   * operator's choice. A step that moves votes begins only if a majority of the new voters answers a request within 1 s.
    *
    * @throws `CHANGE_REFUSED` - nothing was changed; `details.reason` is `changedMeanwhile`, `notCaughtUp`, `leaving`,
    *   `staysLearner`, `noQuorum`, `stillAnswers`, `notLeader` (during a transfer), `lastVoter` or `invalid`.

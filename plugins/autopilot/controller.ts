@@ -23,8 +23,6 @@ import { type AutopilotReport, type AutopilotStep, bounded } from './report.ts'
 
 /** Silence causes no event, so the leader looks for it at this interval. */
 const CHECK_MS = 250
-/** The interval while a voter leaves: its step waits for the next answers of the others, which cause no event either. */
-const LEAVING_CHECK_MS = 20
 const STEP_TIMEOUT_MS = 5000
 const FIRST_PAUSE_MS = 50
 const LONGEST_PAUSE_MS = 2000
@@ -149,12 +147,7 @@ export class Controller {
       return
     }
     const pauseMs = this.#pausedUntilMs - clock.monotonicMs()
-    const hasLeaver = situation.members.some(({ role, isLeaving }) => role === 'voter' && isLeaving)
-    const delayMs = Math.min(
-      this.#checkMs,
-      hasLeaver ? LEAVING_CHECK_MS : Infinity,
-      pauseMs > 0 ? pauseMs : Infinity,
-    )
+    const delayMs = Math.min(this.#checkMs, pauseMs > 0 ? pauseMs : Infinity)
     this.#timer = untraced(() => clock.after(delayMs, () => this.#check()))
     if (this.#isStepping || pauseMs > 0 || index === undefined) return
     const step = nextStep(situation, this.#timing)

@@ -50,8 +50,6 @@ type Members = readonly ObservedMember[]
 const MOST_VOTERS = 5
 /** A member that is not caught up counts as running if it has answered within this time. */
 const ANSWERS_WITHIN_MS = 1000
-/** A voter that leaves relies on answers of the others that are at most this old. */
-const FRESH_MS = 250
 /** A new leader needs this long to learn who is leaving, and in which zones the members are. */
 const LEARNING_MS = 1000
 /** The longest time that a leaving voter keeps its vote for a learner that is still catching up. */
@@ -145,7 +143,6 @@ function votesStep(situation: Situation, timing: Timing): Step | undefined {
     return leavingLeader.length > 0 ? transferStep(chosen, leadsMs) : undefined
 
   if (margin(target) < 0) return undefined
-  if (!isConfirmed(target, departing)) return undefined
   // Nothing forces this change, so it takes a vote only from a leader that knows its members, and leaves only healthy voters.
   const isOptional = departing.length === 0 && demote.length > 0
   if (isOptional && (leadsMs < LEARNING_MS || !target.every(isHealthy))) return undefined
@@ -153,18 +150,6 @@ function votesStep(situation: Situation, timing: Timing): Step | undefined {
   const kind = demote.length === 0 ? 'promote' : promote.length === 0 ? 'demote' : 'replace'
   const reason = reasonFor(departing, voters.length, target.length, eligible.length)
   return { ...NO_CHANGE, kind, promote, demote, reason }
-}
-
-/**
- * Whether a majority of `target` has answered since voters began to leave. A member that was killed a moment ago still looks
- * healthy, and a change that needs it can neither complete nor be undone, although the leaving voters could have waited.
- */
-function isConfirmed(target: Members, departing: Members): boolean {
-  const leaving = departing.filter((voter) => voter.isLeaving)
-  if (leaving.length === 0) return true
-  const withinMs = Math.min(FRESH_MS, ...leaving.map(({ leavingMs }) => leavingMs))
-  const heard = target.filter((member) => member.isSelf || member.silentMs <= withinMs)
-  return heard.length >= majorityOf(target.length)
 }
 
 /** If only two voters would remain, a lost one keeps its vote: two voters tolerate no failure either, and it may return. */

@@ -90,6 +90,18 @@ export class PeerQueries implements OtherMembers {
     return Object.keys(others).length === 0 && applyVersion <= (this.#reports.get(id)?.maxApplyVersion ?? 0)
   }
 
+  /** Whether a majority of these members, which may include this node, answers a new request. Never rejects. */
+  majorityAnswers(ids: readonly NodeId[], deadline: CallDeadline): Promise<boolean> {
+    const { promise, resolve } = Promise.withResolvers<boolean>()
+    let answered = 0
+    const ask = async (id: NodeId): Promise<void> => {
+      if (id !== this.#node.id) decodeState(await this.#call(id, { kind: 'state' }, deadline))
+      if (2 * ++answered > ids.length) resolve(true)
+    }
+    void Promise.allSettled(ids.map(ask)).then(() => resolve(false))
+    return promise
+  }
+
   async statuses(own: MemberState, deadline: CallDeadline): Promise<MemberStatus[]> {
     const { members } = this.#node.status()
     const states = await Promise.all(

@@ -138,14 +138,25 @@ describe('a plugin that manages the members', () => {
     assert.deepEqual(await voters(), ['n1', 'n2', 'n4', 'n5'])
   })
 
+  test('H110: is refused a step that needs members which were killed a moment ago', async (t) => {
+    const { cluster, step, join, voters } = await managedCluster(t)
+    await join('n4')
+    cluster.crash('n3')
+    cluster.crash('n4')
+    await assert.rejects(step({ promote: ['n4'], demote: ['n2'] }), refusal('noQuorum'))
+    assert.deepEqual(await voters(), ['n1', 'n2', 'n3'])
+    await cluster.node('n2').db.put('served', 1)
+  })
+
   test('is refused a step that is outdated, invalid or unsafe', async (t) => {
     const { cluster, contexts, calls, leading, stepOf, step, join, voters } = await managedCluster(t)
     const control = await leading()
     const outdated = stepOf(control, { demote: ['n2'] })
     await join('n4')
-    await assert.rejects(control.change(outdated), refusal('changedMeanwhile'))
+    await assert.rejects(cluster.settle(control.change(outdated)), refusal('changedMeanwhile'))
     await assert.rejects(step({ demote: ['n1'] }), refusal('invalid'))
-    await assert.rejects(control.change({ ...stepOf(control, {}), promote: ['nobody'] }), refusal('invalid'))
+    const stranger = { ...stepOf(control, {}), promote: ['nobody'] }
+    await assert.rejects(cluster.settle(control.change(stranger)), refusal('invalid'))
     await assert.rejects(step({ demote: ['n2'], remove: ['n2'] }), {
       code: 'INVALID_ARGUMENT',
       message: /step\.remove\[0\]/,
@@ -154,9 +165,10 @@ describe('a plugin that manages the members', () => {
       code: 'NOT_LEADER',
     })
     cluster.crash('n4')
-    cluster.crash('n3')
     await cluster.advance(1100)
     await assert.rejects(step({ promote: ['n4'] }), refusal('notCaughtUp'))
+    cluster.crash('n3')
+    await cluster.advance(1100)
     await assert.rejects(step({ demote: ['n2'] }), refusal('noQuorum'))
     assert.deepEqual([await voters(), calls], [['n1', 'n2', 'n3'], []])
   })

@@ -69,4 +69,9 @@ export const deployMutants: readonly Mutant[] = [
     [`${CLUSTER}/bootstrap.ts`, 'startedMs - this.#held.sinceMs >= LIST_LAG_MS', 'false'],
     'founding',
   ),
+  mutant('A16', 'moves votes to members that were killed a moment ago', [
+    `${CLUSTER}/managed-members.ts`,
+    'change === undefined || hasQuorum',
+    'true',
+  ]),
 ]
