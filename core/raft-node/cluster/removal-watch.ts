@@ -131,8 +131,8 @@ export async function answerStanding(
   const isListed = (): boolean => Object.hasOwn(node.consensus.membership.members, from)
   const isMember = async (): Promise<boolean | null> => {
     if (clusterId === '' || decodeMessage('standing', question) !== clusterId) return null
-    if (isListed()) return true
-    await node.readPoint('strong', 0, { deadlineMs: node.nowMs() + ASK_MS })
+    // Also for a member that is listed: this node may be a former leader that was paused together with it.
+    await node.readPoint(isListed() ? 'leader' : 'strong', 0, { deadlineMs: node.nowMs() + ASK_MS })
     return isListed() || (node.consensus.isSettled ? false : null)
   }
   return encodeMessage('standing', await isMember().catch(() => null))

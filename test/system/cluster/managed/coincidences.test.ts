@@ -77,3 +77,25 @@ test('a member that an operator has demoted restarts with its disk, and gets no 
   const roles = (members: typeof before): string[] => members.map(({ id, role }) => `${id} ${role}`)
   assert.deepEqual(roles(await leader.db.cluster.members()), roles(before))
 })
+
+test('a node that was paused together with its leader rejoins, although that leader still lists it', async (t) => {
+  const cluster = await clusterFor(t, {
+    nodes: 5,
+    config: { plugins: { autopilot: { removeAfterMs: 3000 } } },
+  })
+  const leader = await cluster.leader()
+  await leader.db.put('kept', 1)
+  await cluster.advance(1500)
+  const [follower, other] = cluster.nodes.filter(({ name }) => name !== leader.name)
+  const paused = [leader.name, follower!.name]
+  const onRestart = t.mock.fn()
+  follower!.db.on('restart', onRestart)
+  cluster.partition(paused)
+  for (const name of paused) cluster.pause(name)
+  await cluster.until(async () => (await other!.db.status()).members.length === 3)
+  for (const name of paused) cluster.resume(name)
+  await cluster.advance(50)
+  cluster.heal()
+  await cluster.until(() => onRestart.mock.callCount() > 0)
+  assert.equal(await follower!.db.get('kept', PATIENT), 1)
+})
