@@ -6,7 +6,7 @@ import { test } from 'node:test'
 
 const root = new URL('../../../', import.meta.url)
 const read = (path: string): string => readFileSync(new URL(path, root), 'utf8')
-const COUNT = 109
+const COUNT = 110
 const TITLE = /(?<![\w.])(?:t\.)?(?:test|it|describe)\(\s*(?:'[^'\n]+'|`[^`\n]+`|"[^"\n]+")/g
 
 interface TestFile {
