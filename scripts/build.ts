@@ -117,8 +117,12 @@ function writeCommonJs(declarations: ReadonlySet<string>): void {
     const file = relative('dist', require.default)
     const check = specifierOf(file, VERSION_CHECK)
     const module = `./${basename(file, '.cjs')}.js`
-    const text = `'use strict'\nrequire('${check}')\nmodule.exports = require('${module}')\n`
-    writeFileSync(join(fresh, file), text)
+    const declaration = readFileSync(join(fresh, file.replace(/\.cjs$/, '.d.ts')), 'utf8')
+    // Tools that only read the file would not see a default export behind `module.exports =`.
+    const exported = /^export default /m.test(declaration)
+      ? `exports.__esModule = true\nexports.default = undefined\nObject.assign(exports, require('${module}'))`
+      : `module.exports = require('${module}')`
+    writeFileSync(join(fresh, file), `'use strict'\nrequire('${check}')\n${exported}\n`)
   }
   const toCommonJs = (specifier: string) => specifier.replace(/\.js$/, '.cjs')
   for (const name of declarations) {

@@ -137,10 +137,10 @@ describe('what is in the package', () => {
   })
 
   test('the types resolve with every module resolution of TypeScript', () => {
-    // Each entry point takes seconds. The root leads to the types of all plugins, and the others have the same shape.
+    // Each entry point takes seconds. The root leads to the types of all plugins, and the others have the same shape, or a default export.
     const entries = IS_FULL_RUN
       ? ['--exclude-entrypoints', './config.schema.json']
-      : ['--entrypoints', '.', './plugins/http', './adapters/keyv']
+      : ['--entrypoints', '.', './plugins/http', './adapters/unstorage']
     ok(bin('attw', root), [tarball, '--profile', 'strict', ...entries])
   })
 })
