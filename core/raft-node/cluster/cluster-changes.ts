@@ -35,6 +35,8 @@ interface Pending {
   readonly resolve: () => void
   readonly reject: (error: Error) => void
   proposed: boolean
+  /** The request to the voters that the change would leave; see `#hasNewQuorum`. */
+  poll?: { readonly voters: string; hasQuorum?: boolean } | undefined
 }
 
 interface Handover {
@@ -226,6 +228,7 @@ export class ClusterChanges implements Leader {
   #propose(pending: Pending, change: MembershipChange): boolean {
     const objection = this.#node.managed?.objectionTo(change)
     if (objection !== undefined) throw objection
+    if (this.#node.managed !== undefined && !this.#hasNewQuorum(pending, change)) return false
     const proposal = proposeMembership(this.#node.raft, this.#node.time(), change)
     if (proposal.ok) {
       pending.proposed = true
@@ -237,6 +240,33 @@ export class ClusterChanges implements Leader {
     const retryable = !FINAL.has(reason)
     pending.reject(new ConcordError('CHANGE_REFUSED', message, { details: { reason }, retryable }))
     return true
+  }
+
+  /**
+   * Whether a majority of the new voters has just answered a request; false while they are asked. A member that was killed a
+   * moment ago still looks healthy, and a change that needs it can neither complete nor be undone.
+   *
+   * @throws `CHANGE_REFUSED` - no majority has answered.
+   */
+  #hasNewQuorum(pending: Pending, { voters }: MembershipChange): boolean {
+    const present = this.membership.voters
+    if (voters.length === present.length && voters.every((id) => present.includes(id))) return true
+    const ids = voters.join(', ')
+    if (pending.poll?.voters === ids) {
+      if (pending.poll.hasQuorum !== false) return pending.poll.hasQuorum === true
+      const text = `no majority of ${ids} responds: the change would leave no quorum`
+      throw new ConcordError('CHANGE_REFUSED', text, { details: { reason: 'noQuorum' }, retryable: true })
+    }
+    const poll: Pending['poll'] = (pending.poll = { voters: ids })
+    void this.#node.peerQueries
+      .majorityAnswers(voters, { deadlineMs: pending.deadlineMs })
+      .then((hasQuorum) => {
+        poll.hasQuorum = hasQuorum
+        this.advance()
+        // If the change has to wait for another one, the answers will be too old.
+        if (pending.poll === poll) pending.poll = undefined
+      })
+    return false
   }
 
   /**

@@ -86,34 +86,15 @@ export class ManagedMembers implements ManagedMembership {
     const node = this.#node
     const moves = checkStep(step)
     const { expected } = step
-    const hasQuorum = await this.#newVotersAnswer(moves, deadline)
     if (node.refusal !== undefined) throw node.refusal
     if (deadline.signal?.aborted === true) throw new AbortError(deadline.signal.reason, 'not-applied')
-    const done = node.changes.change((current) => {
-      const change = this.#changeFor(current, expected, moves)
-      if (change === undefined || hasQuorum) return change
-      throw refused(
-        'noQuorum',
-        `no majority of ${change.voters.join(', ')} responds: they cannot be the voters`,
-      )
-    }, deadline)
+    const done = node.changes.change((current) => this.#changeFor(current, expected, moves), deadline)
     // Only the queue of changes knows whether a step that timed out is in the log.
     await node
       .within(done, { ...deadline, deadlineMs: deadline.deadlineMs + GRACE_MS })
       .catch((error: unknown) => {
         throw error instanceof AbortError ? new AbortError(error.cause, 'unknown') : error
       })
-  }
-
-  /**
-   * A member that was killed a moment ago still looks healthy. A change that needs it can neither complete nor be undone, and
-   * would stop a cluster that still has a majority of its present voters.
-   */
-  async #newVotersAnswer({ promote, demote, remove }: Exchange, deadline: CallDeadline): Promise<boolean> {
-    const { leads, membership, peerQueries } = this.#node
-    const kept = membership.voters.filter((id) => !demote.includes(id) && !remove.includes(id))
-    if (!leads || (promote.length === 0 && kept.length === membership.voters.length)) return true
-    return peerQueries.majorityAnswers([...new Set([...kept, ...promote])], deadline)
   }
 
   #changeFor(current: CurrentMembership, expected: number, moves: Exchange): MembershipChange | undefined {

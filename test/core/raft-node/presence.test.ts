@@ -3,24 +3,17 @@ import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
 import { ConcordError } from '../../../core/errors.ts'
 import { status } from '../../../core/raft/index.ts'
-import { decodeCall, encodeCall } from '../../../core/raft-node/peers/peer-calls.ts'
+import { encodeCall } from '../../../core/raft-node/peers/peer-calls.ts'
 import { HeldCluster, type HeldMember } from '../../support/held/cluster.ts'
 
 const FOREVER = { deadlineMs: Infinity }
 const refusal = (reason: string) => ({ code: 'CHANGE_REFUSED', details: { reason } })
 const managedOf = ({ raftNode }: HeldMember) => raftNode.managed!
 
-/** Calls about presence from these nodes fail, while all else passes. Returns the function that ends this. */
+/** Calls from these nodes fail, while the messages of Raft pass. Returns the function that ends this. */
 function loseCalls(t: TestContext, nodes: readonly HeldMember[]): () => void {
-  const mocks = nodes.map(({ raftNode }) => {
-    const { network } = raftNode.ports
-    const call = network.call.bind(network)
-    return t.mock.method(network, 'call', (...given: Parameters<typeof call>) =>
-      /presence/i.test(decodeCall(given[1]).kind)
-        ? Promise.reject(new ConcordError('CONNECTION_LOST', 'the call was lost'))
-        : call(...given),
-    )
-  })
+  const lost = () => Promise.reject(new ConcordError('CONNECTION_LOST', 'the call was lost'))
+  const mocks = nodes.map(({ raftNode }) => t.mock.method(raftNode.ports.network, 'call', lost))
   return () => mocks.forEach(({ mock }) => mock.restore())
 }
 

@@ -70,8 +70,8 @@ export const deployMutants: readonly Mutant[] = [
     'founding',
   ),
   mutant('A16', 'moves votes to members that were killed a moment ago', [
-    `${CLUSTER}/managed-members.ts`,
-    'change === undefined || hasQuorum',
-    'true',
+    `${CLUSTER}/cluster-changes.ts`,
+    '!this.#hasNewQuorum(pending, change)',
+    'false',
   ]),
 ]

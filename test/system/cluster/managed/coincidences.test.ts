@@ -25,6 +25,17 @@ test('a voter that closes just after another was killed leaves a majority', asyn
   assert.equal(await leader.db.get('kept', PATIENT), 1)
 })
 
+test('H110: an operator cannot demote a voter just after another was killed', async (t) => {
+  const cluster = await clusterFor(t, {})
+  const { db, name } = await cluster.leader()
+  await db.put('kept', 1)
+  const [killed, demoted] = cluster.nodes.filter((node) => node.name !== name)
+  cluster.remove(killed!.name)
+  const refusal = { code: 'CHANGE_REFUSED', details: { reason: 'noQuorum' } }
+  await assert.rejects(db.cluster.demote(demoted!.name), refusal)
+  assert.equal(await db.get('kept'), 1)
+})
+
 test('an instance that starts during the last backup restores it, and does not join the cluster that ends', async (t) => {
   const place = memoryPlace()
   const config = { plugins: { autopilot: true, backup: { place: () => place } } }
