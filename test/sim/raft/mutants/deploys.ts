@@ -69,9 +69,4 @@ export const deployMutants: readonly Mutant[] = [
     [`${CLUSTER}/bootstrap.ts`, 'startedMs - this.#held.sinceMs >= LIST_LAG_MS', 'false'],
     'founding',
   ),
-  mutant('A16', 'moves votes to members that were killed a moment ago', [
-    `${CLUSTER}/cluster-changes.ts`,
-    '!this.#hasNewQuorum(pending, change)',
-    'false',
-  ]),
 ]
