@@ -22,6 +22,19 @@ const stores: Record<string, () => Promise<SnapshotStore>> = {
 
 for (const [name, open] of Object.entries(stores)) {
   describe(`${name}: a snapshot`, () => {
+    for (const end of ['commit', 'abort'] as const) {
+      test(`is complete although another one at its index is written meanwhile, and ends with ${end}`, async () => {
+        const store = await open()
+        const bytes = bytesOf(1_000_000)
+        const own = await store.create(metaAt(7, 3))
+        await own.write(bytes)
+        const received = await store.create(metaAt(7, 3))
+        await received.write(bytes)
+        await Promise.all([received[end](), own.commit()])
+        assert.ok((await readSnapshot((await store.latest())!)).equals(bytes))
+      })
+    }
+
     for (const size of [0, 1, 65_535, 65_536, 65_537, 1_000_000]) {
       test(`of ${size} bytes is read as it was written, whole and in pieces`, async () => {
         const store = await open()

@@ -54,6 +54,10 @@ export class FileSnapshots implements SnapshotStore {
   /** Newest first. */
   #known: Known[] = []
   #failure: ConcordError | undefined
+  /** The paths of the snapshots that are being written. */
+  readonly #temporaries = new Set<string>()
+  /** Renames, one after another: two may have the same target. */
+  #renaming: Promise<unknown> = Promise.resolve()
 
   constructor(options: SnapshotOptions) {
     this.#options = options
@@ -129,22 +133,39 @@ export class FileSnapshots implements SnapshotStore {
     if (this.#failure !== undefined) throw this.#failure
     const path = join(this.#dir, snapshotName(meta))
     const { disk, owner, space } = this.#options
-    const temp = temporary(path)
+    const temp = this.#reserveTemporary(meta)
     try {
       const file = await disk.open(temp, 'create')
       const fail = (action: string, error: unknown): ConcordError => this.#fail(action, path, error)
-      const whole = async (bytes: number): Promise<void> => {
+      const rename = async (bytes: number): Promise<void> => {
         for (const known of this.#known) if (known.path === path) known.isReplaced = true
-        await disk.rename(temp, path)
+        await disk.rename(temp, path).finally(() => this.#temporaries.delete(temp))
         await disk.syncDir(this.#dir)
         this.#add(meta, true)
         space.snapshotTaken(bytes)
       }
-      const drop = (): Promise<void> => disk.unlink(temp)
+      const whole = (bytes: number): Promise<void> => {
+        const renamed = this.#renaming.then(() => rename(bytes))
+        this.#renaming = renamed.catch(() => undefined)
+        return renamed
+      }
+      const drop = (): Promise<void> => disk.unlink(temp).finally(() => this.#temporaries.delete(temp))
       return new FileSnapshotWriter({ file, space, whole, drop, fail }, encodeHeader(meta, owner()))
     } catch (error) {
+      this.#temporaries.delete(temp)
       throw this.#fail('create', path, error)
     }
+  }
+
+  /**
+   * A node may take a snapshot while it receives one at the same index. The second gets the temporary name of a later term,
+   * because earlier versions delete only temporary files with names of this form.
+   */
+  #reserveTemporary({ index, term }: EntryId): string {
+    const temp = temporary(join(this.#dir, snapshotName({ index, term })))
+    if (this.#temporaries.has(temp)) return this.#reserveTemporary({ index, term: term + 1 })
+    this.#temporaries.add(temp)
+    return temp
   }
 
   /** A full disk is not fatal for the store, because nothing depends on an incomplete snapshot. */

@@ -215,8 +215,8 @@ export const nodeMutants: readonly Mutant[] = [
     edits: [
       {
         file: 'runtime/storage/file/snapshots/snapshot-store.ts',
-        find: '        await disk.rename(temp, path)\n        await disk.syncDir(this.#dir)\n',
-        put: '        await disk.rename(temp, path)\n',
+        find: 'await disk.syncDir(this.#dir)\n        this.#add(meta, true)',
+        put: 'this.#add(meta, true)',
       },
     ],
   },
