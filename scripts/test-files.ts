@@ -108,17 +108,36 @@ const ON_PLATFORM: Readonly<Record<string, boolean>> = {
   'test/architecture.test.ts': false,
 }
 
-/** Slow files that only repeat a file of `npm test` with further seeds. The gate runs them only with `--release`. */
-export const FURTHER_SEEDS: readonly string[] = [
+/** The gate runs these only with `--release`. */
+export const RELEASE_ONLY: readonly string[] = [
+  // They repeat a file of `npm test` with further seeds.
   'test/core/raft-node/bootstrap.slow.test.ts',
   'test/plugins/auth/decisions.slow.test.ts',
   'test/plugins/backup/history.slow.test.ts',
   'test/plugins/query/differential.slow.test.ts',
   'test/runtime/storage/crash.slow.test.ts',
+  // Each takes 12 to 40 s of CPU time, which the gate's 20 minutes do not have.
+  'test/runtime/cli/watch.slow.test.ts',
+  'test/runtime/dev/dev.slow.test.ts',
+  'test/runtime/server/small-heap.slow.test.ts',
+  'test/runtime/testing/conformance-beside.slow.test.ts',
+  'test/system/cluster/identity.slow.test.ts',
+  'test/system/contract/encrypted.slow.test.ts',
+  'test/system/contract/limits.slow.test.ts',
+  'test/system/contract/retries.slow.test.ts',
+  'test/system/contract/waiting.slow.test.ts',
+  'test/system/deploy/nodes.slow.test.ts',
+  'test/system/tools/console/cluster.test.ts',
+  'test/system/tools/console/panels.test.ts',
+  'test/system/tools/monitoring.test.ts',
+  'test/system/tools/postgres/failover.test.ts',
+  'test/system/tools/postgres/histories.test.ts',
+  'test/system/tools/postgres/processes.test.ts',
+  'test/system/tools/postgres/snapshots.test.ts',
 ]
 
 /** All files that are named above. */
-export const NAMED_FILES: readonly string[] = [...ALONE, ...Object.keys(ON_PLATFORM), ...FURTHER_SEEDS]
+export const NAMED_FILES: readonly string[] = [...ALONE, ...Object.keys(ON_PLATFORM), ...RELEASE_ONLY]
 
 const OWN_SCRIPT: readonly string[] = ['system/tools', 'system/packaging']
 

@@ -14,12 +14,12 @@
 // other (test-files.ts).
 
 import { spawn } from 'node:child_process'
-import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, globSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { basename, join, relative, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import type { FileUsage, Usage } from './test-cpu-time.ts'
-import { FURTHER_SEEDS, type TestProcess, processesFor, testProcesses } from './test-files.ts'
+import { RELEASE_ONLY, type TestProcess, processesFor, testProcesses } from './test-files.ts'
 
 const OWN_OPTIONS = ['--slow', '--platform', '--coverage', '--all-times', '--quiet']
 /** Ends a test that hangs. Node.js 22 applies it to each process, later versions to each test. */
@@ -104,10 +104,15 @@ function printTimes(): void {
   }
 }
 
-const skipped = environment['SKIP_RELEASE_TESTS'] ? FURTHER_SEEDS : []
+const skipped = environment['SKIP_RELEASE_TESTS'] ? RELEASE_ONLY : []
+/** A file that is named by itself is never skipped. */
+const expand = (name: string): string[] =>
+  skipped.length > 0 && name.includes('*')
+    ? globSync(name, { cwd: root }).filter((file) => !skipped.includes(file))
+    : [name]
 const processes =
   named.length > 0
-    ? processesFor(root, selection, named)
+    ? processesFor(root, selection, named.flatMap(expand))
     : testProcesses(root, selection).filter(({ name }) => !skipped.includes(name))
 const entries = processes.map(entryOf)
 writeFileSync(timesFile, '')

@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import {
   cpSync,
+  existsSync,
   globSync,
   mkdirSync,
   mkdtempSync,
@@ -39,7 +40,7 @@ test('every test file that needs only Node.js and npm is run once', () => {
   assert.ok(there.length > 100)
   assert.deepEqual([...runIn(root, 'quick'), ...runIn(root, 'slow')].sort(), there.sort())
   assert.deepEqual(
-    NAMED_FILES.filter((file) => !there.includes(file)),
+    NAMED_FILES.filter((file) => !existsSync(join(root, file))),
     [],
     'exceptions for files that do not exist',
   )
