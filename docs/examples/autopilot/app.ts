@@ -53,7 +53,7 @@ await once(server, 'listening')
 process.once('SIGTERM', () => void stop())
 console.log(`listening on port ${(server.address() as AddressInfo).port}`)
 
-// After the handler of SIGTERM, because it waits for seconds while there is no cluster yet.
+// db.schedule() can take seconds while no cluster exists, so the SIGTERM handler is installed first.
 try {
   await db.schedule('report', '* * * * *', async ({ plannedAt, guard }) => {
     const visits = (await db.get<number>('visits')) ?? 0

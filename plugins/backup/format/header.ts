@@ -54,7 +54,7 @@ export interface Header {
   readonly clusterName?: string | null | undefined
   /** Ids of the clusters that this one continues, because it restored their backup at founding. */
   readonly formerClusters?: readonly string[] | undefined
-  /** The last voter made this backup when it closed; nobody requested or scheduled it. */
+  /** True if the last voter made this backup while it closed; absent in requested and scheduled backups. */
   readonly isLast?: true | undefined
   /** The revision of the store in the backup. */
   readonly revision: number
