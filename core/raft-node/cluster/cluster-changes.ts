@@ -251,6 +251,8 @@ export class ClusterChanges implements Leader {
   #hasNewQuorum(pending: Pending, { voters }: MembershipChange): boolean {
     const present = this.membership.voters
     if (voters.length === present.length && voters.every((id) => present.includes(id))) return true
+    // A poll of this node alone would end without I/O, and two of them would start each other again for ever.
+    if (voters.every((id) => id === this.#node.id)) return true
     const ids = voters.join(', ')
     if (pending.poll?.voters === ids) {
       if (pending.poll.hasQuorum !== false) return pending.poll.hasQuorum === true

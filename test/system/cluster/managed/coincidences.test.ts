@@ -36,6 +36,18 @@ test('H110: an operator cannot demote a voter just after another was killed', as
   assert.equal(await db.get('kept'), 1)
 })
 
+test('two demotions during a transfer of the leadership between two voters do not block the event loop', async (t) => {
+  const cluster = await clusterFor(t, { nodes: 2 })
+  const { db, name } = await cluster.leader()
+  await db.put('kept', 1)
+  const other = cluster.nodes.find((node) => node.name !== name)!.name
+  await cluster.advance(1500)
+  const transfer = db.cluster.transferLeadership(other)
+  await cluster.advance(0.1)
+  await Promise.allSettled([transfer, db.cluster.demote(other), db.cluster.demote(other)])
+  assert.equal(await db.get('kept', PATIENT), 1)
+})
+
 test('an instance that starts during the last backup restores it, and does not join the cluster that ends', async (t) => {
   const place = memoryPlace()
   const config = { plugins: { autopilot: true, backup: { place: () => place } } }
