@@ -19,6 +19,11 @@ export interface ManagedSettings {
 
 export interface ManagedMembership {
   view(): MembershipView
+  /**
+   * Whether this node has been connected to the member, and has not seen its process end since. If such a member is silent, it may
+   * only be cut off or paused.
+   */
+  mayBeRunning(id: NodeId): boolean
   /** See `MembershipControl.change`. */
   change(step: MembershipStep, deadline: CallDeadline): Promise<void>
   /** See `MembershipControl.transferLeadership`. */

@@ -319,6 +319,7 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
 
   /** The connection to this peer was reset, and a new one refused. */
   peerLost(peer: NodeId): void {
+    this.managed?.peerLost(peer)
     this.input({ type: 'peerLost', peer })
   }
 

@@ -19,7 +19,7 @@ const CHECK_MS = 50
 const FIRST_CONTACT_MS = 1000
 /** A voter gives up after so many election timeouts without a leader. */
 const LEADERLESS_TIMEOUTS = 5
-/** A member that has been silent for this long is not awaited as a successor. */
+/** A member that has been silent for this long is awaited as a successor only by `close()`, and only if it may be running. */
 const IN_SIGHT_MS = 3000
 /** The last voter gives members that close with it this long to finish their calls. */
 const CLOSING_MEMBERS_MS = 2000
@@ -133,6 +133,8 @@ export class Departure {
     leaving.catch(() => undefined)
     let aloneSinceMs: number | undefined
     let hadLeaderAtMs = startedMs
+    // The cluster would end with this node, so a member that may return from a partition is worth the whole time.
+    const mayReturn = (id: string): boolean => closes && managed.mayBeRunning(id)
     try {
       // A node that has not joined yet is announced as leaving when it does, and so never gets a vote.
       if (managed.view().members.length === 0) return undefined
@@ -144,7 +146,7 @@ export class Departure {
         if (this.#parts.replicatedLog.status().leader !== null) hadLeaderAtMs = nowMs
         if (nowMs - startedMs >= FIRST_CONTACT_MS && this.#isCutOff(view, nowMs - hadLeaderAtMs))
           return 'noQuorum'
-        aloneSinceMs = hasNoSuccessor(view) ? (aloneSinceMs ?? nowMs) : undefined
+        aloneSinceMs = hasNoSuccessor(view, mayReturn) ? (aloneSinceMs ?? nowMs) : undefined
         if (aloneSinceMs === undefined) continue
         const areOthersClosing = view.members.some(
           (one) => one.isLeaving && !one.isSelf && one.silentMs < CLOSED_AFTER_SILENT_MS,
@@ -172,17 +174,20 @@ export class Departure {
 const hasVote = (members: readonly ManagedMember[]): boolean =>
   members.some(({ isSelf, role }) => isSelf && role === 'voter')
 
-const staysInSight = ({ isSelf, isLeaving, silentMs }: ManagedMember): boolean =>
-  !isSelf && !isLeaving && silentMs < IN_SIGHT_MS
-
-/** This node is the only voter, and no other member could become one. */
-const hasNoSuccessor = ({ isLeader, isSettled, members }: MembershipView): boolean =>
-  isLeader &&
-  isSettled &&
-  members.every(
-    (one) =>
-      one.isSelf || (one.role === 'learner' && (!staysInSight(one) || one.operatorChoice === 'learner')),
-  )
+/**
+ * This node is the only voter, and no other member could become one.
+ *
+ * @param mayReturn whether a member counts although it is silent.
+ */
+function hasNoSuccessor(
+  { isLeader, isSettled, members }: MembershipView,
+  mayReturn: (id: string) => boolean = () => false,
+): boolean {
+  const mayVote = ({ id, role, isLeaving, operatorChoice, silentMs }: ManagedMember): boolean =>
+    role === 'voter' ||
+    (!isLeaving && operatorChoice !== 'learner' && (silentMs < IN_SIGHT_MS || mayReturn(id)))
+  return isLeader && isSettled && !members.some((one) => !one.isSelf && mayVote(one))
+}
 
 const refused = (reason: KeptVote, why: string): ConcordError =>
   new ConcordError('CHANGE_REFUSED', `this node cannot leave: ${why}`, {

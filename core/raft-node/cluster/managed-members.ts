@@ -31,6 +31,8 @@ export class ManagedMembers implements ManagedMembership {
   readonly #listeners = new Set<() => void>()
   /** Members that an operator is promoting: the plugin must see the choice as soon as it sees the vote. */
   readonly #promotedByOperator: NodeId[] = []
+  /** See `mayBeRunning`. */
+  #seenRunning = new Set<NodeId>()
   /** The view that the listeners have been told of, without `silentMs`. */
   #reported = ''
   #isReportDue = false
@@ -201,6 +203,15 @@ export class ManagedMembers implements ManagedMembership {
     this.#own.stay()
   }
 
+  mayBeRunning(id: NodeId): boolean {
+    return this.#seenRunning.has(id)
+  }
+
+  /** The member's process has ended: its address refuses connections. */
+  peerLost(id: NodeId): void {
+    this.#seenRunning.delete(id)
+  }
+
   endAdmissions(): void {
     this.#admitsMembers = false
   }
@@ -250,6 +261,10 @@ export class ManagedMembers implements ManagedMembership {
   }
 
   tick(): void {
+    const running = this.#node.ports.network.peerStats.filter(
+      ({ id, connected }) => connected || this.#seenRunning.has(id),
+    )
+    this.#seenRunning = new Set(running.map(({ id }) => id))
     this.#update(false)
   }
 

@@ -64,6 +64,48 @@ suite('close', () => {
     assert.match(errors.join(), /closes with its vote.*its data is lost unless/)
   })
 
+  for (const role of ['voter', 'learner']) {
+    test(`the last voter waits for a ${role} that stays and is cut off for some seconds`, async (t) => {
+      const { cluster, errors } = await managed(t, 4)
+      const leader = await cluster.leader()
+      const heir = (await leader.db.cluster.members()).find((one) => one.role === role && !one.leader)!.name
+      const others = cluster.nodes.map(({ name }) => name).filter((name) => name !== heir)
+      await cluster.advance(1000)
+      cluster.partition([heir])
+      await cluster.advance(1000)
+      const stopped = stop(cluster, ...others)
+      const [{ kept }] = await Promise.all([stopped, cluster.advance(8000).then(() => cluster.heal())])
+      assert.deepEqual([kept.filter(Boolean), errors], [[], []])
+      assert.equal(await cluster.node(heir).db.get('kept'), 1)
+    })
+  }
+
+  test('the last voter waits no longer than leaveMs for a member that stays cut off', async (t) => {
+    const { cluster } = await managed(t, 3, { leaveMs: 6000 })
+    const { name } = await cluster.leader()
+    const [cutOff, other] = cluster.nodes.filter((node) => node.name !== name)
+    await cluster.advance(1000)
+    cluster.partition([cutOff!.name])
+    const { kept, tookMs } = await stop(cluster, name, other!.name)
+    assert.deepEqual(kept.filter(Boolean), ['noSuccessor'])
+    assert.ok(tookMs < 7000, `it took ${tookMs} ms`)
+  })
+
+  test('the last voter does not wait for members that have closed under an earlier leader', async (t) => {
+    const { cluster } = await managed(t, 6)
+    await cluster.advance(1000)
+    const { name: leader } = await cluster.leader()
+    const last = cluster.nodes.findLast(({ name }) => name !== leader)!.name
+    await stop(
+      cluster,
+      ...cluster.nodes.map(({ name }) => name).filter((name) => name !== leader && name !== last),
+    )
+    await stop(cluster, leader)
+    const { kept, tookMs } = await stop(cluster, last)
+    assert.deepEqual(kept, ['noSuccessor'])
+    assert.ok(tookMs < 5000, `it took ${tookMs} ms`)
+  })
+
   test('when all instances stop, one keeps the vote, and all return with their disks', async (t) => {
     const { cluster } = await managed(t, 3)
     const { kept, tookMs } = await stop(cluster, 'n1', 'n2', 'n3')
