@@ -43,7 +43,8 @@ export function run(command: string, args: readonly string[], cwd: string) {
     cwd,
     env: environment(),
     encoding: 'utf8',
-    timeout: 240_000,
+    // An install from git needs 45 s of CPU time, and gets an eighth of a core beside the other stages of the gate.
+    timeout: 600_000,
     maxBuffer: 64 << 20,
   })
   if (done.error) throw done.error
