@@ -23,11 +23,11 @@ export const textOf = (value: unknown): string => (typeof value === 'string' ? v
 
 type StoredChange = Pick<
   Change,
-  'type' | 'key' | 'value' | 'valueBytes' | 'createRevision' | 'version' | 'requestId'
+  'type' | 'key' | 'value' | 'valueBytes' | 'createRevision' | 'version' | 'requestId' | 'expiresAt'
 >
 
 export const reportedChangeOf = (change: StoredChange): ReportedChange => {
-  const { type, key, value, valueBytes, createRevision, version, requestId } = change
+  const { type, key, value, valueBytes, createRevision, version, requestId, expiresAt } = change
   return {
     type,
     key,
@@ -36,6 +36,7 @@ export const reportedChangeOf = (change: StoredChange): ReportedChange => {
     createRevision,
     version,
     requestId,
+    expiresAt,
   }
 }
 

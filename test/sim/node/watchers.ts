@@ -7,7 +7,6 @@ import type { WatchBatch } from '../../../plugins/event-stream/index.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import type { Stream } from '../../../runtime/testing/prng.ts'
 import { Violation } from '../raft/invariants.ts'
-import { TICKETS } from '../../support/coordination/observations.ts'
 import { WatchChecker } from '../../support/watches/watch-checker.ts'
 import { seenOf } from '../../support/watches/change-history.ts'
 import { mayBeGone } from './change-reader.ts'
@@ -43,7 +42,9 @@ export function placeWatchers(cluster: SimulatedCluster): void {
     const name = `watcher ${at + 1}`
     const checker = new WatchChecker(name, wish, cluster.history, {
       isGone: () => mayBeGone(cluster) || (cluster.counters.restores > 0 && selectsRestored(wish)),
-      isOverdue: ({ key, value }) => key.startsWith(TICKETS) || isPastItsLife(cluster, value),
+      // Plugins write keys with a TTL, too. For these only the deadline in cluster time is known.
+      isOverdue: ({ value, expiresAt = Infinity }, clusterTime = -Infinity) =>
+        cluster.lives.has(value ?? '') ? isPastItsLife(cluster, value) : expiresAt <= clusterTime,
     })
     cluster.watchers.push(checker)
     const random = streamOf(cluster, name)

@@ -14,6 +14,8 @@ export interface RecordedChange {
   readonly requestId: string | undefined
   /** The approximate encoded size of the value; if unknown, no limit of a watch is checked. */
   readonly valueBytes?: number | undefined
+  /** When the key expires, in ms of cluster time; undefined if it does not, or if that is not recorded. */
+  readonly expiresAt?: number | undefined
 }
 
 export interface ChangeHistory {
@@ -35,6 +37,7 @@ export interface SeenChange extends RecordedChange {
 /** A batch that a watch has delivered. */
 export interface SeenBatch {
   readonly revision: number
+  readonly clusterTime?: number | undefined
   readonly changes: readonly SeenChange[]
   readonly snapshot?: 'begin' | 'part' | 'end' | undefined
   readonly leaderlessMs?: number | undefined
@@ -44,6 +47,7 @@ export interface SeenBatch {
 /** A batch of a watch, in the process or from JSON. */
 interface ReportedBatch {
   readonly revision: number
+  readonly clusterTime?: number | undefined
   readonly changes: readonly (Omit<SeenChange, 'value' | 'previous' | 'requestId'> & {
     readonly value?: unknown
     readonly previous?: unknown
@@ -55,10 +59,11 @@ interface ReportedBatch {
 }
 
 export function seenOf(batch: ReportedBatch, textOf: (value: unknown) => string): SeenBatch {
-  const { revision, snapshot, leaderlessMs, disconnectedMs, changes } = batch
+  const { revision, clusterTime, snapshot, leaderlessMs, disconnectedMs, changes } = batch
   const text = (value: unknown): string | undefined => (value === undefined ? undefined : textOf(value))
   return {
     revision,
+    clusterTime,
     snapshot,
     leaderlessMs,
     disconnectedMs,

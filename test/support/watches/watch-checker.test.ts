@@ -144,6 +144,21 @@ test('a snapshot is the store at its revision, followed by the changes after it'
   assert.throws(() => late.receive(snapshot(3)[0]!), { invariant: 'a snapshot is of now' })
 })
 
+test('a key that a snapshot leaves out is judged by its deadline and the time of the snapshot', () => {
+  const expiring = new History()
+  expiring.report('n1', 1, [{ ...put('a', '1', 1, 1), expiresAt: 1000 }])
+  const emptyAt = (clusterTime: number) => () =>
+    receiveAll(
+      new WatchChecker('watcher', { ...everything, from: 'snapshot' }, expiring, {
+        isGone: () => false,
+        isOverdue: ({ expiresAt }, now) => expiresAt! <= now!,
+      }),
+      ...snapshot(1).map((batch) => ({ ...batch, clusterTime })),
+    )
+  assert.throws(emptyAt(999), { invariant: 'a snapshot is of one revision' })
+  assert.equal(emptyAt(1000)().snapshots, 1)
+})
+
 test('a gap must be reported, with a text that says how to continue', () => {
   const text = 'no longer kept. Watch with snapshot: true to start with the current keys'
   const checker = receiveAll(checkerOf({}, { isGone: true }), at(0), all(1))

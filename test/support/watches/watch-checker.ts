@@ -15,8 +15,8 @@ const ABOUT_BYTES = 100
 export interface Allowed {
   /** Whether the node may have lost the changes after this revision. */
   isGone(after: number): boolean
-  /** Whether the key has expired, and is hidden in snapshots. */
-  isOverdue(change: RecordedChange): boolean
+  /** Whether the key has expired, and is hidden in a snapshot of this cluster time. */
+  isOverdue(change: RecordedChange, clusterTime: number | undefined): boolean
 }
 
 export class WatchChecker {
@@ -188,7 +188,7 @@ export class WatchChecker {
 
   // ----------------------------------------------------------------------------------------- snapshots
 
-  #show({ revision, changes, snapshot }: SeenBatch, isFirst: boolean): void {
+  #show({ revision, clusterTime, changes, snapshot }: SeenBatch, isFirst: boolean): void {
     if (snapshot === 'begin') this.#beginSnapshot(revision, isFirst)
     const shown = this.#shown
     if (shown?.revision !== revision) this.#fail('a snapshot is whole', `${snapshot} at ${revision}`)
@@ -197,7 +197,7 @@ export class WatchChecker {
       shown.keys.set(change.key, change)
     }
     if (snapshot !== 'end') return
-    this.#checkSnapshot(revision, shown.keys)
+    this.#checkSnapshot(revision, clusterTime, shown.keys)
     this.#shown = undefined
     this.snapshots++
   }
@@ -216,13 +216,17 @@ export class WatchChecker {
     this.#shown = { revision, keys: new Map() }
   }
 
-  #checkSnapshot(revision: number, shown: ReadonlyMap<string, SeenChange>): void {
+  #checkSnapshot(
+    revision: number,
+    clusterTime: number | undefined,
+    shown: ReadonlyMap<string, SeenChange>,
+  ): void {
     for (const key of new Set([...this.#history.keys, ...shown.keys()])) {
       const found = shown.get(key)
       const last = this.#history.lastChange(key, revision)
       const selections = this.#selectionsOf({ type: 'put', key, requestId: undefined })
       const isThere = last?.value !== undefined && selections !== undefined
-      if (found === undefined && (!isThere || this.#allowed.isOverdue(last))) continue
+      if (found === undefined && (!isThere || this.#allowed.isOverdue(last, clusterTime))) continue
       const expected = isThere
         ? wordsOf({ ...last, type: 'put', requestId: undefined, selections })
         : 'absent'
