@@ -8,6 +8,7 @@ import assert from 'node:assert/strict'
 import { MalformedError, Writer } from '../../../core/codec/bytes.ts'
 import { apply, createMachine, Recorder } from '../../../core/machine/index.ts'
 import { RecordedReader } from '../../../core/machine/recorded.ts'
+import { writeRestoreMark } from '../../../core/machine/recorder.ts'
 import { damage } from '../codec/fuzz.ts'
 import { c, type Encode, entryData } from '../../support/machine.ts'
 import type { Random } from '../../support/seeds.ts'
@@ -26,7 +27,7 @@ function put(key: string, value: unknown) {
   return { op: 'put', key, value } as const
 }
 
-/** One block for each entry, and one with all entries. */
+/** One block for each entry, one with all entries, and one with the mark of a restore. */
 const corpus: readonly Buffer[] = blocks()
 
 function blocks(): Buffer[] {
@@ -39,7 +40,9 @@ function blocks(): Buffer[] {
     apply(machine, { index, term: 1, kind: 'commands', ...times, data }, false, recorder)
     return Buffer.from(recorder.writer.take())
   })
-  return [...all, Buffer.concat(all)]
+  const mark = new Writer()
+  writeRestoreMark(mark, { after: 300, revision: 301, prefix: 'flags/' })
+  return [...all, Buffer.concat(all), Buffer.from(mark.take())]
 }
 
 /** Damages one block and reads it. Returns true if it was refused. */
@@ -59,7 +62,7 @@ function read(bytes: Buffer): unknown {
     const batches: unknown[] = []
     let last = -1
     for (let batch = reader.next(); batch !== undefined; batch = reader.next()) {
-      assert.ok(batch.changes.length > 0)
+      assert.equal(batch.changes.length === 0, batch.restoredPrefix !== undefined)
       assert.ok(batch.changes.every(({ revision }) => revision === batch.revision))
       assert.ok(batch.revision > last && Number.isSafeInteger(batch.revision))
       last = batch.revision
