@@ -7,10 +7,11 @@
 import assert from 'node:assert/strict'
 import { brotliCompressSync, deflateSync, gzipSync, zstdCompressSync } from 'node:zlib'
 
-import { MalformedError, Reader } from '../../../core/codec/bytes.ts'
+import { MalformedError, Reader, Writer } from '../../../core/codec/bytes.ts'
 import {
   decodeValue,
   deepEqualValues,
+  encodeValue,
   openStored,
   packCompressed,
   readStored,
@@ -18,9 +19,17 @@ import {
 } from '../../../core/codec/index.ts'
 import type { Random } from '../../support/seeds.ts'
 import { values } from './corpus.ts'
-import { encode } from './help.ts'
 
-const plain = values.map((value) => encode(value))
+/** With the tag for a `Buffer`, which the decoder always accepts. */
+function encode(value: unknown): Buffer {
+  const writer = new Writer(256)
+  writer.keepsBuffers = true
+  encodeValue(writer, value)
+  return Buffer.from(writer.take())
+}
+
+const buffers = [Buffer.alloc(0), { raw: Buffer.of(0, 255), view: Uint8Array.of(1) }]
+const plain = [...values, ...buffers].map(encode)
 const bodies = plain.filter((_, i) => i % 5 === 0).map(valueBody)
 const compressed = bodies.flatMap((body) => [
   encode(packCompressed('zlib', body.length, deflateSync(body))),
