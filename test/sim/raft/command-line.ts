@@ -111,7 +111,7 @@ class CommandLine<P extends AnyPlan, N extends Counts> {
   }
 
   async #runMany(): Promise<void> {
-    const { createCounters, expected } = this.#simulator
+    const { createCounters, expected, seedsPerThread = Infinity } = this.#simulator
     const { directed } = this.#values
     const jobs = this.#jobs
     const seeds = this.#seeds ?? (this.#seconds === undefined ? 100 : Infinity)
@@ -126,7 +126,9 @@ class CommandLine<P extends AnyPlan, N extends Counts> {
     }))
     const tally = createTally(createCounters())
     const tallies = batches.map((batch) =>
-      jobs === 1 ? runBatch(this.#simulator, batch) : this.#inThread(batch),
+      jobs === 1 && seeds <= seedsPerThread
+        ? runBatch(this.#simulator, batch)
+        : this.#inThreads(batch, seedsPerThread),
     )
     for (const one of await Promise.all(tallies)) addTally(tally, one)
     report(tally)
@@ -136,6 +138,21 @@ class CommandLine<P extends AnyPlan, N extends Counts> {
       console.log(`too seldom: ${line}`)
       process.exitCode = 1
     }
+  }
+
+  async #inThreads(batch: Batch, seedsPerThread: number): Promise<Tally<N>> {
+    const tally = createTally(this.#simulator.createCounters())
+    const endMs = performance.now() + batch.seconds * 1000
+    while (tally.seeds < batch.seeds && tally.failed === undefined && performance.now() < endMs) {
+      const part = {
+        ...batch,
+        seed: batch.seed + tally.seeds * batch.stride,
+        seeds: Math.min(seedsPerThread, batch.seeds - tally.seeds),
+        seconds: (endMs - performance.now()) / 1000,
+      }
+      addTally(tally, await this.#inThread(part))
+    }
+    return tally
   }
 
   async #inThread(batch: Batch): Promise<Tally<N>> {
