@@ -80,7 +80,7 @@ export function createCounters() {
 export type Counters = ReturnType<typeof createCounters>
 export type Counter = keyof Counters
 
-/** Minimum counts per million events (about 190 seeds): at most a third of what such a run reaches. */
+/** Minimum counts per three million events (about 350 seeds): at most about half of what such a run reaches. */
 export const expected: Partial<Record<Counter, number>> = {
   partition: 100,
   reset: 100,
