@@ -11,7 +11,7 @@ import { atEnd, temporary } from '../../../support/node.ts'
 import { freePorts } from '../../../support/ports.ts'
 import { startPostgres, startProxy } from '../../../support/postgres.ts'
 import { ADMIN, spawnedCluster } from './nodes.ts'
-import { checkAppearance, consoleBrowser, press, shows, signIn, typeInto } from './page.ts'
+import { checkAppearance, consoleBrowser, MANY_SUBTESTS, press, shows, signIn, typeInto } from './page.ts'
 import { belowPath } from '../nginx.ts'
 
 const facts = (page: Page): Locator => page.locator('.facts')
@@ -24,7 +24,7 @@ const row = (page: Page, name: string): Locator =>
     .getByRole('row')
     .filter({ has: page.getByText(name, { exact: true }) })
 
-test('the frame and the Cluster view', async (suite) => {
+test('the frame and the Cluster view', MANY_SUBTESTS, async (suite) => {
   const [{ db, url, nodes, token }, open] = await Promise.all([spawnedCluster(suite), consoleBrowser(suite)])
 
   await suite.test('signs in and out by keyboard, and keeps the token only in the tab', async (t) => {

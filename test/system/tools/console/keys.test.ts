@@ -5,7 +5,7 @@ import type { Locator, Page } from 'playwright-core'
 import { definePlugin } from '../../../../core/plugin.ts'
 import { until } from '../../../support/until.ts'
 import { ADMIN, consoleCluster } from './nodes.ts'
-import { checkAppearance, consoleBrowser, press, shows, typeInto } from './page.ts'
+import { checkAppearance, consoleBrowser, MANY_SUBTESTS, press, shows, typeInto } from './page.ts'
 import { belowPath } from '../nginx.ts'
 
 const button = (within: Page | Locator, name: string): Locator =>
@@ -47,7 +47,7 @@ const forgetful = definePlugin({
     ),
 })
 
-test('the Keys view', async (t) => {
+test('the Keys view', MANY_SUBTESTS, async (t) => {
   const [{ db, url, token }, open] = await Promise.all([
     consoleCluster(t, { use: [forgetful], plugins: { 'audit-log': true, forgetful: true } as never }),
     consoleBrowser(t),

@@ -9,7 +9,7 @@ import type { Locator, Page } from 'playwright-core'
 import { memoryNode, temporary } from '../../../support/node.ts'
 import { until } from '../../../support/until.ts'
 import { ADMIN, consoleCluster } from './nodes.ts'
-import { checkAppearance, consoleBrowser, press, shows, signIn, typeInto } from './page.ts'
+import { checkAppearance, consoleBrowser, MANY_SUBTESTS, press, shows, signIn, typeInto } from './page.ts'
 import { belowPath } from '../nginx.ts'
 
 const MARKUP = '<img src=x onerror=alert(1)>'
@@ -23,7 +23,7 @@ const hasRows = (within: Page | Locator, count: number): Promise<unknown> =>
 const goTo = (page: Page, name: string): Promise<void> =>
   press(page.getByRole('navigation').getByRole('link', { name }))
 
-test('the console behind nginx', async (suite) => {
+test('the console behind nginx', MANY_SUBTESTS, async (suite) => {
   const dir = await temporary(suite)
   const plugins = { coordination: true, backup: { dir }, 'audit-log': true }
   const [cluster, open] = await Promise.all([consoleCluster(suite, { plugins }), consoleBrowser(suite)])
