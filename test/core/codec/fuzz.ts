@@ -7,11 +7,10 @@
 import assert from 'node:assert/strict'
 import { brotliCompressSync, deflateSync, gzipSync, zstdCompressSync } from 'node:zlib'
 
-import { MalformedError, Reader, Writer } from '../../../core/codec/bytes.ts'
+import { MalformedError, Reader } from '../../../core/codec/bytes.ts'
 import {
   decodeValue,
   deepEqualValues,
-  encodeValue,
   openStored,
   packCompressed,
   readStored,
@@ -19,17 +18,10 @@ import {
 } from '../../../core/codec/index.ts'
 import type { Random } from '../../support/seeds.ts'
 import { values } from './corpus.ts'
-
-/** With the tag for a `Buffer`, which the decoder always accepts. */
-function encode(value: unknown): Buffer {
-  const writer = new Writer(256)
-  writer.keepsBuffers = true
-  encodeValue(writer, value)
-  return Buffer.from(writer.take())
-}
+import { encode, encodeKeepingBuffers } from './help.ts'
 
 const buffers = [Buffer.alloc(0), { raw: Buffer.of(0, 255), view: Uint8Array.of(1) }]
-const plain = [...values, ...buffers].map(encode)
+const plain = [...values, ...buffers].map(encodeKeepingBuffers)
 const bodies = plain.filter((_, i) => i % 5 === 0).map(valueBody)
 const compressed = bodies.flatMap((body) => [
   encode(packCompressed('zlib', body.length, deflateSync(body))),
@@ -89,7 +81,13 @@ export function check(bytes: Buffer): boolean {
     const stored = readStored(new Reader(bytes))
     assert.ok(deepEqualValues(openStored(stored), value))
     assert.deepEqual(encode(stored), bytes)
-    if (bytes[0]! < COMPRESSED) assert.deepEqual(encode(value), bytes)
+    if (bytes[0]! < COMPRESSED) {
+      assert.deepEqual(encodeKeepingBuffers(value), bytes)
+      // Without the tag, a Buffer comes back as a Uint8Array, and then has one encoding.
+      const untagged = encode(value)
+      assert.equal(untagged.length, bytes.length)
+      assert.deepEqual(encodeKeepingBuffers(decodeValue(untagged)), untagged)
+    }
     return false
   } catch (error) {
     if (error instanceof MalformedError) return true

@@ -9,6 +9,14 @@ export function encode(value: unknown, maxBytes?: number): Buffer {
   return Buffer.from(writer.take())
 }
 
+/** Like `encode`, but a `Buffer` gets its own tag. */
+export function encodeKeepingBuffers(value: unknown): Buffer {
+  const writer = new Writer(256)
+  writer.keepsBuffers = true
+  encodeValue(writer, value)
+  return Buffer.from(writer.take())
+}
+
 export function store(value: unknown): Stored {
   return readStored(new Reader(encode(value)))
 }

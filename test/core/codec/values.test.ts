@@ -26,7 +26,7 @@ import {
 } from '../../../core/codec/index.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import { anyValue, nested, scalars, values } from './corpus.ts'
-import { encode, hex, store } from './help.ts'
+import { encode, encodeKeepingBuffers, hex, store } from './help.ts'
 
 function checkRoundTrip(value: unknown): void {
   const bytes = encode(value)
@@ -111,11 +111,8 @@ describe('values', () => {
       assert.deepStrictEqual(back, new Uint8Array(given))
       assert.equal(back.buffer.byteLength, given.length)
     }
-    const writer = new Writer()
-    writer.keepsBuffers = true
-    encodeValue(writer, [pool.subarray(0, 1), new Uint8Array(1)])
-    const bytes = writer.take()
-    assert.deepEqual(Buffer.from(bytes), hex('11 08 0f 02 13 01 61 0e 01 00'))
+    const bytes = encodeKeepingBuffers([pool.subarray(0, 1), new Uint8Array(1)])
+    assert.deepEqual(bytes, hex('11 08 0f 02 13 01 61 0e 01 00'))
     assert.deepStrictEqual(decodeValue(bytes), [Buffer.from('a'), new Uint8Array(1)])
   })
 
