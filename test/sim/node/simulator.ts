@@ -22,7 +22,7 @@ export const simulator: Simulator<Plan, Counters> = {
   seedsPerThread: 50,
   directions: [...DIRECTIONS, OLDER_COPY],
   calm,
-  expected: { perEvents: 3_000_000, counts: expected },
+  expected: { perEvents: 1_000_000, counts: expected },
   createCounters,
   drawPlan,
   run,
