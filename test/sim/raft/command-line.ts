@@ -3,10 +3,8 @@
  * with 1 when an invariant is violated: then with the seed, the last events, and the smallest plan that still
  * fails, as a command.
  */
-import { once } from 'node:events'
 import { parseArgs } from 'node:util'
-import { Worker } from 'node:worker_threads'
-import { addTally, type Batch, createTally, runBatch, type Tally } from './batch.ts'
+import { addTally, type Batch, createTally, runBatch, runInThreads, type Tally } from './batch.ts'
 import { narrow, type Narrowing, narrowingWords, parseIndexes } from './narrow.ts'
 import { shrink } from './shrink.ts'
 import {
@@ -128,7 +126,7 @@ class CommandLine<P extends AnyPlan, N extends Counts> {
     const tallies = batches.map((batch) =>
       jobs === 1 && seeds <= seedsPerThread
         ? runBatch(this.#simulator, batch)
-        : this.#inThreads(batch, seedsPerThread),
+        : runInThreads(this.#simulator, batch),
     )
     for (const one of await Promise.all(tallies)) addTally(tally, one)
     report(tally)
@@ -138,28 +136,6 @@ class CommandLine<P extends AnyPlan, N extends Counts> {
       console.log(`too seldom: ${line}`)
       process.exitCode = 1
     }
-  }
-
-  async #inThreads(batch: Batch, seedsPerThread: number): Promise<Tally<N>> {
-    const tally = createTally(this.#simulator.createCounters())
-    const endMs = performance.now() + batch.seconds * 1000
-    while (tally.seeds < batch.seeds && tally.failed === undefined && performance.now() < endMs) {
-      const part = {
-        ...batch,
-        seed: batch.seed + tally.seeds * batch.stride,
-        seeds: Math.min(seedsPerThread, batch.seeds - tally.seeds),
-        seconds: (endMs - performance.now()) / 1000,
-      }
-      addTally(tally, await this.#inThread(part))
-    }
-    return tally
-  }
-
-  async #inThread(batch: Batch): Promise<Tally<N>> {
-    const { module } = this.#simulator
-    const worker = new Worker(new URL('worker.ts', import.meta.url), { workerData: { module, batch } })
-    const [tally] = (await once(worker, 'message')) as [Tally<N>]
-    return tally
   }
 
   // ------------------------------------------------------------------------------------------------ reports
