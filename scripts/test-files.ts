@@ -108,18 +108,38 @@ const ON_PLATFORM: Readonly<Record<string, boolean>> = {
   'test/architecture.test.ts': false,
 }
 
-/** The gate runs these only with `--release`. */
+/**
+ * The gate runs these only with `--release`: its 20 minutes do not have their CPU time. Run those of your subject by
+ * name before you commit.
+ */
 export const RELEASE_ONLY: readonly string[] = [
-  // They repeat a file of `npm test` with further seeds.
+  // They repeat what the gate runs, with further seeds, offsets or kinds of store.
+  'test/core/machine/snapshot.slow.test.ts',
   'test/core/raft-node/bootstrap.slow.test.ts',
   'test/plugins/auth/decisions.slow.test.ts',
   'test/plugins/backup/history.slow.test.ts',
   'test/plugins/query/differential.slow.test.ts',
   'test/runtime/storage/crash.slow.test.ts',
-  // Each takes 12 to 40 s of CPU time, which the gate's 20 minutes do not have.
+  'test/sim/node/seeds.slow.test.ts',
+  'test/system/model/model.slow.test.ts',
+  // Bursts, large data, long idle times, and what stays in memory.
+  'test/core/node/pacing.slow.test.ts',
+  'test/core/store/large-reads.slow.test.ts',
+  'test/plugins/backup/client-readers.slow.test.ts',
+  'test/plugins/backup/open-readers.slow.test.ts',
+  'test/plugins/event-stream/large-batches.slow.test.ts',
+  'test/plugins/http/large-answers.slow.test.ts',
+  'test/plugins/otel/background.slow.test.ts',
+  'test/plugins/otel/request-memory.slow.test.ts',
+  'test/plugins/query/forgotten.slow.test.ts',
+  'test/runtime/client/flow.slow.test.ts',
+  'test/runtime/client/urgent.slow.test.ts',
+  'test/runtime/server/reads.slow.test.ts',
+  'test/runtime/server/small-heap.slow.test.ts',
+  'test/system/contract/long-text.slow.test.ts',
+  // Other costly files.
   'test/runtime/cli/watch.slow.test.ts',
   'test/runtime/dev/dev.slow.test.ts',
-  'test/runtime/server/small-heap.slow.test.ts',
   'test/runtime/testing/conformance-beside.slow.test.ts',
   'test/system/cluster/identity.slow.test.ts',
   'test/system/contract/encrypted.slow.test.ts',
@@ -127,6 +147,7 @@ export const RELEASE_ONLY: readonly string[] = [
   'test/system/contract/retries.slow.test.ts',
   'test/system/contract/waiting.slow.test.ts',
   'test/system/deploy/nodes.slow.test.ts',
+  'test/system/packages.slow.test.ts',
   'test/system/tools/console/cluster.test.ts',
   'test/system/tools/console/panels.test.ts',
   'test/system/tools/monitoring.test.ts',
@@ -134,6 +155,8 @@ export const RELEASE_ONLY: readonly string[] = [
   'test/system/tools/postgres/histories.test.ts',
   'test/system/tools/postgres/processes.test.ts',
   'test/system/tools/postgres/snapshots.test.ts',
+  'test/system/tools/prometheus-rules.test.ts',
+  'test/system/tools/swagger-ui.test.ts',
 ]
 
 /** All files that are named above. */

@@ -4,6 +4,9 @@ on:
   push:
     branches: [main]
   pull_request:
+  # With --release, so that a test which only that form runs does not fail unnoticed until the next release.
+  schedule:
+    - cron: '17 2 * * *'
   workflow_dispatch:
     inputs:
       release:
@@ -21,7 +24,9 @@ concurrency:
 jobs:
   gate:
     runs-on: ubuntu-latest
-    timeout-minutes: 60
+    timeout-minutes: 120
+    env:
+      FORM: ${{ (inputs.release || github.event_name == 'schedule') && '--release' || '' }}
     container:
       # .ci/run installs Debian's packages. Ubuntu has chromium only as a snap.
       image: node:24-bookworm
@@ -35,6 +40,6 @@ jobs:
           persist-credentials: false
       # The runner's user owns the checkout, and git refuses the repository of another user.
       - run: chown -R "$(id -u):$(id -g)" .
-      - if: inputs.release
+      - if: env.FORM == '--release'
         uses: mamba-org/setup-micromamba@v2
-      - run: .ci/run ${{ inputs.release && '--release' || '' }}
+      - run: .ci/run ${FORM:+"$FORM"}

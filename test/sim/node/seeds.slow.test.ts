@@ -2,7 +2,6 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { IS_FULL_RUN } from '../../system/packaging/shell.ts'
 import { runBatch } from '../raft/batch.ts'
 import { hunt } from '../raft/mutants/hunt.ts'
 import { nodeMutants } from '../raft/mutants/numbered.ts'
@@ -12,8 +11,7 @@ test('a few seeds with faults violate no invariant, and the cluster serves again
   const tally = await runBatch(simulator, {
     seed: 1,
     stride: 1,
-    // The gate runs `npm run sim:node` too.
-    seeds: IS_FULL_RUN ? 8 : 2,
+    seeds: 8,
     seconds: Infinity,
     nodes: 0,
     events: 4000,

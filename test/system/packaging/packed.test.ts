@@ -38,8 +38,6 @@ let project = ''
 let installed = ''
 /** A second project, with what the plugin http needs. */
 let served = ''
-/** A third one, of a Node.js that is too old. */
-let old = ''
 let nodes: readonly { name: string; path: string }[] = []
 
 const run = (command: string, args: readonly string[], cwd = project) => shell.run(command, args, cwd)
@@ -61,9 +59,12 @@ before(() => {
       allowScripts: { node: true, esbuild: false },
     }),
   )
+  const oldCompilers = IS_FULL_RUN
+    ? ['typescript-5@npm:typescript@5.9', 'typescript-5.6@npm:typescript@5.6']
+    : []
   // prettier-ignore
   ok('npm', [
-    ...INSTALL, tarball, 'typescript@7', 'typescript-5@npm:typescript@5.9', 'typescript-5.6@npm:typescript@5.6',
+    ...INSTALL, tarball, 'typescript@7', ...oldCompilers,
     '@types/node@24', 'vitest@5', 'esbuild', 'zod@4', `node@${OLDEST_NODE}`,
   ])
   served = join(temp, 'served')
@@ -71,10 +72,6 @@ before(() => {
   cpSync(join(project, 'package.json'), join(served, 'package.json'))
   // prettier-ignore
   ok('npm', [...INSTALL, '--ignore-scripts', tarball, ...OLDEST_PEERS], served)
-  old = join(temp, 'old')
-  mkdirSync(old)
-  cpSync(join(project, 'package.json'), join(old, 'package.json'))
-  ok('npm', [...INSTALL, tarball, `node@${OLD_NODE}`], old)
   installed = join(project, 'node_modules', manifest.name)
   nodes = [
     { name: `Node.js ${process.versions.node}`, path: process.execPath },
@@ -147,16 +144,14 @@ describe('what is in the package', () => {
 
 describe('types', () => {
   const compilers = [
-    { name: 'TypeScript 7', tsc: 'node_modules/typescript/bin/tsc' },
-    { name: 'TypeScript 5.9', tsc: 'node_modules/typescript-5/bin/tsc' },
+    { name: 'TypeScript 7', tsc: 'node_modules/typescript/bin/tsc', options: {} },
+    { name: 'TypeScript 5.9', tsc: 'node_modules/typescript-5/bin/tsc', options: BEFORE_RELEASE },
   ]
-  for (const { name, tsc } of compilers) {
+  for (const { name, tsc, options } of compilers) {
     for (const [module, resolution] of [
       ['nodenext', 'nodenext'],
       ['esnext', 'bundler'],
     ]) {
-      // The gate has each resolution with the newest compiler, and the older compiler with the stricter one.
-      const options = name === 'TypeScript 5.9' && resolution === 'bundler' ? BEFORE_RELEASE : {}
       test(`${name}, ${resolution}, with library checks and without any optional peer`, options, () => {
         // prettier-ignore
         ok(process.execPath, [
@@ -185,7 +180,15 @@ describe('types in a CommonJS project with TypeScript 5.6', BEFORE_RELEASE, () =
   }
 })
 
-describe('on a Node.js that is too old', () => {
+describe('on a Node.js that is too old', BEFORE_RELEASE, () => {
+  let old = ''
+  before(() => {
+    old = join(temp, 'old')
+    mkdirSync(old)
+    cpSync(join(project, 'package.json'), join(old, 'package.json'))
+    ok('npm', [...INSTALL, tarball, `node@${OLD_NODE}`], old)
+  })
+
   const sentence = `Error: Concord needs Node.js ${manifest.engines.node}, and this is ${OLD_NODE}.\n`
   const code = {
     import: (name: string) => `import '${name}'`,
@@ -273,7 +276,7 @@ describe('plugins as packages', () => {
   }
 
   function testAndPack(dir: string, destination: string): void {
-    // The packages of the project stand in for its devDependencies; the project has three compilers.
+    // The packages of the project stand in for its devDependencies; the project may have several compilers.
     mkdirSync(join(dir, 'node_modules/.bin'), { recursive: true })
     symlinkSync(tsc(), bin('tsc', dir))
     assert.match(ok('npm', ['test'], dir), /pass [2-9]\n/)
@@ -332,19 +335,23 @@ describe('plugins as packages', () => {
     assert.match(ok(process.execPath, ['quotas.test.ts'], app), /pass 6\n/)
   })
 
-  test('the plugins for encryption and schemas work as their READMEs say, also together', () => {
-    const dirs = ['encryption', 'schemas'].map(copyExample)
-    const app = installPacked(...dirs)
-    const [encryption, schemas] = dirs.map(
-      (dir) => /```ts\n([^]*?)```/.exec(readFileSync(join(dir, 'README.md'), 'utf8'))![1]!,
-    )
-    compile(app, {
-      'encryption.config.ts': encryption!,
-      'schemas.config.ts': schemas!,
-      'examples.test.ts': readFileSync(join(fixtures, 'examples.test.ts'), 'utf8'),
-    })
-    assert.match(ok(process.execPath, ['examples.test.ts'], app), /pass 3\n/)
-  })
+  test(
+    'the plugins for encryption and schemas work as their READMEs say, also together',
+    BEFORE_RELEASE,
+    () => {
+      const dirs = ['encryption', 'schemas'].map(copyExample)
+      const app = installPacked(...dirs)
+      const [encryption, schemas] = dirs.map(
+        (dir) => /```ts\n([^]*?)```/.exec(readFileSync(join(dir, 'README.md'), 'utf8'))![1]!,
+      )
+      compile(app, {
+        'encryption.config.ts': encryption!,
+        'schemas.config.ts': schemas!,
+        'examples.test.ts': readFileSync(join(fixtures, 'examples.test.ts'), 'utf8'),
+      })
+      assert.match(ok(process.execPath, ['examples.test.ts'], app), /pass 3\n/)
+    },
+  )
 })
 
 describe('use', () => {
