@@ -121,6 +121,7 @@ export const RELEASE_ONLY: readonly string[] = [
   'test/plugins/query/differential.slow.test.ts',
   'test/runtime/storage/crash.slow.test.ts',
   'test/sim/node/seeds.slow.test.ts',
+  'test/sim/raft/seeds.slow.test.ts',
   'test/system/model/model.slow.test.ts',
   // Bursts, large data, long idle times, and what stays in memory.
   'test/core/node/pacing.slow.test.ts',
@@ -138,9 +139,13 @@ export const RELEASE_ONLY: readonly string[] = [
   'test/runtime/server/small-heap.slow.test.ts',
   'test/system/contract/long-text.slow.test.ts',
   // Other costly files.
+  'test/plugins/backup/encryption.slow.test.ts',
+  'test/plugins/otel/set-up.slow.test.ts',
   'test/runtime/cli/watch.slow.test.ts',
+  'test/runtime/config/types.slow.test.ts',
   'test/runtime/dev/dev.slow.test.ts',
   'test/runtime/testing/conformance-beside.slow.test.ts',
+  'test/runtime/testing/rightly-behind.slow.test.ts',
   'test/system/cluster/identity.slow.test.ts',
   'test/system/contract/encrypted.slow.test.ts',
   'test/system/contract/limits.slow.test.ts',

@@ -374,7 +374,7 @@ describe('use', () => {
       assert.ok(ok(nodes[index]!.path, [cli, '--version']).includes(manifest.version))
     })
 
-    test(`under vitest ${name}`, () => {
+    test(`under vitest ${name}`, index === 0 ? {} : BEFORE_RELEASE, () => {
       ok(nodes[index]!.path, [
         join(project, 'node_modules/vitest/vitest.mjs'),
         'run',
