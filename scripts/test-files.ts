@@ -108,10 +108,7 @@ const ON_PLATFORM: Readonly<Record<string, boolean>> = {
   'test/architecture.test.ts': false,
 }
 
-/**
- * The gate runs these only with `--release`: its 20 minutes do not have their CPU time. Run those of your subject by
- * name before you commit.
- */
+/** The gate runs these only with `--release`: they do not fit into its 20 minutes. */
 export const RELEASE_ONLY: readonly string[] = [
   // They repeat what the gate runs, with further seeds, offsets or kinds of store.
   'test/core/machine/snapshot.slow.test.ts',
@@ -120,12 +117,9 @@ export const RELEASE_ONLY: readonly string[] = [
   'test/plugins/backup/history.slow.test.ts',
   'test/plugins/query/differential.slow.test.ts',
   'test/runtime/storage/crash.slow.test.ts',
-  'test/sim/node/seeds.slow.test.ts',
-  'test/sim/raft/seeds.slow.test.ts',
   'test/system/model/model.slow.test.ts',
   // Bursts, large data, long idle times, and what stays in memory.
   'test/core/node/pacing.slow.test.ts',
-  'test/core/store/large-reads.slow.test.ts',
   'test/plugins/backup/client-readers.slow.test.ts',
   'test/plugins/backup/open-readers.slow.test.ts',
   'test/plugins/event-stream/large-batches.slow.test.ts',
@@ -134,18 +128,16 @@ export const RELEASE_ONLY: readonly string[] = [
   'test/plugins/otel/request-memory.slow.test.ts',
   'test/plugins/query/forgotten.slow.test.ts',
   'test/runtime/client/flow.slow.test.ts',
-  'test/runtime/client/urgent.slow.test.ts',
   'test/runtime/server/reads.slow.test.ts',
   'test/runtime/server/small-heap.slow.test.ts',
   'test/system/contract/long-text.slow.test.ts',
   // Other costly files.
-  'test/plugins/backup/encryption.slow.test.ts',
-  'test/plugins/otel/set-up.slow.test.ts',
   'test/runtime/cli/watch.slow.test.ts',
   'test/runtime/config/types.slow.test.ts',
   'test/runtime/dev/dev.slow.test.ts',
   'test/runtime/testing/conformance-beside.slow.test.ts',
   'test/runtime/testing/rightly-behind.slow.test.ts',
+  'test/sim/node/seeds.slow.test.ts',
   'test/system/cluster/identity.slow.test.ts',
   'test/system/contract/encrypted.slow.test.ts',
   'test/system/contract/limits.slow.test.ts',
