@@ -1,9 +1,9 @@
 /**
  * Finds out whether this node is still a member, in a cluster whose members a plugin manages.
  *
- * A member asks its leader once a second. The last confirmation separates two kinds of removal: a node that was confirmed a
- * moment ago was removed on purpose, and stops; any other was removed because it was away, and joins again. Only a round trip
- * shows that: a paused process reads the leader's old messages when it resumes, and a leader may not hear a node that hears it.
+ * A member asks its leader once a second, and a leader its quorum. The last confirmation separates two kinds of removal: a node
+ * that was confirmed a moment ago was removed on purpose, and stops; any other was removed because it was away, and joins again.
+ * Only a round trip shows that: a paused process reads old messages when it resumes, and a leader may not hear a node that hears it.
  *
  * A node without a confirmation also asks the addresses of its discovery. All members that it knew may have been replaced, and
  * its tombstone dropped, so that no member would tell it.
@@ -25,7 +25,6 @@ export interface WatchedNode {
   readonly consensus: Pick<ConsensusView, 'membership' | 'isSettled'>
   readPoint: ReplicatedLog['readPoint']
   status(): { readonly leader: NodeId | null }
-  contactMs(): number
   nowMs(): number
   wasRemoved(): void
 }
@@ -79,12 +78,24 @@ export class RemovalWatch {
 
   /** Also called when the leadership changes, so that a node which has just started counts as present. */
   askLeader(): void {
-    const { clock, identity } = this.#parts
+    const { identity } = this.#parts
     const node = this.#node
     if (node === undefined) return
     const { leader } = node.status()
-    if (node.leads) this.#confirm(clock.monotonicMs() - node.contactMs())
+    if (node.leads) void this.#askQuorum(node)
     else if (leader !== null && leader !== idOf(identity)) void this.#ask(leader, true)
+  }
+
+  /** Never rejects. A lease counts from the sending of a heartbeat, so old acknowledgements give none. */
+  async #askQuorum(node: WatchedNode): Promise<void> {
+    const askedAtMs = this.#parts.clock.monotonicMs()
+    try {
+      await node.readPoint('leader', 0, { deadlineMs: askedAtMs + ASK_MS })
+      // Otherwise its successor may have confirmed the read.
+      if (node.leads) this.#confirm(askedAtMs)
+    } catch {
+      // The next round asks again.
+    }
   }
 
   /** One address at a time: all members of a cluster without a leader search. */

@@ -122,3 +122,28 @@ test('a node that was paused together with its leader rejoins, although that lea
   await cluster.until(() => onRestart.mock.callCount() > 0)
   assert.equal(await follower!.db.get('kept', PATIENT), 1)
 })
+
+test('a leader that was paused and cut off rejoins, although it has read old acknowledgements since', async (t) => {
+  const config = { raft: { electionTimeoutMs: 2000 }, plugins: { autopilot: { removeAfterMs: 5000 } } }
+  const cluster = await clusterFor(t, { nodes: 4, config })
+  const { db, name } = await cluster.leader()
+  const other = cluster.nodes.find((node) => node.name !== name)!.db
+  await db.put('kept', 1)
+  // A strong read sends heartbeats, whose acknowledgements arrive during the pause.
+  db.get('kept', { consistency: 'strong' }).catch(() => undefined)
+  await cluster.advance(0.1)
+  cluster.pause(name)
+  await cluster.advance(20)
+  cluster.partition([name])
+  await other.get('kept', PATIENT)
+  await cluster.advance(4000)
+  cluster.resume(name)
+  await cluster.advance(1050)
+  const roles = [(await db.status()).role, (await other.status()).members.length]
+  assert.deepEqual(roles, ['leader', 3], 'it has been removed, and does not know')
+
+  const restart = new Promise((resolve) => db.on('restart', ({ reason }) => resolve(reason)))
+  cluster.heal()
+  assert.equal(await cluster.settle(Promise.race([restart, db.closed])), 'removed')
+  assert.equal(await db.get('kept', PATIENT), 1)
+})
