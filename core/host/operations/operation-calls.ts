@@ -7,7 +7,7 @@ import { describe } from '../../base/arguments.ts'
 import { AbortError, ConcordError, messageOf } from '../../errors.ts'
 import { AdmittedCall, type CheckedCall, newPause } from './admitted-call.ts'
 import type { Access } from '../../api/hook-events.ts'
-import { authorizedStream, type Opened, OperationStream } from './operation-stream.ts'
+import { authorizedStream, type Opened, OperationStream, type StreamEnd } from './operation-stream.ts'
 import type { CalledStore, PluginCalls } from '../../store/plugin-calls.ts'
 import { type Fields, type Operation, targetIn } from './operation.ts'
 import { checkDefined, checkInput, refuseLocalFields, toleratedFields } from './operation-input.ts'
@@ -236,12 +236,13 @@ export class OperationCalls implements PluginCalls {
         toCallerError: (error) => toCallerError(one, error, admitted.hasChanged(error)),
       }
     }
-    const stream = new OperationStream(open, ({ error, records }) => {
+    const ended = ({ error, records }: StreamEnd): void => {
       this.#streams.delete(record)
       monitoring?.stop()
       // A signal is a normal way for a caller to end its stream, like `return`.
       begun?.ended({ error: error instanceof AbortError ? undefined : error, records })
-    })
+    }
+    const stream = new OperationStream(open, ended, this.#clock)
     return stream
   }
 

@@ -7,6 +7,7 @@ import { AbortError, ConcordError } from '../../errors.ts'
 import type { Revision } from '../../api/types.ts'
 import type { BufferedIterator } from '../../base/buffered-iterator.ts'
 import { toArray } from '../../base/to-array.ts'
+import type { Clock } from '../../ports.ts'
 import type { AccessMonitor } from '../../store/access-monitor.ts'
 import type { Admission, Admitted } from '../../store/admission.ts'
 
@@ -44,10 +45,16 @@ export interface Recipient {
 }
 
 /**
- * Streams that wait for their next record. Nothing else may reference them, but they must not be collected: `end` has
- * to reach them.
+ * Streams that wait for their next record, by the clock of their process. Nothing else may reference them, but they must not be
+ * collected: `end` has to reach them. A simulated process is killed without ending its streams, which are collected with its clock.
  */
-const waiting = new Set<OperationStream>()
+const waiting = new WeakMap<object, Set<OperationStream>>()
+
+function waitingIn(process: object): Set<OperationStream> {
+  const streams = waiting.get(process) ?? new Set()
+  waiting.set(process, streams)
+  return streams
+}
 
 /** The signals of the streams on which `unref` was called. */
 const unreferenced = new WeakSet<AbortSignal>()
@@ -75,6 +82,7 @@ function endBy(signal: AbortSignal, stream: WeakRef<OperationStream>): () => voi
 export class OperationStream implements AsyncIterableIterator<unknown, undefined, undefined> {
   readonly #open: (signal: AbortSignal) => Promise<Opened>
   readonly #ended: (end: StreamEnd) => void
+  readonly #waiting: Set<OperationStream>
   readonly #abort = new AbortController()
   /** What the last call of `next` returned. */
   #previous: Promise<unknown> = Promise.resolve()
@@ -82,7 +90,7 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
   #queued = 0
   /** The reader that waits for a record. */
   #recipient: Recipient | undefined
-  /** Whether this stream is in `waiting`. */
+  /** Whether this stream is in `#waiting`. */
   #isListed = false
   #opening: Promise<void> | undefined
   /** Set if the source is called only after the opening. */
@@ -109,13 +117,16 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
   /**
    * @param open admits the call and starts it; called once, by the first `next` or by `opened`.
    * @param ended called once, however the stream ends.
+   * @param clock that of the stream's process, which is needed if the process may be simulated.
    */
   constructor(
     open: (signal: AbortSignal) => Promise<Opened>,
     ended: (end: StreamEnd) => void = () => undefined,
+    clock?: Clock,
   ) {
     this.#open = open
     this.#ended = ended
+    this.#waiting = waitingIn(clock ?? globalThis)
   }
 
   /** Resolves when the call is admitted, before the first record: HTTP has to send its status by then. */
@@ -249,7 +260,7 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
   request(recipient: Recipient): void {
     this.#recipient = recipient
     if (this.#isOver) return this.#reportEnd()
-    if (!this.#isListed) waiting.add(this)
+    if (!this.#isListed) this.#waiting.add(this)
     this.#isListed = true
     this.#wait()
   }
@@ -290,7 +301,7 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
     // A recipient that pushes records has asked again by now.
     if (this.#recipient !== undefined) return
     this.#isListed = false
-    waiting.delete(this)
+    this.#waiting.delete(this)
   }
 
   async #take(): Promise<Result> {
@@ -349,7 +360,7 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
     this.#isOver = true
     if (ConcordError.is(error) && (error.code === 'UNAUTHORIZED' || error.code === 'FORBIDDEN'))
       this.refusal = error
-    waiting.delete(this)
+    this.#waiting.delete(this)
     this.#forgetSignal?.()
     this.#abort.abort(error ?? new Error('the stream has ended'))
     this.#unheard = error

@@ -3,9 +3,11 @@ import type { Revision } from '../../../core/api/types.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import { OperationStream } from '../../../core/host/operations/operation-stream.ts'
 import { isRejoining } from '../../../core/node/state-errors.ts'
+import type { Clock } from '../../../core/ports.ts'
 import { type ResumableRecord, type StreamInput, StreamPosition } from '../../protocol/stream-position.ts'
 
 export interface ContinuedParts {
+  readonly clock: Clock
   /** The stream at the current node, and the input that opened it. */
   readonly first: OperationStream
   readonly input: StreamInput
@@ -15,7 +17,7 @@ export interface ContinuedParts {
   readonly open: (input: StreamInput) => OperationStream
 }
 
-export function continuedStream({ first, input, calledAt, open }: ContinuedParts): OperationStream {
+export function continuedStream({ clock, first, input, calledAt, open }: ContinuedParts): OperationStream {
   const position = new StreamPosition(input)
   let current = first
   let isOver = false
@@ -49,5 +51,6 @@ export function continuedStream({ first, input, calledAt, open }: ContinuedParts
       isOver = true
       void current.return()
     },
+    clock,
   )
 }

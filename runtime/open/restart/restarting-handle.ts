@@ -240,6 +240,7 @@ class RestartingStore extends StoreMethods {
     const control = this.#restarter.node[CONTROL]
     if (!control.isResumable(name)) return result
     return continuedStream({
+      clock: this.#restarter.system.clock,
       first: result as OperationStream,
       input: Object(copyOptions(given)) as StreamInput,
       calledAt: this.#mustWait ? undefined : control.appliedRevision,
@@ -282,6 +283,7 @@ class RestartingStore extends StoreMethods {
         return { source: async () => sourceOf(records) }
       },
       () => ended.abort(),
+      this.#restarter.system.clock,
     )
     const open = async (): Promise<OperationStream> => {
       const { deadlineMs, signal } = this.#callOf(input)

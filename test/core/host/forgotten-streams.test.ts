@@ -1,5 +1,5 @@
 // Streams to which the application has no reference any more: one that was dropped between two records is
-// collected with its data, and one with a pending read stays.
+// collected with its data, and one with a pending read stays for as long as its process.
 
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
@@ -7,6 +7,7 @@ import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { definePlugin, operation } from '../../../core/plugin.ts'
 import type { Concord } from '../../../runtime/index.ts'
+import { testCluster } from '../../../runtime/testing/index.ts'
 import { memoryNode } from '../../support/node.ts'
 
 setFlagsFromString('--expose-gc')
@@ -79,3 +80,21 @@ test('a pending read ends with the signal, or with the node', async (t) => {
   await db.close()
   await stopped
 })
+
+for (const autopilot of [false, true]) {
+  test(`a mirror does not retain a closed test cluster, ${autopilot ? 'with' : 'without'} autopilot`, async () => {
+    const listenerOfNode = async (): Promise<WeakRef<object>> => {
+      const config = { plugins: { 'event-stream': true, autopilot } }
+      const cluster = await testCluster({ nodes: 1, discovery: true, config })
+      const { db } = await cluster.leader()
+      await db.mirror({ prefix: 'flags/' })
+      const listener = (): void => undefined
+      db.on('leader', listener)
+      await cluster.close()
+      return new WeakRef(listener)
+    }
+    const listener = await listenerOfNode()
+    await collect()
+    assert.equal(listener.deref(), undefined)
+  })
+}
