@@ -19,7 +19,6 @@ const calm: Partial<Profile> = {
 export const simulator: Simulator<Plan, Counters> = {
   command: 'npm run sim:node',
   module: import.meta.url,
-  seedsPerThread: 50,
   directions: [...DIRECTIONS, OLDER_COPY],
   calm,
   expected: { perEvents: 1_000_000, counts: expected },

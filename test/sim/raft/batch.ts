@@ -1,6 +1,4 @@
 /** Runs many seeds, one after another, runs one in a hundred twice, and adds up the counts. */
-import { once } from 'node:events'
-import { Worker } from 'node:worker_threads'
 import { mix } from './hash.ts'
 import {
   addCounts,
@@ -65,27 +63,6 @@ export async function runBatch<P extends AnyPlan, N extends Counts>(
   }
   const { user, system } = cpuUsage(cpuBegan)
   tally.cpuMs = (user + system) / 1000
-  return tally
-}
-
-/** Like `runBatch`, in another thread, and in a new one after every `seedsPerThread` seeds. */
-export async function runInThreads<P extends AnyPlan, N extends Counts>(
-  { module, createCounters, seedsPerThread = Infinity }: Simulator<P, N>,
-  whole: Batch,
-): Promise<Tally<N>> {
-  const tally = createTally(createCounters())
-  const endMs = performance.now() + whole.seconds * 1000
-  while (tally.seeds < whole.seeds && tally.failed === undefined && performance.now() < endMs) {
-    const batch = {
-      ...whole,
-      seed: whole.seed + tally.seeds * whole.stride,
-      seeds: Math.min(seedsPerThread, whole.seeds - tally.seeds),
-      seconds: (endMs - performance.now()) / 1000,
-    }
-    const worker = new Worker(new URL('worker.ts', import.meta.url), { workerData: { module, batch } })
-    const [part] = (await once(worker, 'message')) as [Tally<N>]
-    addTally(tally, part)
-  }
   return tally
 }
 

@@ -3,8 +3,10 @@
  * with 1 when an invariant is violated: then with the seed, the last events, and the smallest plan that still
  * fails, as a command.
  */
+import { once } from 'node:events'
 import { parseArgs } from 'node:util'
-import { addTally, type Batch, createTally, runBatch, runInThreads, type Tally } from './batch.ts'
+import { Worker } from 'node:worker_threads'
+import { addTally, type Batch, createTally, runBatch, type Tally } from './batch.ts'
 import { narrow, type Narrowing, narrowingWords, parseIndexes } from './narrow.ts'
 import { shrink } from './shrink.ts'
 import {
@@ -109,7 +111,7 @@ class CommandLine<P extends AnyPlan, N extends Counts> {
   }
 
   async #runMany(): Promise<void> {
-    const { createCounters, expected, seedsPerThread = Infinity } = this.#simulator
+    const { createCounters, expected } = this.#simulator
     const { directed } = this.#values
     const jobs = this.#jobs
     const seeds = this.#seeds ?? (this.#seconds === undefined ? 100 : Infinity)
@@ -124,9 +126,7 @@ class CommandLine<P extends AnyPlan, N extends Counts> {
     }))
     const tally = createTally(createCounters())
     const tallies = batches.map((batch) =>
-      jobs === 1 && seeds <= seedsPerThread
-        ? runBatch(this.#simulator, batch)
-        : runInThreads(this.#simulator, batch),
+      jobs === 1 ? runBatch(this.#simulator, batch) : this.#inThread(batch),
     )
     for (const one of await Promise.all(tallies)) addTally(tally, one)
     report(tally)
@@ -136,6 +136,13 @@ class CommandLine<P extends AnyPlan, N extends Counts> {
       console.log(`too seldom: ${line}`)
       process.exitCode = 1
     }
+  }
+
+  async #inThread(batch: Batch): Promise<Tally<N>> {
+    const { module } = this.#simulator
+    const worker = new Worker(new URL('worker.ts', import.meta.url), { workerData: { module, batch } })
+    const [tally] = (await once(worker, 'message')) as [Tally<N>]
+    return tally
   }
 
   // ------------------------------------------------------------------------------------------------ reports

@@ -4,7 +4,6 @@ import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
 import { EventQueue } from '../../../runtime/testing/event-queue.ts'
-import { runBatch, runInThreads } from './batch.ts'
 import { simulator } from './core.ts'
 import { formatIndexes, narrow, parseIndexes } from './narrow.ts'
 import { changeMutants } from './mutants/changes.ts'
@@ -25,13 +24,6 @@ test('a seed determines the trace', () => {
   assert.equal(first.failure, undefined)
   assert.deepEqual(second, first)
   assert.notEqual(run(drawPlan({ ...options, seed: options.seed + 1 })).traceHash, first.traceHash)
-})
-
-test('a batch that changes threads runs the same seeds', async () => {
-  const batch = { seed: 11, stride: 2, seeds: 3, seconds: Infinity, nodes: 3, events: 500 }
-  const inThreads = await runInThreads({ ...simulator, seedsPerThread: 2 }, batch)
-  assert.equal(inThreads.seeds, 3)
-  assert.deepEqual({ ...inThreads, cpuMs: 0 }, { ...(await runBatch(simulator, batch)), cpuMs: 0 })
 })
 
 test('tracing a run does not change it', () => {

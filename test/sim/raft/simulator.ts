@@ -46,11 +46,6 @@ export interface Simulator<P extends AnyPlan, N extends Counts = Counts> {
   readonly command: string
   /** The module that exports it as `simulator`, for other threads. */
   readonly module: string
-  /**
-   * After this many seeds a run continues in a new thread; default: never. A killed node does not end its streams, and
-   * they keep its whole simulation in memory.
-   */
-  readonly seedsPerThread?: number
   readonly directions: readonly string[]
   /** The value of each rate without faults. */
   readonly calm: Partial<P['profile']>

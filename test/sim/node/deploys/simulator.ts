@@ -7,7 +7,6 @@ import { run } from './run.ts'
 export const simulator: Simulator<Plan, Counters> = {
   command: 'npm run sim:node',
   module: import.meta.url,
-  seedsPerThread: 50,
   directions: DEPLOY_DIRECTIONS,
   calm: {
     startSpreadMs: 0,
