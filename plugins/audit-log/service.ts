@@ -27,8 +27,6 @@ import { Losses } from './writer/losses.ts'
 const CLEANUP_MS = 3_600_000
 /** With `sync: 'interval'`, maximum time until an entry is synced to disk, in milliseconds. */
 const SYNC_MS = 1000
-/** Maximum delay of a timer, in milliseconds. */
-const NEVER_MS = 2 ** 31 - 1
 
 export class AuditLog {
   readonly #ctx: Context
@@ -66,9 +64,7 @@ export class AuditLog {
     this.dir = dir
     this.#guard = guard
     const sync = ({ answers: 'always', interval: SYNC_MS, never: 0 } as const)[config.sync]
-    const { rotateBytes, retentionDays, plainKeys, key, queueBytes: limitBytes } = config
-    // Minutes of simulated time may pass while the thread that writes the log starts.
-    const deadlineMs = node.isSimulated === true ? NEVER_MS : config.deadlineMs
+    const { rotateBytes, retentionDays, plainKeys, key, deadlineMs, queueBytes: limitBytes } = config
     // A node in memory is a new incarnation at each start, which must not excuse the loss of a log in a directory of its own.
     const hasOwnLog = node.storage === 'file' || (node.storage === 'memory' && config.dir === undefined)
     const incarnation = hasOwnLog ? node.incarnation : undefined
@@ -86,6 +82,7 @@ export class AuditLog {
     }
     this.#queue = new LogQueue({
       start,
+      isSimulated: node.isSimulated,
       guard,
       limitBytes,
       deadlineMs,

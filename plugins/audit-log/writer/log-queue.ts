@@ -7,6 +7,7 @@ import type { Batch } from './batch.ts'
 import { START } from '../chain/chain.ts'
 import type { DirectoryGuard } from './directory-guard.ts'
 import { RestartingWriter } from './restarting-writer.ts'
+import { openSimulatedWriter, openWriter } from './writer-port.ts'
 import type { FromWriter, LogEnd, ToWriter, WriterStart } from './writer-messages.ts'
 
 /** Interval between checks of the deadline, and between attempts to write after an error, in milliseconds. */
@@ -16,6 +17,7 @@ const BEHIND = 0.25
 
 export interface QueueOptions {
   readonly start: WriterStart
+  readonly isSimulated?: boolean | undefined
   /** Undefined on a simulated node. */
   readonly guard?: Pick<DirectoryGuard, 'renew' | 'state'> | undefined
   /** Maximum size of all unwritten entries. */
@@ -69,7 +71,13 @@ export class LogQueue {
     this.#options = options
     this.#throttle = new LogThrottle(options.clock)
     const onAnswer = (answer: FromWriter): void => this.#onAnswer(answer)
-    this.#writer = new RestartingWriter(options.start, options.clock, { onAnswer, onLost: options.onLost })
+    const open = options.isSimulated === true ? openSimulatedWriter : openWriter
+    this.#writer = new RestartingWriter(
+      options.start,
+      options.clock,
+      { onAnswer, onLost: options.onLost },
+      open,
+    )
     const { whyNoThread } = this.#writer
     if (whyNoThread !== undefined)
       options.log.warn(`the audit log is written on the thread of the node, because ${whyNoThread}`)

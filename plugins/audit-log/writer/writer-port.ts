@@ -10,7 +10,7 @@ import type { FromWriter, ToWriter, WriterStart } from './writer-messages.ts'
 
 /** Connection to the log writer. */
 export interface WriterPort {
-  /** Why the writer has no thread of its own; undefined if it has one. */
+  /** Why the writer could not get a thread of its own; undefined if it has one, or needs none. */
   readonly whyNoThread: string | undefined
   post(message: ToWriter): void
   /** Sets whether a caller waits for an answer. If not, the process may exit before pending entries are written. */
@@ -30,6 +30,9 @@ export function openWriter(start: WriterStart, callbacks: WriterCallbacks): Writ
   const why = file === undefined ? 'the file of the writer thread is missing' : obstacleToThread()
   return why === undefined ? inThread(file!, start, callbacks) : onThisThread(start, callbacks, why)
 }
+
+/** For a simulated node, which may be killed without a `close` that would end a thread. */
+export const openSimulatedWriter: typeof openWriter = (start, callbacks) => onThisThread(start, callbacks)
 
 function obstacleToThread(): string | undefined {
   // The thread starts without the preloaded modules of the application, and so without Yarn's loader.
@@ -73,7 +76,7 @@ function inThread(file: string, workerData: WriterStart, callbacks: WriterCallba
   }
 }
 
-function onThisThread(start: WriterStart, callbacks: WriterCallbacks, whyNoThread: string): WriterPort {
+function onThisThread(start: WriterStart, callbacks: WriterCallbacks, whyNoThread?: string): WriterPort {
   const handler = new WriterHandler(start, callbacks.onAnswer)
   return {
     whyNoThread,

@@ -3,25 +3,13 @@
 
 import assert from 'node:assert/strict'
 import { existsSync } from 'node:fs'
-import { syncBuiltinESMExports } from 'node:module'
-import { before, test } from 'node:test'
-import workerThreads, { Worker } from 'node:worker_threads'
+import { test } from 'node:test'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { until } from '../../support/until.ts'
 import { all, entriesOf, inWords } from './log.ts'
 
-// Simulated time passes much faster than a thread works, so the deadline of the disk must not apply.
-before(() => {
-  workerThreads.Worker = class extends Worker {
-    override postMessage(message: unknown): void {
-      setTimeout(() => super.postMessage(message), 200)
-    }
-  }
-  syncBuiltinESMExports()
-})
-
 test('each node logs its own calls, and all nodes log the members of the cluster', async () => {
-  const options = { plainKeys: true, deadlineMs: 100 }
+  const options = { plainKeys: true }
   const t = await testCluster({ seed: 7, config: { plugins: { 'audit-log': options } } })
   const dirs: string[] = []
   try {
@@ -43,4 +31,16 @@ test('each node logs its own calls, and all nodes log the members of the cluster
   } finally {
     await t.close()
   }
+})
+
+test('a simulated node starts no thread, which would outlive it', async (t) => {
+  const onWorker = t.mock.fn()
+  process.on('worker', onWorker)
+  t.after(() => process.off('worker', onWorker))
+  const cluster = await testCluster({ nodes: 1, config: { plugins: { 'audit-log': true } } })
+  t.after(() => cluster.close())
+  const { db } = await cluster.leader()
+  await db.put('key', 1)
+  assert.deepEqual(inWords(await entriesOf(db), 'operation'), ['put'])
+  assert.equal(onWorker.mock.callCount(), 0)
 })
