@@ -5,7 +5,7 @@ import type { Timing } from './policy.ts'
 export interface AutopilotOptions {
   /** A voter that is silent for this long loses its vote to a learner, in ms: 100 to 3,600,000. Default 3000. */
   readonly failoverMs?: number | undefined
-  /** A learner that is silent for this long, and for `failoverMs`, is removed, in ms: 1000 to 30 days. Default 60,000. */
+  /** A learner that is silent for this long, for `failoverMs` and for 3 s is removed, in ms: 1000 to 30 days. Default 60,000. */
   readonly removeAfterMs?: number | undefined
   /** How long `close()` waits for the vote and the leadership to move, in ms: 100 to 600,000. Default 20,000. */
   readonly leaveMs?: number | undefined
@@ -29,7 +29,7 @@ export const options = optionsSchema<AutopilotOptions, Timing>({
     removeAfterMs: {
       type: 'integer',
       description:
-        'A learner that is silent for this long is removed. After `failoverMs` already if it has left in order, or the cluster has more than 32 members.',
+        'A learner that is silent for this long, and at least 3 s, is removed. After `failoverMs` already if it has left in order, or the cluster has more than 32 members.',
       minimum: 1000,
       maximum: 2_592_000_000,
       default: 60_000,

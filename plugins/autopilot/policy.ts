@@ -56,6 +56,8 @@ const LEARNING_MS = 1000
 const SUCCESSOR_WAIT_MS = 2000
 /** Above this number of members, lost learners are removed at once: a cluster admits at most 64. */
 const CROWDED_MEMBERS = 32
+/** A member that is removed after a shorter silence takes that for an operator's act, and stops instead of joining again. */
+const MIN_REMOVAL_MS = 3000
 /** A reason names at most this many members. */
 const NAMED_MEMBERS = 5
 
@@ -241,11 +243,12 @@ const isDispensable = (learner: ManagedMember): boolean =>
 /** A removed node has to fetch all data again, so a learner that may return is removed late. */
 function removalStep(members: Members, timing: Timing): Step | undefined {
   const isCrowded = members.length > CROWDED_MEMBERS
+  const removeAfterMs = Math.max(MIN_REMOVAL_MS, isCrowded ? 0 : timing.removeAfterMs)
   const remove = members.filter(
     (member) =>
       !isVoter(member) &&
       isLost(member, timing) &&
-      (isCrowded || isDispensable(member) || member.missedMs >= timing.removeAfterMs),
+      (isDispensable(member) || member.missedMs >= removeAfterMs),
   )
   if (remove.length === 0) return undefined
   const reason = isCrowded

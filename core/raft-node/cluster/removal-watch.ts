@@ -13,6 +13,7 @@ import type { CallDeadline, ReplicatedLog } from '../../node/replicated-log.ts'
 import type { Clock, IdentityStore, Timer } from '../../ports.ts'
 import type { NodeId } from '../../raft/index.ts'
 import type { ConsensusView } from '../log-status.ts'
+import type { Reader } from '../read.ts'
 import { decodeMessage, encodeMessage, isOfKind } from '../peers/value-message.ts'
 
 /** Between two questions, and the time for an answer. */
@@ -20,9 +21,13 @@ const ASK_MS = 1000
 /** A confirmation counts for this long, so one question may be lost. */
 const CONFIRMED_MS = 2500
 
+/** Whether the asking node is a member. `removing`: its removal is in the log, but not complete. Null: unknown. */
+type Standing = boolean | 'removing' | null
+
 export interface WatchedNode {
   readonly leads: boolean
   readonly consensus: Pick<ConsensusView, 'membership' | 'isSettled'>
+  readonly reader: Pick<Reader, 'pointForPeer'>
   readPoint: ReplicatedLog['readPoint']
   status(): { readonly leader: NodeId | null }
   nowMs(): number
@@ -90,9 +95,8 @@ export class RemovalWatch {
   async #askQuorum(node: WatchedNode): Promise<void> {
     const askedAtMs = this.#parts.clock.monotonicMs()
     try {
-      await node.readPoint('leader', 0, { deadlineMs: askedAtMs + ASK_MS })
-      // Otherwise its successor may have confirmed the read.
-      if (node.leads) this.#confirm(askedAtMs)
+      await node.reader.pointForPeer('leader', { deadlineMs: askedAtMs + ASK_MS })
+      this.#confirm(askedAtMs)
     } catch {
       // The next round asks again.
     }
@@ -110,13 +114,16 @@ export class RemovalWatch {
   async #ask(to: Target, isLeader: boolean): Promise<void> {
     const { clock, identity, call } = this.#parts
     const askedAtMs = clock.monotonicMs()
+    const wasConfirmed = this.#isConfirmed
     const question = encodeMessage('standing', identity.clusterId)
     try {
       const answer = await call(to, question, { deadlineMs: askedAtMs + ASK_MS })
       // A leader of an earlier version refuses the question. It removes members only for an operator.
-      const isMember = !isOfKind('standing', answer) || decodeMessage('standing', answer)
-      if (isMember === false) this.#node?.wasRemoved()
-      else if (isMember === true && isLeader) this.#confirm(askedAtMs)
+      const standing = !isOfKind('standing', answer) || decodeMessage('standing', answer)
+      // A node that returns during its removal has been away, and must stay unconfirmed.
+      const isPresent = standing === true || (standing === 'removing' && wasConfirmed)
+      if (standing === false) this.#node?.wasRemoved()
+      else if (isPresent && isLeader) this.#confirm(askedAtMs)
     } catch {
       // The next round asks again.
     }
@@ -128,7 +135,7 @@ export class RemovalWatch {
 }
 
 /**
- * Answers whether the asking node is a member: true, false, or null if that is unknown here. Never rejects.
+ * Answers with the `Standing` of the asking node. Never rejects.
  *
  * A node has the cluster's id only after its admission was committed. If a linearizable read then finds it absent, it has been
  * removed, whether or not its tombstone is left.
@@ -140,11 +147,17 @@ export async function answerStanding(
   question: Uint8Array,
 ): Promise<Uint8Array> {
   const isListed = (): boolean => Object.hasOwn(node.consensus.membership.members, from)
-  const isMember = async (): Promise<boolean | null> => {
+  const standing = async (): Promise<Standing> => {
     if (clusterId === '' || decodeMessage('standing', question) !== clusterId) return null
-    // Also for a member that is listed: this node may be a former leader that was paused together with it.
-    await node.readPoint(isListed() ? 'leader' : 'strong', 0, { deadlineMs: node.nowMs() + ASK_MS })
+    const deadline = { deadlineMs: node.nowMs() + ASK_MS }
+    if (node.leads) {
+      // This node may be a former leader that was paused together with the other. Unlike a read, this does not wait for its disk.
+      await node.reader.pointForPeer('leader', deadline)
+      if (isListed()) return true
+      if (!node.consensus.isSettled) return 'removing'
+    }
+    await node.readPoint(isListed() ? 'leader' : 'strong', 0, deadline)
     return isListed() || (node.consensus.isSettled ? false : null)
   }
-  return encodeMessage('standing', await isMember().catch(() => null))
+  return encodeMessage('standing', await standing().catch(() => null))
 }

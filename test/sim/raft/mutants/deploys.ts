@@ -33,7 +33,7 @@ export const deployMutants: readonly Mutant[] = [
   ]),
   mutant('A08', 'removes only members that have announced it', [
     POLICY,
-    'member.missedMs >= timing.removeAfterMs',
+    'member.missedMs >= removeAfterMs',
     'false',
   ]),
   mutant('A09', 'lets a leaving leader go on leading', [POLICY, 'leavingLeader.length > 0 ?', 'false ?']),
