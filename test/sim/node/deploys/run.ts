@@ -31,6 +31,9 @@ export async function run(plan: Plan, trace?: (line: string) => void): Promise<O
       await found(parties)
       for (const step of plan.faults) await take(parties, step)
       await settle(parties)
+      // Beside an operator's voter, `settle` does not wait for the spread over zones, which a new leader begins after a second.
+      if ([...parties.platform.choices.values()].some((choice) => choice !== 'learner'))
+        await world.sleep(STEADY_MS)
       await requireSteady(world)
       await traffic.checkData(world.instances.at(-1)!.db!)
     })
