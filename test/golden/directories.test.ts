@@ -3,18 +3,16 @@
  * TTL, tokens, the state of a plugin, request ids. README.md describes how they were made.
  */
 import assert from 'node:assert/strict'
-import { globSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
-import { fileURLToPath } from 'node:url'
-import { gunzipSync } from 'node:zlib'
 import { Writer } from '../../core/codec/bytes.ts'
 import { writeEntry } from '../../core/codec/entry.ts'
 import { slicesOf } from '../../core/host/host.ts'
 import { snapshotLoader, snapshotSource } from '../../core/machine/index.ts'
 import { definePlugin, fromJson, readJson } from '../../core/plugin.ts'
 import { builtins } from '../../plugins/index.ts'
-import { type Examined, examine } from '../../runtime/cli/offline/examine.ts'
+import { examine } from '../../runtime/cli/offline/examine.ts'
 import { resolveConfig } from '../../runtime/config/index.ts'
 import {
   type Concord,
@@ -32,15 +30,14 @@ import { atEnd, fileNode, temporary } from '../support/node.ts'
 import { until } from '../support/until.ts'
 import { rejection } from '../support/outcome.ts'
 import { ALGORITHMS, COORDINATION, LIMIT } from './coordination-workload.ts'
+import { assertSame, textOf, unpack } from './files.ts'
 import { LONG_TEXT, PLUGINS } from './plugins-workload.ts'
 import { tickets } from './tickets.ts'
 
-const here = dirname(fileURLToPath(import.meta.url))
 const MINUTE_MS = 60_000
 const plugin = definePlugin(tickets as never)
 const slices = slicesOf([tickets as never])
 
-const textOf = (file: string): string => readFileSync(join(here, file), 'utf8')
 const linesOf = (file: string): string[] => textOf(file).trimEnd().split('\n')
 
 const entryIn = (line: string): Entry => {
@@ -50,32 +47,6 @@ const entryIn = (line: string): Entry => {
 
 /** What the earlier version listed, in its order. */
 const entriesIn = (directory: string): Entry[] => linesOf(`${directory}/entries.jsonl`).map(entryIn)
-
-/** Copies what was packed, with the permissions that a node gives its files. */
-function unpack(from: string, to: string): void {
-  const files = globSync('**/*.gz', { cwd: join(here, from) })
-  assert.ok(files.length >= 2, `${from} has an identity and a log`)
-  for (const file of files) {
-    const path = join(to, file.slice(0, -'.gz'.length))
-    mkdirSync(dirname(path), { recursive: true, mode: 0o700 })
-    writeFileSync(path, gunzipSync(readFileSync(join(here, from, file))), { mode: 0o600 })
-  }
-}
-
-/** As the earlier version said of the directory, by `concord fsck`. */
-function assertSame({ problems, log, loaded }: Examined, file: string): void {
-  const expected = JSON.parse(textOf(file)) as {
-    readonly state: object
-    readonly log: { readonly entries: number; readonly lastTerm: number; readonly cleanStop: boolean }
-  }
-  assert.deepEqual(problems, [])
-  assert.deepEqual(loaded?.state, expected.state, 'the same state, by its hash, too')
-  const { entries, lastTerm, cleanStop } = expected.log
-  assert.deepEqual(
-    [log?.image.entries.length, log?.image.entries.at(-1)?.term, log?.cleanStop],
-    [entries, lastTerm, cleanStop],
-  )
-}
 
 async function listOf<T>(items: AsyncIterable<T>): Promise<T[]> {
   const found: T[] = []

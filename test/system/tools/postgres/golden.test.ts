@@ -4,6 +4,8 @@ import { readFileSync } from 'node:fs'
 import { type TestContext, test } from 'node:test'
 import { gunzipSync } from 'node:zlib'
 import { open } from '../../../../runtime/index.ts'
+import { assertHistory, assertSchedulesGoOn, assertSeats } from '../../../golden/autopilot-checks.ts'
+import { configWith } from '../../../golden/autopilot-workload.ts'
 import { LONG_TEXT } from '../../../golden/plugins-workload.ts'
 import { atEnd } from '../../../support/node.ts'
 import { type PostgresServer, startPostgres } from '../../../support/postgres.ts'
@@ -90,5 +92,24 @@ test('a store of a02cb9ec has its locks, counters and history', async (t) => {
       [13, 'put', 'first in the snapshot'],
     ],
   )
+  await db.cluster.snapshot()
+})
+
+test('a store of e996b295 has its schedules, the settings of its slice and its compacted history', async (t) => {
+  const server = await serverWith(t, 'postgres-schedules.sql.gz')
+  // The row of the killed process would object to other settings until its notice has run out.
+  await server.query('delete from concord.processes')
+  const db = await open({
+    log: { level: 'silent' },
+    timeoutMs: 60_000,
+    storage: { postgres: { url: server.url } },
+    ...configWith(20),
+  })
+  atEnd(t, () => db.close())
+  await db.ready()
+
+  await assertSeats(db, 15)
+  await assertHistory(db, 9)
+  await assertSchedulesGoOn(db, 1_798_450_580_000)
   await db.cluster.snapshot()
 })
