@@ -161,6 +161,8 @@ export class TestCluster implements AsyncDisposable {
   /** The addresses of removed nodes, by their names. */
   readonly #removed = new Map<string, string>()
   readonly #computers = new Map<string, Computer>()
+  /** What each write and fsync takes in addition, by the name of the node. */
+  readonly #diskDelaysMs = new Map<string, number>()
   readonly #running = new Map<string, Running>()
   /** Ends the calls on a node, by its name. */
   readonly #killers = new Map<string, (reason: ConcordError) => void>()
@@ -337,7 +339,8 @@ export class TestCluster implements AsyncDisposable {
   remove(name: string): void {
     this.crash(name)
     this.#removed.set(name, this.#computer(name).address)
-    for (const byName of [this.#computers, this.#killers, this.#zones]) byName.delete(name)
+    for (const byName of [this.#computers, this.#killers, this.#zones, this.#diskDelaysMs])
+      byName.delete(name)
   }
 
   /**
@@ -346,6 +349,7 @@ export class TestCluster implements AsyncDisposable {
   replace(name: string): Promise<TestNode> {
     this.crash(name)
     this.#computer(name).replaceDisk()
+    this.#diskDelaysMs.delete(name)
     return this.start(name)
   }
 
@@ -362,6 +366,17 @@ export class TestCluster implements AsyncDisposable {
   /** Resumes a paused process, which then handles what has waited. Has no effect on one that is not paused. */
   resume(name: string): void {
     this.#computer(name).process?.resume()
+  }
+
+  /**
+   * Makes each later write and fsync on the node's disk take `delayMs` longer, also after a restart. 0 ends the delay.
+   *
+   * @throws `INVALID_ARGUMENT` - there is no node of that name, or `delayMs` is not a number of milliseconds from 0.
+   */
+  slowDisk(name: string, delayMs: number): void {
+    this.#computer(name)
+    checkMs('delayMs', delayMs)
+    this.#diskDelaysMs.set(name, delayMs)
   }
 
   // ------------------------------------------------------------------------------------ the network
@@ -424,7 +439,10 @@ export class TestCluster implements AsyncDisposable {
       dns: this.#dns,
       builtAtMs,
       segmentBytes: SEGMENT_BYTES,
-      diskMs: (work) => (work === 'sync' || work === 'write' ? 0.3 + chance.exponential(0.5) : 0.05),
+      diskMs: (work) =>
+        work === 'sync' || work === 'write'
+          ? 0.3 + chance.exponential(0.5) + (this.#diskDelaysMs.get(name) ?? 0)
+          : 0.05,
     })
     this.#computers.set(name, computer)
     return computer

@@ -4,8 +4,6 @@ import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import type { Concord } from '../../../runtime/index.ts'
 import { type TestCluster, type TestClusterOptions, testCluster } from '../../../runtime/testing/index.ts'
-import { Stream } from '../../../runtime/testing/prng.ts'
-import { Simulation } from '../../../runtime/testing/simulation.ts'
 
 const PLUGINS = { autopilot: { removeAfterMs: 5000 }, 'event-stream': true, coordination: true }
 const PATIENT = { timeoutMs: 60_000 }
@@ -130,23 +128,11 @@ test('a node rejoins after a short pause, also with the shortest `removeAfterMs`
   assert.equal(await cluster.settle(Promise.race([restart, db.closed])), 'removed')
 })
 
-/** The duration of each write and fsync on the disks of the next cluster, by the name of the node. */
-function diskDelays(t: TestContext): Map<string, number> {
-  const delays = new Map<string, number>()
-  t.mock.method(Simulation.prototype, 'stream', function (this: Simulation, purpose: string) {
-    const stream = new Stream(this.seed, purpose)
-    if (purpose.startsWith('disk:')) stream.exponential = () => delays.get(purpose.slice('disk:'.length)) ?? 0
-    return stream
-  })
-  return delays
-}
-
 for (const [what, role, leaderMs, followerMs, beforeMs] of [
   ['the leader applies entries late', 'learner', 1200, 0, 400],
   ['its removal takes seconds', 'voter', 1400, 1400, 4000],
 ] as const) {
   test(`a node that is removed in contact stops, although ${what}`, async (t) => {
-    const delays = diskDelays(t)
     const { cluster, stays } = await sceneOf(t, { plugins: { autopilot: true } })
     await cluster.advance(2000)
     const leader = (await stays.status()).node.name
@@ -163,7 +149,8 @@ for (const [what, role, leaderMs, followerMs, beforeMs] of [
       }
     }
 
-    for (const node of cluster.nodes) delays.set(node.name, node.name === leader ? leaderMs : followerMs)
+    for (const node of cluster.nodes)
+      cluster.slowDisk(node.name, node.name === leader ? leaderMs : followerMs)
     await write(beforeMs)
     await Promise.all([stays.cluster.removeMember(name, PATIENT), write(20_000)])
     assert.match(end!, /its data has no further use/)
@@ -171,14 +158,13 @@ for (const [what, role, leaderMs, followerMs, beforeMs] of [
 }
 
 test('a node that returns while its removal is being committed rejoins', async (t) => {
-  const delays = diskDelays(t)
   const { cluster, stays } = await sceneOf(t)
   await cluster.advance(2000)
   const { name } = (await stays.cluster.members()).find(({ role }) => role === 'learner')!
   const { db } = cluster.node(name)
   const restart = nextRestart(db)
   cluster.pause(name)
-  for (const node of cluster.nodes) delays.set(node.name, 1000)
+  for (const node of cluster.nodes) cluster.slowDisk(node.name, 1000)
   await cluster.until(async () => (await stays.status()).members.length === 3)
   cluster.resume(name)
   assert.equal(await cluster.settle(Promise.race([restart, db.closed])), 'removed')

@@ -100,6 +100,29 @@ describe('a test cluster', () => {
     await cluster.close()
   })
 
+  test('a slow disk delays the writes that need it, also after a restart', async (t) => {
+    const cluster = await testCluster({ nodes: 1 })
+    t.after(() => cluster.close())
+    const putMs = async (): Promise<number> => {
+      const before = cluster.now
+      await cluster.node('n1').db.put('key', 1)
+      return cluster.now - before
+    }
+    cluster.slowDisk('n1', 200)
+    assert.ok((await putMs()) >= 200)
+    cluster.crash('n1')
+    await (await cluster.start('n1')).db.ready({ timeoutMs: 60_000 })
+    assert.ok((await putMs()) >= 200)
+    cluster.slowDisk('n1', 0)
+    await cluster.advance(1000)
+    assert.ok((await putMs()) < 50)
+    assert.throws(() => cluster.slowDisk('n1', -1), {
+      code: 'INVALID_ARGUMENT',
+      message: /delayMs: found -1/,
+    })
+    assert.throws(() => cluster.slowDisk('n9', 1), { code: 'INVALID_ARGUMENT', message: /no node n9/ })
+  })
+
   test('advance() passes the exact time while a call waits', async () => {
     const cluster = await testCluster({ seed: 5 })
     const { db } = cluster.node('n2')
