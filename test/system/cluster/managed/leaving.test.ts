@@ -7,7 +7,7 @@ import { type TestCluster, testCluster } from '../../../../runtime/testing/index
 import { rolesOf } from '../../../support/local-cluster.ts'
 
 /** `errors` has the messages that the nodes log at the level `error`. */
-async function managed(t: TestContext, nodes: number, autopilot: true | { leaveMs: number } = true) {
+async function managed(t: TestContext, nodes: number, autopilot: true | object = true) {
   const errors: string[] = []
   const write = (line: string): void => void errors.push((JSON.parse(line) as { msg: string }).msg)
   const log = { logger: pino({ level: 'error' }, { write }) }
@@ -29,9 +29,30 @@ async function stop(cluster: TestCluster, ...names: string[]) {
   return { kept: (await closed).map(({ keptVote }) => keptVote), tookMs: cluster.now - startedMs }
 }
 
+const REMOVES_SOON = { failoverMs: 1000, removeAfterMs: 1000 }
+
+/** Takes the machines of the stopped nodes away. In the end the others are the only members, have the value, and accept a write. */
+async function assertSurvived(cluster: TestCluster, kept: number): Promise<void> {
+  for (const { name, isUp } of cluster.nodes) if (!isUp) cluster.remove(name)
+  const { db } = cluster.nodes[0]!
+  await cluster.leader()
+  assert.equal(await db.get('kept'), kept)
+  await db.put('kept', kept + 1)
+  const survivors = cluster.nodes.map(({ name }) => name).sort()
+  await cluster.until(async () => {
+    const { members } = await (await cluster.leader()).db.status()
+    return (
+      members
+        .map(({ name }) => name)
+        .sort()
+        .join() === survivors.join()
+    )
+  })
+}
+
 suite('close', () => {
   test('all old instances stop at once, and the new ones have the votes', async (t) => {
-    const { cluster, errors } = await managed(t, 3)
+    const { cluster, errors } = await managed(t, 3, REMOVES_SOON)
     for (const name of ['n4', 'n5', 'n6']) await cluster.start(name)
     await ready(cluster)
     const { db } = cluster.node('n4')
@@ -48,15 +69,18 @@ suite('close', () => {
     assert.deepEqual(kept, [undefined, undefined, undefined])
     assert.deepEqual((await rolesOf(db))['voters'], ['n4', 'n5', 'n6'])
     assert.deepEqual([await db.get('kept'), await db.get('count'), errors], [1, count, []])
+    await assertSurvived(cluster, 1)
+    const { reports } = await (await cluster.leader()).db.status()
+    assert.partialDeepStrictEqual(reports['autopilot'], { failuresTolerated: 1 })
   })
 
   test('six instances scale to one, which then says what is at stake', async (t) => {
-    const { cluster, errors } = await managed(t, 6)
+    const { cluster, errors } = await managed(t, 6, REMOVES_SOON)
     const { name: leader } = await cluster.leader()
     const last = cluster.nodes.findLast(({ name }) => name !== leader)!
     const others = cluster.nodes.map(({ name }) => name).filter((name) => name !== last.name)
     assert.deepEqual(new Set((await stop(cluster, ...others)).kept), new Set([undefined]))
-    await last.db.put('kept', 2)
+    await assertSurvived(cluster, 1)
     assert.equal(errors.length, 0)
     const { kept, tookMs } = await stop(cluster, last.name)
     assert.deepEqual(kept, ['noSuccessor'])
