@@ -1,6 +1,7 @@
 // Runs the tests for the files that differ from a commit, by default HEAD (test-selection.ts says which):
 //   npm run test:changed            npm run test:changed -- main
 //   npm run test:watch              then, the tests for each file that is saved
+// With `--slow` it runs the slow and tool tests for those files instead, as `.ci/run --changed` does.
 
 import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -10,7 +11,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
 import { processesFor } from './test-files.ts'
-import { reasonToBuild, testsFor } from './test-selection.ts'
+import { reasonToBuild, slowTestsFor, testsFor } from './test-selection.ts'
 
 const WATCHED = ['core', 'plugins', 'runtime', 'test', 'docs']
 /** An editor or a formatter writes several files, or one in several steps. */
@@ -19,7 +20,10 @@ const SETTLE_MS = 200
 const SAVED_FILE = /\/[^./][^/]*\.(?:[cm]?[jt]sx?|jsonl?|css|html|md|txt|ya?ml)$/
 
 const root = fileURLToPath(new URL('..', import.meta.url))
-const { values, positionals } = parseArgs({ options: { watch: { type: 'boolean' } }, allowPositionals: true })
+const { values, positionals } = parseArgs({
+  options: { watch: { type: 'boolean' }, slow: { type: 'boolean' } },
+  allowPositionals: true,
+})
 
 function git(...args: string[]): string[] {
   try {
@@ -46,10 +50,13 @@ async function runScript(script: string, args: readonly string[] = []): Promise<
 }
 
 async function runTestsFor(changed: readonly string[]): Promise<number> {
-  const names = testsFor(root, changed)
+  const isSlow = values.slow === true
+  const names = (isSlow ? slowTestsFor : testsFor)(root, changed)
   if (names.length === 0) {
     console.log(
-      changed.length === 0 ? 'No file has changed.' : 'No test of `npm test` covers the changed files.',
+      changed.length === 0
+        ? 'No file has changed.'
+        : `No ${isSlow ? 'slow or tool test' : 'test of `npm test`'} covers the changed files.`,
     )
     return 0
   }
@@ -61,7 +68,7 @@ async function runTestsFor(changed: readonly string[]): Promise<number> {
     if (code !== 0) return code
   }
   console.log(`Testing ${names.length > 8 ? `${files.length} files` : names.join(', ')}`)
-  return runScript('test.ts', ['--quiet', ...names])
+  return runScript('test.ts', ['--quiet', ...(isSlow ? ['--slow'] : []), ...names])
 }
 
 async function runOnEverySave(first: readonly string[]): Promise<never> {

@@ -1,7 +1,7 @@
 /**
- * Which test files run where. `npm run test:slow` runs the files named `*.slow.test.ts`, and `npm test` all others,
- * except those of `test/system/tools` and `test/system/packaging`, which need more than Node.js and npm, or a build of their own. A
- * test compares these lists with the existing files.
+ * Which test files run where. `npm run test:tools` runs those of `test/system/tools`, which need more than Node.js and npm,
+ * and `npm run test:packaging` those of `test/system/packaging`. Of the others, `npm run test:slow` runs the files named
+ * `*.slow.test.ts`, and `npm test` the rest. A test compares these lists with the existing files.
  */
 import { globSync } from 'node:fs'
 import { sep } from 'node:path'
@@ -108,58 +108,8 @@ const ON_PLATFORM: Readonly<Record<string, boolean>> = {
   'test/architecture.test.ts': false,
 }
 
-/** The gate runs these only with `--release`: they do not fit into its 20 minutes. */
-export const RELEASE_ONLY: readonly string[] = [
-  // They repeat what the gate runs, with further seeds, offsets or kinds of store.
-  'test/core/machine/snapshot.slow.test.ts',
-  'test/core/raft-node/bootstrap.slow.test.ts',
-  'test/plugins/auth/decisions.slow.test.ts',
-  'test/plugins/backup/history.slow.test.ts',
-  'test/plugins/query/differential.slow.test.ts',
-  'test/runtime/storage/crash.slow.test.ts',
-  'test/system/model/model.slow.test.ts',
-  // Bursts, large data, long idle times, and what stays in memory.
-  'test/core/node/pacing.slow.test.ts',
-  'test/plugins/backup/client-readers.slow.test.ts',
-  'test/plugins/backup/open-readers.slow.test.ts',
-  'test/plugins/event-stream/large-batches.slow.test.ts',
-  'test/plugins/http/large-answers.slow.test.ts',
-  'test/plugins/otel/background.slow.test.ts',
-  'test/plugins/otel/request-memory.slow.test.ts',
-  'test/plugins/query/forgotten.slow.test.ts',
-  'test/runtime/client/flow.slow.test.ts',
-  'test/runtime/server/reads.slow.test.ts',
-  'test/runtime/server/small-heap.slow.test.ts',
-  'test/system/contract/long-text.slow.test.ts',
-  // Other costly files.
-  'test/runtime/cli/watch.slow.test.ts',
-  'test/runtime/config/types.slow.test.ts',
-  'test/runtime/dev/dev.slow.test.ts',
-  'test/runtime/testing/conformance-beside.slow.test.ts',
-  'test/runtime/testing/rightly-behind.slow.test.ts',
-  'test/sim/node/seeds.slow.test.ts',
-  'test/system/cluster/identity.slow.test.ts',
-  'test/system/contract/encrypted.slow.test.ts',
-  'test/system/contract/limits.slow.test.ts',
-  'test/system/contract/retries.slow.test.ts',
-  'test/system/contract/waiting.slow.test.ts',
-  'test/system/deploy/nodes.slow.test.ts',
-  'test/system/packages.slow.test.ts',
-  'test/system/tools/console/cluster.test.ts',
-  'test/system/tools/console/panels.test.ts',
-  'test/system/tools/monitoring.test.ts',
-  'test/system/tools/postgres/failover.test.ts',
-  'test/system/tools/postgres/histories.test.ts',
-  'test/system/tools/postgres/processes.test.ts',
-  'test/system/tools/postgres/snapshots.test.ts',
-  'test/system/tools/prometheus-rules.test.ts',
-  'test/system/tools/swagger-ui.test.ts',
-]
-
 /** All files that are named above. */
-export const NAMED_FILES: readonly string[] = [...ALONE, ...Object.keys(ON_PLATFORM), ...RELEASE_ONLY]
-
-const OWN_SCRIPT: readonly string[] = ['system/tools', 'system/packaging']
+export const NAMED_FILES: readonly string[] = [...ALONE, ...Object.keys(ON_PLATFORM)]
 
 /** The test files that one process runs: a single file, or those of a folder of `TOGETHER`. */
 export interface TestProcess {
@@ -168,8 +118,8 @@ export interface TestProcess {
   readonly files: readonly string[]
 }
 
-/** `quick`: `npm test`. `slow`: the other files. `platform`: those of both that may differ on another Node.js. */
-export type Selection = 'quick' | 'slow' | 'platform'
+/** `quick` is `npm test`. `platform` has the quick and slow files that may differ on another Node.js. */
+export type Selection = 'quick' | 'slow' | 'tools' | 'platform'
 
 /** The processes of a run, for the project in `root`. */
 export function testProcesses(root: string, selection: Selection): TestProcess[] {
@@ -178,12 +128,10 @@ export function testProcesses(root: string, selection: Selection): TestProcess[]
     const file = found.replaceAll(sep, '/')
     const folder = file.split('/').slice(1, 3).join('/')
     const slow = file.endsWith('.slow.test.ts')
-    const runsIn = {
-      quick: !slow,
-      slow,
-      platform: ON_PLATFORM[file] ?? (!slow && !SAME_EVERYWHERE.includes(folder)),
-    }
-    if (OWN_SCRIPT.includes(folder) || !runsIn[selection]) continue
+    const kind = folder === 'system/tools' ? 'tools' : slow ? 'slow' : 'quick'
+    const isOnPlatform = ON_PLATFORM[file] ?? (kind === 'quick' && !SAME_EVERYWHERE.includes(folder))
+    const isSelected = selection === 'platform' ? isOnPlatform : selection === kind
+    if (folder === 'system/packaging' || !isSelected) continue
     const name = TOGETHER.includes(folder) && !slow && !ALONE.includes(file) ? `test/${folder}/` : file
     processes.set(name, [...(processes.get(name) ?? []), file])
   }

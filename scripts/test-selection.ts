@@ -1,7 +1,7 @@
 /** Which tests a change calls for, and whether they need a build. All paths are from the root, with `/`. */
 import { existsSync, globSync, readFileSync, statSync } from 'node:fs'
 import { join, posix, sep } from 'node:path'
-import { testProcesses } from './test-files.ts'
+import { type Selection, testProcesses } from './test-files.ts'
 
 const CONTRACT = 'test/system/contract/'
 const DOCS = 'test/system/docs/'
@@ -21,6 +21,35 @@ export const TESTED_ELSEWHERE: Readonly<Record<string, readonly string[]>> = {
   'docs/deploy/': ['test/system/deploy/'],
   'docs/': [DOCS],
   'scripts/': [DOCS],
+}
+
+const tools = (...names: string[]): string[] => names.map((name) => `test/system/tools/${name}.test.ts`)
+const CLUSTER = 'test/system/cluster/'
+
+/** The slow and tool tests of a source, besides the slow files in the folders of its quick tests. All prefixes that match apply. */
+export const TESTED_SLOWLY: Readonly<Record<string, readonly string[]>> = {
+  'core/raft/': ['test/sim/raft/'],
+  'core/raft-node/': [CLUSTER, 'test/sim/node/'],
+  'core/node/': [CONTRACT, 'test/sim/node/'],
+  'core/machine/': ['test/system/model/'],
+  'core/store/': [CONTRACT, 'test/system/model/'],
+  'plugins/auth/': ['test/system/rights/'],
+  'plugins/autopilot/': [`${CLUSTER}managed/`, 'test/runtime/rejoin/', 'test/sim/node/deploys/'],
+  'plugins/console/': ['test/system/tools/console/'],
+  'plugins/event-stream/': tools('event-source', 'nginx'),
+  'plugins/http/': [CONTRACT, ...tools('curl', 'many-connections', 'nginx', 'swagger-ui')],
+  'plugins/prometheus/': tools('dashboard-panels', 'metrics-page', 'monitoring'),
+  'runtime/adapters/': tools('better-auth'),
+  'runtime/cli/': tools('systemd'),
+  'runtime/client/': [CONTRACT],
+  'runtime/discovery/': tools('network'),
+  'runtime/open/': [CLUSTER, 'test/runtime/rejoin/'],
+  'runtime/postgres/': ['test/system/tools/postgres/'],
+  'runtime/server/': [CONTRACT],
+  'runtime/shared/': tools('pm2'),
+  'runtime/transport/': [CLUSTER],
+  'docs/deploy/': tools('dashboard-panels', 'monitoring', 'nginx', 'prometheus-rules', 'systemd'),
+  'docs/examples/nestjs/': tools('nestjs'),
 }
 
 const RELATIVE_PATH = /['"](\.{1,2}\/[^'"\n]*\.[cm]?[jt]s)['"]/g
@@ -51,18 +80,16 @@ function withImports(
 
 const isTestCode = (file: string): boolean => file.startsWith('test/')
 
-/** The test files and folders (ending in `/`) to run after these files were changed or deleted. */
-export function testsFor(root: string, changed: readonly string[]): string[] {
-  const filesOf = (selection: 'quick' | 'slow'): string[] =>
-    testProcesses(root, selection).flatMap(({ files }) => files)
-  const quick = filesOf('quick')
-  const runnable = new Set([...quick, ...filesOf('slow')])
-  const hasTests = (folder: string): boolean => quick.some((file) => file.startsWith(folder))
+const filesOf = (root: string, selection: Selection): string[] =>
+  testProcesses(root, selection).flatMap(({ files }) => files)
+
+/** Returns a function that names the files and folders among `tests` that cover a file. */
+function selectorAmong(root: string, tests: readonly string[]): (file: string) => readonly string[] {
+  const hasTests = (folder: string): boolean => tests.some((file) => file.startsWith(folder))
   let importsOf: (readonly [string, Map<string, string>])[] | undefined
 
   function ofTestCode(file: string): readonly string[] {
-    if (file.endsWith('.test.ts')) return runnable.has(file) ? [file] : []
-    importsOf ??= quick.map((test) => [test, withImports(root, [test], isTestCode)])
+    importsOf ??= tests.map((test) => [test, withImports(root, [test], isTestCode)])
     const users = importsOf.filter(([, imports]) => imports.has(file)).map(([test]) => test)
     if (users.length > 0) return users
     // Data, or a program that a test starts.
@@ -72,15 +99,33 @@ export function testsFor(root: string, changed: readonly string[]): string[] {
     return []
   }
 
-  function ofFile(file: string): readonly string[] {
+  return (file) => {
+    if (file.endsWith('.test.ts') && isTestCode(file)) return [file]
     if (isTestCode(file)) return ofTestCode(file)
     const folder = `${file.split('/').slice(0, 2).join('/')}/`
     if (hasTests(`test/${folder}`)) return TESTED_ELSEWHERE[folder] ?? [`test/${folder}`]
     const listed = Object.entries(TESTED_ELSEWHERE).find(([prefix]) => file.startsWith(prefix))
     return listed?.[1] ?? (file.endsWith('.md') ? [DOCS] : [])
   }
+}
 
-  const names = [...new Set(changed.flatMap(ofFile))].sort()
+/** The slow and tool test files to run after these files were changed or deleted. */
+export function slowTestsFor(root: string, changed: readonly string[]): string[] {
+  const slow = [...filesOf(root, 'slow'), ...filesOf(root, 'tools')]
+  const select = selectorAmong(root, [...filesOf(root, 'quick'), ...slow])
+  const names = changed.flatMap((file) => [
+    ...select(file),
+    ...Object.entries(TESTED_SLOWLY).flatMap(([prefix, tests]) => (file.startsWith(prefix) ? tests : [])),
+  ])
+  return slow.filter((file) => names.some((name) => file.startsWith(name)))
+}
+
+/** The test files and folders (ending in `/`) to run after these files were changed or deleted. */
+export function testsFor(root: string, changed: readonly string[]): string[] {
+  const quick = filesOf(root, 'quick')
+  const runnable = new Set([...quick, ...filesOf(root, 'slow')])
+  const selected = changed.flatMap(selectorAmong(root, quick))
+  const names = [...new Set(selected)].filter((name) => name.endsWith('/') || runnable.has(name)).sort()
   const folders = names.filter((name) => name.endsWith('/'))
   const isInFolder = (name: string): boolean =>
     !name.endsWith('.slow.test.ts') && folders.some((folder) => name !== folder && name.startsWith(folder))

@@ -2,6 +2,7 @@
 // `npm test -- --test-name-pattern=lease test/core/raft/scripts.test.ts`. A folder, such as `test/plugins/auth`, stands
 // for the files of the suite in it.
 //   --slow        the files named `*.slow.test.ts` instead of the others
+//   --tools       the files of test/system/tools instead
 //   --platform    the tests, slow or not, that may differ on another version of Node.js
 //   --coverage    also reports the coverage of the source
 //   --all-times   the CPU time of every file, not only of the costliest
@@ -9,19 +10,19 @@
 //
 // All processes load the same sources. They share the compile cache of Node.js (sources without types, compiled), which
 // cuts the CPU time of a small file to a third. It is kept between runs, in NODE_COMPILE_CACHE or node_modules/.cache/.
-// Four files run at a time, even on two cores, because many wait for timers or the disk; slow files, which start
-// processes of their own, run two at a time. All files of a folder run in one process if their tests do not affect each
-// other (test-files.ts).
+// Four files run at a time, even on two cores, because many wait for timers or the disk; slow files and those
+// with tools, which start processes of their own, run two at a time. All files of a folder run in one process if their tests
+// do not affect each other (test-files.ts).
 
 import { spawn } from 'node:child_process'
-import { existsSync, globSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { basename, join, relative, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import type { FileUsage, Usage } from './test-cpu-time.ts'
-import { RELEASE_ONLY, type TestProcess, processesFor, testProcesses } from './test-files.ts'
+import { type TestProcess, processesFor, testProcesses } from './test-files.ts'
 
-const OWN_OPTIONS = ['--slow', '--platform', '--coverage', '--all-times', '--quiet']
+const OWN_OPTIONS = ['--slow', '--tools', '--platform', '--coverage', '--all-times', '--quiet']
 /** Ends a test that hangs. Node.js 22 applies it to each process, later versions to each test. */
 const TIMEOUT_MS = 240_000
 /**
@@ -30,6 +31,8 @@ const TIMEOUT_MS = 240_000
  */
 const HAS_SUITES = Number.parseInt(process.versions.node, 10) >= 24
 const TABLE_ROWS = 12
+/** A file of `npm test` that takes more CPU time is named at the end. That fails nothing: machines differ. */
+const QUICK_FILE_SECONDS = 3
 /** The cache gains a file for each program that a test writes to a temporary directory. The sources need about 6,000. */
 const MAX_CACHED_FILES = 30_000
 const PRELOADED = ['test-thread-cache.ts', 'test-context.ts', 'test-cpu-time.ts']
@@ -53,7 +56,8 @@ const { NODE_DISABLE_COMPILE_CACHE: _, ...environment } = process.env
 const given = process.argv.slice(2)
 const named = given.filter((one) => !one.startsWith('-'))
 const options = given.filter((one) => one.startsWith('-') && !OWN_OPTIONS.includes(one))
-const selection = (['slow', 'platform'] as const).find((one) => given.includes(`--${one}`)) ?? 'quick'
+const selection =
+  (['slow', 'tools', 'platform'] as const).find((one) => given.includes(`--${one}`)) ?? 'quick'
 const hasCoverage = given.includes('--coverage')
 const isQuiet = given.includes('--quiet')
 /** V8 counts the branches only of code that it compiles anew. */
@@ -84,6 +88,7 @@ function entryOf({ name, files }: TestProcess): string {
 }
 
 function printTimes(): void {
+  const quick = new Set(testProcesses(root, 'quick').flatMap(({ files }) => files))
   const usages = new Map<string, Usage>()
   let cpuTotal = 0
   for (const line of readFileSync(timesFile, 'utf8').split('\n').slice(0, -1)) {
@@ -96,24 +101,21 @@ function printTimes(): void {
     cpuTotal += cpuSeconds
   }
   const rows = [...usages].sort(([, a], [, b]) => b.cpuSeconds - a.cpuSeconds)
+  const costly = rows.filter(([name, { cpuSeconds }]) => cpuSeconds > QUICK_FILE_SECONDS && quick.has(name))
   if (!given.includes('--all-times')) rows.splice(TABLE_ROWS)
   rows.push(['total', { cpuSeconds: cpuTotal, seconds: process.uptime() }])
   console.log('\n    CPU s elapsed s')
   for (const [name, { cpuSeconds, seconds }] of rows) {
     console.log(`${cpuSeconds.toFixed(1).padStart(9)} ${seconds.toFixed(1).padStart(9)}  ${name}`)
   }
+  if (costly.length === 0) return
+  console.log(
+    `\nAbove ${QUICK_FILE_SECONDS} CPU seconds; make these cheaper, or move tests to a *.slow.test.ts:`,
+  )
+  for (const [name, { cpuSeconds }] of costly) console.log(`${cpuSeconds.toFixed(1).padStart(9)}  ${name}`)
 }
 
-const skipped = environment['SKIP_RELEASE_TESTS'] ? RELEASE_ONLY : []
-/** A file that is named by itself is never skipped. */
-const expand = (name: string): string[] =>
-  skipped.length > 0 && name.includes('*')
-    ? globSync(name, { cwd: root }).filter((file) => !skipped.includes(file))
-    : [name]
-const processes =
-  named.length > 0
-    ? processesFor(root, selection, named.flatMap(expand))
-    : testProcesses(root, selection).filter(({ name }) => !skipped.includes(name))
+const processes = named.length > 0 ? processesFor(root, selection, named) : testProcesses(root, selection)
 const entries = processes.map(entryOf)
 writeFileSync(timesFile, '')
 
@@ -125,7 +127,7 @@ const suite = spawn(
     '--test-reporter-destination=stdout',
     `--test-reporter=${new URL('test-exits.ts', import.meta.url).href}`,
     '--test-reporter-destination=stderr',
-    `--test-concurrency=${selection === 'slow' ? 2 : 4}`,
+    `--test-concurrency=${selection === 'slow' || selection === 'tools' ? 2 : 4}`,
     `--test-timeout=${TIMEOUT_MS}`,
     ...PRELOADED.map((file) => `--import=${new URL(file, import.meta.url).href}`),
     ...(hasCoverage ? COVERAGE_OPTIONS : []),

@@ -4,13 +4,13 @@ on:
   push:
     branches: [main]
   pull_request:
-  # With --release, so that a test which only that form runs does not fail unnoticed until the next release.
+  # With --release, which repeats the tests with more seeds and versions.
   schedule:
     - cron: '17 2 * * *'
   workflow_dispatch:
     inputs:
       release:
-        description: Add the stages of --release
+        description: Run with --release
         type: boolean
         default: false
 
@@ -23,9 +23,16 @@ concurrency:
 
 jobs:
   gate:
+    name: ${{ matrix.stage }}
+    strategy:
+      fail-fast: false
+      matrix:
+        # The stages of .ci/run; a test compares the two lists.
+        stage: [tests, static, slow, tools, package, simulators, faults]
     runs-on: ubuntu-latest
     timeout-minutes: 120
     env:
+      STAGE: ${{ matrix.stage }}
       FORM: ${{ (inputs.release || github.event_name == 'schedule') && '--release' || '' }}
     container:
       # .ci/run installs Debian's packages. Ubuntu has chromium only as a snap.
@@ -40,6 +47,6 @@ jobs:
           persist-credentials: false
       # The runner's user owns the checkout, and git refuses the repository of another user.
       - run: chown -R "$(id -u):$(id -g)" .
-      - if: env.FORM == '--release'
+      - if: env.FORM == '--release' && matrix.stage == 'tools'
         uses: mamba-org/setup-micromamba@v2
-      - run: .ci/run ${FORM:+"$FORM"}
+      - run: .ci/run ${FORM:+"$FORM"} "$STAGE"

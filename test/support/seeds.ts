@@ -1,25 +1,22 @@
 import { Stream } from '../../runtime/testing/prng.ts'
-
-const IS_SLOW = process.argv[1]?.endsWith('.slow.test.ts') === true
+import { rounds } from './repeats.ts'
 
 /**
- * The seeds of a randomized test: 1 to `quick` in `npm test`, and 1 to `all` when a `*.slow.test.ts` file imports the
- * test file. `SEEDS=5000` runs 1 to 5000, and `SEED=17` only 17.
+ * The seeds of a randomized test: 1 to `usual`, and before a release 1 to `all` (repeats.ts). `SEEDS=5000` runs 1 to 5000,
+ * and `SEED=17` only 17.
  */
-export function seeds(all: number, quick = 1): number[] {
+export function seeds(all: number, usual = 1): number[] {
   const { SEED, SEEDS } = process.env
   if (SEED !== undefined) return [Number(SEED)]
-  return Array.from({ length: Number(SEEDS ?? (IS_SLOW ? all : quick)) }, (_, at) => at + 1)
+  return Array.from({ length: Number(SEEDS ?? rounds(usual, all)) }, (_, at) => at + 1)
 }
 
 /**
- * The offsets at which a test damages `length` bytes: all when a `*.slow.test.ts` file imports the test file. In `npm test`
- * they are the first and last 64, where formats have their headers and checksums, and every seventh between them.
+ * The offsets at which a test damages `length` bytes: the first and last 64, where formats have their headers and checksums,
+ * and one of every seven between them. Before a release, all.
  */
 export const offsets = (length: number): number[] =>
-  Array.from({ length }, (_, at) => at).filter(
-    (at) => IS_SLOW || at < 64 || at >= length - 64 || at % 7 === 0,
-  )
+  Array.from({ length }, (_, at) => at).filter((at) => at < 64 || at >= length - 64 || at % 7 < rounds(1, 7))
 
 /** Returns a number from 0 up to, but not including, 1. */
 export type Random = () => number

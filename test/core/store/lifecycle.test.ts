@@ -90,7 +90,7 @@ test('a process stays alive for a waiting call, but not for an open node', async
     const waits = db.get('k', { minRevision: 1000, timeoutMs: 300 })
     console.log(await waits.catch(({ code }) => code))
   `
-  const index = new URL('../../../runtime/index.ts', import.meta.url).href
+  const index = new URL('../../../dist/runtime/index.js', import.meta.url).href
   const args = ['--input-type=module', '--eval', script, index]
   const { stdout } = await promisify(execFile)(process.execPath, args)
   assert.equal(stdout.trim(), 'TIMEOUT')
@@ -263,7 +263,7 @@ test('a config that raises limits raises them for the whole cluster, also in app
 })
 
 test('a healthy node logs nothing by default', async () => {
-  const entry = new URL('../../../runtime/index.ts', import.meta.url).href
+  const entry = new URL('../../../dist/runtime/index.js', import.meta.url).href
   const script = `const { open } = await import(${JSON.stringify(entry)})
     const db = await open({ storage: 'memory', ...JSON.parse(process.argv[1]) })
     await db.put('a', 1)

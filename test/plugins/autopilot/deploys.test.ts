@@ -1,4 +1,7 @@
-/** Deploys, scaling and failures in a simulated cluster. Every new instance has a new name and an empty disk. */
+/**
+ * Deploys and failures in a simulated cluster. Every new instance has a new name and an empty disk.
+ * test/system/cluster/managed/leaving.test.ts has the deploys in which most instances stop at once.
+ */
 import assert from 'node:assert/strict'
 import { type TestContext, describe, test } from 'node:test'
 import { type AutopilotReport, autopilot } from '../../../plugins/autopilot/index.ts'
@@ -9,7 +12,6 @@ import {
   pluginConformance,
   testCluster,
 } from '../../../runtime/testing/index.ts'
-import { BEFORE_RELEASE } from '../../system/packaging/shell.ts'
 
 const FOUNDERS = ['n1', 'n2', 'n3']
 
@@ -80,7 +82,7 @@ describe('a cluster with the autopilot survives', () => {
     await assertSurvived(cluster, ['new-n1', 'new-n2', 'new-n3'])
   })
 
-  test('a deploy of six, two at a time', BEFORE_RELEASE, async (t) => {
+  test('a deploy of six, two at a time', async (t) => {
     const cluster = await founded(t, {}, REMOVES_SOON)
     await add(cluster, ['n4', 'n5', 'n6'])
     const next = []
@@ -93,22 +95,7 @@ describe('a cluster with the autopilot survives', () => {
     await untilVotes(cluster, 5)
   })
 
-  test('three new instances, after which the three old ones stop at once', async (t) => {
-    const cluster = await founded(t, {}, REMOVES_SOON)
-    await add(cluster, ['a', 'b', 'c'])
-    await retire(cluster, FOUNDERS)
-    await assertSurvived(cluster, ['a', 'b', 'c'])
-    assert.equal((await reportOf(cluster)).failuresTolerated, 1)
-  })
-
-  test('scaling from six to one', async (t) => {
-    const cluster = await founded(t, {}, REMOVES_SOON)
-    await add(cluster, ['n4', 'n5', 'n6'])
-    await retire(cluster, [...FOUNDERS, 'n4', 'n5'])
-    await assertSurvived(cluster, ['n6'])
-  })
-
-  test('the loss of three voters of five instances, one after another', BEFORE_RELEASE, async (t) => {
+  test('the loss of three voters of five instances, one after another', async (t) => {
     const cluster = await founded(t, { voters: 3 }, REMOVES_SOON)
     await add(cluster, ['n4', 'n5'])
     for (const [lost, voters] of [
@@ -220,7 +207,7 @@ describe('the autopilot', () => {
     await cluster.until(() => leader.metric('concord_autopilot_failures_tolerated') === 2)
   })
 
-  test('passes the conformance checks', BEFORE_RELEASE, async () => {
+  test('passes the conformance checks', async () => {
     const plugins = Object.fromEntries(Object.keys(builtins).map((name) => [name, name === 'autopilot']))
     assert.deepEqual(await pluginConformance(autopilot, { config: { plugins }, onSkipped() {} }), [])
   })

@@ -91,7 +91,7 @@ test('the handle of a lock lets a client exit, although it listens for its remov
   const dir = await temporary(t)
   const node = await fileNode(t, dir, configIn(dir))
   const program = `
-    const { connect } = await import(${JSON.stringify(import.meta.resolve('../../../runtime/index.ts'))})
+    const { connect } = await import(${JSON.stringify(import.meta.resolve('../../../dist/runtime/index.js'))})
     const db = await connect(${JSON.stringify(dir)}, { lazy: true, timeoutMs: 60_000 })
     const [removed] = await Promise.all(['removed', 'kept'].map((name) => db.lock(name, { ttl: 3600 })))
     const alive = setInterval(() => {}, 1000)

@@ -14,7 +14,7 @@ const plugins = { 'event-stream': true } as const
 
 /** A separate program, so that an unhandled rejection does not end the test. */
 function program(text: string): { readonly output: readonly string[]; readonly status: number | null } {
-  const runtime = new URL('../../../runtime/index.ts', import.meta.url).href
+  const runtime = new URL('../../../dist/runtime/index.js', import.meta.url).href
   const whole = `import { open } from ${JSON.stringify(runtime)}
 const db = await open({ storage: 'memory', log: { level: 'silent' }, plugins: { 'event-stream': true } })
 ${text}`

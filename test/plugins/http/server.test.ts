@@ -439,7 +439,7 @@ test('separate stores in node:cluster workers do not share a port, and are told 
   writeFileSync(
     file,
     `import cluster from 'node:cluster'
-     import { open } from ${JSON.stringify(new URL('../../../runtime/index.ts', import.meta.url).href)}
+     import { open } from ${JSON.stringify(new URL('../../../dist/runtime/index.js', import.meta.url).href)}
      if (cluster.isPrimary) {
        const urls = new Set()
        let said = 0

@@ -22,7 +22,7 @@ async function project(t: TestContext, config: object): Promise<string> {
 for (const options of [{}, { thread: true }, { shared: true }]) {
   test(`open() with ${JSON.stringify(options)} warns about a near miss of the mode`, async (t) => {
     const cwd = await project(t, { ...options, storage: { dir: './data', fsync: 'never' }, env })
-    const entry = JSON.stringify(new URL('../../../runtime/index.ts', import.meta.url))
+    const entry = JSON.stringify(new URL('../../../dist/runtime/index.js', import.meta.url))
     await writeFile(join(cwd, 'app.mjs'), `await (await (await import(${entry})).open()).close()`)
     const { stderr } = await promisify(execFile)(process.execPath, ['app.mjs'], {
       cwd,

@@ -325,7 +325,7 @@ describe('where a node listens', () => {
   test('without keeping its process alive', async (t) => {
     const cwd = await temporary(t)
     const script = `
-      import { open, connect } from ${JSON.stringify(new URL('../../../runtime/index.ts', import.meta.url).href)}
+      import { open, connect } from ${JSON.stringify(new URL('../../../dist/runtime/index.js', import.meta.url).href)}
       await open({ storage: { dir: ${JSON.stringify(join(cwd, 'data'))} }, log: { level: 'silent' } })
       const db = await connect(${JSON.stringify(join(cwd, 'data'))})
       await db.put('k', 1)

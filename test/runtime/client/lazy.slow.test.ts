@@ -11,7 +11,7 @@ import { temporary } from '../../support/node.ts'
 import { freePorts } from '../../support/ports.ts'
 
 const SCRIPT = `
-import { connect } from ${JSON.stringify(new URL('../../../runtime/index.ts', import.meta.url).href)}
+import { connect } from ${JSON.stringify(new URL('../../../dist/runtime/index.js', import.meta.url).href)}
 const clients = await Promise.all(process.argv.slice(2).map((target) => connect(target, { lazy: true })))
 for (const db of clients) console.log(await db.get('k', { timeoutMs: 500 }).catch(({ code }) => code))
 `

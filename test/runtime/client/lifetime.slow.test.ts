@@ -12,7 +12,7 @@ import { config } from '../../plugins/event-stream/store.ts'
 import { atEnd, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 
-const index = new URL('../../../runtime/index.ts', import.meta.url).href
+const index = new URL('../../../dist/runtime/index.js', import.meta.url).href
 const SCRIPT = `
 import { connect } from ${JSON.stringify(index)}
 const db = await connect(process.argv[2])

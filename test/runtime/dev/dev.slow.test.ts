@@ -5,10 +5,10 @@ import { readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type TestContext, describe, test } from 'node:test'
 import { type Remote, connect } from '../../../runtime/index.ts'
-import { commands } from '../../support/cli/command.ts'
+import { bin, commands } from '../../support/cli/command.ts'
 import { atEnd, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
-import { type Session, bin, isGone, pidsIn, session } from './session.ts'
+import { type Session, isGone, pidsIn, session } from './session.ts'
 
 const LONG = { timeoutMs: 30_000 }
 

@@ -1,12 +1,9 @@
 /** `concord dev` as a process with input and output. */
 import { type ChildProcess, spawn } from 'node:child_process'
 import type { TestContext } from 'node:test'
-import { fileURLToPath } from 'node:url'
 import { atEnd } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
-import { cleanEnvironment } from '../../support/cli/command.ts'
-
-export const bin = fileURLToPath(new URL('../../../runtime/cli/concord.ts', import.meta.url))
+import { bin, cleanEnvironment } from '../../support/cli/command.ts'
 
 export interface Session {
   readonly child: ChildProcess

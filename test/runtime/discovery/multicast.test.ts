@@ -24,7 +24,7 @@ const [x = 1, y = 1, z = 1] = randomBytes(3)
 const group = `239.255.${x}.${1 + (y % 254)}`
 const port = 20_000 + ((y << 4) ^ z)
 
-const skip = (await whyNoMulticast(group, port, '127.0.0.1')) ?? false
+const MULTICAST = { skip: (await whyNoMulticast(group, port, '127.0.0.1')) ?? false }
 
 async function start(
   t: TestContext,
@@ -65,7 +65,7 @@ async function sender(t: TestContext) {
     new Promise<void>((resolve) => socket.send(datagram, port, group, () => resolve()))
 }
 
-test('three nodes find each other, and not themselves', { skip }, async (t) => {
+test('three nodes find each other, and not themselves', MULTICAST, async (t) => {
   const [a, b, c] = [await start(t, 'a'), await start(t, 'b'), await start(t, 'c')]
   await Promise.all([
     found(a, 'b:4100', 'c:4100'),
@@ -74,7 +74,7 @@ test('three nodes find each other, and not themselves', { skip }, async (t) => {
   ])
 })
 
-test('a node that has gone is forgotten, and found again at its new address', { skip }, async (t) => {
+test('a node that has gone is forgotten, and found again at its new address', MULTICAST, async (t) => {
   const a = await start(t, 'a', { forgetMs: 400 })
   const b = await start(t, 'b')
   await found(a, 'b:4100')
@@ -84,7 +84,7 @@ test('a node that has gone is forgotten, and found again at its new address', { 
   await found(a, 'elsewhere:4100')
 })
 
-test('announcements with another cluster or secret, or of strangers, are ignored', { skip }, async (t) => {
+test('announcements with another cluster or secret, or of strangers, are ignored', MULTICAST, async (t) => {
   const a = await start(t, 'a')
   await start(t, 'x', { cluster: 'other' })
   await start(t, 'y', { secret: 'another secret than that of the others' })
@@ -105,7 +105,7 @@ test('announcements with another cluster or secret, or of strangers, are ignored
   await found(a, 'b:4100', 'm:4100')
 })
 
-test('a replayed announcement does not keep a node in the list', { skip }, async (t) => {
+test('a replayed announcement does not keep a node in the list', MULTICAST, async (t) => {
   const a = await start(t, 'a', { forgetMs: 300 })
   const send = await sender(t)
   const key = announcementKey(SECRET, 'test')
@@ -124,7 +124,7 @@ test('a replayed announcement does not keep a node in the list', { skip }, async
   await found(a)
 })
 
-test('the number of nodes is limited, even if they know the secret', { skip }, async (t) => {
+test('the number of nodes is limited, even if they know the secret', MULTICAST, async (t) => {
   const a = await start(t, 'a')
   const send = await sender(t)
   const key = announcementKey(SECRET, 'test')

@@ -12,7 +12,6 @@ import { SECRET, localCluster } from '../../support/local-cluster.ts'
 import { atEnd } from '../../support/node.ts'
 import { freePorts } from '../../support/ports.ts'
 import { until } from '../../support/until.ts'
-import { IS_FULL_RUN } from '../../system/packaging/shell.ts'
 import { ENTRY } from '../thread/built.ts'
 
 const plugins = { autopilot: { removeAfterMs: 3000 }, 'event-stream': true }
@@ -41,9 +40,9 @@ const KINDS = {
   'application-thread': { thread: true },
 }
 
-const skip = !IS_FULL_RUN || process.platform === 'win32'
+const POSIX = { skip: process.platform === 'win32' }
 
-test('paused processes of each kind rejoin, and watches have each change once', { skip }, async (t) => {
+test('paused processes of each kind rejoin, and watches have each change once', POSIX, async (t) => {
   const cluster = await localCluster(t, ['a'], { plugins, timeoutMs, cluster: { voters: 1 } })
   const [a] = (await cluster.startAll()) as [Concord]
   const ports = await freePorts(Object.keys(KINDS).length)

@@ -6,7 +6,8 @@ import { fileURLToPath } from 'node:url'
 import { atEnd } from '../node.ts'
 import type { Request, Response } from './many.ts'
 
-export const bin = fileURLToPath(new URL('../../../runtime/cli/concord.ts', import.meta.url))
+/** The built command, which users run. It starts in two thirds of the time that the sources need. */
+export const bin = fileURLToPath(new URL('../../../dist/runtime/cli/concord.js', import.meta.url))
 const many = fileURLToPath(new URL('many.ts', import.meta.url))
 
 export interface Ran {

@@ -1,4 +1,4 @@
-/** The test files that `npm test` runs (all that exist, and each once), and those that `npm run test:changed` selects. */
+/** The gate runs every test, each once, and a change selects the tests that cover it. */
 
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
@@ -24,7 +24,13 @@ import {
   processesFor,
   testProcesses,
 } from '../../../scripts/test-files.ts'
-import { TESTED_ELSEWHERE, reasonToBuild, testsFor } from '../../../scripts/test-selection.ts'
+import {
+  TESTED_ELSEWHERE,
+  TESTED_SLOWLY,
+  reasonToBuild,
+  slowTestsFor,
+  testsFor,
+} from '../../../scripts/test-selection.ts'
 
 const root = fileURLToPath(new URL('../../..', import.meta.url))
 
@@ -33,17 +39,63 @@ const runIn = (cwd: string, selection: Selection): string[] =>
     .flatMap(({ files }) => files)
     .sort()
 
-test('every test file that needs only Node.js and npm is run once', () => {
+const read = (file: string): string => readFileSync(join(root, file), 'utf8')
+
+test('every test file is run once', () => {
+  // The fixtures of packaging run inside its tests.
   const there = globSync('test/**/*.test.ts', { cwd: root }).filter(
-    (file) => !/^test\/system\/(?:tools|packaging)\//.test(file),
+    (file) => !file.startsWith('test/system/packaging/fixtures/'),
   )
   assert.ok(there.length > 100)
-  assert.deepEqual([...runIn(root, 'quick'), ...runIn(root, 'slow')].sort(), there.sort())
+  const [, packaging] = /"(.*)"/.exec(JSON.parse(read('package.json')).scripts['test:packaging'])!
+  const run = (['quick', 'slow', 'tools'] as const).flatMap((selection) => runIn(root, selection))
+  assert.deepEqual([...run, ...globSync(packaging!, { cwd: root })].sort(), there.sort())
   assert.deepEqual(
     NAMED_FILES.filter((file) => !existsSync(join(root, file))),
     [],
     'exceptions for files that do not exist',
   )
+})
+
+/** The conditions, besides the operating system, under which a test may be skipped: it cannot run on that machine. */
+const CANNOT_RUN = [
+  'skip: !onLinux',
+  'skip: !hasAges',
+  'skip: isHeld',
+  "skip: !canMount() && 'needs root and tmpfs'",
+  'skip: (await whyNoMulticast(',
+  "skip: old ? false : 'no old Node.js on PATH'",
+  "skip('localhost has one address here')",
+  "skip('the disk ignores case')",
+  "skip('there is no script(1) here')",
+]
+
+test('a test is skipped only on a machine where it cannot run', () => {
+  const skips = /\b(?:skip|todo): |[{,] (?:skip|todo) ?[,}]|\.(?:skip|todo)\b|\bTEST_REPEATS\b/
+  const byPlatform = /skip: process\.platform (?:=== 'win32'|!== 'linux')(?: && '[^']*')?(?:,| \})/
+  const own = ['test/system/docs/suite.test.ts', 'test/support/repeats.ts']
+  const found = globSync('test/**/*.ts', { cwd: root })
+    .filter((file) => !own.includes(file))
+    .flatMap((file) => {
+      const text = read(file)
+      if (!skips.test(text)) return []
+      return text.split('\n').flatMap((line) => (skips.test(line) ? `${file}: ${line.trim()}` : []))
+    })
+  assert.ok(found.length > 0)
+  assert.deepEqual(
+    found.filter((line) => !byPlatform.test(line) && !CANNOT_RUN.some((one) => line.includes(one))),
+    [],
+  )
+})
+
+test('the gate runs every script of tests, and its workflow every stage', () => {
+  const gate = read('.ci/run')
+  const stages = /^stages=\((.*)\)$/m.exec(gate)![1]!.split(' ')
+  assert.deepEqual(/^ +stage: \[(.*)\]$/m.exec(read('.github/workflows/gate.yml'))![1]!.split(', '), stages)
+  const always = gate.slice(0, gate.lastIndexOf('if $is_release'))
+  for (const stage of stages) assert.ok(always.includes(`if wants ${stage}; then`), stage)
+  for (const script of ['test:slow', 'test:tools', 'test:packaging'])
+    assert.ok(always.includes(`" ${script};`), script)
 })
 
 test('without a build the runner names the commands that build', (t) => {
@@ -106,6 +158,25 @@ test('a change selects the tests of its folder', () => {
   assert.deepEqual(selected('test/system/docs/pages.slow.test.ts'), ['test/system/docs/pages.slow.test.ts'])
   assert.deepEqual(selected('test/system/tools/pm2.test.ts', 'test/core/deleted.test.ts', 'LICENSE'), [])
   assert.ok(selected('test/system/rights/fixture.ts').includes('test/system/rights/mirrors.test.ts'))
+})
+
+test('a change selects the slow and tool tests of its subject', () => {
+  const selected = (...changed: string[]) => slowTestsFor(root, changed)
+  assert.ok(selected('runtime/postgres/a.ts').includes('test/system/tools/postgres/failover.test.ts'))
+  assert.ok(selected('plugins/query/a.ts').includes('test/plugins/query/forgotten.slow.test.ts'))
+  assert.ok(selected('plugins/query/a.ts').every((file) => /^test\/plugins\/query\/.*\.slow\./.test(file)))
+  assert.deepEqual(selected('test/system/tools/pm2.ts'), ['test/system/tools/pm2.test.ts'])
+  assert.deepEqual(selected('test/system/tools/pm2.test.ts'), ['test/system/tools/pm2.test.ts'])
+  assert.deepEqual(selected('test/core/raft/log.test.ts', 'LICENSE'), [])
+  const slow = [...runIn(root, 'slow'), ...runIn(root, 'tools')]
+  for (const [source, names] of Object.entries(TESTED_SLOWLY)) {
+    assert.ok(existsSync(join(root, source)), source)
+    for (const name of names)
+      assert.ok(
+        slow.some((file) => file.startsWith(name)),
+        name,
+      )
+  }
 })
 
 test('every source folder selects tests that exist', () => {

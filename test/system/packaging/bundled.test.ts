@@ -10,7 +10,7 @@ import { dirname, join } from 'node:path'
 import type { Readable } from 'node:stream'
 import { after, before, describe, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
-import { BEFORE_RELEASE, environment, INSTALL, ok, pack, root } from './shell.ts'
+import { environment, INSTALL, ok, pack, root } from './shell.ts'
 
 const MISSING = 'plugin "http" needs fastify: npm install fastify@5'
 
@@ -18,7 +18,6 @@ let temp = ''
 let project = ''
 
 before(() => {
-  if (BEFORE_RELEASE.skip) return
   temp = mkdtempSync(join(tmpdir(), 'concord-bundled-'))
   project = join(temp, 'application')
   cpSync(fileURLToPath(new URL('fixtures/bundled', import.meta.url)), project, { recursive: true })
@@ -38,7 +37,7 @@ before(() => {
 })
 
 after(() => {
-  if (temp !== '') rmSync(temp, { recursive: true, force: true })
+  rmSync(temp, { recursive: true, force: true })
 })
 
 /** Runs a bundle from where no package is beside it, in the directory of the application. */
@@ -114,7 +113,7 @@ async function servedByNext(): Promise<unknown[]> {
   }
 }
 
-describe('without the optional packages', BEFORE_RELEASE, () => {
+describe('without the optional packages', () => {
   const said = `hello 1970-01-01T00:00:00.000Z from-the-config ${MISSING}\n`
 
   test('webpack', () => {
@@ -137,23 +136,19 @@ describe('without the optional packages', BEFORE_RELEASE, () => {
   })
 })
 
-test(
-  'webpack, with tracing by the application and no exporters: no package of OpenTelemetry is missing',
-  BEFORE_RELEASE,
-  () => {
-    ok('npm', [...INSTALL, '--ignore-scripts', '@opentelemetry/api@1'], project)
-    const out = join(temp, 'webpack-traced')
-    const webpack = join(project, 'node_modules/.bin/webpack')
-    const said = ok(webpack, ['--entry', './traced.mjs', '--target', 'node', '-o', out], project)
-    assert.doesNotMatch(said, /resolve '@(?:opentelemetry|grpc)/)
-    assert.match(
-      output(join(out, 'main.js')),
-      /^concord\.api\.put .*'otlp' needs @opentelemetry\/\S+(?:(?:,| and) @opentelemetry\/\S+)*: npm install @opentelemetry/,
-    )
-  },
-)
+test('webpack, with tracing by the application and no exporters: no package of OpenTelemetry is missing', () => {
+  ok('npm', [...INSTALL, '--ignore-scripts', '@opentelemetry/api@1'], project)
+  const out = join(temp, 'webpack-traced')
+  const webpack = join(project, 'node_modules/.bin/webpack')
+  const said = ok(webpack, ['--entry', './traced.mjs', '--target', 'node', '-o', out], project)
+  assert.doesNotMatch(said, /resolve '@(?:opentelemetry|grpc)/)
+  assert.match(
+    output(join(out, 'main.js')),
+    /^concord\.api\.put .*'otlp' needs @opentelemetry\/\S+(?:(?:,| and) @opentelemetry\/\S+)*: npm install @opentelemetry/,
+  )
+})
 
-describe('with the optional packages', BEFORE_RELEASE, () => {
+describe('with the optional packages', () => {
   const said = 'hello 1970-01-01T00:00:00.000Z from-the-config 200 200\n'
 
   before(() => {

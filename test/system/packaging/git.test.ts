@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { blockWith, testMainUses } from './main-uses.ts'
-import { BEFORE_RELEASE, ok, root } from './shell.ts'
+import { ok, root } from './shell.ts'
 
 let temp = ''
 let clone = ''
@@ -29,7 +29,7 @@ after(() => {
   rmSync(temp, { recursive: true, force: true })
 })
 
-describe('installed from git, in a package that npm init has made', BEFORE_RELEASE, () => {
+describe('installed from git, in a package that npm init has made', () => {
   let application = ''
 
   before(() => {
@@ -49,17 +49,13 @@ describe('installed from git, in a package that npm init has made', BEFORE_RELEA
   testMainUses(() => application)
 })
 
-test(
-  'an install in the clone itself builds only where something asks for dist/ and can build it',
-  BEFORE_RELEASE,
-  () => {
-    const prepare = (command: string): boolean => {
-      ok('sh', ['-euc', `npm_command=${command} node scripts/prepare.js`], clone)
-      return existsSync(join(clone, 'dist'))
-    }
-    assert.equal(prepare('install'), false, 'without the development dependencies')
-    symlinkSync(join(root, 'node_modules'), join(clone, 'node_modules'), 'junction')
-    assert.equal(prepare('ci'), false)
-    assert.equal(prepare('install'), true)
-  },
-)
+test('an install in the clone itself builds only where something asks for dist/ and can build it', () => {
+  const prepare = (command: string): boolean => {
+    ok('sh', ['-euc', `npm_command=${command} node scripts/prepare.js`], clone)
+    return existsSync(join(clone, 'dist'))
+  }
+  assert.equal(prepare('install'), false, 'without the development dependencies')
+  symlinkSync(join(root, 'node_modules'), join(clone, 'node_modules'), 'junction')
+  assert.equal(prepare('ci'), false)
+  assert.equal(prepare('install'), true)
+})

@@ -18,10 +18,11 @@ import { tmpdir } from 'node:os'
 import { join, posix } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
+import { variants } from '../../support/repeats.ts'
 import { testMainUses } from './main-uses.ts'
 import * as shell from './shell.ts'
 
-const { BEFORE_RELEASE, INSTALL, IS_FULL_RUN, root } = shell
+const { INSTALL, root } = shell
 const fixtures = fileURLToPath(new URL('fixtures', import.meta.url))
 const manifest = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
 
@@ -31,6 +32,16 @@ const OLDEST_NODE = '22.18.0'
 const OLD_NODE = '20.0.0'
 /** The first versions with which the tests of the plugin http pass. */
 const OLDEST_PEERS = ['fastify@5.5.0', 'swagger-ui-dist@5.0.0'] as const
+const COMPILERS = variants(
+  [{ name: 'TypeScript 7', spec: 'typescript@7', tsc: 'node_modules/typescript/bin/tsc' }],
+  [
+    {
+      name: 'TypeScript 5.9',
+      spec: 'typescript-5@npm:typescript@5.9',
+      tsc: 'node_modules/typescript-5/bin/tsc',
+    },
+  ],
+)
 
 let temp = ''
 let tarball = ''
@@ -59,12 +70,9 @@ before(() => {
       allowScripts: { node: true, esbuild: false },
     }),
   )
-  const oldCompilers = IS_FULL_RUN
-    ? ['typescript-5@npm:typescript@5.9', 'typescript-5.6@npm:typescript@5.6']
-    : []
   // prettier-ignore
   ok('npm', [
-    ...INSTALL, tarball, 'typescript@7', ...oldCompilers,
+    ...INSTALL, tarball, ...COMPILERS.map(({ spec }) => spec), 'typescript-5.6@npm:typescript@5.6',
     '@types/node@24', 'vitest@5', 'esbuild', 'zod@4', `node@${OLDEST_NODE}`,
   ])
   served = join(temp, 'served')
@@ -135,24 +143,21 @@ describe('what is in the package', () => {
 
   test('the types resolve with every module resolution of TypeScript', () => {
     // Each entry point takes seconds. The root leads to the types of all plugins, and the others have the same shape, or a default export.
-    const entries = IS_FULL_RUN
-      ? ['--exclude-entrypoints', './config.schema.json']
-      : ['--entrypoints', '.', './plugins/http', './adapters/unstorage']
-    ok(bin('attw', root), [tarball, '--profile', 'strict', ...entries])
+    const usual = ['.', './plugins/http', './adapters/unstorage']
+    const further = Object.keys(manifest.exports).filter(
+      (entry) => ![...usual, './config.schema.json'].includes(entry),
+    )
+    ok(bin('attw', root), [tarball, '--profile', 'strict', '--entrypoints', ...variants(usual, further)])
   })
 })
 
 describe('types', () => {
-  const compilers = [
-    { name: 'TypeScript 7', tsc: 'node_modules/typescript/bin/tsc', options: {} },
-    { name: 'TypeScript 5.9', tsc: 'node_modules/typescript-5/bin/tsc', options: BEFORE_RELEASE },
-  ]
-  for (const { name, tsc, options } of compilers) {
+  for (const { name, tsc } of COMPILERS) {
     for (const [module, resolution] of [
       ['nodenext', 'nodenext'],
       ['esnext', 'bundler'],
     ]) {
-      test(`${name}, ${resolution}, with library checks and without any optional peer`, options, () => {
+      test(`${name}, ${resolution}, with library checks and without any optional peer`, () => {
         // prettier-ignore
         ok(process.execPath, [
           join(project, tsc), '--noEmit', '--strict', '--exactOptionalPropertyTypes', '--noUncheckedIndexedAccess',
@@ -165,7 +170,7 @@ describe('types', () => {
   }
 })
 
-describe('types in a CommonJS project with TypeScript 5.6', BEFORE_RELEASE, () => {
+describe('types in a CommonJS project with TypeScript 5.6', () => {
   for (const module of ['commonjs', 'nodenext']) {
     test(`${module}, with library checks and without any optional peer`, () => {
       const out = join(temp, `compiled-${module}`)
@@ -180,7 +185,7 @@ describe('types in a CommonJS project with TypeScript 5.6', BEFORE_RELEASE, () =
   }
 })
 
-describe('on a Node.js that is too old', BEFORE_RELEASE, () => {
+describe('on a Node.js that is too old', () => {
   let old = ''
   before(() => {
     old = join(temp, 'old')
@@ -219,7 +224,7 @@ describe('on a Node.js that is too old', BEFORE_RELEASE, () => {
   })
 })
 
-test("under Yarn Plug'n'Play the audit log and a backup are written", BEFORE_RELEASE, () => {
+test("under Yarn Plug'n'Play the audit log and a backup are written", () => {
   const tools = join(temp, 'yarn')
   const app = join(temp, 'plug-and-play')
   for (const dir of [tools, app]) {
@@ -245,7 +250,7 @@ test("under Yarn Plug'n'Play the audit log and a backup are written", BEFORE_REL
   assert.equal(ok(bin('yarn', tools), ['node', 'app.mjs'], app), 'true true audited\n')
 })
 
-describe('beside another fastify', BEFORE_RELEASE, () => {
+describe('beside another fastify', () => {
   const version = '4.29.1'
   test(`an application with fastify ${version} can install it, and gets the reason when it turns HTTP on`, () => {
     const shop = join(temp, `shop-${version}`)
@@ -335,23 +340,19 @@ describe('plugins as packages', () => {
     assert.match(ok(process.execPath, ['quotas.test.ts'], app), /pass 6\n/)
   })
 
-  test(
-    'the plugins for encryption and schemas work as their READMEs say, also together',
-    BEFORE_RELEASE,
-    () => {
-      const dirs = ['encryption', 'schemas'].map(copyExample)
-      const app = installPacked(...dirs)
-      const [encryption, schemas] = dirs.map(
-        (dir) => /```ts\n([^]*?)```/.exec(readFileSync(join(dir, 'README.md'), 'utf8'))![1]!,
-      )
-      compile(app, {
-        'encryption.config.ts': encryption!,
-        'schemas.config.ts': schemas!,
-        'examples.test.ts': readFileSync(join(fixtures, 'examples.test.ts'), 'utf8'),
-      })
-      assert.match(ok(process.execPath, ['examples.test.ts'], app), /pass 3\n/)
-    },
-  )
+  test('the plugins for encryption and schemas work as their READMEs say, also together', () => {
+    const dirs = ['encryption', 'schemas'].map(copyExample)
+    const app = installPacked(...dirs)
+    const [encryption, schemas] = dirs.map(
+      (dir) => /```ts\n([^]*?)```/.exec(readFileSync(join(dir, 'README.md'), 'utf8'))![1]!,
+    )
+    compile(app, {
+      'encryption.config.ts': encryption!,
+      'schemas.config.ts': schemas!,
+      'examples.test.ts': readFileSync(join(fixtures, 'examples.test.ts'), 'utf8'),
+    })
+    assert.match(ok(process.execPath, ['examples.test.ts'], app), /pass 3\n/)
+  })
 })
 
 describe('use', () => {
@@ -374,7 +375,7 @@ describe('use', () => {
       assert.ok(ok(nodes[index]!.path, [cli, '--version']).includes(manifest.version))
     })
 
-    test(`under vitest ${name}`, index === 0 ? {} : BEFORE_RELEASE, () => {
+    test(`under vitest ${name}`, () => {
       ok(nodes[index]!.path, [
         join(project, 'node_modules/vitest/vitest.mjs'),
         'run',

@@ -7,12 +7,6 @@ import { fileURLToPath } from 'node:url'
 
 export const root = fileURLToPath(new URL('../../..', import.meta.url))
 
-/** False in the gate, unless it runs with `--release`. */
-export const IS_FULL_RUN = !process.env['SKIP_RELEASE_TESTS']
-
-/** The options of a test that is too costly for every run of the gate. */
-export const BEFORE_RELEASE = { skip: IS_FULL_RUN ? false : 'in .ci/run --release' }
-
 /** Installs what is said, with no more than errors on the screen. */
 export const INSTALL = [
   'install',

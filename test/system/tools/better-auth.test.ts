@@ -7,7 +7,6 @@ import { Stream } from '../../../runtime/testing/prng.ts'
 import { otherProcess } from '../../runtime/adapters/other-process.ts'
 import { fileNode, memoryNode, temporary } from '../../support/node.ts'
 import { seeds } from '../../support/seeds.ts'
-import { IS_FULL_RUN } from '../packaging/shell.ts'
 import { type Answer, type App, type Call, createApp, USERS } from './better-auth-app.ts'
 
 const askForLink = async (app: App, name: string): Promise<string> =>
@@ -54,46 +53,42 @@ for (const seed of seeds(10)) {
   })
 }
 
-test(
-  'two processes share links, sessions and rate limits, one of them under a narrow token',
-  { skip: !IS_FULL_RUN },
-  async (t) => {
-    const dir = await temporary(t)
-    const node = await fileNode(t, dir, { plugins: { coordination: true, auth: true } })
-    const { token } = await node.plugin('auth').createToken({
-      name: 'app',
-      grants: [
-        { prefix: 'better-auth/', permissions: ['read', 'write', 'delete'] },
-        { prefix: 'limits/better-auth/', permissions: ['write'] },
-      ],
-    })
-    const here = createApp({ secondaryStorage: secondaryStorage(node.with({ token })) })
-    const there = await otherProcess<Call, Answer>(
-      t,
-      join(dir, 'data'),
-      token,
-      `
+test('two processes share links, sessions and rate limits, one of them under a narrow token', async (t) => {
+  const dir = await temporary(t)
+  const node = await fileNode(t, dir, { plugins: { coordination: true, auth: true } })
+  const { token } = await node.plugin('auth').createToken({
+    name: 'app',
+    grants: [
+      { prefix: 'better-auth/', permissions: ['read', 'write', 'delete'] },
+      { prefix: 'limits/better-auth/', permissions: ['write'] },
+    ],
+  })
+  const here = createApp({ secondaryStorage: secondaryStorage(node.with({ token })) })
+  const there = await otherProcess<Call, Answer>(
+    t,
+    join(dir, 'data'),
+    token,
+    `
     const { secondaryStorage } = await import('concord-kv/adapters/better-auth')
     const { createApp } = await import('${new URL('better-auth-app.ts', import.meta.url).href}')
     return createApp({ secondaryStorage: secondaryStorage(db) })`,
-    )
-    const everywhere = (call: Call): Promise<Answer[]> =>
-      Promise.all([there, there, there, there, here, here, here, here].map((app) => app(call)))
+  )
+  const everywhere = (call: Call): Promise<Answer[]> =>
+    Promise.all([there, there, there, there, here, here, here, here].map((app) => app(call)))
 
-    const attempts = await everywhere(followLink(await askForLink(there, 'ada')))
-    const signedIn = attempts.filter(({ status }) => status === 200)
-    assert.equal(signedIn.length, 1)
-    const { cookie } = signedIn[0]!
-    const sessions = async (): Promise<Set<string>> =>
-      new Set((await everywhere({ path: '/get-session', cookie })).map(summaryOf))
-    assert.deepEqual(await sessions(), new Set(['200 ada']))
-    await there({ path: '/sign-out', cookie, body: {} })
-    assert.deepEqual(await sessions(), new Set(['200 -']))
+  const attempts = await everywhere(followLink(await askForLink(there, 'ada')))
+  const signedIn = attempts.filter(({ status }) => status === 200)
+  assert.equal(signedIn.length, 1)
+  const { cookie } = signedIn[0]!
+  const sessions = async (): Promise<Set<string>> =>
+    new Set((await everywhere({ path: '/get-session', cookie })).map(summaryOf))
+  assert.deepEqual(await sessions(), new Set(['200 ada']))
+  await there({ path: '/sign-out', cookie, body: {} })
+  assert.deepEqual(await sessions(), new Set(['200 -']))
 
-    const statuses = (await everywhere({ path: '/ok' })).map(({ status }) => status)
-    assert.deepEqual(
-      statuses.sort((a, b) => a - b),
-      [200, 200, 200, 200, 200, 429, 429, 429],
-    )
-  },
-)
+  const statuses = (await everywhere({ path: '/ok' })).map(({ status }) => status)
+  assert.deepEqual(
+    statuses.sort((a, b) => a - b),
+    [200, 200, 200, 200, 200, 429, 429, 429],
+  )
+})

@@ -5,7 +5,6 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { promisify } from 'node:util'
 import { temporary } from '../../support/node.ts'
-import { BEFORE_RELEASE } from '../packaging/shell.ts'
 
 async function apart(script: string, ...args: string[]): Promise<string> {
   const asRoot = process.getuid?.() === 0 ? [] : ['--map-root-user']
@@ -23,11 +22,7 @@ test('DNS servers that the machine gets later are used', async () => {
   assert.equal(await apart('resolvers-change.ts'), '127.0.0.7 127.0.0.8\n')
 })
 
-test(
-  'the example of the autopilot keeps a session when all its instances are replaced at once',
-  BEFORE_RELEASE,
-  async (t) => {
-    const visits = [1, 2, 3, 4, 5, 6].map((count) => `{"yours":${count},"total":${count}}\n`)
-    assert.equal(await apart('autopilot-example.ts', await temporary(t)), visits.join(''))
-  },
-)
+test('the example of the autopilot keeps a session when all its instances are replaced at once', async (t) => {
+  const visits = [1, 2, 3, 4, 5, 6].map((count) => `{"yours":${count},"total":${count}}\n`)
+  assert.equal(await apart('autopilot-example.ts', await temporary(t)), visits.join(''))
+})

@@ -11,13 +11,13 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { type Store, connect } from 'concord-kv'
 import { atEnd } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
-import { IS_FULL_RUN } from '../packaging/shell.ts'
+import { rounds } from '../../support/repeats.ts'
 import { type Pm2, deployBundle, installPm2 } from './pm2.ts'
 
 const WORKERS = 4
 /** One login follows each reload, and the sixth is the first above the rate limit. */
-const RELOADS = IS_FULL_RUN ? 10 : 6
-const KILLS = IS_FULL_RUN ? 30 : 10
+const RELOADS = rounds(6, 10)
+const KILLS = rounds(10, 30)
 /** Between two requests of a client. */
 const PAUSE_MS = 200
 /** The period of the scheduled job. */

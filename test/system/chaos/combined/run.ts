@@ -23,7 +23,7 @@ import type { Orders } from './application.ts'
 
 const MEMBERS = ['n1', 'n2', 'n3']
 const TOKEN = 'sk_concord_the.first.token.of.the.combined.workload'
-const THIS_VERSION = import.meta.resolve('../../../../runtime/index.ts')
+const THIS_VERSION = import.meta.resolve('../../../../dist/runtime/index.js')
 /** Time without a fault, in which every part of the workload runs. */
 const CALM_MS = 8000
 /** Longer than an election timeout, and than the TTL of the workload's locks. */

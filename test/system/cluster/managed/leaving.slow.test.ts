@@ -13,7 +13,6 @@ import { memoryPlace } from '../../../plugins/backup/memory-place.ts'
 import { commands, startNode } from '../../../support/cli/command.ts'
 import { LONG_TIMEOUT, SECRET, localCluster, rolesOf } from '../../../support/local-cluster.ts'
 import { until } from '../../../support/until.ts'
-import { IS_FULL_RUN } from '../../packaging/shell.ts'
 
 const plugins = { autopilot: true, http: { port: 0 } }
 const readyz = async (db: Concord): Promise<number> => (await fetch(`${db.plugin('http').url}/readyz`)).status
@@ -86,7 +85,7 @@ test('close resolves when the node fails during its handover', async (t) => {
   await cluster.start('a').then((again) => (again as OpenNode)[CONTROL].stop(failed))
 })
 
-test('`concord start` hands its vote over on SIGTERM', { skip: !IS_FULL_RUN }, async (t) => {
+test('`concord start` hands its vote over on SIGTERM', async (t) => {
   const cluster = await localCluster(t, ['a', 'b'], { plugins: { autopilot: true } })
   const { members, dir } = cluster
   const config = {

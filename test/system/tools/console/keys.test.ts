@@ -4,7 +4,6 @@ import { test, type TestContext } from 'node:test'
 import type { Locator, Page } from 'playwright-core'
 import { definePlugin } from '../../../../core/plugin.ts'
 import { until } from '../../../support/until.ts'
-import { BEFORE_RELEASE } from '../../packaging/shell.ts'
 import { ADMIN, consoleCluster } from './nodes.ts'
 import { checkAppearance, consoleBrowser, MANY_SUBTESTS, press, shows, typeInto } from './page.ts'
 import { belowPath } from '../nginx.ts'
@@ -56,8 +55,6 @@ test('the Keys view', MANY_SUBTESTS, async (t) => {
   const proxied = await belowPath(t, url)
   const stores = (key: string, text: string): Promise<unknown> =>
     until(`${key} is ${text}`, async () => JSON.stringify(await db.get(key)) === text)
-  const releaseTest = (name: string, run: (sub: TestContext) => Promise<void>): Promise<void> =>
-    t.test(name, BEFORE_RELEASE, run)
 
   await t.test('browse, edit, conflict, delete and revert, by keyboard behind nginx', async (sub) => {
     const key = 'flags/checkout'
@@ -145,30 +142,27 @@ test('the Keys view', MANY_SUBTESTS, async (t) => {
     }
   })
 
-  await releaseTest(
-    'plain text becomes a string, and the last change or deletion can be undone',
-    async () => {
-      await openKey(page, 'raced')
-      await button(page, 'New key').click()
-      await page.getByRole('textbox', { name: 'Key', exact: true }).fill('plain')
-      await valueOf(page).fill('billing')
-      await button(page, 'Create').click()
-      await shows(historyOf(page), 'billing')
-      assert.equal(await db.get('plain'), 'billing')
-      for (const change of [() => db.put('plain', 'bad'), () => db.delete('plain')]) {
-        await change()
-        await changeAt(page, (await db.history({ key: 'plain' })).changes[0]!.revision).waitFor()
-        await button(page, 'Undo this change…').click()
-        await shows(page.locator(':focus'), /^Cancel$/)
-        await answer(page, 'Revert')
-        await stores('plain', '"billing"')
-      }
-      await page.goBack()
-      assert.match(page.url(), /key=raced$/)
-    },
-  )
+  await t.test('plain text becomes a string, and the last change or deletion can be undone', async () => {
+    await openKey(page, 'raced')
+    await button(page, 'New key').click()
+    await page.getByRole('textbox', { name: 'Key', exact: true }).fill('plain')
+    await valueOf(page).fill('billing')
+    await button(page, 'Create').click()
+    await shows(historyOf(page), 'billing')
+    assert.equal(await db.get('plain'), 'billing')
+    for (const change of [() => db.put('plain', 'bad'), () => db.delete('plain')]) {
+      await change()
+      await changeAt(page, (await db.history({ key: 'plain' })).changes[0]!.revision).waitFor()
+      await button(page, 'Undo this change…').click()
+      await shows(page.locator(':focus'), /^Cancel$/)
+      await answer(page, 'Revert')
+      await stores('plain', '"billing"')
+    }
+    await page.goBack()
+    assert.match(page.url(), /key=raced$/)
+  })
 
-  await releaseTest('a message stays for its own time, or until an action fails', async (sub) => {
+  await t.test('a message stays for its own time, or until an action fails', async (sub) => {
     await db.put('announced', 0)
     const tab = await open(sub, { url, token: ADMIN, view: 'keys?prefix=none&key=announced' })
     await holds(tab, '0')
@@ -200,7 +194,7 @@ test('the Keys view', MANY_SUBTESTS, async (t) => {
     await shows(tab.locator('.toast'), /^$/)
   })
 
-  await releaseTest('the browser asks before it leaves an unsaved edit', async () => {
+  await t.test('the browser asks before it leaves an unsaved edit', async () => {
     const mayLeave = () => page.evaluate('dispatchEvent(new Event("beforeunload", { cancelable: true }))')
     await openKey(page, 'plain')
     await valueOf(page).fill('unsaved')
@@ -209,7 +203,7 @@ test('the Keys view', MANY_SUBTESTS, async (t) => {
     assert.equal(await mayLeave(), true)
   })
 
-  await releaseTest('types and the time of expiry survive an edit', async () => {
+  await t.test('types and the time of expiry survive an edit', async () => {
     const typed = (word: string) => ({
       object: {
         word,
@@ -261,7 +255,7 @@ test('the Keys view', MANY_SUBTESTS, async (t) => {
     }
   })
 
-  await releaseTest('an invalid value is refused, and the edit survives a look at another key', async () => {
+  await t.test('an invalid value is refused, and the edit survives a look at another key', async () => {
     await openKey(page, 'invalid')
     for (const [text, message] of [
       ['{hello', 'The value is not JSON'],
@@ -297,7 +291,7 @@ test('the Keys view', MANY_SUBTESTS, async (t) => {
     assert.equal(await page.locator('main img').count(), 0)
   })
 
-  await releaseTest('a long history is shown in steps', async () => {
+  await t.test('a long history is shown in steps', async () => {
     for (let value = 1; value <= 12; value++) await db.put('counter', value)
     await openKey(page, 'counter')
     await shows(historyOf(page).locator('summary strong'), /^(Revision \d+ ?){10}$/)
@@ -307,7 +301,7 @@ test('the Keys view', MANY_SUBTESTS, async (t) => {
     await shows(historyOf(page).locator('summary strong'), /^(Revision \d+ ?){12}$/)
   })
 
-  await releaseTest('pages stay current during and after a burst', async () => {
+  await t.test('pages stay current during and after a burst', async () => {
     const user = (at: number): string => `users/${String(at).padStart(4, '0')}`
     await button(page, 'Close').click()
     await page.getByLabel('Prefix').fill('users/')
@@ -330,7 +324,7 @@ test('the Keys view', MANY_SUBTESTS, async (t) => {
   const search = page.getByLabel('Search')
   const folders = page.getByRole('navigation', { name: 'Folders' }).getByRole('link')
 
-  await releaseTest('folders lead down and up, and invisible characters are shown', async () => {
+  await t.test('folders lead down and up, and invisible characters are shown', async () => {
     await db.put(flag, false, { ttl: 3600 })
     const others = ['session:1', 'plan', 'plan ', 'plan\u200b', 'flags//odd']
     await db.putMany(others.map((name) => ({ key: `tenants/t512/${name}`, value: 'gold' })))
@@ -354,7 +348,7 @@ test('the Keys view', MANY_SUBTESTS, async (t) => {
     await shows(folders, /^All keys$/)
   })
 
-  await releaseTest('a search has pages, and can be stopped and continued', async () => {
+  await t.test('a search has pages, and can be stopped and continued', async () => {
     await search.fill('ERS/00')
     await shows(keysOf(page), /^users\/0001 .* users\/0025$/)
     await button(page, 'Next').click()
@@ -382,7 +376,7 @@ test('the Keys view', MANY_SUBTESTS, async (t) => {
     await shows(page.getByRole('status'), 'No keys contain "no such name".')
   })
 
-  await releaseTest('a switch changes a boolean, keeps its TTL, and overwrites no other change', async () => {
+  await t.test('a switch changes a boolean, keeps its TTL, and overwrites no other change', async () => {
     const switchIn = (region: string): Locator =>
       page.getByRole('region', { name: region, exact: true }).getByRole('switch', { name: flag })
     const isReady = (region: string, checked: boolean): Promise<void> =>
@@ -411,7 +405,7 @@ test('the Keys view', MANY_SUBTESTS, async (t) => {
     assert.equal(await db.get(flag), false)
   })
 
-  await releaseTest('an unreadable value hides no other, and can be undone or deleted', async (sub) => {
+  await t.test('an unreadable value hides no other, and can be undone or deleted', async (sub) => {
     for (const value of ['first', 'lost', 'third', 'lost']) await db.put('vault/b', value)
     await db.putMany(
       Object.entries({ a: 1, c: 'lost', d: 4 }).map(([name, value]) => ({ key: `vault/${name}`, value })),

@@ -12,11 +12,9 @@ import { optionTests } from '../../contract/options.ts'
 import { selectionTests } from '../../contract/selections.ts'
 import { onEverySurface, type Subject, type Surface } from '../../contract/surfaces.ts'
 import { valueTests } from '../../contract/values.ts'
-import { IS_FULL_RUN } from '../../packaging/shell.ts'
 import { type Fleet, inTurn, routesToServer, startFleet } from './fleet.ts'
 
-// The gate has plugins.test.ts and the chaos episode for PgBouncer.
-for (const route of routesToServer().filter(({ name }) => IS_FULL_RUN || name === 'directly')) {
+for (const route of routesToServer()) {
   let fleet: Fleet
   const surface: Surface = {
     name: `three processes, ${route.name}`,

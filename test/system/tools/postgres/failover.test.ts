@@ -7,7 +7,6 @@ import { atEnd } from '../../../support/node.ts'
 import { startPooledPair, startProxy } from '../../../support/postgres.ts'
 import { until } from '../../../support/until.ts'
 import { type Boundary, runTrial } from '../../chaos/postgres/boundaries.ts'
-import { BEFORE_RELEASE } from '../../packaging/shell.ts'
 
 const pair = await startPooledPair()
 after(() => pair.close())
@@ -32,29 +31,19 @@ test('the log is not deleted on a server that lacks the snapshot', async () => {
   assert.ok(await runTrial(pair, { lagFrom: LEASE, failAt: inSnapshot(/delete from S\.log/) }))
 })
 
-test('a snapshot is not completed on a server that lacks its changes', BEFORE_RELEASE, async () => {
+test('a snapshot is not completed on a server that lacks its changes', async () => {
   const lagFrom = inSnapshot(/insert into S\.changes/)
   assert.ok(await runTrial(pair, { lagFrom, failAt: inSnapshot(/set state = 'complete'/) }))
 })
 
-test(
-  'a start begins again on a server that has only the beginning of the snapshot',
-  BEFORE_RELEASE,
-  async () => {
-    const lagFrom = inSnapshot(/insert into S\.snapshot_parts/)
-    assert.ok(
-      await runTrial(pair, { lagFrom, failAt: { step: 'load', statement: /join S\.snapshot_parts/ } }),
-    )
-  },
-)
+test('a start begins again on a server that has only the beginning of the snapshot', async () => {
+  const lagFrom = inSnapshot(/insert into S\.snapshot_parts/)
+  assert.ok(await runTrial(pair, { lagFrom, failAt: { step: 'load', statement: /join S\.snapshot_parts/ } }))
+})
 
-test(
-  'a process that fell behind continues on a server that has not compacted the log',
-  BEFORE_RELEASE,
-  async () => {
-    assert.ok(await runTrial(pair, { lagFrom: LEASE, failAt: { step: 'reload', statement: /as newest/ } }))
-  },
-)
+test('a process that fell behind continues on a server that has not compacted the log', async () => {
+  assert.ok(await runTrial(pair, { lagFrom: LEASE, failAt: { step: 'reload', statement: /as newest/ } }))
+})
 
 test('a process that fell behind does not load a snapshot of another history', async (t) => {
   await pair.addStandby()

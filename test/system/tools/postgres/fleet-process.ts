@@ -1,5 +1,5 @@
 /** A process of fleet.ts. Its argument is a JSON config; it reports the URL of its HTTP API over IPC. */
-import { type Config, open } from '../../../../runtime/index.ts'
+import { type Config, open } from 'concord-kv'
 
 process.once('disconnect', () => process.exit(1))
 const node = await open(JSON.parse(process.argv[2]!) as Config)

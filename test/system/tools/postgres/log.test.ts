@@ -217,7 +217,7 @@ test('a key expires without a read after the node that wrote it has closed', asy
 
 test('a script that does not close its node ends after its last call', async () => {
   const script = `
-    import { open } from ${JSON.stringify(import.meta.resolve('../../../../runtime/index.ts'))}
+    import { open } from ${JSON.stringify(import.meta.resolve('../../../../dist/runtime/index.js'))}
     const db = await open({ log: { level: 'silent' }, timeoutMs: 60000, storage: { postgres: { url: process.argv[1], name: 'script' } } })
     await db.put('k', 'done')
     console.log(await db.get('k'))`

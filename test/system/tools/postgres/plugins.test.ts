@@ -11,15 +11,13 @@ import { after, before, describe, test } from 'node:test'
 import type { Config, ConcordError, Store } from '../../../../runtime/index.ts'
 import { until } from '../../../support/until.ts'
 import { changesOf, listOf } from '../../contract/reads.ts'
-import { IS_FULL_RUN } from '../../packaging/shell.ts'
 import { type Fleet, inTurn, routesToServer, startFleet, TOKEN } from './fleet.ts'
 
 const headers = { authorization: `Bearer ${TOKEN}`, 'content-type': 'application/json' }
 const times = <T>(length: number, call: (n: number) => Promise<T>): Promise<T[]> =>
   Promise.all(Array.from({ length }, (_, n) => call(n)))
 
-// The gate has contract.test.ts for direct connections.
-for (const route of routesToServer().filter(({ name }) => IS_FULL_RUN || name !== 'directly')) {
+for (const route of routesToServer()) {
   describe(`three processes, ${route.name}`, () => {
     const endings: (() => Promise<unknown>)[] = []
     /** The bodies that the collector has received, as hex. */

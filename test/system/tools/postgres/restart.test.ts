@@ -11,10 +11,10 @@ import { runInNewContext } from 'node:vm'
 import { type Concord, type ConcordError, type Config, connect, open } from '../../../../runtime/index.ts'
 import { CONTROL } from '../../../../core/store/internal.ts'
 import type { NodeHandle } from '../../../../runtime/open/restart/restarting-handle.ts'
+import { bin } from '../../../support/cli/command.ts'
 import { atEnd, temporary } from '../../../support/node.ts'
 import { startPostgres, startProxy } from '../../../support/postgres.ts'
 import { until } from '../../../support/until.ts'
-import { BEFORE_RELEASE } from '../../packaging/shell.ts'
 
 const server = await startPostgres()
 after(() => server.close())
@@ -295,14 +295,13 @@ test('H103: a node does not start again on another store, and creates none', asy
   await assert.rejects(db.get('k'), { code: 'STOPPED', message: /has been replaced/ })
 })
 
-test('concord start serves its clients again, by socket and HTTP', BEFORE_RELEASE, async (t) => {
+test('concord start serves its clients again, by socket and HTTP', async (t) => {
   const token = `sk_concord_${'s'.repeat(32)}`
   const plugins = { http: { port: 0 }, auth: { bootstrapToken: token, staleMs: 60_000 } }
   const { config, mark } = await storeOf(t, 'started', { plugins })
   const dir = await temporary(t)
   await writeFile(join(dir, 'concord.config.json'), JSON.stringify(config))
-  const main = join(import.meta.dirname, '../../../../runtime/cli/concord.ts')
-  const child = spawn(process.execPath, [main, 'start', '--output', 'json'], {
+  const child = spawn(process.execPath, [bin, 'start', '--output', 'json'], {
     cwd: dir,
     stdio: ['ignore', 'pipe', 'ignore'],
   })

@@ -1,2 +1,0 @@
-// The same tests, with damage at every offset.
-import './snapshot.test.ts'

@@ -1,2 +1,0 @@
-// The same tests with all their seeds.
-import './differential.test.ts'

@@ -1,2 +1,0 @@
-// The same tests with all their seeds.
-import './crash.test.ts'
