@@ -22,8 +22,8 @@ export interface EventStream {
   readonly enabled: true
   /**
    * Calls a function with each batch except those that only report the position, one at a time: the next batch
-   * follows when the promise that it returned has resolved. An error that it throws becomes an unhandled rejection of
-   * the application, and the next batch follows all the same.
+   * follows when the promise that it returned has resolved. If it throws, or its promise rejects, the error is
+   * logged at level `error`, and the next batch follows all the same.
    */
   subscribe(fn: (batch: WatchBatch) => unknown, options?: WatchOptions): Subscription
   /** Like `db.watch`. */
@@ -134,7 +134,7 @@ function subscribe(
   let revision: Revision | undefined
   const run = async (): Promise<void> => {
     for await (const batch of watch) {
-      if (hasContent(batch)) await callSafely(fn, batch)
+      if (hasContent(batch)) await callSafely(fn, batch, log)
       revision = batch.revision
     }
   }
@@ -166,11 +166,15 @@ function subscribe(
 const hasContent = ({ changes, snapshot, leaderlessMs }: WatchBatch): boolean =>
   changes.length > 0 || snapshot !== undefined || leaderlessMs !== undefined
 
-/** An error of the function becomes an unhandled rejection of the application, and affects nothing else. */
-async function callSafely(fn: (batch: WatchBatch) => unknown, batch: WatchBatch): Promise<void> {
+/** Logs an error of the function, which affects nothing else: whoever may write a key must not be able to end the process. */
+async function callSafely(
+  fn: (batch: WatchBatch) => unknown,
+  batch: WatchBatch,
+  log: Context['log'],
+): Promise<void> {
   try {
     await fn(batch)
   } catch (error) {
-    void Promise.reject(error)
+    log.error({ err: error, revision: batch.revision }, 'the function of a subscription failed')
   }
 }

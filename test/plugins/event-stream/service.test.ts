@@ -12,7 +12,7 @@ import { short } from './store.ts'
 
 const plugins = { 'event-stream': true } as const
 
-/** A separate program, so that an unhandled rejection does not end the test. */
+/** A separate program, whose end the test can observe. */
 function program(text: string): { readonly output: readonly string[]; readonly status: number | null } {
   const runtime = new URL('../../../dist/runtime/index.js', import.meta.url).href
   const whole = `import { open } from ${JSON.stringify(runtime)}
@@ -62,26 +62,40 @@ test('subscribers get all matching batches, one at a time', async (t) => {
   await stream.return?.()
 })
 
-test('an exception of a subscriber is an unhandled rejection, and other subscribers continue', () => {
-  const { output, status } = program(`
-process.on('unhandledRejection', (error) => console.log('unhandled', error.message))
-const events = db.plugin('event-stream')
-const [first, second] = [Promise.withResolvers(), Promise.withResolvers()]
-events.subscribe(({ changes }) => {
-  console.log('first', changes[0].key)
-  if (changes[0].key === 'a') throw new Error('oops')
-  first.resolve()
-})
-events.subscribe(({ changes }) => {
-  console.log('second', changes[0].key)
-  if (changes[0].key === 'b') second.resolve()
-})
-await db.put('a', 1)
-await db.put('b', 1)
-await Promise.all([first.promise, second.promise])
-await db.close()`)
-  assert.deepEqual(output.toSorted(), ['first a', 'first b', 'second a', 'second b', 'unhandled oops'])
-  assert.equal(status, 0)
+test('an error of a subscriber is logged, and it and other subscribers continue', async (t) => {
+  const logged: unknown[] = []
+  const error = ({ err, revision }: { err: Error; revision: number }) => logged.push([err.message, revision])
+  const ignore = (): void => undefined
+  const logger = {
+    fatal: ignore,
+    error,
+    warn: ignore,
+    info: ignore,
+    debug: ignore,
+    trace: ignore,
+    child: () => logger,
+  }
+  const db = await memoryNode(t, { plugins, log: { logger: logger as never } })
+  const events = db.plugin('event-stream')
+  const calls: string[] = []
+  const failing = (name: string, fail: () => unknown) =>
+    events.subscribe(({ changes }) => {
+      calls.push(`${name} ${changes[0]!.key}`)
+      return changes[0]!.key === 'a' ? fail() : undefined
+    })
+  const subscriptions = [
+    failing('first', () => assert.fail('thrown')),
+    failing('second', () => Promise.reject(new Error('rejected'))),
+    failing('third', () => undefined),
+  ]
+  await db.put('a', 1)
+  await db.put('b', 1)
+  await until('all have both changes', () => subscriptions.every(({ revision }) => revision === 2))
+  assert.deepEqual(calls.toSorted(), ['first a', 'first b', 'second a', 'second b', 'third a', 'third b'])
+  assert.deepEqual(logged.toSorted(), [
+    ['rejected', 1],
+    ['thrown', 1],
+  ])
 })
 
 test('a subscription that cannot begin rejects', async (t) => {
