@@ -11,6 +11,7 @@ import type {
 } from '../../core/plugin.ts'
 import { tokenOf, type Call } from './routes/route-call.ts'
 import type { TokenIdOf } from './server/client-key.ts'
+import { whenClosed } from './server/response-close.ts'
 
 const REQUEST_CODES: Readonly<Record<RequestCode, true>> = {
   INVALID_REQUEST: true,
@@ -66,7 +67,7 @@ export class RequestEvents {
     if (!this.#answered.isWanted) return
     const before = socket.bytesWritten
     this.#streams.add(raw)
-    raw.once('close', () => {
+    whenClosed(raw, () => {
       this.#answered.emit({ receivedBytes: lengthOf(body), sentBytes: socket.bytesWritten - before })
     })
   }
@@ -110,7 +111,7 @@ export class RequestSpans {
           this.#requests.set(request, span)
           void reply.headers(span.headers)
           const { raw } = reply
-          raw.once('close', () => this.end(request, raw.headersSent ? raw.statusCode : undefined))
+          whenClosed(raw, () => this.end(request, raw.headersSent ? raw.statusCode : undefined))
         }
         done()
       },

@@ -64,7 +64,6 @@ interface Called {
 
 /** All operations of the plugins of one node. */
 export class OperationCalls implements PluginCalls {
-  readonly whileAuthorized = authorizedStream
   readonly #operations: ReadonlyMap<string, Registered>
   readonly #events: CallEvents
   readonly #clock: Clock
@@ -94,6 +93,10 @@ export class OperationCalls implements PluginCalls {
   close(error: ConcordError, scope: 'others' | 'all'): void {
     if (scope === 'all') this.#running.close(error)
     this.#streams.end(error, (caller) => scope === 'all' || caller !== 'plugin')
+  }
+
+  whileAuthorized<T>(source: AsyncIterable<T>, admitted: Admitted, store: CalledStore): AsyncIterable<T> {
+    return authorizedStream(source, admitted, store, this.#clock)
   }
 
   /** Returns a promise, or a stream. Never throws. */

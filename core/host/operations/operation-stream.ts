@@ -67,16 +67,15 @@ export const keepsAlive = (signal: AbortSignal | undefined): boolean =>
 const dropped = new FinalizationRegistry<() => void>((forgetSignal) => forgetSignal())
 
 /**
- * Ends the stream when the signal aborts. The signal may belong to the whole application, so it references the stream only
- * weakly. The listener is removed explicitly: of many listeners on one signal, the option `signal` of `addEventListener`
- * removes only the last one once the garbage collector has run.
+ * Ends the stream when the signal aborts. Both are referenced weakly. The signal may belong to the whole application, and
+ * would keep the stream. `dropped` keeps the returned function, and the reason of a signal may lead to the stream by its stack.
  *
  * @returns a function that removes the listener.
  */
-function endBy(signal: AbortSignal, stream: WeakRef<OperationStream>): () => void {
-  const abort = (): void => stream.deref()?.end(new AbortError(signal.reason, 'not-applied'))
-  signal.addEventListener('abort', abort)
-  return () => signal.removeEventListener('abort', abort)
+function endBy(signal: WeakRef<AbortSignal>, stream: WeakRef<OperationStream>): () => void {
+  const abort = (): void => stream.deref()?.end(new AbortError(signal.deref()?.reason, 'not-applied'))
+  signal.deref()?.addEventListener('abort', abort)
+  return () => signal.deref()?.removeEventListener('abort', abort)
 }
 
 export class OperationStream implements AsyncIterableIterator<unknown, undefined, undefined> {
@@ -101,6 +100,8 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
     | (AsyncIterator<unknown> &
         Partial<Pick<BufferedIterator<unknown>, 'take' | 'whenMore' | 'contentId'> & OfView>)
     | undefined
+  /** The caller's signal, which `endBy` does not keep. */
+  #signal: AbortSignal | undefined
   #forgetSignal: (() => void) | undefined
   #records = 0
   /** The last record has values from `read` taps, which may answer each caller differently. */
@@ -350,8 +351,9 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
   endWith(signal: AbortSignal | undefined): void {
     if (signal === undefined || this.#isOver) return
     if (signal.aborted) return this.end(new AbortError(signal.reason, 'not-applied'))
-    this.#forgetSignal = endBy(signal, new WeakRef(this))
-    dropped.register(this, this.#forgetSignal)
+    this.#signal = signal
+    this.#forgetSignal = endBy(new WeakRef(signal), new WeakRef(this))
+    dropped.register(this, this.#forgetSignal, this)
   }
 
   /** Ends the stream now: with an error for its reader, or as after the last record. */
@@ -362,6 +364,8 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
       this.refusal = error
     this.#waiting.delete(this)
     this.#forgetSignal?.()
+    if (this.#signal !== undefined) dropped.unregister(this)
+    this.#signal = undefined
     this.#abort.abort(error ?? new Error('the stream has ended'))
     this.#unheard = error
     this.#reportEnd()
@@ -384,6 +388,7 @@ export function authorizedStream<T>(
   source: AsyncIterable<T>,
   admitted: Admitted,
   { admission, monitor }: { readonly admission: Admission; readonly monitor: AccessMonitor },
+  clock: Clock,
 ): AsyncIterable<T> {
   const iterator = source[Symbol.asyncIterator]()
   // Without `return`: the end of the stream closes the source, also if it was never read.
@@ -396,6 +401,7 @@ export function authorizedStream<T>(
       monitoring.stop()
       iterator.return?.().catch(() => undefined)
     },
+    clock,
   )
   const monitoring = monitor.start(stream, admitted)
   return stream as AsyncIterable<T>

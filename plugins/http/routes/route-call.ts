@@ -6,15 +6,17 @@ import type { ServerResponse } from 'node:http'
 import type { Readable } from 'node:stream'
 import type { StoppedServers } from '../server/stopped-servers.ts'
 import type { ValidatedParams } from '../openapi/validation.ts'
+import { whenClosed } from '../server/response-close.ts'
+import type { RequestSignals } from './request-signals.ts'
 
 export interface CallOwner {
   readonly store: Store
   /** True if the plugin `auth` is on. While it is off, the store ignores a token, and warns once. */
   readonly hasAuth: boolean
-  /** Aborts when the node accepts no more requests. */
-  readonly signal: AbortSignal
-  /** Aborts some time after `signal`, when the node no longer waits for results. */
-  readonly lateSignal: AbortSignal
+  /** They abort when the node accepts no more requests. */
+  readonly signals: RequestSignals
+  /** They abort some time after `signals`, when the node no longer waits for results. */
+  readonly lateSignals: RequestSignals
   readonly stoppedServers: StoppedServers
   /** The memory of the response to a request. */
   memoryFor(request: FastifyRequest): ResponseMemory
@@ -90,8 +92,7 @@ export class Call implements RouteCall {
   get memory(): ResponseMemory {
     if (this.#memory !== undefined) return this.#memory
     const memory = (this.#memory = this.#owner.memoryFor(this.#request))
-    if (this.#response.closed) memory.close()
-    else this.#response.on('close', () => memory.close())
+    whenClosed(this.#response, () => memory.close())
     return memory
   }
 
@@ -122,19 +123,30 @@ export class Call implements RouteCall {
   }
 
   get signal(): AbortSignal {
-    this.#signal ??= AbortSignal.any([this.#owner.signal, disconnectSignal(this.#response)])
+    this.#signal ??= this.#abortOnDisconnect(this.#owner.signals).signal
     return this.#signal
   }
 
   get streamSignal(): AbortSignal {
-    const stopped = (): AbortSignal => this.#owner.stoppedServers.signalFor(this.#response)
-    this.#streamSignal ??= AbortSignal.any([this.signal, stopped()])
-    return this.#streamSignal
+    if (this.#streamSignal !== undefined) return this.#streamSignal
+    const abort = this.#abortOnDisconnect(this.#owner.signals)
+    this.#owner.stoppedServers.add(this.#response, abort)
+    return (this.#streamSignal = abort.signal)
   }
 
   get resultSignal(): AbortSignal {
-    this.#resultSignal ??= AbortSignal.any([this.#owner.lateSignal, disconnectSignal(this.#response)])
+    this.#resultSignal ??= this.#abortOnDisconnect(this.#owner.lateSignals).signal
     return this.#resultSignal
+  }
+
+  /** For this request only; its connection may have others. */
+  #abortOnDisconnect(signals: RequestSignals): AbortController {
+    const abort = signals.create()
+    const response = this.#response
+    whenClosed(response, () => {
+      if (!response.writableFinished) abort.abort(new Error('the client has gone'))
+    })
+    return abort
   }
 
   accepts(types: readonly string[]): string | undefined {
@@ -146,17 +158,6 @@ export class Call implements RouteCall {
 export function acceptedOf(headers: RouteCall['headers'], types: readonly string[]): string | undefined {
   const named = String(headers['accept'] ?? '').split(',')
   return named.map((range) => mediaType(range)).find((type) => types.includes(type))
-}
-
-/** For this request only; its connection may have others. */
-function disconnectSignal(response: ServerResponse): AbortSignal {
-  const abort = new AbortController()
-  const gone = (): void => {
-    if (!response.writableFinished) abort.abort(new Error('the client has gone'))
-  }
-  if (response.closed) gone()
-  else response.once('close', gone)
-  return abort.signal
 }
 
 export function mediaType(header: string | undefined): string {

@@ -9,6 +9,7 @@ import { derivedStream, TimeSlice, type Clock } from '../../../core/plugin.ts'
 import { HttpError } from '../problem.ts'
 import { isStopped } from '../server/stopped-servers.ts'
 import { closeSource } from './reply.ts'
+import { whenClosed } from '../server/response-close.ts'
 
 /** TCP keep-alive for idle connections: detects clients that have vanished. */
 const KEEP_ALIVE_MS = 30_000
@@ -40,7 +41,7 @@ export class Streams {
     }
     this.#open.set(client, count + 1)
     const { raw: response } = reply
-    response.once('close', () => this.#closed(client))
+    whenClosed(response, () => this.#closed(client))
     response.socket?.setKeepAlive(true, KEEP_ALIVE_MS)
     response.once('finish', () => {
       // An open connection would prevent a closing server from finishing.

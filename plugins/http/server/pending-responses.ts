@@ -4,6 +4,7 @@
  * before the client has read everything.
  */
 import type { ServerResponse } from 'node:http'
+import { whenClosed } from './response-close.ts'
 
 /** A closing node does not wait for a client that reads nothing of its response for this long. */
 const READ_TIMEOUT_MS = 2000
@@ -35,7 +36,7 @@ export class PendingResponses {
     this.#pending.push(state)
     response[STATE] = state
     if (this.#onEmpty !== undefined) limitReadTime(response)
-    response.on('close', () => this.#end(state))
+    whenClosed(response, () => this.#end(state))
   }
 
   #end(state: State): void {

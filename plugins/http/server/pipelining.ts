@@ -9,6 +9,7 @@
 import type { ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
 import type { FastifyInstance } from 'fastify'
+import { whenClosed } from './response-close.ts'
 
 /** Limit for one connection. */
 const MAX_WAITING = 256
@@ -48,7 +49,7 @@ export function answerInOrder(app: FastifyInstance, maxWaiting: number): void {
     if (pipeline.waiting >= MAX_WAITING || allWaiting >= maxWaiting) return void socket.destroy()
     pipeline.waiting++
     allWaiting++
-    before.once('close', () => {
+    whenClosed(before, () => {
       if (isEnded(socket)) return
       leave(pipeline, 1)
       done()

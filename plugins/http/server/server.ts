@@ -40,6 +40,7 @@ import { StoppedServers } from './stopped-servers.ts'
 import { readTls, stampOf, type TlsOptions } from './tls.ts'
 import { connectRoute, Upgrades } from './upgrade.ts'
 import { isTimeoutOfUpload } from './uploads.ts'
+import { RequestSignals } from '../routes/request-signals.ts'
 
 const TLS_CHECK_MS = 2000
 
@@ -189,7 +190,8 @@ export class Server {
       tracer: this.#ctx.telemetry.tracer,
       requestEvents: this.#requestEvents,
       signal: this.#closing.signal,
-      lateSignal: this.#late.signal,
+      signals: new RequestSignals(this.#closing.signal),
+      lateSignals: new RequestSignals(this.#late.signal),
       stoppedServers: new StoppedServers(this.#ctx.clock),
       memoryFor: (request: Parameters<ClientKey>[0]) => this.#ctx.endpoint.memoryFor(clientKey(request)),
       authorize,

@@ -6,6 +6,7 @@
 import type { ServerResponse } from 'node:http'
 import type { Server as Listener } from 'node:net'
 import { type Clock, ConcordError, type Timer } from '../../../core/plugin.ts'
+import { whenClosed } from './response-close.ts'
 
 const CHECK_MS = 1000
 
@@ -32,14 +33,13 @@ export class StoppedServers {
     this.#clock = clock
   }
 
-  /** Aborts with `STOPPED` when the server of this response no longer listens. */
-  signalFor(response: ServerResponse): AbortSignal {
-    const abort = new AbortController()
-    if (response.closed) return abort.signal
+  /** Aborts `abort` with `STOPPED` when the server of this response no longer listens. */
+  add(response: ServerResponse, abort: AbortController): void {
+    if (response.closed) return
     this.#answers.set(response, abort)
-    response.once('close', () => this.#forget(response))
-    this.#check()
-    return abort.signal
+    whenClosed(response, () => this.#forget(response))
+    this.#checkLater()
+    abortIfStopped(response, abort)
   }
 
   #forget(response: ServerResponse): void {
@@ -49,14 +49,16 @@ export class StoppedServers {
     this.#timer = undefined
   }
 
-  #check(): void {
-    for (const [response, abort] of this.#answers) {
-      if (abort.signal.aborted || !isStopped(response)) continue
-      abort.abort(new ConcordError('STOPPED', 'the HTTP server is closing'))
-    }
+  #checkLater(): void {
     this.#timer ??= this.#clock.after(CHECK_MS, () => {
       this.#timer = undefined
-      this.#check()
+      this.#checkLater()
+      for (const [response, abort] of this.#answers) abortIfStopped(response, abort)
     })
   }
+}
+
+function abortIfStopped(response: ServerResponse, abort: AbortController): void {
+  if (!abort.signal.aborted && isStopped(response))
+    abort.abort(new ConcordError('STOPPED', 'the HTTP server is closing'))
 }
