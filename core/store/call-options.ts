@@ -300,7 +300,6 @@ export function checkDefaults(rules: CallRules, current: StoreDefaults, given: S
     const { guard, ...others } = current
     return guardIn(rules, guard) === undefined ? current : others
   }
-  // An unchanged guard keeps its identity, by which `callerKey` compares it.
   const outer = given?.guard === undefined ? NO_DEFAULTS : { guard: current.guard }
   const { options } = checkCall(rules, outer, given, OPTIONS.with)
   const merged = mergeOptions(current, options)

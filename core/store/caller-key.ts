@@ -15,20 +15,22 @@ function idOf(object: object): number {
 
 /**
  * A text that is equal for views of one store whose defaults differ only in `signal` and `timeoutMs`. Their calls have the
- * same rights, so they may share a stream. It contains the token of the store: do not log it.
+ * same rights, so they may share a stream or a write. That holds for `call.store` in all calls of one operation, too.
+ * It contains the token of the store: do not log it.
  */
 export const callerKey = (store: Store): string =>
   (store as { readonly [CALLER_KEY]?: () => string })[CALLER_KEY]?.() ?? callerKeyOf(store, {})
 
 /**
- * Options of plugins count like the token, because hooks may derive rights from them. Objects are compared by identity.
+ * Options of plugins count like the token, because hooks may derive rights from them. Their objects are compared by
+ * identity, and guards by their contents: each call of a client brings a copy.
  *
  * @param origin what a store has in common with all that `with` derives from it.
  */
 export function callerKeyOf(origin: object, defaults: StoreDefaults): string {
   const options = Object.entries(defaults)
     .filter(([name]) => !NEUTRAL.has(name))
-    .map(([name, value]: [string, unknown]) => [name, typeof value, textOf(value)])
+    .map(([name, value]: [string, unknown]) => [name, typeof value, name === 'guard' ? value : textOf(value)])
   return JSON.stringify([idOf(origin), options])
 }
 

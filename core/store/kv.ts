@@ -376,7 +376,7 @@ export class Kv extends StoreMethods {
   }
 
   [CALLER_KEY](): string {
-    return callerKeyOf(this.#scope ?? this.#parts, this.#defaults)
+    return (this.#scope?.within ?? '') + callerKeyOf(this.#parts, this.#defaults)
   }
 
   override [INVOKE_METHOD](name: string, given: readonly unknown[]): Promise<unknown> | undefined {

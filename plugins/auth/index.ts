@@ -2,20 +2,23 @@
  * Access control. Tokens are replicated as hashes. They are checked when a call arrives, on every interface, and
  * again when its result is decided. A node that has lost contact to the leader refuses all tokens.
  */
-import { type Context, definePlugin, type Permission, type PluginSpace } from '../../core/plugin.ts'
+import { type Context, definePlugin, type Permission } from '../../core/plugin.ts'
+import { type Caller, Changes } from './changes.ts'
 import { commands } from './commands.ts'
 import { createConfigToken, Tokens } from './tokens.ts'
 import { Authorizer } from './authorizer.ts'
 import { type AuthConfig, options } from './options.ts'
+import { Draft } from './draft.ts'
 import { KnownTokens } from './known-tokens.ts'
 import type { AuthMethods } from './methods.ts'
 import { operations } from './operations.ts'
-import { endingTokens } from './last-admin.ts'
+import { endingTokens, LastAdmin } from './last-admin.ts'
+import { EPOCH, HAD } from './records.ts'
 import { Retries } from './retries.ts'
 import { Roles } from './roles.ts'
-import { TokenReads } from './token-reads.ts'
+import { listTokens, mustFindToken, tokenRecords } from './token-reads.ts'
 import { TokenUse } from './token-use.ts'
-import { reportingService } from './reporting-service.ts'
+import { applicationIn, reportingService } from './reporting-service.ts'
 import { allowing, type Grant, type Role, rulingsOf } from './policy.ts'
 import { checkNewToken, checkOptions } from './service-input.ts'
 
@@ -164,7 +167,8 @@ export const auth = definePlugin({
     const retries = new Retries(ctx)
     const use = new TokenUse(ctx, retries)
     const known = new KnownTokens(ctx.space.local)
-    const tokens = new Tokens(ctx, ctx.space, known, new TokenReads(ctx.space))
+    const shared: Shared = { known, changes: new Changes(ctx), lastAdmin: new LastAdmin() }
+    const tokens = new Tokens(ctx, applicationIn(ctx), shared.changes, shared.lastAdmin)
     const authorizer = new Authorizer(known, config, ctx, use)
     ctx.hooks.authorize.tap((request) => authorizer.authorize(request), { stage: -1000 })
     if (config.embedded === 'trusted')
@@ -178,18 +182,29 @@ export const auth = definePlugin({
       if (config.bootstrapToken !== undefined) createConfigToken(config.bootstrapToken, tokens, retries)
     })
 
-    return reportingService((space) => serviceOn(ctx, space, known), ctx)
+    return reportingService((caller) => serviceOn(ctx, caller, shared), known, ctx)
   },
 })
 
-/** The service, which reads and writes tokens and roles through `space`. */
-function serviceOn(ctx: Context, space: PluginSpace, known: KnownTokens): AuthService {
-  const reads = new TokenReads(space)
-  const tokens = new Tokens(ctx, space, known, reads)
-  const roles = new Roles(space, known, reads)
+/** What the services of all callers on a node have in common. */
+interface Shared {
+  readonly known: KnownTokens
+  readonly changes: Changes
+  readonly lastAdmin: LastAdmin
+}
+
+/** The service, which reads and writes tokens and roles as `caller`. */
+function serviceOn(ctx: Context, caller: Caller, { known, changes, lastAdmin }: Shared): AuthService {
+  const { space } = caller
+  const tokens = new Tokens(ctx, caller, changes, lastAdmin)
+  const roles = new Roles(caller, changes, lastAdmin)
+  const recordOf = async (given: string) => {
+    const epoch = await space.getEntry(EPOCH)
+    return (await mustFindToken(new Draft(space, epoch?.revision ?? 0), given)).record
+  }
   return {
     createToken: async (token, by) => tokens.create(checkNewToken(token), by),
-    listTokens: () => reads.list(),
+    listTokens: () => listTokens(space),
     revokeToken: async (id, more) => tokens.revoke(id, checkOptions(more, 'force')),
     rotateToken: async (id, more) => tokens.rotate(id, checkOptions(more, 'overlap')),
     grantRole: (id, role) => tokens.grantRole(id, role),
@@ -204,11 +219,10 @@ function serviceOn(ctx: Context, space: PluginSpace, known: KnownTokens): AuthSe
       (known.find(token)?.rulings ?? []).flatMap(({ grant }) =>
         grant.permissions.includes(permission) ? grant.prefix : [],
       ),
-    hadTokens: () => reads.hadAny(),
-    judgeRestore: async (saved) => endingTokens(saved, await reads.records(), known.role),
+    hadTokens: async () => (await space.get(HAD)) !== undefined,
+    judgeRestore: async (saved) => endingTokens(saved, await tokenRecords(space), known.role),
     can: async (token, permission, key) => {
-      const rulings =
-        known.find(token)?.rulings ?? rulingsOf((await reads.mustFind(token)).record, known.role)
+      const rulings = known.find(token)?.rulings ?? rulingsOf(await recordOf(token), known.role)
       const ruling = allowing(rulings, { permission, key })
       return { allowed: ruling !== undefined, by: ruling?.by ?? null, prefix: ruling?.grant.prefix ?? null }
     },

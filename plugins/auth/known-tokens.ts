@@ -67,6 +67,11 @@ export class KnownTokens {
     return found
   }
 
+  /** The keys on which the permissions of the token with this text depend. */
+  sourcesOf(text: string): Key[] {
+    return this.#find(text)?.sources.map(({ key }) => key) ?? []
+  }
+
   /** Always computes one hash, whatever is wrong with the text, so that the time reveals nothing. */
   #find(text: string): CachedToken | undefined {
     const token = parseToken(text)

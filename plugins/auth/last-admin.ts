@@ -1,33 +1,56 @@
 /** Ensures that neither an unforced change nor a restore removes the last token that can create other tokens. */
 import { changeRefused } from './changes.ts'
-import type { TokenInfo, EndingToken, SavedKey } from './index.ts'
+import type { Draft } from './draft.ts'
+import type { EndingToken, SavedKey } from './index.ts'
 import { allowing, type Rights, type Role, rulingsOf, PREDEFINED } from './policy.ts'
 import { ENDS, ROLES, type RoleRecord, TOKENS, type TokenRecord } from './records.ts'
 import { isSameHash } from './token.ts'
 
 /** A token that gets other permissions, or is removed; or a role that is deleted. */
-export type Loss = { readonly token: string; readonly as: Rights | undefined } | { readonly role: string }
+export type Loss =
+  | { readonly token: string; readonly as: TokenRecord | undefined }
+  | { readonly role: string }
 
 type RoleNamed = (name: string) => Role | undefined
 
-/**
- * Tokens that expire do not count. If there was no such token before the change, the change is allowed.
- *
- * @throws `CHANGE_REFUSED` - no such token would be left.
- */
-export function checkAdminRemains(tokens: readonly TokenInfo[], role: RoleNamed, loss: Loss): void {
-  const lasting = tokens.filter(({ expiresIn }) => expiresIn === null)
-  const roleAfter: RoleNamed = (name) => ('role' in loss && loss.role === name ? undefined : role(name))
-  const after = lasting.flatMap((token): Rights[] => {
-    if (!('token' in loss) || loss.token !== token.id) return [token]
-    return loss.as === undefined ? [] : [loss.as]
-  })
-  const had = lasting.some((rights) => isAdmin(rights, role))
-  if (!had || after.some((rights) => isAdmin(rights, roleAfter))) return
-  throw changeRefused(
-    'no permanent token with the permission admin would be left, so no further tokens could be created. `force` does it anyway',
-  )
+/** Tokens that expire do not count. If there was no such token before a change, the change is allowed. */
+export class LastAdmin {
+  /** The ids of the admins that the last search has found. Each is checked again before it counts. */
+  #admins = new Set<string>()
+
+  /** @throws `CHANGE_REFUSED` - no such token would be left. */
+  check(draft: Draft, loss: Loss): void {
+    if (!mayLoseAdmin(draft, loss) || this.#remains(draft, loss)) return
+    this.#admins = new Set()
+    for (const [id, token] of draft.tokens()) if (isLastingAdmin(token, draft.role)) this.#admins.add(id)
+    if (this.#admins.size === 0 || this.#remains(draft, loss)) return
+    throw changeRefused(
+      'no permanent token with the permission admin would be left, so no further tokens could be created. `force` does it anyway',
+    )
+  }
+
+  /** Whether a known admin is still one after the loss. */
+  #remains(draft: Draft, loss: Loss): boolean {
+    const roleAfter: RoleNamed = (name) =>
+      'role' in loss && loss.role === name ? undefined : draft.role(name)
+    for (const id of this.#admins) {
+      if ('token' in loss && loss.token === id) continue
+      if (isLastingAdmin(draft.get<TokenRecord>(TOKENS + id), roleAfter)) return true
+      this.#admins.delete(id)
+    }
+    return false
+  }
 }
+
+/** Most changes concern no admin, and need no look at other tokens. */
+function mayLoseAdmin(draft: Draft, loss: Loss): boolean {
+  if ('role' in loss) return isAdmin({ roles: [loss.role], grants: [] }, draft.role)
+  const before = draft.get<TokenRecord>(TOKENS + loss.token)
+  return isLastingAdmin(before, draft.role) && !isLastingAdmin(loss.as, draft.role)
+}
+
+const isLastingAdmin = (token: TokenRecord | undefined, role: RoleNamed): boolean =>
+  token !== undefined && token.expires !== true && isAdmin(token, role)
 
 const isAdmin = (rights: Rights, role: RoleNamed): boolean =>
   allowing(rulingsOf(rights, role), { permission: 'admin' }) !== undefined
@@ -61,5 +84,5 @@ export function endingTokens(
   return [...current].filter(([id, record]) => !isKept(id, record)).map(([id, { name }]) => ({ id, name }))
 }
 
-const hasAdmin = (tokens: Iterable<Rights & Pick<TokenRecord, 'expires'>>, role: RoleNamed): boolean =>
-  [...tokens].some((token) => token.expires !== true && isAdmin(token, role))
+const hasAdmin = (tokens: Iterable<TokenRecord>, role: RoleNamed): boolean =>
+  [...tokens].some((token) => isLastingAdmin(token, role))

@@ -161,8 +161,10 @@ function hintFor(given: unknown): string {
 
 const NAME = /^[a-z0-9][a-z0-9._-]{0,62}$/
 
+export const isName = (text: string): boolean => NAME.test(text)
+
 export function checkName(name: unknown, field: string): string {
-  if (typeof name === 'string' && NAME.test(name)) return name
+  if (typeof name === 'string' && isName(name)) return name
   throw invalid(field, 'a lower-case letter or digit, then up to 62 of these, dots, dashes, underscores')
 }
 

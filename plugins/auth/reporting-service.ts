@@ -2,21 +2,36 @@
  * The service for the application. It emits an event for each change, because these changes are not calls of the store.
  * Operations get a service of their own, because their calls already have events.
  */
-import type { Context, OperationCall, PluginSpace } from '../../core/plugin.ts'
+import { callerKey, type Context, type OperationCall } from '../../core/plugin.ts'
+import type { Caller } from './changes.ts'
 import type { AuthService } from './index.ts'
+import type { KnownTokens } from './known-tokens.ts'
 import { idIn } from './token.ts'
 
-type ServiceOn = (space: PluginSpace) => AuthService
+type Call = OperationCall<AuthService>
 
-const factories = new WeakMap<AuthService, ServiceOn>()
+const factories = new WeakMap<AuthService, (call: Call) => AuthService>()
 
 /** The service for one call of an operation: it emits no events, and its changes need the rights of the caller. */
-export const serviceFor = ({ service, space }: OperationCall<AuthService>): AuthService =>
-  factories.get(service)!(space)
+export const serviceFor = (call: Call): AuthService => factories.get(call.service)!(call)
 
-export function reportingService(serviceOn: ServiceOn, { space, telemetry }: Context): AuthService {
-  const service = serviceOn(space)
-  const event = telemetry.event('auth.changed')
+/** The application's own code, which needs no rights. */
+export const applicationIn = ({ space }: Context): Caller => ({ space, key: '', sources: [] })
+
+const callerOf = ({ space, store, signal, token }: Call, known: KnownTokens): Caller => ({
+  space,
+  key: callerKey(store),
+  sources: token === undefined ? [] : known.sourcesOf(token),
+  signal,
+})
+
+export function reportingService(
+  serviceOn: (caller: Caller) => AuthService,
+  known: KnownTokens,
+  ctx: Context,
+): AuthService {
+  const service = serviceOn(applicationIn(ctx))
+  const event = ctx.telemetry.event('auth.changed')
   const report = (operation: string, target: string, by?: string): void => {
     if (event.isWanted) event.emit({ operation, target, by })
   }
@@ -60,6 +75,6 @@ export function reportingService(serviceOn: ServiceOn, { space, telemetry }: Con
       return done
     },
   } satisfies AuthService)
-  factories.set(reporting, serviceOn)
+  factories.set(reporting, (call) => serviceOn(callerOf(call, known)))
   return reporting
 }

@@ -1,12 +1,13 @@
-/** Linearizable reads of tokens, for the calls that list and change them. */
+/** Reads of tokens, for the calls that list and change them. */
 import { ConcordError, type PluginSpace, type TxnRequest, quote } from '../../core/plugin.ts'
-import { has } from './changes.ts'
+import type { Draft } from './draft.ts'
 import type { TokenInfo } from './index.ts'
-import { ENDS, EPOCH, HAD, OLD, TOKENS, type TokenRecord } from './records.ts'
+import { isName } from './policy.ts'
+import { ENDS, EPOCH, OLD, TOKENS, type TokenRecord } from './records.ts'
 import { hashOf, isSameHash, parseToken, type Token } from './token.ts'
 import { lastUses } from './token-use.ts'
 
-/** Maximum number of tokens that `list` returns. */
+/** Maximum number of tokens that are listed. */
 const MAX_TOKENS_LISTED = 100_000
 /** Maximum number of ids in an error message. */
 const MAX_IDS_NAMED = 3
@@ -18,74 +19,70 @@ export interface Found {
   readonly seen: TxnRequest['compare']
 }
 
-export class TokenReads {
-  readonly #space: PluginSpace
+/** The plugin's space, or a draft of it. */
+type Source = Pick<Draft, 'getEntry'>
 
-  constructor(space: PluginSpace) {
-    this.#space = space
-  }
+type Listed = Pick<Found, 'record' | 'ttl'> & { readonly id: string }
 
-  /** Whether this cluster has ever had a token. */
-  hadAny(): Promise<boolean> {
-    return has(this.#space, HAD)
+/** All tokens, with the seconds until they expire. */
+async function allTokens(space: PluginSpace): Promise<Listed[]> {
+  await space.get(EPOCH) // a linearizable read: this node has now applied everything acknowledged earlier
+  const found: Listed[] = []
+  for await (const { key, value } of space.scan<TokenRecord>({ prefix: TOKENS, limit: MAX_TOKENS_LISTED })) {
+    const id = key.slice(TOKENS.length)
+    const ttl =
+      value.expires === true ? (await space.getEntry(ENDS + id, { consistency: 'eventual' }))?.ttl : null
+    if (ttl !== undefined) found.push({ id, record: value, ttl })
   }
+  return found
+}
 
-  async list(): Promise<TokenInfo[]> {
-    await this.#space.get(EPOCH) // a linearizable read: this node has now applied everything acknowledged earlier
-    const used = await lastUses(this.#space)
-    const found: TokenInfo[] = []
-    for await (const { key } of this.#space.scan({ prefix: TOKENS, limit: MAX_TOKENS_LISTED })) {
-      const id = key.slice(TOKENS.length)
-      const token = await this.find(id, { consistency: 'eventual' })
-      if (token !== undefined) found.push(infoOf(id, token.record, token.ttl, used.get(id) ?? null))
-    }
-    return found
-  }
+export async function listTokens(space: PluginSpace): Promise<TokenInfo[]> {
+  const tokens = await allTokens(space)
+  const used = await lastUses(space)
+  return tokens.map(({ id, record, ttl }) => infoOf(id, record, ttl, used.get(id) ?? null))
+}
 
-  /** All token records, by their ids. */
-  async records(): Promise<Map<string, TokenRecord>> {
-    const found = new Map<string, TokenRecord>()
-    for (const { id } of await this.list()) {
-      const token = await this.find(id, { consistency: 'eventual' })
-      if (token !== undefined) found.set(id, token.record)
-    }
-    return found
-  }
+/** All token records, by their ids. */
+export const tokenRecords = async (space: PluginSpace): Promise<Map<string, TokenRecord>> =>
+  new Map((await allTokens(space)).map(({ id, record }) => [id, record]))
 
-  /** @param given an id, or a complete token: then its secret must be valid, too. */
-  async find(given: string, options?: { readonly consistency: 'eventual' }): Promise<Found | undefined> {
-    const token = parseToken(given)
-    const id = token?.id ?? given
-    const entry = await this.#space.getEntry<TokenRecord>(TOKENS + id, options)
-    if (entry === undefined) return undefined
-    const { key, revision, value: record } = entry
-    if (token !== undefined && !(await this.#hasSecret(token, record))) return undefined
-    const seen = [{ key, revision }]
-    if (record.expires !== true) return { record, ttl: null, seen }
-    const ends = await this.#space.getEntry(ENDS + id, options)
-    return ends && { record, ttl: ends.ttl, seen }
-  }
+/** @param given an id, or a complete token: then its secret must be valid, too. */
+export async function findToken(source: Source, given: string): Promise<Found | undefined> {
+  const token = parseToken(given)
+  const id = token?.id ?? given
+  const entry = await source.getEntry<TokenRecord>(TOKENS + id)
+  if (entry === undefined) return undefined
+  const { revision, value: record } = entry
+  if (token !== undefined && !(await hasSecret(source, token, record))) return undefined
+  const seen = [{ key: TOKENS + id, revision }]
+  if (record.expires !== true) return { record, ttl: null, seen }
+  const ends = await source.getEntry(ENDS + id)
+  return ends && { record, ttl: ends.ttl, seen }
+}
 
-  /** A secret that a rotation has replaced must not select the token that has the new one. */
-  async #hasSecret({ id, secret }: Token, record: TokenRecord): Promise<boolean> {
-    const hash = hashOf(secret)
-    return isSameHash(hash, record.hash) || isSameHash(hash, await this.#space.get<Uint8Array>(OLD + id))
-  }
+/** A secret that a rotation has replaced must not select the token that has the new one. */
+async function hasSecret(source: Source, { id, secret }: Token, record: TokenRecord): Promise<boolean> {
+  const hash = hashOf(secret)
+  return (
+    isSameHash(hash, record.hash) || isSameHash(hash, (await source.getEntry<Uint8Array>(OLD + id))?.value)
+  )
+}
 
-  async mustFind(id: string): Promise<Found> {
-    const found = await this.find(id)
-    if (found !== undefined) return found
-    await this.checkIsNotName(id)
-    throw noToken(id)
-  }
+export async function mustFindToken(draft: Draft, given: string): Promise<Found> {
+  const found = await findToken(draft, given)
+  if (found !== undefined) return found
+  checkIsNotName(draft, given)
+  throw noToken(given)
+}
 
-  /** Throws an error that explains the mistake if `id` is the name of an existing token. */
-  async checkIsNotName(id: string): Promise<void> {
-    const named = (await this.list()).filter(({ name }) => name === id)
-    if (named.length === 0) return
-    const ids = named.slice(0, MAX_IDS_NAMED).map((token) => token.id)
-    throw noToken(id, `; it is the name of ${ids.join(', ')}`)
-  }
+/** Throws an error that explains the mistake if `id` is the name of an existing token. */
+export function checkIsNotName(draft: Draft, id: string): void {
+  // Few ids have the form of a name, so most need no look at other tokens.
+  if (!isName(id)) return
+  const ids: string[] = []
+  draft.tokens().forEach(({ name }, named) => name === id && ids.push(named))
+  if (ids.length > 0) throw noToken(id, `; it is the name of ${ids.slice(0, MAX_IDS_NAMED).join(', ')}`)
 }
 
 /** The message never quotes a secret, because errors are logged. @param hint appended to the message. */

@@ -3,7 +3,7 @@
  * seen to its own keys. These records do not affect permissions.
  */
 import type { Context, Key, PluginSpace } from '../../core/plugin.ts'
-import { put, remove } from './changes.ts'
+import { put, remove } from './draft.ts'
 import { TOKENS, USED } from './records.ts'
 import type { Retries } from './retries.ts'
 

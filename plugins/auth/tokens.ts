@@ -1,29 +1,28 @@
 /** Creates, changes and revokes tokens, on every node at once. A token is selected by its id, or by itself. */
-import { type Context, type PluginSpace, ConcordError } from '../../core/plugin.ts'
-import { absent, change, has, put, changeRefused, remove } from './changes.ts'
+import { type Context, ConcordError } from '../../core/plugin.ts'
+import { type Caller, changeRefused, type Changes, type Decide } from './changes.ts'
+import { absent, type Draft, put, remove } from './draft.ts'
 import type { NewToken, TokenInfo } from './index.ts'
-import type { KnownTokens } from './known-tokens.ts'
-import { checkAdminRemains } from './last-admin.ts'
+import type { LastAdmin } from './last-admin.ts'
 import { checkGrants, checkName, checkSeconds, type Grant, type Rights } from './policy.ts'
 import { BOOTSTRAP, ENDS, HAD, OLD, TOKENS, type TokenRecord } from './records.ts'
 import { checkRoleExists } from './roles.ts'
 import { hashOf, idIn, makeToken, newSecret, parseToken, textOf, type Token } from './token.ts'
-import { infoOf, type TokenReads } from './token-reads.ts'
+import { checkIsNotName, findToken, infoOf, mustFindToken } from './token-reads.ts'
 import { usesOf } from './token-use.ts'
 import type { Retries } from './retries.ts'
 
 export class Tokens {
   readonly #ctx: Context
-  readonly #space: PluginSpace
-  readonly #known: KnownTokens
-  readonly #reads: TokenReads
+  readonly #caller: Caller
+  readonly #changes: Changes
+  readonly #lastAdmin: LastAdmin
 
-  /** @param space the plugin's own, or that of an operation, whose writes need the rights of its caller. */
-  constructor(ctx: Context, space: PluginSpace, known: KnownTokens, reads: TokenReads) {
+  constructor(ctx: Context, caller: Caller, changes: Changes, lastAdmin: LastAdmin) {
     this.#ctx = ctx
-    this.#space = space
-    this.#known = known
-    this.#reads = reads
+    this.#caller = caller
+    this.#changes = changes
+    this.#lastAdmin = lastAdmin
   }
 
   create(given: NewToken, by = 'the application'): Promise<Shown> {
@@ -35,10 +34,10 @@ export class Tokens {
     checkSeconds(ttl, 'ttl')
     const plain = await this.#recordOf(token, given, by)
     const record: TokenRecord = ttl === undefined ? plain : { ...plain, expires: true }
-    await change(this.#space, async () => {
-      if (await has(this.#space, TOKENS + token.id))
+    await this.#change(token.id, async (draft) => {
+      if (draft.get(TOKENS + token.id) !== undefined)
         throw changeRefused('a token with this id already exists')
-      for (const role of record.roles) await checkRoleExists(this.#space, role)
+      for (const role of record.roles) checkRoleExists(draft, this.#ctx.space, role)
       return {
         seen: [absent(TOKENS + token.id)],
         writes: [
@@ -47,6 +46,7 @@ export class Tokens {
           ...(ttl === undefined ? [] : [put(ENDS + token.id, true, ttl)]),
         ],
         removesPermissions: false,
+        result: undefined,
       }
     })
     this.#ctx.log.info({ id: token.id, name: record.name, by }, 'token created')
@@ -67,17 +67,16 @@ export class Tokens {
 
   async revoke(given: string, { force = false } = {}): Promise<{ readonly revoked: boolean }> {
     const id = idIn(given)
-    let name: string | undefined
-    await change(this.#space, async () => {
-      name = (await this.#reads.find(given))?.record.name
-      if (name === undefined) {
+    const name = await this.#change<string | undefined>(id, async (draft) => {
+      const found = await findToken(draft, given)
+      if (found === undefined) {
         // The command that removed the token also caused every pending call to be checked again.
-        await this.#reads.checkIsNotName(given)
-        return undefined
+        checkIsNotName(draft, given)
+        return { writes: [], removesPermissions: false, result: undefined }
       }
-      if (!force) await this.#checkAdminRemains(id, undefined)
-      const keys = [TOKENS + id, OLD + id, ENDS + id, ...usesOf(this.#space, id)]
-      return { writes: keys.map(remove), removesPermissions: true }
+      if (!force) this.#lastAdmin.check(draft, { token: id, as: undefined })
+      const keys = [TOKENS + id, OLD + id, ENDS + id, ...usesOf(this.#ctx.space, id)]
+      return { writes: keys.map(remove), removesPermissions: true, result: found.record.name }
     })
     if (name !== undefined) this.#ctx.log.info({ id, name }, 'token revoked')
     return { revoked: name !== undefined }
@@ -87,50 +86,56 @@ export class Tokens {
     const id = idIn(given)
     checkSeconds(overlap === 0 ? undefined : overlap, 'overlap')
     const secret = newSecret()
-    let rotated!: { record: TokenRecord; ttl: number | null }
-    await change(this.#space, async () => {
-      const { record, ttl, seen } = await this.#reads.mustFind(given)
-      rotated = { record: { ...record, hash: new Uint8Array(hashOf(secret)) }, ttl }
+    const rotated = await this.#change(id, async (draft) => {
+      const { record, ttl, seen } = await mustFindToken(draft, given)
+      const changed = { ...record, hash: new Uint8Array(hashOf(secret)) }
       // Without an overlap an earlier secret becomes invalid, too, even if its own overlap has not ended.
       const old = overlap > 0 ? put(OLD + id, record.hash, overlap) : remove(OLD + id)
       return {
         seen,
-        writes: [old, put(TOKENS + id, rotated.record, ttl ?? undefined)],
+        writes: [old, put(TOKENS + id, changed, ttl ?? undefined)],
         removesPermissions: true,
+        result: { record: changed, ttl },
       }
     })
     this.#ctx.log.info({ id, name: rotated.record.name, overlap }, 'token rotated')
     return { ...infoOf(id, rotated.record, rotated.ttl, null), token: textOf({ id, secret }) }
   }
 
-  async grantRole(given: string, role: string): Promise<void> {
-    const id = idIn(given)
-    await change(this.#space, async () => {
-      await checkRoleExists(this.#space, role)
-      const { record, ttl, seen } = await this.#reads.mustFind(given)
-      const changed = { ...record, roles: [...new Set([...record.roles, role])] }
-      return { seen, writes: [put(TOKENS + id, changed, ttl ?? undefined)], removesPermissions: false }
+  grantRole(given: string, role: string): Promise<void> {
+    return this.#changeRights(given, { removesPermissions: false }, ({ roles }, draft) => {
+      checkRoleExists(draft, this.#ctx.space, role)
+      return { roles: [...new Set([...roles, role])] }
     })
   }
 
-  async revokeRole(given: string, role: string, { force = false } = {}): Promise<void> {
-    const id = idIn(given)
-    await change(this.#space, async () => {
-      const { record, ttl, seen } = await this.#reads.mustFind(given)
-      const changed = { ...record, roles: record.roles.filter((name) => name !== role) }
-      if (!force) await this.#checkAdminRemains(id, changed)
-      return { seen, writes: [put(TOKENS + id, changed, ttl ?? undefined)], removesPermissions: true }
-    })
+  revokeRole(given: string, role: string, { force = false } = {}): Promise<void> {
+    return this.#changeRights(given, { removesPermissions: true, force }, ({ roles }) => ({
+      roles: roles.filter((name) => name !== role),
+    }))
   }
 
-  async setGrants(given: string, grants: readonly Grant[], { force = false } = {}): Promise<void> {
-    const id = idIn(given)
+  setGrants(given: string, grants: readonly Grant[], { force = false } = {}): Promise<void> {
     const checked = checkGrants(grants, 'grants')
-    await change(this.#space, async () => {
-      const { record, ttl, seen } = await this.#reads.mustFind(given)
-      const changed = { ...record, grants: checked }
-      if (!force) await this.#checkAdminRemains(id, changed)
-      return { seen, writes: [put(TOKENS + id, changed, ttl ?? undefined)], removesPermissions: true }
+    return this.#changeRights(given, { removesPermissions: true, force }, () => ({ grants: checked }))
+  }
+
+  async #changeRights(
+    given: string,
+    { removesPermissions, force = false }: { readonly removesPermissions: boolean; readonly force?: boolean },
+    rightsAfter: (before: Rights, draft: Draft) => Partial<Rights>,
+  ): Promise<void> {
+    const id = idIn(given)
+    await this.#change(id, async (draft) => {
+      const { record, ttl, seen } = await mustFindToken(draft, given)
+      const changed = { ...record, ...rightsAfter(record, draft) }
+      if (!force) this.#lastAdmin.check(draft, { token: id, as: changed })
+      return {
+        seen,
+        writes: [put(TOKENS + id, changed, ttl ?? undefined)],
+        removesPermissions,
+        result: undefined,
+      }
     })
   }
 
@@ -141,8 +146,8 @@ export class Tokens {
   async bootstrap(text?: string): Promise<Shown> {
     const token = text === undefined ? makeToken() : parseToken(text)!
     const record = await this.#recordOf(token, { name: 'bootstrap', roles: ['admin'] }, 'bootstrap')
-    await change(this.#space, async () => {
-      if (await has(this.#space, BOOTSTRAP)) {
+    await this.#change(token.id, async (draft) => {
+      if (draft.get(BOOTSTRAP) !== undefined) {
         throw changeRefused(
           'this cluster has already had its first token; creating others requires a token with the permission admin',
         )
@@ -152,6 +157,7 @@ export class Tokens {
         seen: [absent(BOOTSTRAP)],
         writes: [mark, put(HAD, true), put(TOKENS + token.id, record)],
         removesPermissions: false,
+        result: undefined,
       }
     })
     this.#ctx.log.info({ id: token.id, name: record.name, by: 'bootstrap' }, 'token created')
@@ -160,8 +166,9 @@ export class Tokens {
     return { ...infoOf(token.id, record, null, null), token: textOf(token) }
   }
 
-  #checkAdminRemains = async (token: string, as: Rights | undefined): Promise<void> =>
-    checkAdminRemains(await this.#reads.list(), this.#known.role, { token, as })
+  #change<R>(id: string, decide: Decide<R>): Promise<R> {
+    return this.#changes.make(this.#caller, TOKENS + id, decide)
+  }
 }
 
 type Shown = TokenInfo & { readonly token: string }
