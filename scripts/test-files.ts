@@ -49,8 +49,6 @@ export const TOGETHER: readonly string[] = [
 /** Files of those folders that change or inspect their whole process. */
 const ALONE: readonly string[] = [
   'test/core/host/resolve.test.ts',
-  'test/plugins/audit-log/cluster.test.ts',
-  'test/plugins/audit-log/thread.test.ts',
   'test/plugins/query/without-re2js.test.ts',
 ]
 
@@ -89,18 +87,12 @@ export const SAME_EVERYWHERE: readonly string[] = [
   'system/rights',
 ]
 
-/** Whether a file runs with `--platform`, where its folder says the opposite. Slow files run there only if listed. */
+/** Whether a file runs with `--platform`, where its folder says the opposite. */
 const ON_PLATFORM: Readonly<Record<string, boolean>> = {
   // Worker threads, the exit of a process that has one, and the event loop's histogram.
-  'test/plugins/audit-log/thread.test.ts': true,
+  'test/plugins/audit-log/thread.slow.test.ts': true,
   'test/plugins/audit-log/write-failures.slow.test.ts': true,
   'test/plugins/prometheus/event-loop.test.ts': true,
-  'test/runtime/thread/thread.test.ts': true,
-  'test/runtime/thread/processes.slow.test.ts': true,
-  // SQLite's lock, the HTTP parser, and what keeps a process alive.
-  'test/runtime/storage/lock.slow.test.ts': true,
-  'test/plugins/http/unread-bodies.slow.test.ts': true,
-  'test/runtime/client/lifetime.slow.test.ts': true,
   // The timers of Node.js, and the context of traces.
   'test/core/store/fake-timers.test.ts': true,
   'test/plugins/otel/application.test.ts': true,
@@ -129,7 +121,7 @@ export function testProcesses(root: string, selection: Selection): TestProcess[]
     const folder = file.split('/').slice(1, 3).join('/')
     const slow = file.endsWith('.slow.test.ts')
     const kind = folder === 'system/tools' ? 'tools' : slow ? 'slow' : 'quick'
-    const isOnPlatform = ON_PLATFORM[file] ?? (kind === 'quick' && !SAME_EVERYWHERE.includes(folder))
+    const isOnPlatform = ON_PLATFORM[file] ?? (kind !== 'tools' && !SAME_EVERYWHERE.includes(folder))
     const isSelected = selection === 'platform' ? isOnPlatform : selection === kind
     if (folder === 'system/packaging' || !isSelected) continue
     const name = TOGETHER.includes(folder) && !slow && !ALONE.includes(file) ? `test/${folder}/` : file

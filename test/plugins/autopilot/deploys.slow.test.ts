@@ -1,6 +1,6 @@
 /**
  * Deploys and failures in a simulated cluster. Every new instance has a new name and an empty disk.
- * test/system/cluster/managed/leaving.test.ts has the deploys in which most instances stop at once.
+ * test/system/cluster/managed/leaving-simulated.slow.test.ts has the deploys in which most instances stop at once.
  */
 import assert from 'node:assert/strict'
 import { type TestContext, describe, test } from 'node:test'

@@ -1,41 +1,8 @@
-// A node that was removed while it was away joins again behind the same `db`; one that was removed in contact stops.
+// Rejoins and removals after each kind of absence, and on slow disks.
 
 import assert from 'node:assert/strict'
-import { type TestContext, test } from 'node:test'
-import type { Concord } from '../../../runtime/index.ts'
-import { type TestCluster, type TestClusterOptions, testCluster } from '../../../runtime/testing/index.ts'
-
-const PLUGINS = { autopilot: { removeAfterMs: 5000 }, 'event-stream': true, coordination: true }
-const PATIENT = { timeoutMs: 60_000 }
-
-interface Scene {
-  readonly cluster: TestCluster
-  /** The leader. */
-  readonly stays: Concord
-  /** A follower, with its name and its id. */
-  readonly db: Concord
-  readonly name: string
-  readonly id: string
-  /** Resolves when the cluster has removed that follower. */
-  readonly removed: () => Promise<void>
-}
-
-const idOf = async (db: Concord): Promise<string> => (await db.status(PATIENT)).node.id
-
-async function sceneOf(t: TestContext, config: TestClusterOptions['config'] = {}): Promise<Scene> {
-  const cluster = await testCluster({ nodes: 4, discovery: true, config: { plugins: PLUGINS, ...config } })
-  t.after(() => cluster.close())
-  const leader = await cluster.leader()
-  const { db, name } = cluster.nodes.find((node) => node.name !== leader.name)!
-  const id = await idOf(db)
-  await leader.db.put('before', 1)
-  const isGone = async (): Promise<boolean> =>
-    !(await leader.db.cluster.members()).some((one) => one.id === id)
-  return { cluster, stays: leader.db, db, name, id, removed: () => cluster.until(isGone) }
-}
-
-const nextRestart = (db: Concord): Promise<string> =>
-  new Promise((resolve) => db.on('restart', ({ reason }) => resolve(reason)))
+import { test } from 'node:test'
+import { PATIENT, idOf, nextRestart, sceneOf } from './scene.ts'
 
 for (const [fault, storage] of [
   ['partition', undefined],
@@ -64,34 +31,6 @@ for (const [fault, storage] of [
   })
 }
 
-test('after a rejoin a watch has each change once, a mirror is current, and a lock has ended', async (t) => {
-  const { cluster, stays, db, name, removed } = await sceneOf(t)
-  const watch = db.watch({ prefix: 'k/' })
-  const unread = db.watch({ prefix: 'k/' })
-  const mirror = await db.mirror({ prefix: 'k/' })
-  const lock = await db.lock('job', { ttl: 600 })
-  const take = async (batches: typeof watch, count: number): Promise<string[]> => {
-    const keys: string[] = []
-    while (keys.length < count) keys.push(...(await batches.next()).value!.changes.map(({ key }) => key))
-    return keys
-  }
-  await stays.put('k/1', 1)
-  assert.deepEqual(await take(watch, 1), ['k/1'])
-  const restart = nextRestart(db)
-  cluster.partition([name])
-  await removed()
-  await stays.put('k/2', 2)
-  const reading = take(watch, 2)
-  cluster.heal()
-  await cluster.settle(restart)
-  await db.put('k/3', 3, PATIENT)
-
-  assert.deepEqual(await reading, ['k/2', 'k/3'])
-  assert.deepEqual(await take(unread, 3), ['k/1', 'k/2', 'k/3'])
-  await cluster.until(() => mirror.size === 3)
-  assert.equal(lock.signal.aborted, true)
-})
-
 test('a node that starts on the directory of a removed member rejoins', async (t) => {
   const { cluster, name, id, removed } = await sceneOf(t)
   cluster.crash(name, { power: true })
@@ -100,21 +39,6 @@ test('a node that starts on the directory of a removed member rejoins', async (t
   await db.ready(PATIENT)
   assert.notEqual(await idOf(db), id)
   assert.equal(await db.get('before', PATIENT), 1)
-})
-
-test('a node that is removed in contact stops, and does not rejoin at its next start', async (t) => {
-  const { cluster, stays, db, name } = await sceneOf(t)
-  await stays.cluster.removeMember(name)
-  const stopped = await cluster.settle(db.closed)
-  assert.match(stopped.error!.message, /its data has no further use/)
-
-  cluster.crash(name)
-  const again = await cluster.start(name).then(
-    async (node) => (await cluster.settle(node.db.closed)).error,
-    (error: Error) => error,
-  )
-  assert.match(again!.message, /its data has no further use/)
-  assert.ok((await stays.cluster.members()).every((member) => member.name !== name))
 })
 
 test('a node rejoins after a short pause, also with the shortest `removeAfterMs`', async (t) => {

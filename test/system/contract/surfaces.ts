@@ -82,6 +82,9 @@ export const SURFACES: readonly Surface[] = [
   },
 ]
 
+/** Those of `npm test`. */
+export const MAIN_SURFACES = SURFACES.filter(({ name }) => ['open()', 'connect() by socket'].includes(name))
+
 /** Not among `SURFACES`: the plugin that observes the node cannot be passed to its thread. */
 export const ON_THREAD: Surface = {
   name: 'open() with thread',

@@ -81,7 +81,7 @@ const NOT_OWNER: Surface = {
 onEverySurface(
   {},
   (subject, surface) => {
-    // contract.test.ts has these for a thread.
+    // contract.slow.test.ts has these for a thread.
     if (surface !== ON_THREAD) {
       methodTests(subject, surface === FOLLOWER ? { role: 'follower', members: 3 } : undefined)
       mirrorTests(subject)

@@ -1,14 +1,12 @@
-// One random program on two kinds of store: see program.ts. model.slow.test.ts has all kinds.
+// One random program on the store of `open()`: see program.ts. model.slow.test.ts has all kinds.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { memoryNode } from '../../support/node.ts'
 import { seeds } from '../../support/seeds.ts'
-import { CONFIG, type Kind, OPEN, SOCKET } from './kinds.ts'
+import { CONFIG, type Kind, OPEN } from './kinds.ts'
 import { EXCLUDED, methodsOf } from './methods.ts'
-import { modelTests, runProgram } from './program.ts'
-
-modelTests([SOCKET], seeds(1))
+import { runProgram } from './program.ts'
 
 for (const seed of seeds(1)) {
   test(`open behaves like the model, and seed ${seed} calls every method that is not excluded`, async (t) => {
