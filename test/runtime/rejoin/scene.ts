@@ -34,4 +34,3 @@ export async function sceneOf(t: TestContext, config: TestClusterOptions['config
 
 export const nextRestart = (db: Concord): Promise<string> =>
   new Promise((resolve) => db.on('restart', ({ reason }) => resolve(reason)))
-

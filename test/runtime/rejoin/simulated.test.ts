@@ -46,4 +46,3 @@ test('a node that is removed in contact stops, and does not rejoin at its next s
   assert.match(again!.message, /its data has no further use/)
   assert.ok((await stays.cluster.members()).every((member) => member.name !== name))
 })
-

@@ -9,7 +9,11 @@ import { mirrorTests } from './mirrors.ts'
 import { scheduleTests } from './schedules.ts'
 import { MAIN_SURFACES, ON_THREAD, SURFACES, onEverySurface } from './surfaces.ts'
 
-onEverySurface({}, contractTests, SURFACES.filter((surface) => !MAIN_SURFACES.includes(surface)))
+onEverySurface(
+  {},
+  contractTests,
+  SURFACES.filter((surface) => !MAIN_SURFACES.includes(surface)),
+)
 
 // The rest is the same as by socket: only the connection and the handle differ.
 onEverySurface(
