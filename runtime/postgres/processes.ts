@@ -418,7 +418,13 @@ export class Processes implements OtherMembers {
       node.snapshots.inDoubt = isInDoubt
       if (found !== undefined) node.events.differing(found)
     } catch (error) {
-      node.fail(error as Error)
+      // Read the log before stopping. After a failover the others may report a history that has replaced this one: the read
+      // then finds the loss, and the node starts again by itself. If it fails otherwise, the next heartbeat compares again.
+      node.snapshots.inDoubt = true
+      node.readPoint('strong', 0, { deadlineMs: node.nowMs() + HEARTBEAT_MS }).then(
+        () => node.fail(error as Error),
+        () => undefined,
+      )
     }
   }
 }

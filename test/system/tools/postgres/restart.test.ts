@@ -99,6 +99,33 @@ for (const thread of [false, true]) {
   })
 }
 
+test('a process that sees the hashes of the new history before it sees the loss starts again too', async (t) => {
+  const { config, mark } = await storeOf(t, 'hashes')
+  const late = await opened(t, {
+    ...config,
+    storage: { postgres: { url: server.url, name: 'hashes', pollMs: 10_000 } },
+  })
+  const restore = await mark()
+  for (let count = 0; count < 10; count++) await late.put('lost', count)
+  const end = Promise.race([
+    new Promise((resolve) => late.on('restart', ({ reason }) => resolve(reason))),
+    late.closed.then(({ error }) => error),
+  ])
+  await restore()
+  const first = await opened(t, config)
+  await first.put('new', 1)
+  await opened(t, config)
+  // The call reads the table of processes, and not the log.
+  let hasEnded = false
+  void end.then(() => (hasEnded = true))
+  await until('it has noticed', async () => {
+    await Promise.allSettled([first.cluster.members(), late.cluster.members()])
+    return hasEnded
+  })
+  assert.equal(await end, 'history-lost')
+  assert.deepEqual(await late.getMany(['lost', 'new']), [undefined, 1])
+})
+
 for (const kind of ['open', 'thread', 'connect']) {
   test(`callers learn of a loss whose revision another process has repeated: ${kind}`, async (t) => {
     const name = `repeated-${kind}`
