@@ -164,6 +164,7 @@ export type { OptionRule, OptionsShape } from './base/options.ts'
 
 // Helpers: time and streams
 export type * from './base/buffered-iterator.ts'
+export { addAbortListener, removeAbortListener } from './base/abort-listeners.ts'
 export { derivedStream } from './base/derived-stream.ts'
 export { Listeners } from './base/listeners.ts'
 export { LogThrottle } from './base/log-throttle.ts'

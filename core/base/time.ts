@@ -1,5 +1,6 @@
 /** The clock, and the ways to wait on it: time slices, backoff, sleep and deadlines. */
 import { AbortError } from '../errors.ts'
+import { addAbortListener, removeAbortListener } from './abort-listeners.ts'
 
 /** The longest TTL, a hundred years: a longer one is certainly a mistake of units. */
 export const MAX_TTL_SECONDS = 3_155_760_000
@@ -142,7 +143,7 @@ export function withDeadline<R, Late = never>(
   return new Promise<R | Late>((resolve, reject) => {
     const settle = (outcome: () => R | Late): void => {
       clock.cancel(timer)
-      signal?.removeEventListener('abort', abort)
+      removeAbortListener(signal, abort)
       try {
         resolve(outcome())
       } catch (error) {
@@ -157,6 +158,6 @@ export function withDeadline<R, Late = never>(
     const timer = clock.after(limitMs, () => settle(onTimeout), { keepAlive })
     work.then((value) => settle(() => value), fail)
     if (signal?.aborted === true) abort()
-    else signal?.addEventListener('abort', abort)
+    else addAbortListener(signal, abort)
   })
 }

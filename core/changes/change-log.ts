@@ -26,6 +26,7 @@ import { BLOCK_BYTES, type BlockStart, type ChangeGap, KeptBlocks } from './kept
 import { ChangeReader } from './reader.ts'
 import { type Recovered, recoverBlocks } from './recovery.ts'
 import { changesOfKey } from './search.ts'
+import { addAbortListener, removeAbortListener } from '../base/abort-listeners.ts'
 
 /**
  * Number of blocks whose decoded changes stay in memory for other readers. With more, the garbage collector copies
@@ -411,12 +412,12 @@ export class NodeChangeLog implements ChangeLog {
       const done = (): void => {
         this.#clock.cancel(timer)
         this.unlisten(done)
-        signal?.removeEventListener('abort', done)
+        removeAbortListener(signal, done)
         resolve()
       }
       const timer = this.#clock.after(Math.ceil(limitMs), done)
       this.listen(done)
-      signal?.addEventListener('abort', done)
+      addAbortListener(signal, done)
     })
   }
 

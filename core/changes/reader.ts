@@ -9,6 +9,7 @@ import type { Block } from './block.ts'
 import type { NodeChangeLog } from './change-log.ts'
 import type { Follower, Notices } from './dispatcher.ts'
 import { prefixesOverlap } from './restores.ts'
+import { addAbortListener, removeAbortListener } from '../base/abort-listeners.ts'
 
 type Log = Pick<
   NodeChangeLog,
@@ -85,7 +86,7 @@ export class ChangeReader implements ChangeReading, Follower {
     this.#hasBegun = true
     this.#log.opened(this)
     this.#isAborted = this.#signal?.aborted === true
-    this.#signal?.addEventListener('abort', this.#abort)
+    addAbortListener(this.#signal, this.#abort)
   }
 
   readonly #abort = (): void => {
@@ -119,7 +120,7 @@ export class ChangeReader implements ChangeReading, Follower {
     if (this.#isOver) return
     this.#isOver = true
     this.#log.closed(this)
-    this.#signal?.removeEventListener('abort', this.#abort)
+    removeAbortListener(this.#signal, this.#abort)
     this.#log.unlisten(this.wake)
     if (this.#notices !== undefined) this.#log.dispatcher.leave(this.#notices)
     this.#block = undefined

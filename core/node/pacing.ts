@@ -7,7 +7,7 @@
  * exponentially with the lag of the snapshots: it reaches the rate that they allow, whatever the disk and the number of
  * callers, and needs no report of progress from the process that takes the snapshot.
  */
-import { addAbortListener, removeAbortListener } from '../base/reusable-abort.ts'
+import { addAbortListener, removeAbortListener } from '../base/abort-listeners.ts'
 import type { Deadline } from '../base/time.ts'
 import type { NodeState } from './node-state.ts'
 import { STUCK_MS } from './snapshots.ts'
@@ -83,12 +83,12 @@ export class Pacing {
       const end = (): void => {
         clock.cancel(timer)
         this.#delayed.delete(end)
-        if (signal !== undefined) removeAbortListener(signal, end)
+        removeAbortListener(signal, end)
         resolve()
       }
       const timer = clock.after(delayMs, end, { keepAlive: true })
       this.#delayed.add(end)
-      if (signal !== undefined) addAbortListener(signal, end)
+      addAbortListener(signal, end)
     })
   }
 }

@@ -7,7 +7,7 @@
  * The outcome is exact: a command that is in no entry yet is removed from its batch when its caller gives up,
  * so it never takes effect. One that is in an entry may still take effect, and the error says so (H71).
  */
-import { addAbortListener, removeAbortListener } from '../base/reusable-abort.ts'
+import { addAbortListener, removeAbortListener } from '../base/abort-listeners.ts'
 import { Writer } from '../codec/bytes.ts'
 import { holdSlab, type Release } from '../codec/slabs.ts'
 import { AbortError, ConcordError } from '../errors.ts'

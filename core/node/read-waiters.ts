@@ -5,6 +5,7 @@
 import { lateRejection } from '../base/late-rejection.ts'
 import { AbortError, ConcordError } from '../errors.ts'
 import type { CallDeadline } from './replicated-log.ts'
+import { addAbortListener, removeAbortListener } from '../base/abort-listeners.ts'
 
 /** The moment at which a linearizable read holds. */
 export interface ReadPoint {
@@ -198,8 +199,8 @@ export class ReadWaiters {
       if (waiting !== undefined) reject(waiting, new AbortError(signal.reason, 'not-applied'))
     }
     if (signal.aborted) abort()
-    signal.addEventListener('abort', abort)
-    return read.finally(() => signal.removeEventListener('abort', abort))
+    addAbortListener(signal, abort)
+    return read.finally(() => removeAbortListener(signal, abort))
   }
 }
 

@@ -6,6 +6,7 @@ import type { Revision } from '../api/types.ts'
 import { AbortError } from '../errors.ts'
 import type { Machine } from '../machine/index.ts'
 import type { EntryId } from '../raft/index.ts'
+import { addAbortListener, removeAbortListener } from '../base/abort-listeners.ts'
 
 /** What the store knows of the replay. */
 export interface ReplayProgress {
@@ -87,12 +88,12 @@ export class Replay implements ReplayProgress {
         reject(new AbortError(signal.reason, 'not-applied'))
       }
       const end = (revision: Revision): void => {
-        signal.removeEventListener('abort', abort)
+        removeAbortListener(signal, abort)
         resolve(revision)
       }
       if (signal.aborted) return abort()
       this.#waiting.add(end)
-      signal.addEventListener('abort', abort)
+      addAbortListener(signal, abort)
     })
   }
 

@@ -10,6 +10,7 @@
  */
 import type { Clock, Deadline, Timer } from '../base/time.ts'
 import { AbortError, ConcordError } from '../errors.ts'
+import { addAbortListener, removeAbortListener } from '../base/abort-listeners.ts'
 
 /** A holder of at most this much is not counted, and never waits: the limits on requests bound such holders. */
 export const SMALL_BYTES = 4096
@@ -138,7 +139,7 @@ export class ReadBudget {
       if (!queue.delete(waiter)) return
       if (queue.size === 0) queues.delete(client)
       this.#clock.cancel(timer)
-      signal?.removeEventListener('abort', abort)
+      removeAbortListener(signal, abort)
       if (error === undefined) resolve()
       else reject(error)
     }
@@ -146,7 +147,7 @@ export class ReadBudget {
     const leftMs = Math.max(0, deadlineMs - this.#clock.monotonicMs())
     const late = (): void => end(this.#overloaded('this call has found no room in time'))
     const timer = leftMs === Infinity ? undefined : this.#clock.after(leftMs, late)
-    signal?.addEventListener('abort', abort)
+    addAbortListener(signal, abort)
     queues.set(client, queue.add(waiter))
     this.#wakeSoon()
     this.#watch()

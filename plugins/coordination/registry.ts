@@ -16,6 +16,8 @@ import {
   type Timer,
   untraced,
   withoutGuards,
+  addAbortListener,
+  removeAbortListener,
 } from '../../core/plugin.ts'
 import type { Mirror, MirrorOptions, StandardSchema } from '../event-stream/index.ts'
 import { checkName, checkTtl } from './input.ts'
@@ -187,7 +189,7 @@ class LiveRegistration implements Registration {
     this.#failureLines = new LogThrottle(ctx.clock)
     this.#backoff = new Backoff(25, Math.min(MAX_PAUSE_MS, (parts.ttl * 1000) / 3))
     this.#forgetOnClose = ctx.onClose(() => this.close())
-    ctx.signal.addEventListener('abort', this.#stop)
+    addAbortListener(ctx.signal, this.#stop)
   }
 
   get revision(): Revision {
@@ -208,7 +210,7 @@ class LiveRegistration implements Registration {
     }
     this.#ctx.signal.throwIfAborted()
     if (signal?.aborted === true) this.#onAbort()
-    else signal?.addEventListener('abort', this.#onAbort)
+    else addAbortListener(signal, this.#onAbort)
   }
 
   close(): Promise<void> {
@@ -294,8 +296,8 @@ class LiveRegistration implements Registration {
     this.#isStopped = true
     this.#renewal?.stop()
     this.#ctx.clock.cancel(this.#retryTimer)
-    this.#ctx.signal.removeEventListener('abort', this.#stop)
-    this.#parts.signal?.removeEventListener('abort', this.#onAbort)
+    removeAbortListener(this.#ctx.signal, this.#stop)
+    removeAbortListener(this.#parts.signal, this.#onAbort)
     this.#forgetOnClose()
   }
 }

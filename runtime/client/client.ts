@@ -14,6 +14,7 @@ import { Redialer } from './redialer.ts'
 import { RequestValues } from './request-values.ts'
 import type { NodeHello, RequestHead } from '../protocol/messages.ts'
 import type { Candidacy, ClosingNotice, HelloToStandby } from '../protocol/standby.ts'
+import { addAbortListener, removeAbortListener } from '../../core/base/abort-listeners.ts'
 
 /** Timeout for the node's hello, when the call itself has no deadline. */
 const HANDSHAKE_MS = 5000
@@ -208,11 +209,11 @@ export class EndpointClient implements Links {
       const end = (): void => {
         this.clock.cancel(timer)
         this.#awaitingTakeover.delete(end)
-        for (const each of signals) each.removeEventListener('abort', end)
+        for (const each of signals) removeAbortListener(each, end)
         resolve()
       }
       const timer = this.clock.after(delayMs, end, { keepAlive: true })
-      for (const each of signals) each.addEventListener('abort', end)
+      for (const each of signals) addAbortListener(each, end)
       if (endsAtTakeover) this.#awaitingTakeover.add(end)
       if (signals.some(({ aborted }) => aborted)) end()
     })

@@ -36,6 +36,7 @@ import type { Candidacy, ClosingNotice, StandbyHello } from '../protocol/standby
 import { Keepalive } from './keepalive.ts'
 import { forFormats } from './request-values.ts'
 import { SendWindow, type Unsent } from './send-window.ts'
+import { addAbortListener, removeAbortListener } from '../../core/base/abort-listeners.ts'
 
 /** After an abort, time for the node to report whether the write takes effect. */
 const ABORT_TIMEOUT_MS = 1000
@@ -264,7 +265,7 @@ export class Connection implements Link {
       pending.dueMs = this.#clock.monotonicMs() + ABORT_TIMEOUT_MS
       this.#checkBy(pending.dueMs)
     }
-    signal.addEventListener('abort', pending.onAbort, { once: true })
+    addAbortListener(signal, pending.onAbort)
   }
 
   #checkBy(dueMs: number): void {
@@ -306,7 +307,7 @@ export class Connection implements Link {
     if (pending.request.onPage === undefined) this.countWaiting(-1)
     this.#keepIterators(pending.request, answer)
     if (pending.request.deadlineMs === Infinity) this.#keepalive?.endEndless()
-    if (pending.onAbort !== undefined) pending.request.signal?.removeEventListener('abort', pending.onAbort)
+    if (pending.onAbort !== undefined) removeAbortListener(pending.request.signal, pending.onAbort)
     const { window } = pending
     window?.settled(pending.bytes)
     if (window !== undefined && window.size > 0 && !this.isLost) this.#advance(window)

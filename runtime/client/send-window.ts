@@ -11,6 +11,7 @@ import { Fifo } from '../protocol/fifo.ts'
 import { EncodedValue } from '../protocol/frames.ts'
 import { DrainRate } from './drain-rate.ts'
 import type { ClientRequest, Reply } from './request.ts'
+import { addAbortListener, removeAbortListener } from '../../core/base/abort-listeners.ts'
 
 const WINDOW_BYTES = 8 * 1024 * 1024
 /** What a request costs the node in addition to its frame. So the window has room for 2048 requests at most. */
@@ -29,18 +30,12 @@ interface Waiting extends Unsent {
   readonly bytes: number
   /** It is refused from this time on. */
   readonly dueMs: number
-}
-
-/** The requests that wait with one signal. They share a listener, because adding one takes longer the more there are. */
-interface Listening {
-  readonly requests: Set<Waiting>
   readonly onAbort: () => void
 }
 
 export class SendWindow {
   readonly #refuse: (unsent: Unsent, error: Error) => void
   readonly #waiting = new Fifo<Waiting, Waiting>()
-  readonly #bySignal = new Map<AbortSignal, Listening>()
   #sentBytes = 0
   /** Of the current backlog: an earlier one may have had other kinds of calls. */
   #rate = new DrainRate(WINDOW_BYTES)
@@ -79,10 +74,11 @@ export class SendWindow {
       this.#refuse({ request, resolve }, notInTime())
       return Infinity
     }
-    const waiting = { request, resolve, dueMs, bytes: bytesOf(request) }
+    const onAbort = (): void => this.#drop(waiting, new AbortError(request.signal?.reason, 'not-applied'))
+    const waiting: Waiting = { request, resolve, dueMs, bytes: bytesOf(request), onAbort }
     this.#waiting.push(waiting, waiting)
     this.waitingBytes += waiting.bytes
-    if (request.signal !== undefined) this.#listenTo(request.signal).requests.add(waiting)
+    addAbortListener(request.signal, onAbort)
     return dueMs
   }
 
@@ -130,18 +126,6 @@ export class SendWindow {
     for (const waiting of this.#waiting.values()) this.#drop(waiting, errorFor(waiting.request))
   }
 
-  #listenTo(signal: AbortSignal): Listening {
-    const known = this.#bySignal.get(signal)
-    if (known !== undefined) return known
-    const requests = new Set<Waiting>()
-    const onAbort = (): void => {
-      for (const waiting of requests) this.#drop(waiting, new AbortError(signal.reason, 'not-applied'))
-    }
-    signal.addEventListener('abort', onAbort)
-    this.#bySignal.set(signal, { requests, onAbort })
-    return { requests, onAbort }
-  }
-
   #drop(waiting: Waiting, error: Error): void {
     this.#waiting.remove(waiting)
     this.#forget(waiting)
@@ -150,13 +134,7 @@ export class SendWindow {
 
   #forget(waiting: Waiting): void {
     this.waitingBytes -= waiting.bytes
-    const { signal } = waiting.request
-    if (signal === undefined) return
-    const { requests, onAbort } = this.#bySignal.get(signal)!
-    requests.delete(waiting)
-    if (requests.size > 0) return
-    this.#bySignal.delete(signal)
-    signal.removeEventListener('abort', onAbort)
+    removeAbortListener(waiting.request.signal, waiting.onAbort)
   }
 }
 

@@ -6,7 +6,7 @@
  */
 import type { Socket } from 'node:net'
 import { inMicrotask } from '../../core/base/deferred.ts'
-import { reusableAbort } from '../../core/base/reusable-abort.ts'
+import { reusableAbort } from '../../core/base/abort-listeners.ts'
 import { withDeadline } from '../../core/base/time.ts'
 import { MalformedError } from '../../core/codec/bytes.ts'
 import { AbortError, ConcordError } from '../../core/errors.ts'

@@ -19,6 +19,7 @@ import { DNS_NAME, SimulatedDns } from './dns.ts'
 import { held, Waiting } from './wait.ts'
 import { type MetricValue, metricValueIn } from './metric-value.ts'
 import { Simulation } from './simulation.ts'
+import { ProcessEnd } from './process-end.ts'
 
 /** The options of `testCluster`. */
 export interface TestClusterOptions {
@@ -165,7 +166,7 @@ export class TestCluster implements AsyncDisposable {
   readonly #diskDelaysMs = new Map<string, number>()
   readonly #running = new Map<string, Running>()
   /** Ends the calls on a node, by its name. */
-  readonly #killers = new Map<string, (reason: ConcordError) => void>()
+  readonly #ends = new Map<string, ProcessEnd>()
 
   constructor(
     seed: number,
@@ -291,16 +292,13 @@ export class TestCluster implements AsyncDisposable {
     if (zone !== undefined) this.#zones.set(name, zone)
     const config = await this.#configOf(name, computer.address, changes)
     if (this.#computers.get(name) !== computer) throw new ConcordError('STOPPED', `${name} was removed`)
-    const killed = Promise.withResolvers<never>()
-    killed.promise.catch(() => {})
-    this.#killers.set(name, killed.reject)
-    const node = await this.settle(Promise.race([computer.open(config, act), killed.promise])).catch(
-      (error: unknown) => {
-        computer.kill()
-        throw error
-      },
-    )
-    const db = held<Concord>(node, { waiting: this.#waiting, killed: killed.promise })
+    const end = new ProcessEnd()
+    this.#ends.set(name, end)
+    const node = await this.settle(end.race(computer.open(config, act))).catch((error: unknown) => {
+      computer.kill()
+      throw error
+    })
+    const db = held<Concord>(node, { waiting: this.#waiting, end })
     this.#running.set(name, { node, db })
     void node.closed.then(() => this.#ended(name, node))
     return this.node(name)
@@ -315,7 +313,7 @@ export class TestCluster implements AsyncDisposable {
   crash(name: string, { power = false } = {}): void {
     const computer = this.#computer(name)
     this.#running.delete(name)
-    this.#killers.get(name)?.(new ConcordError('STOPPED', `${name} was killed`, { outcome: 'unknown' }))
+    this.#ends.get(name)?.occur(new ConcordError('STOPPED', `${name} was killed`, { outcome: 'unknown' }))
     if (power) computer.cutPower()
     else computer.kill()
   }
@@ -339,8 +337,7 @@ export class TestCluster implements AsyncDisposable {
   remove(name: string): void {
     this.crash(name)
     this.#removed.set(name, this.#computer(name).address)
-    for (const byName of [this.#computers, this.#killers, this.#zones, this.#diskDelaysMs])
-      byName.delete(name)
+    for (const byName of [this.#computers, this.#ends, this.#zones, this.#diskDelaysMs]) byName.delete(name)
   }
 
   /**

@@ -5,6 +5,7 @@
 import { sleep } from '../../core/base/time.ts'
 import { systemPorts } from '../system/system-ports.ts'
 import type { Simulation } from './simulation.ts'
+import type { ProcessEnd } from './process-end.ts'
 
 /** Real milliseconds between checks for work outside of the simulation, such as that of a thread. */
 const OUTSIDE_MS = 1
@@ -83,8 +84,7 @@ const outside = (): Promise<void> => sleep(systemPorts.clock, OUTSIDE_MS)
 
 interface Holding {
   readonly waiting: Waiting
-  /** Rejects when the process ends. */
-  readonly killed: Promise<never>
+  readonly end: ProcessEnd
 }
 
 /**
@@ -99,7 +99,10 @@ export function held<T extends object>(target: T, holding: Holding): T {
     get: (_, property) => {
       const value: unknown = Reflect.get(target, property, target)
       if (typeof value === 'function') {
-        return (...args: unknown[]) => answer(property, Reflect.apply(value, target, args), holding)
+        return (...args: unknown[]) => {
+          const given = args.map((one) => holding.end.argument(one))
+          return answer(property, Reflect.apply(value, target, given), holding)
+        }
       }
       return isGroup(value) ? held(value, holding) : value
     },
@@ -112,7 +115,7 @@ const RETURNS_METHODS: ReadonlySet<string | symbol> = new Set(['with', 'plugin']
 function answer(method: string | symbol, value: unknown, holding: Holding): unknown {
   if (typeof value !== 'object' || value === null) return value
   if (isPromise(value)) {
-    const result = Promise.race([value, holding.killed])
+    const result = holding.end.race(value)
     return holding.waiting.for(result.then((found) => (isHandle(found) ? held(found, holding) : found)))
   }
   return RETURNS_METHODS.has(method) || Symbol.asyncIterator in value ? held(value, holding) : value

@@ -7,6 +7,7 @@ import { MalformedError, type Reader } from '../../core/codec/bytes.ts'
 import { AbortError, ConcordError } from '../../core/errors.ts'
 import { within } from '../../core/base/deadline.ts'
 import type { Deadline, Clock } from '../../core/ports.ts'
+import { addAbortListener, removeAbortListener } from '../../core/base/abort-listeners.ts'
 
 export const STATUS = { answered: 0, failed: 1, busy: 2 } as const
 /**
@@ -58,11 +59,11 @@ export class Calls {
       const timer = this.#clock.after(Math.max(0, deadlineMs - this.#clock.monotonicMs()), () =>
         this.#clock.soon(expire),
       )
-      signal?.addEventListener('abort', abort)
+      addAbortListener(signal, abort)
       const end = (): void => {
         this.#pending.delete(id)
         this.#clock.cancel(timer)
-        signal?.removeEventListener('abort', abort)
+        removeAbortListener(signal, abort)
       }
       this.#pending.set(id, { what, withdraw, end, resolve, reject })
     })

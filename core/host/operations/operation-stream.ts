@@ -10,6 +10,7 @@ import { toArray } from '../../base/to-array.ts'
 import type { Clock } from '../../ports.ts'
 import type { AccessMonitor } from '../../store/access-monitor.ts'
 import type { Admission, Admitted } from '../../store/admission.ts'
+import { addAbortListener, removeAbortListener } from '../../base/abort-listeners.ts'
 
 /** The source of the records, once the call is admitted. */
 export interface Opened {
@@ -74,8 +75,8 @@ const dropped = new FinalizationRegistry<() => void>((forgetSignal) => forgetSig
  */
 function endBy(signal: WeakRef<AbortSignal>, stream: WeakRef<OperationStream>): () => void {
   const abort = (): void => stream.deref()?.end(new AbortError(signal.deref()?.reason, 'not-applied'))
-  signal.deref()?.addEventListener('abort', abort)
-  return () => signal.deref()?.removeEventListener('abort', abort)
+  addAbortListener(signal.deref(), abort)
+  return () => removeAbortListener(signal.deref(), abort)
 }
 
 export class OperationStream implements AsyncIterableIterator<unknown, undefined, undefined> {

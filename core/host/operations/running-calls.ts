@@ -3,7 +3,7 @@
  * closes. Most calls end by themselves within milliseconds, so they get neither an `AbortSignal` nor a timer of their own.
  */
 import { isThenable } from '../../base/guards.ts'
-import { addAbortListener, removeAbortListener } from '../../base/reusable-abort.ts'
+import { addAbortListener, removeAbortListener } from '../../base/abort-listeners.ts'
 import type { Timer } from '../../base/time.ts'
 import { AbortError, ConcordError } from '../../errors.ts'
 import type { Clock } from '../../ports.ts'

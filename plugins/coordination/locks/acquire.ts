@@ -1,6 +1,12 @@
 /** Waits for a lock, and turns each way of not getting it into its own error. */
-import { AbortError, ConcordError, type Clock, type Timer } from '../../../core/plugin.ts'
-import { addSharedListener, removeSharedListener } from '../abort-listeners.ts'
+import {
+  AbortError,
+  ConcordError,
+  type Clock,
+  type Timer,
+  addAbortListener,
+  removeAbortListener,
+} from '../../../core/plugin.ts'
 import { isRepeatable } from '../renewal.ts'
 import { Claim, type ClaimContext } from './claim.ts'
 import { type LockRequest, MAX_WAIT_MS } from './input.ts'
@@ -32,8 +38,8 @@ function abortable<R>(work: Promise<R>, signal: AbortSignal | undefined): Promis
   return new Promise((resolve, reject) => {
     const abort = (): void => reject(new AbortError(signal.reason, 'not-applied'))
     if (signal.aborted) abort()
-    addSharedListener(signal, abort)
-    void work.then(resolve, reject).finally(() => removeSharedListener(signal, abort))
+    addAbortListener(signal, abort)
+    void work.then(resolve, reject).finally(() => removeAbortListener(signal, abort))
   })
 }
 

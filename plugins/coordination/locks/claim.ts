@@ -9,8 +9,9 @@ import {
   type MethodContext,
   type Revision,
   type Timer,
+  addAbortListener,
+  removeAbortListener,
 } from '../../../core/plugin.ts'
-import { addSharedListener, removeSharedListener } from '../abort-listeners.ts'
 import { isRepeatable, Renewal, stamp } from '../renewal.ts'
 import { KEY_GONE, lockLost } from './errors.ts'
 import type { LockRequest } from './input.ts'
@@ -88,7 +89,7 @@ export class Claim {
     this.#request = request
     this.id = request.id ?? ctx.entropy.id()
     this.#key = prefixOf(request.name) + this.id
-    addSharedListener(ctx.signal, this.#onStoreClosed)
+    addAbortListener(ctx.signal, this.#onStoreClosed)
     this.#removeOnClose = ctx.onClose(
       () => this.release(),
       () => this.#finishWork(),
@@ -312,7 +313,7 @@ export class Claim {
     this.#stopWaiting?.()
     this.#stopWatching?.()
     this.#startNow?.()
-    removeSharedListener(this.#ctx.signal, this.#onStoreClosed)
+    removeAbortListener(this.#ctx.signal, this.#onStoreClosed)
   }
 
   async #release(settled: (error: unknown) => void): Promise<void> {

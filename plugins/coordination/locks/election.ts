@@ -6,6 +6,8 @@ import {
   untraced,
   withDeadline,
   type MethodContext,
+  addAbortListener,
+  removeAbortListener,
 } from '../../../core/plugin.ts'
 import { isRepeatable } from '../renewal.ts'
 import { acquire, keepAlive } from './acquire.ts'
@@ -76,7 +78,7 @@ class Candidate {
   async #run(): Promise<void> {
     const signals = [this.#ctx.signal, this.#options.signal]
     const abort = (): void => this.#closing.abort(signals.find((signal) => signal?.aborted)?.reason)
-    for (const signal of signals) signal?.addEventListener('abort', abort)
+    for (const signal of signals) addAbortListener(signal, abort)
     if (signals.some((signal) => signal?.aborted)) abort()
     const allowExit = keepAlive(this.#ctx.clock)
     try {
@@ -87,7 +89,7 @@ class Candidate {
     } catch (error) {
       this.#started.reject(error)
     } finally {
-      for (const signal of signals) signal?.removeEventListener('abort', abort)
+      for (const signal of signals) removeAbortListener(signal, abort)
       allowExit()
     }
   }
@@ -138,10 +140,10 @@ class Candidate {
     const { signal } = this.#closing
     const run = runsOf(this.#ctx).get(this.#request.name)
     if (run === undefined || signal.aborted) return
-    const { promise: closed, resolve } = Promise.withResolvers<unknown>()
-    signal.addEventListener('abort', resolve)
+    const { promise: closed, resolve } = Promise.withResolvers<void>()
+    addAbortListener(signal, resolve)
     await Promise.race([run, closed])
-    signal.removeEventListener('abort', resolve)
+    removeAbortListener(signal, resolve)
   }
 
   /** One leadership, from its start to its end. False if `onLeader` has failed. */
@@ -158,7 +160,7 @@ class Candidate {
     }
     const resign = (): void => end(claim.loss ?? lockLost(name, 'the candidate has resigned'))
     const signals = [lock.signal, this.#closing.signal]
-    for (const signal of signals) signal.addEventListener('abort', resign)
+    for (const signal of signals) addAbortListener(signal, resign)
     this.#leading = claim
     if (signals.some((signal) => signal.aborted)) resign()
     let hasFailed = false
@@ -183,7 +185,7 @@ class Candidate {
     runs.set(name, run)
     claim.work = run
     await ended.promise
-    for (const signal of signals) signal.removeEventListener('abort', resign)
+    for (const signal of signals) removeAbortListener(signal, resign)
     const isOverdue = await withDeadline(clock, ttl * 1000, run, () => true, { keepAlive: false })
     // A closing store gives `onLeader` its `shutdownMs`, and then releases the lock itself.
     if (isOverdue === true && closed.aborted) return false

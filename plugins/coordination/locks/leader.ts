@@ -5,6 +5,8 @@ import {
   ConcordError,
   type MethodContext,
   sleep,
+  addAbortListener,
+  removeAbortListener,
 } from '../../../core/plugin.ts'
 import { checkName } from '../input.ts'
 import { isRepeatable } from '../renewal.ts'
@@ -103,7 +105,7 @@ export async function observeLeader(
   }
 
   if (signal?.aborted === true) throw new AbortError(signal.reason, 'not-applied')
-  for (const one of [ctx.signal, signal]) one?.addEventListener('abort', abort)
+  for (const one of [ctx.signal, signal]) addAbortListener(one, abort)
   const ended = follow()
     .catch((error: unknown) => {
       if (state === undefined) return loaded.reject(ctx.signal.reason ?? error)
@@ -114,7 +116,7 @@ export async function observeLeader(
     })
     .finally(() => {
       state &&= { ...state, isStale: true }
-      for (const one of [ctx.signal, signal]) one?.removeEventListener('abort', abort)
+      for (const one of [ctx.signal, signal]) removeAbortListener(one, abort)
     })
   await loaded.promise
   const close = (): Promise<void> => {

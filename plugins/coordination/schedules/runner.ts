@@ -17,6 +17,8 @@ import {
   untraced,
   withDeadline,
   withoutGuards,
+  addAbortListener,
+  removeAbortListener,
 } from '../../../core/plugin.ts'
 import { checkName, checkTtl } from '../input.ts'
 import { isRepeatable, type Stamp, stamp } from '../renewal.ts'
@@ -172,7 +174,7 @@ class Runner {
       this.#started.reject(this.#ctx.signal.aborted ? reason : new AbortError(reason, 'not-applied'))
       this.#stop(reason)
     }
-    for (const signal of signals) signal?.addEventListener('abort', abort)
+    for (const signal of signals) addAbortListener(signal, abort)
     const removeOnClose = this.#ctx.onClose(
       // A job that outlasts the shutdown keeps its key until the TTL ends: the next run must not start beside it.
       () => (this.#run === undefined ? this.#done : undefined),
@@ -191,7 +193,7 @@ class Runner {
       this.#started.reject(error)
     } finally {
       this.#isClosed = true
-      for (const signal of signals) signal?.removeEventListener('abort', abort)
+      for (const signal of signals) removeAbortListener(signal, abort)
       removeOnClose()
       removeOnRestart()
     }

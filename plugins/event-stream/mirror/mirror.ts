@@ -16,6 +16,8 @@ import {
   untraced,
   withDeadline,
   isFromReadTap,
+  addAbortListener,
+  removeAbortListener,
 } from '../../../core/plugin.ts'
 import type { Watch, WatchBatch } from '../methods.ts'
 import { MirrorContent, newUpdate, type Update } from './content.ts'
@@ -113,8 +115,8 @@ class LiveMirror<T> implements Mirror<T> {
     )
     this.#invalidLines = new LogThrottle(ctx.clock, 10)
     this.#stopListening = ctx.onRestart(() => this.#reload())
-    ctx.signal.addEventListener('abort', this.#onStoreClosed)
-    settings.signal?.addEventListener('abort', this.#onAbort)
+    addAbortListener(ctx.signal, this.#onStoreClosed)
+    addAbortListener(settings.signal, this.#onAbort)
     untraced(() => this.#follow()).catch((error: Error) => this.#fail(error))
   }
 
@@ -365,8 +367,8 @@ class LiveMirror<T> implements Mirror<T> {
   readonly #onAbort = (): void => this.#close(new AbortError(this.#settings.signal!.reason, 'not-applied'))
 
   #close(reason: unknown): void {
-    this.#ctx.signal.removeEventListener('abort', this.#onStoreClosed)
-    this.#settings.signal?.removeEventListener('abort', this.#onAbort)
+    removeAbortListener(this.#ctx.signal, this.#onStoreClosed)
+    removeAbortListener(this.#settings.signal, this.#onAbort)
     this.#ctx.clock.cancel(this.#expiryTimer)
     this.#listeners.clear()
     this.#end(reason)

@@ -7,7 +7,7 @@ import { rejection } from '../../support/outcome.ts'
 
 const plugins = { 'event-stream': true, query: true } as const
 
-test('a call adds one abort listener and removes it', async (t) => {
+test('calls share one abort listener, which the last of them removes', async (t) => {
   const db = await memoryNode(t, { plugins })
   await db.put('a', 1)
   const warnings: Error[] = []
@@ -20,7 +20,7 @@ test('a call adds one abort listener and removes it', async (t) => {
   const watches = Array.from({ length: 100 }, () => db.watch({ after: 0, signal }))
   assert.equal(listeners(), 0, 'nothing is taken before the first next')
   for (const watch of watches) await watch.next()
-  assert.equal(listeners(), 100)
+  assert.equal(listeners(), 1, 'the watches share one')
   for (const watch of watches) await watch.return?.()
   assert.equal(listeners(), 0)
 

@@ -76,7 +76,6 @@ test('the signal of a route whose work outlasts its response aborts when the nod
       ctx.routes.add({
         method: 'GET',
         path: '/accepting',
-        operationId: 'accept',
         summary: 'start work',
         tag: 'work',
         permission: 'public',

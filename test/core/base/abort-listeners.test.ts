@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { addAbortListener, removeAbortListener, reusableAbort } from '../../../core/base/reusable-abort.ts'
+import { addAbortListener, removeAbortListener, reusableAbort } from '../../../core/base/abort-listeners.ts'
 
 for (const [kind, create] of Object.entries({
   reusable: reusableAbort,
