@@ -15,6 +15,7 @@ import { Departure } from './departure.ts'
 import type { NodeLog } from './node-log.ts'
 import type { Peers } from './node-peers.ts'
 import type { NodeStorage } from './node-storage.ts'
+import { detachError } from '../../core/base/kept-error.ts'
 
 export interface ShutdownParts {
   readonly config: ResolvedConfig
@@ -108,6 +109,8 @@ export class Shutdown {
     } catch (error) {
       this.#report(error)
     } finally {
+      // The next node and the application keep the error.
+      detachError(why.error)
       this.#closed.resolve(why)
     }
   }
