@@ -168,6 +168,7 @@ export { addAbortListener, removeAbortListener } from './base/abort-listeners.ts
 export { derivedStream } from './base/derived-stream.ts'
 export { Listeners } from './base/listeners.ts'
 export { LogThrottle } from './base/log-throttle.ts'
+export { OneAtATime } from './base/one-at-a-time.ts'
 export { Backoff, TimeSlice, sleep, withDeadline } from './base/time.ts'
 export type { WaitOptions } from './base/time.ts'
 export { Timetable, type TimetableRefusal } from './base/timetable.ts'

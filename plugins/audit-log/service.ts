@@ -1,6 +1,12 @@
 /** The audit log of one node, on which the operations of `db.audit` work. */
 import { stat } from 'node:fs/promises'
-import { toJson, type ConcordError, type Context, type TelemetryEvents } from '../../core/plugin.ts'
+import {
+  toJson,
+  type ConcordError,
+  type Context,
+  type TelemetryEvents,
+  OneAtATime,
+} from '../../core/plugin.ts'
 import { Anchors } from './chain/anchors.ts'
 import type { Head } from './chain/chain.ts'
 import { Digest } from './chain/digest.ts'
@@ -38,6 +44,8 @@ export class AuditLog {
   readonly #losses: Losses
   readonly recorder: Recorder
   readonly refusedRequests: RefusedRequests
+  /** Each reads the whole log. */
+  readonly #verifications = new OneAtATime()
   readonly #anchors: Anchors
   readonly #keys: KeyRecord
   readonly #members: MemberReports
@@ -233,7 +241,11 @@ export class AuditLog {
   }
 
   /** @param known an earlier head, with which the log is compared in addition to its anchor. */
-  async verify(known?: Head): Promise<AuditReport> {
+  verify(known?: Head): Promise<AuditReport> {
+    return this.#verifications.share(JSON.stringify(known ?? null), () => this.#verify(known))
+  }
+
+  async #verify(known: Head | undefined): Promise<AuditReport> {
     // First, because it drops the key record of a predecessor.
     const anchor = await this.#anchors.newest()
     const keyUses = await this.#keys.all()

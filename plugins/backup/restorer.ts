@@ -11,6 +11,7 @@ import {
   type StateRecord,
   type Store,
   readHooksOf,
+  OneAtATime,
 } from '../../core/plugin.ts'
 import { type Difference, currentKeys, differenceOf, usersKeys } from './format/contents.ts'
 import { type Header, minApplyVersion } from './format/header.ts'
@@ -43,8 +44,7 @@ export class Restorer {
   readonly #ctx: Context
   readonly #keyring: Keyring
   readonly #auth
-  /** Settles when the last dry run has ended. */
-  #dryRuns: Promise<unknown> = Promise.resolve()
+  readonly #restores = new OneAtATime()
 
   constructor(ctx: Context, keyring: Keyring) {
     this.#ctx = ctx
@@ -59,12 +59,10 @@ export class Restorer {
    * @throws `CHANGE_REFUSED` - the backup has no permanent token with the permission `admin`.
    */
   restore(file: string, request: RestoreRequest, store: Store, caller: Caller): Promise<RestoreReport> {
-    const run = (): Promise<RestoreReport> => this.#restore(file, request, store, caller)
-    if (request.dryRun !== true) return run()
-    // One at a time: each holds a copy of the state, and the check of the memory allows for one.
-    const report = this.#dryRuns.then(run)
-    this.#dryRuns = report.catch(() => undefined)
-    return report
+    // One at a time: a restore removes what others have staged. A dry run holds a copy of the state, and the check of the
+    // memory allows for one.
+    const kind = request.dryRun === true ? 'dry run' : 'restore'
+    return this.#restores.run(kind, undefined, () => this.#restore(file, request, store, caller))
   }
 
   async #restore(

@@ -8,6 +8,7 @@ import {
   type Store,
   VERSION,
   quote,
+  OneAtATime,
 } from '../../core/plugin.ts'
 import { type Caller, isCancelled } from './caller.ts'
 import { Catalogue, type Listed, headerIn, mustFind, nameOf } from './catalogue.ts'
@@ -110,6 +111,8 @@ export class Backups {
   readonly #journal: WriteJournal
   readonly #configured: Destination
   readonly #restorer: Restorer
+  /** Listings and cleanups read the header of every backup, so a burst of them must not run side by side. */
+  readonly #turns = new OneAtATime()
   readonly outcomes: Outcomes
   /** Uploads in parts. */
   readonly parts: PartUploads
@@ -160,8 +163,9 @@ export class Backups {
     return { place, catalogue: new Catalogue(place, this.#keyring, clock), writer: place }
   }
 
-  async list({ catalogue } = this.#configured): Promise<BackupInfo[]> {
-    return (await catalogue.list()).map(({ info }) => info)
+  list(from = this.#configured): Promise<BackupInfo[]> {
+    const list = async (): Promise<BackupInfo[]> => (await from.catalogue.list()).map(({ info }) => info)
+    return from === this.#configured ? this.#turns.share('list', list) : list()
   }
 
   /**
@@ -344,6 +348,17 @@ export class Backups {
     signal: AbortSignal = this.#ctx.signal,
     from = this.#configured,
     select = async (managed: readonly Listed[]): Promise<readonly Listed[]> => managed,
+  ): Promise<Cleaned> {
+    return this.#turns.run(`cleanup ${from.place.name}`, undefined, () =>
+      this.#cleanup(given, signal, from, select),
+    )
+  }
+
+  async #cleanup(
+    given: CleanupRequest,
+    signal: AbortSignal,
+    from: Destination,
+    select: (managed: readonly Listed[]) => Promise<readonly Listed[]>,
   ): Promise<Cleaned> {
     const { place, catalogue } = from
     const { store, clock, log } = this.#ctx

@@ -1,5 +1,7 @@
 /** The operations of the plugin. methods.ts has the types of their methods. */
+import { inspect } from 'node:util'
 import {
+  OneAtATime,
   operation,
   type Access,
   type Entry,
@@ -187,6 +189,19 @@ export const operations = {
     route: {
       examples: [{ summary: 'What would be deleted', body: { prefix: 'tmp/', dryRun: true } }],
     },
-    run: (call: PluginCall, input) => deleteWhere({ ...searchCallOf(call), store: call.store }, input),
+    run: (call: PluginCall, input) => deleteInTurn(call, input),
   }),
 } satisfies { readonly [N in keyof QueryMethods]: Operation<never, unknown, QueryService> }
+
+const deletions = new WeakMap<QueryService, OneAtATime>()
+
+/** Side by side, equal calls would each try to delete every key. */
+function deleteInTurn(
+  call: PluginCall,
+  input: Parameters<typeof deleteWhere>[1],
+): ReturnType<typeof deleteWhere> {
+  const { service, signal, store } = call
+  if (!deletions.has(service)) deletions.set(service, new OneAtATime())
+  const key = inspect(input, { depth: null })
+  return deletions.get(service)!.run(key, signal, () => deleteWhere({ ...searchCallOf(call), store }, input))
+}

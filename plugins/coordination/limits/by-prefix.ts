@@ -3,6 +3,7 @@ import {
   escapeLine,
   inShell,
   invalidArgument,
+  OneAtATime,
   type OperationCall,
   type PluginSpace,
 } from '../../../core/plugin.ts'
@@ -40,9 +41,18 @@ export async function listCounters(
   return { counters, next: names.length > limit ? names[limit - 1]! : null }
 }
 
-/** Resolves with the number of keys that had a counter. */
-export async function resetCounters(call: Call, prefix: string): Promise<number> {
+/** By the local state, which all calls of a node share. */
+const resets = new WeakMap<PluginSpace['local'], OneAtATime>()
+
+/** Resolves with the number of keys that had a counter. Side by side, calls for one prefix would each reset every key. */
+export function resetCounters(call: Call, prefix: string): Promise<number> {
   checkPrefix('limits.resetPrefix', prefix)
+  const { local } = call.space
+  if (!resets.has(local)) resets.set(local, new OneAtATime())
+  return resets.get(local)!.run(prefix, call.signal, () => resetAll(call, prefix))
+}
+
+async function resetAll(call: Call, prefix: string): Promise<number> {
   await catchUp(call.space)
   let count = 0
   let names: string[] = []

@@ -24,6 +24,7 @@ import { checkProcess, processIn } from './process.ts'
 import {
   type FirstState,
   idOf,
+  keyAfterNames,
   LOCKS,
   nameOf,
   prefixOf,
@@ -290,7 +291,12 @@ const list = operation({
       return isSelected(nameOf(record.key)) ? listedIn(record) : undefined
     })
     const queues = new Map<string, Queue<Listed>>()
-    for await (const page of pages) for (const ticket of page) queueFor(queues, ticket.key).set(ticket)
+    let endKey: string | undefined
+    for await (const page of pages) {
+      for (const ticket of page) queueFor(queues, ticket.key).set(ticket)
+      if (queues.size >= limit) endKey ??= keyAfterNames([...queues.keys()].sort(compareKeys)[limit - 1]!)
+      if (endKey !== undefined && page.length > 0 && compareKeys(page.at(-1)!.key, endKey) >= 0) break
+    }
     const names = [...queues.keys()].sort(compareKeys).slice(0, limit)
     return names.map((name) => infoOf(name, queues.get(name)!))
   },

@@ -11,6 +11,12 @@ export const prefixOf = (name: string): string => `${LOCKS}${name}/`
 export const nameOf = (key: Key): string => key.slice(LOCKS.length, key.lastIndexOf('/'))
 export const idOf = (key: Key): string => key.slice(key.lastIndexOf('/') + 1)
 
+/**
+ * A key after all tickets of the names up to `last`. Keys are not quite in the order of their names: those of `a` follow
+ * those of `a-b`, because `/` is above `-`. So the bound ends before the first character that is not above `/`.
+ */
+export const keyAfterNames = (last: string): Key => `${LOCKS}${/^.[^\0-/]*/su.exec(last)![0]}0`
+
 export interface Ticket {
   readonly key: Key
   readonly token: Revision
