@@ -33,6 +33,7 @@ import { MessageEncoder } from '../protocol/encoder.ts'
 import { Outbox } from '../protocol/outbox.ts'
 import { RequestTable } from '../protocol/request-table.ts'
 import type { Candidacy, ClosingNotice, StandbyHello } from '../protocol/standby.ts'
+import { checkAnswer, checkHello } from './answer-checks.ts'
 import { Keepalive } from './keepalive.ts'
 import { forFormats } from './request-values.ts'
 import { SendWindow, type Unsent } from './send-window.ts'
@@ -355,7 +356,7 @@ export class Connection implements Link {
 
   #receive({ kind, id, head, values }: Message): void {
     if (kind === KIND.hello) {
-      this.hello = head as NodeHello
+      this.hello = checkHello(head)
       const { buffers, frameBytes, recordBytes } = this.hello
       this.#encoder.formats = { keepsBuffers: buffers === true, recordBytes }
       this.#reader.maxBytes = pageBytes(frameBytes, recordBytes)
@@ -364,6 +365,8 @@ export class Connection implements Link {
       const restart = (head as Partial<RestartNotice> | null)?.restart
       if (restart !== undefined) this.restartError = errorOf(restart, undefined)
     } else if (kind === KIND.answer) {
+      const request = this.#pending.get(id)?.request
+      if (request !== undefined) checkAnswer(request.head, this.hello, head)
       const pending = this.#settle(id, head)
       if (pending === undefined) this.#closeOrphan(head)
       else pending.resolve({ head, values, from: this })

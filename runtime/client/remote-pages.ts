@@ -11,6 +11,7 @@ import type { Entry, Key, Revision } from '../../core/api/types.ts'
 import { PageQueue } from './page-queue.ts'
 import type { RemoteCalls } from './remote-calls.ts'
 import type { Link, Reply } from './request.ts'
+import { MalformedError } from '../../core/codec/bytes.ts'
 import { type Answer, type Page, entryIn, valueIfAny } from '../protocol/messages.ts'
 
 export async function* remoteEntries(
@@ -24,7 +25,8 @@ export async function* remoteEntries(
   try {
     for await (const { records, values } of pages(calls, first, call)) {
       for (const record of records) {
-        const entry = entryIn(values, record) as Entry
+        const entry = entryIn(values, record)
+        if (entry === undefined) throw new MalformedError('expected an entry', 0)
         last = entry.key
         yield entry
       }

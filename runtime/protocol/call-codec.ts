@@ -4,6 +4,7 @@
  * The call's declaration says which fields have values.
  */
 import { invalidArgument } from '../../core/base/arguments.ts'
+import { ConcordError } from '../../core/errors.ts'
 import type { ResultKind, ParamKind, StoreOperation } from '../../core/store/operation.ts'
 import type { Entry, PutItem, TxnOperation, TxnResult } from '../../core/api/types.ts'
 import {
@@ -135,7 +136,16 @@ function encodeHead(kind: ResultKind, result: unknown, values: unknown[]): unkno
   }
 }
 
-export function decodeResult(kind: ResultKind, { head, values }: Answer): unknown {
+/** @throws `INTERNAL` - the answer has another shape than this kind of result. */
+export function decodeResult(kind: ResultKind, answer: Answer): unknown {
+  try {
+    return resultIn(kind, answer)
+  } catch (cause) {
+    throw new ConcordError('INTERNAL', 'the answer of the node is malformed', { outcome: 'unknown', cause })
+  }
+}
+
+function resultIn(kind: ResultKind, { head, values }: Answer): unknown {
   switch (kind) {
     case 'data':
       return head

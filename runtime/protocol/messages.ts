@@ -209,6 +209,7 @@ export const withValueIn = (values: readonly unknown[], field: string, head: unk
   replaced(head as object, field, (place) => valueIfAny(values, place))
 
 function replaced(record: object, field: string, replace: (found: unknown) => unknown): object {
+  if (Object(record) !== record) throw new MalformedError('expected a record', 0)
   if (!(field in record)) return record
   return { ...record, [field]: replace((record as Record<string, unknown>)[field]) }
 }
@@ -270,14 +271,17 @@ export interface RestartNotice {
 
 /** @param reason of the caller's signal, when the call was aborted. */
 export function errorOf(head: unknown, reason: unknown): Error {
-  const { abort, ownCode, message, outcome, retryable, details, cause, ...known } = head as Failure
+  const { abort, ownCode, message, outcome, retryable, details, cause, ...known } = Object(head) as Failure
   if (abort === true) return new AbortError(reason, outcome)
-  const code = ownCode !== undefined && Object.hasOwn(ERROR_CODES, ownCode) ? ownCode : known.code
-  const isKnown = Object.hasOwn(ERROR_CODES, code)
-  return new ConcordError(isKnown ? (code as ErrorCode) : 'INTERNAL', message, {
+  const code = isKnownCode(ownCode) ? ownCode : known.code
+  const isKnown = isKnownCode(code)
+  return new ConcordError(isKnown ? code : 'INTERNAL', typeof message === 'string' ? message : '', {
     outcome,
     retryable,
     details: isKnown ? details : { ...details, code },
-    cause: cause === undefined ? undefined : new Error(cause),
+    cause: typeof cause === 'string' ? new Error(cause) : undefined,
   })
 }
+
+const isKnownCode = (code: unknown): code is ErrorCode =>
+  typeof code === 'string' && Object.hasOwn(ERROR_CODES, code)

@@ -6,8 +6,13 @@ import { parseArgs } from 'node:util'
 import { fuzzOnce as fuzzChanges } from '../core/changes/fuzz.ts'
 import { fuzzOnce as fuzzCodec } from '../core/codec/fuzz.ts'
 import { fuzzOnce as fuzzMachine } from '../core/machine/fuzz.ts'
+import { fuzzOnce as fuzzJson } from '../core/codec/json-fuzz.ts'
+import { fuzzOnce as fuzzState } from '../core/machine/snapshot-fuzz.ts'
+import { fuzzOnce as fuzzCalls } from '../core/raft-node/fuzz.ts'
+import { fuzzOnce as fuzzBackup } from '../plugins/backup/fuzz.ts'
 import { Log } from '../support/machine.ts'
 import { notes } from '../core/machine/workload.ts'
+import { type Direction, fuzz as fuzzProtocol } from '../runtime/protocol/fuzz.ts'
 import { fuzz as fuzzStorage } from '../runtime/storage/fuzz.ts'
 import { fuzzOnce as fuzzTransport } from '../runtime/transport/fuzz.ts'
 import { seeded } from '../support/seeds.ts'
@@ -18,14 +23,24 @@ const TURN_MS = 1000
 type Fuzzer = (seed: number, more: () => boolean) => Promise<number>
 
 const FUZZERS: Readonly<Record<string, Fuzzer>> = {
+  answers: ofProtocol('answers'),
+  backup: inTurns(() => fuzzBackup),
+  calls: inTurns(() => fuzzCalls),
   changes: inTurns(() => fuzzChanges),
   codec: inTurns(() => fuzzCodec),
+  json: inTurns(() => fuzzJson),
   machine: inTurns(() => {
     const log = new Log([notes])
     return (random) => fuzzMachine(log, random)
   }),
+  requests: ofProtocol('requests'),
+  state: inTurns(() => fuzzState),
   storage: fuzzStorage,
   transport: inTurns(() => fuzzTransport),
+}
+
+function ofProtocol(direction: Direction): Fuzzer {
+  return async (seed, more) => (await fuzzProtocol(direction, seed, more)).cases
 }
 
 /** One that draws all of its cases from one seed. */
@@ -34,7 +49,7 @@ function inTurns(start: () => (random: () => number) => unknown): Fuzzer {
     const once = start()
     const random = seeded(seed)
     let cases = 0
-    for (; more(); cases++) once(random)
+    for (; more(); cases++) await once(random)
     return cases
   }
 }

@@ -1,5 +1,5 @@
 /** Answers to the calls between members (peer-calls.ts), as bytes: a result, or a refusal. */
-import { Reader, Writer } from '../../codec/bytes.ts'
+import { MalformedError, Reader, Writer } from '../../codec/bytes.ts'
 import { decodeValue, encodeValue } from '../../codec/index.ts'
 import type { ConcordError } from '../../errors.ts'
 import type { ChangeBlock } from '../../ports.ts'
@@ -44,14 +44,14 @@ export const encodePoint = ({ index, clusterTime }: ReadPoint): Uint8Array =>
   })
 
 export const decodePoint = (bytes: Uint8Array): ReadPoint =>
-  opened(bytes, (reader) => ({ index: reader.varint(), clusterTime: reader.f64le() }))
+  opened(bytes, (reader) => ({ index: reader.varint(), clusterTime: readTime(reader) }))
 
 export const encodeAdminResult = (operated: AdminResult): Uint8Array =>
   answer((writer) => encodeValue(writer, operated, MAX_OPERATION_BYTES))
 
 export const decodeAdminResult = (bytes: Uint8Array): AdminResult =>
   opened(bytes, (reader) => {
-    const { leader, member } = decodeValue(reader.bytes(reader.remaining)) as Readonly<
+    const { leader, member } = Object(decodeValue(reader.bytes(reader.remaining))) as Readonly<
       Record<string, unknown>
     >
     return {
@@ -102,7 +102,7 @@ export const decodeChanges = (bytes: Uint8Array): ChangesPiece =>
     index: reader.varint(),
     term: reader.varint(),
     sizeBytes: reader.varint(),
-    clusterTime: reader.f64le(),
+    clusterTime: readTime(reader),
     piece: reader.bytes(reader.remaining),
   }))
 
@@ -138,4 +138,10 @@ function readRefusal(reader: Reader): ConcordError {
   const message = reader.utf8()
   const outcome = reader.u8() === 0 ? 'not-applied' : 'unknown'
   return errorOf({ code, message, outcome, retryable: reader.u8() === 1 })
+}
+
+function readTime(reader: Reader): number {
+  const time = reader.f64le()
+  if (Number.isFinite(time)) return time
+  throw new MalformedError(`expected a time, found ${time}`, reader.offset - 8)
 }

@@ -42,11 +42,26 @@ export async function* usersKeys(
 
 function* recordsIn(parser: StateParser, chunk: Uint8Array): Generator<StateRecord, void, undefined> {
   try {
-    yield* parser.records(chunk)
+    for (const record of parser.records(chunk)) yield reportingDamage(record)
   } catch (error) {
     throw ConcordError.is(error) && error.code === 'UNSUPPORTED' ? error : damaged((error as Error).message)
   }
 }
+
+/** A value is decoded only when it is read, so that is when its damage is found. */
+const reportingDamage = (record: StateRecord): StateRecord => ({
+  space: record.space,
+  key: record.key,
+  bytes: record.bytes,
+  expiresAt: record.expiresAt,
+  get value() {
+    try {
+      return record.value
+    } catch (error) {
+      throw damaged((error as Error).message)
+    }
+  },
+})
 
 /** A key of the store. `value` is absent if a `read` tap refuses it. */
 interface CurrentKey {

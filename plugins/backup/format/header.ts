@@ -88,13 +88,15 @@ export function headerOf(line: string): Header {
   const found: Partial<Header> | undefined = parsed(line)
   if (found?.concordBackup === undefined) throw damaged('its first line is not the header of a backup')
   if (![1, FORMAT_WITH_BUFFERS, FORMAT_WITH_SCRYPT].includes(found.concordBackup)) {
-    const text = `this is a backup of format ${found.concordBackup}, and this version reads formats 1 to ${FORMAT_WITH_SCRYPT}`
+    const text = `this is a backup of format ${JSON.stringify(found.concordBackup)}, and this version reads formats 1 to ${FORMAT_WITH_SCRYPT}`
     throw new ConcordError('UNSUPPORTED', text)
   }
   const { node, version, cluster = '', createdMs, revision, clusterTime, wallTime, keys, spaces } = found
+  const { formerClusters = [], stateFormat = 1 } = found
   const numbers = [
-    createdMs,
+    typeof createdMs === 'number' && new Date(createdMs).getTime(),
     revision,
+    stateFormat,
     found.skipsSinceMs ?? 0,
     clusterTime,
     wallTime,
@@ -103,10 +105,11 @@ export function headerOf(line: string): Header {
   ]
   const { keyId, salt, scryptSalt = '' } = Object(found.encryption) as Partial<Encryption>
   const texts = [node, version, cluster, ...(found.encryption === undefined ? [] : [keyId, salt, scryptSalt])]
-  const { formerClusters = [] } = found
   const isSound =
     Array.isArray(formerClusters) &&
-    texts.every((text) => typeof text === 'string') &&
+    typeof spaces === 'object' &&
+    spaces !== null &&
+    [...texts, found.clusterName ?? '', ...formerClusters].every((text) => typeof text === 'string') &&
     numbers.every(Number.isFinite)
   if (!isSound) throw damaged('its first line is incomplete')
   return found as Header

@@ -4,7 +4,7 @@
  */
 import { join } from 'node:path'
 
-import { Reader } from '../../../core/codec/bytes.ts'
+import { MalformedError, Reader } from '../../../core/codec/bytes.ts'
 import { crc32 } from '../../../core/codec/crc32.ts'
 import type { ChangeBlock } from '../../../core/ports.ts'
 import type { Disk, DiskFile } from './disk.ts'
@@ -37,7 +37,12 @@ export async function readHeader(
   if (version > VERSION) throw newerFormat(path, `expected change log format ${VERSION}, found ${version}`)
   if (version !== VERSION) return undefined
   const reader = new Reader(header, FIXED_HEADER_BYTES)
-  return { clusterId: reader.utf8(), incarnation: reader.utf8(), bytes }
+  try {
+    return { clusterId: reader.utf8(), incarnation: reader.utf8(), bytes }
+  } catch (error) {
+    if (error instanceof MalformedError) return undefined
+    throw error
+  }
 }
 
 /**

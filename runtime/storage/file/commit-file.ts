@@ -4,7 +4,7 @@
  *
  * Two slots are overwritten in turn, so that a torn write leaves the record before it, and no write needs new space.
  */
-import { Reader } from '../../../core/codec/bytes.ts'
+import { MalformedError, Reader } from '../../../core/codec/bytes.ts'
 import { readTermStarts, writeTermStarts } from '../../../core/codec/entry.ts'
 import type { CommitStore } from '../../../core/ports.ts'
 import type { CommitRecord } from '../../../core/raft/types.ts'
@@ -92,14 +92,19 @@ function encodeSlot({ sequence, record }: Slot, owner: FileOwner): Buffer {
   })
 }
 
-/** Undefined for a slot that is empty, torn, of another format, or of another incarnation. */
+/** Undefined for a slot that is empty, torn, malformed, of another format, or of another incarnation. */
 function decodeSlot(bytes: Buffer, { clusterId, incarnation }: FileOwner): Slot | undefined {
   if (!bytes.subarray(0, MAGIC.length).equals(MAGIC) || bytes.readUInt32LE(8) !== FORMAT) return undefined
   const header = bytes.subarray(0, FIXED_HEADER_BYTES + bytes.readUInt32LE(12))
   if (!isIntact(header)) return undefined
   const reader = new Reader(header.subarray(FIXED_HEADER_BYTES))
-  if (reader.utf8() !== clusterId || reader.utf8() !== incarnation) return undefined
-  const sequence = reader.varint()
-  const entry = { index: reader.varint(), term: reader.varint() }
-  return { sequence, record: { entry, termStarts: readTermStarts(reader) } }
+  try {
+    if (reader.utf8() !== clusterId || reader.utf8() !== incarnation) return undefined
+    const sequence = reader.varint()
+    const entry = { index: reader.varint(), term: reader.varint() }
+    return { sequence, record: { entry, termStarts: readTermStarts(reader) } }
+  } catch (error) {
+    if (error instanceof MalformedError) return undefined
+    throw error
+  }
 }

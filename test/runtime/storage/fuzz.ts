@@ -7,10 +7,19 @@
 // the entries that were written.
 
 import assert from 'node:assert/strict'
+import { isDeepStrictEqual } from 'node:util'
 import { crc32 } from 'node:zlib'
 
 import { ConcordError } from '../../../core/errors.ts'
 import type { Entry } from '../../../core/raft/types.ts'
+import {
+  encodeBlockHead,
+  readBlockBytes,
+  readBlockHead,
+  readHeader,
+} from '../../../runtime/storage/file/change-file.ts'
+import { CommitFile } from '../../../runtime/storage/file/commit-file.ts'
+import { encodeFileHeader } from '../../../runtime/storage/file/file-header.ts'
 import { decodeIdentity } from '../../../runtime/storage/file/identity.ts'
 import {
   readRecordHeader,
@@ -20,6 +29,7 @@ import {
 import { readLog } from '../../../runtime/storage/file/log/recovery.ts'
 import { decodeSegmentHeader, SEGMENT_HEADER_BYTES } from '../../../runtime/storage/file/log/segment.ts'
 import { openSnapshotFile, verifySnapshot } from '../../../runtime/storage/file/snapshots/snapshot-file.ts'
+import { commitPath } from '../../../runtime/storage/file/layout.ts'
 import { CrashDisk } from '../../../runtime/testing/disk.ts'
 import { settled } from '../../support/clock.ts'
 import { seeded } from '../../support/seeds.ts'
@@ -80,6 +90,11 @@ interface Corpus {
   readonly owner: { readonly clusterId: string; readonly incarnation: string }
 }
 
+const COMMITS = [5, 300].map((index) => ({
+  entry: { index, term: 2 },
+  termStarts: [1, 2].map((term) => ({ index: term, term, clusterTime: term, wallTime: term })),
+}))
+
 async function corpus(): Promise<Corpus> {
   const disk = new CrashDisk()
   const { storage } = await recoverOn(disk, { segmentBytes: 16 * 1024 })
@@ -103,6 +118,8 @@ async function corpus(): Promise<Corpus> {
   await append({ ...command(7, 2, ''), kind: 'membership', membership: alone }, 7)
   await append({ ...command(8, 2, ''), kind: 'noop' })
   await takeSnapshot(storage, metaAt(3, 1), Buffer.alloc(70_000, 'state '))
+  const commits = new CommitFile(disk, DIR, () => storage.identity)
+  for (const record of COMMITS) await commits.write(record)
   await settled()
   const paths = [...disk.names.keys()]
   return {
@@ -142,10 +159,14 @@ function fixSegmentHeader(bytes: Buffer): Buffer {
   return bytes
 }
 
-function fixSnapshot(bytes: Buffer): Buffer {
-  if (bytes.length < 60) return bytes
+function fixFileHeader(bytes: Buffer): void {
   const end = Math.min(bytes.length, 20 + bytes.readUInt32LE(12))
   bytes.writeUInt32LE(crc32(bytes.subarray(20, end), crc32(bytes.subarray(0, 16))), 16)
+}
+
+function fixSnapshot(bytes: Buffer): Buffer {
+  if (bytes.length < 60) return bytes
+  fixFileHeader(bytes)
   const footer = bytes.subarray(-32)
   footer.writeUInt32LE(crc32(footer.subarray(0, 28)), 28)
   return bytes
@@ -195,6 +216,46 @@ async function fuzzIdentity(c: Corpus, chance: Chance): Promise<void> {
   await bounded(bytes.length, async () => decodeIdentity(bytes, c.identity))
 }
 
+/** A node starts without this file, so no damage may be an error. The other slot still counts. */
+async function fuzzCommitted(c: Corpus, chance: Chance): Promise<void> {
+  const disk = c.disk.copy()
+  const bytes = disk.contents(commitPath(DIR))
+  const slot = bytes.subarray(4096 * below(chance, 2)).subarray(0, 4096)
+  mutate(slot.subarray(0, 120), chance, 1 + below(chance, 3))
+  const isFixed = chance() < 0.7
+  if (isFixed) fixFileHeader(slot)
+  disk.replace(commitPath(DIR), bytes)
+  const file = new CommitFile(disk, DIR, () => c.owner)
+  await bounded(bytes.length, () => file.open())
+  assert.ok(file.recovered !== undefined)
+  if (!isFixed) assert.ok(COMMITS.some((record) => isDeepStrictEqual(record, file.recovered)))
+}
+
+/** The change log is a copy of what the log had, so only a newer format is an error. */
+async function fuzzChangeFile(c: Corpus, chance: Chance): Promise<void> {
+  const disk = c.disk.copy()
+  const data = Buffer.from('the changes of a block')
+  const header = encodeFileHeader(Buffer.from('CNCDCHG\n'), 1, c.owner)
+  const head = encodeBlockHead(
+    { after: 1, revision: 2, index: 3, term: 1, clusterTime: 9, sizeBytes: data.length },
+    data,
+  )
+  const damaged = chance() < 0.5 ? header : head
+  mutate(damaged, chance, 1 + below(chance, 3))
+  fixFileHeader(header)
+  head.writeUInt32LE(crc32(head.subarray(4)), 0)
+  // Any file of the disk serves.
+  disk.replace(c.snapshot, Buffer.concat([header, head, data]))
+  const file = await disk.open(c.snapshot, 'read')
+  await bounded(data.length, async () => {
+    const owner = await readHeader(file, c.snapshot)
+    assert.ok(owner !== undefined || damaged === header)
+    const block = owner && (await readBlockHead(file, owner.bytes))
+    const found = block && (await readBlockBytes(file, owner.bytes, block))
+    if (found !== undefined && found.length > 0) assert.deepEqual(found, data)
+  })
+}
+
 /** The result of `read`, or undefined for a refusal with file and offset; anything else fails. */
 async function bounded<T>(bytes: number, read: () => Promise<T>): Promise<T | undefined> {
   const started = process.cpuUsage()
@@ -216,7 +277,7 @@ async function bounded<T>(bytes: number, read: () => Promise<T>): Promise<T | un
   }
 }
 
-const TARGETS = [fuzzSegment, fuzzSnapshot, fuzzIdentity]
+const TARGETS = [fuzzSegment, fuzzSnapshot, fuzzIdentity, fuzzCommitted, fuzzChangeFile]
 
 /** Fuzzes until `more` returns false. A failure contains the seed of its case. */
 export async function fuzz(firstSeed: number, more: (cases: number) => boolean): Promise<number> {

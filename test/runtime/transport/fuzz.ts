@@ -1,6 +1,6 @@
 // Malformed bytes for the protocol between nodes; endless run: `npm run fuzz -- --only transport`.
 //
-// Valid messages, hello messages and announcements are damaged and decoded, and streams of frames with valid
+// Valid messages, messages of the handshake and announcements are damaged and decoded, and streams of frames with valid
 // checksums are read in pieces of any size. Each must either be refused with the expected error or be
 // decoded. What is decoded must be encoded to bytes that decode to the same.
 
@@ -21,7 +21,11 @@ import {
   type HelloMessage,
   NoCommonVersion,
   readHelloMessage,
+  readReady,
+  readRefusal,
   writeHelloMessage,
+  writeReady,
+  writeRefusal,
 } from '../../../runtime/transport/hello.ts'
 import { readMessage, writeMessage } from '../../../runtime/transport/message-codec.ts'
 import type { Random } from '../../support/seeds.ts'
@@ -66,7 +70,15 @@ const corpus: readonly {
   readonly check: (bytes: Buffer, below: Below) => boolean
 }[] = [
   ...samples.map((message) => ({ bytes: written(writeMessage, message), check: checkMessage })),
-  { bytes: written(writeHelloMessage, helloMessage), check: checkHelloMessage },
+  { bytes: written(writeHelloMessage, helloMessage), check: checkWith(readHelloMessage, writeHelloMessage) },
+  {
+    bytes: written(writeReady, { echo: 'n'.repeat(21), last: { index: 300, term: 7 } }),
+    check: checkWith(readReady, writeReady),
+  },
+  {
+    bytes: written(writeRefusal, { reason: 'REMOVED', message: 'it was removed' }),
+    check: checkWith(readRefusal, writeRefusal),
+  },
   { bytes: announcement, check: checkAnnouncement },
   ...samples.slice(0, 20).map((message) => ({ bytes: written(writeMessage, message), check: checkFrames })),
 ]
@@ -119,11 +131,12 @@ function checkMessage(bytes: Buffer): boolean {
   })
 }
 
-function checkHelloMessage(bytes: Buffer): boolean {
-  return refuses(() => {
-    const found = readHelloMessage(new Reader(bytes))
-    assert.deepEqual(readHelloMessage(new Reader(written(writeHelloMessage, found))), found)
-  })
+function checkWith<T>(read: (reader: Reader) => T, write: (writer: Writer, value: T) => void) {
+  return (bytes: Buffer): boolean =>
+    refuses(() => {
+      const found = read(new Reader(bytes))
+      assert.deepEqual(read(new Reader(written(write, found))), found)
+    })
 }
 
 function checkAnnouncement(bytes: Buffer): boolean {

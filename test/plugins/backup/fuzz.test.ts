@@ -1,0 +1,8 @@
+// A short run of `npm run fuzz -- --only backup`, always with the same seed.
+
+import { test } from 'node:test'
+import { assertSomeRefused } from '../../support/damage.ts'
+import { fuzzOnce } from './fuzz.ts'
+
+test('damaged backup files are refused, or read with all their values', (t) =>
+  assertSomeRefused(t, fuzzOnce, 600))
