@@ -25,7 +25,7 @@ import { stoppedError } from '../../core/node/state-errors.ts'
 import type { MethodRunner } from '../../core/host/client-methods.ts'
 import type { Log } from '../../core/host/context-types.ts'
 import { OperationStream } from '../../core/host/operations/operation-stream.ts'
-import { OPTIONS, checkCall, checkDefaults } from '../../core/store/call-options.ts'
+import { NO_DEFAULTS, OPTIONS, checkCall, checkDefaults } from '../../core/store/call-options.ts'
 import type { Kv } from '../../core/store/kv.ts'
 import type { StoreOperation } from '../../core/store/operation.ts'
 import { type PluginMethod, StoreMethods } from '../../core/store/store-methods.ts'
@@ -111,6 +111,9 @@ export interface HandleParts {
   readonly release: (finished: Promise<void>) => Promise<void>
 }
 
+/** The stores of a node for those of `with`. Not fields of these, because an unused one would keep a closed node in memory. */
+const directStores = new WeakMap<OpenNode, WeakMap<SharedStore, Kv | undefined>>()
+
 /** What a handle has in common with the stores that `with` derives from it. */
 class Usage {
   readonly parts: HandleParts
@@ -180,7 +183,6 @@ class SharedStore extends StoreMethods {
   #remote:
     | { readonly hello: NodeHello; readonly client: EndpointClient; readonly store: RemoteStore }
     | undefined
-  #direct: { readonly node: OpenNode; readonly store: Kv | undefined } | undefined
 
   constructor(usage: Usage, defaults: StoreDefaults) {
     super()
@@ -205,9 +207,12 @@ class SharedStore extends StoreMethods {
     const { node } = this.#access
     const { closedClient, clientWrites } = this.#usage
     if (node === undefined || closedClient !== undefined || clientWrites > 0) return undefined
-    if (this.#direct?.node !== node)
-      this.#direct = { node, store: withDefaults(node[CONTROL].forClients, this.#defaults) }
-    return this.#direct.store
+    const { forClients } = node[CONTROL]
+    if (this.#defaults === NO_DEFAULTS) return forClients
+    let stores = directStores.get(node)
+    if (stores === undefined) directStores.set(node, (stores = new WeakMap()))
+    if (!stores.has(this)) stores.set(this, withDefaults(forClients, this.#defaults))
+    return stores.get(this)
   }
 
   #counted<R>(call: Promise<R>): Promise<R> {
@@ -292,7 +297,7 @@ export class SharedHandle extends SharedStore implements Shared {
 
   constructor(parts: HandleParts) {
     const usage = new Usage(parts)
-    super(usage, {})
+    super(usage, NO_DEFAULTS)
     this.#usage = usage
     this.#listeners = nodeListeners(parts.access.log)
     const stopOwner = parts.access.onOwner((node) => this.#listeners.emitLater('owner', node))
