@@ -30,7 +30,7 @@ function counting() {
     name: 'counting',
     version: '1.0.0',
     apiVersion: 1,
-    setup: ({ hooks }) => void hooks.authorize.tap(({ access }) => void (seen.count += access.length)),
+    setup: ({ hooks }) => hooks.authorize.tap(({ access }) => void (seen.count += access.length)),
   })
   return { seen, plugin }
 }
@@ -85,8 +85,7 @@ test('a page of locks does not read the locks behind it, and is in the order of 
     name: 'reading',
     version: '1.0.0',
     apiVersion: 1,
-    setup: ({ hooks }) =>
-      void hooks.authorize.tap((request) => void (request.visible = () => ++reads.count > 0)),
+    setup: ({ hooks }) => hooks.authorize.tap((request) => void (request.visible = () => ++reads.count > 0)),
   })
   const db = await memoryNode(t, { use: [plugin], plugins: { reading: true, coordination: true } } as never)
   const hold = (prefix: string) =>
