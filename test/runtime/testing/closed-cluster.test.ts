@@ -1,9 +1,10 @@
-/** A signal that outlives a test cluster keeps nothing of it. */
+/** Nothing keeps a closed test cluster in memory. */
 import assert from 'node:assert/strict'
 import { getEventListeners } from 'node:events'
 import { test } from 'node:test'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { untilFreed } from '../../support/garbage.ts'
+import { type Context, definePlugin } from '../../../core/plugin.ts'
 
 const config = { plugins: { 'event-stream': true, coordination: true } } as const
 
@@ -40,4 +41,26 @@ test('a node of a test cluster keeps no result of a call', async () => {
   const { db } = await cluster.leader()
   await db.put('a', { large: true })
   await untilFreed({ result: new WeakRef((await db.get<object>('a'))!) })
+})
+
+test('a waiting stream of a route or a verb keeps no closed test cluster', async () => {
+  const useAndClose = async (): Promise<WeakRef<object>> => {
+    let ctx!: Context
+    const tail = definePlugin({
+      name: 'tail',
+      version: '1.0.0',
+      apiVersion: 1,
+      setup: (own) => void (ctx = own),
+    })
+    await using cluster = await testCluster({
+      nodes: 1,
+      config: { use: [tail], plugins: { tail: true } as never },
+    })
+    await cluster.leader()
+    const { whileAuthorized } = await cluster.settle(ctx.authorize('tail', [], undefined))
+    const silent = { [Symbol.asyncIterator]: () => ({ next: () => new Promise<never>(() => undefined) }) }
+    void whileAuthorized(silent)[Symbol.asyncIterator]().next()
+    return new WeakRef(ctx.store)
+  }
+  await untilFreed({ node: await useAndClose() })
 })
