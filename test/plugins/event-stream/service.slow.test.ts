@@ -63,8 +63,9 @@ test('subscribers get all matching batches, one at a time', async (t) => {
 })
 
 test('an error of a subscriber is logged, and it and other subscribers continue', async (t) => {
-  const logged: unknown[] = []
-  const error = ({ err, revision }: { err: Error; revision: number }) => logged.push([err.message, revision])
+  const logged: string[] = []
+  const error = ({ err, revision }: { err: Error; revision: number }) =>
+    logged.push(`${err.message} ${revision}`)
   const ignore = (): void => undefined
   const logger = {
     fatal: ignore,
@@ -92,10 +93,7 @@ test('an error of a subscriber is logged, and it and other subscribers continue'
   await db.put('b', 1)
   await until('all have both changes', () => subscriptions.every(({ revision }) => revision === 2))
   assert.deepEqual(calls.toSorted(), ['first a', 'first b', 'second a', 'second b', 'third a', 'third b'])
-  assert.deepEqual(logged.toSorted(), [
-    ['rejected', 1],
-    ['thrown', 1],
-  ])
+  assert.deepEqual(logged.toSorted(), ['rejected 1', 'thrown 1'])
 })
 
 test('a subscription that cannot begin rejects', async (t) => {
