@@ -49,8 +49,8 @@ export function addAbortListener(signal: AbortSignal | undefined, listener: List
   if (signal == null) return
   let shared = bySignal.get(signal)
   if (shared === undefined) {
-    // The light signal of a running call has a list of its own.
-    if (!(signal instanceof AbortSignal)) return (signal as AbortSignal).addEventListener('abort', listener)
+    // The light signal of a running call is no `EventTarget`, and has a list of its own.
+    if (typeof signal.dispatchEvent !== 'function') return signal.addEventListener('abort', listener)
     bySignal.set(signal, (shared = new SharedListener()))
   }
   if (!shared.isPermanent && shared.isEmpty) signal.addEventListener('abort', shared.notify)

@@ -44,8 +44,9 @@ export class ProcessEnd {
   /** An argument of a call, in which the option `signal` is replaced by a view of it that notes the listeners of the process. */
   argument(given: unknown): unknown {
     if (typeof given !== 'object' || given === null) return given
-    const signal: unknown = Object.getOwnPropertyDescriptor(given, 'signal')?.value
-    if (!(signal instanceof AbortSignal) || Object.getPrototypeOf(given) !== Object.prototype) return given
+    const signal = Object.getOwnPropertyDescriptor(given, 'signal')?.value as AbortSignal | undefined
+    if (typeof signal?.dispatchEvent !== 'function' || Object.getPrototypeOf(given) !== Object.prototype)
+      return given
     if (!this.#views.has(signal)) this.#views.set(signal, this.#viewOf(signal))
     return { ...given, signal: this.#views.get(signal) }
   }
