@@ -1,6 +1,7 @@
 /** `npm run chaos`: real processes under faults, with their clients' histories checked. `USAGE` describes the options. */
 import { rmSync } from 'node:fs'
 import { parseArgs } from 'node:util'
+import { runAging } from './aging/run.ts'
 import { runCombined } from './combined/run.ts'
 import { runDeploys } from './deploys/namespaces.ts'
 import { type Episode, runEpisode } from './episode.ts'
@@ -16,6 +17,7 @@ const namesOf = (faults: readonly { readonly name: string }[]): string =>
   faults.map(({ name }) => name).join(', ')
 
 const USAGE = `npm run chaos                   a cluster under faults, in episodes of ${EPISODE_SECONDS} s with a new cluster and the next seed
+npm run chaos -- aging          a million calls on shared, a cluster and PostgreSQL, in which nothing may grow, on dist/
 npm run chaos -- combined       all plugins at once
 npm run chaos -- deploys        an Express application with autopilot is deployed, scaled and killed, on dist/
 npm run chaos -- postgres       the log in PostgreSQL; each episode has every fault once
@@ -30,6 +32,10 @@ npm run chaos -- MEASUREMENT    prints one line of JSON: ${Object.keys(MEASUREME
 --burst N       combined: puts in a burst; default 2000. Version 1d2f6fa6 needs 500: larger bursts hang it
 --from DIR      combined: begins in the version that is built in DIR, and upgrades member by member
                 deploys: begins with three fixed members of that version, and upgrades them before the deploys
+                aging: tests that version instead of this one
+--short         aging: 16,200 calls
+--store NAME    aging: only shared, cluster or postgres; can be repeated
+--heap          aging: keeps heap snapshots from the ends of the first and the last third
 --instances N   deploys: how many run between two deploys, 3 to 9; default 6
 --replace N     deploys: at least this many instances are replaced in order; default 100
 --kills N       deploys: how many are killed and replaced afterwards; default 30
@@ -56,6 +62,9 @@ const { values, positionals } = parseArgs({
     fault: { type: 'string', multiple: true },
     burst: { type: 'string', default: '2000' },
     from: { type: 'string' },
+    short: { type: 'boolean', default: false },
+    store: { type: 'string', multiple: true },
+    heap: { type: 'boolean', default: false },
     instances: { type: 'string', default: '6' },
     replace: { type: 'string', default: '100' },
     kills: { type: 'string', default: '30' },
@@ -71,6 +80,7 @@ const { values, positionals } = parseArgs({
 const [what] = positionals
 if (values.help) console.log(USAGE)
 else if (what === undefined) process.exitCode = await chaos()
+else if (what === 'aging') process.exitCode = await aging()
 else if (what === 'combined') process.exitCode = await combined()
 else if (what === 'deploys') process.exitCode = await deploys()
 else if (what === 'postgres') process.exitCode = await postgres()
@@ -82,6 +92,11 @@ function teller(): (line: string) => void {
     if (!values.quiet)
       console.log(`  ${((performance.now() - beganMs) / 1000).toFixed(1).padStart(6)} s  ${line}`)
   }
+}
+
+function aging(): Promise<number> {
+  const { short, store, from, heap } = values
+  return runAging({ isShort: short, stores: store, from, hasHeapSnapshots: heap, tell: teller() })
 }
 
 async function combined(): Promise<number> {
