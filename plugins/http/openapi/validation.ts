@@ -154,15 +154,22 @@ function readBoolean(query: Record<string, unknown>, name: string): void {
 }
 
 const extensions = new Set<string>()
+/** By the text of the schema: Ajv keeps all that it has compiled, and each start of a node has new objects for the same schemas. */
+const compiled = new Map([exact, fromText].map((ajv) => [ajv, new Map<string, ValidateFunction>()]))
 
 /** Makes the extensions of OpenAPI in a schema known, such as `x-order`: strict mode refuses unknown keywords. */
 function compile(ajv: Ajv2020, schema: JsonSchema): ValidateFunction {
-  for (const [, name] of JSON.stringify(schema).matchAll(/"(x-[\w-]+)":/g)) {
+  const text = JSON.stringify(schema)
+  const known = compiled.get(ajv)!
+  if (known.has(text)) return known.get(text)!
+  for (const [, name] of text.matchAll(/"(x-[\w-]+)":/g)) {
     if (extensions.has(name!)) continue
     extensions.add(name!)
     for (const one of [exact, fromText]) one.addKeyword(name!)
   }
-  return ajv.compile(schema)
+  const validate = ajv.compile(schema)
+  known.set(text, validate)
+  return validate
 }
 
 /** Compiles a schema on first use, so that the node starts faster. */
