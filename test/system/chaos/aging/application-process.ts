@@ -28,10 +28,14 @@ export class ApplicationProcess {
     this.name = name
     this.#log = join(records, `${name}.log`)
     const log = openSync(this.#log, 'a')
-    const child = spawn(process.execPath, ['--expose-gc', ...(isShort ? WITHOUT_WARM_UP : []), SCRIPT, entry], {
-      stdio: ['ignore', log, log, 'ipc'],
-      env: childEnvironment(records),
-    })
+    const child = spawn(
+      process.execPath,
+      ['--expose-gc', ...(isShort ? WITHOUT_WARM_UP : []), SCRIPT, entry],
+      {
+        stdio: ['ignore', log, log, 'ipc'],
+        env: childEnvironment(records),
+      },
+    )
     closeSync(log)
     this.#child = child
     child.on('message', ({ kind, result }: { readonly kind: string; readonly result: unknown }) => {

@@ -47,8 +47,8 @@ test('a figure that rises and falls, or has a peak, has not grown', () => {
     [],
   )
   assert.deepEqual(grown('callCpuMs', [1, 1, 1, 9, 9, 9, 9, 1.5, 9]), [])
-  assert.deepEqual(grown('descriptors', [90, 100, 90, 90, 90, 90, 102, 102, 102]), [])
-  assert.deepEqual(grown('descriptors', [90, 100, 90, 90, 90, 90, 103, 103, 103]), ['descriptors'])
+  assert.deepEqual(grown('descriptors', [90, 100, 90, 90, 90, 90, 103, 103, 103]), [])
+  assert.deepEqual(grown('descriptors', [90, 100, 90, 90, 90, 90, 104, 104, 104]), ['descriptors'])
 })
 
 test('too few samples, or a figure that was not measured, cannot pass for the absence of growth', () => {

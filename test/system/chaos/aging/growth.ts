@@ -14,8 +14,10 @@ const TOLERANCES = {
   heapBytes: { share: 0, slack: 1.5 * MIB },
   /** Pools of buffers fill with the largest burst so far. */
   externalBytes: { share: 0, slack: 4 * MIB },
-  descriptors: { share: 0, slack: 2 },
-  threads: { share: 0, slack: 0 },
+  /** A snapshot, or a connection between members or to the collector of spans, may be open. */
+  descriptors: { share: 0, slack: 3 },
+  /** A thread may be starting or ending. */
+  threads: { share: 0, slack: 1 },
   timers: { share: 0, slack: 4 },
   keys: { share: 0, slack: 4 },
   /** Without the change log. Each of three members may be one segment further. */

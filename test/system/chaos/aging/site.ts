@@ -25,7 +25,7 @@ export interface SitePlan {
   readonly isShort: boolean
 }
 
-export const MIB = 1024 * 1024
+const MIB = 1024 * 1024
 
 export class Site {
   readonly dir: string
@@ -33,15 +33,12 @@ export class Site {
   readonly processes: ApplicationProcess[] = []
   /** Ends what the store has started beside the processes. */
   readonly cleanups: (() => Promise<void>)[] = []
-  /** A short run makes too few calls for a snapshot by the default rule, so that the log would only grow. */
-  readonly snapshot: NonNullable<Config['snapshot']>
   readonly #plan: SitePlan
 
   constructor(dir: string, plan: SitePlan) {
     mkdirSync(dir)
     this.dir = dir
     this.#plan = plan
-    this.snapshot = { keepBytes: 0, ...(plan.isShort && { logBytes: MIB }) }
   }
 
   spawn(name: string): ApplicationProcess {
@@ -58,7 +55,8 @@ export class Site {
     const [port] = await freePorts(1)
     return {
       storage: { dir: this.dataOf(name), segmentBytes: MIB },
-      snapshot: this.snapshot,
+      // A short run makes too few calls for a snapshot by the default rule, so that its log would only grow.
+      snapshot: { keepBytes: 0, ...(this.#plan.isShort && { logBytes: MIB }) },
       requests: { keepMs: 1000 },
       log: { level, format: 'json' },
       ...PATIENCE,

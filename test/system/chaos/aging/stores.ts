@@ -18,8 +18,7 @@ export const STORES: Readonly<Record<string, (site: Site) => Promise<AgingStore>
 
 /** Two processes own the node in turn. In an outage a third one becomes the owner, and is killed. */
 async function shared(site: Site): Promise<AgingStore> {
-  // Each close may take a snapshot, so the default rule can show what it leaves to replay.
-  const config = { ...(await site.config('shared', 'info')), shared: true, snapshot: { keepBytes: 0 } }
+  const config = { ...(await site.config('shared', 'info')), shared: true }
   const residents = [site.spawn('a'), site.spawn('b')]
   const configOf = (application: ApplicationProcess): Config =>
     application === residents[0] ? { ...config, log: { level: 'fatal' } } : config
