@@ -18,8 +18,8 @@ export async function assertHistory(db: Concord, compacted: number): Promise<voi
   )
   assert.deepEqual([oldest, earliest], [compacted, { revision: compacted, value: 'first' }])
   const firstAfter = async (after: number): Promise<unknown> => {
-    for await (const { changes } of db.watch({ key: 'password', after }))
-      if (changes[0]) return changes[0].value
+    for await (const batch of db.watch({ key: 'password', after }))
+      if (batch.changes[0]) return batch.changes[0].value
     return undefined
   }
   await assert.rejects(firstAfter(compacted - 1), { code: 'COMPACTED' })

@@ -30,7 +30,7 @@ export class ApplicationProcess {
     const log = openSync(this.#log, 'a')
     const child = spawn(
       process.execPath,
-      ['--expose-gc', ...(isShort ? WITHOUT_WARM_UP : []), SCRIPT, entry],
+      ['--expose-gc', '--no-flush-bytecode', ...(isShort ? WITHOUT_WARM_UP : []), SCRIPT, entry],
       {
         stdio: ['ignore', log, log, 'ipc'],
         env: childEnvironment(records),

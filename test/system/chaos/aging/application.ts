@@ -81,10 +81,12 @@ export interface Request {
   readonly args: readonly unknown[]
 }
 
-// An error ends the process, which prints it and so fails the run.
-process.on('message', async ({ method, args }: Request) => {
+/** An error ends the process, which prints it and so fails the run. */
+async function answer({ method, args }: Request): Promise<void> {
   const result: unknown = await Reflect.apply(methods[method], undefined, args)
   process.send!({ kind: 'result', result })
-})
+}
+
+process.on('message', (request: Request) => void answer(request))
 process.once('disconnect', () => process.exit(1))
 sendHeartbeats()

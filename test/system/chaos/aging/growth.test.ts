@@ -16,9 +16,9 @@ test('a leak in each of nine rounds is growth of that figure alone', () => {
   const leaks: [Figure, start: number, perRound: number][] = [
     ['heapBytes', 90 * MIB, 0.5 * MIB],
     ['externalBytes', 30 * MIB, 1.1 * MIB],
-    ['descriptors', 100, 1],
+    ['descriptors', 100, 3],
     ['threads', 30, 1],
-    ['timers', 40, 2],
+    ['timers', 40, 5],
     ['keys', 1000, 2],
     ['diskBytes', 12 * MIB, 1.1 * MIB],
     ['changeLogBytes', MIB, 8 * MIB],
@@ -47,8 +47,8 @@ test('a figure that rises and falls, or has a peak, has not grown', () => {
     [],
   )
   assert.deepEqual(grown('callCpuMs', [1, 1, 1, 9, 9, 9, 9, 1.5, 9]), [])
-  assert.deepEqual(grown('descriptors', [90, 100, 90, 90, 90, 90, 103, 103, 103]), [])
-  assert.deepEqual(grown('descriptors', [90, 100, 90, 90, 90, 90, 104, 104, 104]), ['descriptors'])
+  assert.deepEqual(grown('descriptors', [90, 100, 90, 90, 90, 90, 108, 108, 108]), [])
+  assert.deepEqual(grown('descriptors', [90, 100, 90, 90, 90, 90, 109, 109, 109]), ['descriptors'])
 })
 
 test('too few samples, or a figure that was not measured, cannot pass for the absence of growth', () => {

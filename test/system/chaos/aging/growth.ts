@@ -14,11 +14,12 @@ const TOLERANCES = {
   heapBytes: { share: 0, slack: 1.5 * MIB },
   /** Pools of buffers fill with the largest burst so far. */
   externalBytes: { share: 0, slack: 4 * MIB },
-  /** A snapshot, or a connection between members or to the collector of spans, may be open. */
-  descriptors: { share: 0, slack: 3 },
+  /** A snapshot or a connection may be open, and one thread more has five. */
+  descriptors: { share: 0, slack: 8 },
   /** A thread may be starting or ending. */
   threads: { share: 0, slack: 1 },
-  timers: { share: 0, slack: 4 },
+  /** Heartbeats, renewals and their deadlines are in progress at any moment. */
+  timers: { share: 0, slack: 16 },
   keys: { share: 0, slack: 4 },
   /** Without the change log. Each of three members may be one segment further. */
   diskBytes: { share: 0, slack: 4 * MIB },
