@@ -1,6 +1,6 @@
 /** The console's Keys view, in Chromium against three nodes. */
 import assert from 'node:assert/strict'
-import { test, type TestContext } from 'node:test'
+import { test } from 'node:test'
 import type { Locator, Page } from 'playwright-core'
 import { definePlugin } from '../../../../core/plugin.ts'
 import { until } from '../../../support/until.ts'
