@@ -49,7 +49,7 @@ export function addAbortListener(signal: AbortSignal | undefined, listener: List
   if (signal == null) return
   let shared = bySignal.get(signal)
   if (shared === undefined) {
-    // The light signal of a running call is no `EventTarget`, and has a list of its own.
+    // The light signal of a running call dispatches no events, and has a list of its own.
     if (typeof signal.dispatchEvent !== 'function') return signal.addEventListener('abort', listener)
     bySignal.set(signal, (shared = new SharedListener()))
   }
