@@ -178,31 +178,35 @@ export async function fuzz(
   more: (cases: number) => boolean,
 ): Promise<{ cases: number; failed: number }> {
   const plugins = { endpoint: true, query: true, 'event-stream': true }
-  await using node = await open({
+  const node = await open({
     storage: 'memory',
     log: { level: 'silent' },
     use: [endpointPlugin],
     plugins,
   })
-  await node.putMany(Array.from({ length: 300 }, (_, at) => ({ key: `k/${at}`, value: at })))
-  const connected = (wire: Wire): Wire => (node.plugin(endpointPlugin).accept(wire.node), wire)
-  const counts = { cases: 0, failed: 0 }
-  for (; more(counts.cases); counts.cases++) {
-    const seed = firstSeed + counts.cases
-    const below = seededIntegers(seed)
-    const wire = connected(new Wire(direction, below))
-    const error = await callOver(wire, pick(below, CALLS))
-    if (error !== undefined) counts.failed++
-    const faults = wire.answers.filter(({ kind, head }) => kind === KIND.failure && isFault(head))
-    if (faults.length === 0 && (error === undefined || isTyped(error))) continue
-    const frame = Buffer.from(wire.damaged ?? [])
-      .toString('hex')
-      .slice(0, 2000)
-    throw new Error(`seed ${seed}: ${frame}: ${inspect(faults, { depth: 3 })}`, { cause: error })
+  try {
+    await node.putMany(Array.from({ length: 300 }, (_, at) => ({ key: `k/${at}`, value: at })))
+    const connected = (wire: Wire): Wire => (node.plugin(endpointPlugin).accept(wire.node), wire)
+    const counts = { cases: 0, failed: 0 }
+    for (; more(counts.cases); counts.cases++) {
+      const seed = firstSeed + counts.cases
+      const below = seededIntegers(seed)
+      const wire = connected(new Wire(direction, below))
+      const error = await callOver(wire, pick(below, CALLS))
+      if (error !== undefined) counts.failed++
+      const faults = wire.answers.filter(({ kind, head }) => kind === KIND.failure && isFault(head))
+      if (faults.length === 0 && (error === undefined || isTyped(error))) continue
+      const frame = Buffer.from(wire.damaged ?? [])
+        .toString('hex')
+        .slice(0, 2000)
+      throw new Error(`seed ${seed}: ${frame}: ${inspect(faults, { depth: 3 })}`, { cause: error })
+    }
+    const healthy = connected(new Wire(undefined, seededIntegers(0)))
+    assert.equal(await callOver(healthy, (db) => db.put('healthy', true)), undefined)
+    return counts
+  } finally {
+    await node.close()
   }
-  const healthy = connected(new Wire(undefined, seededIntegers(0)))
-  assert.equal(await callOver(healthy, (db) => db.put('healthy', true)), undefined)
-  return counts
 }
 
 const isTyped = (error: unknown): boolean =>

@@ -13,24 +13,28 @@ test('the node before a rejoin is freed, also if nothing has logged its failure'
     coordination: true,
     noting: true,
   }
-  await using cluster = await testCluster({ nodes: 4, discovery: true, config: { use: [plugin], plugins } })
-  const leader = await cluster.leader()
-  const { db, name } = cluster.nodes.find((node) => node.name !== leader.name)!
-  const { signal } = new AbortController()
-  const kept = [await longLived(db, signal), await db.lock('job', { ttl: 600, signal })]
-  const restarts: unknown[] = []
-  db.on('restart', (event) => restarts.push(event))
+  const cluster = await testCluster({ nodes: 4, discovery: true, config: { use: [plugin], plugins } })
+  try {
+    const leader = await cluster.leader()
+    const { db, name } = cluster.nodes.find((node) => node.name !== leader.name)!
+    const { signal } = new AbortController()
+    const kept = [await longLived(db, signal), await db.lock('job', { ttl: 600, signal })]
+    const restarts: unknown[] = []
+    db.on('restart', (event) => restarts.push(event))
 
-  cluster.partition([name])
-  await cluster.until(async () => (await leader.db.cluster.members()).length === 3)
-  cluster.heal()
-  await cluster.until(() => restarts.length === 1)
-  await db.put('after', 1, { timeoutMs: 60_000 })
-  // Until the timers of the previous node have run.
-  await cluster.advance(10_000)
+    cluster.partition([name])
+    await cluster.until(async () => (await leader.db.cluster.members()).length === 3)
+    cluster.heal()
+    await cluster.until(() => restarts.length === 1)
+    await db.put('after', 1, { timeoutMs: 60_000 })
+    // Until the timers of the previous node have run.
+    await cluster.advance(10_000)
 
-  const own = nodes.filter((one) => one.name === name)
-  assert.equal(own.length, 2)
-  await untilFreed({ previous: own[0]!.node })
-  assert.equal(kept.length, 2)
+    const own = nodes.filter((one) => one.name === name)
+    assert.equal(own.length, 2)
+    await untilFreed({ previous: own[0]!.node })
+    assert.equal(kept.length, 2)
+  } finally {
+    await cluster.close()
+  }
 })

@@ -37,10 +37,14 @@ test('a signal keeps no closed test cluster, whatever it was given to', async ()
 })
 
 test('a node of a test cluster keeps no result of a call', async () => {
-  await using cluster = await testCluster({ nodes: 1 })
-  const { db } = await cluster.leader()
-  await db.put('a', { large: true })
-  await untilFreed({ result: new WeakRef((await db.get<object>('a'))!) })
+  const cluster = await testCluster({ nodes: 1 })
+  try {
+    const { db } = await cluster.leader()
+    await db.put('a', { large: true })
+    await untilFreed({ result: new WeakRef((await db.get<object>('a'))!) })
+  } finally {
+    await cluster.close()
+  }
 })
 
 test('a waiting stream of a route or a verb keeps no closed test cluster', async () => {
@@ -52,15 +56,19 @@ test('a waiting stream of a route or a verb keeps no closed test cluster', async
       apiVersion: 1,
       setup: (own) => void (ctx = own),
     })
-    await using cluster = await testCluster({
+    const cluster = await testCluster({
       nodes: 1,
       config: { use: [tail], plugins: { tail: true } as never },
     })
-    await cluster.leader()
-    const { whileAuthorized } = await cluster.settle(ctx.authorize('tail', [], undefined))
-    const silent = { [Symbol.asyncIterator]: () => ({ next: () => new Promise<never>(() => undefined) }) }
-    void whileAuthorized(silent)[Symbol.asyncIterator]().next()
-    return new WeakRef(ctx.store)
+    try {
+      await cluster.leader()
+      const { whileAuthorized } = await cluster.settle(ctx.authorize('tail', [], undefined))
+      const silent = { [Symbol.asyncIterator]: () => ({ next: () => new Promise<never>(() => undefined) }) }
+      void whileAuthorized(silent)[Symbol.asyncIterator]().next()
+      return new WeakRef(ctx.store)
+    } finally {
+      await cluster.close()
+    }
   }
   await untilFreed({ node: await useAndClose() })
 })
