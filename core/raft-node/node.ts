@@ -231,10 +231,6 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
     return refusal === undefined ? this.snapshots.take() : Promise.reject(refusal)
   }
 
-  snapshotBeforeClose(timeoutMs: number): Promise<void> {
-    return this.snapshots.beforeClose(timeoutMs)
-  }
-
   get snapshotIndex(): Index {
     return status(this.raft).snapshotIndex
   }
@@ -244,12 +240,7 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
   }
 
   snapshotTaken(done: SnapshotDone): void {
-    this.input({
-      type: 'snapshotTaken',
-      meta: done.meta,
-      dropThrough: done.dropThrough,
-      keepAfter: done.keepAfter,
-    })
+    this.input({ type: 'snapshotTaken', meta: done.meta, dropThrough: done.dropThrough })
     this.events.snapshot(done)
   }
 
@@ -258,10 +249,11 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
   status(): LogStatus {
     return logStatus(status(this.raft), {
       isStopped: this.isStopped,
-      ...this.readiness.status,
+      ready: this.isReady && this.managed?.isAvailable !== false,
       appliedIndex: this.machine.appliedIndex,
       stalls: this.ticker.stalls,
       sliceFailures: Object.fromEntries(this.sliceFailures.counts),
+      waitsFor: this.ports.network.waitsFor ?? null,
       memory: this.memory.status,
     })
   }
@@ -282,12 +274,9 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
     return this.isStopped ? Infinity : Math.max(contactMs(this.raft, this.now), this.applier.behindMs)
   }
 
-  get hasLeader(): boolean {
-    return this.leader.isReady
-  }
-
-  get hasCaughtUp(): boolean {
-    return this.reader.hasReachedFirstPoint && !this.replay.mayBeOlder
+  /** A leader is known, and everything that this node had in its log when it started is applied. */
+  get isReady(): boolean {
+    return !this.isStopped && this.leader.isReady && this.applier.hasCaughtUp
   }
 
   get leads(): boolean {

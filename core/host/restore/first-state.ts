@@ -73,6 +73,7 @@ export class FirstState {
   #plugin: KeepingPlugin | undefined
   #isPresent = false
   readonly #waiting = new Set<() => void>()
+  #onPresent: (() => void) | undefined
   /** The node belonged to no cluster when it started. */
   #isNew = false
   #timer: Timer
@@ -119,9 +120,12 @@ export class FirstState {
   get waitsFor(): string | undefined {
     if (!this.isAwaited) return undefined
     const problem = this.#progress?.problem
-    return problem === undefined
-      ? 'the state of its cluster, which the leader of a new cluster restores from the newest backup'
-      : `the newest backup to be restored: ${problem}`
+    return (
+      this.#ports.log().status().waitsFor ??
+      (problem === undefined
+        ? 'the state of its cluster, which the leader of a new cluster restores from the newest backup'
+        : `the newest backup to be restored: ${problem}`)
+    )
   }
 
   /** The error for a call that cannot wait; undefined unless the state is awaited. */
@@ -139,7 +143,7 @@ export class FirstState {
   async wait(deadline: Deadline): Promise<void> {
     if (!this.isAwaited) return
     if (this.#waiting.size >= MAX_WAITING) {
-      const text = `${MAX_WAITING} calls wait on this node, which waits for ${this.#obstacle}`
+      const text = `${MAX_WAITING} calls wait on this node, which waits for ${this.waitsFor}`
       throw new ConcordError('OVERLOADED', text, { details: { limit: MAX_WAITING } })
     }
     const { promise, resolve } = Promise.withResolvers<void>()
@@ -151,6 +155,11 @@ export class FirstState {
       this.#waiting.delete(resolve)
     }
     if (this.isAwaited) throw stoppedError(this.#ports.log().stopCause)
+  }
+
+  /** Calls `fn` when the state is no longer awaited. Replaces an earlier function. */
+  onPresent(fn: () => void): void {
+    this.#onPresent = fn
   }
 
   start(): void {
@@ -189,13 +198,8 @@ export class FirstState {
     return this.#ports.log().isStopped ? undefined : this.#ports.space.local.get<Progress>(KEY)
   }
 
-  /** What the node waits for first, which may be its cluster. */
-  get #obstacle(): string | undefined {
-    return this.#ports.log().status().waitsFor ?? this.waitsFor
-  }
-
   #notReady(): ConcordError {
-    return new ConcordError('NOT_READY', `this node serves no calls yet: it waits for ${this.#obstacle}`)
+    return new ConcordError('NOT_READY', `this node serves no calls yet: it waits for ${this.waitsFor}`)
   }
 
   #tick(): void {
@@ -220,6 +224,7 @@ export class FirstState {
         `this node has founded an empty cluster, and restores no backup: ${AT_STAKE}. ${REMEDY}`,
       )
     for (const resolve of this.#waiting) resolve()
+    this.#onPresent?.()
   }
 
   async #provide(signal: AbortSignal): Promise<void> {

@@ -36,6 +36,7 @@ export class OwnPresence {
   readonly #run: number
   /** The verdict of this node, when it leads. */
   readonly #judge: (presence: Presence) => Verdict
+  readonly #confirmation = deferred<void>()
   #sequence = 0
   /** The last `sequence` that a leader has answered. */
   #answeredSequence = -1
@@ -57,6 +58,11 @@ export class OwnPresence {
     const { id, term } = status(this.#node.raft)
     const { isLeaving, chosen } = this
     return { id, term, run: this.#run, sequence: this.#sequence, zone: this.#zone, isLeaving, chosen }
+  }
+
+  /** Rejects if the node stops first. */
+  get confirmation(): Promise<void> {
+    return this.#confirmation.promise
   }
 
   leave(deadline: CallDeadline): Promise<LeaveOutcome> {
@@ -147,7 +153,7 @@ export class OwnPresence {
 
   #confirm(): void {
     this.isConfirmed = true
-    this.#node.readiness.update()
+    this.#confirmation.resolve()
   }
 
   #depart(outcome: LeaveOutcome): void {
@@ -156,6 +162,7 @@ export class OwnPresence {
   }
 
   failAll(error: () => Error): void {
+    this.#confirmation.reject(error())
     this.#departure?.reject(error())
     this.#departure = undefined
   }
