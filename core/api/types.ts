@@ -304,10 +304,7 @@ export interface MemberState {
   readonly role: Status['role']
   /** Its current Raft term. */
   readonly term: number
-  /**
-   * Like `db.ready()`: a leader is known, and the node has applied everything that it had when it started. With a plugin that
-   * manages the members, it also votes or can take a vote, and is not leaving.
-   */
+  /** Its `status().ready`. */
   readonly ready: boolean
   /** Index of the last entry of the log that it knows to be committed. */
   readonly commitIndex: number
@@ -371,13 +368,23 @@ export interface MemberStatus extends Member {
   readonly state: MemberState | null
 }
 
+/** See `Status.readiness`. */
+export type ReadinessState =
+  | 'no-leader'
+  | 'catching-up'
+  | 'awaiting-state'
+  | 'awaiting-vote'
+  | 'ready'
+  | 'leaving'
+  | 'stopped'
+
 /** The current status of a node, from its own state, without a request to its peers. */
 export interface Status {
   /** This node: `id` is `name/incarnation`, as in `Member`. */
   readonly node: { readonly id: string; readonly name: string; readonly incarnation: string }
   /** Empty while the node belongs to no cluster. */
   readonly clusterId: string
-  /** While the node belongs to no cluster, its new cluster awaits a backup, or another cluster runs in place of its own: what it waits for, and why. Otherwise null. */
+  /** What keeps the node from being ready, and why. Null if it is ready, leaving or stopped, or only lacks a leader. */
   readonly waitsFor: string | null
   /** Its version of Concord. */
   readonly version: string
@@ -388,9 +395,13 @@ export interface Status {
   /** The leader's id, as in `Member`; null when none is known. */
   readonly leader: string | null
   /**
-   * Like `db.ready()`: a leader is known, and the node has applied everything that it had when it started. With a plugin that
-   * manages the members, it also votes or can take a vote, and is not leaving.
+   * The first of these that applies: `stopped`; `leaving` its cluster; `no-leader`, or no contact with PostgreSQL; `catching-up` with
+   * what was committed before it started; `awaiting-state`, that is the backup of a new cluster or the token of `bootstrapToken`;
+   * `awaiting-vote`, until it votes or can take a vote, with a plugin that manages the members; `ready`. Absent from the
+   * status of a node of an earlier version.
    */
+  readonly readiness?: ReadinessState | undefined
+  /** `readiness` is `ready`: calls succeed, and `db.local` has everything that was committed before the node started. */
   readonly ready: boolean
   /** Index of the last entry of the log that it knows to be committed. */
   readonly commitIndex: number

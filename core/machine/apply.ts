@@ -49,6 +49,10 @@ export interface Applied {
   readonly changes: readonly Change[]
   /** The state hashes of the voters, as the entry lists them, for comparison. */
   readonly table: HashTable | undefined
+  /** How many changes the commands have made, in all spaces. */
+  readonly effects: number
+  /** How often the code of a slice was called. */
+  readonly sliceCalls: number
   /** Users' keys that had changed, which made a transaction fail; absent when there were none. */
   readonly conflicts?: readonly string[]
   /** The calls of slices that have failed; absent when no slice was called. */
@@ -95,6 +99,8 @@ export function apply(
     results,
     changes,
     table: undefined,
+    effects: 0,
+    sliceCalls: 0,
   }
   if (commands.length > 0) {
     const header = commands[0]!.header
@@ -116,11 +122,13 @@ export function apply(
       if (at % GROUP === 0) preloadWrites(machine.users, commands, at)
       run.position = at
       results[at] = applyCommand(run, command)
+      applied.effects += run.effects
       if (command.kind === 'hashes') {
         if (!isSliceRecord(command.table)) applied.table = command.table
         else if (hasFailures(command.table)) applied.reportsFailure = true
       }
     }
+    applied.sliceCalls = run.sliceCalls ?? 0
     if (run.conflicts !== undefined) applied.conflicts = run.conflicts
     if (run.sliceFailures !== undefined) applied.sliceFailures = run.sliceFailures
   }

@@ -48,6 +48,8 @@ export interface Run {
   readonly history: SliceHistory | undefined
   /** Undefined until the code of a slice is called. */
   sliceFailures?: SliceFailure[] | undefined
+  /** How often the code of a slice was called; undefined until it is. */
+  sliceCalls?: number | undefined
 }
 
 const NO_CALLER = { actor: undefined, requestId: undefined, trace: undefined }

@@ -137,7 +137,13 @@ export class Applier {
     const replay = index <= this.#recoveredIndex
     node.divergence.applied(index, table, replay, applied.reportsFailure)
     if (hasListeners) this.#emitApply(entry, results.length, replay, startedMs)
-    snapshots.count(entry.data.length)
+    snapshots.count(index, {
+      bytes: entry.data.length,
+      commands: results.length,
+      // A restore copies the state.
+      changes: applied.effects + (restored === undefined ? 0 : node.machine.users.count),
+      sliceCalls: applied.sliceCalls,
+    })
     if (conflicts !== undefined) events.conflicts?.(conflicts)
     if (restored?.sliceFailures !== undefined || applied.sliceFailures !== undefined) {
       const failures = [...(restored?.sliceFailures ?? []), ...(applied.sliceFailures ?? [])]

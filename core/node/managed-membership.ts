@@ -32,14 +32,6 @@ export interface ManagedMembership {
   onChange(fn: () => void): () => void
   /** A leader has confirmed once that this node votes or can take a vote, or has turned out to lack the plugin. */
   readonly isConfirmed: boolean
-  /** Resolves when `isConfirmed` becomes true. Never rejects, and stays pending if the node stops first. */
-  readonly confirmed: Promise<void>
-  /**
-   * Waits for `isConfirmed`.
-   *
-   * @throws `NOT_READY` - not by the deadline, or the node is leaving. `STOPPED`, `AbortError`.
-   */
-  ready(deadline: CallDeadline): Promise<void>
   /** From `leave` until `stay`. Meanwhile `status().ready` is false. */
   readonly isLeaving: boolean
   /**

@@ -19,6 +19,7 @@ import type { NodeLimits, NodeListener, NodePorts, NodeStart, NodeState } from '
 import { Pacing } from './pacing.ts'
 import { Proposals, failProposals, propose, proposeFollowUp, proposeInternal } from './proposals.ts'
 import type { ReadPoint } from './read-waiters.ts'
+import { Readiness } from './readiness.ts'
 import type { CallDeadline, LogStatus } from './replicated-log.ts'
 import type { SnapshotDone, Snapshots } from './snapshots.ts'
 import { stoppedError } from './state-errors.ts'
@@ -35,6 +36,7 @@ export abstract class Node<Ports extends NodeState['ports'] = NodeState['ports']
 
   readonly proposals: Proposals
   readonly pacing: Pacing = new Pacing(this)
+  readonly readiness: Readiness = new Readiness(this)
   readonly memory: MemoryQuota
   readonly sliceFailures: SliceFailures
   readonly appendEvent: TelemetryEvent<TelemetryEvents['log.append']>
@@ -77,6 +79,8 @@ export abstract class Node<Ports extends NodeState['ports'] = NodeState['ports']
   abstract readonly divergence: DivergenceCheck
   abstract readonly leader: NodeState['leader']
   abstract readonly leads: boolean
+  abstract readonly hasLeader: boolean
+  abstract readonly hasCaughtUp: boolean
   abstract readonly lacksSpace: boolean
   abstract readonly snapshotIndex: Index
   /** No call waits for this node. */
@@ -162,6 +166,7 @@ export abstract class Node<Ports extends NodeState['ports'] = NodeState['ports']
     failProposals(this.proposals, cause)
     this.pacing.release()
     this.rejectWaiting(() => stoppedError(cause))
+    this.readiness.update()
     this.#onDrained?.()
   }
 

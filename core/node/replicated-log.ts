@@ -9,6 +9,7 @@ import type { Consistency, Member, MemberStatus, Status } from '../api/types.ts'
 import type { DueKey } from './expiry.ts'
 import type { AdminResult, AdminRequest } from './admin.ts'
 import type { ReadPoint } from './read-waiters.ts'
+import type { Readiness } from './readiness.ts'
 import type { ReplayProgress } from './replay.ts'
 import type { NodeFigures } from './figures.ts'
 import type { ManagedMembership } from './managed-membership.ts'
@@ -120,6 +121,7 @@ export interface ReplicatedLog {
 /** A `ReplicatedLog` with its life cycle and its health, for the code that opens and closes a node. */
 export interface ManagedLog extends ReplicatedLog {
   start(): void
+  readonly readiness: Readiness
   /**
    * Puts the settings that this node's config has for slices into effect, unless they are, and activates these slices.
    *
@@ -139,6 +141,8 @@ export interface ManagedLog extends ReplicatedLog {
   yieldLeadership(timeoutMs: number): Promise<void>
   /** Accepts no new commands. Resolves when no call is waiting any more, or after the timeout. */
   drain(timeoutMs: number): Promise<void>
+  /** After `drain`: takes a snapshot if that shortens the next start. Never rejects. */
+  snapshotBeforeClose(timeoutMs: number): Promise<void>
   /** Rejects all waiting calls. The ports stay open: the code that opened them closes them. */
   stop(error?: Error): Promise<void>
   /** How long ago this node's state was known to be up to date with a leader that has a quorum, in ms. */
@@ -163,6 +167,7 @@ export interface LogStatus extends Pick<
   | 'role'
   | 'term'
   | 'leader'
+  | 'readiness'
   | 'ready'
   | 'commitIndex'
   | 'appliedIndex'

@@ -2,20 +2,35 @@
  * Decides when to take a snapshot of the machine, and writes it: from a consistent view, in small steps,
  * while writes continue. The log is compacted only up to a snapshot that is durable (H41).
  *
+ * A snapshot is due when replaying the log would take longer than loading it, so that a recovery costs what the data costs
+ * (recovery-cost.ts); and at `snapshot.logBytes`, which bounds the log's memory and disk.
+ *
  * A snapshot is also taken to remove entries that only the present code of a plugin applies correctly: the commands of
  * a slice that was retired, and those in which a slice has failed and which its next release may accept.
  */
 import { codesOf } from '../base/temporary-errors.ts'
+import { withDeadline } from '../base/time.ts'
 import { ConcordError } from '../errors.ts'
 import { type Machine, memoryUse, snapshotSource } from '../machine/index.ts'
 import type { Clock, SnapshotStore } from '../ports.ts'
 import type { SnapshotMeta } from '../raft/index.ts'
 import type { NodePorts, NodeState } from './node-state.ts'
+import { type EntryWork, FILE_BYTE_US, RecoveryCost } from './recovery-cost.ts'
 
 /** One step's worth of encoding: about half a millisecond for small records. */
 const CHUNK_BYTES = 64 * 1024
-/** What an entry costs beside its data: framing on disk, its record in memory. */
-const ENTRY_OVERHEAD_BYTES = 100
+/** A shorter replay is not worth the fsyncs of a snapshot, while the node runs and when it closes. */
+const LEAST_REPLAY_US = { running: 200_000, closing: 25_000 }
+/** Writing a snapshot takes about this share of the time to load it. */
+const WRITE_SHARE = 0.5
+/**
+ * Snapshots for the sake of a short replay take at most this share of the time, so that they do not slow down a flood of
+ * writes; unless the replay is `OVERDUE_FACTOR` times as long as it should be.
+ */
+const TIME_SHARE = 0.02
+const OVERDUE_FACTOR = 4
+/** A closing node takes no snapshot that is estimated to take longer: calls wait for its successor, and it may soon be killed. */
+const LONGEST_CLOSING_MS = 1000
 /**
  * A restart loads the log since the last snapshot into memory. With this many times its usual size, new writes are
  * refused until the next snapshot: the more the process can spare, the later. pacing.ts slows them down before.
@@ -44,6 +59,8 @@ export interface SnapshotDone {
   readonly durationMs: number
   /** Entries up to this index must not be sent to other members any more. */
   readonly dropThrough: number
+  /** A member that lacks an entry up to this index catches up faster by the snapshot than by the log. */
+  readonly keepAfter: number
 }
 
 /** A snapshot of another node that has become this node's state. */
@@ -62,6 +79,8 @@ type SnapshottingNode = Pick<
 
 interface SnapshotPorts extends Pick<NodePorts, 'clock' | 'changeLog' | 'recordCommit'> {
   readonly snapshots: Pick<SnapshotStore, 'create' | 'prune'>
+  /** Time to read one byte from the storage, in µs. Default: that of a file. */
+  readonly byteUs?: number | undefined
 }
 
 export class Snapshots {
@@ -71,7 +90,9 @@ export class Snapshots {
   readonly #recordCommit: NodePorts['recordCommit']
   readonly #node: SnapshottingNode
   readonly #logBytes: number
-  #sinceLast = 0
+  readonly #cost: RecoveryCost
+  /** When the last snapshot was complete, or the node started. */
+  #lastAtMs: number
   /** Size of the last snapshot that this run has taken. */
   #lastBytes = 0
   /** The largest size of the data since the last snapshot began. */
@@ -96,8 +117,6 @@ export class Snapshots {
   #wantedIndex = 0
   /** The state is in doubt: no snapshot is taken. */
   inDoubt = false
-  /** Size of all entries that were applied since the start. */
-  countedBytes = 0
 
   constructor(ports: SnapshotPorts, logBytes: number, node: SnapshottingNode) {
     this.#store = ports.snapshots
@@ -106,13 +125,14 @@ export class Snapshots {
     this.#recordCommit = ports.recordCommit
     this.#node = node
     this.#logBytes = logBytes
+    this.#cost = new RecoveryCost(ports.byteUs ?? FILE_BYTE_US)
+    this.#lastAtMs = ports.clock.monotonicMs()
   }
 
-  /** An entry with this much data was applied. */
-  count(dataBytes: number): void {
+  /** An entry was applied. */
+  count(index: number, work: EntryWork): void {
     const wasShort = this.#sinceLast < this.#logBytes
-    this.#sinceLast += dataBytes + ENTRY_OVERHEAD_BYTES
-    this.countedBytes += dataBytes + ENTRY_OVERHEAD_BYTES
+    this.#cost.count(index, work)
     if (this.#source !== undefined) this.#heldBytes = this.#source.heldBytes
     if (wasShort && this.#sinceLast >= this.#logBytes) this.advanced()
   }
@@ -128,17 +148,14 @@ export class Snapshots {
   }
 
   /** Size of the applied log after the last snapshot. */
-  get bytesSinceLast(): number {
-    return this.#sinceLast
+  get #sinceLast(): number {
+    return this.#cost.logBytes
   }
 
-  /**
-   * A snapshot of another node has replaced what was counted.
-   *
-   * @param bytesAfter of the entries that this node has applied after it.
-   */
-  installed(index: number, bytesAfter = 0): void {
-    this.#sinceLast = bytesAfter
+  /** A snapshot of another node covers the log up to this index. This node may have applied later entries. */
+  installed(index: number): void {
+    this.#cost.coverThrough(index, 0)
+    this.#lastAtMs = this.#clock.monotonicMs()
     this.#peakBytes = 0
     this.#lastIndex = index
     this.#lastError = undefined
@@ -204,8 +221,40 @@ export class Snapshots {
 
   get isDue(): boolean {
     if (this.#sinceLast >= this.#dueBytes || this.#node.machine.retiredIndex > this.#lastIndex) return true
-    if (this.#wantedIndex > this.#lastIndex || this.#hasShrunk()) return true
+    if (this.#wantedIndex > this.#lastIndex || this.#hasShrunk() || this.#isReplayTooLong()) return true
     return this.#failure.index > this.#lastIndex && this.#clock.monotonicMs() >= this.#failure.dueMs
+  }
+
+  #isReplayTooLong(): boolean {
+    const { replayUs } = this.#cost
+    if (replayUs < LEAST_REPLAY_US.running) return false
+    const loadUs = this.#cost.loadUs(this.#node.machine)
+    const pauseMs = writeMsOf(loadUs) / TIME_SHARE
+    const hasPaused = this.#clock.monotonicMs() - this.#lastAtMs >= pauseMs
+    return replayUs >= longestReplayUs(loadUs) * (hasPaused ? 1 : OVERDUE_FACTOR)
+  }
+
+  /** A snapshot would take a closing node less time than the replay would take the next one. */
+  get isDueAtClose(): boolean {
+    // The remaining space is for the mark of a clean stop.
+    if (this.#node.lacksSpace) return false
+    const { replayUs } = this.#cost
+    const writeMs = writeMsOf(this.#cost.loadUs(this.#node.machine))
+    return replayUs >= Math.max(LEAST_REPLAY_US.closing, writeMs * 1000) && writeMs <= LONGEST_CLOSING_MS
+  }
+
+  /**
+   * Before an orderly stop: calls `take` until little is left to replay. Twice at most, because the first call may join a
+   * snapshot that began earlier. Never rejects: the log has all that a snapshot would.
+   */
+  async beforeClose(timeoutMs: number, take: () => Promise<unknown> = () => this.take()): Promise<void> {
+    const takeIfDue = async (): Promise<unknown> =>
+      this.isDueAtClose && !this.#stopping && this.#lastError === undefined && take()
+    if (!this.isDueAtClose || timeoutMs <= 0) return
+    const taken = takeIfDue()
+      .then(takeIfDue)
+      .catch(() => undefined)
+    await withDeadline(this.#clock, timeoutMs, taken, () => undefined)
   }
 
   /** Deletions add little to the log, so the snapshot and the log with the deleted data could stay on disk for ever. */
@@ -251,14 +300,16 @@ export class Snapshots {
 
   #start(): Promise<SnapshotDone> {
     this.advanced()
-    const covered = this.#sinceLast
+    this.#cost.mark()
     const peakBytes = this.#peakBytes
     this.#begunIndex = this.#node.machine.appliedIndex
     this.#peakBytes = memoryUse(this.#node.machine).bytes
     this.#running = this.#write().then(
-      (done) => {
+      (written) => {
+        const keptUs = longestReplayUs(this.#cost.loadUs(this.#node.machine))
+        const done = { ...written, keepAfter: this.#cost.coverThrough(written.meta.index, keptUs) }
         this.#running = undefined
-        this.#sinceLast = Math.max(0, this.#sinceLast - covered)
+        this.#lastAtMs = this.#clock.monotonicMs()
         this.#lastBytes = done.sizeBytes
         this.#lastIndex = Math.max(this.#lastIndex, done.meta.index)
         this.#lastError = undefined
@@ -281,7 +332,7 @@ export class Snapshots {
     return this.#running
   }
 
-  async #write(): Promise<SnapshotDone> {
+  async #write(): Promise<Omit<SnapshotDone, 'keepAfter'>> {
     const startedMs = this.#clock.monotonicMs()
     const machine = this.#node.machine
     const { revision } = machine
@@ -322,6 +373,10 @@ export class Snapshots {
     return { meta, revision, sizeBytes, dropThrough, durationMs: this.#clock.monotonicMs() - startedMs }
   }
 }
+
+const longestReplayUs = (loadUs: number): number => Math.max(LEAST_REPLAY_US.running, loadUs)
+
+const writeMsOf = (loadUs: number): number => (loadUs * WRITE_SHARE) / 1000
 
 /**
  * No space, a store that cannot be reached, too many changes in the meantime (`SNAPSHOT_TOO_OLD`), or the node stops:

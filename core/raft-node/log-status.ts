@@ -56,6 +56,7 @@ export function consensusViewOf(raft: Raft): ConsensusView {
 
 export interface NodeFacts {
   readonly isStopped: boolean
+  readonly readiness: LogStatus['readiness']
   readonly ready: boolean
   /** Applied index of the machine: a restore takes some time after the log has returned it. */
   readonly appliedIndex: number
@@ -67,7 +68,7 @@ export interface NodeFacts {
 
 export function logStatus(
   raft: Status,
-  { isStopped, ready, appliedIndex, stalls, sliceFailures, waitsFor, memory }: NodeFacts,
+  { isStopped, readiness, ready, appliedIndex, stalls, sliceFailures, waitsFor, memory }: NodeFacts,
 ): LogStatus {
   const { role, term, leader, commitIndex, lastIndex, snapshotIndex, membership } = raft
   const voters = votersOf(membership)
@@ -79,6 +80,7 @@ export function logStatus(
     role: isStopped ? 'stopped' : role,
     term,
     leader,
+    readiness,
     ready,
     commitIndex,
     appliedIndex,

@@ -231,6 +231,10 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
     return refusal === undefined ? this.snapshots.take() : Promise.reject(refusal)
   }
 
+  snapshotBeforeClose(timeoutMs: number): Promise<void> {
+    return this.snapshots.beforeClose(timeoutMs)
+  }
+
   get snapshotIndex(): Index {
     return status(this.raft).snapshotIndex
   }
@@ -240,7 +244,12 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
   }
 
   snapshotTaken(done: SnapshotDone): void {
-    this.input({ type: 'snapshotTaken', meta: done.meta, dropThrough: done.dropThrough })
+    this.input({
+      type: 'snapshotTaken',
+      meta: done.meta,
+      dropThrough: done.dropThrough,
+      keepAfter: done.keepAfter,
+    })
     this.events.snapshot(done)
   }
 
@@ -249,11 +258,10 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
   status(): LogStatus {
     return logStatus(status(this.raft), {
       isStopped: this.isStopped,
-      ready: this.isReady && this.managed?.isAvailable !== false,
+      ...this.readiness.status,
       appliedIndex: this.machine.appliedIndex,
       stalls: this.ticker.stalls,
       sliceFailures: Object.fromEntries(this.sliceFailures.counts),
-      waitsFor: this.ports.network.waitsFor ?? null,
       memory: this.memory.status,
     })
   }
@@ -274,9 +282,12 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
     return this.isStopped ? Infinity : Math.max(contactMs(this.raft, this.now), this.applier.behindMs)
   }
 
-  /** A leader is known, and everything that this node had in its log when it started is applied. */
-  get isReady(): boolean {
-    return !this.isStopped && this.leader.isReady && this.applier.hasCaughtUp
+  get hasLeader(): boolean {
+    return this.leader.isReady
+  }
+
+  get hasCaughtUp(): boolean {
+    return this.reader.hasReachedFirstPoint && !this.replay.mayBeOlder
   }
 
   get leads(): boolean {

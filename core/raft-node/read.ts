@@ -6,7 +6,7 @@
 import { assert } from '../base/assert.ts'
 import { AbortError, type ConcordError } from '../errors.ts'
 import { find, revisionAt, spaceOf } from '../machine/index.ts'
-import { type NodeId, type Ready, leaseRead } from '../raft/index.ts'
+import { type NodeId, type Ready, leaseRead, status } from '../raft/index.ts'
 import type { Consistency } from '../api/types.ts'
 import type { TelemetryEvent, TelemetryEvents } from '../telemetry.ts'
 import { retryExpiry, type DueKey } from '../node/expiry.ts'
@@ -19,6 +19,8 @@ import type { CallDeadline } from '../node/replicated-log.ts'
 
 /** After this time without an answer, a follower asks the leader, or its successor, again for a read point. */
 const LEADER_TIMEOUT_MS = 1000
+/** Pause after a request for the first read point has failed. */
+const FIRST_POINT_PAUSE_MS = 20
 
 export class Reader {
   readonly #node: RaftNode
@@ -27,6 +29,10 @@ export class Reader {
   /** Totals: reads that had to be confirmed, and how many of them found no lease on the leader. */
   #confirmations = 0
   #withoutLease = 0
+  /** Index of the earliest read point since the start: everything that was committed before the start is at or below it. */
+  #firstIndex = Infinity
+  /** The last request for it, and when it may be repeated. */
+  #firstRequest: { readonly leader: NodeId; againMs: number } | undefined
 
   constructor(node: RaftNode) {
     this.#node = node
@@ -39,6 +45,27 @@ export class Reader {
 
   get figures(): NodeFigures['reads'] {
     return { pending: this.#waiters.count, confirmed: this.#confirmations, withoutLease: this.#withoutLease }
+  }
+
+  get hasReachedFirstPoint(): boolean {
+    return this.#firstIndex <= this.#node.machine.appliedIndex
+  }
+
+  /**
+   * Called after every turn, so that a node also learns when it has caught up if it gets no call. The messages of replication
+   * do not tell: their sender may have been deposed.
+   */
+  maybeFindFirstPoint(): void {
+    if (this.#firstIndex !== Infinity) return
+    const node = this.#node
+    if (node.leads) return void (this.#firstIndex = status(node.raft).commitIndex)
+    const leader = node.leader.otherId
+    const last = this.#firstRequest
+    if (leader === null || (last?.leader === leader && node.nowMs() < last.againMs)) return
+    const request = (this.#firstRequest = { leader, againMs: Infinity })
+    void this.#askLeader(leader, 'leader', []).then(() => {
+      request.againMs = node.nowMs() + FIRST_POINT_PAUSE_MS
+    })
   }
 
   canReadNow(consistency: Consistency): boolean {
@@ -165,8 +192,10 @@ export class Reader {
         deadline,
       )
       const point = decodePoint(answer)
+      this.#firstIndex = Math.min(this.#firstIndex, point.index)
       for (const id of ids) this.#waiters.confirm(id, point)
       this.advance()
+      this.#node.readiness.update()
     } catch {
       for (const id of ids) this.#waiters.hold(id)
     }

@@ -22,9 +22,14 @@ export type Input =
   | { readonly type: 'read'; readonly id: number }
   /**
    * A snapshot of this node's own machine is durable; `meta` came from `snapshotMeta`. Entries up to `dropThrough`, at
-   * most `meta.index`, are not retained for followers.
+   * most `meta.index`, are not retained for followers; those up to `keepAfter` only for followers that respond.
    */
-  | { readonly type: 'snapshotTaken'; readonly meta: SnapshotMeta; readonly dropThrough?: number | undefined }
+  | {
+      readonly type: 'snapshotTaken'
+      readonly meta: SnapshotMeta
+      readonly dropThrough?: number | undefined
+      readonly keepAfter?: number | undefined
+    }
   /**
    * Answers one `Ready.entryReads`, exactly once, with all of its entries or the first ones. Empty: they cannot be read.
    * They are then requested again at once, until a snapshot covers them.

@@ -47,11 +47,16 @@ export function snapshotMeta(raft: RaftState, index: Index): SnapshotMeta {
   return { index, term, clusterTime, wallTime, membership: membershipAt(log, index) }
 }
 
-export function onSnapshotTaken(raft: RaftState, meta: SnapshotMeta, dropThrough: Index = 0): void {
+export function onSnapshotTaken(
+  raft: RaftState,
+  meta: SnapshotMeta,
+  dropThrough: Index = 0,
+  keepAfter: Index = 0,
+): void {
   if (meta.index <= raft.log.snapshot.index) return
   assert(meta.index <= raft.appliedIndex, `a snapshot at ${meta.index}, ahead of what is applied`)
   adoptSnapshot(raft.log, meta)
-  compactLog(raft, Math.min(dropThrough, oldestTransfer(raft)))
+  compactLog(raft, Math.min(dropThrough, oldestTransfer(raft)), keepAfter)
 }
 
 /**
@@ -68,21 +73,21 @@ function oldestTransfer({ config, role, time }: RaftState): Index {
   return oldest
 }
 
-export function compactLog(raft: RaftState, dropThrough: Index = 0): void {
+export function compactLog(raft: RaftState, dropThrough: Index = 0, keepAfter: Index = 0): void {
   const { log } = raft
-  const target = Math.min(Math.max(compactionTarget(raft), dropThrough), log.stagedIndex)
+  const target = Math.min(Math.max(compactionTarget(raft, keepAfter), dropThrough), log.stagedIndex)
   if (target <= log.base.index) return
   compact(log, target)
   raft.out.compact = target
 }
 
 /**
- * Keeps `retainBytes` of entries below the snapshot's index, and more for followers that are only a little
- * behind.
+ * Keeps `retainBytes` of entries below the snapshot's index, but none up to `keepAfter`; and more for followers that are only
+ * a little behind.
  */
-function compactionTarget(raft: RaftState): Index {
+function compactionTarget(raft: RaftState, keepAfter: Index): Index {
   const { log, config, role, time } = raft
-  const usual = indexBytesBehind(raft, config.retainBytes)
+  const usual = Math.max(keepAfter, indexBytesBehind(raft, config.retainBytes))
   if (role.kind !== 'leader') return usual
   let needed = log.snapshot.index
   for (const peer of role.peers.values()) {

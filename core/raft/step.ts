@@ -90,7 +90,7 @@ function handle(raft: RaftState, input: Input): void {
     case 'read':
       return read(raft, input.id)
     case 'snapshotTaken':
-      return onSnapshotTaken(raft, input.meta, input.dropThrough)
+      return onSnapshotTaken(raft, input.meta, input.dropThrough, input.keepAfter)
     case 'entriesRead':
       return onEntriesRead(raft, input.to, input.from, input.entries)
     case 'snapshotChunkRead':

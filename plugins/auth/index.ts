@@ -136,6 +136,8 @@ export interface AuthService {
   bootstrap(): Promise<TokenInfo & { readonly token: string }>
   /** Whether this cluster has ever had a token. Until then every call that needs one is refused. */
   hadTokens(): Promise<boolean>
+  /** The config has a `bootstrapToken`, and by this node's state the cluster has never had a token. The node is not ready meanwhile. */
+  awaitsFirstToken(): boolean
   /** The id of the token with this text, from this node's state, without waiting; undefined: no such token exists. */
   idOf(token: string): string | undefined
   /**
@@ -167,7 +169,7 @@ export const auth = definePlugin({
     const retries = new Retries(ctx)
     const use = new TokenUse(ctx, retries)
     const known = new KnownTokens(ctx.space.local)
-    const shared: Shared = { known, changes: new Changes(ctx), lastAdmin: new LastAdmin() }
+    const shared: Shared = { known, changes: new Changes(ctx), lastAdmin: new LastAdmin(), config }
     const tokens = new Tokens(ctx, applicationIn(ctx), shared.changes, shared.lastAdmin)
     const authorizer = new Authorizer(known, config, ctx, use)
     ctx.hooks.authorize.tap((request) => authorizer.authorize(request), { stage: -1000 })
@@ -191,10 +193,11 @@ interface Shared {
   readonly known: KnownTokens
   readonly changes: Changes
   readonly lastAdmin: LastAdmin
+  readonly config: AuthConfig
 }
 
 /** The service, which reads and writes tokens and roles as `caller`. */
-function serviceOn(ctx: Context, caller: Caller, { known, changes, lastAdmin }: Shared): AuthService {
+function serviceOn(ctx: Context, caller: Caller, { known, changes, lastAdmin, config }: Shared): AuthService {
   const { space } = caller
   const tokens = new Tokens(ctx, caller, changes, lastAdmin)
   const roles = new Roles(caller, changes, lastAdmin)
@@ -220,6 +223,7 @@ function serviceOn(ctx: Context, caller: Caller, { known, changes, lastAdmin }: 
         grant.permissions.includes(permission) ? grant.prefix : [],
       ),
     hadTokens: async () => (await space.get(HAD)) !== undefined,
+    awaitsFirstToken: () => config.bootstrapToken !== undefined && !known.hadAny(),
     judgeRestore: async (saved) => endingTokens(saved, await tokenRecords(space), known.role),
     can: async (token, permission, key) => {
       const rulings = known.find(token)?.rulings ?? rulingsOf(await recordOf(token), known.role)

@@ -518,7 +518,8 @@ const snapshot = {
   properties: {
     logBytes: {
       type: 'integer',
-      description: 'A snapshot is taken when the log since the last one has grown by this much.',
+      description:
+        'A snapshot is taken when the log since the last one has grown by this much, or earlier if replaying it would take longer than loading a snapshot.',
       default: 64 * MiB,
       minimum: MiB,
       maximum: 16_384 * MiB,
@@ -528,7 +529,7 @@ const snapshot = {
     keepBytes: {
       type: 'integer',
       description:
-        'Log kept behind a snapshot, so that a slow follower needs no snapshot. At most `logBytes`.',
+        'Log kept behind a snapshot, so that a slow follower needs no snapshot; less on disks if the snapshot is quicker to load. At most `logBytes`.',
       default: 16 * MiB,
       minimum: 0,
       maximum: 16_384 * MiB,

@@ -289,11 +289,11 @@ export interface RaftOptions {
  */
 export interface SnapshotOptions {
   /**
-   * A snapshot is taken when the log since the last one has grown by this much. (default 67108864; 1 048 576 to 17 179 869 184; bytes)
+   * A snapshot is taken when the log since the last one has grown by this much, or earlier if replaying it would take longer than loading a snapshot. (default 67108864; 1 048 576 to 17 179 869 184; bytes)
    */
   readonly logBytes?: number | undefined
   /**
-   * Log kept behind a snapshot, so that a slow follower needs no snapshot. At most `logBytes`. (default 16777216; 0 to 17 179 869 184; bytes)
+   * Log kept behind a snapshot, so that a slow follower needs no snapshot; less on disks if the snapshot is quicker to load. At most `logBytes`. (default 16777216; 0 to 17 179 869 184; bytes)
    */
   readonly keepBytes?: number | undefined
 }
@@ -597,11 +597,11 @@ export interface RaftConfig {
  */
 export interface SnapshotConfig {
   /**
-   * A snapshot is taken when the log since the last one has grown by this much. (default 67108864; 1 048 576 to 17 179 869 184; bytes)
+   * A snapshot is taken when the log since the last one has grown by this much, or earlier if replaying it would take longer than loading a snapshot. (default 67108864; 1 048 576 to 17 179 869 184; bytes)
    */
   readonly logBytes: number
   /**
-   * Log kept behind a snapshot, so that a slow follower needs no snapshot. At most `logBytes`. (default 16777216; 0 to 17 179 869 184; bytes)
+   * Log kept behind a snapshot, so that a slow follower needs no snapshot; less on disks if the snapshot is quicker to load. At most `logBytes`. (default 16777216; 0 to 17 179 869 184; bytes)
    */
   readonly keepBytes: number
 }

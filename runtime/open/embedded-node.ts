@@ -54,7 +54,7 @@ import { CONTROL } from '../../core/store/internal.ts'
 
 /** The events of `db.on`. */
 export interface ConcordEvents extends Omit<NodeEvents, 'started'> {
-  /** A leader is known, and this node has caught up with what was committed when it started. */
+  /** `status().ready` has become true for the first time. */
   ready: { readonly revision: number }
   /**
    * The node has failed, and starts again behind this `db`. Locks end; calls wait for the next node within their
@@ -69,8 +69,8 @@ export interface Concord extends Store, AsyncDisposable {
   /** Synchronous reads of this node's applied state. */
   readonly local: LocalReads
   /**
-   * Resolves once a leader is known and this node has caught up. The replicated options of plugins are then in effect, if
-   * all members respond and have the same. With a plugin that manages the members, the node also votes or can take a vote.
+   * Resolves once `status().ready` is true, and this node has applied what was committed before the call. The replicated options
+   * of plugins are then in effect, if all members respond and have the same.
    *
    * @throws `NOT_READY` - not within `timeoutMs` (default 5000); try again. `STOPPED`, `AbortError`.
    */
@@ -87,7 +87,7 @@ export interface Concord extends Store, AsyncDisposable {
   /**
    * Ends what methods of plugins hold, such as mirrors and locks; a function that runs under a lock gets `shutdownMs` to end.
    * With a plugin such as `autopilot`, then hands its vote over within `leaveMs`, or says why not in `closed`.
-   * Finishes the calls in progress (in the rest of that time), closes the plugins in reverse order, and marks the log as
+   * Finishes the calls in progress (in the rest of that time), takes a snapshot if that shortens the next start, closes the plugins in reverse order, and marks the log as
    * cleanly stopped. Later calls reject with `STOPPED`. May be called again. When it resolves, the data directory can be
    * opened again, unless the disk has not responded for 30 s: then `close` stops waiting, and the directory stays locked
    * until the disk responds.
@@ -179,7 +179,6 @@ export class OpenNode extends Kv implements Concord {
   readonly #storage: NodeStorage
   readonly #listeners: Listeners<ConcordEvents>
   readonly #shutdown: Shutdown
-  #wasReady = false
   #hasLoggedUnguarded = false
 
   constructor(parts: NodeParts, replicatedLog: ManagedLog, storage: NodeStorage, id: string) {
@@ -256,6 +255,10 @@ export class OpenNode extends Kv implements Concord {
       onStopped: (why) => this.#listeners.emit('stopped', why),
     })
     this.closed = this.#shutdown.closed
+    replicatedLog.readiness.owner = {
+      awaitedState: () => firstState?.waitsFor ?? awaitedToken(config, host),
+      onFirstReady: () => this.#listeners.emit('ready', { revision: replicatedLog.machine.revision }),
+    }
   }
 
   async ready(options?: CallOptions): Promise<void> {
@@ -263,6 +266,8 @@ export class OpenNode extends Kv implements Concord {
     try {
       await this.#replicatedLog.readPoint('strong', 0, call)
     } catch (error) {
+      if (ConcordError.is(error) && error.code === 'TIMEOUT')
+        throw this.#replicatedLog.readiness.notReady(error)
       if (!ConcordError.is(error) || error.code !== 'NO_LEADER') throw error
       if (postgresIn(this.#parts.config) !== undefined)
         throw new ConcordError('NOT_READY', error.message, { cause: error })
@@ -271,9 +276,8 @@ export class OpenNode extends Kv implements Concord {
       const why = waitsFor === null ? '' : `: this node ${standing}waits for ${waitsFor}`
       throw new ConcordError('NOT_READY', `no leader is known in time${why}`, { cause: error })
     }
-    if (this.#parts.firstState !== undefined) await this.#parts.firstState.wait(call)
+    await this.#replicatedLog.readiness.wait(call)
     this.#catchUpLog?.caughtUp()
-    await this.#replicatedLog.managed?.ready(call)
     // The node works without them: the reason is logged, and the leader tries again.
     await this.#replicatedLog.configureSlices(call).catch(() => undefined)
   }
@@ -285,7 +289,9 @@ export class OpenNode extends Kv implements Concord {
   on<E extends keyof ConcordEvents>(event: E, fn: (event: ConcordEvents[E]) => void): () => void {
     checkListener(event, fn)
     const missed =
-      event === 'ready' && this.#wasReady ? { revision: this.#control.appliedRevision } : undefined
+      event === 'ready' && this.#replicatedLog.readiness.wasReady
+        ? { revision: this.#control.appliedRevision }
+        : undefined
     return this.#listeners.add(event, fn, missed as ConcordEvents[E] | undefined)
   }
 
@@ -349,18 +355,6 @@ export class OpenNode extends Kv implements Concord {
   #emitLeader(event: ConcordEvents['leader']): void {
     this.#parts.host.hooks.leader.call(event)
     this.#listeners.emit('leader', event)
-    if (this.#wasReady || event.leader === null) return
-    const { managed } = this.#replicatedLog
-    if (managed?.isConfirmed === false) void managed.confirmed.then(() => this.#emitReady())
-    else this.#emitReady()
-  }
-
-  #emitReady(): void {
-    if (this.#wasReady || this.#replicatedLog.managed?.isLeaving === true) return
-    const { firstState } = this.#parts
-    if (firstState?.isAwaited === true) return firstState.onPresent(() => this.#emitReady())
-    this.#wasReady = true
-    this.#listeners.emit('ready', { revision: this.#control.appliedRevision })
   }
 
   #refusal(): Error | undefined {
@@ -396,8 +390,7 @@ export class OpenNode extends Kv implements Concord {
     const { name, incarnation, clusterId } = this.#storage.identity
     const { machine } = this.#replicatedLog
     const { firstState } = this.#parts
-    const waitsFor = firstState?.waitsFor
-    const log = { ...this.#replicatedLog.status(), ...(waitsFor !== undefined && { waitsFor, ready: false }) }
+    const log = this.#replicatedLog.status()
     return {
       ...log,
       node: { id, name, incarnation },
@@ -425,6 +418,15 @@ export class OpenNode extends Kv implements Concord {
       storage: storageStatus(config),
     }
   }
+}
+
+/** Completes "waits for" while the first token, which the config has, is being created: until then calls with it are refused. */
+function awaitedToken({ tokenPlugin, plugins }: ResolvedConfig, host: PluginHost): string | undefined {
+  if (tokenPlugin === undefined || typeof plugins[tokenPlugin] !== 'object') return undefined
+  const service = host.service(tokenPlugin) as Pick<ServiceOf<'auth'>, 'awaitsFirstToken'>
+  return service.awaitsFirstToken()
+    ? `the first token, from plugins.${tokenPlugin}.bootstrapToken`
+    : undefined
 }
 
 /** Adds the verbs of the command line to a store that only sessions use. */

@@ -62,6 +62,9 @@ export interface OpenPorts extends PeerPorts {
   readonly handOver?: (() => void) | undefined
 }
 
+/** How long `open` waits for a node without peers to become ready. */
+const READY_MS = 5000
+
 const SYSTEM: OpenPorts = { ...systemPorts, openStorage, openTransport, openEndpoint }
 
 /**
@@ -298,6 +301,7 @@ class NodeBuilder {
     }))
     node[CONTROL].attach(sessions)
     await host.ready()
+    if (peers === undefined) await this.#untilReady(log)
     const endpoint = await this.#openEndpoint(storage, sessions)
     node[CONTROL].attachSocket(endpoint ?? (await this.#openTemporaryEndpoint(sessions)))
     storage.watch?.(endpoint === undefined ? [] : [endpoint], (files, error) => {
@@ -328,6 +332,16 @@ class NodeBuilder {
       identity,
       space: new PluginState(FOUNDING_SPACE, log, this.rules, undefined),
     })
+  }
+
+  /** A node without peers waits for nothing but its own plugins. If they take longer, its status says for what. */
+  async #untilReady(log: ManagedLog): Promise<void> {
+    try {
+      await log.readiness.wait({ deadlineMs: log.nowMs() + READY_MS, signal: this.run?.signal })
+    } catch (error) {
+      this.run?.signal.throwIfAborted()
+      if (!ConcordError.is(error) || error.code !== 'NOT_READY') throw error
+    }
   }
 
   /** The only step of the start that may wait without a limit. */

@@ -138,16 +138,29 @@ export class Shutdown {
     await host.drain().catch(report)
     const leftMs = Math.min(methods.shutdownLeftMs, this.#handleMethods?.shutdownLeftMs ?? Infinity)
     await replicatedLog.yieldLeadership(leftMs / 2).catch(report)
+    // A quarter of the time, so that calls which wait for the next owner of a shared node do not time out on a slow disk.
+    const snapshotByMs = clock.monotonicMs() + leftMs / 4
     await replicatedLog.drain(leftMs).catch(report)
     // It still leads only if it has found no successor.
     if (why.error === undefined && !this.#isPassedOn && replicatedLog.status().role === 'leader')
       await this.#parts.firstState?.saveLast()
+    if (why.error === undefined && this.#isOpenedAgain) {
+      await replicatedLog.snapshotBeforeClose(snapshotByMs - clock.monotonicMs())
+      // The log is complete without the snapshot, so the stop is still a clean one.
+      if (replicatedLog.stopCause !== undefined) report(replicatedLog.stopCause)
+    }
     operations.close(stopped, 'all')
     host.hooks.stopped.call(why)
     await host.close().catch(report)
     await withStepTimeout(clock, (answered) => this.#release(why.error === undefined, answered)).catch(report)
     this.#parts.onStopped(why)
     nodeLog.flush()
+  }
+
+  /** False if the data ends with this run: it is in memory, or the node leaves its cluster. */
+  get #isOpenedAgain(): boolean {
+    const { config, replicatedLog } = this.#parts
+    return config.storage !== 'memory' && replicatedLog.readiness.state !== 'leaving'
   }
 
   /** Releases the directory last, when nothing uses it any more, even if another step fails. */

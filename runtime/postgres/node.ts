@@ -32,7 +32,7 @@ import { Processes, needsRaft } from './processes.ts'
 import { Reader } from './reader.ts'
 import { type Polling, Rounds } from './rounds.ts'
 import type { StoreRow } from './schema.ts'
-import type { SharedSnapshots } from './shared-snapshots.ts'
+import { ROW_BYTE_US, type SharedSnapshots } from './shared-snapshots.ts'
 import { unsafeSettings } from './unsafe-settings.ts'
 
 /** The id of the leader in the status and in events, while the database answers. */
@@ -121,7 +121,7 @@ export class PostgresNode extends Node implements ManagedLog {
       telemetry.event('ttl.cleanup'),
     )
     this.sharedSnapshots = sharedSnapshots
-    const snapshotPorts = { clock, changeLog, snapshots: sharedSnapshots.store }
+    const snapshotPorts = { clock, changeLog, snapshots: sharedSnapshots.store, byteUs: ROW_BYTE_US }
     this.snapshots = new Snapshots(snapshotPorts, limits.snapshotLogBytes, this)
     this.processes = new Processes(this, start, database, store)
     this.divergence = this.processes.divergence
@@ -186,6 +186,7 @@ export class PostgresNode extends Node implements ManagedLog {
       this.#reportLeader()
       this.rounds.advance(this.nowMs())
       this.proposals.slabs.recycle(this.machine.appliedIndex)
+      this.readiness.update()
       this.ticker.reschedule()
       this.maybeEndDrain()
     } catch (error) {
@@ -204,7 +205,7 @@ export class PostgresNode extends Node implements ManagedLog {
       this.reader.expire(nowMs)
       this.memory.check()
       this.sliceFailures.maybeRecord()
-      if (this.#isReady) this.#runPeriodicWork(nowMs)
+      if (this.#isCurrent) this.#runPeriodicWork(nowMs)
       this.turns.run()
     } catch (error) {
       this.fail(error as Error)
@@ -289,6 +290,10 @@ export class PostgresNode extends Node implements ManagedLog {
     return refusal === undefined ? this.sharedSnapshots.take() : Promise.reject(refusal)
   }
 
+  snapshotBeforeClose(timeoutMs: number): Promise<void> {
+    return this.sharedSnapshots.beforeClose(timeoutMs)
+  }
+
   get position(): Position {
     return this.rounds.position
   }
@@ -308,13 +313,23 @@ export class PostgresNode extends Node implements ManagedLog {
 
   // ---------------------------------------------------------------------------------------- status
 
-  get #isReady(): boolean {
+  get hasLeader(): boolean {
+    return this.hasCaughtUp ? this.leader.id !== null : this.availability.isAvailable
+  }
+
+  /** The log that a process finds at its start is all that was committed. */
+  get hasCaughtUp(): boolean {
+    return this.applier.hasCaughtUp
+  }
+
+  /** The database answers, and the replay is over. */
+  get #isCurrent(): boolean {
     return !this.isStopped && this.leader.id !== null
   }
 
   /** This process does the work that one of them is enough for. */
   get leads(): boolean {
-    return this.#isReady && this.processes.isFirst
+    return this.#isCurrent && this.processes.isFirst
   }
 
   status(): LogStatus {
@@ -323,12 +338,11 @@ export class PostgresNode extends Node implements ManagedLog {
       role: this.isStopped ? 'stopped' : 'follower',
       term: TERM,
       leader: this.leader.id,
-      ready: this.#isReady,
+      ...this.readiness.status,
       commitIndex: headIndex,
       appliedIndex: this.machine.appliedIndex,
       lastIndex: headIndex,
       snapshotIndex: this.snapshotIndex,
-      waitsFor: null,
       stalls: this.ticker.stalls,
       sliceFailures: Object.fromEntries(this.sliceFailures.counts),
       memory: this.memory.status,

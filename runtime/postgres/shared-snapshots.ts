@@ -18,11 +18,8 @@ import { SnapshotTable, type StoredSnapshot } from './snapshot-table.ts'
 import { RowWriter, type WriterParts, throwNotStored } from './snapshot-writer.ts'
 import { StoredChanges } from './stored-changes.ts'
 
-/**
- * Every new process reads the log after the snapshot, so a snapshot is due before `snapshot.logBytes` if it is cheap: when
- * the log is twice as large as the last snapshot, and larger than this.
- */
-const EARLY_BYTES = 8 * 1024 * 1024
+/** Time to fetch and decode one byte of a row, in µs: the log of a small store then has 8 MiB when a snapshot is due. */
+export const ROW_BYTE_US = 0.024
 /** Interval of looks at the table while a snapshot is due and another process takes it; and while none is due. */
 const LOOK_MS = { due: 250, idle: 10_000 }
 /** Pause after a failure. */
@@ -31,8 +28,6 @@ const RETRY_MS = { snapshot: 5000, changes: 1000 }
 const REPEATED_MS = 60_000
 /** Time to end the lease when the node stops. */
 const STOP_MS = 1000
-/** The size of the log is noted this often per `snapshot.logBytes`. */
-const MARKS = 1024
 const NO_SNAPSHOT = { index: 0, revision: 0, sizeBytes: 0 }
 
 export interface SnapshotParts extends WriterParts {
@@ -65,8 +60,6 @@ export class SharedSnapshots {
   #newest: Pick<StoredSnapshot, 'index' | 'revision' | 'sizeBytes'> = NO_SNAPSHOT
   /** Index of the snapshot after which the node counts the log. */
   #countedFrom = 0
-  /** `Snapshots.countedBytes` at some applied indexes: that of another process's snapshot becomes known later. */
-  #marks: { readonly index: number; readonly bytes: number }[] = []
   #working: Promise<void> | undefined
   #writer: RowWriter | undefined
   /** Id of a snapshot of this process whose lease may still be in the table, where it holds up all processes. */
@@ -126,7 +119,6 @@ export class SharedSnapshots {
       changeLog?.offerMissing((await this.#changes.range())?.oldest ?? Infinity)
       this.#newest = newest
       this.#countedFrom = index
-      this.#marks = []
       this.#loadedMs = this.#lookedMs = clock.monotonicMs()
       const { appliedTerm: term, clusterTime, wallTime } = machine
       const meta = { ...beginning(null), index, term, clusterTime, wallTime }
@@ -191,7 +183,6 @@ export class SharedSnapshots {
   /** Called at every tick. */
   maybeSnapshot(): void {
     const { clock, database, changeLog } = this.#parts
-    this.#mark()
     if (!database.isConnected || this.#node.commandRefusal !== undefined) return
     const nowMs = clock.monotonicMs()
     if (changeLog?.awaitedGap !== undefined && nowMs >= this.#fillNotBeforeMs) void this.#fillChanges()
@@ -239,6 +230,14 @@ export class SharedSnapshots {
       await withDeadline(clock, timeoutMs, finish(), () => undefined)
   }
 
+  /** See `Snapshots.beforeClose`. Does not wait for a snapshot that another process is taking. */
+  async beforeClose(timeoutMs: number): Promise<void> {
+    const { snapshots, machine } = this.#node
+    const isWanted = (): boolean =>
+      snapshots.mayBegin && this.index < machine.appliedIndex && snapshots.isDueAtClose
+    if (this.#parts.database.isConnected) await snapshots.beforeClose(timeoutMs, () => this.#work(isWanted))
+  }
+
   async stop(): Promise<void> {
     const ended = Promise.allSettled([this.#node?.snapshots.stop(), this.#writer && this.#working])
     await withDeadline(this.#parts.clock, STOP_MS, ended, () => undefined)
@@ -249,15 +248,7 @@ export class SharedSnapshots {
     const { snapshots, machine } = this.#node
     if (!snapshots.mayBegin || machine.appliedIndex <= this.index) return false
     if (this.#parts.clock.monotonicMs() < this.#notBeforeMs) return false
-    if (this.#isSnapshotMissing) return true
-    return snapshots.isDue || snapshots.bytesSinceLast >= Math.max(EARLY_BYTES, 2 * this.#newest.sizeBytes)
-  }
-
-  #mark(): void {
-    const { snapshots, machine } = this.#node
-    const bytes = snapshots.countedBytes
-    if (bytes - (this.#marks.at(-1)?.bytes ?? 0) < this.#parts.config.logBytes / MARKS) return
-    this.#marks.push({ index: machine.appliedIndex, bytes })
+    return this.#isSnapshotMissing || snapshots.isDue
   }
 
   /** Lets the node count the log from the newest snapshot on, once it has applied that far. */
@@ -266,9 +257,7 @@ export class SharedSnapshots {
     const { index } = this
     if (index <= this.#countedFrom || machine.appliedIndex < index) return
     this.#countedFrom = index
-    this.#marks = this.#marks.filter((mark) => mark.index >= index)
-    const { countedBytes } = snapshots
-    snapshots.installed(index, countedBytes - (this.#marks[0]?.bytes ?? countedBytes))
+    snapshots.installed(index)
   }
 
   async #takeIfDue(): Promise<void> {
@@ -318,7 +307,6 @@ export class SharedSnapshots {
     }
     // `Snapshots` counts from its own snapshot by itself, and exactly.
     this.#countedFrom = Math.max(this.#countedFrom, writer.index)
-    this.#marks = this.#marks.filter((mark) => mark.index >= writer.index)
     await this.#look()
   }
 

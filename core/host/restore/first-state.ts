@@ -73,7 +73,6 @@ export class FirstState {
   #plugin: KeepingPlugin | undefined
   #isPresent = false
   readonly #waiting = new Set<() => void>()
-  #onPresent: (() => void) | undefined
   /** The node belonged to no cluster when it started. */
   #isNew = false
   #timer: Timer
@@ -120,12 +119,9 @@ export class FirstState {
   get waitsFor(): string | undefined {
     if (!this.isAwaited) return undefined
     const problem = this.#progress?.problem
-    return (
-      this.#ports.log().status().waitsFor ??
-      (problem === undefined
-        ? 'the state of its cluster, which the leader of a new cluster restores from the newest backup'
-        : `the newest backup to be restored: ${problem}`)
-    )
+    return problem === undefined
+      ? 'the state of its cluster, which the leader of a new cluster restores from the newest backup'
+      : `the newest backup to be restored: ${problem}`
   }
 
   /** The error for a call that cannot wait; undefined unless the state is awaited. */
@@ -143,7 +139,7 @@ export class FirstState {
   async wait(deadline: Deadline): Promise<void> {
     if (!this.isAwaited) return
     if (this.#waiting.size >= MAX_WAITING) {
-      const text = `${MAX_WAITING} calls wait on this node, which waits for ${this.waitsFor}`
+      const text = `${MAX_WAITING} calls wait on this node, which waits for ${this.#obstacle}`
       throw new ConcordError('OVERLOADED', text, { details: { limit: MAX_WAITING } })
     }
     const { promise, resolve } = Promise.withResolvers<void>()
@@ -155,11 +151,6 @@ export class FirstState {
       this.#waiting.delete(resolve)
     }
     if (this.isAwaited) throw stoppedError(this.#ports.log().stopCause)
-  }
-
-  /** Calls `fn` when the state is no longer awaited. Replaces an earlier function. */
-  onPresent(fn: () => void): void {
-    this.#onPresent = fn
   }
 
   start(): void {
@@ -198,8 +189,13 @@ export class FirstState {
     return this.#ports.log().isStopped ? undefined : this.#ports.space.local.get<Progress>(KEY)
   }
 
+  /** What the node waits for first, which may be its cluster. */
+  get #obstacle(): string | undefined {
+    return this.#ports.log().status().waitsFor ?? this.waitsFor
+  }
+
   #notReady(): ConcordError {
-    return new ConcordError('NOT_READY', `this node serves no calls yet: it waits for ${this.waitsFor}`)
+    return new ConcordError('NOT_READY', `this node serves no calls yet: it waits for ${this.#obstacle}`)
   }
 
   #tick(): void {
@@ -224,7 +220,6 @@ export class FirstState {
         `this node has founded an empty cluster, and restores no backup: ${AT_STAKE}. ${REMEDY}`,
       )
     for (const resolve of this.#waiting) resolve()
-    this.#onPresent?.()
   }
 
   async #provide(signal: AbortSignal): Promise<void> {

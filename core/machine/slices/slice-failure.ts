@@ -83,6 +83,7 @@ export function runSliceCode<T>(
 ): T | Failed {
   const { history } = run
   const failures = (run.sliceFailures ??= [])
+  run.sliceCalls = (run.sliceCalls ?? 0) + 1
   const call: SliceCall = { index: run.entry.index, position: run.position, plugin, step, key }
   if (history?.hasFailed(call) === true)
     return fail(failures, { ...call, error: errorOf(call, 'failed before the restart'), isRecorded: true })

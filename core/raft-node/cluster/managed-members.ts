@@ -23,7 +23,6 @@ const refused = (reason: string, message: string, retryable = true): ConcordErro
   new ConcordError('CHANGE_REFUSED', message, { details: { reason }, retryable })
 
 export class ManagedMembers implements ManagedMembership {
-  readonly confirmed: Promise<void>
   readonly #node: RaftNode
   readonly #wantedVoters: number | undefined
   readonly #own: OwnPresence
@@ -46,7 +45,6 @@ export class ManagedMembers implements ManagedMembership {
     this.#wantedVoters = wantedVoters
     this.#own = new OwnPresence(node, zone, (presence) => this.judge(presence))
     this.#presences = new PresenceTable(node, this.#own, () => this.#reportSoon())
-    this.confirmed = new Promise((resolve) => void this.#own.confirmation.then(resolve, () => undefined))
   }
 
   // ------------------------------------------------------------------------------------ for the plugin
@@ -175,22 +173,6 @@ export class ManagedMembers implements ManagedMembership {
 
   get isLeaving(): boolean {
     return this.#own.isLeaving
-  }
-
-  /** This node's part in `status().ready`. */
-  get isAvailable(): boolean {
-    return this.isConfirmed && !this.isLeaving
-  }
-
-  async ready(deadline: CallDeadline): Promise<void> {
-    const late = (): Error =>
-      new ConcordError(
-        'NOT_READY',
-        'this node cannot take a vote yet: it does not keep up with the log of its leader',
-      )
-    if (!this.isConfirmed && !this.isLeaving)
-      await within(this.#node.ports.clock, deadline, this.#own.confirmation, late)
-    if (this.isLeaving) throw new ConcordError('NOT_READY', 'this node is leaving its cluster')
   }
 
   leave(deadline: CallDeadline): Promise<LeaveOutcome> {

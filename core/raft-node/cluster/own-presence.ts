@@ -36,7 +36,6 @@ export class OwnPresence {
   readonly #run: number
   /** The verdict of this node, when it leads. */
   readonly #judge: (presence: Presence) => Verdict
-  readonly #confirmation = deferred<void>()
   #sequence = 0
   /** The last `sequence` that a leader has answered. */
   #answeredSequence = -1
@@ -58,11 +57,6 @@ export class OwnPresence {
     const { id, term } = status(this.#node.raft)
     const { isLeaving, chosen } = this
     return { id, term, run: this.#run, sequence: this.#sequence, zone: this.#zone, isLeaving, chosen }
-  }
-
-  /** Rejects if the node stops first. */
-  get confirmation(): Promise<void> {
-    return this.#confirmation.promise
   }
 
   leave(deadline: CallDeadline): Promise<LeaveOutcome> {
@@ -153,7 +147,7 @@ export class OwnPresence {
 
   #confirm(): void {
     this.isConfirmed = true
-    this.#confirmation.resolve()
+    this.#node.readiness.update()
   }
 
   #depart(outcome: LeaveOutcome): void {
@@ -162,7 +156,6 @@ export class OwnPresence {
   }
 
   failAll(error: () => Error): void {
-    this.#confirmation.reject(error())
     this.#departure?.reject(error())
     this.#departure = undefined
   }

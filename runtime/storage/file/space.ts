@@ -183,6 +183,16 @@ export class Space {
     this.#wishBytes = bytes * 2
   }
 
+  /** A segment has ended with only `bytes` in it, for the number of its entries: the next ones need not be much larger. */
+  segmentEndedEarly(bytes: number): void {
+    this.#wishBytes = wholePages(withSlack(bytes))
+  }
+
+  /** The next segment is prepared, and giving up the rest of the current one takes no space that is needed. */
+  get hasSegmentToSpare(): boolean {
+    return this.#next !== undefined && !this.#full && this.beyondLog > 0
+  }
+
   /** `bytes` is the size of the last snapshot, from which that of the next one is estimated. */
   snapshotTaken(bytes: number): void {
     this.#snapshotBytes = bytes

@@ -414,7 +414,13 @@ describe('entries', () => {
   test('of other kinds change only time and index', () => {
     const log = new Log()
     log.clusterTime = 5000
-    assert.deepEqual(log.commitData(new Uint8Array(), 'noop'), { results: [], changes: [], table: undefined })
+    assert.deepEqual(log.commitData(new Uint8Array(), 'noop'), {
+      results: [],
+      changes: [],
+      table: undefined,
+      effects: 0,
+      sliceCalls: 0,
+    })
     log.commitData(new Uint8Array(), 'membership')
     const { appliedIndex, clusterTime, revision } = log.machine
     assert.deepEqual(

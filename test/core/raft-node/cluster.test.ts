@@ -25,7 +25,7 @@ test('a write at any node is applied on all nodes, and each node reads its own w
       [0, 1, 2].map((n) => db.local.get(`key${n}`)),
       [0, 1, 2],
     )
-  assert.ok(leader.raftNode.isReady)
+  assert.ok(leader.raftNode.status().ready)
   await cluster.stop()
 })
 

@@ -1,6 +1,7 @@
 /** Presence between members and their leader, with calls that are lost or late. */
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
+import { decodeCall } from '../../../core/raft-node/peers/peer-calls.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import { status } from '../../../core/raft/index.ts'
 import { encodeCall } from '../../../core/raft-node/peers/peer-calls.ts'
@@ -43,7 +44,7 @@ test('a leaving voter may go once it has lost its vote, and nobody can promote i
   assert.equal(member.raftNode.status().ready, true)
   await assert.rejects(leave(), { code: 'TIMEOUT', message: /still needs its vote/ })
   assert.equal(member.raftNode.status().ready, false)
-  await assert.rejects(managedOf(member).ready(FOREVER), { code: 'NOT_READY', message: /leaving/ })
+  await assert.rejects(member.raftNode.readiness.wait(FOREVER), { code: 'NOT_READY', message: /leaving/ })
   await step(leader, 'demote')
   assert.equal(await leave(), 'released')
   await assert.rejects(step(leader, 'promote'), refusal('leaving'))
@@ -98,11 +99,14 @@ test('H105: a leader ignores a presence that a later one has overtaken', async (
 test('H106: a learner whose disk is behind is not ready, although it has applied the log', async (t) => {
   let mend = (): void => {}
   const { cluster, leader, member, finish, soon, step } = await threeVoters(t, ({ nodes }) => {
-    // The leader's own calls pass: it must know the presence of a member that it demotes.
+    // The leader's own calls pass: it must know the presence of a member that it demotes. So do reads, by which
+    // a member learns that it has caught up.
     const call = nodes.map(({ raftNode }) => raftNode.ports.network.call)
     const mocks = nodes.map(({ raftNode }, at) =>
       t.mock.method(raftNode.ports.network, 'call', (...given: Parameters<(typeof call)[0]>) =>
-        raftNode.leads ? call[at]!(...given) : Promise.reject(new ConcordError('CONNECTION_LOST', 'lost')),
+        raftNode.leads || decodeCall(given[1]).kind === 'read'
+          ? call[at]!(...given)
+          : Promise.reject(new ConcordError('CONNECTION_LOST', 'lost')),
       ),
     )
     mend = () => mocks.forEach(({ mock }) => mock.restore())
@@ -112,13 +116,16 @@ test('H106: a learner whose disk is behind is not ready, although it has applied
   await finish(leader.db.put('key', 1))
   await cluster.clock.advance(1100)
   mend()
-  await assert.rejects(finish(managedOf(member).ready(soon())), {
+  await assert.rejects(finish(member.raftNode.readiness.wait(soon())), {
     code: 'NOT_READY',
     message: /cannot take a vote yet/,
   })
-  assert.deepEqual([member.raftNode.isReady, member.raftNode.status().ready], [true, false])
+  assert.deepEqual(
+    [member.raftNode.readiness.state, member.raftNode.status().ready],
+    ['awaiting-vote', false],
+  )
   member.log.letGo()
-  await finish(managedOf(member).ready(soon()))
+  await finish(member.raftNode.readiness.wait(soon()))
   await step(leader, 'promote')
 })
 

@@ -84,7 +84,8 @@ describe('a lock', () => {
       assert.equal(waiter.error?.name, 'AbortError')
       assert.equal((await leader.db.locks.list())[0]!.waiting, 0)
     }
-    const cutOff = track(a.db.lock('job', { waitMs: 1500, timeoutMs: 200 }))
+    // Longer than any election timeout, after which the node knows of no leader.
+    const cutOff = track(a.db.lock('job', { waitMs: 2500, timeoutMs: 200 }))
     await cluster.advance(50)
     cluster.partition([a.name])
     await cluster.until(() => cutOff.isDone)

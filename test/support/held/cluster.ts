@@ -183,7 +183,7 @@ export class HeldCluster {
   async elect(): Promise<HeldMember> {
     for (let tries = 0; tries < 100; tries++) {
       await this.clock.advance(100)
-      const leader = this.nodes.find(({ raftNode }) => raftNode.leads && raftNode.isReady)
+      const leader = this.nodes.find(({ raftNode }) => raftNode.leads && raftNode.hasCaughtUp)
       if (leader !== undefined && this.nodes.filter(({ raftNode }) => raftNode.leads).length === 1)
         return leader
     }

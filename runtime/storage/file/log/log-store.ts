@@ -37,6 +37,12 @@ const BATCH_OVERHEAD_BYTES = 2048
 /** A writer whose buffer has grown beyond this for a large batch is replaced. */
 const KEEP_WRITER_BYTES = 16 * 1024 * 1024
 
+/**
+ * A segment ends after this many entries, even if it has room. A start reads all entries of the segments that are left, also
+ * those that a snapshot covers, and a large segment holds a million small ones.
+ */
+const SEGMENT_ENTRIES = 16_384
+
 export interface LogOptions {
   /** For recovery and compaction. */
   readonly disk: Disk
@@ -179,9 +185,10 @@ export class FileLog implements LogStore {
   #append(batch: LogBatch): Promise<void> {
     const current = this.#current!
     const chain = this.#encode(current, batch)
-    const done = this.#fits(current)
-      ? this.#write(current, chain, batch.mustSync)
-      : this.#rollAndWrite(batch, true)
+    const done =
+      this.#fits(current) && !this.#hasEnoughEntries(current)
+        ? this.#write(current, chain, batch.mustSync)
+        : this.#rollAndWrite(batch, true)
     return done
       .catch((error: unknown) => this.#retreat(error, batch))
       .then(
@@ -219,6 +226,10 @@ export class FileLog implements LogStore {
     this.#writer.truncate(0)
     this.#spans = []
     return writeBatch(this.#writer, frameOf(current), batch, this.#spans)
+  }
+
+  #hasEnoughEntries({ header }: OpenSegment): boolean {
+    return this.#next - header.firstIndex >= SEGMENT_ENTRIES && this.#options.space.hasSegmentToSpare
   }
 
   #fits(current: OpenSegment): boolean {
@@ -315,6 +326,7 @@ export class FileLog implements LogStore {
     this.#older.push({ path: old.path, maxIndex: old.maxIndex, bytes: old.end })
     await sealSegment(old, this.#writer)
     await old.file.close()
+    if (old.maxIndex + 1 - old.header.firstIndex >= SEGMENT_ENTRIES) space.segmentEndedEarly(old.end)
     space.work()
   }
 

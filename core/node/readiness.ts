@@ -1,0 +1,116 @@
+/**
+ * Whether a node is ready, as one value. `status().ready`, `waitsFor`, the event `ready`, the probes and `db.ready()` all follow
+ * from it, and so do the state that a member reports to the others, and the metrics.
+ */
+import type { ReadinessState } from '../api/types.ts'
+import { within } from '../base/deadline.ts'
+import { ConcordError } from '../errors.ts'
+import type { Clock } from '../ports.ts'
+import type { ManagedMembership } from './managed-membership.ts'
+import type { CallDeadline } from './replicated-log.ts'
+
+interface ReadyingNode {
+  readonly ports: { readonly clock: Clock; readonly network?: { readonly waitsFor: string | undefined } }
+  /** Why all calls are refused; undefined while the node runs. */
+  readonly refusal: ConcordError | undefined
+  readonly isStopped: boolean
+  /** A leader that takes commands is known, or the database answers. */
+  readonly hasLeader: boolean
+  /** Everything that was committed before the node started is applied. */
+  readonly hasCaughtUp: boolean
+  readonly managed?: Pick<ManagedMembership, 'isConfirmed' | 'isLeaving'> | undefined
+}
+
+/** What the code around the log adds to its readiness, and takes from it. */
+export interface ReadinessOwner {
+  /** Completes "waits for", while the replicated state lacks something without which calls are refused. */
+  awaitedState(): string | undefined
+  /** Called once, when the node is ready for the first time. */
+  onFirstReady(): void
+}
+
+const WAITS_FOR: Partial<Record<ReadinessState, string>> = {
+  'catching-up': 'the writes that were committed before it started',
+  'awaiting-vote': 'its leader to confirm that it keeps up with the log, and can take a vote',
+}
+
+export class Readiness {
+  /** Set before the node starts. */
+  owner: ReadinessOwner | undefined
+  readonly #node: ReadyingNode
+  /** Each is a call of `wait`, which has passed the bounded queue of reads. */
+  readonly #waiting = new Set<() => void>()
+  #wasReady = false
+
+  constructor(node: ReadyingNode) {
+    this.#node = node
+  }
+
+  get state(): ReadinessState {
+    const node = this.#node
+    if (node.isStopped) return 'stopped'
+    if (node.managed?.isLeaving === true) return 'leaving'
+    if (!node.hasLeader) return 'no-leader'
+    if (!node.hasCaughtUp) return 'catching-up'
+    if (this.owner?.awaitedState() !== undefined) return 'awaiting-state'
+    return node.managed?.isConfirmed === false ? 'awaiting-vote' : 'ready'
+  }
+
+  get wasReady(): boolean {
+    return this.#wasReady
+  }
+
+  /** The fields of a status. */
+  get status(): {
+    readonly readiness: ReadinessState
+    readonly ready: boolean
+    readonly waitsFor: string | null
+  } {
+    const { state } = this
+    const awaited = state === 'awaiting-state' ? this.owner?.awaitedState() : WAITS_FOR[state]
+    const waitsFor = this.#node.ports.network?.waitsFor ?? awaited ?? null
+    return { readiness: state, ready: state === 'ready', waitsFor }
+  }
+
+  /** Called after every turn, and whenever else the state may have changed. */
+  update(): void {
+    if (this.#wasReady && this.#waiting.size === 0) return
+    const { state } = this
+    if (state === 'ready' && !this.#wasReady) {
+      this.#wasReady = true
+      this.owner?.onFirstReady()
+    }
+    if (endsWait(state)) for (const resolve of this.#waiting) resolve()
+  }
+
+  /** @throws `NOT_READY` - not by the deadline, or the node is leaving. `STOPPED`, `AbortError`. */
+  async wait(deadline: CallDeadline): Promise<void> {
+    this.update()
+    while (!endsWait(this.state)) {
+      const { promise, resolve } = Promise.withResolvers<void>()
+      this.#waiting.add(resolve)
+      try {
+        await within(this.#node.ports.clock, deadline, promise, () => this.notReady())
+      } finally {
+        this.#waiting.delete(resolve)
+      }
+    }
+    if (this.state !== 'ready') throw this.#node.refusal ?? this.notReady()
+  }
+
+  /** The error for a caller whose time is up. */
+  notReady(cause?: Error): ConcordError {
+    const { readiness, waitsFor } = this.status
+    const lacks = readiness === 'no-leader' ? 'a leader' : 'the writes that were committed before the call'
+    const text =
+      readiness === 'leaving'
+        ? 'this node is leaving its cluster'
+        : readiness === 'awaiting-vote'
+          ? 'this node cannot take a vote yet: it does not keep up with the log of its leader'
+          : `this node serves no calls yet: it waits for ${waitsFor ?? lacks}`
+    return new ConcordError('NOT_READY', text, { cause, details: { readiness } })
+  }
+}
+
+const endsWait = (state: ReadinessState): boolean =>
+  state === 'ready' || state === 'leaving' || state === 'stopped'

@@ -1,0 +1,117 @@
+// What a start, a takeover and a new member replay depends on the data, not on the calls that have made it.
+import assert from 'node:assert/strict'
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { readdir } from 'node:fs/promises'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { type Concord, type Config, type Store, open } from '../../../runtime/index.ts'
+import { testCluster } from '../../../runtime/testing/index.ts'
+import { atEnd, fileNode, temporary } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
+
+const LIMITS = { plugins: { coordination: true }, timeoutMs: 60_000, shutdownMs: 120_000 } satisfies Config
+const RATE = { limit: 1_000_000, window: 3600 }
+
+/** Calls of rate limits on 50 counters: little log, and much work for a replay. */
+async function countCalls(db: Pick<Store, 'limit'>, calls: number): Promise<void> {
+  for (let done = 0; done < calls; done += 500)
+    await Promise.all(Array.from({ length: 500 }, (_, at) => db.limit(`user-${at % 50}`, RATE)))
+}
+
+const usedBy = async (db: Pick<Store, 'limit'>): Promise<number> => (await db.limit('user-0', RATE)).used - 1
+
+/** The entries of commands that a start has replayed, or would. */
+async function entriesAfterSnapshot(db: Pick<Concord, 'status'>): Promise<number> {
+  const { appliedIndex, snapshotIndex } = await db.status()
+  return appliedIndex - snapshotIndex
+}
+
+test('many small commands make a snapshot due long before snapshot.logBytes', async (t) => {
+  const db = await fileNode(t, await temporary(t), LIMITS)
+  await countCalls(db, 5000)
+  assert.equal((await db.status()).snapshotIndex, 0)
+  await countCalls(db, 20_000)
+  await until('a snapshot is taken', async () => (await db.status()).snapshotIndex > 0)
+})
+
+test('a larger store takes its snapshots less often', async (t) => {
+  const db = await fileNode(t, await temporary(t), LIMITS)
+  for (let from = 0; from < 400_000; from += 500)
+    await db.putMany(Array.from({ length: 500 }, (_, at) => ({ key: `k/${from + at}`, value: 0 })))
+  // The first call may join a snapshot that began earlier.
+  await db.cluster.snapshot()
+  const { index } = await db.cluster.snapshot()
+  await countCalls(db, 25_000)
+  assert.equal((await db.status()).snapshotIndex, index)
+})
+
+test('an orderly close leaves nothing to replay, but takes no snapshot for a few writes', async (t) => {
+  const dir = await temporary(t)
+  const first = await fileNode(t, dir, LIMITS)
+  await countCalls(first, 500)
+  await first.close()
+  const second = await fileNode(t, dir, LIMITS)
+  assert.equal((await second.status()).snapshotIndex, 0)
+  await countCalls(second, 5000)
+  const { appliedIndex } = await second.status()
+  await second.close()
+  const third = await fileNode(t, dir, LIMITS)
+  assert.equal((await third.status()).snapshotIndex, appliedIndex)
+  assert.equal(await usedBy(third), 5500 / 50)
+})
+
+test('the successor of a shared node starts from the snapshot that the owner took when it closed', async (t) => {
+  const config = {
+    ...LIMITS,
+    shared: true,
+    storage: { dir: await temporary(t) },
+    log: { level: 'silent' },
+  } as const
+  const program = `
+    const { open } = await import(${JSON.stringify(import.meta.resolve('../../../dist/runtime/index.js'))})
+    const db = await open(${JSON.stringify(config)})
+    process.stdin.on('end', () => db.close()).resume()
+    console.log('open')`
+  const owner = spawn(process.execPath, ['--input-type=module', '-e', program], {
+    stdio: ['pipe', 'pipe', 'inherit'],
+  })
+  t.after(() => owner.kill())
+  await once(owner.stdout, 'data')
+  const successor = await open(config)
+  atEnd(t, () => successor.close())
+  await countCalls(successor, 5000)
+  owner.stdin.end()
+  await once(owner, 'exit')
+  assert.equal(await entriesAfterSnapshot(successor), 1, 'the first entry of the new term')
+  assert.equal(await usedBy(successor), 5000 / 50)
+})
+
+test('a member that joins gets the snapshot, although the whole log is smaller than snapshot.keepBytes', async (t) => {
+  const cluster = await testCluster({ nodes: 1, config: LIMITS })
+  t.after(() => cluster.close())
+  const founder = cluster.node('n1').db
+  await countCalls(founder, 45_000)
+  await cluster.advance(1000)
+  const { snapshotIndex } = await founder.status()
+  assert.ok(snapshotIndex > 0)
+  const { db } = await cluster.start('n2')
+  await db.ready()
+  assert.equal((await db.status()).snapshotIndex, snapshotIndex)
+  assert.equal(await usedBy(db), 45_000 / 50)
+})
+
+test('the entries of writes made one at a time leave the disk, long before they fill a segment', async (t) => {
+  const dir = await temporary(t)
+  const db = await fileNode(t, dir, { storage: { dir, fsync: 'never' }, timeoutMs: 60_000 })
+  // Segments double in size, so this makes them large.
+  for (let round = 0; round < 16; round++) await db.put('large', Buffer.alloc(1_000_000))
+  const segments = async (): Promise<string[]> =>
+    (await readdir(join(dir, 'log'))).filter((name) => name.startsWith('segment-')).sort()
+  const large = (await segments()).at(-1)!
+  await until('the large segment is deleted', async () => {
+    for (let put = 0; put < 1000; put++) await db.put('small', put)
+    return !(await segments()).includes(large)
+  })
+  assert.ok((await db.status()).appliedIndex < 80_000)
+})
