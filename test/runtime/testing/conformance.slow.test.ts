@@ -289,7 +289,7 @@ const broken: readonly Broken[] = [
       }),
     expected: [
       ['left-behind', /ctx\.clock/],
-      ['left-behind', /a timer that was started .*conformance\.test/],
+      ['left-behind', /a timer that was started .*conformance\.slow\.test/],
       ['left-behind', /process\.on\('SIGURG'\)/],
       ['left-behind', /the global forgottenByBroken/],
     ],
