@@ -54,6 +54,7 @@ for (const size of [1, 3]) {
 
     for (const name of NEW.slice(0, size)) cluster.crash(name)
     assert.equal(await db.get('owner', PATIENT), 'old')
+    await db.ready(PATIENT)
     assert.equal((await db.status()).waitsFor, null)
     await cluster.until(async () => !(await reportsOther(cluster, 'n1')), 60_000)
   })
