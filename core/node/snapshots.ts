@@ -332,6 +332,10 @@ export class Snapshots {
     return this.#running
   }
 
+  #throwIfStopping(): void {
+    if (this.#stopping) throw new ConcordError('STOPPED', 'the node stopped while the snapshot was taken')
+  }
+
   async #write(): Promise<Omit<SnapshotDone, 'keepAfter'>> {
     const startedMs = this.#clock.monotonicMs()
     const machine = this.#node.machine
@@ -345,8 +349,7 @@ export class Snapshots {
       const writer = await this.#store.create(meta)
       try {
         for (let chunk = source.next(CHUNK_BYTES); chunk !== undefined; chunk = source.next(CHUNK_BYTES)) {
-          if (this.#stopping)
-            throw new ConcordError('STOPPED', 'the node stopped while the snapshot was taken')
+          this.#throwIfStopping()
           sizeBytes += chunk.length
           await writer.write(chunk)
           this.advanced()
@@ -358,6 +361,7 @@ export class Snapshots {
         await this.#changeLog?.flush()
         // Nor are they read again to find where their terms began.
         await this.#recordCommit?.()
+        this.#throwIfStopping()
         await writer.commit()
       } catch (error) {
         // The first error is the one to report; a store that has failed repeats it here.

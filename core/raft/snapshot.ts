@@ -157,14 +157,14 @@ export function onChunkRead(raft: RaftState, chunk: ChunkRead): void {
 }
 
 /**
- * Starts again with the newest snapshot, but not before `rewindStalled` allows it: a store may fail
- * immediately.
+ * Starts again with the newest snapshot. If that is the one that failed, waits for `rewindStalled`: a store may fail
+ * immediately. A newer one is read at once, before it is replaced in turn.
  */
 export function onReadFailed(raft: RaftState, to: NodeId, index: Index): void {
   if (transferTo(raft, to, index) === undefined) return
   const peer = (raft.role as Leader).peers.get(to)!
   becomeSnapshot(peer, raft.log.snapshot, raft.time.monotonicMs)
-  if (peer.progress.kind === 'snapshot') peer.progress.reading = true
+  if (peer.progress.kind === 'snapshot') peer.progress.reading = raft.log.snapshot.index === index
 }
 
 function transferTo(raft: RaftState, to: NodeId, index: Index): Snapshot | undefined {

@@ -138,7 +138,7 @@ export class Shutdown {
     await host.drain().catch(report)
     const leftMs = Math.min(methods.shutdownLeftMs, this.#handleMethods?.shutdownLeftMs ?? Infinity)
     await replicatedLog.yieldLeadership(leftMs / 2).catch(report)
-    // A quarter of the time, so that calls which wait for the next owner of a shared node do not time out on a slow disk.
+    // Give up the snapshot after a quarter of the time, unless its last fsyncs have begun: calls may wait for the next owner.
     const snapshotByMs = clock.monotonicMs() + leftMs / 4
     await replicatedLog.drain(leftMs).catch(report)
     // It still leads only if it has found no successor.

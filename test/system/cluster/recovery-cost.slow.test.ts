@@ -115,3 +115,38 @@ test('the entries of writes made one at a time leave the disk, long before they 
   })
   assert.ok((await db.status()).appliedIndex < 80_000)
 })
+
+test('a member catches up although its leader takes several snapshots in each election timeout', async (t) => {
+  const cluster = await testCluster()
+  t.after(() => cluster.close())
+  const { name } = await cluster.leader()
+  await cluster.stop(name)
+  const leader = (await cluster.leader()).db
+  await leader.putMany(Array.from({ length: 500 }, (_, at) => ({ key: `k/${at}`, value: at })))
+  for (let round = 0; round < 20; round++) await leader.put('large', Buffer.alloc(1_000_000))
+  const writeAndSnapshot = async (): Promise<void> => {
+    await leader.increment('rounds')
+    await leader.cluster.snapshot()
+    await cluster.advance(200)
+  }
+  for (let round = 0; round < 10; round++) await writeAndSnapshot()
+  // The leader closes the snapshot that it has chosen for the absent member.
+  await cluster.advance(35_000)
+  await writeAndSnapshot()
+  const { db } = await cluster.start(name)
+  for (let round = 0; round < 25; round++) await writeAndSnapshot()
+  assert.equal((await db.status()).readiness, 'ready')
+  assert.equal(db.local.get('k/499'), 499)
+})
+
+test('on a slow disk, close gives up its snapshot instead of waiting for its fsyncs', async (t) => {
+  const cluster = await testCluster({ nodes: 1, config: { ...LIMITS, shutdownMs: 4000 } })
+  t.after(() => cluster.close())
+  await countCalls(cluster.node('n1').db, 5000)
+  cluster.slowDisk('n1', 2000)
+  await cluster.stop('n1')
+  cluster.slowDisk('n1', 0)
+  const { db } = await cluster.start('n1')
+  assert.equal((await db.status()).snapshotIndex, 0)
+  assert.equal(await usedBy(db), 5000 / 50)
+})
