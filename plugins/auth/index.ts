@@ -13,7 +13,7 @@ import { KnownTokens } from './known-tokens.ts'
 import type { AuthMethods } from './methods.ts'
 import { operations } from './operations.ts'
 import { endingTokens, LastAdmin } from './last-admin.ts'
-import { EPOCH, HAD } from './records.ts'
+import { BOOTSTRAP, EPOCH, HAD } from './records.ts'
 import { Retries } from './retries.ts'
 import { Roles } from './roles.ts'
 import { listTokens, mustFindToken, tokenRecords } from './token-reads.ts'
@@ -136,7 +136,7 @@ export interface AuthService {
   bootstrap(): Promise<TokenInfo & { readonly token: string }>
   /** Whether this cluster has ever had a token. Until then every call that needs one is refused. */
   hadTokens(): Promise<boolean>
-  /** The config has a `bootstrapToken`, and by this node's state the cluster has never had a token. The node is not ready meanwhile. */
+  /** The config has a `bootstrapToken`, which is still being created. The node is not ready meanwhile. */
   awaitsFirstToken(): boolean
   /** The id of the token with this text, from this node's state, without waiting; undefined: no such token exists. */
   idOf(token: string): string | undefined
@@ -169,7 +169,10 @@ export const auth = definePlugin({
     const retries = new Retries(ctx)
     const use = new TokenUse(ctx, retries)
     const known = new KnownTokens(ctx.space.local)
-    const shared: Shared = { known, changes: new Changes(ctx), lastAdmin: new LastAdmin(), config }
+    // Ends for good, because a restore may remove the record of the bootstrap.
+    let isCreatingToken = config.bootstrapToken !== undefined
+    const awaitsFirstToken = (): boolean => isCreatingToken && ctx.space.local.get(BOOTSTRAP) === undefined
+    const shared: Shared = { known, changes: new Changes(ctx), lastAdmin: new LastAdmin(), awaitsFirstToken }
     const tokens = new Tokens(ctx, applicationIn(ctx), shared.changes, shared.lastAdmin)
     const authorizer = new Authorizer(known, config, ctx, use)
     ctx.hooks.authorize.tap((request) => authorizer.authorize(request), { stage: -1000 })
@@ -181,7 +184,8 @@ export const auth = definePlugin({
 
     ctx.onReady(() => {
       use.begin()
-      if (config.bootstrapToken !== undefined) createConfigToken(config.bootstrapToken, tokens, retries)
+      if (config.bootstrapToken !== undefined)
+        createConfigToken(config.bootstrapToken, tokens, retries, () => (isCreatingToken = false))
     })
 
     return reportingService((caller) => serviceOn(ctx, caller, shared), known, ctx)
@@ -193,11 +197,15 @@ interface Shared {
   readonly known: KnownTokens
   readonly changes: Changes
   readonly lastAdmin: LastAdmin
-  readonly config: AuthConfig
+  readonly awaitsFirstToken: () => boolean
 }
 
 /** The service, which reads and writes tokens and roles as `caller`. */
-function serviceOn(ctx: Context, caller: Caller, { known, changes, lastAdmin, config }: Shared): AuthService {
+function serviceOn(
+  ctx: Context,
+  caller: Caller,
+  { known, changes, lastAdmin, awaitsFirstToken }: Shared,
+): AuthService {
   const { space } = caller
   const tokens = new Tokens(ctx, caller, changes, lastAdmin)
   const roles = new Roles(caller, changes, lastAdmin)
@@ -223,7 +231,7 @@ function serviceOn(ctx: Context, caller: Caller, { known, changes, lastAdmin, co
         grant.permissions.includes(permission) ? grant.prefix : [],
       ),
     hadTokens: async () => (await space.get(HAD)) !== undefined,
-    awaitsFirstToken: () => config.bootstrapToken !== undefined && !known.hadAny(),
+    awaitsFirstToken,
     judgeRestore: async (saved) => endingTokens(saved, await tokenRecords(space), known.role),
     can: async (token, permission, key) => {
       const rulings = known.find(token)?.rulings ?? rulingsOf(await recordOf(token), known.role)

@@ -8,7 +8,7 @@ export interface AuthOptions {
   readonly staleMs?: number | undefined
   /** Accepts tokens however long the node has had no leader, even tokens revoked in the meantime. Default false. */
   readonly staleReads?: boolean | undefined
-  /** The first token of the cluster, with the role `admin`. Ignored once the cluster has had a token. */
+  /** The first token of the cluster, with the role `admin`. Ignored once the cluster has had a bootstrap token. */
   readonly bootstrapToken?: string | undefined
 }
 
@@ -52,7 +52,7 @@ export const options = optionsSchema<AuthOptions, AuthConfig>({
     bootstrapToken: {
       type: 'string',
       description:
-        'The first token of the cluster, with the role `admin`. Ignored once the cluster has had a token.',
+        'The first token of the cluster, with the role `admin`. Ignored once the cluster has had a bootstrap token.',
       minLength: 43,
       pattern: '^sk_concord_[A-Za-z0-9._~-]{32,}$',
       'x-expected': '"sk_concord_" and at least 32 letters, digits, dots, dashes, underscores',

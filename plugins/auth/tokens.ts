@@ -176,10 +176,10 @@ type Shown = TokenInfo & { readonly token: string }
 /** Delay before the next attempt, in milliseconds. */
 const RETRY_MS = 1000
 
-/** Creates the cluster's first token from the config, and retries until this or another node has done so. */
-export function createConfigToken(text: string, tokens: Tokens, retries: Retries): void {
-  tokens.bootstrap(text).catch((error: unknown) => {
-    if (ConcordError.is(error) && error.code === 'CHANGE_REFUSED') return
-    retries.after(RETRY_MS, () => createConfigToken(text, tokens, retries))
+/** Creates the token of the config, and retries until this or another node has created a bootstrap token. Then calls `done`. */
+export function createConfigToken(text: string, tokens: Tokens, retries: Retries, done: () => void): void {
+  tokens.bootstrap(text).then(done, (error: unknown) => {
+    if (ConcordError.is(error) && error.code === 'CHANGE_REFUSED') return done()
+    retries.after(RETRY_MS, () => createConfigToken(text, tokens, retries, done))
   })
 }

@@ -108,3 +108,15 @@ test('the first call with a bootstrapToken succeeds on each founder, at its even
   await cluster.until(() => reads.length === 3)
   assert.deepEqual(await cluster.settle(Promise.all(reads)), [undefined, undefined, undefined])
 })
+
+test('a bootstrapToken that is added to a cluster with other tokens exists at the event ready', async (t) => {
+  const cluster = await clusterOf(t, { config: { plugins: { auth: { embedded: 'trusted' } } } })
+  await cluster.node('n1').db.tokens.create({ name: 'other', roles: ['admin'] })
+  await cluster.stop('n1')
+  for (const name of ['n2', 'n3']) cluster.slowDisk(name, 100)
+  const { db } = await cluster.start('n1', {}, { plugins: { auth: { bootstrapToken: token } } })
+  const ids: unknown[] = []
+  db.on('ready', () => ids.push(db.plugin('auth').idOf(token)))
+  await cluster.until(() => ids.length > 0)
+  assert.equal(typeof ids[0], 'string')
+})
