@@ -65,7 +65,14 @@ export function createLog(options: LogOptions): NodeLog {
 
 const shaping = {
   formatters: { log: redact, bindings: redact },
-  serializers: { err: (error: Error) => redact(stdSerializers.err(error)) },
+  serializers: {
+    err: (error: unknown) =>
+      redact(
+        typeof error === 'object' && error !== null
+          ? stdSerializers.err(error as Error)
+          : { message: String(error) },
+      ),
+  },
 } satisfies Pick<LoggerOptions, 'formatters' | 'serializers'>
 
 /** pino does not pass the bindings of children through the formatter; all of them inherit this `child`. */

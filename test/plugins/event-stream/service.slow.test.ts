@@ -4,6 +4,7 @@
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { test } from 'node:test'
+import { pino } from 'pino'
 import { connect, type WatchBatch } from '../../../runtime/index.ts'
 import { fileNode, memoryNode, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
@@ -148,4 +149,17 @@ test('a token has the same permissions in the service as in the store', async (t
   await events.publish('app/e', 1, { token })
   assert.equal((await rejection(events.publish('other', 1, { token }))).code, 'FORBIDDEN')
   assert.equal((await rejection(events.subscribe(() => {}).ended)).code, 'UNAUTHORIZED')
+})
+
+test('a subscriber may throw what is not an error, and the log has it as text', async (t) => {
+  const logged: unknown[] = []
+  const logger = pino({ level: 'error' }, { write: (line) => void logged.push(JSON.parse(line).err) })
+  const db = await memoryNode(t, { log: { logger }, plugins: { 'event-stream': true } })
+  const thrown = ['text', null]
+  const subscription = await db.plugin('event-stream').subscribe(() => Promise.reject(thrown.shift()))
+  for (const key of ['a', 'b']) {
+    const { revision } = await db.put(key, 1)
+    await until('the subscriber has had the change', () => subscription.revision === revision)
+  }
+  assert.deepEqual(logged, [{ message: 'text' }, { message: 'null' }])
 })
