@@ -401,7 +401,7 @@ export interface Status {
    * status of a node of an earlier version.
    */
   readonly readiness?: ReadinessState | undefined
-  /** `readiness` is `ready`: calls succeed, and `db.local` has everything that was committed before the node started. */
+  /** `readiness` is `ready`: the node accepts calls, and `db.local` has everything that was committed before the node started. */
   readonly ready: boolean
   /** Index of the last entry of the log that it knows to be committed. */
   readonly commitIndex: number

@@ -12,6 +12,7 @@ export function detachError(error: unknown): void {
   for (const one of errors) {
     if (typeof one !== 'object' || one === null || errors.length > MAX_ERRORS) continue
     try {
+      // Reading `stack` turns it into text.
       const { stack: _, cause, errors: parts } = one as Partial<AggregateError>
       errors.push(cause, ...(Array.isArray(parts) ? parts.slice(0, MAX_ERRORS / 4) : []))
     } catch {

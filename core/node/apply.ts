@@ -68,7 +68,7 @@ export class Applier {
   }
 
   /** Everything that this node had in its log when it started is applied. */
-  get hasCaughtUp(): boolean {
+  get hasAppliedOwnLog(): boolean {
     return this.replay.isOver
   }
 

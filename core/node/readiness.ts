@@ -21,9 +21,9 @@ interface ReadyingNode {
   readonly managed?: Pick<ManagedMembership, 'isConfirmed' | 'isLeaving'> | undefined
 }
 
-/** What the code around the log adds to its readiness, and takes from it. */
+/** Lets the runtime delay readiness, and tells it when the node is first ready. */
 export interface ReadinessOwner {
-  /** Completes "waits for", while the replicated state lacks something without which calls are refused. */
+  /** Returns the text for `waitsFor`, while the replicated state lacks something without which calls are refused. */
   awaitedState(): string | undefined
   /** Called once, when the node is ready for the first time. */
   onFirstReady(): void
@@ -34,11 +34,17 @@ const WAITS_FOR: Partial<Record<ReadinessState, string>> = {
   'awaiting-vote': 'its leader to confirm that it keeps up with the log, and can take a vote',
 }
 
+const NOT_READY: Partial<Record<ReadinessState, string>> = {
+  'awaiting-vote': 'this node cannot take a vote yet: it does not keep up with the log of its leader',
+  ready: 'this node has not yet applied the writes that were committed before the call',
+  leaving: 'this node is leaving its cluster',
+}
+
 export class Readiness {
   /** Set before the node starts. */
   owner: ReadinessOwner | undefined
   readonly #node: ReadyingNode
-  /** Each is a call of `wait`, which has passed the bounded queue of reads. */
+  /** Wakes each pending call of `wait`. */
   readonly #waiting = new Set<() => void>()
   #wasReady = false
 
@@ -101,13 +107,8 @@ export class Readiness {
   /** The error for a caller whose time is up. */
   notReady(cause?: Error): ConcordError {
     const { readiness, waitsFor } = this.status
-    const lacks = readiness === 'no-leader' ? 'a leader' : 'the writes that were committed before the call'
     const text =
-      readiness === 'leaving'
-        ? 'this node is leaving its cluster'
-        : readiness === 'awaiting-vote'
-          ? 'this node cannot take a vote yet: it does not keep up with the log of its leader'
-          : `this node serves no calls yet: it waits for ${waitsFor ?? lacks}`
+      NOT_READY[readiness] ?? `this node serves no calls yet: it waits for ${waitsFor ?? 'a leader'}`
     return new ConcordError('NOT_READY', text, { cause, details: { readiness } })
   }
 }

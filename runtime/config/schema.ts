@@ -529,7 +529,7 @@ const snapshot = {
     keepBytes: {
       type: 'integer',
       description:
-        'Log kept behind a snapshot, so that a slow follower needs no snapshot; less on disks if the snapshot is quicker to load. At most `logBytes`.',
+        'Log kept behind a snapshot, so that a slow follower needs no snapshot. A data directory keeps less if loading the snapshot is faster than replaying that log. At most `logBytes`.',
       default: 16 * MiB,
       minimum: 0,
       maximum: 16_384 * MiB,

@@ -293,7 +293,7 @@ export interface SnapshotOptions {
    */
   readonly logBytes?: number | undefined
   /**
-   * Log kept behind a snapshot, so that a slow follower needs no snapshot; less on disks if the snapshot is quicker to load. At most `logBytes`. (default 16777216; 0 to 17 179 869 184; bytes)
+   * Log kept behind a snapshot, so that a slow follower needs no snapshot. A data directory keeps less if loading the snapshot is faster than replaying that log. At most `logBytes`. (default 16777216; 0 to 17 179 869 184; bytes)
    */
   readonly keepBytes?: number | undefined
 }
@@ -601,7 +601,7 @@ export interface SnapshotConfig {
    */
   readonly logBytes: number
   /**
-   * Log kept behind a snapshot, so that a slow follower needs no snapshot; less on disks if the snapshot is quicker to load. At most `logBytes`. (default 16777216; 0 to 17 179 869 184; bytes)
+   * Log kept behind a snapshot, so that a slow follower needs no snapshot. A data directory keeps less if loading the snapshot is faster than replaying that log. At most `logBytes`. (default 16777216; 0 to 17 179 869 184; bytes)
    */
   readonly keepBytes: number
 }

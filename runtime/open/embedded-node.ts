@@ -257,7 +257,10 @@ export class OpenNode extends Kv implements Concord {
     this.closed = this.#shutdown.closed
     replicatedLog.readiness.owner = {
       awaitedState: () => firstState?.waitsFor ?? awaitedToken(config, host),
-      onFirstReady: () => this.#listeners.emit('ready', { revision: replicatedLog.machine.revision }),
+      onFirstReady: () => {
+        this.#catchUpLog?.caughtUp()
+        this.#listeners.emit('ready', { revision: replicatedLog.machine.revision })
+      },
     }
   }
 
@@ -277,7 +280,6 @@ export class OpenNode extends Kv implements Concord {
       throw new ConcordError('NOT_READY', `no leader is known in time${why}`, { cause: error })
     }
     await this.#replicatedLog.readiness.wait(call)
-    this.#catchUpLog?.caughtUp()
     // The node works without them: the reason is logged, and the leader tries again.
     await this.#replicatedLog.configureSlices(call).catch(() => undefined)
   }
@@ -420,7 +422,7 @@ export class OpenNode extends Kv implements Concord {
   }
 }
 
-/** Completes "waits for" while the first token, which the config has, is being created: until then calls with it are refused. */
+/** Returns the text for `waitsFor` while the first token, which the config has, is being created: until then calls with it are refused. */
 function awaitedToken({ tokenPlugin, plugins }: ResolvedConfig, host: PluginHost): string | undefined {
   if (tokenPlugin === undefined || typeof plugins[tokenPlugin] !== 'object') return undefined
   const service = host.service(tokenPlugin) as Pick<ServiceOf<'auth'>, 'awaitsFirstToken'>

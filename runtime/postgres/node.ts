@@ -238,7 +238,7 @@ export class PostgresNode extends Node implements ManagedLog {
   }
 
   #reportLeader(): void {
-    const id = this.availability.isAvailable && this.applier.hasCaughtUp ? LEADER : null
+    const id = this.availability.isAvailable && this.applier.hasAppliedOwnLog ? LEADER : null
     if (id === this.leader.id) return
     this.leader.id = id
     if (id === null) this.processes.disconnected()
@@ -319,7 +319,7 @@ export class PostgresNode extends Node implements ManagedLog {
 
   /** The log that a process finds at its start is all that was committed. */
   get hasCaughtUp(): boolean {
-    return this.applier.hasCaughtUp
+    return this.applier.hasAppliedOwnLog
   }
 
   /** The database answers, and the replay is over. */

@@ -44,7 +44,7 @@ async function readiness(node: NodeHealth): Promise<Check[]> {
     {
       name: 'applied',
       ok: known?.ready === true,
-      text: 'everything that was committed before the start has been applied',
+      text: `everything that was committed before the start has been applied${known?.ready === false ? ` (readiness: ${known.readiness})` : ''}`,
     },
   ]
 }

@@ -29,7 +29,8 @@ export class CatchUpLog implements ReplicatedLog {
   /** For each write that waits, in the order of the calls: proposes it, or rejects it with the error. */
   readonly #held = new Set<(error?: Error) => void>()
   #heldBytes = 0
-  #hasCaughtUp: boolean
+  /** True once the node is ready, or earlier after a linearizable read: a node that awaits a vote or leaves serves calls, too. */
+  #admitsCalls: boolean
   #holdsEventualReads = false
 
   /**
@@ -43,7 +44,7 @@ export class CatchUpLog implements ReplicatedLog {
     refusal: () => Error | undefined = () => undefined,
     opensCaughtUp = false,
   ) {
-    this.#hasCaughtUp = opensCaughtUp
+    this.#admitsCalls = opensCaughtUp
     this.#log = log
     this.#maxBytes = maxBytes
     this.#refusal = refusal
@@ -56,7 +57,7 @@ export class CatchUpLog implements ReplicatedLog {
 
   /** Proposes all writes that wait at once: otherwise a new write could pass those whose own read is still pending. */
   caughtUp(): void {
-    this.#hasCaughtUp = true
+    this.#admitsCalls = true
     for (const release of this.#held) release()
   }
 
@@ -66,7 +67,7 @@ export class CatchUpLog implements ReplicatedLog {
     map?: (result: CommandResult) => R,
     observer?: Observer,
   ): Promise<R> {
-    return this.#hasCaughtUp
+    return this.#admitsCalls
       ? this.#log.propose(encode, deadline, map, observer)
       : this.#proposeLate(encode, deadline, map, observer)
   }
@@ -112,23 +113,23 @@ export class CatchUpLog implements ReplicatedLog {
 
   canReadNow(consistency: Consistency): boolean {
     return (
-      (this.#hasCaughtUp || (consistency === 'eventual' && !this.#holdsEventualReads)) &&
+      (this.#admitsCalls || (consistency === 'eventual' && !this.#holdsEventualReads)) &&
       this.#log.canReadNow(consistency)
     )
   }
 
   async readPoint(consistency: Consistency, minRevision: number, deadline: CallDeadline): Promise<ReadPoint> {
-    if (consistency === 'eventual' && this.#holdsEventualReads && !this.#hasCaughtUp)
+    if (consistency === 'eventual' && this.#holdsEventualReads && !this.#admitsCalls)
       return this.readPoint('leader', minRevision, deadline)
     const point = await this.#log.readPoint(consistency, minRevision, deadline)
-    if (consistency !== 'eventual' && !this.#hasCaughtUp) this.caughtUp()
+    if (consistency !== 'eventual' && !this.#admitsCalls) this.caughtUp()
     const refusal = this.#refusal()
     if (refusal !== undefined) throw refusal
     return point
   }
 
   async operate(operation: AdminRequest, call: AuthorizedCall): Promise<AdminResult> {
-    if (!this.#hasCaughtUp) await this.readPoint('leader', 0, call)
+    if (!this.#admitsCalls) await this.readPoint('leader', 0, call)
     return this.#log.operate(operation, call)
   }
 
