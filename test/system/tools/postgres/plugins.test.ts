@@ -102,16 +102,21 @@ for (const route of routesToServer()) {
     test('event-stream: all processes deliver the same changes, and an expiry once', async () => {
       const { revision: start } = await a.put('start', 1)
       const live = [a, b, c].map((db) => changesOf(db, { prefix: 'watched/', after: start }, 32))
-      await times(30, (n) => any.put(`watched/${n}`, n))
-      await b.put('watched/short', 1, { ttl: 0.05 })
+      const puts = await times(30, (n) => any.put(`watched/${n}`, n))
+      const short = await b.put('watched/short', 1, { ttl: 0.05 })
       const [first, ...others] = (await Promise.all(live)).map((changes) =>
         changes.map(({ revision, type, key }) => ({ revision, type, key })),
       )
       assert.deepEqual(others, [first, first])
-      assert.deepEqual(
-        first!.map(({ revision, type }) => [revision - start, type]),
-        Array.from({ length: 32 }, (_, n) => [n + 1, n < 31 ? 'put' : 'expire']),
-      )
+      // The revisions may have gaps: auth records the use of tokens every 15 s.
+      const written = puts.map(({ revision }, n) => ({ revision, type: 'put', key: `watched/${n}` }))
+      const expiredAt = first!.at(-1)!.revision
+      assert.deepEqual(first, [
+        ...written.toSorted((x, y) => x.revision - y.revision),
+        { revision: short.revision, type: 'put', key: 'watched/short' },
+        { revision: expiredAt, type: 'expire', key: 'watched/short' },
+      ])
+      assert.ok(expiredAt > short.revision)
     })
 
     test('query: a unique index admits one of the concurrent writers', async () => {
