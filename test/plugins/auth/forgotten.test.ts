@@ -64,7 +64,9 @@ test('a member that starts without auth accepts no calls before it knows whether
         db.entries().next(),
         db.cluster.transferLeadership(member),
       ]
-      for (const call of calls) await assert.rejects(call, { code: 'UNSUPPORTED', outcome: 'not-applied' })
+      await Promise.all(
+        calls.map((call) => assert.rejects(call, { code: 'UNSUPPORTED', outcome: 'not-applied' })),
+      )
       assert.equal(await leader.db.get('k', { token }), 'secret')
     } finally {
       await t.close()
