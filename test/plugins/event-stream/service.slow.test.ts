@@ -156,7 +156,7 @@ test('a subscriber may throw what is not an error, and the log has it as text', 
   const logger = pino({ level: 'error' }, { write: (line) => void logged.push(JSON.parse(line).err) })
   const db = await memoryNode(t, { log: { logger }, plugins: { 'event-stream': true } })
   const thrown = ['text', null]
-  const subscription = await db.plugin('event-stream').subscribe(() => Promise.reject(thrown.shift()))
+  const subscription = db.plugin('event-stream').subscribe(() => Promise.reject(thrown.shift()))
   for (const key of ['a', 'b']) {
     const { revision } = await db.put(key, 1)
     await until('the subscriber has had the change', () => subscription.revision === revision)
