@@ -9,12 +9,12 @@
 import { within } from '../../base/deadline.ts'
 import { Backoff } from '../../base/time.ts'
 import { ConcordError, messageOf } from '../../errors.ts'
-import { LATER_REVISIONS, type RightsRevision, STAGED_PREFIX, pluginSpace } from '../../machine/index.ts'
+import { LATER_REVISIONS, STAGED_PREFIX, pluginSpace } from '../../machine/index.ts'
 import { stoppedError } from '../../node/state-errors.ts'
 import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import type { Clock, Deadline, Founding, IdentityStore, Timer } from '../../ports.ts'
 import type { Log, PluginSpace } from '../context-types.ts'
-import type { RestoreOptions, RestoreResult, StateKeeper } from './whole-state-types.ts'
+import type { KeepingPlugin, StateKeeping } from './state-keeping.ts'
 
 /** No plugin can have this name, and no backup contains the space. */
 export const FOUNDING_SPACE = '$founding'
@@ -41,18 +41,6 @@ interface Progress {
   readonly problem?: string
 }
 
-/** A keeper, and what it needs of its plugin. Neither waits for the first state. */
-export interface KeepingPlugin {
-  readonly keeper: StateKeeper
-  readonly space: PluginSpace
-  /** @param fence the restore is refused with `RIGHTS_CHANGED` once this key has another revision. */
-  restore(
-    state: AsyncIterable<Uint8Array>,
-    options: RestoreOptions,
-    fence: RightsRevision,
-  ): Promise<RestoreResult>
-}
-
 export interface FirstStatePorts {
   readonly clock: Clock
   readonly logger: Log
@@ -68,7 +56,7 @@ export interface FirstStatePorts {
   readonly space: PluginSpace
 }
 
-export class FirstState {
+export class FirstState implements StateKeeping {
   readonly #ports: FirstStatePorts
   #plugin: KeepingPlugin | undefined
   #isPresent = false
@@ -87,7 +75,6 @@ export class FirstState {
     this.#ports = ports
   }
 
-  /** See `WholeState.keepWith`. */
   keepWith(plugin: KeepingPlugin): boolean {
     if (!this.#ports.isManaged) return false
     if (this.#plugin !== undefined)
@@ -109,7 +96,6 @@ export class FirstState {
     return !this.#isPresent
   }
 
-  /** See `WholeState.origin`. */
   get origin(): object | undefined {
     const progress = this.#progress
     return progress?.isDone === true ? progress.origin : undefined

@@ -29,7 +29,7 @@ import type { Deadline, Clock } from '../../ports.ts'
 import type { Admitted } from '../../store/admission.ts'
 import { inSteps } from '../../store/write/dry-run.ts'
 import { compactHistory } from '../state/compact-history.ts'
-import type { FirstState } from './first-state.ts'
+import type { StateKeeping } from './state-keeping.ts'
 import { leftOutOf, SavedSlices, checkSliceVersions } from './saved-slices.ts'
 import { withinQuota } from './restore-size.ts'
 import { RestoredSlices } from './restored-slices.ts'
@@ -68,7 +68,7 @@ export interface StatePorts {
   readonly clusterId: () => string | undefined
   readonly clusterName?: string | undefined
   /** With the plugin's space and the log as they are before the first state, for which `space` and `log` wait. */
-  readonly first?: (Pick<StatePorts, 'space' | 'log'> & { readonly state: FirstState }) | undefined
+  readonly first?: (Pick<StatePorts, 'space' | 'log'> & { readonly state: StateKeeping }) | undefined
   /**
    * Checks by a linearizable read whether the token has the permission `admin`.
    *

@@ -13,6 +13,7 @@ import { OTHER_CLUSTER } from '../../base/address.ts'
 import { messageOf } from '../../errors.ts'
 import type { CallDeadline } from '../../node/replicated-log.ts'
 import type { Clock, Timer } from '../../ports.ts'
+import type { OtherClusters } from '../managed/other-clusters.ts'
 import { type NodeInfo, decodeNodeInfo, encodeJoinRequest } from '../peers/join-messages.ts'
 
 /** The time for an answer, and the longest that the first look holds back an election. */
@@ -37,7 +38,7 @@ export interface OtherClusterWatchParts {
   readonly report: (problem: string | undefined) => void
 }
 
-export class OtherClusterWatch {
+export class OtherClusterWatch implements OtherClusters {
   readonly #parts: OtherClusterWatchParts
   /** Addresses at which a member of another cluster has answered. */
   readonly #found = new Set<string>()
@@ -54,23 +55,19 @@ export class OtherClusterWatch {
     this.#isReturning = parts.clusterId() !== ''
   }
 
-  /** Whether the node must neither campaign nor vote. */
   get abstains(): boolean {
     return this.#isReturning && (!this.#hasLooked || this.#found.size > 0)
   }
 
-  /** Whether this node has known a leader of its cluster since it started. */
   get isSurvivor(): boolean {
     return this.#hasKnownLeader
   }
 
-  /** Completes "waits for"; undefined unless another cluster is the reason that the node abstains. */
   get waitsFor(): string | undefined {
     if (!this.#isReturning || this.#found.size === 0) return undefined
     return `an operator, because ${this.#finding}. This node keeps its data, and takes part in no election. Either empty its data directory, so that it joins that cluster; or stop all instances of that cluster, and this node continues by itself`
   }
 
-  /** For the log and `status().unsafe`; undefined while no other cluster is found. */
   get problem(): string | undefined {
     if (this.#found.size === 0) return undefined
     return this.#isReturning

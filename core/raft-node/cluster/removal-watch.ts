@@ -9,30 +9,14 @@
  * its tombstone dropped, so that no member would tell it.
  */
 import { idOf } from '../../base/address.ts'
-import type { CallDeadline, ReplicatedLog } from '../../node/replicated-log.ts'
+import type { CallDeadline } from '../../node/replicated-log.ts'
 import type { Clock, IdentityStore, Timer } from '../../ports.ts'
 import type { NodeId } from '../../raft/index.ts'
-import type { ConsensusView } from '../log-status.ts'
-import type { Reader } from '../read.ts'
+import { ASK_MS, type WatchedNode } from '../managed/standing.ts'
 import { decodeMessage, encodeMessage, isOfKind } from '../peers/value-message.ts'
 
-/** Between two questions, and the time for an answer. */
-const ASK_MS = 1000
 /** A confirmation counts for this long, so one question may be lost. */
 const CONFIRMED_MS = 2500
-
-/** Whether the asking node is a member. `removing`: its removal is in the log, but not complete. Null: unknown. */
-type Standing = boolean | 'removing' | null
-
-export interface WatchedNode {
-  readonly leads: boolean
-  readonly consensus: Pick<ConsensusView, 'membership' | 'isSettled'>
-  readonly reader: Pick<Reader, 'pointForPeer'>
-  readPoint: ReplicatedLog['readPoint']
-  status(): { readonly leader: NodeId | null }
-  nowMs(): number
-  wasRemoved(): void
-}
 
 type Target = NodeId | { readonly address: string }
 
@@ -132,32 +116,4 @@ export class RemovalWatch {
   #confirm(atMs: number): void {
     this.#confirmedAtMs = Math.max(this.#confirmedAtMs, atMs)
   }
-}
-
-/**
- * Answers with the `Standing` of the asking node. Never rejects.
- *
- * A node has the cluster's id only after its admission was committed. If a linearizable read then finds it absent, it has been
- * removed, whether or not its tombstone is left.
- */
-export async function answerStanding(
-  node: WatchedNode,
-  clusterId: string,
-  from: NodeId,
-  question: Uint8Array,
-): Promise<Uint8Array> {
-  const isListed = (): boolean => Object.hasOwn(node.consensus.membership.members, from)
-  const standing = async (): Promise<Standing> => {
-    if (clusterId === '' || decodeMessage('standing', question) !== clusterId) return null
-    const deadline = { deadlineMs: node.nowMs() + ASK_MS }
-    if (node.leads) {
-      // This node may be a former leader that was paused together with the other. Unlike a read, this does not wait for its disk.
-      await node.reader.pointForPeer('leader', deadline)
-      if (isListed()) return true
-      if (!node.consensus.isSettled) return 'removing'
-    }
-    await node.readPoint(isListed() ? 'leader' : 'strong', 0, deadline)
-    return isListed() || (node.consensus.isSettled ? false : null)
-  }
-  return encodeMessage('standing', await standing().catch(() => null))
 }

@@ -31,7 +31,7 @@ export interface NodeInfo extends NodeDescriptor {
   readonly clusterId: string | null
   /** It knows the request `witness`. */
   readonly canWitness?: boolean
-  /** See `OtherClusterWatch.isSurvivor`. */
+  /** See `OtherClusters.isSurvivor`. */
   readonly isSurvivor?: boolean
 }
 

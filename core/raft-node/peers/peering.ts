@@ -31,9 +31,9 @@ import {
   type NodeInfo,
 } from './join-messages.ts'
 import { encodeObjection, encodeRefusal } from './peer-answers.ts'
-import { answerStanding, type WatchedNode } from '../cluster/removal-watch.ts'
+import { answerStanding, type WatchedNode } from '../managed/standing.ts'
 import { lacks, MemberHistory } from '../cluster/member-history.ts'
-import type { OtherClusterWatch } from '../cluster/other-cluster-watch.ts'
+import type { OtherClusters } from '../managed/other-clusters.ts'
 import type { ConsensusView } from '../log-status.ts'
 import type { Network } from '../../node/network.ts'
 import type { ChangeRequest } from '../../node/admin.ts'
@@ -78,9 +78,7 @@ export interface PeeringParts {
   readonly mayLoseTail: boolean
   /** A member is replaced by a node of its name at another address when it has been silent for so long. */
   readonly replaceAfterMs: number
-  readonly otherClusters?:
-    | Pick<OtherClusterWatch, 'abstains' | 'isSurvivor' | 'waitsFor' | 'problem'>
-    | undefined
+  readonly otherClusters?: OtherClusters | undefined
   report(notice: TransportNotice): void
 }
 

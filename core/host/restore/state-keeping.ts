@@ -1,0 +1,23 @@
+/** What `ctx.state` needs of the code that gives a new cluster its first state (first-state.ts). */
+import type { RightsRevision } from '../../machine/index.ts'
+import type { PluginSpace } from '../context-types.ts'
+import type { RestoreOptions, RestoreResult, StateKeeper } from './whole-state-types.ts'
+
+/** A keeper, and what it needs of its plugin. Neither waits for the first state. */
+export interface KeepingPlugin {
+  readonly keeper: StateKeeper
+  readonly space: PluginSpace
+  /** @param fence the restore is refused with `RIGHTS_CHANGED` once this key has another revision. */
+  restore(
+    state: AsyncIterable<Uint8Array>,
+    options: RestoreOptions,
+    fence: RightsRevision,
+  ): Promise<RestoreResult>
+}
+
+export interface StateKeeping {
+  /** See `WholeState.keepWith`. */
+  keepWith(plugin: KeepingPlugin): boolean
+  /** See `WholeState.origin`. */
+  readonly origin: object | undefined
+}
