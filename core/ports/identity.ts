@@ -20,7 +20,7 @@ export interface Founding {
   readonly members: readonly NodeDescriptor[]
   /** Milliseconds since 1970 UTC: the wall time at which the log begins. */
   readonly foundedAt: number
-  /** The cluster serves no call until its first state is restored (core/host/restore/first-state.ts). */
+  /** The cluster serves no call until its first state is restored (runtime/open/managed/first-state.ts). */
   readonly awaitsState?: true | undefined
 }
 

@@ -20,8 +20,8 @@ import { OperationCalls } from '../../core/host/operations/operation-calls.ts'
 import type { ReadBudget } from '../../core/store/read-budget.ts'
 import { OpenReaders } from '../../core/store/scan/open-readers.ts'
 import { CatchUpLog } from './replicated-log/catch-up-log.ts'
-import { FirstStateLog } from './replicated-log/first-state-log.ts'
-import type { FirstState } from '../../core/host/restore/first-state.ts'
+import { FirstStateLog } from './managed/first-state-log.ts'
+import type { FirstState } from './managed/first-state.ts'
 import type { NodeLog } from './node-log.ts'
 import {
   type Machine,

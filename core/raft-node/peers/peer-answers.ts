@@ -8,7 +8,7 @@ import type { MemberState } from '../../api/types.ts'
 import { memberStateOf } from '../../node/agreement/member-data.ts'
 import type { AdminResult } from '../../node/admin.ts'
 import { CALL_BYTES, MAX_OPERATION_BYTES } from './peer-calls.ts'
-import { type Presence, type Verdict, presenceOf, verdictOf } from './presence-messages.ts'
+import { type Presence, type Verdict, presenceOf, verdictOf } from '../managed/presence-messages.ts'
 import type { ReadPoint } from '../../node/read-waiters.ts'
 import { errorOf, refusalOf } from './refusal.ts'
 

@@ -12,7 +12,7 @@ import type { Index, NodeId } from '../../raft/index.ts'
 import { type AdminRequest, adminRequestOf } from '../../node/admin.ts'
 import { settingValuesOf } from '../../node/agreement/member-data.ts'
 import type { Question } from '../../node/agreement/support-check.ts'
-import { type Presence, idsOf, presenceOf } from './presence-messages.ts'
+import { type Presence, idsOf, presenceOf } from '../managed/presence-messages.ts'
 
 export type PeerCall =
   /** Append these entries of commands. Answer: `EntryId` of the first; the others follow it, in its term. */

@@ -38,22 +38,22 @@ export const deployMutants: readonly Mutant[] = [
   ]),
   mutant('A09', 'lets a leaving leader go on leading', [POLICY, 'leavingLeader.length > 0 ?', 'false ?']),
   mutant('A10', 'lets a voter go with its vote', [
-    `${CLUSTER}/presence-table.ts`,
+    'core/raft-node/managed/presence-table.ts',
     ' && !isVoter && isMembershipSettled(this.#node.raft)',
     '',
   ]),
   mutant('A11', 'does not tell its leader its zone', [
-    `${CLUSTER}/own-presence.ts`,
+    'core/raft-node/managed/own-presence.ts',
     'this.#zone = zone ?? null',
     'this.#zone = null',
   ]),
   mutant('A12', 'closes without waiting for the handover', [
-    'runtime/open/departure.ts',
+    'runtime/open/managed/departure.ts',
     'startedMs + leaveMsOf(config)',
     'startedMs',
   ]),
   mutant('A13', 'stops for good when it was removed while it was away', [
-    `${CLUSTER}/removal-watch.ts`,
+    'runtime/open/managed/removal-watch.ts',
     '!this.#wasDismissed && !this.#isConfirmed',
     'false',
   ]),

@@ -1,10 +1,10 @@
 /** The log of a member whose cluster may await its first state: every read and write also waits for that. */
 import type { Consistency } from '../../../core/api/types.ts'
-import type { FirstState } from '../../../core/host/restore/first-state.ts'
+import type { FirstState } from './first-state.ts'
 import type { AdminRequest, AdminResult } from '../../../core/node/admin.ts'
 import type { ReadPoint } from '../../../core/node/read-waiters.ts'
 import type { AuthorizedCall, CallDeadline, ReplicatedLog } from '../../../core/node/replicated-log.ts'
-import { CatchUpLog } from './catch-up-log.ts'
+import { CatchUpLog } from '../replicated-log/catch-up-log.ts'
 
 export class FirstStateLog extends CatchUpLog {
   readonly #state: FirstState

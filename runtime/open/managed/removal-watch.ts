@@ -8,12 +8,12 @@
  * A node without a confirmation also asks the addresses of its discovery. All members that it knew may have been replaced, and
  * its tombstone dropped, so that no member would tell it.
  */
-import { idOf } from '../../base/address.ts'
-import type { CallDeadline } from '../../node/replicated-log.ts'
-import type { Clock, IdentityStore, Timer } from '../../ports.ts'
-import type { NodeId } from '../../raft/index.ts'
-import { ASK_MS, type WatchedNode } from '../managed/standing.ts'
-import { decodeMessage, encodeMessage, isOfKind } from '../peers/value-message.ts'
+import { idOf } from '../../../core/base/address.ts'
+import type { CallDeadline } from '../../../core/node/replicated-log.ts'
+import type { Clock, IdentityStore, Timer } from '../../../core/ports.ts'
+import type { NodeId } from '../../../core/raft/index.ts'
+import { ASK_MS, type WatchedNode } from '../../../core/raft-node/managed/standing.ts'
+import { decodeMessage, encodeMessage, isOfKind } from '../../../core/raft-node/peers/value-message.ts'
 
 /** A confirmation counts for this long, so one question may be lost. */
 const CONFIRMED_MS = 2500

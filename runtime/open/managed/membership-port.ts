@@ -1,11 +1,11 @@
 /** `ctx.membership` of the plugin that manages the members. Its steps are reported like an operator's calls, for the audit log. */
-import { ConcordError } from '../../core/errors.ts'
-import type { ManagedMembership } from '../../core/node/managed-membership.ts'
-import type { CallDeadline, ManagedLog } from '../../core/node/replicated-log.ts'
-import type { MembershipCallOptions, MembershipControl } from '../../core/plugin.ts'
-import { type CallRules, OPTIONS, checkCall } from '../../core/store/call-options.ts'
-import { BEGIN_OTHER, CONTROL } from '../../core/store/internal.ts'
-import type { OpenNode } from './embedded-node.ts'
+import { ConcordError } from '../../../core/errors.ts'
+import type { ManagedMembership } from '../../../core/node/managed-membership.ts'
+import type { CallDeadline, ManagedLog } from '../../../core/node/replicated-log.ts'
+import type { MembershipCallOptions, MembershipControl } from '../../../core/plugin.ts'
+import { type CallRules, OPTIONS, checkCall } from '../../../core/store/call-options.ts'
+import { BEGIN_OTHER, CONTROL } from '../../../core/store/internal.ts'
+import type { OpenNode } from '../embedded-node.ts'
 
 interface Opening {
   readonly rules: CallRules

@@ -12,7 +12,7 @@ import type { CallDeadline } from '../../node/replicated-log.ts'
 import { exchange, isMembershipSettled, membershipNow, status } from '../../raft/index.ts'
 import type { CurrentMembership, Exchange, Membership, MembershipChange, NodeId } from '../../raft/index.ts'
 import type { RaftNode } from '../node.ts'
-import type { Presence, Verdict } from '../peers/presence-messages.ts'
+import type { Presence, Verdict } from './presence-messages.ts'
 import { OwnPresence } from './own-presence.ts'
 import { PresenceTable } from './presence-table.ts'
 

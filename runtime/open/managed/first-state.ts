@@ -6,15 +6,15 @@
  * leader writes it before it restores, and its restore is refused once the key has changed: so the late restore of a former
  * leader cannot replace what the cluster has acknowledged since.
  */
-import { within } from '../../base/deadline.ts'
-import { Backoff } from '../../base/time.ts'
-import { ConcordError, messageOf } from '../../errors.ts'
-import { LATER_REVISIONS, STAGED_PREFIX, pluginSpace } from '../../machine/index.ts'
-import { stoppedError } from '../../node/state-errors.ts'
-import type { ReplicatedLog } from '../../node/replicated-log.ts'
-import type { Clock, Deadline, Founding, IdentityStore, Timer } from '../../ports.ts'
-import type { Log, PluginSpace } from '../context-types.ts'
-import type { KeepingPlugin, StateKeeping } from './state-keeping.ts'
+import { within } from '../../../core/base/deadline.ts'
+import { Backoff } from '../../../core/base/time.ts'
+import { ConcordError, messageOf } from '../../../core/errors.ts'
+import { LATER_REVISIONS, STAGED_PREFIX, pluginSpace } from '../../../core/machine/index.ts'
+import { stoppedError } from '../../../core/node/state-errors.ts'
+import type { ReplicatedLog } from '../../../core/node/replicated-log.ts'
+import type { Clock, Deadline, Founding, IdentityStore, Timer } from '../../../core/ports.ts'
+import type { Log, PluginSpace } from '../../../core/host/context-types.ts'
+import type { KeepingPlugin, StateKeeping } from '../../../core/host/restore/state-keeping.ts'
 
 /** No plugin can have this name, and no backup contains the space. */
 export const FOUNDING_SPACE = '$founding'

@@ -9,12 +9,12 @@
  * The wait also ends at a survivor: a connected member that has known a leader since its own start. No cluster was founded
  * while DNS listed that member, so the other one is the stray, and must not keep a lost majority from returning.
  */
-import { OTHER_CLUSTER } from '../../base/address.ts'
-import { messageOf } from '../../errors.ts'
-import type { CallDeadline } from '../../node/replicated-log.ts'
-import type { Clock, Timer } from '../../ports.ts'
-import type { OtherClusters } from '../managed/other-clusters.ts'
-import { type NodeInfo, decodeNodeInfo, encodeJoinRequest } from '../peers/join-messages.ts'
+import { OTHER_CLUSTER } from '../../../core/base/address.ts'
+import { messageOf } from '../../../core/errors.ts'
+import type { CallDeadline } from '../../../core/node/replicated-log.ts'
+import type { Clock, Timer } from '../../../core/ports.ts'
+import type { OtherClusters } from '../../../core/raft-node/managed/other-clusters.ts'
+import { type NodeInfo, decodeNodeInfo, encodeJoinRequest } from '../../../core/raft-node/peers/join-messages.ts'
 
 /** The time for an answer, and the longest that the first look holds back an election. */
 const ANSWER_MS = 1000

@@ -2,15 +2,15 @@
  * A node leaves a cluster whose members a plugin manages, by `close()` or `cluster.leave()`. The plugin on the leader moves the
  * vote and the leadership. This file decides for how long waiting for that is useful, and reports a vote that has stayed.
  */
-import type { KeptVote } from '../../core/api/types.ts'
-import { withDeadline } from '../../core/base/time.ts'
-import { ConcordError } from '../../core/errors.ts'
-import type { Log } from '../../core/host/context-types.ts'
-import type { ManagedMember, MembershipView } from '../../core/api/membership-types.ts'
-import type { ManagedMembership } from '../../core/node/managed-membership.ts'
-import type { CallDeadline, ManagedLog } from '../../core/node/replicated-log.ts'
-import type { Clock } from '../../core/ports.ts'
-import { type ResolvedConfig, postgresIn } from '../config/index.ts'
+import type { KeptVote } from '../../../core/api/types.ts'
+import { withDeadline } from '../../../core/base/time.ts'
+import { ConcordError } from '../../../core/errors.ts'
+import type { Log } from '../../../core/host/context-types.ts'
+import type { ManagedMember, MembershipView } from '../../../core/api/membership-types.ts'
+import type { ManagedMembership } from '../../../core/node/managed-membership.ts'
+import type { CallDeadline, ManagedLog } from '../../../core/node/replicated-log.ts'
+import type { Clock } from '../../../core/ports.ts'
+import { type ResolvedConfig, postgresIn } from '../../config/index.ts'
 
 /** For a plugin without the option `leaveMs`. */
 const LEAVE_MS = 20_000

@@ -10,7 +10,7 @@ import { type NodeId, status } from '../../raft/index.ts'
 import type { RaftNode } from '../node.ts'
 import { decodeVerdict, isUnknownCall } from '../peers/peer-answers.ts'
 import { encodeCall } from '../peers/peer-calls.ts'
-import type { Presence, Verdict } from '../peers/presence-messages.ts'
+import type { Presence, Verdict } from './presence-messages.ts'
 
 /** A call for a presence or a verdict is given up, and then repeated, after this time. */
 export const PRESENCE_MS = 2000

@@ -6,7 +6,7 @@ import { type NodeId, isMembershipSettled, status } from '../../raft/index.ts'
 import type { RaftNode } from '../node.ts'
 import { decodePresence, isUnknownCall } from '../peers/peer-answers.ts'
 import { encodeCall } from '../peers/peer-calls.ts'
-import type { Presence, Verdict } from '../peers/presence-messages.ts'
+import type { Presence, Verdict } from './presence-messages.ts'
 import { type OwnPresence, PRESENCE_MS } from './own-presence.ts'
 
 /** A member may have restarted without the plugin, and then tells nothing by itself. */
