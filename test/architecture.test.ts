@@ -59,6 +59,7 @@ const raft = under('core/raft')
 const machine = under('core/machine')
 const ports = (path: string) => path === 'core/ports.ts' || under('core/ports')(path)
 const typesOnly = (path: string) => ports(path) || under('core/api')(path)
+const behindPorts = under('core', 'runtime/open/managed')
 const adapters = under('runtime/storage', 'runtime/transport', 'runtime/discovery')
 const tools = under('runtime/cli', 'runtime/dev', 'runtime/testing')
 const folderOf = (path: string) => path.split('/').slice(0, 2).join('/')
@@ -172,8 +173,8 @@ const rules: readonly Rule[] = [
     allows: ({ typeOnly }) => typeOnly,
   },
   {
-    name: 'in core/ time, chance, disk and network come only through core/ports.ts',
-    holds: inCore,
+    name: 'in core/ and runtime/open/managed/ time, chance, disk and network come only through core/ports.ts',
+    holds: behindPorts,
     allows: ({ target, typeOnly }) => typeOnly || !isWorld(target),
   },
   {
@@ -251,8 +252,8 @@ const bans: readonly Ban[] = [
     ],
   },
   {
-    name: 'in core/ time, chance, disk and network come only through core/ports.ts',
-    holds: (file) => inCore(file) && file !== 'core/base/deferred.ts',
+    name: 'in core/ and runtime/open/managed/ time, chance, disk and network come only through core/ports.ts',
+    holds: (file) => behindPorts(file) && file !== 'core/base/deferred.ts',
     words: [...clocks, ...chance, ...timers, /\bperformance\.(?:now|timeOrigin)\b/],
   },
   {
@@ -557,6 +558,7 @@ describe('architecture', () => {
       ['runtime/config/a.ts', `new TextDecoder().decode(bytes)`, /import it from node:util/],
       ['plugins/http/a.ts', `if (body instanceof Uint8Array) f()`, /no instances of the global Uint8Array/],
       ['core/store/a.ts', `queueMicrotask(f)`, /only core\/base\/deferred\.ts takes/],
+      ['runtime/open/managed/a.ts', `setInterval(f)`, /only through core\/ports\.ts/],
       ['plugins/http/a.ts', `setImmediate(f)`, /take time from ctx\.clock/],
       ['plugins/http/a.ts', `const nowMs = Date.now()`, /take time from ctx\.clock/],
       ['core/ports.ts', `import { x } from './raft/types.ts'`, /types only/],

@@ -7,8 +7,7 @@ import { ownAddress } from '../discovery/own-address.ts'
 import { staticDiscovery } from '../discovery/static.ts'
 import { CommitRecorder } from '../../core/raft-node/cluster/commit-recorder.ts'
 import { HistorySync } from '../../core/raft-node/cluster/history-sync.ts'
-import { OtherClusterWatch } from './managed/other-cluster-watch.ts'
-import { RemovalWatch } from './managed/removal-watch.ts'
+import type { ManagedParts, Watches } from './managed/managed-parts.ts'
 import { ClusterBootstrap, type BootstrapPlan } from '../../core/raft-node/cluster/bootstrap.ts'
 import { Peering } from '../../core/raft-node/peers/peering.ts'
 import { PeerFinder } from '../../core/raft-node/peers/peer-finder.ts'
@@ -73,13 +72,9 @@ export async function listenAddress(
   return { listen: fallback, warning }
 }
 
-export interface Peers {
+export interface Peers extends Watches {
   readonly peering: Peering
   readonly bootstrap: ClusterBootstrap
-  /** Only if a plugin manages the members. */
-  readonly removalWatch: RemovalWatch | undefined
-  /** Only if a plugin manages the members, and DNS lists them. */
-  readonly otherClusters: OtherClusterWatch | undefined
   /** How many voters the cluster should have. */
   readonly voters: number
   /** Starts to search for other nodes. */
@@ -98,6 +93,7 @@ export async function peersOf(
   transport: Transport,
   log: Log,
   system: PeerPorts,
+  managed: ManagedParts,
 ): Promise<Peers> {
   const { identity, runId, previousRunId, commits } = storage
   const isManaged = config.membershipPlugin !== undefined
@@ -106,20 +102,13 @@ export async function peersOf(
   const discovery = await discoveryOf(cluster, dns, identity.incarnation, address, log, system)
   const lookUp = isManaged && cluster.members === undefined ? dns?.lookUp : undefined
   const fsync = filesIn(config)?.fsync ?? 'never'
-  const otherClusters: OtherClusterWatch | undefined =
-    lookUp &&
-    new OtherClusterWatch({
-      clock: system.clock,
-      address,
-      clusterId: () => identity.clusterId,
-      lookUp,
-      listed: () => dns?.candidates() ?? [],
-      reached: () => peering.addresses.reached,
-      call: (at, request, deadline) => peering.call({ address: at }, request, deadline),
-      report: (problem) =>
-        problem === undefined ? log.info('DNS lists no other cluster any more') : log.error(problem),
-    })
-  const peering = new Peering({
+  const { removalWatch, otherClusters } = managed.watchesOf({
+    address,
+    discovery,
+    dns: lookUp && dns,
+    peering: () => peering,
+  })
+  const peering: Peering = new Peering({
     transport,
     identity,
     clusterName: cluster.name,
@@ -186,14 +175,6 @@ export async function peersOf(
     addresses: peering.addresses,
     onRound: otherClusters && (() => void otherClusters.look()),
   })
-  const removalWatch = isManaged
-    ? new RemovalWatch({
-        clock: system.clock,
-        identity,
-        candidates: () => discovery.candidates().filter((at) => at !== address),
-        call: (to, request, deadline) => peering.call(to, request, deadline),
-      })
-    : undefined
   return {
     peering,
     removalWatch,

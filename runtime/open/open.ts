@@ -32,8 +32,8 @@ import { sessionsOf } from './node-sessions.ts'
 import { type NodeStorage, type OpenStorage, openStorage } from './node-storage.ts'
 import { OpenNode } from './embedded-node.ts'
 import { FirstStateLog } from './managed/first-state-log.ts'
-import { FOUNDING_SPACE, FirstState, awaitsState } from './managed/first-state.ts'
-import { PluginState } from '../../core/host/state/space.ts'
+import type { FirstState } from './managed/first-state.ts'
+import { type ManagedParts, managedPartsOf } from './managed/managed-parts.ts'
 import { hostPortsOf, present } from './host-ports.ts'
 import type { Clock, IdentityStore } from '../../core/ports.ts'
 import type { CallRules } from '../../core/store/call-options.ts'
@@ -231,11 +231,20 @@ class NodeBuilder {
     if (warning !== undefined) nodeLog.log.warn(warning)
     if (storage.unsafe !== undefined) nodeLog.log.warn(storage.unsafe)
     checkClusterName(identity, config)
-    const firstState = (this.firstState = this.#firstStateOf(identity))
+    const managed = managedPartsOf({
+      config,
+      clock,
+      stepClock: this.#system.stepClock ?? clock,
+      logger: nodeLog.log,
+      rules: this.rules,
+      identity,
+      log: () => present(this.log),
+    })
+    const firstState = (this.firstState = managed.firstState)
     // Only now: a plugin may write from its setup on, and the directory could have been that of a running node.
     await withPackages(config, () => host.setup())
     const id = idOf(identity)
-    const peers = (this.peers = await this.#openPeers(storage))
+    const peers = (this.peers = await this.#openPeers(storage, managed))
     if (firstState?.hasKeeper === true)
       peers?.bootstrap.restrict({ obstacle: () => undefined, awaitsState: true })
     const retention = storage.changes.isVolatile ? this.#readRoom.bound(host.retention) : host.retention
@@ -316,24 +325,6 @@ class NodeBuilder {
     return node
   }
 
-  /** Also without a plugin that manages the members, if the cluster was founded with one: it may still await its state. */
-  #firstStateOf(identity: IdentityStore): FirstState | undefined {
-    const { config, clock } = this
-    const isManaged = config.membershipPlugin !== undefined
-    if (!isManaged && !awaitsState(identity.founding)) return undefined
-    const log = (): ManagedLog => present(this.log)
-    return new FirstState({
-      clock,
-      stepClock: this.#system.stepClock ?? clock,
-      lastSaveMs: config.pluginTimeoutMs,
-      logger: this.nodeLog.log,
-      isManaged,
-      log,
-      identity,
-      space: new PluginState(FOUNDING_SPACE, log, this.rules, undefined),
-    })
-  }
-
   /** A node without peers waits for nothing but its own plugins. If they take longer, its status says for what. */
   async #untilReady(log: ManagedLog): Promise<void> {
     try {
@@ -358,7 +349,7 @@ class NodeBuilder {
     signal?.throwIfAborted()
   }
 
-  async #openPeers(storage: NodeStorage): Promise<Peers | undefined> {
+  async #openPeers(storage: NodeStorage, managed: ManagedParts): Promise<Peers | undefined> {
     const { config } = this
     if (config.cluster === undefined) return undefined
     const { listen, warning } = await listenAddress(config.cluster, config.sources)
@@ -367,7 +358,7 @@ class NodeBuilder {
     const loaded = this.telemetry.event('certificate.loaded')
     const endsAtMs = loaded.isWanted ? await certificateEnd(config.cluster) : undefined
     if (endsAtMs !== undefined) loaded.emit({ use: 'peers', endsAtMs })
-    return peersOf(config.cluster, config, storage, transport, this.nodeLog.log, this.#system)
+    return peersOf(config.cluster, config, storage, transport, this.nodeLog.log, this.#system, managed)
   }
 
   /**

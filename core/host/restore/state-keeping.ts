@@ -1,4 +1,4 @@
-/** What `ctx.state` needs of the code that gives a new cluster its first state (first-state.ts). */
+/** What `ctx.state` needs of the code that gives a new cluster its first state (runtime/open/managed/first-state.ts). */
 import type { RightsRevision } from '../../machine/index.ts'
 import type { PluginSpace } from '../context-types.ts'
 import type { RestoreOptions, RestoreResult, StateKeeper } from './whole-state-types.ts'

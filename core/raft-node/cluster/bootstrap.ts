@@ -49,7 +49,7 @@ export interface BootstrapPorts {
   readonly lookUp?: (() => Promise<readonly string[]>) | undefined
   /** Whether this node asks the other members when one does not admit it. Default false. */
   readonly asksAllMembers?: boolean | undefined
-  /** Whether this node joins as a new incarnation when it finds that it was removed (removal-watch.ts). Default false. */
+  /** Whether this node joins as a new incarnation when it finds that it was removed (runtime/open/managed/removal-watch.ts). Default false. */
   readonly rejoins?: boolean | undefined
   call(address: string, request: Uint8Array, deadline: CallDeadline): Promise<Uint8Array>
   /** Receives the reason why the node belongs to no cluster yet, whenever that reason changes. */

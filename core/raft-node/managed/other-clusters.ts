@@ -1,4 +1,4 @@
-/** What a node knows of other clusters with its name; other-cluster-watch.ts finds them. */
+/** What a node knows of other clusters with its name; runtime/open/managed/other-cluster-watch.ts finds them. */
 export interface OtherClusters {
   /** Whether the node must neither campaign nor vote. */
   readonly abstains: boolean

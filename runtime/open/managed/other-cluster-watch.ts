@@ -14,7 +14,11 @@ import { messageOf } from '../../../core/errors.ts'
 import type { CallDeadline } from '../../../core/node/replicated-log.ts'
 import type { Clock, Timer } from '../../../core/ports.ts'
 import type { OtherClusters } from '../../../core/raft-node/managed/other-clusters.ts'
-import { type NodeInfo, decodeNodeInfo, encodeJoinRequest } from '../../../core/raft-node/peers/join-messages.ts'
+import {
+  type NodeInfo,
+  decodeNodeInfo,
+  encodeJoinRequest,
+} from '../../../core/raft-node/peers/join-messages.ts'
 
 /** The time for an answer, and the longest that the first look holds back an election. */
 const ANSWER_MS = 1000

@@ -1,0 +1,87 @@
+/** Builds the parts that only a node has whose members a plugin manages. */
+import type { Log } from '../../../core/host/context-types.ts'
+import { PluginState } from '../../../core/host/state/space.ts'
+import type { ManagedLog } from '../../../core/node/replicated-log.ts'
+import type { Clock, Discovery, IdentityStore } from '../../../core/ports.ts'
+import type { Peering } from '../../../core/raft-node/peers/peering.ts'
+import type { CallRules } from '../../../core/store/call-options.ts'
+import type { ResolvedConfig } from '../../config/index.ts'
+import { FOUNDING_SPACE, FirstState, awaitsState } from './first-state.ts'
+import { OtherClusterWatch } from './other-cluster-watch.ts'
+import { RemovalWatch } from './removal-watch.ts'
+
+interface OpeningNode {
+  readonly config: ResolvedConfig
+  readonly clock: Clock
+  /** See `OpenPorts.stepClock`. */
+  readonly stepClock: Clock
+  readonly logger: Log
+  readonly rules: CallRules
+  readonly identity: IdentityStore
+  /** Throws before the node runs. */
+  readonly log: () => ManagedLog
+}
+
+interface OpeningPeers {
+  /** Where others reach this node. */
+  readonly address: string
+  readonly discovery: Discovery
+  /** The discovery that lists all instances, if there is one. */
+  readonly dns: Discovery | undefined
+  /** Usable once the watches are started. */
+  readonly peering: () => Peering
+}
+
+export interface Watches {
+  /** Only if a plugin manages the members. */
+  readonly removalWatch?: RemovalWatch | undefined
+  /** Only if a plugin manages the members, and DNS lists them. */
+  readonly otherClusters?: OtherClusterWatch | undefined
+}
+
+export interface ManagedParts {
+  /** Also without the plugin, if the cluster was founded with it: it may still await its state. */
+  readonly firstState: FirstState | undefined
+  /** A second step, because the plugins are set up with `firstState`, and before the node has peers. */
+  watchesOf(peers: OpeningPeers): Watches
+}
+
+export function managedPartsOf(node: OpeningNode): ManagedParts {
+  const { config, identity, log, rules } = node
+  const isManaged = config.membershipPlugin !== undefined
+  const firstState =
+    isManaged || awaitsState(identity.founding)
+      ? new FirstState({
+          ...node,
+          isManaged,
+          lastSaveMs: config.pluginTimeoutMs,
+          space: new PluginState(FOUNDING_SPACE, log, rules, undefined),
+        })
+      : undefined
+  return { firstState, watchesOf: (peers) => (isManaged ? watchesOf(node, peers) : {}) }
+}
+
+function watchesOf(
+  { clock, identity, logger }: OpeningNode,
+  { address, discovery, dns, peering }: OpeningPeers,
+): Watches {
+  const removalWatch = new RemovalWatch({
+    clock,
+    identity,
+    candidates: () => discovery.candidates().filter((at) => at !== address),
+    call: (to, request, deadline) => peering().call(to, request, deadline),
+  })
+  if (dns?.lookUp === undefined) return { removalWatch }
+  const otherClusters = new OtherClusterWatch({
+    clock,
+    address,
+    clusterId: () => identity.clusterId,
+    lookUp: dns.lookUp,
+    listed: () => dns.candidates(),
+    reached: () => peering().addresses.reached,
+    call: (at, request, deadline) => peering().call({ address: at }, request, deadline),
+    report: (problem) =>
+      problem === undefined ? logger.info('DNS lists no other cluster any more') : logger.error(problem),
+  })
+  return { removalWatch, otherClusters }
+}
