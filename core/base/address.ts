@@ -37,10 +37,7 @@ export function isLoopback(host: string): boolean {
   return host === 'localhost' || host === '::1' || /^127(?:\.\d{1,3}){3}$/.test(plain)
 }
 
-/** The refusal of a handshake by which a node learns that an address is its own. */
-export const connectedToItself = (id: string): string => `${id} has connected to itself`
-
-/** In the refusal of a handshake between members of two clusters that differ only in their ids. */
+/** In the refusal of a handshake between two clusters that differ only in their ids. Earlier versions search for these words. */
 export const OTHER_CLUSTER = 'another cluster of the same name'
 
 /** A node's id in Raft, under which its votes count. */

@@ -50,6 +50,15 @@ export type RefusalReason =
   /** The node that refuses is stopping, or overloaded. */
   | 'UNAVAILABLE'
 
+/** The cases of a `RefusalReason` that a node acts on. A call that is refused so has it as `details.reason` of its error. */
+export type RefusalDetail =
+  /** `WRONG_NODE`: the address is the caller's own. */
+  | 'itself'
+  /** `WRONG_NODE`: the node has the expected name, and another incarnation. */
+  | 'otherIncarnation'
+  /** `WRONG_CLUSTER`: the two clusters have one name, and different ids. */
+  | 'otherClusterId'
+
 /** How far peers have acknowledged the log to this node in a term; empty while this node is not the leader. */
 export interface Acknowledged {
   readonly term: Term
@@ -80,4 +89,5 @@ export interface HandshakeInfo {
 
 export type AdmissionResult =
   /** `member`: its messages go to Raft. `guest`: the two nodes may call each other, and nothing else. */
-  { readonly accept: 'member' | 'guest' } | { readonly refuse: RefusalReason; readonly message: string }
+  | { readonly accept: 'member' | 'guest' }
+  | { readonly refuse: RefusalReason; readonly message: string; readonly detail?: RefusalDetail | undefined }

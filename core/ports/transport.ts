@@ -2,7 +2,14 @@
 import type { Message } from '../raft/message.ts'
 import type { NodeId } from '../raft/types.ts'
 import type { Deadline } from './system.ts'
-import type { Hello, RefusalReason, Acknowledged, HandshakeInfo, AdmissionResult } from './handshake.ts'
+import type {
+  Hello,
+  RefusalDetail,
+  RefusalReason,
+  Acknowledged,
+  HandshakeInfo,
+  AdmissionResult,
+} from './handshake.ts'
 
 /** A peer, and the address (`host:port`) at which it can be dialled. */
 export interface PeerAddress {
@@ -34,6 +41,7 @@ export interface TransportNotice {
   readonly address: string
   readonly peer?: NodeId | undefined
   readonly reason?: RefusalReason | undefined
+  readonly detail?: RefusalDetail | undefined
 }
 
 /** What a transport requires of its node, and reports to it. All but `answer` are synchronous and must not throw. */

@@ -12,7 +12,7 @@ import { ClusterBootstrap, type BootstrapPlan } from '../../core/raft-node/clust
 import { Peering } from '../../core/raft-node/peers/peering.ts'
 import { PeerFinder } from '../../core/raft-node/peers/peer-finder.ts'
 import type { NodeStorage } from './node-storage.ts'
-import { connectedToItself, idOf, parseAddress } from '../../core/base/address.ts'
+import { idOf, parseAddress } from '../../core/base/address.ts'
 import type { Log } from '../../core/host/context-types.ts'
 import type { Discovery, Transport, TransportNotice } from '../../core/ports.ts'
 import type { Security } from '../transport/security.ts'
@@ -121,7 +121,7 @@ export async function peersOf(
     report: (notice) => {
       if (QUIET.has(notice.kind)) system.clock.soon(() => historySync.sendDue())
       // That is how a node finds itself in the list of DNS.
-      const isOwn = lookUp !== undefined && notice.message.includes(connectedToItself(idOf(identity)))
+      const isOwn = lookUp !== undefined && notice.detail === 'itself'
       if (!isOwn) logNotice(log, notice)
     },
   })
@@ -295,14 +295,9 @@ export async function certificateEnd({ secret, tls }: ClusterConfig): Promise<nu
 }
 
 const QUIET: ReadonlySet<TransportNotice['kind']> = new Set(['connected', 'disconnected'])
-/** Another incarnation of the same node: one has replaced the other, and the members are about to learn that. */
-const OTHER_INCARNATION = /^(?:expected )?([^/]+)\/\S+(?: was meant, and this is|, found) \1\//
 
-function logNotice(log: Log, { kind, message, ...facts }: TransportNotice): void {
-  if (QUIET.has(kind) || isUsual(facts.reason, message)) log.info({ ...facts }, message)
-  else log.warn({ ...facts }, message)
+function logNotice(log: Log, { kind, message, detail, ...facts }: TransportNotice): void {
+  // While a cluster is founded, and a member is replaced, some node always connects too early.
+  const isUsual = facts.reason === 'NOT_FOUNDED' || detail === 'otherIncarnation'
+  log[QUIET.has(kind) || isUsual ? 'info' : 'warn']({ ...facts }, message)
 }
-
-/** While a cluster is founded, and a member is replaced, some node always connects too early. */
-const isUsual = (reason: TransportNotice['reason'], message: string): boolean =>
-  reason === 'NOT_FOUNDED' || (reason === 'WRONG_NODE' && OTHER_INCARNATION.test(message))

@@ -6,7 +6,7 @@
 import { MalformedError, type Reader } from '../../core/codec/bytes.ts'
 import { AbortError, ConcordError } from '../../core/errors.ts'
 import { within } from '../../core/base/deadline.ts'
-import type { Deadline, Clock } from '../../core/ports.ts'
+import type { Deadline, Clock, RefusalDetail } from '../../core/ports.ts'
 import { addAbortListener, removeAbortListener } from '../../core/base/abort-listeners.ts'
 
 export const STATUS = { answered: 0, failed: 1, busy: 2 } as const
@@ -170,8 +170,10 @@ const tooLate = (what: string, outcome: 'not-applied' | 'unknown'): ConcordError
         retryable: true,
       })
 
-export const cannotReach = (what: string, why?: string): ConcordError =>
-  new ConcordError('CANNOT_CONNECT', `${what} cannot be reached${why === undefined ? '' : `: ${why}`}`)
+export const cannotReach = (what: string, why?: string, detail?: RefusalDetail): ConcordError =>
+  new ConcordError('CANNOT_CONNECT', `${what} cannot be reached${why === undefined ? '' : `: ${why}`}`, {
+    details: detail && { reason: detail },
+  })
 
 const isClosing = (what: string): ConcordError => cannotReach(what, 'it is closing')
 

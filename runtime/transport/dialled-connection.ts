@@ -12,7 +12,7 @@ import { Backoff } from '../../core/base/time.ts'
 import { untraced } from '../../core/base/untraced.ts'
 
 import type { ConcordError } from '../../core/errors.ts'
-import type { HandshakeInfo, RefusalReason, Timer } from '../../core/ports.ts'
+import type { HandshakeInfo, RefusalDetail, RefusalReason, Timer } from '../../core/ports.ts'
 import type { NodeId } from '../../core/raft/types.ts'
 import { parseAddress } from '../../core/base/address.ts'
 import { cannotReach } from './calls.ts'
@@ -41,6 +41,7 @@ export interface DialFailure {
   readonly kind: 'refused' | 'refusedBy' | 'failed' | 'malformed'
   readonly message: string
   readonly reason?: RefusalReason | undefined
+  readonly detail?: RefusalDetail | undefined
   readonly peer?: NodeId | undefined
 }
 
@@ -217,7 +218,8 @@ export class DialledConnection {
     if (destroy) attempt.socket?.destroy()
     if (this.#suspectDials > 0) this.#suspectDials--
     const what = this.#goal.expected ?? this.#goal.address
-    for (const { reject } of this.#waiting.splice(0)) reject(cannotReach(what, failure.message))
+    for (const { reject } of this.#waiting.splice(0))
+      reject(cannotReach(what, failure.message, failure.detail))
     const { kind, message } = failure
     this.#owner.failed(
       kind === 'failed' ? { ...failure, message: `cannot connect to the peer: ${message}` } : failure,

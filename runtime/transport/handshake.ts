@@ -9,7 +9,7 @@
  * older than what its sender has acknowledged since on another connection. The owner limits the duration of
  * the handshake.
  */
-import { OTHER_CLUSTER, connectedToItself, idOf } from '../../core/base/address.ts'
+import { OTHER_CLUSTER, idOf } from '../../core/base/address.ts'
 import { MalformedError, Reader } from '../../core/codec/bytes.ts'
 import type {
   Acknowledged,
@@ -271,21 +271,26 @@ export function checkPeer(
 ): AdmissionResult {
   const { id, hello, expected } = info
   const ownId = idOf(own)
-  const wrong = (message: string): Refused => ({ refuse: 'WRONG_NODE', message })
   const isOther = own.clusterId !== '' && hello.clusterId !== '' && hello.clusterId !== own.clusterId
   /** A wrong cluster is reported in preference to a wrong node. */
   const notExpected = (expectedId: NodeId, found: NodeId): Refused =>
     isOther
       ? {
           refuse: 'WRONG_CLUSTER',
+          detail: 'otherClusterId',
           message: `${OTHER_CLUSTER}: ${id} belongs to ${hello.clusterId}, but ${ownId} to ${own.clusterId}`,
         }
-      : wrong(`expected ${expectedId}, found ${found}`)
+      : {
+          refuse: 'WRONG_NODE',
+          ...(expectedId.split('/')[0] === found.split('/')[0] && { detail: 'otherIncarnation' }),
+          message: `expected ${expectedId}, found ${found}`,
+        }
   if (hello.clusterName !== own.clusterName) {
     const message = `${id} belongs to cluster "${hello.clusterName}", but ${ownId} to "${own.clusterName}"`
     return { refuse: 'WRONG_CLUSTER', message }
   }
-  if (id === ownId) return wrong(connectedToItself(id))
+  if (id === ownId)
+    return { refuse: 'WRONG_NODE', detail: 'itself', message: `${id} has connected to itself` }
   if (intendedId !== '' && intendedId !== ownId) return notExpected(intendedId, ownId)
   if (expected !== undefined && id !== expected) return notExpected(expected, id)
   const { certificateNames } = info
@@ -301,9 +306,9 @@ function sendRefusal(
   owner: HandshakeOwner,
   context: TransportContext,
   peer: NodeId | undefined,
-  result: Refused,
+  { refuse: reason, ...why }: Refused,
 ): void {
-  const refusal = { reason: result.refuse, message: result.message }
+  const refusal = { reason, ...why }
   wire.sendSoon(context.frames.frame(KIND.refusal, (writer) => writeRefusal(writer, refusal)))
   leave(wire)
   owner.done({ kind: 'refused', refusal, peer })

@@ -4,8 +4,9 @@
  * The layout of the first fields is the same in every version of the wire format, so that two programs that
  * have no version in common can say so; a later version adds fields at the end, and an earlier one skips them.
  */
+import { OTHER_CLUSTER } from '../../core/base/address.ts'
 import { MalformedError, type Reader, type Writer } from '../../core/codec/bytes.ts'
-import type { Hello, RefusalReason } from '../../core/ports.ts'
+import type { Hello, RefusalDetail, RefusalReason } from '../../core/ports.ts'
 import type { EntryId, NodeId } from '../../core/raft/types.ts'
 import { WIRE_VERSIONS } from './frames.ts'
 
@@ -32,6 +33,7 @@ export interface HelloMessage {
 export interface Refusal {
   readonly reason: RefusalReason
   readonly message: string
+  readonly detail?: RefusalDetail | undefined
 }
 
 const LANES: readonly Lane[] = ['control', 'bulk']
@@ -45,6 +47,12 @@ const REASONS: readonly RefusalReason[] = [
   'NOT_FOUNDED',
   'NOT_TRUSTED',
   'UNAVAILABLE',
+]
+const DETAILS: readonly (RefusalDetail | undefined)[] = [
+  undefined,
+  'itself',
+  'otherIncarnation',
+  'otherClusterId',
 ]
 const MESSAGE_UNITS = 512
 
@@ -139,13 +147,23 @@ export class NoCommonVersion extends Error {
   }
 }
 
-export function writeRefusal(writer: Writer, { reason, message }: Refusal): void {
+export function writeRefusal(writer: Writer, { reason, message, detail }: Refusal): void {
   writer.u8(REASONS.indexOf(reason))
   writer.utf8(message.slice(0, MESSAGE_UNITS).toWellFormed())
+  writer.u8(DETAILS.indexOf(detail))
 }
 
 /** An unknown reason, from a later version, becomes `UNAVAILABLE`, with its message. */
 export function readRefusal(reader: Reader): Refusal {
   const reason = REASONS[reader.u8()] ?? 'UNAVAILABLE'
-  return { reason, message: reader.utf8() }
+  const message = reader.utf8()
+  const detail = reader.remaining === 0 ? detailOfEarlierBuild(reason, message) : DETAILS[reader.u8()]
+  return { reason, message, ...(detail && { detail }) }
+}
+
+/** Earlier builds send only the text, which test/golden/refusals.test.ts pins. A node that dials itself is never one of them. */
+function detailOfEarlierBuild(reason: RefusalReason, message: string): RefusalDetail | undefined {
+  if (reason === 'WRONG_CLUSTER' && message.startsWith(OTHER_CLUSTER)) return 'otherClusterId'
+  const hasSameName = /^(?:expected )?([^/]+)\/\S+(?: was meant, and this is|, found) \1\//.test(message)
+  return reason === 'WRONG_NODE' && hasSameName ? 'otherIncarnation' : undefined
 }

@@ -2,10 +2,11 @@
 import type { Hello, HandshakeInfo } from '../../core/ports.ts'
 import type { NodeId } from '../../core/raft/types.ts'
 import { checkPeer } from './handshake.ts'
+import type { Refusal } from './hello.ts'
 import { idOf } from '../../core/base/address.ts'
 import { type MemoryNetwork, type MemorySession, otherEnd, type MemoryEndpoint } from './memory-network.ts'
 
-type HandshakeOutcome = { readonly session: MemorySession } | { readonly refusal: string }
+type HandshakeOutcome = { readonly session: MemorySession } | { readonly refusal: Refusal }
 
 /** Undefined: nothing listens there. Never resolves when a link is cut. */
 export function dial(
@@ -55,11 +56,11 @@ function handshake(
     const expectedId = endpoint === listener ? (expected ?? '') : ''
     const result = checkPeer(hellos.get(endpoint)!, peer, expectedId, endpoint.handlers)
     if ('refuse' in result) {
-      const { refuse: reason, message } = result
-      endpoint.report({ kind: 'refused', peer: other.id, address: hello.address, reason, message })
+      const { refuse: reason, ...why } = result
+      endpoint.report({ kind: 'refused', peer: other.id, address: hello.address, reason, ...why })
       const { address } = hellos.get(endpoint)!
-      other.report({ kind: 'refusedBy', peer: endpoint.id, address, reason, message })
-      return { refusal: message }
+      other.report({ kind: 'refusedBy', peer: endpoint.id, address, reason, ...why })
+      return { refusal: { reason, ...why } }
     }
     members.set(endpoint, result.accept === 'member')
   }

@@ -163,7 +163,7 @@ class MemoryTransport implements Transport, MemoryEndpoint {
     const attempt = dial(this, address, expected, this.#network).then((found) => {
       if (found === undefined && isSuspect && this.#keeps(dialled)) this.handlers.peerLost(expected as NodeId)
       if (found === undefined) throw cannotReach(what, 'nothing listens there')
-      if ('refusal' in found) throw cannotReach(what, found.refusal)
+      if ('refusal' in found) throw cannotReach(what, found.refusal.message, found.refusal.detail)
       return found.session
     })
     return awaitConnection(this.#clock, what, deadline, attempt).then((session) => {

@@ -1,8 +1,8 @@
 /** Asks the addresses from the config and from discovery which node is there, for a node that belongs to no cluster. */
-import { connectedToItself, idOf } from '../../base/address.ts'
 import { messageOf } from '../../errors.ts'
 import type { Clock, NodeDescriptor, Timer } from '../../ports.ts'
 import { decodeNodeInfo, encodeJoinRequest, type NodeInfo } from '../peers/join-messages.ts'
+import { wasRefusedAs } from '../peers/refusal.ts'
 
 /** Once a node has answered that can admit this one, the others get this much longer. */
 const STRAGGLER_MS = 100
@@ -83,7 +83,7 @@ export class NodeSearch {
     suffices: (node: NodeInfo) => boolean,
     errors: string[],
   ): Promise<ReadonlyMap<string, NodeInfo>> {
-    const { clock, self, lookUp, ask } = this.#parts
+    const { clock, lookUp, ask } = this.#parts
     const request = encodeJoinRequest({ kind: 'who' })
     const answers = new Map<string, NodeInfo>()
     const enough = Promise.withResolvers<void>()
@@ -94,10 +94,9 @@ export class NodeSearch {
         answers.set(address, node)
         if (suffices(node)) timer ??= clock.after(STRAGGLER_MS, enough.resolve)
       } catch (error) {
-        const message = messageOf(error)
-        const isOwn = lookUp !== undefined && message.includes(connectedToItself(idOf(self)))
+        const isOwn = lookUp !== undefined && wasRefusedAs(error, 'itself')
         if (isOwn && this.#own.size < MAX_OWN) this.#own.add(address)
-        else errors.push(message)
+        else errors.push(messageOf(error))
       }
     }
     await Promise.race([Promise.all(addresses.map(askOne)), enough.promise])

@@ -251,7 +251,7 @@ export class Peering implements Network, TransportHandlers {
     }
     if (clusterId !== '' && hello.clusterId !== '' && hello.clusterId !== clusterId) {
       const why = `${OTHER_CLUSTER}: expected id ${clusterId}, found ${hello.clusterId}`
-      return denial('WRONG_CLUSTER', why)
+      return { refuse: 'WRONG_CLUSTER', detail: 'otherClusterId', message: why }
     }
     if (expected !== undefined && expected !== id)
       return denial('WRONG_NODE', `expected ${expected}, found ${id}`)

@@ -1,5 +1,6 @@
 /** Errors in answers to other nodes. */
 import { ConcordError, ERROR_CODES, type ErrorCode, type Outcome } from '../../errors.ts'
+import type { RefusalDetail } from '../../ports.ts'
 
 interface Refusal {
   readonly code: string
@@ -27,3 +28,7 @@ export function errorOf({ code, message, outcome, retryable }: Refusal): Concord
   const known = Object.hasOwn(ERROR_CODES, code) ? (code as ErrorCode) : 'INTERNAL'
   return new ConcordError(known, message, { outcome, retryable })
 }
+
+/** Whether a call has failed because its handshake was refused in this way. */
+export const wasRefusedAs = (error: unknown, detail: RefusalDetail): boolean =>
+  ConcordError.is(error) && error.details?.['reason'] === detail

@@ -10,7 +10,7 @@
  * while DNS listed that member, so the other one is the stray, and must not keep a lost majority from returning.
  */
 import { OTHER_CLUSTER } from '../../../core/base/address.ts'
-import { messageOf } from '../../../core/errors.ts'
+import { wasRefusedAs } from '../../../core/raft-node/peers/refusal.ts'
 import type { CallDeadline } from '../../../core/node/replicated-log.ts'
 import type { Clock, Timer } from '../../../core/ports.ts'
 import type { OtherClusters } from '../../../core/raft-node/managed/other-clusters.ts'
@@ -153,9 +153,7 @@ export class OtherClusterWatch implements OtherClusters {
       return false
     } catch (error) {
       // A member that has become silent may only be cut off, until DNS drops it.
-      return (
-        messageOf(error).includes(OTHER_CLUSTER) || (this.#found.has(address) && listed().includes(address))
-      )
+      return wasRefusedAs(error, 'otherClusterId') || (this.#found.has(address) && listed().includes(address))
     }
   }
 
