@@ -1,4 +1,5 @@
 /** The dry runs of `import` and `del`: the node checks the writes, and refuses what it would refuse in a real run. */
+import type { Store } from '../../core/api/store.ts'
 import type { TxnRequest } from '../../core/api/types.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { DryRun } from '../../core/store/write/dry-run.ts'
@@ -15,12 +16,13 @@ export async function withDryRun<R>(
   node: RemoteStore,
   use: (check: CheckWrites) => Promise<R>,
 ): Promise<R> {
-  const run = new DryRun(node.with({ timeoutMs: cli.timeoutMs ?? TIMEOUT_MS }))
+  const store = node.with({ timeoutMs: cli.timeoutMs ?? TIMEOUT_MS })
+  const run = new DryRun(store)
   let isSupported = true
   const check: CheckWrites = async (request) => {
     if (!isSupported) return
-    await run.check(request).catch((error: unknown) => {
-      if (!ConcordError.is(error) || !error.message.includes('has no method "dryRun"')) throw error
+    await run.check(request).catch(async (error: unknown) => {
+      if (!isInvalid(error) || !(await lacksDryRuns(store))) throw error
       isSupported = false
       cli.hint('The node runs an earlier version: permissions, sizes and rules are not checked')
     })
@@ -33,3 +35,9 @@ export async function withDryRun<R>(
       cli.hint('Unique indexes and rules of plugins were not checked: the node could not copy its state now')
   }
 }
+
+const isInvalid = (error: unknown): boolean => ConcordError.is(error) && error.code === 'INVALID_ARGUMENT'
+
+/** Tries a run without writes, which only a node that lacks the method finds invalid. */
+const lacksDryRuns = (store: Store): Promise<boolean> =>
+  new DryRun(store).check({ success: [] }).then(() => false, isInvalid)

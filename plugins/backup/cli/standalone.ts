@@ -124,9 +124,10 @@ async function* restoreRunning(
   try {
     yield* upload(true)
   } catch (error) {
-    if (!ConcordError.is(error) || !error.message.includes('isTemporary')) throw error
-    call.hint(`The node runs an earlier version: the file stays among its backups, as ${name}`)
+    // Repeat the upload without `isTemporary`, which an earlier version refuses. Any other invalid input is refused again.
+    if (!ConcordError.is(error) || !['INVALID_ARGUMENT', 'INVALID_OPTION'].includes(error.code)) throw error
     yield* upload(undefined)
+    call.hint(`The node runs an earlier version: the file stays among its backups, as ${name}`)
   }
   return yield* reportsOf<RestoreReport>(await onNode(call, options, { name }))
 }
