@@ -66,6 +66,7 @@ async function types(): Promise<string> {
 
 async function interfaces(schema: Schema, rename: (title: string) => string): Promise<string> {
   const text = await compile(retitled(schema, rename) as object, rename(schema.title!), {
+    ignoreMinAndMaxItems: true,
     bannerComment: '',
     style: { semi: false, singleQuote: true, printWidth: 1000 },
   })

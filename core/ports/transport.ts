@@ -17,6 +17,9 @@ export interface PeerAddress {
   readonly address: string
 }
 
+/** The PEM texts of `cluster.tls`. */
+export type PeerCertificates = Readonly<Record<'ca' | 'cert' | 'key', string>>
+
 /** The node that makes a call. */
 export interface Caller {
   readonly id: NodeId
@@ -130,6 +133,8 @@ export interface Transport {
     request: Uint8Array,
     deadline: Deadline,
   ): Promise<Uint8Array>
+  /** Uses these for new connections; the present ones stay open. */
+  renewCertificates?(certificates: PeerCertificates): void
   /** For measurements: nothing in core depends on it. */
   stats(): TransportStats
   /**

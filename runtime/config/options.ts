@@ -22,6 +22,8 @@ export interface Schema {
   readonly additionalProperties?: boolean | Schema
   readonly minProperties?: number
   readonly items?: Schema
+  readonly minItems?: number
+  readonly maxItems?: number
   readonly anyOf?: readonly Schema[]
   readonly oneOf?: readonly Schema[]
   readonly minimum?: number
@@ -48,7 +50,7 @@ export interface Option {
   readonly variable: string | undefined
   readonly default: unknown
   readonly secret: boolean
-  /** The nearest enclosing section that is off while absent; setting the option does not turn it on. */
+  /** The nearest enclosing section that is off while absent. */
   readonly section: Section | undefined
 }
 
@@ -56,6 +58,8 @@ export interface Section {
   readonly keys: readonly string[]
   /** True: off while absent. False: off only if another value replaces it (`'memory'`). */
   readonly optional: boolean
+  /** The names of the options without which it cannot be on. */
+  readonly required: readonly string[]
   /** The section around this one. */
   readonly outer: Section | undefined
 }
@@ -81,7 +85,10 @@ export function optionsOf(root: Schema, prefix: readonly string[] = []): Option[
       })
     }
     if (object === undefined) return
-    const inside = union || isOptional(object) ? { keys, optional: !union, outer: section } : section
+    const inside =
+      union || isOptional(object)
+        ? { keys, optional: !union, required: object.required ?? [], outer: section }
+        : section
     for (const [name, property] of Object.entries(object.properties ?? {})) {
       visit(dereference(root, property), [...keys, name], inside)
     }

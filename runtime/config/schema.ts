@@ -218,7 +218,8 @@ const storage = {
 const tls = {
   title: 'PeerTlsOptions',
   type: 'object',
-  description: 'Mutual TLS between peers, instead of `secret`. PEM files.',
+  description:
+    'Mutual TLS between peers, instead of `secret`. PEM files, which are read again when they change.',
   additionalProperties: false,
   required: ['ca', 'cert', 'key'],
   properties: {
@@ -321,9 +322,13 @@ const cluster = {
       'x-env': 'CONCORD_CLUSTER_REPLACE_AFTER_MS',
     },
     secret: {
-      type: 'string',
-      description: 'Shared by all members; they authenticate and encrypt with it. At least 16 characters.',
+      type: ['string', 'array'],
+      description:
+        'Shared by all members; they authenticate and encrypt with it. At least 16 characters. To rotate it, give a list of up to four (in the variable: as JSON): two nodes connect if they have one in common.',
       minLength: 16,
+      items: { type: 'string', minLength: 16, 'x-secret': true },
+      minItems: 1,
+      maxItems: 4,
       'x-secret': true,
       'x-env': 'CONCORD_CLUSTER_SECRET',
     },

@@ -155,9 +155,12 @@ export interface ClusterOptions {
    */
   readonly replaceAfterMs?: number | undefined
   /**
-   * Shared by all members; they authenticate and encrypt with it. At least 16 characters. (at least 16 characters)
+   * Shared by all members; they authenticate and encrypt with it. At least 16 characters. To rotate it, give a list of up to four (in the variable: as JSON): two nodes connect if they have one in common. (at least 16 characters)
+   *
+   * @minItems 1
+   * @maxItems 4
    */
-  readonly secret?: string | undefined
+  readonly secret?: string | string[] | undefined
   readonly tls?: PeerTlsOptions | undefined
   /**
    * Address on which this node listens for peers. Its own entry in `members` replaces the default if that is a loopback address, and `advertise` is absent. With the plugin `autopilot`, `secret` or `tls`, and without `members`, the default is all interfaces, with the port in `discovery.dns`. (default "127.0.0.1:4100"; host:port, an IPv6 host in brackets)
@@ -192,7 +195,7 @@ export interface DiscoveryOptions {
   readonly multicast?: boolean | undefined
 }
 /**
- * Mutual TLS between peers, instead of `secret`. PEM files.
+ * Mutual TLS between peers, instead of `secret`. PEM files, which are read again when they change.
  */
 export interface PeerTlsOptions {
   /**
@@ -463,9 +466,12 @@ export interface ClusterConfig {
    */
   readonly replaceAfterMs: number
   /**
-   * Shared by all members; they authenticate and encrypt with it. At least 16 characters. (at least 16 characters)
+   * Shared by all members; they authenticate and encrypt with it. At least 16 characters. To rotate it, give a list of up to four (in the variable: as JSON): two nodes connect if they have one in common. (at least 16 characters)
+   *
+   * @minItems 1
+   * @maxItems 4
    */
-  readonly secret?: string | undefined
+  readonly secret?: string | string[] | undefined
   readonly tls?: PeerTlsConfig | undefined
   /**
    * Address on which this node listens for peers. Its own entry in `members` replaces the default if that is a loopback address, and `advertise` is absent. With the plugin `autopilot`, `secret` or `tls`, and without `members`, the default is all interfaces, with the port in `discovery.dns`. (default "127.0.0.1:4100"; host:port, an IPv6 host in brackets)
@@ -500,7 +506,7 @@ export interface DiscoveryConfig {
   readonly multicast: boolean
 }
 /**
- * Mutual TLS between peers, instead of `secret`. PEM files.
+ * Mutual TLS between peers, instead of `secret`. PEM files, which are read again when they change.
  */
 export interface PeerTlsConfig {
   /**

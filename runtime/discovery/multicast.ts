@@ -17,7 +17,7 @@ import { type Announcement, announcementKey, readAnnouncement, writeAnnouncement
 export interface MulticastOptions {
   readonly cluster: string
   /** `cluster.secret`; without one any host can claim to belong to the cluster. */
-  readonly secret?: string | undefined
+  readonly secret?: string | readonly string[] | undefined
   readonly incarnation: string
   /** The address at which peers reach this node. */
   readonly address: string
@@ -73,7 +73,8 @@ class MulticastDiscovery implements Discovery {
   readonly #options: MulticastOptions & { readonly group: string; readonly port: number }
   readonly #clock: Clock
   readonly #entropy: Entropy
-  readonly #key: Buffer
+  /** One for each secret. The node announces itself with all of them. */
+  readonly #keys: readonly Buffer[]
   readonly #announced = new Map<string, AnnouncedNode>()
   #socket: Socket | undefined
   #number = 0
@@ -98,7 +99,7 @@ class MulticastDiscovery implements Discovery {
     this.#options = options
     this.#clock = clock
     this.#entropy = entropy
-    this.#key = announcementKey(options.secret, options.cluster)
+    this.#keys = [options.secret].flat().map((secret) => announcementKey(secret, options.cluster))
     this.#intervalMs = this.#minMs
   }
 
@@ -184,7 +185,8 @@ class MulticastDiscovery implements Discovery {
     const { cluster, incarnation, address, group, port, maxIntervalMs = 15_000 } = this.#options
     const announcement = { cluster, incarnation, address, number: ++this.#number }
     this.#missed++
-    this.#socket?.send(writeAnnouncement(announcement, this.#key), port, group, () => {})
+    for (const key of this.#keys)
+      this.#socket?.send(writeAnnouncement(announcement, key), port, group, () => {})
     this.#announceIn(this.#intervalMs)
     this.#intervalMs = Math.min(2 * this.#intervalMs, maxIntervalMs)
   }
@@ -202,7 +204,7 @@ class MulticastDiscovery implements Discovery {
     this.#datagrams = second === this.#second ? this.#datagrams + 1 : 1
     this.#second = second
     if (this.#datagrams > DATAGRAMS_MAX) return
-    const found = readAnnouncement(datagram, this.#options.cluster, this.#key)
+    const [found] = this.#keys.flatMap((key) => readAnnouncement(datagram, this.#options.cluster, key) ?? [])
     if (found === undefined) return
     if (found.incarnation === this.#options.incarnation) this.#missed = 0
     else this.#note(found, now)

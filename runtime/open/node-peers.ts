@@ -14,7 +14,8 @@ import { PeerFinder } from '../../core/raft-node/peers/peer-finder.ts'
 import type { NodeStorage } from './node-storage.ts'
 import { idOf, parseAddress } from '../../core/base/address.ts'
 import type { Log } from '../../core/host/context-types.ts'
-import type { Discovery, Transport, TransportNotice } from '../../core/ports.ts'
+import type { Clock, Discovery, Transport, TransportNotice } from '../../core/ports.ts'
+import type { Telemetry } from '../../core/telemetry.ts'
 import type { Security } from '../transport/security.ts'
 import { BootstrapLog } from './bootstrap-log.ts'
 import type { SystemPorts } from '../system/system-ports.ts'
@@ -287,11 +288,26 @@ async function securityOf({ name, secret, tls, insecure }: ClusterConfig): Promi
   return { kind: 'tls', ca, cert, key }
 }
 
-/** When the certificate of this node for peers expires, in ms since 1970; undefined without one. */
-export async function certificateEnd({ secret, tls }: ClusterConfig): Promise<number | undefined> {
-  if (secret !== undefined || tls === undefined) return undefined
-  const { readCertificates } = await import('../transport/certificates.ts')
-  return (await readCertificates(tls)).endsAtMs
+/** Gives the transport each renewal of the files of `cluster.tls`. Resolves with the function that ends that. */
+export async function keepCertificatesCurrent(
+  { cluster, node }: ResolvedConfig,
+  transport: Transport,
+  { clock, log, telemetry }: { readonly clock: Clock; readonly log: Log; readonly telemetry: Telemetry },
+): Promise<(() => void) | undefined> {
+  if (cluster?.tls === undefined || transport.renewCertificates === undefined) return undefined
+  const { followCertificates } = await import('../transport/certificate-renewal.ts')
+  return followCertificates({
+    clock,
+    files: cluster.tls,
+    node: node.id,
+    use: ({ ca, cert, key, endsAtMs }, isRenewal) => {
+      transport.renewCertificates?.({ ca, cert, key })
+      telemetry.event('certificate.loaded').emit({ use: 'peers', endsAtMs })
+      if (isRenewal) log.info('loaded the renewed files of cluster.tls')
+    },
+    refused: (problem) =>
+      log.error(`the files of cluster.tls have changed, and the previous ones stay in use: ${problem}`),
+  })
 }
 
 const QUIET: ReadonlySet<TransportNotice['kind']> = new Set(['connected', 'disconnected'])

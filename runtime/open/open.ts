@@ -21,7 +21,7 @@ import {
   type OpenTransport,
   type PeerPorts,
   type Peers,
-  certificateEnd,
+  keepCertificatesCurrent,
   listenAddress,
   openTransport,
   peersOf,
@@ -120,6 +120,7 @@ class NodeBuilder {
   readonly #readRoom: ReadRoom
   readonly #system: OpenPorts
   readonly #act: StartAct
+  #stopRenewals: (() => void) | undefined
   storage: NodeStorage | undefined
   peers: Peers | undefined
   log: ManagedLog | undefined
@@ -287,6 +288,7 @@ class NodeBuilder {
     await opened.listen?.()
     log.start()
     firstState?.start()
+    void node.closed.then(this.#stopRenewals)
     emitStatus(log, clock, telemetry, node.closed)
     await this.#join(opened, node)
     host.hooks.started.call({
@@ -350,14 +352,16 @@ class NodeBuilder {
   }
 
   async #openPeers(storage: NodeStorage, managed: ManagedParts): Promise<Peers | undefined> {
-    const { config } = this
+    const { config, clock, telemetry } = this
     if (config.cluster === undefined) return undefined
     const { listen, warning } = await listenAddress(config.cluster, config.sources)
     if (warning !== undefined) this.nodeLog.log.warn(warning)
     const transport = await this.#system.openTransport({ ...config.cluster, listen }, this.#system)
-    const loaded = this.telemetry.event('certificate.loaded')
-    const endsAtMs = loaded.isWanted ? await certificateEnd(config.cluster) : undefined
-    if (endsAtMs !== undefined) loaded.emit({ use: 'peers', endsAtMs })
+    this.#stopRenewals = await keepCertificatesCurrent(config, transport, {
+      clock,
+      telemetry,
+      log: this.nodeLog.log,
+    })
     return peersOf(config.cluster, config, storage, transport, this.nodeLog.log, this.#system, managed)
   }
 
@@ -391,6 +395,7 @@ class NodeBuilder {
 
   /** Closes all components after a failed start. */
   async abandon(): Promise<void> {
+    this.#stopRenewals?.()
     if (this.node !== undefined) return this.node.close()
     await this.host
       .close()

@@ -124,14 +124,20 @@ export class DialledConnection {
       const message = `expected host:port, found "${this.#goal.address}"`
       return this.#context.clock.soon(() => this.#failed(attempt, { kind: 'failed', message }))
     }
-    attempt.socket = untraced(() =>
+    const open = (dial: () => Socket): void => {
+      attempt.socket?.destroy()
+      attempt.socket = untraced(dial)
+        .unref()
+        .on('error', () => {})
+    }
+    open(() =>
       this.#secured.dial(
         to,
         () => this.#connected(attempt),
-        (error) => this.#notConnected(attempt, error),
+        (error, dialAgain) =>
+          dialAgain === undefined || attempt.settled ? this.#notConnected(attempt, error) : open(dialAgain),
       ),
     )
-    attempt.socket.unref().on('error', () => {})
   }
 
   #connected(attempt: Attempt): void {

@@ -12,11 +12,12 @@ import { connect as connectPlain, type Socket } from 'node:net'
 import tls from 'node:tls'
 
 import { ConcordError } from '../../core/errors.ts'
+import type { PeerCertificates } from '../../core/ports.ts'
 import { type HostPort, isLoopback } from '../../core/base/address.ts'
 
 export type Security =
-  /** The secret of all members; only as good as it is hard to guess. */
-  | { readonly kind: 'secret'; readonly secret: string; readonly clusterName: string }
+  /** The secret of all members, or several while it is rotated; only as good as it is hard to guess. */
+  | { readonly kind: 'secret'; readonly secret: string | readonly string[]; readonly clusterName: string }
   /** PEM texts. The peer's certificate must be signed by one of `ca`. */
   | {
       readonly kind: 'tls'
@@ -27,6 +28,9 @@ export type Security =
   /** Neither encryption nor authentication. Beyond loopback only when `insecure`. */
   | { readonly kind: 'plain'; readonly insecure: boolean }
 
+const TAGGED = 'concord/2'
+/** What a dialler gets for a wrong key, and for an unknown identity. */
+const KEY_REFUSED = /ALERT_(?:DECRYPT_ERROR|ILLEGAL_PARAMETER|HANDSHAKE_FAILURE)/
 const SALT = 'concord-kv peers 1'
 /** TLS 1.3 ties a pre-shared key to the hash of the suite, and Node.js's callback to SHA-256. */
 const PSK_SUITE = 'TLS_AES_128_GCM_SHA256'
@@ -34,16 +38,21 @@ export const ONLY_13 = { minVersion: 'TLSv1.3', maxVersion: 'TLSv1.3' } as const
 const SERVER_AUTH = '1.3.6.1.5.5.7.3.1'
 const CLIENT_AUTH = '1.3.6.1.5.5.7.3.2'
 
+/** @param dialAgain is given if the peer has refused a key, and this node has a further one to offer. */
+type DialFailed = (error: Error, dialAgain?: () => Socket) => void
+
 export interface Secured {
   /** The names in this node's certificate; undefined without certificates. */
   readonly ownNames?: readonly string[] | undefined
   /** Whether frames need a checksum of their own. */
   readonly checksums: boolean
   /** Calls `ready` or `failed`, once; `failed` with an error that explains the problem. */
-  dial(to: HostPort, ready: () => void, failed: (error: Error) => void): Socket
+  dial(to: HostPort, ready: () => void, failed: DialFailed): Socket
   accept(raw: Socket, ready: (socket: Socket) => void, failed: (error: Error) => void): void
   /** The peer's credentials. To be called once: Node.js returns a certificate only once. */
   credentials(socket: Socket): Credentials
+  /** See `Transport.renewCertificates`; only with certificates. */
+  renew?(certificates: PeerCertificates): void
 }
 
 export interface Credentials {
@@ -65,7 +74,7 @@ export function presharedKey(secret: string, clusterName: string): Buffer {
 export function secure(security: Security): Secured {
   switch (security.kind) {
     case 'secret':
-      return withSecret(security.secret, security.clusterName)
+      return withSecrets([security.secret].flat(), security.clusterName)
     case 'tls':
       return withCertificates(security)
     case 'plain':
@@ -75,30 +84,64 @@ export function secure(security: Security): Secured {
 
 // ------------------------------------------------------------------------------------ a shared secret
 
-function withSecret(secret: string, clusterName: string): Secured {
-  const psk = presharedKey(secret, clusterName)
-  const identity = `concord/1 ${clusterName}`
+/** A key, and the identity under which a dialler offers it. TLS carries one offer for each connection. */
+interface Offer {
+  readonly identity: string
+  readonly psk: Buffer
+}
+
+/**
+ * A listener must choose its key by the identity alone. The plain identity, which is the only one of earlier builds, stands for
+ * its first secret. A tagged identity names its key, so two nodes connect if their lists have any secret in common.
+ */
+function withSecrets(secrets: readonly string[], clusterName: string): Secured {
+  const keys = secrets.map((secret) => presharedKey(secret, clusterName))
+  const untagged = keys.map((psk): Offer => ({ psk, identity: `concord/1 ${clusterName}` }))
+  const tagged = keys.map((psk): Offer => ({ psk, identity: `${TAGGED} ${tagOf(psk)}` }))
+  // Begin with what usually works: a node with one secret may run beside earlier builds, which log a tagged offer as an error.
+  const offers = keys.length === 1 ? [...untagged, ...tagged] : [...tagged, ...untagged]
   const common = { ...ONLY_13, ciphers: PSK_SUITE }
+  /** Connections whose failure is an ordinary step of a rotation. If all offers fail, the dialler reports that. */
+  const mayBeRepeated = new WeakSet<Socket>()
   const server = tls.createServer({
     ...common,
-    pskCallback: (_socket, offered) => (offered === identity ? psk : null),
+    pskCallback: (socket, offered) => {
+      const psk = offers.find(({ identity }) => identity === offered)?.psk
+      if (psk === undefined ? offered.startsWith(TAGGED) : keys.length > 1) mayBeRepeated.add(socket)
+      return psk ?? null
+    },
   })
-  return {
-    ...overTls(
-      server,
-      (to) => ({
+  const dial: Secured['dial'] = (to, ready, failed) => {
+    /** @param refusal of an untagged offer, which tells another secret from another cluster. */
+    const offer = (at: number, refusal?: Error): Socket => {
+      const options = {
         ...to,
         ...common,
-        pskCallback: () => ({ psk, identity }),
-        // Only called when the peer has sent a certificate, instead of proving that it has the key.
-        checkServerIdentity: () =>
-          new Error('it presented a certificate instead of proving that it knows cluster.secret'),
-      }),
-      explainedWithSecret,
-    ),
-    credentials: () => ({}),
+        pskCallback: () => offers[at]!,
+        checkServerIdentity: refuseCertificate,
+      }
+      return dialTls(options, ready, (error) => {
+        if (!KEY_REFUSED.test(error.code ?? '')) return failed(explainedWithSecret(error))
+        const known = untagged.includes(offers[at]!) ? error : refusal
+        failed(
+          explainedWithSecret(known ?? error),
+          at + 1 < offers.length ? () => offer(at + 1, known) : undefined,
+        )
+      })
+    }
+    return offer(0)
   }
+  const accept = acceptorOf(server, (error, socket) =>
+    mayBeRepeated.has(socket) ? undefined : explainedWithSecret(error),
+  )
+  return { checksums: false, dial, accept, credentials: () => ({}) }
 }
+
+const tagOf = (psk: Buffer): string => Buffer.from(hkdfSync('sha256', psk, SALT, 'tag', 8)).toString('hex')
+
+/** Only called when the peer has sent a certificate, instead of proving that it has the key. */
+const refuseCertificate = (): Error =>
+  new Error('it presented a certificate instead of proving that it knows cluster.secret')
 
 /** Bun and Deno ignore `pskCallback`, and their handshake fails as if the secrets differed. */
 function explainedWithSecret(error: NodeJS.ErrnoException): Error {
@@ -113,12 +156,21 @@ function explainedWithSecret(error: NodeJS.ErrnoException): Error {
 // --------------------------------------------------------------------------------------- certificates
 
 function withCertificates({ cert, key, ca }: Extract<Security, { kind: 'tls' }>): Secured {
-  const own = { ...ONLY_13, cert, key, ca }
+  let own = { ...ONLY_13, cert, key, ca }
   // An unauthorized peer gets a refusal (`credentials`), before this node sends anything about itself.
   const server = usable(() => tls.createServer({ ...own, requestCert: true, rejectUnauthorized: false }))
   return {
     ownNames: namesOf(new X509Certificate(cert)),
-    ...overTls(server, (to) => ({ ...to, ...own, checkServerIdentity: () => undefined })),
+    checksums: false,
+    dial: (to, ready, failed) =>
+      dialTls({ ...to, ...own, checkServerIdentity: () => undefined }, ready, (error) =>
+        failed(explained(error)),
+      ),
+    accept: acceptorOf(server, explained),
+    renew: (renewed) => {
+      server.setSecureContext({ ...own, ...renewed })
+      own = { ...own, ...renewed }
+    },
     credentials: (socket) => credentialsOf(socket as tls.TLSSocket),
   }
 }
@@ -180,11 +232,17 @@ export function namesOf(certificate: X509Certificate | undefined): readonly stri
 
 // --------------------------------------------------------------------------------------------- both
 
-function overTls(
+const dialTls = (
+  options: tls.ConnectionOptions,
+  ready: () => void,
+  failed: (error: NodeJS.ErrnoException) => void,
+): Socket => tls.connect(options, ready).once('error', failed)
+
+/** @param explain returns undefined for a failure that is not to be reported. */
+function acceptorOf(
   server: tls.Server,
-  optionsTo: (to: HostPort) => tls.ConnectionOptions,
-  explain: (error: Error) => Error = explained,
-): Pick<Secured, 'checksums' | 'dial' | 'accept'> {
+  explain: (error: Error, socket: Socket) => Error | undefined,
+): Secured['accept'] {
   /**
    * Callbacks that wait for the TLS handshake of a socket: this server only gets sockets that are passed to
    * it.
@@ -197,20 +255,15 @@ function overTls(
     return waits
   }
   server.on('secureConnection', (socket) => take(socket)?.ready(socket))
-  server.on('tlsClientError', (error, socket) => take(socket)?.failed(explain(error)))
-  return {
-    checksums: false,
-    dial: (to, ready, failed) => {
-      const socket = tls.connect(optionsTo(to), ready)
-      socket.once('error', (error) => failed(explain(error)))
-      return socket
-    },
-    accept: (raw, ready, failed) => {
-      const key = keyOf(raw)
-      waiting.set(key, { ready, failed })
-      raw.once('close', () => waiting.delete(key))
-      server.emit('connection', raw)
-    },
+  server.on('tlsClientError', (error, socket) => {
+    const [waits, problem] = [take(socket), explain(error, socket)]
+    if (problem !== undefined) waits?.failed(problem)
+  })
+  return (raw, ready, failed) => {
+    const key = keyOf(raw)
+    waiting.set(key, { ready, failed })
+    raw.once('close', () => waiting.delete(key))
+    server.emit('connection', raw)
   }
 }
 

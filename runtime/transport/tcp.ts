@@ -9,6 +9,7 @@ import type {
   Clock,
   Entropy,
   PeerAddress,
+  PeerCertificates,
   Transport,
   TransportHandlers,
   TransportNotice,
@@ -106,6 +107,10 @@ class TcpTransport implements Transport {
     this.#running = { context, registry, listener, unidentified, notices, ownId: idOf(handlers.hello()) }
     this.#dial()
     return bound
+  }
+
+  renewCertificates(certificates: PeerCertificates): void {
+    this.#secured.renew?.(certificates)
   }
 
   /** Every peer would refuse the certificate: it is reported once, here. */

@@ -2,8 +2,8 @@
  * `CONCORD_*`: one layer for each variable that is set. Only the variables that schemas name are read,
  * converted to the option's type; a value that cannot be converted stays text, and validation reports it.
  *
- * The variable of an option never turns on its section or its plugin: one that is left over in a shell has no effect
- * except a warning. Unknown names cause a warning too, except those that Kubernetes injects for its Services and
+ * Variables turn on an absent section if they give all that it requires. They turn on neither a plugin, nor a section that says
+ * which store this is: such a variable that is left over in a shell has no effect except a warning. Unknown names cause a warning too, except those that Kubernetes injects for its Services and
  * those of the command line. Some variables have a second name, that of the Elixir original.
  */
 import {
@@ -68,13 +68,19 @@ export function environmentLayers(
   const layers: ConfigLayer[] = []
   const problems: Problem[] = []
   const warnings: string[] = []
+  const lacking: Lacking = ({ keys, required }) =>
+    required.flatMap((name) => {
+      const path = [...keys, name].join('.')
+      const option = options.find((each) => each.path === path)
+      return option !== undefined && variablesSet(env, option).length > 0 ? [] : (option?.variable ?? path)
+    })
   for (const option of options) {
     const [variable, overridden] = variablesSet(env, option)
     if (variable === undefined) continue
     const text = env[variable]!
     if (overridden !== undefined && env[overridden] !== text)
       warnings.push(`${overridden} has no effect: ${variable} is set, too`)
-    const obstacle = overridingValue(option, [...below, ...layers])
+    const obstacle = overridingValue(option, [...below, ...layers], lacking)
     if (obstacle === undefined) {
       const layer = variable as Layer
       try {
@@ -111,19 +117,41 @@ function variablesSet(env: Environment, { variable }: Option): string[] {
   return [...(env[variable] ? [variable] : []), ...(isOriginalSet ? [original] : [])]
 }
 
-function overridingValue({ section, path }: Option, layers: readonly ConfigLayer[]): string | undefined {
+/** Returns the variables of a section's required options that are not set. */
+type Lacking = (section: Section) => string[]
+
+/** With or without these sections a node has different data, so only the config turns them on. */
+const CHOOSE_THE_STORE: ReadonlySet<string> = new Set(['cluster', 'storage.postgres'])
+
+/** By section, the options that cannot be set together with it. Their variables are read before those of the section. */
+const ALTERNATIVES: ReadonlyMap<string, readonly string[]> = new Map([
+  ['cluster.tls', ['cluster.secret']],
+  ['plugins.backup.s3', ['plugins.backup.dir', 'plugins.backup.place']],
+])
+
+function overridingValue(
+  { section, path }: Option,
+  layers: readonly ConfigLayer[],
+  lacking: Lacking,
+): string | undefined {
   const { values } = mergeLayers(layers)
   const isOnPostgres = valueAt(values, ['storage', 'postgres']) !== undefined
-  return path === 'storage.dir' && isOnPostgres ? 'storage.postgres is set' : whyOff(section, values)
+  return path === 'storage.dir' && isOnPostgres ? 'storage.postgres is set' : whyOff(section, values, lacking)
 }
 
-function whyOff(section: Section | undefined, values: Tree): string | undefined {
+function whyOff(section: Section | undefined, values: Tree, lacking: Lacking): string | undefined {
   if (section === undefined) return undefined
   const found = valueAt(values, section.keys)
   if (isPlainObject(found)) return undefined
-  if (found === undefined && !section.optional) return whyOff(section.outer, values)
   const path = section.keys.join('.')
-  return found === undefined ? `the config has no "${path}"` : `${path} is ${JSON.stringify(found)}`
+  if (found !== undefined) return `${path} is ${JSON.stringify(found)}`
+  if (CHOOSE_THE_STORE.has(path)) return `the config has no "${path}"`
+  const ofOuter = whyOff(section.outer, values, lacking)
+  if (ofOuter !== undefined || !section.optional) return ofOuter
+  const instead = ALTERNATIVES.get(path)?.find((other) => valueAt(values, other.split('.')) !== undefined)
+  if (instead !== undefined) return `${instead} is set`
+  const [missing] = lacking(section)
+  return missing && `the config has no "${path}", and ${missing} is not set`
 }
 
 /** The reason why the value of a variable is refused, without the value, which may be secret. */
@@ -133,14 +161,19 @@ class Unconvertible extends Error {}
  * Whether plain text, such as a secret, has quotes or spaces around it. Paths are checked with those of the config
  * file.
  */
-const isOddText = (text: string, { type, enum: words, ...schema }: Schema): boolean =>
-  type === 'string' &&
+const isOddText = (text: string, { enum: words, ...schema }: Schema): boolean =>
+  (schema.type === 'string' || isSecretOrList(schema)) &&
   words === undefined &&
   schema['x-path'] !== true &&
   (isQuoted(text) || text !== text.trim())
 
+const isSecretOrList = (schema: Schema): boolean =>
+  schema['x-secret'] === true && String(schema.type) === 'string,array'
+
 /** Converts text to a type that the option accepts; text that fits none of them stays text. */
 function convert(given: string, schema: Schema): unknown {
+  // One secret may contain commas, spaces and brackets, so only JSON makes a list.
+  if (isSecretOrList(schema) && !/^\s*\[\s*".*"\s*]\s*$/s.test(given)) return given
   const text = schema.type === 'string' && schema.enum === undefined ? given : given.trim()
   const types = new Set([schema, ...(schema.anyOf ?? schema.oneOf ?? [])].flatMap((one) => one.type ?? []))
   if (types.has('array') || types.has('object')) {

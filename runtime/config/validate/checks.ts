@@ -199,8 +199,9 @@ export function unreplacedSecrets(
   sources: ReadonlyMap<string, Layer>,
 ): string[] {
   return options.flatMap(({ path, keys, secret, variable }) => {
-    const value = secret ? valueAt(values, keys) : undefined
-    if (typeof value !== 'string' || unreplacedIn(value)?.reference !== value) return []
+    const texts = secret ? [valueAt(values, keys)].flat().filter((one) => typeof one === 'string') : []
+    const value = texts.find((text) => unreplacedIn(text)?.reference === text)
+    if (value === undefined) return []
     const advice = variable === undefined ? '' : `. Leave the option out, and set the variable ${variable}`
     return [
       `${placeOf(path, sources.get(path))}: nothing replaces ${value}: that text itself is the secret${advice}`,

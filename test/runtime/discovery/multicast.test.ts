@@ -203,3 +203,13 @@ test('a machine without the network reports this once, and keeps trying', async 
   assert.match(problems[0]!, /^cannot join multicast group .*; retrying$/)
   assert.match(discovery.findings().join(), /^cannot join multicast group/)
 })
+
+test('a node with two secrets finds the nodes of both, and is found by them', MULTICAST, async (t) => {
+  const both = await start(t, 'both', { secret: [SECRET, 'new'] })
+  const others = [await start(t, 'old'), await start(t, 'new', { secret: 'new' })]
+  await until(
+    'all have found their peers',
+    () => both.candidates().length === 2 && others.every((one) => one.candidates().length > 0),
+  )
+  for (const one of others) assert.deepEqual(one.candidates(), ['both:4100'])
+})

@@ -19,7 +19,7 @@ import { until } from '../../support/until.ts'
 import { createAuthority } from '../../support/certificates.ts'
 import { bytes, connected, introduce, rawSocket, SECRET, startNode, text, inTime, world } from './nodes.ts'
 
-const secret = (value: string, clusterName = 'test'): Security => ({
+const secret = (value: string | string[], clusterName = 'test'): Security => ({
   kind: 'secret',
   secret: value,
   clusterName,
@@ -255,4 +255,54 @@ test('an address that is in use is refused with ADDRESS_IN_USE', async (t) => {
   }
   await assert.rejects(other.listen(handlers), { code: 'ADDRESS_IN_USE', message: /EADDRINUSE/ })
   await other.close()
+})
+
+test('two nodes connect, and report nothing, if their lists have any secret in common', async (t) => {
+  const lists = [[SECRET], [SECRET, 'second'], ['third', SECRET], ['fourth', 'fifth', SECRET]]
+  const nodes = await Promise.all(lists.map((list, at) => startNode(t, `n${at}`, { security: secret(list) })))
+  for (const from of nodes)
+    for (const { address } of nodes.filter((node) => node !== from))
+      assert.equal(text(await from.transport.call({ address }, bytes('x'), inTime())), 'x')
+  assert.deepEqual(
+    nodes.flatMap(({ notices }) => notices),
+    [],
+  )
+})
+
+test('a node whose list lacks the secret is refused, and both sides report it', (t) =>
+  refusedOnBothSides(
+    t,
+    [secret(['first', 'second']), secret(SECRET)],
+    [/refuses the cluster\.secret of this node/, /its cluster\.secret is different/],
+  ))
+
+test('a node with a list reaches an earlier build, which knows one identity', async (t) => {
+  const earlier = tls.createServer({
+    minVersion: 'TLSv1.3',
+    ciphers: 'TLS_AES_128_GCM_SHA256',
+    pskCallback: (_socket, identity) => (identity === 'concord/1 test' ? presharedKey(SECRET, 'test') : null),
+  })
+  let heard = ''
+  earlier.on('secureConnection', (socket) =>
+    socket.once('data', (chunk) => ((heard = String(chunk)), socket.destroy())),
+  )
+  await once(earlier.listen(0, '127.0.0.1'), 'listening')
+  t.after(() => earlier.close())
+  const address = `127.0.0.1:${(earlier.address() as { port: number }).port}`
+  const a = await startNode(t, 'a', { security: secret(['first', SECRET]) })
+  await assert.rejects(a.transport.call({ address }, bytes('x'), inTime()))
+  assert.match(heard, /a-run-1/)
+})
+
+test('renewed certificates are used for dialling and for listening', async (t) => {
+  const [first, second] = [createAuthority('first'), createAuthority('second')]
+  const a = await startNode(t, 'a', { security: { kind: 'tls', ca: first.cert, ...first.issue('a') } })
+  const b = await startNode(t, 'b', { security: { kind: 'tls', ca: second.cert, ...second.issue('b') } })
+  const old = await startNode(t, 'c', { security: { kind: 'tls', ca: second.cert, ...first.issue('c') } })
+  a.transport.renewCertificates!({ ca: second.cert, ...second.issue('a') })
+  assert.equal(text(await a.transport.call({ address: b.address }, bytes('x'), inTime())), 'x')
+  assert.equal(text(await b.transport.call({ address: a.address }, bytes('x'), inTime())), 'x')
+  await assert.rejects(old.transport.call({ address: a.address }, bytes('x'), inTime()), {
+    code: 'CANNOT_CONNECT',
+  })
 })
