@@ -50,22 +50,24 @@ app.get('/', async (request, response) => {
 
 const server = app.listen(Number(PORT))
 await once(server, 'listening')
-process.once('SIGTERM', () => void stop())
+// Fly.io, Nomad, pm2 and a terminal may send SIGINT.
+for (const signal of ['SIGTERM', 'SIGINT']) process.once(signal, () => void stop())
 console.log(`listening on port ${(server.address() as AddressInfo).port}`)
 
-// db.schedule() can take seconds while no cluster exists, so the SIGTERM handler is installed first.
+// db.schedule() can take seconds while no cluster exists, so the signal handlers are installed first.
 try {
   await db.schedule('report', '* * * * *', async ({ plannedAt, guard }) => {
     const visits = (await db.get<number>('visits')) ?? 0
     await db.put(`reports/${plannedAt.toISOString()}`, { visits }, { guard, ttl: 3600 })
   })
 } catch (error) {
-  // SIGTERM came meanwhile. An uncaught error would end the process before close() has handed over the vote.
+  // A signal came meanwhile. An uncaught error would end the process before close() has handed over the vote.
   if (!ConcordError.is(error) || error.code !== 'STOPPED') throw error
 }
 
 /** The store closes last, because requests still use it. It then hands its vote to another instance. */
 async function stop(): Promise<void> {
+  if (!server.listening) return
   // A response that never ends must not use up the time for the handover.
   setTimeout(() => server.closeAllConnections(), 10_000).unref()
   await once(server.close(), 'close')

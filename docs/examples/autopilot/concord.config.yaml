@@ -12,4 +12,5 @@ plugins:
   autopilot: true
   coordination: true
   # If all instances are lost at once, the next ones start from the newest backup.
-  backup: { schedule: '*/5 * * * *' }
+  # It keeps those of one day: the default of keepDays would keep 8,640.
+  backup: { schedule: '*/5 * * * *', keepCount: 288, keepDays: 0 }

@@ -39,3 +39,11 @@ test('the containers of the Compose file have time to close, and share the place
   assert.ok(Number.parseInt(composeApp().stop_grace_period, 10) > closeSeconds(config))
   assert.deepEqual(composeApp().volumes, [`backups:${(config.plugins['backup'] as { dir: string }).dir}`])
 })
+
+test('each variable of the manifests takes effect, and the number of backups is bounded', async () => {
+  for (const env of [podEnvironment(), composeEnvironment()]) {
+    const { warnings, plugins } = await configWith(env)
+    assert.deepEqual(warnings, [])
+    assert.partialDeepStrictEqual(plugins['backup'], { keepCount: 288, keepDays: 0 })
+  }
+})

@@ -1,5 +1,5 @@
-// Runs as process 1 of its own namespaces: starts docs/examples/autopilot as its Compose file does, stops all instances, and
-// starts new ones. Prints the responses to one visitor.
+// Runs as process 1 of its own namespaces: starts docs/examples/autopilot with the variables of one of its manifests, stops all
+// instances, and starts new ones. Prints the responses to one visitor.
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -7,16 +7,41 @@ import { mkdirSync } from 'node:fs'
 import { connect } from 'node:net'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
+import S3rver from 's3rver'
 import { until } from '../../support/until.ts'
-import { addressOf, createNetwork, inPod } from '../chaos/deploys/network.ts'
-import { EXAMPLE, composeEnvironment } from '../deploy/autopilot-example.ts'
+import { GATEWAY, addressOf, createNetwork, inPod } from '../chaos/deploys/network.ts'
+import { EXAMPLE, composeEnvironment, podEnvironment } from '../deploy/autopilot-example.ts'
 
-const dir = process.argv[2]!
+const [manifest, dir] = process.argv.slice(2) as [string, string]
 const dns = await createNetwork()
+const variables = manifest === 'compose.yaml' ? composeEnvironment() : podEnvironment()
+
+/** Serves the bucket. Returns what a platform gives the SDK of AWS, and Concord does not read. */
+async function startBucket(name: string): Promise<Record<string, string>> {
+  const directory = join(dir, 'buckets')
+  await new S3rver({
+    address: GATEWAY,
+    port: 9000,
+    silent: true,
+    directory,
+    configureBuckets: [{ name }],
+  }).run()
+  return {
+    AWS_ENDPOINT_URL_S3: `http://${GATEWAY}:9000`,
+    AWS_ACCESS_KEY_ID: 'S3RVER',
+    AWS_SECRET_ACCESS_KEY: 'S3RVER',
+    AWS_EC2_METADATA_DISABLED: 'true',
+  }
+}
+
+const bucket = variables['CONCORD_BACKUP_S3_BUCKET']
+const ofPlatform = bucket === undefined ? {} : await startBucket(bucket)
+/** Gives a pod an empty /var/lib/app. Only with Compose does /var/backups outlive it. */
+const VOLUMES = 'mount --bind "$0" /var/lib; mount --bind "$1" /var/backups; shift; exec "$@"'
 const running = new Set<string>()
 const publish = () =>
   dns.records.set(
-    'app',
+    variables['CONCORD_CLUSTER_DISCOVERY_DNS']!.split(':')[0]!,
     [...running].map((address) => ({ type: 'A', address })),
   )
 
@@ -24,10 +49,19 @@ async function start(serial: number) {
   const place = { name: `app-${serial}`, address: addressOf(serial), link: `link${serial}` }
   const own = join(dir, place.name)
   mkdirSync(own)
-  const directories = { CONCORD_DATA_DIR: join(own, 'data'), CONCORD_BACKUP_DIR: join(dir, 'backups') }
-  const child = spawn('unshare', inPod(place, own, [process.execPath, 'app.ts']), {
+  const command = [
+    'sh',
+    '-ec',
+    VOLUMES,
+    own,
+    manifest === 'compose.yaml' ? dir : own,
+    process.execPath,
+    'app.ts',
+  ]
+  const { PATH, NODE_COMPILE_CACHE } = process.env
+  const child = spawn('unshare', inPod(place, own, command), {
     cwd: EXAMPLE,
-    env: { ...process.env, NODE_ENV: 'production', ...composeEnvironment(), ...directories },
+    env: { PATH, NODE_COMPILE_CACHE, NODE_ENV: 'production', ...variables, ...ofPlatform },
     stdio: ['ignore', 2, 2],
   })
   const exited = once(child, 'exit')
@@ -44,7 +78,7 @@ async function start(serial: number) {
     await new Promise((sent) => busy.write('GET /livez HTTP/1.1\r\nHost: app\r\n', sent))
     // A round trip on another connection, so that the server has read those lines.
     await fetch(`${url}/livez`)
-    child.kill('SIGTERM')
+    child.kill(serial % 2 === 0 ? 'SIGINT' : 'SIGTERM')
     await until(`${place.name} stops listening`, () =>
       fetch(`${url}/livez`, { headers: { connection: 'close' } }).then(
         () => false,

@@ -22,7 +22,8 @@ test('DNS servers that the machine gets later are used', async () => {
   assert.equal(await apart('resolvers-change.ts'), '127.0.0.7 127.0.0.8\n')
 })
 
-test('the example of the autopilot keeps a session when all its instances are replaced at once', async (t) => {
-  const visits = [1, 2, 3, 4, 5, 6].map((count) => `{"yours":${count},"total":${count}}\n`)
-  assert.equal(await apart('autopilot-example.ts', await temporary(t)), visits.join(''))
-})
+for (const manifest of ['compose.yaml', 'kubernetes.yaml'])
+  test(`with the variables of ${manifest}, the example of the autopilot keeps a session when all its instances are replaced at once`, async (t) => {
+    const visits = [1, 2, 3, 4, 5, 6].map((count) => `{"yours":${count},"total":${count}}\n`)
+    assert.equal(await apart('autopilot-example.ts', manifest, await temporary(t)), visits.join(''))
+  })

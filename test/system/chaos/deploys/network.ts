@@ -6,7 +6,7 @@ import { networkInterfaces } from 'node:os'
 import { join } from 'node:path'
 import { type DnsServer, startDnsServer } from '../../../runtime/discovery/dns-server.ts'
 
-const GATEWAY = '10.77.0.1'
+export const GATEWAY = '10.77.0.1'
 
 export interface Place {
   readonly name: string
