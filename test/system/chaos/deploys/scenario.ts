@@ -2,6 +2,8 @@
  * The steps of a run. Deploys come first, and no request may fail during them; they wait only for readiness, as a platform
  * does. Kills and partitions follow, each once the votes are with running instances again.
  */
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Config } from '../../../../runtime/index.ts'
 import { Stream } from '../../../../runtime/testing/prng.ts'
@@ -12,12 +14,20 @@ import type { Pod, PodPlan } from './pod.ts'
 import { Users } from './users.ts'
 
 const PEER_PORT = 4100
-const CLUSTER = { name: 'app', secret: 'the secret of the deploys' }
-/** All that a user writes. */
-const CONFIG: Config = {
-  cluster: { ...CLUSTER, discovery: { dns: [`${PEERS_NAME}:${PEER_PORT}`] } },
-  plugins: { autopilot: true },
+const secretOf = (serial: number): string => `secret ${serial} of the deploys`
+const CLUSTER = { name: 'app', secret: secretOf(0) }
+const PLUGINS = { autopilot: true }
+
+/** All that a user writes. Every two releases rotate the secret: one adds the new secret, and the next drops the old one. */
+function configOf(release: number): Config {
+  const [old, next] = [secretOf(Math.floor(release / 2)), secretOf(Math.ceil(release / 2))]
+  const secret = old === next ? old : [old, next]
+  return {
+    cluster: { ...CLUSTER, secret, discovery: { dns: [`${PEERS_NAME}:${PEER_PORT}`] } },
+    plugins: PLUGINS,
+  }
 }
+
 /** Several times the default of `removeAfterMs`, which begins anew under each leader. */
 const REMOVAL_MS = 300_000
 /** How long each mix of versions serves the load. */
@@ -45,6 +55,7 @@ export class Scenario {
   readonly #tell: (line: string) => void
   readonly #random: Stream
   #users: Users | undefined
+  #release = 0
   #started = 0
   #replaced = 0
 
@@ -96,7 +107,7 @@ export class Scenario {
   async #roll(): Promise<void> {
     const old = this.#platform.pods
     const surge = 1 + this.#random.below(3)
-    this.#tell(`rolling deploy, ${surge} at a time`)
+    this.#tell(`rolling deploy of release ${++this.#release}, ${surge} at a time`)
     const stops: Promise<void>[] = []
     const replaceNext = async (): Promise<void> => {
       while (old.length > 0) {
@@ -111,7 +122,7 @@ export class Scenario {
 
   async #switchOver(): Promise<void> {
     const old = this.#platform.pods
-    this.#tell('blue-green deploy')
+    this.#tell(`blue-green deploy of release ${++this.#release}`)
     await this.#startNew(this.#plan.instances)
     await this.#stop(old)
   }
@@ -170,7 +181,7 @@ export class Scenario {
 
   /**
    * Three members with fixed names, addresses and disks are restarted one by one on this version with the plugin, and one
-   * is taken back once. Instances without a name then replace them.
+   * is taken back once. Instances without a name then replace them: first those of the earlier version, if it has the plugin.
    */
   async #upgrade(from: string): Promise<void> {
     const { version } = this.#plan
@@ -180,7 +191,7 @@ export class Scenario {
     )
     const start = (name: keyof typeof addresses, build: string): Promise<Pod> => {
       const cluster = { ...CLUSTER, members, listen: `0.0.0.0:${PEER_PORT}` }
-      const config = { node: { id: name }, cluster, plugins: build === from ? {} : CONFIG.plugins! }
+      const config = { node: { id: name }, cluster, plugins: build === from ? {} : PLUGINS }
       return this.#start({ name, address: addresses[name], version: build, config })
     }
     this.#tell(`three fixed members start on ${from}`)
@@ -206,7 +217,12 @@ export class Scenario {
         await this.#votesAreRepaired()
       }
     })
-    await this.#switchOver()
+    if (!existsSync(join(from, 'plugins/autopilot'))) return this.#switchOver()
+    const fixed = this.#platform.pods
+    this.#tell(`blue-green deploy of ${from}`)
+    await this.#startNew(this.#plan.instances, from)
+    await this.#stop(fixed)
+    await this.#roll()
   }
 
   async #withFaults(steps: () => Promise<void>): Promise<void> {
@@ -216,18 +232,18 @@ export class Scenario {
   }
 
   /** Each has a new name, a new address and an empty directory. */
-  async #startNew(count: number): Promise<void> {
+  async #startNew(count: number, version = this.#plan.version): Promise<void> {
     const start = (): Promise<Pod> => {
       const serial = this.#started + 1
       const name = `app-${this.#random.below(36 ** 5).toString(36)}-${serial}`
-      return this.#start({ name, address: addressOf(serial), version: this.#plan.version, config: CONFIG })
+      return this.#start({ name, address: addressOf(serial), version, config: configOf(this.#release) })
     }
     await Promise.all(Array.from({ length: count }, start))
   }
 
   #start(plan: Pick<PodPlan, 'name' | 'address' | 'version' | 'config'>): Promise<Pod> {
     const serial = ++this.#started
-    const source = plan.config === CONFIG ? plan.name : `${plan.name}-${serial}`
+    const source = plan.config.node === undefined ? plan.name : `${plan.name}-${serial}`
     return this.#platform.start({ ...plan, source, link: `pod${serial}` })
   }
 
