@@ -13,6 +13,11 @@ export interface ManagedMember {
   readonly isSelf: boolean
   /** Since its last answer to this leader, at most since this node began to lead or the member joined, in ms. 0 for this node. */
   readonly silentMs: number
+  /**
+   * Since it could first take a vote after its last known start, in ms; 0 until it has answered this leader. For a member without
+   * the plugin, or of an earlier version: since its first answer to this leader.
+   */
+  readonly readyMs: number
   /** It answers and keeps up with the log, and has told this leader whether it is leaving: `change` can promote it now. */
   readonly isCaughtUp: boolean
   /** It has announced that it leaves. A new leader does not know this of a member that has already stopped. */
@@ -72,7 +77,7 @@ export interface MembershipControl {
    */
   transferLeadership(id: string, options?: MembershipCallOptions): Promise<void>
   /**
-   * Calls `fn` soon after anything in the view has changed, except `silentMs`. Its errors are reported. Returns a function that
+   * Calls `fn` soon after anything in the view has changed, except `silentMs` and `readyMs`. Its errors are reported. Returns a function that
    * removes `fn`.
    */
   onChange(fn: () => void): () => void

@@ -15,6 +15,8 @@ export interface ManagedSettings {
   readonly zone: string | undefined
   /** `cluster.voters`. */
   readonly wantedVoters: number | undefined
+  /** The config has `cluster.members`: no deploy replaces those by instances with other names. */
+  readonly hasFixedMembers: boolean
 }
 
 export interface ManagedMembership {
@@ -30,8 +32,10 @@ export interface ManagedMembership {
   transferLeadership(id: NodeId, deadline: CallDeadline): Promise<void>
   /** See `MembershipControl.onChange`; `fn` must not throw. */
   onChange(fn: () => void): () => void
-  /** A leader has confirmed once that this node votes or can take a vote, or has turned out to lack the plugin. */
+  /** A leader has confirmed once that this node votes or can take a vote, or it lacks the plugin and this node needs no vote from it. */
   readonly isConfirmed: boolean
+  /** Completes "waits for" until `isConfirmed`. */
+  readonly waitsFor: string
   /** From `leave` until `stay`. Meanwhile `status().ready` is false. */
   readonly isLeaving: boolean
   /**
@@ -43,6 +47,6 @@ export interface ManagedMembership {
   leave(deadline: CallDeadline): Promise<LeaveOutcome>
   /** Withdraws the announcement. Calls of `leave` that still wait reject with `CHANGE_REFUSED`. */
   stay(): void
-  /** This node closes with its vote, and admits no node from now on: that would belong to a cluster that ends. */
+  /** This node closes with its vote, and admits, promotes and confirms no learner from now on: that would belong to a cluster that ends. */
   endAdmissions(): void
 }

@@ -18,7 +18,7 @@ interface ReadyingNode {
   readonly hasLeader: boolean
   /** Everything that was committed before the node started is applied. */
   readonly hasCaughtUp: boolean
-  readonly managed?: Pick<ManagedMembership, 'isConfirmed' | 'isLeaving'> | undefined
+  readonly managed?: Pick<ManagedMembership, 'isConfirmed' | 'isLeaving' | 'waitsFor'> | undefined
 }
 
 /** Lets the runtime delay readiness, and tells it when the node is first ready. */
@@ -27,17 +27,6 @@ export interface ReadinessOwner {
   awaitedState(): string | undefined
   /** Called once, when the node is ready for the first time. */
   onFirstReady(): void
-}
-
-const WAITS_FOR: Partial<Record<ReadinessState, string>> = {
-  'catching-up': 'the writes that were committed before it started',
-  'awaiting-vote': 'its leader to confirm that it keeps up with the log, and can take a vote',
-}
-
-const NOT_READY: Partial<Record<ReadinessState, string>> = {
-  'awaiting-vote': 'this node cannot take a vote yet: it does not keep up with the log of its leader',
-  ready: 'this node has not yet applied the writes that were committed before the call',
-  leaving: 'this node is leaving its cluster',
 }
 
 export class Readiness {
@@ -73,9 +62,14 @@ export class Readiness {
     readonly waitsFor: string | null
   } {
     const { state } = this
-    const awaited = state === 'awaiting-state' ? this.owner?.awaitedState() : WAITS_FOR[state]
-    const waitsFor = this.#node.ports.network?.waitsFor ?? awaited ?? null
+    const waitsFor = this.#node.ports.network?.waitsFor ?? this.#awaitedIn(state) ?? null
     return { readiness: state, ready: state === 'ready', waitsFor }
+  }
+
+  #awaitedIn(state: ReadinessState): string | undefined {
+    if (state === 'catching-up') return 'the writes that were committed before it started'
+    if (state === 'awaiting-state') return this.owner?.awaitedState()
+    return state === 'awaiting-vote' ? this.#node.managed?.waitsFor : undefined
   }
 
   /** Called after every turn, and whenever else the state may have changed. */
@@ -107,8 +101,12 @@ export class Readiness {
   /** The error for a caller whose time is up. */
   notReady(cause?: Error): ConcordError {
     const { readiness, waitsFor } = this.status
-    const text =
-      NOT_READY[readiness] ?? `this node serves no calls yet: it waits for ${waitsFor ?? 'a leader'}`
+    const texts: Partial<Record<ReadinessState, string>> = {
+      'awaiting-vote': `this node cannot take a vote yet: it waits for ${waitsFor}`,
+      ready: 'this node has not yet applied the writes that were committed before the call',
+      leaving: 'this node is leaving its cluster',
+    }
+    const text = texts[readiness] ?? `this node serves no calls yet: it waits for ${waitsFor ?? 'a leader'}`
     return new ConcordError('NOT_READY', text, { cause, details: { readiness } })
   }
 }

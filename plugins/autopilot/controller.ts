@@ -21,7 +21,7 @@ import {
 } from './policy.ts'
 import { type AutopilotReport, type AutopilotStep, bounded } from './report.ts'
 
-/** Silence causes no event, so the leader looks for it at this interval. */
+/** Silence and age cause no event, so the leader checks them at this interval. */
 const CHECK_MS = 250
 const STEP_TIMEOUT_MS = 5000
 const FIRST_PAUSE_MS = 50

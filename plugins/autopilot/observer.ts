@@ -1,11 +1,16 @@
 /** What a leader learns of its members over time, and one view does not show. */
 import type { MembershipView } from '../../core/plugin.ts'
-import type { ObservedMember, Situation } from './policy.ts'
+import { ANSWERS_WITHIN_MS, type ObservedMember, type Situation } from './policy.ts'
+
+interface Observation extends ObservedMember {
+  /** Since this leader has last missed the member for a second, in ms; Infinity if it never has. */
+  readonly answeringMs: number
+}
 
 /** The observations of one period of leadership. */
 export class Observer {
   readonly #longestGapMs: number
-  #members = new Map<string, ObservedMember>()
+  #members = new Map<string, Observation>()
   #observedAtMs: number | undefined
   #leadsMs = 0
 
@@ -19,11 +24,15 @@ export class Observer {
     const passedMs = Math.min(nowMs - (this.#observedAtMs ?? nowMs), this.#longestGapMs)
     this.#observedAtMs = nowMs
     this.#leadsMs += passedMs
-    const observed = members.map((member): ObservedMember => {
+    const observed = members.map((member): Observation => {
       const before = this.#members.get(member.id)
+      const missedMs = before === undefined ? 0 : Math.min(member.silentMs, before.missedMs + passedMs)
+      const answeringMs = missedMs >= ANSWERS_WITHIN_MS ? 0 : (before?.answeringMs ?? Infinity) + passedMs
       return {
         ...member,
-        missedMs: before === undefined ? 0 : Math.min(member.silentMs, before.missedMs + passedMs),
+        missedMs,
+        answeringMs,
+        stableMs: Math.min(member.readyMs, answeringMs),
         leavingMs: member.isLeaving && before?.isLeaving === true ? before.leavingMs + passedMs : 0,
       }
     })

@@ -10,6 +10,8 @@ export interface ObservedMember extends ManagedMember {
   readonly missedMs: number
   /** For how long this leader has known that the member is leaving, in ms; 0 if it is not. */
   readonly leavingMs: number
+  /** The part of `readyMs` since this leader has last missed the member for a second. */
+  readonly stableMs: number
 }
 
 /** What the leader knows. The membership is settled. */
@@ -24,6 +26,7 @@ export interface Situation {
 
 /** The options of the plugin, in ms. */
 export interface Timing {
+  readonly promoteAfterMs: number
   readonly failoverMs: number
   readonly removeAfterMs: number
   readonly leaveMs: number
@@ -49,7 +52,7 @@ type Members = readonly ObservedMember[]
 /** Every voter costs the leader a write that it waits for, and more than two failures at once are rare. */
 const MOST_VOTERS = 5
 /** A member that is not caught up counts as running if it has answered within this time. */
-const ANSWERS_WITHIN_MS = 1000
+export const ANSWERS_WITHIN_MS = 1000
 /** A new leader needs this long to learn who is leaving, and in which zones the members are. */
 const LEARNING_MS = 1000
 /** The longest time that a leaving voter keeps its vote for a learner that is still catching up. */
@@ -72,6 +75,12 @@ export const answers = (member: ManagedMember): boolean =>
 
 const isLost = (member: ObservedMember, timing: Timing): boolean =>
   !isHealthy(member) && member.missedMs >= timing.failoverMs
+
+/** A new member may belong to a release that is about to crash. */
+const isNew = (member: ObservedMember, timing: Timing): boolean => member.stableMs < timing.promoteAfterMs
+
+const isNewLearner = (member: ObservedMember, timing: Timing): boolean =>
+  !isVoter(member) && isNew(member, timing)
 
 export const majorityOf = (voters: number): number => Math.floor(voters / 2) + 1
 
@@ -106,6 +115,17 @@ const isPinned = (member: ManagedMember): boolean => isVoter(member) && member.o
 const votesAmong = (members: Members, wanted: number | undefined): number =>
   Math.max(votesFor(members.length, wanted), members.filter(isPinned).length)
 
+/**
+ * The number of votes that these candidates get now. New learners take over the votes that exist, and add none, except a third:
+ * two voters tolerate no failure, and remain a majority if the third one crashes.
+ */
+function votesNow(candidates: Members, { members, wantedVoters }: Situation, timing: Timing): number {
+  const existing = members.filter(isVoter).length
+  const forced = votesFor(Math.min(candidates.length, existing === 2 ? 3 : existing), wantedVoters)
+  const proven = candidates.filter((member) => !isNewLearner(member, timing))
+  return Math.max(forced, votesAmong(proven, wantedVoters))
+}
+
 /** The number of voters that the policy aims at with the members that stay. */
 export function targetVoters({ members, wantedVoters }: Situation, timing: Timing): number {
   return Math.max(1, votesAmong(staying(members, timing), wantedVoters))
@@ -129,14 +149,14 @@ function votesStep(situation: Situation, timing: Timing): Step | undefined {
   const eligible = stay.filter(
     (member) => isVoter(member) || (member.isCaughtUp && !voters.some(({ name }) => name === member.name)),
   )
-  const count = votesAmong(eligible, wantedVoters)
+  const count = votesNow(eligible, situation, timing)
   const departing = voters.filter((voter) => !stay.includes(voter))
 
   const waitMs = Math.min(SUCCESSOR_WAIT_MS, timing.leaveMs / 4)
   const canWait = departing.every((voter) => voter.isLeaving && answers(voter) && voter.leavingMs < waitMs)
-  if (count < voters.length && count < votesAmong(stay, wantedVoters) && canWait) return undefined
+  if (count < voters.length && count < votesNow(stay, situation, timing) && canWait) return undefined
 
-  const chosen = choose(eligible, count, leadsMs >= LEARNING_MS)
+  const chosen = choose(eligible, count, leadsMs >= LEARNING_MS, timing)
   const leavingLeader = departing.filter((voter) => voter.isSelf)
   const target = [...chosen, ...leavingLeader, ...thirdVoter(chosen, departing, wantedVoters)]
   const promote = target.filter((member) => !isVoter(member))
@@ -161,17 +181,18 @@ function thirdVoter(chosen: Members, departing: Members, wanted: number = MOST_V
   return lost.toSorted((a, b) => a.silentMs - b.silentMs).slice(0, 1)
 }
 
-/** As few votes as possible move, unless moving more leaves fewer of them in the fullest zone. */
-function choose(eligible: Members, count: number, knowsZones: boolean): Members {
+/** As few votes as possible move, unless moving more leaves fewer of them in the fullest zone. Zones are no reason to choose a new member. */
+function choose(eligible: Members, count: number, knowsZones: boolean, timing: Timing): Members {
   const kept = pick(eligible, count, (member, inZone) => [
     Number(!isVoter(member)),
     Number(!answers(member)),
     Number(!isHealthy(member)),
+    Number(isNew(member, timing)),
     inZone,
   ])
   if (!knowsZones || !kept.every(isHealthy)) return kept
-  const healthy = eligible.filter(isHealthy)
-  const spread = pick(healthy, count, (member, inZone) => [inZone, Number(!isVoter(member))])
+  const proven = eligible.filter((member) => kept.includes(member) || !isNew(member, timing))
+  const spread = pick(proven.filter(isHealthy), count, (member, inZone) => [inZone, Number(!isVoter(member))])
   return inFullestZone(spread) < inFullestZone(kept) ? spread : kept
 }
 

@@ -18,6 +18,8 @@ import { PresenceTable } from './presence-table.ts'
 
 /** Added to the deadline of a step, so that the queue of changes reports a timeout first, also after a stall. */
 const GRACE_MS = 60_000
+/** The fields of a view that change all the time. */
+const DURATIONS: ReadonlySet<string> = new Set(['silentMs', 'readyMs'])
 
 const refused = (reason: string, message: string, retryable = true): ConcordError =>
   new ConcordError('CHANGE_REFUSED', message, { details: { reason }, retryable })
@@ -32,7 +34,7 @@ export class ManagedMembers implements ManagedMembership {
   readonly #promotedByOperator: NodeId[] = []
   /** See `mayBeRunning`. */
   #seenRunning = new Set<NodeId>()
-  /** The view that the listeners have been told of, without `silentMs`. */
+  /** The view that the listeners have been told of, without `DURATIONS`. */
   #reported = ''
   #isReportDue = false
   #admitsMembers = true
@@ -40,10 +42,10 @@ export class ManagedMembers implements ManagedMembership {
     | { membership: Membership; isSettled: boolean; leader: NodeId | null; leads: boolean }
     | undefined
 
-  constructor(node: RaftNode, { zone, wantedVoters }: ManagedSettings) {
+  constructor(node: RaftNode, settings: ManagedSettings) {
     this.#node = node
-    this.#wantedVoters = wantedVoters
-    this.#own = new OwnPresence(node, zone, (presence) => this.judge(presence))
+    this.#wantedVoters = settings.wantedVoters
+    this.#own = new OwnPresence(node, settings, (presence) => this.judge(presence))
     this.#presences = new PresenceTable(node, this.#own, () => this.#reportSoon())
   }
 
@@ -67,6 +69,7 @@ export class ManagedMembers implements ManagedMembership {
         role: voters.has(id) ? 'voter' : 'learner',
         isSelf,
         silentMs: peer === undefined ? 0 : Math.max(0, nowMs - peer.heardAtMs),
+        readyMs: this.#presences.readyMsOf(id),
         isCaughtUp: isSelf ? this.isConfirmed : peer?.caughtUp === true && presence !== undefined,
         isLeaving: presence?.isLeaving === true,
         zone: presence?.zone ?? undefined,
@@ -158,7 +161,7 @@ export class ManagedMembers implements ManagedMembership {
     inMicrotask(() => {
       this.#isReportDue = false
       if (this.#node.isStopped) return
-      const now = JSON.stringify(this.view(), (field, value: unknown) => (field === 'silentMs' ? 0 : value))
+      const now = JSON.stringify(this.view(), (field, value: unknown) => (DURATIONS.has(field) ? 0 : value))
       if (now === this.#reported) return
       this.#reported = now
       for (const listener of Array.from(this.#listeners)) listener()
@@ -169,6 +172,10 @@ export class ManagedMembers implements ManagedMembership {
 
   get isConfirmed(): boolean {
     return this.#own.isConfirmed
+  }
+
+  get waitsFor(): string {
+    return this.#own.waitsFor
   }
 
   get isLeaving(): boolean {
@@ -204,6 +211,8 @@ export class ManagedMembers implements ManagedMembership {
     if (!this.#admitsMembers && change.learners.some((id) => !Object.hasOwn(members, id)))
       return refused('leaving', `the leader ${this.#node.id} is closing, and admits no further member`)
     for (const id of change.voters.filter((one) => !voters.includes(one))) {
+      if (!this.#admitsMembers)
+        return refused('leaving', `the leader ${this.#node.id} is closing, and gives no further vote`)
       const presence = this.#presences.presenceOf(id)
       if (presence?.isLeaving === true)
         return refused('leaving', `${id} is leaving the cluster, and cannot take a vote`)
@@ -264,7 +273,7 @@ export class ManagedMembers implements ManagedMembership {
 
   /** On the leader: answers the presence of a member. */
   judge(presence: Presence): Verdict {
-    return this.#presences.judge(presence)
+    return this.#presences.judge(presence, this.#admitsMembers)
   }
 
   /** Answers the leader's request for this node's presence. */

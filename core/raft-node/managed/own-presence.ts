@@ -4,7 +4,7 @@
  */
 import { within } from '../../base/deadline.ts'
 import { ConcordError } from '../../errors.ts'
-import type { LeaveOutcome } from '../../node/managed-membership.ts'
+import type { LeaveOutcome, ManagedSettings } from '../../node/managed-membership.ts'
 import type { CallDeadline } from '../../node/replicated-log.ts'
 import { type NodeId, status } from '../../raft/index.ts'
 import type { RaftNode } from '../node.ts'
@@ -29,13 +29,16 @@ function deferred<T>(): PromiseWithResolvers<T> {
 export class OwnPresence {
   /** The voters that an operator has promoted. Every member keeps a copy, so that the next leader knows them. */
   chosen: readonly NodeId[] = []
-  isConfirmed = false
   isLeaving = false
   readonly #node: RaftNode
   readonly #zone: string | null
+  readonly #hasFixedMembers: boolean
   readonly #run: number
   /** The verdict of this node, when it leads. */
   readonly #judge: (presence: Presence) => Verdict
+  #confirmedAtMs: number | undefined
+  /** The leader that has answered last, if it lacks the plugin. */
+  #unmanagedLeader: NodeId | undefined
   #sequence = 0
   /** The last `sequence` that a leader has answered. */
   #answeredSequence = -1
@@ -46,17 +49,45 @@ export class OwnPresence {
   #call: { readonly leader: NodeId; readonly sequence: number } | undefined
   #nextCallMs = -Infinity
 
-  constructor(node: RaftNode, zone: string | undefined, judge: (presence: Presence) => Verdict) {
+  constructor(
+    node: RaftNode,
+    { zone, hasFixedMembers }: ManagedSettings,
+    judge: (presence: Presence) => Verdict,
+  ) {
     this.#node = node
     this.#zone = zone ?? null
+    this.#hasFixedMembers = hasFixedMembers
     this.#run = node.ports.clock.wallMs()
     this.#judge = judge
   }
 
+  get isConfirmed(): boolean {
+    return this.#confirmedAtMs !== undefined
+  }
+
+  get readyMs(): number {
+    return this.#confirmedAtMs === undefined ? 0 : Math.floor(this.#node.nowMs() - this.#confirmedAtMs)
+  }
+
+  get waitsFor(): string {
+    return this.#unmanagedLeader === this.#node.leader.id
+      ? `a leader that can give it a vote: ${this.#unmanagedLeader} has no plugin that manages the members. Turn the plugin on in the voters first, or promote this member`
+      : 'its leader to confirm that it keeps up with the log, and can take a vote'
+  }
+
   get presence(): Presence {
     const { id, term } = status(this.#node.raft)
-    const { isLeaving, chosen } = this
-    return { id, term, run: this.#run, sequence: this.#sequence, zone: this.#zone, isLeaving, chosen }
+    const { readyMs, isLeaving, chosen } = this
+    return {
+      id,
+      term,
+      run: this.#run,
+      sequence: this.#sequence,
+      zone: this.#zone,
+      isLeaving,
+      chosen,
+      readyMs,
+    }
   }
 
   leave(deadline: CallDeadline): Promise<LeaveOutcome> {
@@ -118,7 +149,7 @@ export class OwnPresence {
         deadline,
       )
       if (!isUnknownCall(answer)) this.#accept(presence.sequence, decodeVerdict(answer))
-      else if (leader === node.leader.id) this.#acceptUnmanaged(presence.sequence)
+      else if (leader === node.leader.id) this.#acceptUnmanaged(presence.sequence, leader)
     } catch {
       // A later tick tells it again.
     }
@@ -130,6 +161,7 @@ export class OwnPresence {
     // A later leader may have heard that this node stays, and may promote it.
     if (sequence !== this.#sequence || term !== status(this.#node.raft).term) return
     this.#answeredSequence = sequence
+    this.#unmanagedLeader = undefined
     this.chosen = chosen
     // The leader sees only the log. A node that is still applying a long one would let its callers time out.
     if (canVote && this.#node.contactMs() <= APPLIED_WITHIN_MS) this.#confirm()
@@ -138,15 +170,19 @@ export class OwnPresence {
     this.#depart('released')
   }
 
-  #acceptUnmanaged(sequence: number): void {
+  #acceptUnmanaged(sequence: number, leader: NodeId): void {
     if (sequence !== this.#sequence) return
     this.#answeredSequence = sequence
-    this.#confirm()
+    this.#unmanagedLeader = leader
+    const { id, membership } = this.#node
+    // Keep a spare learner unready: a platform would end a voter in its place, and this leader would not move the vote.
+    const isSpare = !membership.voters.includes(id) && membership.members[id]?.staysLearner !== true
+    if (!isSpare || this.#hasFixedMembers) this.#confirm()
     this.#depart('unmanaged')
   }
 
   #confirm(): void {
-    this.isConfirmed = true
+    this.#confirmedAtMs ??= this.#node.nowMs()
     this.#node.readiness.update()
   }
 

@@ -14,6 +14,8 @@ export interface Presence {
   readonly run: number
   /** Rises within a run whenever `isLeaving` changes. */
   readonly sequence: number
+  /** Since a leader has confirmed it in this run, in ms; 0 before. Earlier versions omit it. */
+  readonly readyMs?: number
   readonly zone: string | null
   readonly isLeaving: boolean
   /** The voters that an operator has promoted, as a leader has told this member last. */
@@ -44,17 +46,27 @@ export function idsOf(value: unknown): readonly NodeId[] {
 
 /** @throws `MalformedError` */
 export function presenceOf(value: unknown): Presence {
-  const { id, term, run, sequence, zone, isLeaving, chosen } = fieldsOf(value)
+  const { id, term, run, sequence, readyMs, zone, isLeaving, chosen } = fieldsOf(value)
   if (
     typeof id !== 'string' ||
     typeof term !== 'number' ||
     typeof run !== 'number' ||
     typeof sequence !== 'number' ||
+    (readyMs !== undefined && typeof readyMs !== 'number') ||
     (zone !== null && typeof zone !== 'string') ||
     typeof isLeaving !== 'boolean'
   )
     throw new MalformedError('expected the presence of a member', 0)
-  return { id, term, run, sequence, zone, isLeaving, chosen: idsOf(chosen) }
+  return {
+    id,
+    term,
+    run,
+    sequence,
+    zone,
+    isLeaving,
+    chosen: idsOf(chosen),
+    ...(readyMs !== undefined && { readyMs }),
+  }
 }
 
 /** @throws `MalformedError` */

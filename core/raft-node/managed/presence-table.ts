@@ -16,6 +16,8 @@ const RETRY_MS = 100
 interface Row {
   /** Undefined: not known yet. Null: the member lacks the plugin, or is of an earlier version, and never announces that it leaves. */
   presence: Presence | null | undefined
+  /** See `ManagedMember.readyMs`; on this node's monotonic clock. */
+  readyAtMs?: number
   nextAskMs: number
 }
 
@@ -37,6 +39,13 @@ export class PresenceTable {
   presenceOf(id: NodeId): Presence | null | undefined {
     if (id === this.#node.id) return this.#own.presence
     return this.#node.leader.ownTerm === this.#term ? this.#rows.get(id)?.presence : undefined
+  }
+
+  /** See `ManagedMember.readyMs`. */
+  readyMsOf(id: NodeId): number {
+    if (id === this.#node.id) return this.#own.readyMs
+    const readyAtMs = this.presenceOf(id) === undefined ? undefined : this.#rows.get(id)?.readyAtMs
+    return readyAtMs === undefined ? 0 : this.#node.nowMs() - readyAtMs
   }
 
   /** Asks the members that are due, and forgets what has ended. Called at every tick, and when the membership changes. */
@@ -65,8 +74,8 @@ export class PresenceTable {
     await Promise.all(peers.filter(({ answers }) => answers).map(({ id }) => this.#ask(id)))
   }
 
-  /** Only on the leader. */
-  judge(presence: Presence): Verdict {
+  /** Only on the leader. @param givesVotes false once it closes with its own vote. */
+  judge(presence: Presence, givesVotes: boolean): Verdict {
     const { id } = presence
     const isNoted = id === this.#node.id || this.#note(presence)
     const { term, membership, peers } = status(this.#node.raft)
@@ -74,7 +83,7 @@ export class PresenceTable {
     const isGone = !Object.hasOwn(membership.members, id)
     return {
       term,
-      canVote: isNoted && (isVoter || peers.some((peer) => peer.id === id && peer.caughtUp)),
+      canVote: isNoted && (isVoter || (givesVotes && peers.some((peer) => peer.id === id && peer.caughtUp))),
       mayGo: presence.isLeaving && (isNoted || isGone) && !isVoter && isMembershipSettled(this.#node.raft),
       chosen: this.#own.chosen,
     }
@@ -92,6 +101,7 @@ export class PresenceTable {
         deadlineMs,
       })
       isAnswered = isUnknownCall(answer)
+      if (isAnswered && row.presence !== null) row.readyAtMs = node.nowMs()
       if (isAnswered) row.presence = null
       else isAnswered = this.#note({ ...decodePresence(answer), id })
     } catch {
@@ -103,13 +113,14 @@ export class PresenceTable {
 
   /** False if the presence is outdated, or not that of a member. */
   #note(presence: Presence): boolean {
-    const { id, term, run, sequence } = presence
+    const { id, term, run, sequence, readyMs } = presence
     this.#dropEarlierTerm()
     if (term !== this.#term || !Object.hasOwn(this.#node.membership.members, id)) return false
     const row = this.#rowOf(id)
     const known = row.presence
     if (known?.run === run && known.sequence > sequence) return false
     row.presence = presence
+    if (readyMs !== undefined || known?.run !== run) row.readyAtMs = this.#node.nowMs() - (readyMs ?? 0)
     // This node may have restarted since an operator's choice.
     if (known === undefined) void this.choose(presence.chosen)
     if (known?.run !== run || known.sequence !== sequence) this.#onChange()

@@ -52,6 +52,10 @@ export function nodeLimits({ config, peers }: LogParts): NodeLimits {
     managed:
       config.membershipPlugin === undefined
         ? undefined
-        : { zone: config.node.zone, wantedVoters: config.cluster?.voters },
+        : {
+            zone: config.node.zone,
+            wantedVoters: config.cluster?.voters,
+            hasFixedMembers: config.cluster?.members !== undefined,
+          },
   }
 }

@@ -17,7 +17,16 @@ import { pick, type Random } from '../../support/seeds.ts'
 
 const node = { name: 'n1', incarnation: 'a', address: 'n1:4100' }
 const founding = { id: 'c', by: node, attempt: 1, members: [node, node], foundedAt: 5, awaitsState: true }
-const presence = { id: 'n1/a', term: 2, run: 1, sequence: 9, zone: 'z', isLeaving: false, chosen: ['n2/b'] }
+const presence = {
+  id: 'n1/a',
+  term: 2,
+  run: 1,
+  sequence: 9,
+  zone: 'z',
+  isLeaving: false,
+  chosen: ['n2/b'],
+  readyMs: 5,
+}
 const state = {
   ...{ term: 2, commitIndex: 9, appliedIndex: 9, lastIndex: 9, snapshotIndex: 0, revision: 4, wallMs: 1 },
   ...{ role: 'leader', ready: true, version: '1.0.0', maxApplyVersion: 4, compactedRevision: 0 },

@@ -20,7 +20,9 @@ function loseCalls(t: TestContext, nodes: readonly HeldMember[]): () => void {
 
 /** Three voters. `prepare` runs before the election. */
 async function threeVoters(t: TestContext, prepare?: (cluster: HeldCluster) => void) {
-  const cluster = new HeldCluster(3, { limits: { managed: { zone: undefined, wantedVoters: undefined } } })
+  const cluster = new HeldCluster(3, {
+    limits: { managed: { zone: undefined, wantedVoters: undefined, hasFixedMembers: false } },
+  })
   t.after(() => cluster.stop())
   prepare?.(cluster)
   const leader = await cluster.elect()
@@ -127,6 +129,16 @@ test('H106: a learner whose disk is behind is not ready, although it has applied
   member.log.letGo()
   await finish(member.raftNode.readiness.wait(soon()))
   await step(leader, 'promote')
+})
+
+test('a leader that closes with its vote neither confirms nor promotes a learner', async (t) => {
+  const { leader, member, step } = await threeVoters(t)
+  await step(leader, 'demote')
+  const presence = managedOf(member).answerPresenceRequest([])
+  assert.equal(managedOf(leader).judge(presence).canVote, true)
+  managedOf(leader).endAdmissions()
+  assert.equal(managedOf(leader).judge(presence).canVote, false)
+  await assert.rejects(step(leader, 'promote'), refusal('leaving'))
 })
 
 test('a member does not wait for a leader of an earlier version, which cannot decode its presence', async (t) => {

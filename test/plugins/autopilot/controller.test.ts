@@ -17,6 +17,7 @@ const member = (name: string, more: Partial<ManagedMember> = {}): ManagedMember 
   role: 'voter',
   isSelf: name === 'a',
   silentMs: 0,
+  readyMs: 60_000,
   isCaughtUp: true,
   isLeaving: false,
   zone: undefined,
@@ -58,6 +59,7 @@ function leader() {
   const line = (_: object, text: string) => state.lines.push(text)
   const ctx = { clock, metrics, log: { info: line, warn: line, debug() {} } } as unknown as Context
   const controller = new Controller(ctx, membership, {
+    promoteAfterMs: 10_000,
     failoverMs: 3000,
     removeAfterMs: 60_000,
     leaveMs: 20_000,

@@ -11,12 +11,13 @@ import {
 import { bounded } from '../../../plugins/autopilot/report.ts'
 import { type RandomInteger, pick, seededIntegers, seeds } from '../../support/seeds.ts'
 
-const TIMING = { failoverMs: 3000, removeAfterMs: 60_000, leaveMs: 20_000 }
+const TIMING = { promoteAfterMs: 10_000, failoverMs: 3000, removeAfterMs: 60_000, leaveMs: 20_000 }
 
 const silent = (ms: number): Partial<ObservedMember> => ({ silentMs: ms, missedMs: ms, isCaughtUp: false })
 const STATES: Record<string, Partial<ObservedMember>> = {
   leaving: { isLeaving: true, leavingMs: 5000 },
   justLeaving: { isLeaving: true },
+  new: { stableMs: 9999 },
   behind: { isCaughtUp: false },
   quiet: silent(1500),
   lost: silent(3000),
@@ -41,6 +42,8 @@ function membersOf(text: string): ObservedMember[] {
         silentMs: 0,
         missedMs: 0,
         leavingMs: 0,
+        readyMs: 10_000,
+        stableMs: 10_000,
         isCaughtUp: true,
         isLeaving: false,
         operatorChoice: undefined,
@@ -147,6 +150,15 @@ const TABLE: readonly (readonly [
   ['no vote moves between zones while a voter is quiet', 'a@x b@x c@y:quiet | d@z', ''],
   ['a lost vote goes to the emptiest zone', 'a@x b@y c@z:lost | d@z e@x', '+d -c'],
   ['five votes are spread over three zones', 'a@x b@x c@x | d@y e@y f@z', '+d +e +f -b'],
+  ['new learners get no vote beside a single voter', 'a | b:new c:new', ''],
+  ['new learners do not make three votes five', 'a b c | d e:new f:new', ''],
+  ['one new learner becomes the third voter', 'a b | c:new d:new e:new', '+e'],
+  ['no vote moves to a new learner for its zone', 'a b c | d@x:new e@y:new', ''],
+  ['one new learner succeeds a lost voter', 'a b:lost c | d@x:new e@y:new f@z:new', '+f -b'],
+  ['one new learner succeeds a leaving leader', 'a:justLeaving b c | d:new e:new f:new', '+f, >f, -a'],
+  ['a new learner succeeds the only voter', 'a:justLeaving | b:new', '+b, >b, -a'],
+  ['a free vote goes to a learner that is not new', 'a@x b@y c@z:lost | d@x e@z:new', '+d -c'],
+  ['a new voter is the first to lose its vote', 'a b c d:lost e:new', '-d -e'],
   ['a silent learner is removed late', 'a b c | d:lost e:gone', '!e'],
   ['a learner that has left is removed soon', 'a b c | d:leaving:lost e:leaving:quiet', '!d'],
   ['a voter that is gone is replaced, then removed', 'a b:gone c | d', '+d -b, !b'],
@@ -173,7 +185,20 @@ describe('the policy', () => {
 
 function randomCluster(random: RandomInteger): string {
   const zones = pick(random, [[''], ['@x', '@y'], ['@x', '@y', '@z'], ['', '@x', '@y', '@z', '@w']])
-  const states = ['', '', '', '', ':leaving', ':behind', ':quiet', ':lost', ':gone', ':leaving:lost']
+  const states = [
+    '',
+    '',
+    '',
+    '',
+    ':new',
+    ':new',
+    ':leaving',
+    ':behind',
+    ':quiet',
+    ':lost',
+    ':gone',
+    ':leaving:lost',
+  ]
   const member = (name: string, choice: string, from: readonly string[]) =>
     name + pick(random, zones) + pick(random, from) + pick(random, ['', '', '', '', '', '', '', choice])
   const some = (prefix: string, choice: string) =>
@@ -235,7 +260,7 @@ for (const seed of seeds(1)) {
     for (let run = 0; run < 1500; run++) {
       const text = randomCluster(random)
       const wantedVoters = pick(random, [undefined, undefined, undefined, 1, 2, 3, 4, 7])
-      const clear = text.replaceAll(/:(behind|quiet|promoted|demoted)/g, '')
+      const clear = text.replaceAll(/:(new|behind|quiet|promoted|demoted)/g, '')
       try {
         settle(situationOf(text, { wantedVoters, leadsMs: pick(random, [0, 10_000]) }), checkStep)
         if (hasMajority(situationOf(clear))) checkEnd(settle(situationOf(clear), checkStep).end)

@@ -104,7 +104,7 @@ test('a member that an operator has demoted restarts with its disk, and gets no 
 test('a node that was paused together with its leader rejoins, although that leader still lists it', async (t) => {
   const cluster = await clusterFor(t, {
     nodes: 5,
-    config: { plugins: { autopilot: { removeAfterMs: 3000 } } },
+    config: { plugins: { autopilot: { promoteAfterMs: 0, removeAfterMs: 3000 } } },
   })
   const leader = await cluster.leader()
   await leader.db.put('kept', 1)
