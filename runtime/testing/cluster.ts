@@ -15,7 +15,7 @@ import { CONTROL } from '../../core/store/internal.ts'
 import { MemoryNetwork } from '../transport/memory.ts'
 import type { Clocks } from './clocks.ts'
 import { Computer, DIRECTORY, hostOf } from './computer.ts'
-import { DNS_NAME, SimulatedDns } from './dns.ts'
+import { DNS_NAME, type DnsFaults, SimulatedDns } from './dns.ts'
 import { held, Waiting } from './wait.ts'
 import { type MetricValue, metricValueIn } from './metric-value.ts'
 import { Simulation } from './simulation.ts'
@@ -44,6 +44,10 @@ export interface TestClusterOptions {
 export interface TestDiscovery {
   /** Each response of DNS is out of date by up to so many milliseconds. Default 0. */
   readonly lagMs?: number | undefined
+  /** Each response comes from one of two caches, which keep a list for so many milliseconds. Default 0. */
+  readonly cacheMs?: number | undefined
+  /** Each response has at most so many addresses, chosen at random; an integer from 1. Default: all. */
+  readonly maxRecords?: number | undefined
   /** `cluster.expect` of all nodes. Default 3, or `nodes` if that is 1 or 2. */
   readonly expect?: number | undefined
 }
@@ -58,7 +62,7 @@ export interface TestStart extends StartAct {
 
 /** What the nodes have in common, apart from their config. */
 interface Layout {
-  readonly discovery?: { readonly lagMs: number; readonly expect: number } | undefined
+  readonly discovery?: (DnsFaults & { readonly lagMs: number; readonly expect: number }) | undefined
   readonly voters?: number | undefined
 }
 
@@ -122,10 +126,13 @@ function discoveryOf(given: TestClusterOptions['discovery'], nodes: number): Lay
   if (given !== true && (typeof given !== 'object' || given === null))
     throw invalidOption('discovery', given, 'a boolean or an object')
   const options = given === true ? {} : given
-  checkNames('discovery of testCluster', options, ['lagMs', 'expect'])
-  const { lagMs = 0, expect = Math.min(nodes || EXPECT, EXPECT) } = options
+  checkNames('discovery of testCluster', options, ['lagMs', 'cacheMs', 'maxRecords', 'expect'])
+  const { lagMs = 0, cacheMs = 0, maxRecords, expect = Math.min(nodes || EXPECT, EXPECT) } = options
   if (!isMs(lagMs)) throw invalidOption('discovery.lagMs', lagMs, 'a number of milliseconds from 0')
-  return { lagMs, expect }
+  if (!isMs(cacheMs)) throw invalidOption('discovery.cacheMs', cacheMs, 'a number of milliseconds from 0')
+  if (maxRecords !== undefined && !(Number.isInteger(maxRecords) && maxRecords >= 1))
+    throw invalidOption('discovery.maxRecords', maxRecords, 'an integer from 1')
+  return { lagMs, cacheMs, maxRecords, expect }
 }
 
 function checkNames(subject: string, options: object, known: readonly string[]): void {
@@ -182,7 +189,8 @@ export class TestCluster implements AsyncDisposable {
     this.#config = config
     this.#builtins = builtins
     this.#layout = layout
-    this.#dns = layout.discovery && new SimulatedDns(this.#simulation, layout.discovery.lagMs)
+    this.#dns =
+      layout.discovery && new SimulatedDns(this.#simulation, layout.discovery.lagMs, layout.discovery)
     const chance = this.#simulation.stream('network')
     this.#network = new MemoryNetwork(this.#simulation.clock, {
       delayMs: () => 0.2 + chance.exponential(0.3),

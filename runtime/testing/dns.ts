@@ -8,6 +8,18 @@ import type { Simulation } from './simulation.ts'
 export const DNS_NAME = 'peers.test'
 
 const ANSWER_MS = 1
+const CACHES = 2
+
+/** See `TestDiscovery`. */
+export interface DnsFaults {
+  readonly cacheMs?: number | undefined
+  readonly maxRecords?: number | undefined
+}
+
+interface CachedList {
+  readonly hosts: readonly string[]
+  readonly untilMs: number
+}
 
 interface Listing {
   readonly host: string
@@ -19,10 +31,13 @@ export class SimulatedDns {
   readonly #simulation: Simulation
   readonly #lagMs: number
   readonly #chance: Stream
+  readonly #faults: DnsFaults
+  readonly #caches = new Map<number, CachedList>()
   #listings: Listing[] = []
 
   /** @param lagMs each response shows the hosts of one moment, which is up to so long ago, as that of one of several caches does. */
-  constructor(simulation: Simulation, lagMs: number) {
+  constructor(simulation: Simulation, lagMs: number, faults: DnsFaults = {}) {
+    this.#faults = faults
     this.#simulation = simulation
     this.#lagMs = lagMs
     this.#chance = simulation.stream('dns')
@@ -44,14 +59,33 @@ export class SimulatedDns {
     return {
       resolve4: async () => {
         await sleep(clock, ANSWER_MS)
-        const atMs = this.#simulation.now - this.#lagMs * this.#chance.float()
-        return this.#listings.flatMap(({ host, fromMs, untilMs }) =>
-          fromMs <= atMs && atMs < untilMs ? [host] : [],
-        )
+        return this.#cut(this.#cached().hosts)
       },
       resolve6: async () => [],
       resolveSrv: async () => [],
       cancel: () => {},
     }
+  }
+
+  #cached(): CachedList {
+    const { now } = this.#simulation
+    const { cacheMs = 0 } = this.#faults
+    const cache = cacheMs === 0 ? 0 : Math.floor(CACHES * this.#chance.float())
+    const kept = this.#caches.get(cache)
+    if (kept !== undefined && now < kept.untilMs) return kept
+    const atMs = now - this.#lagMs * this.#chance.float()
+    const hosts = this.#listings.flatMap(({ host, fromMs, untilMs }) =>
+      fromMs <= atMs && atMs < untilMs ? [host] : [],
+    )
+    const list = { hosts, untilMs: now + cacheMs }
+    this.#caches.set(cache, list)
+    return list
+  }
+
+  #cut(hosts: readonly string[]): readonly string[] {
+    const { maxRecords = Infinity } = this.#faults
+    const kept = [...hosts]
+    while (kept.length > maxRecords) kept.splice(Math.floor(kept.length * this.#chance.float()), 1)
+    return kept
   }
 }

@@ -51,6 +51,8 @@ describe('a test cluster with discovery', () => {
     const refused = (options: object, message: RegExp) =>
       assert.rejects(testCluster(options), { code: 'INVALID_OPTION', message })
     await refused({ discovery: { lag: 1 } }, /has no option "lag"/)
+    await refused({ discovery: { cacheMs: -1 } }, /discovery\.cacheMs/)
+    await refused({ discovery: { maxRecords: 0 } }, /discovery\.maxRecords/)
     await refused({ discovery: { lagMs: -1 } }, /discovery\.lagMs/)
     await refused({ discovery: 'dns' }, /a boolean or an object/)
     await refused({ zones: 'a' }, /an array of names/)
