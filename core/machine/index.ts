@@ -78,6 +78,7 @@ export {
   RESTORE_VERSION,
   type Restored,
   restoring,
+  canFreeParts,
   restoringIn,
 } from './restore/restore.ts'
 export { LATER_REVISIONS, MAX_REVISION, type RestorePlan, STAGED_PREFIX } from './restore/restore-plan.ts'

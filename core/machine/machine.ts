@@ -61,6 +61,11 @@ export interface Machine {
   readonly unmarked: ReadonlyMap<string, Slice>
   /** Index of the last entry that retired a slice; 0 if none has since the state was loaded. Not replicated. */
   retiredIndex: number
+  /**
+   * Set when a restore has taken its staged parts out of this machine: the hash from before. The machine can still be read,
+   * but must get no entry, and must not be saved as a snapshot.
+   */
+  hashWithParts: string | undefined
   /** The slices that have run a command since the state was loaded. Not replicated. */
   readonly calledSlices: Set<string>
 }
@@ -89,6 +94,7 @@ export function createMachine(slices: readonly Slice[] = []): Machine {
     slices: byName(slices.filter((slice) => slice.unmarkedSettings === undefined)),
     unmarked: byName(slices.filter((slice) => slice.unmarkedSettings !== undefined)),
     retiredIndex: 0,
+    hashWithParts: undefined,
     calledSlices: new Set(),
   }
 }
@@ -166,7 +172,10 @@ export function memoryOf(machine: Machine): { readonly memoryBytes: number; read
 }
 
 /** Hash of the whole state, in 16 hex digits: equal on every node at the same index. */
-export function stateHash(machine: Machine): string {
+export const stateHash = (machine: Machine): string => machine.hashWithParts ?? hashOfContent(machine)
+
+/** Like `stateHash`, without the parts that a restore has taken out. */
+export function hashOfContent(machine: Machine): string {
   let a = 0
   let b = 0
   for (const space of machine.spaces.values()) {

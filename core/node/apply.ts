@@ -9,12 +9,13 @@
 import { assert } from '../base/assert.ts'
 import { TimeSlice } from '../base/time.ts'
 import { isPooled } from '../codec/slabs.ts'
-import { apply, compactedRevision, kindsIn, restoringIn, tracesIn } from '../machine/index.ts'
+import { apply, compactedRevision, kindsIn, tracesIn } from '../machine/index.ts'
 import type { CommittedEntry, Recorder, Restored, SliceHistory } from '../machine/index.ts'
 import type { Entry, SnapshotMeta } from '../raft/index.ts'
 import type { TelemetryEvent, TelemetryEvents } from '../telemetry.ts'
 import type { NodeStart, NodeState } from './node-state.ts'
 import { Replay } from './replay.ts'
+import { type RestoreSteps, restoreSteps } from './restore-steps.ts'
 import type { Installed } from './snapshots.ts'
 import { unusableStateError } from './state-errors.ts'
 
@@ -34,7 +35,7 @@ interface Committed {
 }
 
 interface Restore extends Committed {
-  readonly steps: Generator<void, Restored>
+  readonly steps: RestoreSteps
 }
 
 export class Applier {
@@ -114,7 +115,7 @@ export class Applier {
   }
 
   #applyOrBeginRestore(entry: Entry, atMs: number): void {
-    const steps = restoringIn(this.#node.machine, entry, this.#historyOf(entry))
+    const steps = restoreSteps(this.#node, entry, this.#historyOf(entry))
     if (steps === undefined) this.#apply(entry)
     else this.#restore = { entry, atMs, steps }
   }
@@ -247,24 +248,37 @@ export class Applier {
     const node = this.#node
     const generation = this.#generation
     const slice = new TimeSlice(node.ports.clock, SLICE_MS)
+    let awaited: Promise<unknown> | void = undefined
     do {
       if (this.#restore === undefined) this.#takeFromBacklog()
-      else this.#stepRestore(this.#restore)
+      else awaited = this.#stepRestore(this.#restore)
       if (generation !== this.#generation) return
-    } while (this.isBusy && !slice.isOver)
-    if (this.isBusy) this.#scheduleSlice()
+    } while (awaited === undefined && this.isBusy && !slice.isOver)
+    if (awaited !== undefined) void this.#continueAfter(awaited)
+    else if (this.isBusy) this.#scheduleSlice()
     node.reader.advance()
     node.schedule()
   }
 
-  #stepRestore({ entry, steps }: Restore): void {
-    let step: IteratorResult<void, Restored>
+  async #continueAfter(awaited: Promise<unknown>): Promise<void> {
+    const generation = this.#generation
+    try {
+      await awaited
+      if (generation === this.#generation) this.#scheduleSlice()
+    } catch (error) {
+      if (generation === this.#generation) this.#node.fail(error as Error)
+    }
+  }
+
+  /** Returns what the next step must wait for. */
+  #stepRestore({ entry, steps }: Restore): Promise<unknown> | void {
+    let step: ReturnType<RestoreSteps['next']>
     try {
       step = steps.next()
     } catch (error) {
       throw unusableStateError(error, `entry ${entry.index}`)
     }
-    if (step.done !== true) return
+    if (step.done !== true) return step.value
     this.#restore = undefined
     this.#apply(entry, step.value)
   }

@@ -27,9 +27,9 @@ import type { TurnCause } from './turns.ts'
 
 export interface NodeState extends Pick<ReplicatedLog, 'nowMs' | 'clusterTimeNow' | 'readPoint' | 'status'> {
   readonly id: NodeId
-  /** Only a node under Raft has a log store and peers. */
+  /** Only a node under Raft has a log store, snapshots of its own and peers. */
   readonly ports: Pick<NodePorts, 'clock' | 'telemetry' | 'dataDir' | 'changeLog'> &
-    Partial<Pick<NodePorts, 'log' | 'network'>>
+    Partial<Pick<NodePorts, 'log' | 'snapshots' | 'network'>>
   readonly limits: NodeLimits
   readonly events: NodeListener
   /** Replaced by a restore, and by a snapshot from the leader. */

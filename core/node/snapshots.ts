@@ -216,6 +216,7 @@ export class Snapshots {
 
   get mayBegin(): boolean {
     if (this.#running !== undefined || this.#stopping || this.inDoubt || this.#isBehind) return false
+    if (this.#node.machine.hashWithParts !== undefined) return false
     return this.#clock.monotonicMs() >= this.#notBeforeMs
   }
 
@@ -289,8 +290,20 @@ export class Snapshots {
         'no snapshot yet: this node is still applying a restore, and has a newer snapshot from the leader'
       throw new ConcordError('NOT_READY', why, { retryable: true })
     }
+    const { machine } = this.#node
+    // Report the snapshot that has preceded the running restore: nothing was applied since.
+    if (machine.hashWithParts !== undefined)
+      return { index: machine.appliedIndex, revision: machine.revision }
     const { meta, revision } = await (this.#running ?? this.#start())
     return { index: meta.index, revision }
+  }
+
+  /** Resolves when a snapshot covers all that is applied now. Rejects like `take`, and when the node stops. */
+  async coverApplied(): Promise<void> {
+    const { appliedIndex } = this.#node.machine
+    await this.#running?.catch(() => undefined)
+    if (this.#stopping) throw new ConcordError('STOPPED', 'the node stopped before the snapshot was taken')
+    if (Math.max(this.#lastIndex, this.#node.snapshotIndex) < appliedIndex) await this.take()
   }
 
   async stop(): Promise<void> {

@@ -6,7 +6,7 @@
  * on a copy of the machine, which replaces the machine when the restore is complete. For watchers and conditions
  * every restored key is a new one, with the revision of the restore.
  */
-import { MalformedError, type Reader } from '../../codec/bytes.ts'
+import { MalformedError, Reader } from '../../codec/bytes.ts'
 import { openStored, isBytes } from '../../codec/index.ts'
 import type { Entry } from '../../raft/types.ts'
 import { rightsHold } from '../apply.ts'
@@ -14,11 +14,12 @@ import type { Command, DecodedOp } from '../commands/command.ts'
 import { restoreIn } from '../commands/decode.ts'
 import { makeSpace } from '../facts.ts'
 import type { Keyspace } from '../keyspace/keyspace.ts'
-import { dueAt, find, keysInOrder, openAt } from '../keyspace/keyspace.ts'
+import { dueAt, find, keysInOrder } from '../keyspace/keyspace.ts'
 import { FACTS, type Machine, USERS, isTooLarge, spaceOf } from '../machine.ts'
 import { checkRules } from '../ops.ts'
 import { MAX_REVISION, type RestorePlan, isPlan } from './restore-plan.ts'
 import { RestoredIndexes } from './restored-indexes.ts'
+import { type PartReader, partsIn, shouldTakeParts, takeParts } from './staged-parts.ts'
 import { type Refused, type RestoreDone, refusal } from '../commands/result.ts'
 import { type Observer, setRules } from '../rules.ts'
 import { Failed, RESTORE_POSITION, type SliceFailure, type SliceHistory } from '../slices/slice-failure.ts'
@@ -53,15 +54,31 @@ export const CONTINUED_REVISIONS_VERSION = 3
 /** The `applyVersion` that introduced `RestorePlan.observers`. */
 export const RESTORED_OBSERVERS_VERSION = 5
 
+/**
+ * `free`, only if `canFreeParts`: the restore takes the parts out of the machine. After a refusal, the caller must replace a
+ * machine that has `hashWithParts` by a saved copy.
+ */
+type PartsMode = 'keep' | 'free'
+
+/** Whether the restore in this entry needs much less memory if it frees its parts. */
+export function canFreeParts(machine: Machine, entry: Entry): boolean {
+  const { header, body } = restoreIn(entry.data)!
+  if (header.rights !== undefined && !rightsHold(machine, header.rights)) return false
+  const staging = spaceOf(machine, header.space)
+  const plan = openStored(body)
+  return staging !== undefined && isPlan(plan) && shouldTakeParts(machine, staging, plan)
+}
+
 /** The steps of the restore in an entry; undefined when it has none, and can be applied directly. */
 export function restoringIn(
   machine: Machine,
   entry: Entry,
   history?: SliceHistory,
+  mode?: PartsMode,
 ): Generator<void, Restored> | undefined {
   if (machine.settings.applyVersion < RESTORE_VERSION || entry.kind !== 'commands') return undefined
   const command = restoreIn(entry.data)
-  return command === undefined ? undefined : restoring(machine, entry, command, history)
+  return command === undefined ? undefined : restoring(machine, entry, command, history, mode)
 }
 
 /** Runs in steps of at most a few milliseconds. Between them the machine can be read, but nothing may be applied to it. */
@@ -70,11 +87,14 @@ export function* restoring(
   entry: Entry,
   command: RestoreCommand,
   history?: SliceHistory,
+  mode: PartsMode = 'keep',
 ): Generator<void, Restored> {
   const { header } = command
   const { rights } = header
   if (rights !== undefined && !rightsHold(machine, rights))
     return { machine, result: refusal('RIGHTS_CHANGED', {}) }
+  const plan = openStored(command.body) as RestorePlan
+  const taken = mode === 'free' ? yield* takeParts(machine, spaceOf(machine, header.space)!, plan) : undefined
   const copy = yield* copied(machine)
   const unobserved = { changes: undefined, recorder: undefined }
   const run: Run = {
@@ -87,10 +107,9 @@ export function* restoring(
     history,
   }
   const staging = spaceOf(copy, header.space)
-  const plan = openStored(command.body) as RestorePlan
   if (staging === undefined || !isPlan(plan))
     return { machine, result: refusal('INVALID_ARGUMENT', { field: 'restore' }) }
-  const result = yield* restorePlanned(run, plan, staging)
+  const result = yield* restorePlanned(run, plan, staging, taken)
   const { sliceFailures } = run
   if ('refused' in result) return { machine, result, sliceFailures }
   return { machine: copy, result, prefix: plan.prefix, sliceFailures }
@@ -116,6 +135,7 @@ export function* restorePlanned(
   run: Run,
   plan: RestorePlan,
   staging: Keyspace,
+  readPart: PartReader = partsIn(staging, plan),
 ): Generator<void, RestoreDone | Refused> {
   const { machine, entry } = run
   machine.clusterTime = Math.max(machine.clusterTime, entry.clusterTime)
@@ -127,7 +147,7 @@ export function* restorePlanned(
   const restore = new Restore(run, plan, staging)
   try {
     yield* restore.remove()
-    yield* restore.add()
+    yield* restore.add(readPart)
     yield* restore.resumeObservers()
     restore.configureSlices()
   } catch (error) {
@@ -156,6 +176,8 @@ class Restore {
   readonly #spaces: ReadonlyMap<number, { readonly space: Keyspace; readonly prefix: string }>
   /** Slices whose keys come from the backup, where they match the users' keys: they must not see these as changes. */
   readonly #suspended: readonly Observer[]
+  /** The expired records of users in each frame, if a slice is suspended. */
+  readonly #leftOut: Buffer[] = []
 
   constructor(run: Run, plan: RestorePlan, staging: Keyspace) {
     this.#run = run
@@ -202,8 +224,8 @@ class Restore {
     }
   }
 
-  *add(): Generator<void> {
-    for (const frame of this.#frames()) yield* this.#addFrame(frame)
+  *add(readPart: PartReader): Generator<void> {
+    for (const frame of this.#frames(readPart)) yield* this.#addFrame(frame)
     this.#indexes.finish()
   }
 
@@ -212,9 +234,14 @@ class Restore {
     if (this.#suspended.length === 0) return
     observeChanges(this.#run.machine)
     if (this.expired === 0) return
-    for (const frame of this.#frames()) {
-      const isOfUsers = frame.u8() === RECORDS && frame.varint() === USERS
-      if (isOfUsers) yield* this.#expireLeftOut(frame)
+    for (const records of this.#leftOut) {
+      const reader = new Reader(records)
+      for (let count = 1; reader.remaining > 0; count++) {
+        const { key, value } = readRecord(reader)
+        for (const observer of this.#suspended) observer.expiring(this.#run, key, value, this.revision)
+        this.#stopIfFailed()
+        if (count % STEP_KEYS === 0) yield
+      }
       yield
     }
   }
@@ -233,29 +260,17 @@ class Restore {
     }
   }
 
-  *#expireLeftOut(frame: Reader): Generator<void> {
-    for (let count = 1; frame.remaining > 0; count++) {
-      const { key, value, deadline } = readRecord(frame)
-      if (this.#ttlMsOf(deadline) === undefined) {
-        for (const observer of this.#suspended) observer.expiring(this.#run, key, value, this.revision)
-        this.#stopIfFailed()
-      }
-      if (count % STEP_KEYS === 0) yield
-    }
-  }
-
   /** An expiry goes on without a slice that fails, but a restore that the slice cannot follow is refused. */
   #stopIfFailed(): void {
     const failure = this.#run.sliceFailures?.[0]
     if (failure !== undefined) throw new Stopped(new Failed(failure).refusal)
   }
 
-  *#frames(): Generator<Reader> {
+  *#frames(readPart: PartReader): Generator<Reader> {
     const { staged, parts } = this.#plan
     const frames = new FrameReader()
     for (let part = 0; part < parts; part++) {
-      const slot = find(this.#staging, `${staged}${part}`)
-      const bytes = slot < 0 ? undefined : openAt(this.#staging, slot)
+      const bytes = readPart(part)
       if (!isBytes(bytes)) throw new Stopped(refusal('INVALID_ARGUMENT', { field: `${staged}${part}` }))
       yield* frames.read(bytes)
     }
@@ -269,11 +284,17 @@ class Restore {
     const target = this.#spaces.get(id)
     if (target === undefined) return
     const { space, prefix } = target
+    const keepsExpired = id === USERS && this.#suspended.length > 0
+    const expired: Buffer[] = []
     for (let count = 1; frame.remaining > 0; count++) {
+      const start = frame.offset
       const record = readRecord(frame)
+      if (keepsExpired && this.#ttlMsOf(record.deadline) === undefined)
+        expired.push(frame.buffer.subarray(start, frame.offset))
       if (record.key.startsWith(prefix)) this.#addRecord(space, record)
       if (count % STEP_KEYS === 0) yield
     }
+    if (expired.length > 0) this.#leftOut.push(Buffer.concat(expired))
     yield
   }
 

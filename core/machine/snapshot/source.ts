@@ -8,7 +8,7 @@ import { writeStored } from '../../codec/index.ts'
 import { LARGE, cellAt, largeAt } from '../keyspace/columns.ts'
 import type { Keyspace } from '../keyspace/keyspace.ts'
 import type { Machine } from '../machine.ts'
-import { FACTS, stateHash } from '../machine.ts'
+import { FACTS, hashOfContent } from '../machine.ts'
 import { END, FORMAT, FRAME_BYTES, HEAD, LENGTH_BYTES, MAGIC, RECORDS } from './format.ts'
 import type { RawRecord } from '../keyspace/values.ts'
 import { aboutAt, writeAt } from '../keyspace/values.ts'
@@ -59,7 +59,7 @@ export class SnapshotSource implements RecordSink {
     this.revision = machine.revision
     this.clusterTime = machine.clusterTime
     this.wallTime = machine.wallTime
-    this.#hash = stateHash(machine)
+    this.#hash = hashOfContent(machine)
     const parts = openAll(machine, limitBytes, only)
     this.#parts = [...parts.filter(isFacts), ...parts.filter((part) => !isFacts(part))]
     this.#total = parts.reduce((sum, { space }) => sum + space.count, 0)
