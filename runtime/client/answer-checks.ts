@@ -12,6 +12,7 @@ export function checkHello(head: unknown): NodeHello {
   const { callOptions, operations = {}, methods = {}, offPlugins = {} } = hello
   const isSound =
     [frameBytes, batch, timeoutMs, recordBytes, valueBytes, creditBytes].every(isPositive) &&
+    (hello.restoredFrom === undefined || Array.isArray(Object(hello.restoredFrom).clusters)) &&
     [callOptions, operations, methods, offPlugins].every(isRecord) &&
     [callOptions, methods].flatMap(Object.values).every((plugin) => typeof plugin === 'string') &&
     Object.values(operations).every(

@@ -1,12 +1,14 @@
 /**
  * The client's side of the node protocol, over any kind of socket: one connection, which the next call
- * replaces when it was lost or left, and always to the same cluster.
+ * replaces when it was lost or left, and always to the same cluster, or to one that was restored from it.
  */
 import type { Socket } from 'node:net'
 import { ConcordError } from '../../core/errors.ts'
 import { within } from '../../core/base/deadline.ts'
+import { sleep } from '../../core/base/time.ts'
 import type { Deadline, Clock, Entropy } from '../../core/ports.ts'
 import type { Link, Links } from './request.ts'
+import { ClusterBinding, isRestoring } from './cluster-binding.ts'
 import { Connection, cannotConnect } from './connection.ts'
 import { KeyLocks } from '../../core/store/txn/key-locks.ts'
 import type { ReadSpread } from './read-spread.ts'
@@ -18,6 +20,8 @@ import { addAbortListener, removeAbortListener } from '../../core/base/abort-lis
 
 /** Timeout for the node's hello, when the call itself has no deadline. */
 const HANDSHAKE_MS = 5000
+/** Longest pause between two attempts while calls wait for a node that restores a backup. */
+const RESTORING_PAUSE_MS = 200
 
 /** Finds the socket and connects to it, or throws `CANNOT_CONNECT`; ends at once when the signal aborts. */
 export type Dial = (signal: AbortSignal) => Promise<Socket>
@@ -76,14 +80,15 @@ export class EndpointClient implements Links {
   /** The connection attempt in progress, for all callers that wait for it. */
   #connecting: Promise<Connection> | undefined
   #handshaking: Connection | undefined
+  /** The latest deadline of the callers of `#connecting`, unless the client is lazy. */
+  #awaitedUntilMs = -Infinity
   /** Why the last attempt failed. */
   #refused: unknown
   /** Connections that take no new calls, but still have some in flight. */
   readonly #left = new Set<Connection>()
   /** Defined for a lazy client. */
   #redialer: Redialer<Connection> | undefined
-  /** The cluster id that the first node in a cluster reported. */
-  #clusterId: string | undefined
+  readonly #cluster: ClusterBinding
 
   /** End the pauses of streams that wait for the successor of their node. */
   readonly #awaitingTakeover = new Set<() => void>()
@@ -97,6 +102,7 @@ export class EndpointClient implements Links {
     main?: EndpointClient,
   ) {
     this.#main = main
+    this.#cluster = main === undefined ? new ClusterBinding() : main.#cluster
     this.#dialer = dialer
     this.#entropy = entropy
     this.clock = clock
@@ -131,7 +137,7 @@ export class EndpointClient implements Links {
 
   /** Undefined until the client has connected to a node that belongs to a cluster. */
   get clusterId(): string | undefined {
-    return this.#clusterId
+    return this.#cluster.id
   }
 
   /** The id of a new transaction, for `ClientTransaction`. */
@@ -242,6 +248,7 @@ export class EndpointClient implements Links {
     const { deadlineMs, signal } = deadline
     const untilMs = Number.isFinite(deadlineMs) ? deadlineMs : this.nowMs() + HANDSHAKE_MS
     if (this.#redialer !== undefined) return this.#redialer.wait({ deadlineMs: untilMs, signal })
+    this.#awaitedUntilMs = Math.max(this.#awaitedUntilMs, untilMs)
     this.#connecting ??= this.#connectOnce()
     return within(this.clock, { deadlineMs: untilMs, signal }, this.#connecting, () => this.#tooLate())
   }
@@ -249,7 +256,7 @@ export class EndpointClient implements Links {
   async #connectOnce(): Promise<Connection> {
     try {
       const { standby } = this.#dialer
-      const connection = await (standby === undefined ? this.#connect() : this.#awaitTakeover(standby))
+      const connection = await (standby === undefined ? this.#awaitRestore() : this.#awaitTakeover(standby))
       this.#refused = undefined
       return connection
     } catch (error) {
@@ -257,7 +264,24 @@ export class EndpointClient implements Links {
       throw error
     } finally {
       this.#connecting = undefined
+      this.#awaitedUntilMs = -Infinity
       this.#handshaking = undefined
+    }
+  }
+
+  /** Dials again while the node restores a backup and a call may wait for it, as calls on that node do. */
+  async #awaitRestore(): Promise<Connection> {
+    for (;;) {
+      try {
+        return await this.#connect()
+      } catch (error) {
+        if (!isRestoring(error) || this.nowMs() >= this.#awaitedUntilMs) throw error
+        this.#refused = error
+      }
+      const pauseMs = RESTORING_PAUSE_MS * (0.5 + this.#entropy.random() / 2)
+      await sleep(this.clock, pauseMs, { signal: this.#closing.signal, keepAlive: false }).catch(() => {
+        throw closed()
+      })
     }
   }
 
@@ -320,6 +344,9 @@ export class EndpointClient implements Links {
       endsInSilence: this.#dialer.endsInSilence,
       onLost: () => this.#lost(connection),
       onSuspect: () => this.leave(connection),
+      onCluster: () => {
+        if (this.#checkCluster(connection) !== undefined) this.leave(connection)
+      },
       onClosing: (notice) => {
         this.#dialer.standby?.closing(notice)
         this.#leave(connection)
@@ -340,23 +367,17 @@ export class EndpointClient implements Links {
     const noAnswer = (): ConcordError => cannotConnect(new Error('the node sends no hello'))
     const deadlineMs = this.nowMs() + HANDSHAKE_MS / this.alternatives
     await (this.#dialer.endsInSilence ? within(this.clock, { deadlineMs }, handshake, noAnswer) : handshake)
-    const { clusterId } = connection.hello
     this.hasLocksAtNode = connection.hello.turns === true
-    if (clusterId !== undefined && clusterId !== (this.#clusterId ??= this.#main?.clusterId ?? clusterId))
-      throw this.#otherCluster(clusterId)
+    const refusal = this.#checkCluster(connection)
+    if (refusal !== undefined) throw refusal
   }
 
-  /**
-   * Another cluster has other data: reads would not match earlier ones, and writes would not reach the first
-   * cluster.
-   */
-  #otherCluster(found: string): ConcordError {
-    const text = `the node belongs to cluster ${found}, and this client to ${this.#clusterId}: connect again to use that cluster`
-    return new ConcordError('CANNOT_CONNECT', text, {
-      // Other endpoints may belong to the right cluster.
-      retryable: this.alternatives > 1,
-      details: { found, expected: this.#clusterId },
-    })
+  /** Follows the node's cluster if it continues that of this client. Returns why the node must not be used. */
+  #checkCluster({ hello }: Connection): ConcordError | undefined {
+    if (this.#main === undefined) this.#cluster.follow(hello)
+    // Accept a standby's own node while it restores: the standby reports its status, and may have to take over.
+    if (this.awaitsTakeover && hello.awaitsState === true) return undefined
+    return this.#cluster.refusal(hello, this.alternatives > 1)
   }
 
   #lost(connection: Connection): void {

@@ -21,6 +21,7 @@ import {
 } from '../protocol/frames.ts'
 import { type ClientRequest, type Link, type Reply, late, lostConnection, withTimeLeft } from './request.ts'
 import {
+  type ClusterNotice,
   type NodeHello,
   type RestartNotice,
   carriesRecords,
@@ -71,6 +72,8 @@ export interface ConnectionOptions {
   readonly onLost: () => void
   /** The connection may be dead: new calls use another one. */
   readonly onSuspect: () => void
+  /** The node has reported its cluster after the handshake, and `hello` has it now. */
+  readonly onCluster?: (() => void) | undefined
   /** The node starts no further requests. */
   readonly onClosing?: ((notice: ClosingNotice) => void) | undefined
 }
@@ -83,6 +86,7 @@ export class Connection implements Link {
   readonly #onLost: () => void
   readonly #onSuspect: () => void
   readonly #onClosing: ConnectionOptions['onClosing']
+  readonly #onCluster: ConnectionOptions['onCluster']
   readonly #keepalive: Keepalive | undefined
   readonly #reader = new FrameReader(HELLO_BYTES)
   readonly #encoder = new MessageEncoder()
@@ -105,13 +109,17 @@ export class Connection implements Link {
   /** Set when the node has announced that it closes. */
   #closing: Error | undefined
 
-  constructor(socket: Socket, { clock, endsInSilence, onLost, onSuspect, onClosing }: ConnectionOptions) {
+  constructor(
+    socket: Socket,
+    { clock, endsInSilence, onLost, onSuspect, onClosing, onCluster }: ConnectionOptions,
+  ) {
     this.#socket = socket
     this.#outbox = new Outbox(socket, this.#encoder)
     this.#clock = clock
     this.#onLost = onLost
     this.#onSuspect = onSuspect
     this.#onClosing = onClosing
+    this.#onCluster = onCluster
     if (endsInSilence) this.#keepalive = this.#makeKeepalive()
     // The socket keeps the process alive only while calls are in flight.
     socket.unref()
@@ -362,8 +370,7 @@ export class Connection implements Link {
       this.#reader.maxBytes = pageBytes(frameBytes, recordBytes)
       this.#handshake.resolve()
     } else if (kind === KIND.answer && id === 0) {
-      const restart = (head as Partial<RestartNotice> | null)?.restart
-      if (restart !== undefined) this.restartError = errorOf(restart, undefined)
+      this.#receiveNotice(head ?? {})
     } else if (kind === KIND.answer) {
       const request = this.#pending.get(id)?.request
       if (request !== undefined) checkAnswer(request.head, this.hello, head)
@@ -382,6 +389,14 @@ export class Connection implements Link {
     } else {
       throw new MalformedError(`expected an answer, found kind ${kind}`, 0)
     }
+  }
+
+  #receiveNotice({ restart, cluster }: Partial<RestartNotice & ClusterNotice>): void {
+    if (restart !== undefined) this.restartError = errorOf(restart, undefined)
+    if (cluster === undefined) return
+    const { clusterId, awaitsState, restoredFrom } = cluster
+    this.hello = checkHello({ ...this.hello, clusterId, awaitsState, restoredFrom })
+    this.#onCluster?.()
   }
 
   /** The node answers the requests that it has started. The others certainly have no effect. */

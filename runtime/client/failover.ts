@@ -7,6 +7,7 @@ import { codesOf } from '../../core/base/temporary-errors.ts'
 import { AbortError, ConcordError } from '../../core/errors.ts'
 import { isTransformRefusal } from '../../core/hooks/tap-errors.ts'
 import { within } from '../../core/base/deadline.ts'
+import { restoredBetween } from './cluster-binding.ts'
 import type { ClientRequest, Link, Links, Reply } from './request.ts'
 
 /** The pause after all endpoints have failed. */
@@ -30,12 +31,17 @@ interface FailoverLinks extends Links {
 
 export async function sendWithFailover(links: FailoverLinks, request: ClientRequest): Promise<Reply> {
   let isUnknown = false
-  for (let failures = 1; ; failures++) {
+  /** The link over which the write may have taken effect. */
+  let written: Link | undefined
+  let restored: ConcordError | undefined
+  for (let failures = 1; restored === undefined; failures++) {
     let link: Link | undefined
     try {
       // Always after a microtask, so that a request that is aborted in the turn of its call is never sent.
       link = await links.link(request)
-      return await link.send(request)
+      // Do not repeat a write in a restored cluster: a backup may have the write, but has no request ids.
+      restored = written && restoredBetween(written, link)
+      if (restored === undefined) return await link.send(request)
     } catch (error) {
       // Only a node that lacks the plugin, or does not know the index yet, would accept a transformed value.
       if (!ConcordError.is(error) || isTransformRefusal(error))
@@ -43,6 +49,7 @@ export async function sendWithFailover(links: FailoverLinks, request: ClientRequ
       if (link !== undefined && UNAVAILABLE.has(error.code)) links.leave(link)
       if (!mayContinue(links, request, error, failures)) throw isUnknown ? inDoubt(error, request) : error
       isUnknown ||= error.outcome === 'unknown'
+      if (request.isWrite && error.outcome === 'unknown') written ??= link
       // Without a pause, so that the calls reach the successor in their order.
       if (links.awaitsTakeover === true && error.code === 'CONNECTION_LOST') continue
       if (links.isLazy === true && failures === 1) continue
@@ -53,6 +60,12 @@ export async function sendWithFailover(links: FailoverLinks, request: ClientRequ
       })
     }
   }
+  const text = `the write may have taken effect, and its requestId is no longer known: ${restored.message}`
+  throw new ConcordError('CONNECTION_LOST', text, {
+    outcome: 'unknown',
+    retryable: false,
+    details: restored.details,
+  })
 }
 
 function mayContinue(

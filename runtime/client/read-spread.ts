@@ -150,7 +150,10 @@ class ReadNode {
   async send(request: ClientRequest): Promise<Reply> {
     const { clock } = this.#main
     const checked = this.#checked
-    const isValid = checked !== undefined && clock.monotonicMs() < checked.untilMs
+    const isValid =
+      checked !== undefined &&
+      clock.monotonicMs() < checked.untilMs &&
+      checked.link.hello?.clusterId === this.#main.clusterId
     if (isValid) this.checkIfDue()
     const link = isValid ? checked.link : await within(clock, request, this.#check())
     const reply = await link.send(request)

@@ -35,7 +35,7 @@ export interface ClientRequest {
  * that opened it.
  */
 export interface Link {
-  readonly hello?: Pick<NodeHello, 'creditBytes'> | undefined
+  readonly hello?: Pick<NodeHello, 'creditBytes' | 'clusterId'> | undefined
   /** Set when the node has announced that it starts again: the error with which its resumable streams end. */
   readonly restartError?: Error | undefined
   send(request: ClientRequest): Promise<Reply>

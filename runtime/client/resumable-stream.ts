@@ -1,8 +1,8 @@
 /**
  * A stream that the client resumes. When the connection breaks, the node closes or has no leader, or a proxy
  * ends the response, the client opens it again, at another endpoint if there is one, after the last record
- * that the reader has received. It ends when the reader ends it, when its node announces that it starts again, or with
- * an error that another attempt cannot resolve.
+ * that the reader has received. It ends when the reader ends it, when its node announces that it starts again, when a
+ * restored cluster replaces its own, or with an error that another attempt cannot resolve.
  */
 import type { Revision } from '../../core/api/types.ts'
 import { inMicrotask } from '../../core/base/deferred.ts'
@@ -12,6 +12,7 @@ import { ConcordError, type ErrorCode } from '../../core/errors.ts'
 import { MalformedError } from '../../core/codec/bytes.ts'
 import type { Call } from '../../core/store/call-options.ts'
 import { type Page, valueIfAny } from '../protocol/messages.ts'
+import { restoredBetween } from './cluster-binding.ts'
 import { SILENCE_MS } from './keepalive.ts'
 import { Outage } from './outage.ts'
 import type { RemoteCalls, Sending } from './remote-calls.ts'
@@ -80,9 +81,11 @@ export class ResumableStream {
     let reply: Reply | undefined = first
     for (;;) {
       try {
-        reply ??= yield* this.#reopened()
+        reply ??= yield* this.#reopened(first.from)
         yield* this.#until(reply)
       } catch (error) {
+        const restored = restoredBetween(first.from, this.#link!)
+        if (restored !== undefined) throw this.#located(restored)
         if (reply?.from.restartError === undefined) this.#handleFailure(error, reply !== undefined)
       }
       // The next node may know the reader's revision from another history.
@@ -93,17 +96,20 @@ export class ResumableStream {
     }
   }
 
-  /** One attempt to open the stream again. */
-  async *#reopened(): AsyncGenerator<unknown, Reply, undefined> {
+  /** One attempt to open the stream again, in the cluster of its first link. */
+  async *#reopened(first: Link): AsyncGenerator<unknown, Reply, undefined> {
     const calls = this.#calls
     const call = { ...this.#call, deadlineMs: calls.client.nowMs() + this.#timeoutMs }
     const opening = calls.client.link(call).then((link) => {
-      this.#link = link
+      this.#use(link, first)
       return this.#opened(call)
     })
     let reply: Reply | undefined
     try {
-      reply = yield* this.#outage.during(opening)
+      const opened = yield* this.#outage.during(opening)
+      // Check again, because the request may have been repeated over another link.
+      this.#use(opened.from, first)
+      reply = opened
       return reply
     } finally {
       // The reader may have left at a report of the outage, after the node had opened the stream.
@@ -114,6 +120,12 @@ export class ResumableStream {
         )
       }
     }
+  }
+
+  #use(link: Link, first: Link): void {
+    this.#link = link
+    const restored = restoredBetween(first, link)
+    if (restored !== undefined) throw restored
   }
 
   async #opened(call: Call): Promise<Reply> {

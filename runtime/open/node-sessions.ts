@@ -1,5 +1,6 @@
 /** The sessions of a node's clients, and the data that a client gets when it connects. */
 import { RECORD_BYTES, frameBytes } from '../protocol/frames.ts'
+import type { NodeCluster } from '../protocol/messages.ts'
 import type { PluginVersions } from '../protocol/standby.ts'
 import { Sessions } from '../server/sessions.ts'
 import { digestsOf } from '../config/digests.ts'
@@ -14,6 +15,7 @@ import type { ReadBudget } from '../../core/store/read-budget.ts'
 import type { Telemetry } from '../../core/telemetry.ts'
 import { CONTROL } from '../../core/store/internal.ts'
 import type { OpenNode } from './embedded-node.ts'
+import type { FirstState } from './managed/first-state.ts'
 import { memoryOfProcess } from './memory-limits.ts'
 
 /** The share of the heap that the open iterators and streams of clients may take. */
@@ -34,6 +36,7 @@ export interface SessionsParts {
   readonly contactMs: () => number
   /** Undefined while the node belongs to no cluster. */
   readonly clusterId: () => string | undefined
+  readonly firstState?: Pick<FirstState, 'isAwaited' | 'origin'> | undefined
   /** See `SuccessionOptions`. */
   readonly handOver: (() => void) | undefined
 }
@@ -41,17 +44,22 @@ export interface SessionsParts {
 const requiredPlugins = (machine: Machine): PluginVersions =>
   Object.fromEntries(requiredSlices(machine).map(({ name, version }) => [name, version]))
 
+/** See `FoundingCall.restore` for the fields of the origin. */
+function clusterOf({ clusterId, firstState }: SessionsParts): NodeCluster {
+  if (firstState?.isAwaited === true) return { clusterId: clusterId(), awaitsState: true }
+  const { formerClusters: clusters, restoredMs } = (firstState?.origin ?? {}) as Record<string, unknown>
+  const atMs = typeof restoredMs === 'number' ? restoredMs : 0
+  return { clusterId: clusterId(), ...(Array.isArray(clusters) && { restoredFrom: { clusters, atMs } }) }
+}
+
 export function sessionsOf(parts: SessionsParts): Sessions {
-  const { config, clock, host, log, telemetry, node, machine, contactMs, clusterId } = parts
+  const { config, clock, host, log, telemetry, node, machine, contactMs } = parts
   const { limits, timeoutMs, reads } = config
-  return new Sessions({
+  const sessions = new Sessions({
     node: node[CONTROL].forClients,
     clock,
     hello: {
       version: VERSION,
-      get clusterId() {
-        return clusterId()
-      },
       frameBytes: frameBytes(limits),
       recordBytes: RECORD_BYTES,
       // The replicated settings when the client connects, not those of this node's config.
@@ -84,6 +92,7 @@ export function sessionsOf(parts: SessionsParts): Sessions {
       methods: parts.methods,
       offPlugins: config.offPlugins,
     },
+    cluster: () => clusterOf(parts),
     progress: () => ({ revision: machine().revision, contactMs: contactMs() }),
     succession: {
       plugins: Object.keys(config.definitions),
@@ -101,4 +110,6 @@ export function sessionsOf(parts: SessionsParts): Sessions {
     tracer: telemetry.tracer,
     telemetry,
   })
+  node.on('ready', () => sessions.announceCluster())
+  return sessions
 }

@@ -20,12 +20,27 @@ export interface ClientHello {
   readonly records?: boolean | undefined
 }
 
-/** The node's answer to a client's hello. */
-export interface NodeHello {
-  readonly protocol: number
-  readonly version: string
+/** The cluster of a node. Nodes of earlier versions send only `clusterId`. */
+export interface NodeCluster {
   /** Absent until it belongs to a cluster. */
   readonly clusterId?: string | undefined
+  /** The node serves no calls yet, and cannot tell whether its cluster begins with a backup. */
+  readonly awaitsState?: boolean | undefined
+  /** Present if the cluster has restored a backup at its founding. */
+  readonly restoredFrom?: RestoredFrom | undefined
+}
+
+interface RestoredFrom {
+  /** Ids of the cluster that made the backup, and of those that it had continued. */
+  readonly clusters: readonly string[]
+  /** Time of the restore, in ms since 1970 UTC. */
+  readonly atMs: number
+}
+
+/** The node's answer to a client's hello. */
+export interface NodeHello extends NodeCluster {
+  readonly protocol: number
+  readonly version: string
   readonly frameBytes: number
   /** The largest record of a stream. Absent on nodes of versions that neither send nor decode records (frames.ts). */
   readonly recordBytes?: number | undefined
@@ -267,6 +282,11 @@ export function failureOf(error: unknown): Failure {
 export interface RestartNotice {
   /** The error with which resumable streams end. */
   readonly restart: Failure
+}
+
+/** Sent like a `RestartNotice`, to a client that has connected before the node knew its cluster and had its state. */
+export interface ClusterNotice {
+  readonly cluster: NodeCluster
 }
 
 /** @param reason of the caller's signal, when the call was aborted. */

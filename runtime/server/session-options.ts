@@ -4,7 +4,7 @@ import type { Clock } from '../../core/ports.ts'
 import type { ReadBudget } from '../../core/store/read-budget.ts'
 import type { TelemetryEvent, TelemetryEvents } from '../../core/telemetry.ts'
 import type { Tracer } from '../../core/tracing.ts'
-import type { NodeHello, NodeProgress } from '../protocol/messages.ts'
+import type { NodeCluster, NodeHello, NodeProgress } from '../protocol/messages.ts'
 import type { Candidacy, NodeProfile } from '../protocol/standby.ts'
 import type { IteratorLimit } from './iterator-limit.ts'
 import type { EndpointNode } from './methods.ts'
@@ -14,6 +14,8 @@ export interface ClientSessionOptions {
   readonly node: EndpointNode
   readonly clock: Clock
   readonly hello: NodeHello
+  /** Completes `hello`. */
+  readonly cluster?: (() => NodeCluster) | undefined
   readonly progress: () => NodeProgress
   /** `ready` of the node, for standbys. */
   readonly ready: ((options: CallOptions) => Promise<void>) | undefined

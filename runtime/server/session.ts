@@ -15,7 +15,7 @@ import type { Timer } from '../../core/ports.ts'
 import { ReadMemory } from '../../core/store/read-memory.ts'
 import { MessageEncoder } from '../protocol/encoder.ts'
 import { FrameReader, HELLO_BYTES, KIND, type Message, PROTOCOL, readMessage } from '../protocol/frames.ts'
-import { type RestartNotice, failureOf } from '../protocol/messages.ts'
+import { type ClusterNotice, type RestartNotice, failureOf } from '../protocol/messages.ts'
 import { RequestTable } from '../protocol/request-table.ts'
 import type { Candidacy, ClosingNotice, StandbyHello } from '../protocol/standby.ts'
 import { Answers } from './answers.ts'
@@ -49,6 +49,8 @@ export class ClientSession {
   readonly #waitingWrites = new Set<number>()
   #sign: Timer | undefined
   #isKnown = false
+  /** The hello could not yet tell the client the cluster and its origin. */
+  #lacksCluster = false
   /** The socket has the timeout `SILENCE_MS`. */
   #isTimed = true
   #isOver = false
@@ -98,6 +100,13 @@ export class ClientSession {
     socket.on('end', () => this.#end(undefined))
     socket.on('error', () => this.#end(undefined))
     socket.on('close', () => this.#end(undefined))
+  }
+
+  announceCluster(): void {
+    if (!this.#lacksCluster) return
+    this.#lacksCluster = false
+    const head: ClusterNotice = { cluster: this.#options.cluster!() }
+    this.#answers.send({ kind: KIND.answer, id: 0, head, values: [] })
   }
 
   announceRestart(cause: Error): void {
@@ -274,7 +283,11 @@ export class ClientSession {
     const recordBytes = records === true ? this.#options.hello.recordBytes : undefined
     this.#encoder.formats = { keepsBuffers: buffers === true, recordBytes }
     this.#reader.maxBytes = this.#options.hello.frameBytes
-    this.#answers.send({ kind: KIND.hello, id: 0, head: { ...this.#options.hello, ...added }, values: [] })
+    const cluster = this.#options.cluster?.()
+    this.#lacksCluster =
+      cluster !== undefined && (cluster.clusterId === undefined || cluster.awaitsState === true)
+    const head = { ...this.#options.hello, ...cluster, ...added }
+    this.#answers.send({ kind: KIND.hello, id: 0, head, values: [] })
   }
 
   #start({ id, head, values, bytes }: Received, queue: RequestQueue<Received>): void {

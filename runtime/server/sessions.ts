@@ -33,6 +33,7 @@ export interface SessionsOptions {
   /** For the timeouts of silent clients, of idle iterators, and of requests in flight at the end. */
   readonly clock: Clock
   readonly hello: Omit<NodeHello, 'protocol' | 'turns'>
+  readonly cluster?: ClientSessionOptions['cluster']
   readonly succession?: SuccessionOptions | undefined
   readonly ready?: ClientSessionOptions['ready']
   readonly progress: () => NodeProgress
@@ -104,6 +105,7 @@ export class Sessions {
         creditBytes: CREDIT_BYTES,
         ...hello,
       },
+      cluster: this.#options.cluster,
       progress,
       ready: this.#options.ready,
       requestLimit: this.#requestLimit,
@@ -128,6 +130,11 @@ export class Sessions {
     })
     this.#sessions.add(session)
     return { finish: () => session.finish(FINISH_MS) }
+  }
+
+  /** Tells the clients that have connected early which cluster the node belongs to. */
+  announceCluster(): void {
+    for (const session of this.#sessions) session.announceCluster()
   }
 
   /** Tells all clients that the node has failed, and that another one follows. From now on no call gets `STOPPED`. */

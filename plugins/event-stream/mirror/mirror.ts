@@ -94,6 +94,8 @@ class LiveMirror<T> implements Mirror<T> {
 
   /** Cluster time minus monotonic time. Too low by the delay of a batch, so keys never disappear early. */
   #offsetMs = -Infinity
+  /** The next batch replaces `#offsetMs`: the time of a restored cluster begins anew. */
+  #hasOldOffset = false
   /** The monotonic time at which the content was known to be current. */
   #currentAtMs = 0
   #isReportedStale = false
@@ -222,7 +224,10 @@ class LiveMirror<T> implements Mirror<T> {
     const lines = new LogThrottle(clock)
     let canResume = false
     while (!signal.aborted) {
-      if (this.#hasRestarted) canResume = this.#hasRestarted = false
+      if (this.#hasRestarted) {
+        canResume = this.#hasRestarted = false
+        this.#hasOldOffset = true
+      }
       const after = canResume ? this.#revision : undefined
       const watch = (this.#watch = store.watch({ ...call, prefix, heartbeatMs, snapshot: true, after }))
       let snapshot: Update<T> | undefined
@@ -266,7 +271,9 @@ class LiveMirror<T> implements Mirror<T> {
   #noteTime({ clusterTime, leaderlessMs, disconnectedMs = 0 }: WatchBatch): void {
     if (disconnectedMs > 0) return
     const offsetMs = clusterTime - this.#ctx.clock.monotonicMs()
-    this.#offsetMs = leaderlessMs === undefined ? Math.max(this.#offsetMs, offsetMs) : offsetMs
+    const isReplaced = leaderlessMs !== undefined || this.#hasOldOffset
+    this.#offsetMs = isReplaced ? offsetMs : Math.max(this.#offsetMs, offsetMs)
+    this.#hasOldOffset = false
   }
 
   #apply(update: Update<T>, { revision, clusterTime, leaderlessMs, disconnectedMs = 0 }: WatchBatch): void {

@@ -18,6 +18,8 @@ class Script implements Links {
   isClosed = false
   asked = 0
   left = 0
+  /** The cluster of each response. */
+  clusters: readonly string[] = []
 
   constructor(answers: readonly (ConcordError | 'done')[], alternatives = 3) {
     this.#answers = answers
@@ -29,6 +31,7 @@ class Script implements Links {
     this.asked++
     if (answer !== 'done' && answer.code === 'CANNOT_CONNECT') throw answer
     const from: Link = {
+      hello: { clusterId: this.clusters[this.asked - 1] },
       send: async () => {
         if (answer !== 'done') throw answer
         return { head: 'done', values: [], from }
@@ -156,5 +159,19 @@ describe('the outcome of a call includes its earlier attempts', () => {
     script.clock.after(250, () => abort.abort())
     const aborted = await rejection(script.run({ ...guarded, signal: abort.signal }))
     assert.ok(aborted instanceof AbortError && aborted.outcome === 'unknown')
+  })
+})
+
+test('a restored cluster gets a lost read again, but no write whose request id it cannot know', async () => {
+  const run = (request: Partial<ClientRequest>): Promise<unknown> => {
+    const script = new Script([new ConcordError('CONNECTION_LOST', 'lost', { outcome: 'unknown' }), 'done'])
+    script.clusters = ['lost', 'restored']
+    return script.run(request)
+  }
+  await assert.doesNotReject(run({}))
+  await assert.rejects(run({ isWrite: true, hasRequestId: true }), {
+    code: 'CONNECTION_LOST',
+    outcome: 'unknown',
+    retryable: false,
   })
 })
