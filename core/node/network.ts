@@ -9,7 +9,7 @@ export interface Network extends Pick<Transport, 'send' | 'call'> {
   invite(address: string, call: AuthorizedCall): Promise<NodeId>
   /** Statistics of the connections to the members; for metrics. */
   readonly peerStats: readonly PeerStats[]
-  /** While this node belongs to no cluster, or abstains because of another: what it waits for, in words, or why it was refused. */
+  /** While this node belongs to no cluster, abstains, or has long been without a leader: what it waits for, in words, or why it was refused. */
   readonly waitsFor: string | undefined
   /** The node must neither campaign nor vote. Default false. */
   readonly abstains?: boolean

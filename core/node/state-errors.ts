@@ -70,6 +70,17 @@ export function restartingError(
 export const isRejoining = (error: unknown): boolean =>
   ConcordError.is(error) && error.details?.['reason'] === 'removed'
 
+/** Stops a node whose cluster has ended. The next one belongs to another cluster, so streams end. */
+export function endedError(clusterId: string): ConcordError {
+  const text = `cluster ${clusterId} has ended with an orderly stop, and a new cluster continues from its last backup`
+  return new ConcordError('NOT_READY', text, { details: { reason: 'ended' } })
+}
+
+export const hasEnded = (error: unknown): boolean =>
+  ConcordError.is(error) && error.details?.['reason'] === 'ended'
+
+export const needsNewIncarnation = (error: unknown): boolean => isRejoining(error) || hasEnded(error)
+
 /** Empty for a node that was closed. The message of an unexpected error may contain anything, so it stays in the log. */
 export function failureText(cause: unknown): string {
   if (!ConcordError.is(cause)) return cause === undefined ? '' : ' with an unexpected error: see its log'

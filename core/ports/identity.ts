@@ -54,6 +54,10 @@ export interface IdentityStore {
   readonly founding: Founding | null
   /** The cluster that removed the previous incarnation while it was away. This one joins no other, and founds none. */
   readonly formerClusterId?: string | undefined
+  /** The ended cluster whose data an earlier incarnation has set aside; absent once this node has been ready in the next one. */
+  readonly endedClusterId?: string | undefined
+  /** The term in which this node, as the last voter, marked the end of its cluster. Relevant until the log has a later term. */
+  readonly endTerm?: Term | undefined
   /** `cluster.name`; absent until the node has known a leader, and on a single node. */
   readonly clusterName?: string | undefined
   /**
@@ -83,6 +87,10 @@ export interface IdentityStore {
     readonly hasOtherHistory?: boolean
     /** The node was removed while it was away: the next start is that of a new incarnation. */
     readonly mustRejoin?: boolean
+    /** With `mustRejoin`: the cluster has ended, so the new incarnation may found or join another. */
+    readonly hasEnded?: boolean
+    readonly endedClusterId?: string | undefined
+    readonly endTerm?: Term
     readonly failure?: Failure
     readonly promisedMs?: number
   }): Promise<void>

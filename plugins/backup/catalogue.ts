@@ -20,6 +20,13 @@ export const NAME_PREFIX = 'concord_backup_'
 export const nameOf = (createdMs: number): string =>
   `${NAME_PREFIX}${new Date(createdMs).toISOString().replaceAll(/[-:]/g, '')}${SUFFIX}`
 
+/** Reverses `nameOf`; NaN for another name. */
+export function timeIn(name: string): number {
+  const stamp = name.slice(NAME_PREFIX.length, -SUFFIX.length)
+  const createdMs = Date.parse(stamp.replace(/^(\d{4})(\d\d)(\d\dT\d\d)(\d\d)/, '$1-$2-$3:$4:'))
+  return !Number.isNaN(createdMs) && nameOf(createdMs) === name ? createdMs : NaN
+}
+
 export interface Listed {
   readonly file: KeptFile
   readonly info: BackupInfo

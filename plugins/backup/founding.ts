@@ -2,10 +2,13 @@
  * Carries the state from a cluster that was lost to the next one of its name: the last backup when the last voter closes,
  * and the restore of the newest backup at founding.
  */
+import { randomBytes } from 'node:crypto'
 import { realpath } from 'node:fs/promises'
 import { basename, dirname, isAbsolute, join, relative, resolve, sep } from 'node:path'
+import { Readable } from 'node:stream'
 import { ConcordError, type Context, type FoundingCall } from '../../core/plugin.ts'
-import { SUFFIX, headerIn } from './catalogue.ts'
+import { SUFFIX, headerIn, nameOf, timeIn } from './catalogue.ts'
+import { EndMarks } from './end-marks.ts'
 import { type Header, problemOf } from './format/header.ts'
 import { removeLeftovers } from './leftovers.ts'
 import type { BackupConfig } from './options.ts'
@@ -33,6 +36,8 @@ interface Candidate {
 /** Bounds the lists of an `Origin`. */
 const MAX_LISTED = 100
 const PARALLEL_READS = 8
+const MARK_TEXT =
+  'The name of this file records an orderly stop of a Concord cluster. Keep it with the backups.\n'
 const START_EMPTY =
   'To start empty on purpose, start the instances with CONCORD_BACKUP_AT_FOUNDING=empty (plugins.backup.atFounding)'
 
@@ -54,18 +59,23 @@ export function originReport(ctx: Context): object {
 /** Only during `setup`. Does nothing unless a plugin manages the members, and the place outlives this instance. */
 export async function keepState(ctx: Context, config: BackupConfig, backups: Backups): Promise<void> {
   if (config.atFounding === 'empty' || (await isInDataDirectory(ctx, config))) return
+  const marks = marksOf(backups)
   const isKept = ctx.state.keepWith({
+    end: marks,
     restore: (call) =>
-      restoreNewest(ctx, backups, call).catch((error: unknown) => {
+      restoreNewest(ctx, backups, marks, call).catch((error: unknown) => {
         throw new Error(`${backups.place.name}: ${(error as Error).message}. ${START_EMPTY}`, {
           cause: error,
         })
       }),
     // Without the lock, which is a write.
-    save: async (signal) => void (await backups.createLocked({ signal, isLast: true })),
+    save: async (signal) => {
+      const { createdAt } = await backups.createLocked({ signal, isLast: true })
+      marks.saved(Date.parse(createdAt))
+    },
   })
   if (!isKept) return
-  removeLeftovers(ctx, backups, () => originOf(ctx))
+  removeLeftovers(ctx, backups, marks, () => originOf(ctx))
   if (config.schedule === undefined)
     ctx.unsafe('no schedule: if all instances are killed, every write since the newest backup is lost')
   ctx.metrics.gauge({
@@ -75,6 +85,23 @@ export async function keepState(ctx: Context, config: BackupConfig, backups: Bac
     collect: (set) => {
       const origin = originOf(ctx)
       if (origin !== undefined) set(ageSecondsOf(origin))
+    },
+  })
+}
+
+function marksOf(backups: Backups): EndMarks {
+  const { place, spool } = backups
+  return new EndMarks({
+    list: async () => (await place.list()).map(({ name }) => name),
+    write: (name, signal) =>
+      spool.with(Readable.from([Buffer.from(MARK_TEXT)]), signal, (file) => place.write(name, file, signal)),
+    remove: (name) => place.remove(name),
+    uniqueId: () => randomBytes(4).toString('hex'),
+    async verify(clusterId, backupMs) {
+      const name = nameOf(backupMs)
+      const problem = await backups.problemAsLast(name, clusterId)
+      if (problem !== null)
+        throw new Error(`its last backup, ${name} in ${place.name}, is of no use: ${problem}`)
     },
   })
 }
@@ -93,12 +120,18 @@ const realPathOf = (path: string): Promise<string> =>
   )
 
 /** Only damage leads to an older backup: any other error may pass, or be corrected, without a loss. */
-async function restoreNewest(ctx: Context, backups: Backups, call: FoundingCall): Promise<void> {
+async function restoreNewest(
+  ctx: Context,
+  backups: Backups,
+  marks: EndMarks,
+  call: FoundingCall,
+): Promise<void> {
   const { log, clock, state } = ctx
   const { place } = backups
-  const { found, damaged } = await headersIn(place, call.signal)
+  const { found, damaged, archived } = await headersIn(place, call.signal)
   const own = newestFirst(ofCluster(found, state.clusterName))
   for (const { file, header } of own) {
+    checkArchived(archived, [file])
     const { name } = file
     const present = new Set(own.map((one) => one.header.cluster))
     const formerClusters = [header.cluster!, ...(header.formerClusters ?? [])].filter((id) => present.has(id))
@@ -109,8 +142,24 @@ async function restoreNewest(ctx: Context, backups: Backups, call: FoundingCall)
       damaged: [...damaged.keys()].slice(-MAX_LISTED),
       formerClusters: formerClusters.slice(0, MAX_LISTED),
     }
+    // Claim the end only here, where the file has been found intact.
+    const restore: FoundingCall['restore'] = async (...given) => {
+      const damagedMs = [...damaged.keys()].map(timeIn)
+      const err = await marks.beforeRestore(
+        header.cluster!,
+        Math.trunc(header.createdMs),
+        damagedMs,
+        call.signal,
+      )
+      if (err !== undefined)
+        log.warn(
+          { err },
+          'cannot record that the former cluster is replaced: its instances will not join with their disks',
+        )
+      return call.restore(...given)
+    }
     try {
-      await backups.restoreFirst(name, call, origin, highestRevision(own))
+      await backups.restoreFirst(name, { ...call, restore }, origin, highestRevision(own))
     } catch (error) {
       if (!ConcordError.is(error) || error.code !== 'CORRUPTED')
         throw new Error(`${name}: ${(error as Error).message}`, { cause: error })
@@ -128,6 +177,10 @@ async function restoreNewest(ctx: Context, backups: Backups, call: FoundingCall)
       `this new cluster has restored a backup that is ${ageSeconds} s old: any later writes are lost`,
     )
   }
+  checkArchived(
+    archived,
+    found.map(({ file }) => file),
+  )
   const [first] = damaged
   if (first !== undefined) throw new Error(`it has only damaged backups, such as ${first.join(': ')}`)
   const unnamed = found.find(({ header }) => header.clusterName === undefined)
@@ -145,30 +198,38 @@ async function restoreNewest(ctx: Context, backups: Backups, call: FoundingCall)
 async function headersIn(
   place: BackupPlace,
   signal: AbortSignal,
-): Promise<{ readonly found: Candidate[]; readonly damaged: Map<string, string> }> {
+): Promise<{
+  readonly found: Candidate[]
+  readonly damaged: Map<string, string>
+  readonly archived: KeptFile[]
+}> {
   const all = (await place.list()).filter(({ name }) => name.endsWith(SUFFIX))
   const files = all.filter(({ unreadable }) => unreadable === undefined)
+  const archived = all.filter(({ unreadable }) => unreadable !== undefined)
   const found: Candidate[] = []
   const damaged = new Map<string, string>()
   const read = async (file: KeptFile): Promise<void> => {
     try {
       found.push({ file, header: await headerIn(place, file) })
     } catch (error) {
-      if (!ConcordError.is(error) || error.code !== 'CORRUPTED') throw error
-      damaged.set(file.name, problemOf(error))
+      if (!ConcordError.is(error)) throw error
+      // A listing does not show every kind of archive.
+      if (error.code === 'NOT_READY') archived.push({ ...file, unreadable: problemOf(error) })
+      else if (error.code === 'CORRUPTED') damaged.set(file.name, problemOf(error))
+      else throw error
     }
   }
   for (let at = 0; at < files.length; at += PARALLEL_READS) {
     signal.throwIfAborted()
     await Promise.all(files.slice(at, at + PARALLEL_READS).map(read))
   }
-  // Buckets archive their old files, which do not matter then.
-  const archived = all.find(
-    ({ unreadable, modifiedMs }) =>
-      unreadable !== undefined && found.every(({ file }) => file.modifiedMs <= modifiedMs),
-  )
-  if (archived !== undefined) throw new Error(`${archived.name}: ${archived.unreadable}`)
-  return { found, damaged }
+  return { found, damaged, archived }
+}
+
+/** Buckets archive their old files. Throws if one of them is not older than any of the `readable` files. */
+function checkArchived(archived: readonly KeptFile[], readable: readonly KeptFile[]): void {
+  const newer = archived.find(({ modifiedMs }) => readable.every((file) => file.modifiedMs <= modifiedMs))
+  if (newer !== undefined) throw new Error(`${newer.name}: ${newer.unreadable}`)
 }
 
 /** By id, because a member of an earlier version does not name the cluster in its backups. */

@@ -1,10 +1,11 @@
 /**
- * Deletes what stopped and lost clusters leave in the place: old last backups, and partial files that the journal does not know.
+ * Deletes what stopped and lost clusters leave in the place: old last backups, their marks, and partial files that the journal does not know.
  * The journal is lost with its cluster, and the last voter cannot record its last backup there.
  * The leader does this when it becomes ready: a closing node has no time to verify the backups that stay.
  */
 import { ConcordError, type Context, untraced } from '../../core/plugin.ts'
 import { headerIn, nameOf } from './catalogue.ts'
+import type { EndMarks } from './end-marks.ts'
 import type { Header } from './format/header.ts'
 import type { Origin } from './founding.ts'
 import type { Backups } from './service.ts'
@@ -16,7 +17,12 @@ import { ABANDONED_MS } from './targets/write-journal.ts'
 const MAX_POLL_MS = 2000
 
 /** Only during `setup`. */
-export function removeLeftovers(ctx: Context, backups: Backups, origin: () => Origin | undefined): void {
+export function removeLeftovers(
+  ctx: Context,
+  backups: Backups,
+  marks: EndMarks,
+  origin: () => Origin | undefined,
+): void {
   const { clock, log, node, signal, state } = ctx
   const startedMs = clock.wallMs()
   const remove = async (): Promise<void> => {
@@ -24,10 +30,13 @@ export function removeLeftovers(ctx: Context, backups: Backups, origin: () => Or
       await backups.pause(waitMs)
       signal.throwIfAborted()
     }
-    const { role, clusterId } = await ctx.store.status()
+    const { role, clusterId, term } = await ctx.store.status()
     if (role !== 'leader') return
-    await backups.removeOldLastBackups()
     const { formerClusters = [], restoredMs = -Infinity } = origin() ?? {}
+    await marks.tidy({ clusterId, term, signal }, formerClusters).catch((error: unknown) => {
+      if (!signal.aborted) log.warn({ err: error }, 'cannot delete the marks of earlier stops')
+    })
+    await backups.removeOldLastBackups()
     const isAbandoned = (header: Header): boolean => {
       if (header.cluster === clusterId)
         return header.createdMs < (header.node === node.id ? startedMs : clock.wallMs() - ABANDONED_MS)

@@ -267,6 +267,23 @@ export class Backups {
     return report
   }
 
+  /** Why a new cluster could not continue the cluster from this backup without a loss; null if it could. Reads the whole file. */
+  async problemAsLast(name: string, cluster: string): Promise<string | null> {
+    const { catalogue } = this.#configured
+    const all = await catalogue.list()
+    const last = all.find(({ info }) => info.name === name)
+    if (last === undefined) return 'it is missing'
+    const { problem, revision, isEncrypted } = last.info
+    if (problem !== null) return problem
+    if (last.info.cluster !== cluster) return 'it belongs to another cluster'
+    if (this.#config.key !== undefined && !isEncrypted) return `it ${UNAUTHENTICATED}`
+    const later = all.find(({ info }) => info.cluster === cluster && info.revision! > revision!)
+    if (later !== undefined) return `the cluster has run again, and made ${later.info.name}`
+    return catalogue.isVerified(last.file)
+      ? null
+      : (await catalogue.verify(last.file, this.#ctx.signal)).problem
+  }
+
   /** See `Restorer.restore`. */
   async restore(
     request: RestoreRequest,

@@ -29,7 +29,7 @@ export const storageKindOf = (config: WithStorage): 'file' | 'memory' | 'postgre
 /** The values of `details.reason` of the failures after which a node starts again behind the same `db`. */
 export const restartReasons = (config: Restartable): readonly string[] => [
   ...(postgresIn(config)?.onLostHistory === 'reload' ? ['history-lost'] : []),
-  ...(config.membershipPlugin === undefined ? [] : ['removed']),
+  ...(config.membershipPlugin === undefined ? [] : ['removed', 'ended']),
 ]
 
 type Restartable = WithStorage & { readonly membershipPlugin?: string | undefined }

@@ -22,6 +22,7 @@ import { OpenReaders } from '../../core/store/scan/open-readers.ts'
 import { CatchUpLog } from './replicated-log/catch-up-log.ts'
 import { FirstStateLog } from './managed/first-state-log.ts'
 import type { FirstState } from './managed/first-state.ts'
+import type { ManagedParts } from './managed/managed-parts.ts'
 import type { NodeLog } from './node-log.ts'
 import {
   type Machine,
@@ -60,6 +61,7 @@ export interface ConcordEvents extends Omit<NodeEvents, 'started'> {
    * The node has failed, and starts again behind this `db`. Locks end; calls wait for the next node within their
    * deadlines, and then reject with `NOT_READY`. `reason` is `history-lost`: PostgreSQL has lost writes, which `error` describes,
    * and watches end. Or it is `removed`: the cluster has removed this node while it was away, and watches continue.
+   * Or it is `ended`: all instances have stopped in order, a new cluster continues from the last backup, and watches end.
    */
   restart: { readonly reason: string; readonly error: Error }
 }
@@ -109,6 +111,7 @@ export interface NodeParts {
   readonly run?: NodeRun | undefined
   /** Undefined unless the cluster may await its first state. */
   readonly firstState?: FirstState | undefined
+  readonly managed?: ManagedParts | undefined
   /** The connections to other nodes; undefined for a single node. */
   readonly peers: Pick<Peers, 'close' | 'remember'> | undefined
 }

@@ -1,6 +1,7 @@
 /** The storage of a node, in files or in memory: its identity, its log, its snapshots. */
 import { type ResolvedConfig, filesIn } from '../config/index.ts'
 import type { ChangeStore, Entropy, IdentityStore, LogStore, SnapshotStore } from '../../core/ports.ts'
+import { hasEnded } from '../../core/node/state-errors.ts'
 import type { FileStorage } from '../storage/file/storage.ts'
 import { MemoryIdentity, openMemoryStorage } from '../storage/memory.ts'
 import type { NodeRun } from './node-run.ts'
@@ -40,7 +41,7 @@ export type OpenStorage = (
 
 /** Opens the storage that the config selects. A process on PostgreSQL keeps its identity and its change log in memory. */
 export const openStorage: OpenStorage = async (config, system) => {
-  const formerClusterId = config.cluster && system.run?.clusterId
+  const formerClusterId = hasEnded(system.run?.after) ? undefined : config.cluster && system.run?.clusterId
   if (filesIn(config) === undefined) return inMemory(config.node.id, system.entropy, formerClusterId)
   const { filesOf } = await import('./node-files.ts')
   return filesOf(config, system)

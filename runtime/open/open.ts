@@ -125,6 +125,7 @@ class NodeBuilder {
   peers: Peers | undefined
   log: ManagedLog | undefined
   firstState: FirstState | undefined
+  managed: ManagedParts | undefined
   logOfPlugins: FirstStateLog | undefined
   node: OpenNode | undefined
   sessions: Sessions | undefined
@@ -239,8 +240,10 @@ class NodeBuilder {
       logger: nodeLog.log,
       rules: this.rules,
       identity,
+      deleteFormerData: () => storage.deleteFormerData?.(),
       log: () => present(this.log),
     })
+    this.managed = managed
     const firstState = (this.firstState = managed.firstState)
     // Only now: a plugin may write from its setup on, and the directory could have been that of a running node.
     await withPackages(config, () => host.setup())
@@ -262,6 +265,7 @@ class NodeBuilder {
       storage,
       dataDir: this.#dataDir,
       peers,
+      endWatch: managed.endWatch,
       changeLog,
       slices: host.slices,
       sliceSettings: host.sliceSettings,

@@ -4,7 +4,7 @@ import { ConcordError, messageOf } from '../../core/errors.ts'
 import type { MethodRunner } from '../../core/host/client-methods.ts'
 import type { PluginHost } from '../../core/host/host.ts'
 import type { OperationCalls } from '../../core/host/operations/operation-calls.ts'
-import type { FirstState } from './managed/first-state.ts'
+import type { ManagedParts } from './managed/managed-parts.ts'
 import type { ManagedLog } from '../../core/node/replicated-log.ts'
 import { stoppedError } from '../../core/node/state-errors.ts'
 import type { Clock, Failure, Timer } from '../../core/ports.ts'
@@ -26,7 +26,7 @@ export interface ShutdownParts {
   readonly peers: Pick<Peers, 'close' | 'remember'> | undefined
   readonly replicatedLog: ManagedLog
   readonly storage: NodeStorage
-  readonly firstState?: FirstState | undefined
+  readonly managed?: ManagedParts | undefined
   readonly operations: OperationCalls
   /** See `NodeRun.stopping`. */
   readonly onStopping: (why: Closed) => boolean
@@ -46,6 +46,7 @@ export class Shutdown {
   #closing: Promise<void> | undefined
   #stopping: Promise<void> | undefined
   #lastError: Error | undefined
+  #beganAtMs: number | undefined
   /** The node is shared, and another process runs it next: it stays in its cluster. */
   #isPassedOn = false
   #handleMethods: MethodRunner | undefined
@@ -80,6 +81,7 @@ export class Shutdown {
   close(handleMethods?: MethodRunner): Promise<void> {
     this.#handleMethods ??= handleMethods
     if (this.#closing !== undefined) return this.#closing
+    this.#beganAtMs ??= this.#parts.clock.monotonicMs()
     const dismiss = (keptVote?: KeptVote): Promise<void> => {
       const stop = (): Promise<void> =>
         this.stop({ reason: 'closed', ...(keptVote !== undefined && { keptVote }) })
@@ -121,6 +123,7 @@ export class Shutdown {
     const { host, nodeLog, methods, clock, operations, replicatedLog } = this.#parts
     const report = this.#report
     this.#lastError = why.error
+    this.#beganAtMs ??= clock.monotonicMs()
     methods.abort(why.error)
     if (why.error !== undefined) {
       this.failure = { code: codeOf(why.error), message: messageOf(why.error), at: clock.wallMs() }
@@ -134,7 +137,7 @@ export class Shutdown {
     const stopped = stoppedError(this.#lastError)
     const ended = why.error === undefined ? new ConcordError('STOPPED', CLOSED_WHILE_READ) : stopped
     operations.close(ended, 'others')
-    this.#parts.firstState?.stop()
+    this.#parts.managed?.stop()
     await host.drain().catch(report)
     const leftMs = Math.min(methods.shutdownLeftMs, this.#handleMethods?.shutdownLeftMs ?? Infinity)
     await replicatedLog.yieldLeadership(leftMs / 2).catch(report)
@@ -143,7 +146,7 @@ export class Shutdown {
     await replicatedLog.drain(leftMs).catch(report)
     // It still leads only if it has found no successor.
     if (why.error === undefined && !this.#isPassedOn && replicatedLog.status().role === 'leader')
-      await this.#parts.firstState?.saveLast()
+      await this.#parts.managed?.saveLast(clock.monotonicMs() - this.#beganAtMs)
     if (why.error === undefined && this.#isOpenedAgain) {
       await replicatedLog.snapshotBeforeClose(snapshotByMs - clock.monotonicMs())
       // The log is complete without the snapshot, so the stop is still a clean one.

@@ -1,5 +1,5 @@
 import { ConcordError } from '../../core/errors.ts'
-import { isRejoining, restartingError } from '../../core/node/state-errors.ts'
+import { needsNewIncarnation, restartingError } from '../../core/node/state-errors.ts'
 
 /** Counts the owner's calls that go directly to its node. No client could repeat them, so a handover waits for them. */
 export class DirectCalls {
@@ -14,7 +14,7 @@ export class DirectCalls {
   readonly #rejected = (error: unknown): never => {
     this.#ended()
     // `STOPPED` would tell the caller to give up.
-    if (ConcordError.is(error) && error.code === 'STOPPED' && isRejoining(error))
+    if (ConcordError.is(error) && error.code === 'STOPPED' && needsNewIncarnation(error))
       throw restartingError(error.cause as Error, error)
     throw error
   }

@@ -59,8 +59,40 @@ export interface StateKeeper {
    * restore, the cluster starts empty. If it rejects, `status().waitsFor` has the message, and it is called again within 15 s.
    */
   restore(call: FoundingCall): Promise<void>
-  /** Called when the last voter closes, after its last write: `ctx.state.read` still works. Has `pluginTimeoutMs`. */
+  /**
+   * Called when the last voter closes, after its last write: `ctx.state.read` still works. Has what `close()` has left of
+   * `shutdownMs` + `leaveMs` + `pluginTimeoutMs`, and at least the last of these.
+   */
   save(signal: AbortSignal): Promise<void>
+  /** Default: none, so instances that return with their disks after a stop of all wait for the last voter. */
+  readonly end?: EndKeeper | undefined
+}
+
+/**
+ * Records that a saved state is the end of its cluster, and decides who goes on: for one end, `resume` and `claim` must not both
+ * resolve with true. If either rejects, `status().waitsFor` has the message, and it is called again within 15 s.
+ */
+export interface EndKeeper {
+  /** Called on the only voter after `save` has succeeded, or without `save` if the cluster still awaited its first state. */
+  mark(call: EndCall): Promise<void>
+  /** Called when that voter returns, before it accepts a write. True: the end is taken back. False: a claim has won. */
+  resume(call: EndCall): Promise<boolean>
+  /**
+   * Called on a node that has been without a leader for 5 s. True: a claim has won, and the node starts again as an empty
+   * instance. False: none has yet; without `mayClaim`, leave a saved state to the last voter. Rejects if no end is marked in `term` or later.
+   * The node deletes its former data once `formerClusters` of `ctx.state.origin` lists `clusterId`.
+   */
+  claim(call: EndCall & { readonly mayClaim: boolean }): Promise<boolean>
+}
+
+/** The argument of the methods of an `EndKeeper`. */
+export interface EndCall {
+  /** Id of the cluster that this node's data belongs to. */
+  readonly clusterId: string
+  /** The term of the last entry in this node's log. A cluster that goes on after an end does so in a higher term. */
+  readonly term: number
+  /** Aborts when the node no longer waits for the result. */
+  readonly signal: AbortSignal
 }
 
 /** The argument of `StateKeeper.restore`. */

@@ -63,6 +63,9 @@ export interface PeeringNode extends WatchedNode {
   wasRemoved(): void
 }
 
+/** What a node knows of an orderly stop of its cluster (runtime/open/managed/end-watch.ts). */
+type ClusterEnd = Pick<Network, 'abstains' | 'waitsFor'>
+
 export interface PeeringParts {
   readonly transport: Transport
   readonly identity: IdentityStore
@@ -88,6 +91,7 @@ export class Peering implements Network, TransportHandlers {
   #node!: PeeringNode
   #bootstrap!: ClusterBootstrap
   #admission!: MemberAdmission
+  #end: ClusterEnd | undefined
   readonly addresses: PeerAddresses
   readonly history = new MemberHistory()
   /**
@@ -115,7 +119,8 @@ export class Peering implements Network, TransportHandlers {
   }
 
   /** Opens the port for peers. Resolves with the address that was bound. */
-  listen(node: PeeringNode, bootstrap: ClusterBootstrap): Promise<string> {
+  listen(node: PeeringNode, bootstrap: ClusterBootstrap, end?: ClusterEnd): Promise<string> {
+    this.#end = end
     this.#node = node
     this.#bootstrap = bootstrap
     this.#admission = new MemberAdmission(this.#parts, node, this)
@@ -188,11 +193,13 @@ export class Peering implements Network, TransportHandlers {
 
   get waitsFor(): string | undefined {
     const { identity, otherClusters } = this.#parts
-    return identity.clusterId === '' ? this.#bootstrap.waitsFor : otherClusters?.waitsFor
+    if (identity.clusterId === '') return this.#bootstrap.waitsFor
+    // Do not blame missing voters if they run, and refuse this node's data.
+    return otherClusters?.waitsFor ?? (this.#dataRefusal === undefined ? this.#end?.waitsFor : undefined)
   }
 
   get abstains(): boolean {
-    return this.#parts.otherClusters?.abstains === true
+    return this.#parts.otherClusters?.abstains === true || this.#end?.abstains === true
   }
 
   get unsafe(): readonly string[] {

@@ -15,6 +15,7 @@ import type { ReplicatedLog } from '../../../core/node/replicated-log.ts'
 import type { Clock, Deadline, Founding, IdentityStore, Timer } from '../../../core/ports.ts'
 import type { Log, PluginSpace } from '../../../core/host/context-types.ts'
 import type { KeepingPlugin, StateKeeping } from '../../../core/host/restore/state-keeping.ts'
+import type { StateKeeper } from '../../../core/host/restore/whole-state-types.ts'
 
 /** No plugin can have this name, and no backup contains the space. */
 export const FOUNDING_SPACE = '$founding'
@@ -46,9 +47,6 @@ export interface FirstStatePorts {
   readonly logger: Log
   /** The config has a plugin that manages the members. */
   readonly isManaged: boolean
-  /** Measures `lastSaveMs`: the files of a plugin are real, even if the node's time is simulated. */
-  readonly stepClock: Clock
-  readonly lastSaveMs: number
   /** Usable once the node runs; does not wait for the first state. */
   readonly log: () => ReplicatedLog
   readonly identity: IdentityStore
@@ -81,6 +79,10 @@ export class FirstState implements StateKeeping {
       throw new ConcordError('PLUGIN_INVALID', 'ctx.state.keepWith: another plugin keeps the state already')
     this.#plugin = plugin
     return true
+  }
+
+  get keeper(): StateKeeper | undefined {
+    return this.#plugin?.keeper
   }
 
   get hasKeeper(): boolean {
@@ -150,25 +152,6 @@ export class FirstState implements StateKeeping {
     this.#timer = undefined
     this.#attempt?.abort(stoppedError(undefined))
     for (const resolve of this.#waiting) resolve()
-  }
-
-  /** Saves the state for the next cluster. For the last voter, once it accepts no more writes. Never rejects. */
-  async saveLast(): Promise<void> {
-    const { stepClock: clock, lastSaveMs: timeoutMs } = this.#ports
-    if (this.#plugin === undefined || this.isAwaited || !this.#isPresent) return
-    const ended = new AbortController()
-    const late = (): Error =>
-      new ConcordError('TIMEOUT', `no result within ${timeoutMs} ms (pluginTimeoutMs)`)
-    try {
-      const deadline = { deadlineMs: clock.monotonicMs() + timeoutMs }
-      await within(clock, deadline, this.#plugin.keeper.save(ended.signal), late)
-    } catch (err) {
-      ended.abort(err)
-      this.#ports.logger.error(
-        { err },
-        'the last voter has closed without a last backup: the writes since the newest backup are only on its disk',
-      )
-    }
   }
 
   get #progress(): Progress | undefined {

@@ -6,7 +6,10 @@ import type { Clock, Discovery, IdentityStore } from '../../../core/ports.ts'
 import type { Peering } from '../../../core/raft-node/peers/peering.ts'
 import type { CallRules } from '../../../core/store/call-options.ts'
 import type { ResolvedConfig } from '../../config/index.ts'
+import { leaveMsOf } from './departure.ts'
+import { EndWatch } from './end-watch.ts'
 import { FOUNDING_SPACE, FirstState, awaitsState } from './first-state.ts'
+import { saveLast } from './last-save.ts'
 import { OtherClusterWatch } from './other-cluster-watch.ts'
 import { RemovalWatch } from './removal-watch.ts'
 
@@ -18,6 +21,7 @@ interface OpeningNode {
   readonly logger: Log
   readonly rules: CallRules
   readonly identity: IdentityStore
+  readonly deleteFormerData: () => Promise<void> | undefined
   /** Throws before the node runs. */
   readonly log: () => ManagedLog
 }
@@ -44,21 +48,62 @@ export interface ManagedParts {
   readonly firstState: FirstState | undefined
   /** A second step, because the plugins are set up with `firstState`, and before the node has peers. */
   watchesOf(peers: OpeningPeers): Watches
+  /** After `watchesOf`, if a plugin manages the members. */
+  readonly endWatch: EndWatch | undefined
+  /** The node begins to stop. */
+  stop(): void
+  /** See last-save.ts. @param spentMs how long `close()` has taken so far. */
+  saveLast(spentMs: number): Promise<void>
 }
 
 export function managedPartsOf(node: OpeningNode): ManagedParts {
   const { config, identity, log, rules } = node
   const isManaged = config.membershipPlugin !== undefined
+  const closeMs = config.shutdownMs + leaveMsOf(config) + config.pluginTimeoutMs
   const firstState =
     isManaged || awaitsState(identity.founding)
       ? new FirstState({
           ...node,
           isManaged,
-          lastSaveMs: config.pluginTimeoutMs,
           space: new PluginState(FOUNDING_SPACE, log, rules, undefined),
         })
       : undefined
-  return { firstState, watchesOf: (peers) => (isManaged ? watchesOf(node, peers) : {}) }
+  let endWatch: EndWatch | undefined
+  return {
+    firstState,
+    get endWatch() {
+      return endWatch
+    },
+    watchesOf(peers) {
+      if (!isManaged) return {}
+      const watches = watchesOf(node, peers)
+      endWatch = endWatchOf(node, peers, firstState!, watches)
+      return watches
+    },
+    stop() {
+      firstState?.stop()
+      endWatch?.stop()
+    },
+    saveLast: async (spentMs) =>
+      firstState && saveLast(node, firstState, Math.max(closeMs - spentMs, config.pluginTimeoutMs)),
+  }
+}
+
+function endWatchOf(
+  node: OpeningNode,
+  { address, discovery, peering }: OpeningPeers,
+  firstState: FirstState,
+  { otherClusters }: Watches,
+): EndWatch {
+  const { members, expect = 1 } = node.config.cluster!
+  return new EndWatch({
+    ...node,
+    firstState,
+    otherClusters,
+    founders: members === undefined ? expect : Object.keys(members).length,
+    candidates: () => discovery.candidates().filter((at) => at !== address),
+    call: (at, request, deadline) => peering().call({ address: at }, request, deadline),
+  })
 }
 
 function watchesOf(

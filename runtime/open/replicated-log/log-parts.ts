@@ -9,6 +9,7 @@ import type { Telemetry } from '../../../core/telemetry.ts'
 import type { ResolvedConfig } from '../../config/index.ts'
 import type { StartAct } from '../accept-loss.ts'
 import { memoryLimits, memoryOfProcess } from '../memory-limits.ts'
+import type { EndWatch } from '../managed/end-watch.ts'
 import type { Peers } from '../node-peers.ts'
 import type { NodeRun } from '../node-run.ts'
 import type { NodeStorage } from '../node-storage.ts'
@@ -28,6 +29,8 @@ export interface LogParts extends Pick<
   readonly dataDir: string | undefined
   /** Undefined on a node that is configured without peers. */
   readonly peers: Peers | undefined
+  /** Only if a plugin manages the members. */
+  readonly endWatch?: EndWatch | undefined
   readonly changeLog: NodeChangeLog | undefined
   readonly events: NodeListener
   /** Undefined unless the node can start again. */

@@ -131,7 +131,8 @@ function createNode(
     log: node,
     listen: async () => {
       removalWatch?.start(node)
-      await peers?.peering.listen(node, peers.bootstrap)
+      parts.endWatch?.attach(node)
+      await peers?.peering.listen(node, peers.bootstrap, parts.endWatch)
     },
     join: () => {
       const waits = { promisedMs, leaseMs: config.raft.leaseMs, driftMs: DRIFT_MS }
@@ -171,6 +172,7 @@ async function findCluster(
   const { config, logger, events } = parts
   await peers.startDiscovery()
   peers.otherClusters?.start(() => node.input({ type: 'tick' }))
+  parts.endWatch?.start()
   const others = differing(node, config)
   if (Object.keys(others).length > 0) {
     logger.warn(
@@ -195,7 +197,7 @@ async function enterCluster(
     return createRaft(consensus, recovered, node.time())
   }
   const patienceMs = Math.max(LIST_LAG_MS, FIRST_ELECTION_TIMEOUTS * consensus.electionTimeoutMs)
-  const { formerClusterId } = storage.identity
+  const { formerClusterId, endedClusterId } = storage.identity
   for (;;) {
     if (storage.identity.clusterId === '') {
       const founding = await bootstrap.run()
@@ -204,7 +206,7 @@ async function enterCluster(
       node.begin(raftOf(founding))
       peering.joined()
     }
-    if (formerClusterId !== undefined) {
+    if (formerClusterId !== undefined && endedClusterId === undefined) {
       storage.deleteFormerData?.().catch((err: unknown) => {
         logger.warn({ err }, 'cannot delete the data of the previous incarnation; the next start tries again')
       })
@@ -249,8 +251,11 @@ function raftConfig(
 }
 
 /** @throws `IDENTITY_MISMATCH` - a node without a `cluster` section would found an empty store in place of its cluster. */
-function checkIsNotRejoining({ clusterId, formerClusterId }: IdentityStore, dir: string | undefined): void {
-  if (clusterId !== '' || formerClusterId === undefined) return
+function checkIsNotRejoining(
+  { clusterId, formerClusterId, endedClusterId }: IdentityStore,
+  dir: string | undefined,
+): void {
+  if (clusterId !== '' || (formerClusterId ?? endedClusterId) === undefined) return
   const text = `cluster: found none, expected the section of the cluster that ${dir ?? 'the data'} is about to join again. Its former data is in the folder before-rejoin there`
   throw new ConcordError('IDENTITY_MISMATCH', text, { details: { field: 'cluster' } })
 }

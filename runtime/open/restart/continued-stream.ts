@@ -2,7 +2,7 @@
 import type { Revision } from '../../../core/api/types.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import { OperationStream } from '../../../core/host/operations/operation-stream.ts'
-import { isRejoining } from '../../../core/node/state-errors.ts'
+import { hasEnded, isRejoining } from '../../../core/node/state-errors.ts'
 import type { Clock } from '../../../core/ports.ts'
 import { type ResumableRecord, type StreamInput, StreamPosition } from '../../protocol/stream-position.ts'
 
@@ -21,14 +21,19 @@ export function continuedStream({ clock, first, input, calledAt, open }: Continu
   const position = new StreamPosition(input)
   let current = first
   let isOver = false
+  let hasBegun = false
+  /** The cluster has ended before the first record, so the stream begins in the next one. */
+  let beginsAnew = false
   /** No record has arrived since the stream was opened again. */
   let isResuming = false
 
   const reopen = (error: unknown): void => {
-    const isLate = isResuming && ConcordError.is(error) && error.retryable
-    if (isOver || !(isLate || isRejoining(error))) throw error
-    position.begin(first.calledAt ?? calledAt)
+    const isLate = isResuming && ConcordError.is(error) && error.retryable && !hasEnded(error)
+    beginsAnew ||= !hasBegun && hasEnded(error)
+    if (isOver || !(isLate || isRejoining(error) || (beginsAnew && hasEnded(error)))) throw error
     isResuming = true
+    if (beginsAnew) return void (current = open(input))
+    position.begin(first.calledAt ?? calledAt)
     current = open({ ...position.input(false), heartbeatMs: position.heartbeatMs })
   }
 
@@ -39,7 +44,9 @@ export function continuedStream({ clock, first, input, calledAt, open }: Continu
       if (result.done === true) return result
       const isNews = position.take(result.value as ResumableRecord) !== undefined
       // The first record may only repeat where the stream was resumed.
-      const isRepeated = isResuming && !isNews
+      const isRepeated = isResuming && !isNews && !beginsAnew
+      hasBegun = true
+      beginsAnew = false
       isResuming = false
       if (!isRepeated) return result
     }

@@ -8,7 +8,7 @@ import { sleep } from '../../../core/base/time.ts'
 import { ConcordError, type ErrorCode, messageOf } from '../../../core/errors.ts'
 import type { MethodRunner } from '../../../core/host/client-methods.ts'
 import type { Log } from '../../../core/host/context-types.ts'
-import { isRejoining } from '../../../core/node/state-errors.ts'
+import { hasEnded, isRejoining, needsNewIncarnation } from '../../../core/node/state-errors.ts'
 import type { Timer } from '../../../core/ports.ts'
 import { CONTROL } from '../../../core/store/internal.ts'
 import type { ResolvedConfig } from '../../config/index.ts'
@@ -67,7 +67,7 @@ export class Restarter {
     this.#restarts = Object.fromEntries(restartReasons(config).map((reason) => [reason, 0]))
   }
 
-  /** Opens the first node. It is tried again only if it learns during its start that it has to rejoin. @throws the errors of `open`. */
+  /** Opens the first node. It is tried again only if it learns during its start that it needs a new incarnation. @throws the errors of `open`. */
   static async open(
     config: ResolvedConfig,
     act: StartAct,
@@ -76,8 +76,8 @@ export class Restarter {
     const restarter = new Restarter(config, system)
     const rejoin = (error: unknown): Promise<OpenNode> => {
       const cause = restarter.#earlyStop?.error
-      if (!isRejoining(cause)) throw error
-      restarter.#noteRestart('removed', cause!)
+      if (!needsNewIncarnation(cause)) throw error
+      restarter.#noteRestart(restartReasonOf(config, cause)!, cause!)
       return restarter.#open(config, {}, cause)
     }
     restarter.#adopt(await restarter.#open(config, act).catch(rejoin))
@@ -160,7 +160,7 @@ export class Restarter {
     const { error } = why
     if (node !== this.node) {
       this.#earlyStop = why
-      return this.obstacle !== undefined || isRejoining(error)
+      return this.obstacle !== undefined || needsNewIncarnation(error)
     }
     const reason = restartReasonOf(this.config, error)
     if (reason === undefined || this.#closing.signal.aborted) {
@@ -203,9 +203,10 @@ export class Restarter {
   }
 
   /** Never rejects. */
-  async #restart(after: Error, ports: ReadonlyMap<string, number>): Promise<void> {
+  async #restart(failure: Error, ports: ReadonlyMap<string, number>): Promise<void> {
     const { signal } = this.#closing
     const { clock, entropy } = this.system
+    let after = failure
     let config = withPorts(this.config, ports)
     while (this.result === undefined) {
       try {
@@ -230,6 +231,7 @@ export class Restarter {
           this.#end({ reason: 'failed', error })
           break
         }
+        if (hasEnded(error)) after = error
         // Another socket may have been given such a port meanwhile.
         if (code === 'PLUGIN_FAILED') config = this.config
         this.obstacle = error

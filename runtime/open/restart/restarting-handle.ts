@@ -19,7 +19,7 @@ import { copyArgument, copyOptions } from '../../../core/codec/copy-argument.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import { MethodRunner, loadedMethods } from '../../../core/host/client-methods.ts'
 import { OperationStream } from '../../../core/host/operations/operation-stream.ts'
-import { isRejoining, restartingError, stoppedError } from '../../../core/node/state-errors.ts'
+import { needsNewIncarnation, restartingError, stoppedError } from '../../../core/node/state-errors.ts'
 import type { Plugin, PluginName, ServiceOf } from '../../../core/plugin.ts'
 import {
   type Call,
@@ -335,8 +335,8 @@ class RestartingHandle extends RestartingStore implements NodeHandle {
       try {
         return await restarter.node.ready(copy)
       } catch (error) {
-        // A node that returns with its disk learns of its removal just after `open`, while the application waits here.
-        if (!isStopped(error) || !isRejoining(restarter.obstacle)) return rethrow(error)
+        // A node that returns with its disk learns of its removal, or of the end of its cluster, just after `open`, while the application waits here.
+        if (!isStopped(error) || !needsNewIncarnation(restarter.obstacle)) return rethrow(error)
       }
     }
     return waiting.add(call, undefined, (timeoutMs) => this.ready({ ...copy, timeoutMs }))

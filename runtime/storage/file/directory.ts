@@ -87,9 +87,13 @@ export async function identify(
   if (found !== undefined) {
     if (found.identity.quarantine !== undefined) throw quarantined(dir, found.identity.quarantine)
     if (found.identity.name === name) {
-      const { mustRejoin, clusterId: formerClusterId, clusterName } = found.identity
+      const { mustRejoin, hasEnded, clusterId, endedClusterId, clusterName } = found.identity
       if (mustRejoin !== true) return found
-      return setAside(disk, dir, found, { ...newIdentity(), formerClusterId, clusterName })
+      const past =
+        hasEnded === true
+          ? { endedClusterId: endedClusterId ?? clusterId }
+          : { formerClusterId: clusterId, endedClusterId }
+      return setAside(disk, dir, found, { ...newIdentity(), ...past, clusterName })
     }
     const theirs = found.identity.name
     throw new ConcordError('IDENTITY_MISMATCH', `${dir} belongs to node ${theirs}, but node.id is ${name}`, {

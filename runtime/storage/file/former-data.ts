@@ -5,6 +5,9 @@
  * the new incarnation: until then it may be the last copy. Only files with the names of layout.ts are moved and deleted, and
  * deleted only while that folder has an identity of this node.
  *
+ * The data of a cluster that has ended is moved there too, and stays until the node has been ready in the next cluster. An
+ * incarnation that never got that far has served no call, so its files are deleted and do not replace that data.
+ *
  * Each step can be repeated after a crash. The identity that asks for the move is replaced last, and that of the folder is
  * deleted last.
  */
@@ -47,8 +50,9 @@ export async function setAside(
 ): Promise<IdentityFile> {
   const former = formerDir(dir)
   const earlier = await ownerOf(disk, dir, next.name)
-  if (earlier !== undefined && earlier.incarnation !== old.identity.incarnation)
-    await deleteFormerData(disk, dir, next.name)
+  const hasEarlier = earlier !== undefined && earlier.incarnation !== old.identity.incarnation
+  const keepsEarlier = hasEarlier && earlier.clusterId === old.identity.endedClusterId
+  if (hasEarlier && !keepsEarlier) await deleteFormerData(disk, dir, next.name)
   // First, because the volume may be full. They hold only zeros.
   for (const folder of [logDir(dir), snapshotDir(dir)]) {
     const names = (await disk.list(folder)) ?? []
@@ -57,14 +61,17 @@ export async function setAside(
   await unlinkIfThere(disk, commitPath(dir))
   await disk.makeDir(former)
   await disk.syncDir(dir)
-  await writeIdentity(disk, former, { ...old, identity: { ...old.identity, mustRejoin: undefined } })
+  const identity = { ...old.identity, mustRejoin: undefined, hasEnded: undefined }
+  if (!keepsEarlier) await writeIdentity(disk, former, { ...old, identity })
   for (const [pathIn, isData] of FOLDERS) {
     const names = await disk.list(pathIn(dir))
     if (names === undefined) continue
     await disk.makeDir(pathIn(former))
     await disk.syncDir(former)
-    for (const name of names.filter(isData))
-      await disk.rename(join(pathIn(dir), name), join(pathIn(former), name))
+    for (const name of names.filter(isData)) {
+      const path = join(pathIn(dir), name)
+      await (keepsEarlier ? disk.unlink(path) : disk.rename(path, join(pathIn(former), name)))
+    }
     await disk.syncDir(pathIn(former))
     await disk.syncDir(pathIn(dir))
   }

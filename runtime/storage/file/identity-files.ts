@@ -63,10 +63,16 @@ function suffices(base: IdentityFile, content: IdentityFile): boolean {
 
 /**
  * The fields that must be up to date. With an old boot id, a node only doubts its log unnecessarily; the other omitted fields
- * are informative or upper bounds.
+ * are informative, upper bounds, or unknown to such a version.
  */
 const lasting = ({ identity, run, hasLog, dirtyRelaxed }: IdentityFile): unknown => {
-  const { failure: _failure, promisedMs: _promisedMs, history: _history, ...rest } = identity
+  const {
+    failure: _failure,
+    promisedMs: _promisedMs,
+    history: _history,
+    endTerm: _endTerm,
+    ...rest
+  } = identity
   const sorted = Object.entries(rest).sort(([a], [b]) => (a < b ? -1 : 1))
   return [sorted, run?.fsync, hasLog, dirtyRelaxed]
 }

@@ -29,6 +29,9 @@ export interface Identity {
   readonly lossRun?: string | undefined
   readonly formerClusterId?: string | undefined
   readonly mustRejoin?: boolean | undefined
+  readonly hasEnded?: boolean | undefined
+  readonly endedClusterId?: string | undefined
+  readonly endTerm?: number | undefined
   readonly history?: readonly MemberRecord[] | undefined
   /** Milliseconds since 1970 UTC. */
   readonly createdAt: number
@@ -157,6 +160,9 @@ const IDENTITY: Record<keyof Identity, Check> = {
   lossRun: (value) => value === undefined || isText(value),
   formerClusterId: (value) => value === undefined || isText(value),
   mustRejoin: (value) => value === undefined || isFlag(value),
+  hasEnded: (value) => value === undefined || isFlag(value),
+  endedClusterId: (value) => value === undefined || isText(value),
+  endTerm: (value) => value === undefined || isNumber(value),
   history: (value) => value === undefined || isListOf(value, (each) => holds(each, RECORD)),
   createdAt: isNumber,
   quarantine: (value) => value === undefined || isText(value),

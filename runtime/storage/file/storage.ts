@@ -240,6 +240,12 @@ class OpenStorage implements FileStorage {
       get clusterId() {
         return now().clusterId
       },
+      get endedClusterId() {
+        return now().endedClusterId
+      },
+      get endTerm() {
+        return now().endTerm
+      },
       get founding() {
         return now().founding
       },

@@ -1,7 +1,7 @@
 // The backup of the last voter that closes.
 import assert from 'node:assert/strict'
 import { readdir, rename } from 'node:fs/promises'
-import { join } from 'node:path'
+import { extname, join } from 'node:path'
 import { test } from 'node:test'
 
 import type { Concord } from '../../../runtime/index.ts'
@@ -41,7 +41,7 @@ test('an orderly stop of all instances loses no acknowledged write', async (t) =
   await cluster.until(() => written.length > 5)
   await Promise.all(nodes.map(({ name }) => cluster.stop(name)))
   await ended
-  assert.equal(place.files.size, 1)
+  assert.deepEqual([...place.files.keys()].map(extname), ['.backup', '.ended'])
   for (const { name } of nodes) cluster.remove(name)
   const [next] = await Promise.all(['d', 'e', 'f'].map(start))
   const lost = written.filter((key) => next!.db.local.get(key) === undefined)
@@ -52,7 +52,8 @@ test('without a schedule, a start deletes old last backups and partial files, an
   const dir = await temporary(t)
   const plugins = { autopilot: true, backup: { dir, keepCount: 1, keepDays: 0 } }
   const cluster = await localCluster(t, ['a'], { plugins, timeoutMs: 60_000, pluginTimeoutMs: 60_000 })
-  const files = async (): Promise<string[]> => (await readdir(dir)).toSorted()
+  const files = async (): Promise<string[]> =>
+    (await readdir(dir)).filter((name) => !name.startsWith('concord_end_')).toSorted()
   /** Runs a cluster on an empty disk. Resolves with the name of its last backup. */
   const run = async (name: string, meanwhile?: (db: Concord) => Promise<unknown>): Promise<string> => {
     const db = await cluster.start('a', { cluster: { name } })
