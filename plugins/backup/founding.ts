@@ -12,6 +12,7 @@ import { EndMarks } from './end-marks.ts'
 import { type Header, problemOf } from './format/header.ts'
 import { removeLeftovers } from './leftovers.ts'
 import type { BackupConfig } from './options.ts'
+import { SaveTime } from './save-time.ts'
 import type { Backups } from './service.ts'
 import { type BackupPlace, type KeptFile, directoryOf } from './targets/place.ts'
 
@@ -75,6 +76,7 @@ export async function keepState(ctx: Context, config: BackupConfig, backups: Bac
     },
   })
   if (!isKept) return
+  backups.saveTime = new SaveTime(ctx)
   removeLeftovers(ctx, backups, marks, () => originOf(ctx))
   if (config.schedule === undefined)
     ctx.unsafe('no schedule: if all instances are killed, every write since the newest backup is lost')

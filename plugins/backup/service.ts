@@ -23,6 +23,7 @@ import { type BackupPlace, placeAt } from './targets/place.ts'
 import { readBackup } from './format/read-file.ts'
 import { checkRequest, Restorer } from './restorer.ts'
 import { type Retention, isManagedBy, selectOld } from './retention.ts'
+import type { SaveTime } from './save-time.ts'
 import { Spool } from './spool.ts'
 import { TemporaryFiles } from './temporary-files.ts'
 import { type Received, receive } from './transfers.ts'
@@ -117,6 +118,8 @@ export class Backups {
   /** Uploads in parts. */
   readonly parts: PartUploads
   readonly temporary: TemporaryFiles
+  /** Set during `setup`, if the last voter makes a backup. */
+  saveTime: SaveTime | undefined
 
   constructor(ctx: Context, config: BackupConfig, place: BackupPlace) {
     this.#ctx = ctx
@@ -188,7 +191,10 @@ export class Backups {
   async createLocked(caller: Creator, isTemporary = false, to = this.#configured): Promise<BackupInfo> {
     const { clock, log } = this.#ctx
     try {
-      const made = await this.#write(caller, isTemporary ? this.temporary : to.writer)
+      const writer = isTemporary ? this.temporary : to.writer
+      const write = (): Promise<BackupInfo> => this.#write(caller, writer)
+      const saveTime = writer === this.#journal && caller.isLast !== true ? this.saveTime : undefined
+      const made = await (saveTime?.measure(write) ?? write())
       const place = isTemporary ? 'a file of the caller' : to.place.name
       this.outcomes.made(clock.wallMs())
       log.info({ name: made.name, keys: made.keys, sizeBytes: made.sizeBytes, place }, 'backup created')

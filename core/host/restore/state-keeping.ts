@@ -18,6 +18,8 @@ export interface KeepingPlugin {
 export interface StateKeeping {
   /** See `WholeState.keepWith`. */
   keepWith(plugin: KeepingPlugin): boolean
+  /** See `WholeState.closeMs`. */
+  readonly closeMs: number
   /** See `WholeState.origin`. */
   readonly origin: object | undefined
 }

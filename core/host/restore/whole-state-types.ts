@@ -46,6 +46,8 @@ export interface WholeState {
    * @throws `PLUGIN_INVALID` - another plugin has done so.
    */
   keepWith(keeper: StateKeeper): boolean
+  /** `shutdownMs` + `leaveMs` + `pluginTimeoutMs`: the most that `StateKeeper.save` gets, in ms. Only valid if `keepWith` returned true. */
+  readonly closeMs: number
   /** What the keeper passed to `FoundingCall.restore` when this cluster was founded; undefined if it restored nothing. */
   readonly origin: object | undefined
   /** `cluster.name` of the config; undefined without a `cluster` section. */

@@ -93,6 +93,10 @@ export class StateOfCluster implements WholeState {
     return state.keepWith({ keeper, space, restore: (...call) => early.#restore(...call) })
   }
 
+  get closeMs(): number {
+    return this.#ports.first?.state.closeMs ?? 0
+  }
+
   get origin(): object | undefined {
     return this.#ports.first?.state.origin
   }

@@ -315,6 +315,17 @@ groups:
           summary: 'A backup of {{ $labels.job }} at {{ $labels.target }} is damaged'
           runbook: docs/runbook.md#concordbackupdamaged
 
+      - alert: ConcordLastBackupTooSlow
+        expr: |
+          max by (cluster, namespace, job) (
+            concord_backup_closing_estimate_seconds / concord_backup_closing_limit_seconds
+          ) > 0.5
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: 'A last backup of {{ $labels.job }} would take {{ $value | humanizePercentage }} of the time for closing'
+          runbook: docs/runbook.md#concordlastbackuptooslow
+
       - alert: ConcordCertificateExpiring
         expr: concord_tls_not_after_timestamp_seconds - time() < 14 * 86400
         labels: { severity: warning }

@@ -1,4 +1,4 @@
-/** The check of `concord doctor`: does with a small file all that backups and retention do in the storage place. */
+/** The checks of `concord doctor`: the storage place, and the time for the last backup. */
 import { randomBytes } from 'node:crypto'
 import { access, constants } from 'node:fs/promises'
 import { dirname } from 'node:path'
@@ -21,6 +21,12 @@ const destination = (result: CheckResult['result'], found: string): CheckResult 
 })
 
 export async function checks(call: ChecksCall<BackupConfig, BackupService>): Promise<CheckResult[]> {
+  const lastBackup = call.service?.unreported.saveTime?.check()
+  return [...(await checkDestination(call)), ...(lastBackup === undefined ? [] : [lastBackup])]
+}
+
+/** Does with a small file all that backups and retention do in the storage place. */
+async function checkDestination(call: ChecksCall<BackupConfig, BackupService>): Promise<CheckResult[]> {
   const { service, options, node, signal } = call
   try {
     if (service !== undefined) return [await probe(service.place, service.unreported.spool, signal)]

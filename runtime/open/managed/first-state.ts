@@ -47,6 +47,8 @@ export interface FirstStatePorts {
   readonly logger: Log
   /** The config has a plugin that manages the members. */
   readonly isManaged: boolean
+  /** See `WholeState.closeMs`. */
+  readonly closeMs: number
   /** Usable once the node runs; does not wait for the first state. */
   readonly log: () => ReplicatedLog
   readonly identity: IdentityStore
@@ -79,6 +81,10 @@ export class FirstState implements StateKeeping {
       throw new ConcordError('PLUGIN_INVALID', 'ctx.state.keepWith: another plugin keeps the state already')
     this.#plugin = plugin
     return true
+  }
+
+  get closeMs(): number {
+    return this.#ports.closeMs
   }
 
   get keeper(): StateKeeper | undefined {

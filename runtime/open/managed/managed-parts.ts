@@ -65,6 +65,7 @@ export function managedPartsOf(node: OpeningNode): ManagedParts {
       ? new FirstState({
           ...node,
           isManaged,
+          closeMs,
           space: new PluginState(FOUNDING_SPACE, log, rules, undefined),
         })
       : undefined

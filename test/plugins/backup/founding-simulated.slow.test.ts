@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { buffer } from 'node:stream/consumers'
 import { type TestContext, test } from 'node:test'
 
-import { definePlugin } from '../../../core/plugin.ts'
+import { ConcordError, definePlugin } from '../../../core/plugin.ts'
 import { Keyring } from '../../../plugins/backup/format/keyring.ts'
 import { readBackup } from '../../../plugins/backup/format/read-file.ts'
 import type { BackupOptions } from '../../../plugins/backup/options.ts'
@@ -167,6 +167,22 @@ test('a damaged backup is passed over for an older one, and the status names it'
   const node = await fleet.found()
   assert.equal(await node.db.get('a'), 1)
   assert.deepEqual((await foundedFrom(node))?.damaged, [newest])
+})
+
+test('a backup that turns out to be archived is waited for only if it is the newest', async (t) => {
+  const fleet = await Fleet.of(t)
+  const names = await fleet.lostWith([1, 2])
+  const plain = { ...fleet.place }
+  let archived = names[1]
+  fleet.place.list = async () => (await plain.list()).map((file, modifiedMs) => ({ ...file, modifiedMs }))
+  fleet.place.read = (name, range) => {
+    if (name === archived) throw new ConcordError('NOT_READY', 'in an archive tier')
+    return plain.read(name, range)
+  }
+  const node = await fleet.start()
+  await fleet.waitsFor(node, /in an archive tier/)
+  archived = names[0]
+  assert.equal(await node.db.get('a', LONG), 2)
 })
 
 test('a cluster that has only damaged backups waits until it is told to start empty', async (t) => {

@@ -109,6 +109,24 @@ tests:
               runbook: docs/runbook.md#concordbackupdamaged
       - { alertname: ConcordBackupDamaged, eval_time: 10m }
 
+  - name: a store outgrows the time for its last backup, until that time is raised
+    interval: 1m
+    input_series:
+      - series: 'concord_backup_closing_estimate_seconds{job="app",instance="a"}'
+        values: '20x19 30x29'
+      - series: 'concord_backup_closing_limit_seconds{job="app",instance="a"}'
+        values: '40x39 90x9'
+    alert_rule_test:
+      - { alertname: ConcordLastBackupTooSlow, eval_time: 34m }
+      - alertname: ConcordLastBackupTooSlow
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: app }
+            exp_annotations:
+              summary: A last backup of app would take 75% of the time for closing
+              runbook: docs/runbook.md#concordlastbackuptooslow
+      - { alertname: ConcordLastBackupTooSlow, eval_time: 40m }
+
   - name: a certificate is good for two weeks and 10 minutes, another one for three months
     interval: 1m
     input_series:

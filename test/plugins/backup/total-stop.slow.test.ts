@@ -1,0 +1,222 @@
+// All instances of a cluster with the autopilot stop in order, and some of them return.
+import assert from 'node:assert/strict'
+import { extname } from 'node:path'
+import { type TestContext, test } from 'node:test'
+
+import type { BackupOptions } from '../../../plugins/backup/options.ts'
+import type { Concord } from '../../../runtime/index.ts'
+import { type TestCluster, testCluster } from '../../../runtime/testing/index.ts'
+import { type MemoryPlace, memoryPlace } from './memory-place.ts'
+
+/** Simulated time runs on while files are read, so only the test's own time limit counts. */
+const LONG = { timeoutMs: 2 ** 31 - 1 }
+const autopilot = { promoteAfterMs: 0 }
+const refuse = (): Promise<never> => Promise.reject(new Error('access denied'))
+
+/** Three instances, of which two can found a cluster. They have stopped after a backup and a later write. */
+class Stopped {
+  readonly place: MemoryPlace = memoryPlace()
+  cluster!: TestCluster
+  backup: BackupOptions = {}
+  clusterId = ''
+  last = ''
+  others: string[] = []
+
+  static async of(t: TestContext, backup: BackupOptions = {}): Promise<Stopped> {
+    const all = new Stopped()
+    all.backup = backup
+    all.cluster = await testCluster({ nodes: 0, discovery: { expect: 2 } })
+    t.after(() => all.cluster.close())
+    await all.start('a', 'b', 'c')
+    all.clusterId = await all.serve(undefined, 'a', 'b', 'c')
+    await all.db('a').backup.create(LONG)
+    await all.db('a').put('order', 'paid')
+    await all.stop('a', 'b', 'c')
+    return all
+  }
+
+  db(name: string): Concord {
+    return this.cluster.node(name).db
+  }
+
+  async start(...names: string[]): Promise<void> {
+    const plugins = { autopilot, 'event-stream': true, backup: { place: () => this.place, ...this.backup } }
+    await Promise.all(names.map((name) => this.cluster.start(name, {}, { plugins })))
+  }
+
+  async stop(...names: string[]): Promise<void> {
+    const closed = Promise.all(names.map((name) => this.db(name).closed))
+    await Promise.all(names.map((name) => this.cluster.stop(name)))
+    this.last = names[(await closed).findIndex(({ keptVote }) => keptVote === 'noSuccessor')]!
+    this.others = names.filter((name) => name !== this.last)
+  }
+
+  until(condition: () => boolean | Promise<boolean>): Promise<void> {
+    return this.cluster.until(condition, LONG.timeoutMs)
+  }
+
+  waitsFor(name: string, reason: RegExp): Promise<void> {
+    return this.until(async () => {
+      const { ready, waitsFor } = await this.db(name).status(LONG)
+      assert.equal(ready, false)
+      return reason.test(waitsFor ?? '')
+    })
+  }
+
+  /** Waits until the instances are ready in one cluster, and returns its id. */
+  async serve(order: string | undefined, ...names: string[]): Promise<string> {
+    const ids = new Set<string>()
+    for (const name of names) {
+      await this.until(async () => (await this.db(name).status(LONG)).ready)
+      assert.equal(await this.db(name).get('order'), order)
+      ids.add((await this.db(name).status()).clusterId)
+    }
+    assert.equal(ids.size, 1)
+    return [...ids][0]!
+  }
+
+  files(extension: string): string[] {
+    return [...this.place.files.keys()].filter((name) => extname(name) === extension)
+  }
+
+  /** Holds the writes of such marks from now on. Resolves, when one is held, with the function that releases them. */
+  async hold(extension: string): Promise<() => void> {
+    const { promise, resolve } = Promise.withResolvers<void>()
+    let isHeld = false
+    this.place.before = async (name) => {
+      if (extname(name) !== extension) return
+      isHeld = true
+      await promise
+    }
+    await this.until(() => isHeld)
+    return resolve
+  }
+
+  /** Damages the last backup, or repairs it again. */
+  flipBit(): void {
+    const bytes = this.place.files.get(this.files('.backup').at(-1)!)!
+    bytes[bytes.indexOf('\n') + 10]! ^= 1
+  }
+}
+
+test('instances found anew from an encrypted last backup twice, and the first last voter joins after retention', async (t) => {
+  const all = await Stopped.of(t, { key: 'ab'.repeat(32) })
+  const { last, others } = all
+  await all.start(...others)
+  const reasons: string[] = []
+  all.db(others[0]!).on('restart', ({ reason }) => reasons.push(reason))
+  const ready = all.db(others[0]!).ready(LONG)
+  const watched = all.db(others[0]!).watch({ prefix: 'order', snapshot: true, ...LONG })[Symbol.asyncIterator]().next()
+  assert.notEqual(await all.serve('paid', ...others), all.clusterId)
+  await ready
+  assert.match(JSON.stringify(await all.cluster.settle(watched)), /"snapshot":"begin"/)
+  assert.deepEqual(reasons, ['ended'])
+  await all.db(others[0]!).put('order', 'sent')
+  await all.stop(...others)
+  await all.start(...all.others, 'empty')
+  await all.serve('sent', ...all.others, 'empty')
+  await all.db('empty').backup.cleanup({ keepCount: 1, ...LONG })
+  assert.equal(all.files('.backup').length, 1)
+  await all.start(last)
+  await all.serve('sent', last, 'empty')
+})
+
+test('the last voter joins a cluster that empty instances have founded from its backup', async (t) => {
+  const all = await Stopped.of(t)
+  await all.start('d', 'e')
+  await all.serve('paid', 'd', 'e')
+  await all.db('d').put('order', 'sent')
+  await all.start(all.last)
+  await all.serve('sent', all.last, 'd')
+})
+
+test('too few instances for a founding say so, and the last voter can still continue the cluster', async (t) => {
+  const all = await Stopped.of(t)
+  await all.start(all.others[0]!)
+  await all.waitsFor(all.others[0]!, /stopped in order, but a founding needs 2 instances/)
+  await all.start(all.last)
+  assert.equal(await all.serve('paid', all.last, all.others[0]!), all.clusterId)
+})
+
+test('the last voter takes the end back before it serves, also in a place that refuses deletes', async (t) => {
+  const all = await Stopped.of(t)
+  all.place.remove = refuse
+  const write = t.mock.method(all.place, 'write', refuse)
+  await all.start(all.last)
+  await all.waitsFor(all.last, /to record that this last voter continues.*access denied/)
+  await assert.rejects(all.db(all.last).put('order', 'early'), { code: 'NO_LEADER' })
+  write.mock.restore()
+  await all.db(all.last).put('order', 'sent', LONG)
+  all.cluster.remove(all.last)
+  await all.start(...all.others)
+  for (const name of all.others) await all.waitsFor(name, /voter.*no backup is marked as the end/)
+})
+
+test('a last voter that returns unseen after a claim gives way', async (t) => {
+  const all = await Stopped.of(t)
+  await all.start(...all.others)
+  const release = await all.hold('.replaced')
+  all.place.before = () => undefined
+  all.cluster.partition([all.last], all.others)
+  await all.start(all.last)
+  await all.waitsFor(all.last, /to answer/)
+  release()
+  all.cluster.heal()
+  assert.notEqual(await all.serve('paid', 'a', 'b', 'c'), all.clusterId)
+})
+
+test('a claim that arrives after the last voter has continued changes nothing', async (t) => {
+  const all = await Stopped.of(t)
+  await all.start(...all.others)
+  const release = await all.hold('.claimed')
+  all.cluster.partition([all.last], all.others)
+  await all.start(all.last)
+  await all.db(all.last).put('order', 'sent', LONG)
+  release()
+  await all.until(async () => {
+    assert.deepEqual(all.files('.replaced'), [])
+    const states = await Promise.all(all.others.map((name) => all.db(name).status()))
+    return states.every(({ waitsFor }) => waitsFor?.includes('no backup is marked'))
+  })
+  all.cluster.crash(all.last)
+  await all.start(all.last)
+  assert.equal(await all.serve('sent', all.last), all.clusterId)
+})
+
+test('a mark is void if a later log or a later backup shows that the last voter went on without taking it back', async (t) => {
+  for (const evidence of ['log', 'backup']) {
+    const all = await Stopped.of(t)
+    const running = evidence === 'log' ? ['a', 'b', 'c'] : [all.last]
+    all.backup = { atFounding: 'empty' }
+    await all.start(...running)
+    await all.db(all.last).put('order', 'sent', LONG)
+    await all.serve('sent', ...running)
+    if (evidence === 'backup') await all.db(all.last).backup.create(LONG)
+    for (const name of running) all.cluster.crash(name)
+    all.backup = {}
+    await all.start(all.others[0]!, 'empty')
+    await all.waitsFor(all.others[0]!, /the cluster has run again/)
+  }
+})
+
+test('no instance gives up its data for a damaged last backup', async (t) => {
+  const all = await Stopped.of(t)
+  all.flipBit()
+  await all.start(...all.others)
+  for (const name of all.others) await all.waitsFor(name, /its last backup.*is of no use/)
+  await all.start(all.last)
+  assert.equal(await all.serve('paid', all.last), all.clusterId)
+})
+
+test('a last backup that is damaged after the claim is waited for, also over another stop of all', async (t) => {
+  const all = await Stopped.of(t)
+  await all.start(...all.others)
+  const release = await all.hold('.replaced')
+  all.flipBit()
+  release()
+  for (const name of all.others) await all.waitsFor(name, /now damaged or missing/)
+  await all.stop(...all.others)
+  all.flipBit()
+  await all.start(...all.others, 'empty')
+  await all.serve('paid', ...all.others, 'empty')
+})
