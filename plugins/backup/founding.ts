@@ -24,7 +24,7 @@ export interface Origin {
   readonly restoredMs: number
   /** Names of damaged files that may have been newer backups. */
   readonly damaged: readonly string[]
-  /** Ids of the clusters that this one continues, as far as they had backups in the place. */
+  /** Ids of the clusters that this one continues, the latest first. Their clients follow this cluster. */
   readonly formerClusters: readonly string[]
 }
 
@@ -135,8 +135,7 @@ async function restoreNewest(
   for (const { file, header } of own) {
     checkArchived(archived, [file])
     const { name } = file
-    const present = new Set(own.map((one) => one.header.cluster))
-    const formerClusters = [header.cluster!, ...(header.formerClusters ?? [])].filter((id) => present.has(id))
+    const formerClusters = [header.cluster!, ...(header.formerClusters ?? [])]
     const origin: Origin = {
       name,
       createdMs: header.createdMs,

@@ -312,6 +312,7 @@ class NodeBuilder {
       machine: () => log.machine,
       contactMs: () => log.contactMs(),
       clusterId: () => storage.identity.clusterId || undefined,
+      firstState,
       handOver: this.#system.handOver,
     }))
     node[CONTROL].attach(sessions)

@@ -104,7 +104,9 @@ export interface FoundingCall {
   /**
    * Like `ctx.state.restore`; pass `revision`. Takes effect at most once, whichever leaders call it.
    *
-   * @param origin a small value that says where the state is from, for `ctx.state.origin` on every member.
+   * @param origin a small value that says where the state is from, for `ctx.state.origin` on every member. Clients
+   *   follow this cluster from those whose ids (at most 100) are in its `formerClusters`. Of two clusters that continue the same
+   *   one, they follow that with the higher `restoredMs`, in ms since 1970 UTC.
    */
   restore(state: AsyncIterable<Uint8Array>, options: RestoreOptions, origin: object): Promise<RestoreResult>
 }

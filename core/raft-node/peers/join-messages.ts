@@ -31,6 +31,8 @@ export interface NodeInfo extends NodeDescriptor {
   readonly clusterId: string | null
   /** It knows the request `witness`. */
   readonly canWitness?: boolean
+  /** See `NodeSearch.searchedMs`. */
+  readonly searchedMs?: number
   /** See `OtherClusters.isSurvivor`. */
   readonly isSurvivor?: boolean
 }
@@ -74,12 +76,13 @@ export function decodeConfirmation(bytes: Uint8Array): void {
 
 export function decodeNodeInfo(bytes: Uint8Array): NodeInfo {
   const value = record(openAnswer(bytes))
-  const { clusterId } = value
+  const { clusterId, searchedMs } = value
   return {
     ...readDescriptor(value),
     founding: value['founding'] === null ? null : founding(value['founding']),
     clusterId: clusterId === null ? null : text(clusterId),
     ...(value['canWitness'] === true && { canWitness: true }),
+    ...(typeof searchedMs === 'number' && searchedMs >= 0 && { searchedMs }),
     ...(value['isSurvivor'] === true && { isSurvivor: true }),
   }
 }

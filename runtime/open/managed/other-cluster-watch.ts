@@ -32,7 +32,7 @@ export interface OtherClusterWatchParts {
   /** Empty while this node belongs to none. */
   readonly clusterId: () => string
   /** See `Discovery.lookUp`. */
-  readonly lookUp: () => Promise<readonly string[]>
+  readonly lookUp: (options: { readonly whole: boolean }) => Promise<readonly string[]>
   /** The last response of DNS. */
   readonly listed: () => readonly string[]
   /** The addresses of this node and of the members that it is connected to. */
@@ -100,11 +100,12 @@ export class OtherClusterWatch implements OtherClusters {
     }
     this.#wake = wake
     this.#timer = clock.after(ANSWER_MS, looked)
-    // Discovery reports a failure of DNS.
-    void lookUp()
-      .catch(() => undefined)
-      .then(() => this.look())
-      .then(looked)
+    // Look after the first answer, and again with the whole list, which may come too late. Discovery reports a failure of DNS.
+    const looks = [false, true].map(async (whole) => {
+      await lookUp({ whole }).catch(() => undefined)
+      await this.look()
+    })
+    void Promise.all(looks).then(looked)
   }
 
   stop(): void {
