@@ -37,6 +37,8 @@ export interface MarkPlace {
   remove(name: string): Promise<void>
   /** Digits and lower-case letters that keep two writers from using the same name. */
   uniqueId(): string
+  /** The cluster whose backup a new cluster would restore. */
+  newestCluster(signal: AbortSignal): Promise<string | undefined>
   /** Rejects with the reason unless this backup can be restored, and is the newest of its cluster. */
   verify(clusterId: string, backupMs: number, signal: AbortSignal): Promise<void>
 }
@@ -100,9 +102,20 @@ export class EndMarks implements EndKeeper {
     return this.#replace(end, marks, signal)
   }
 
+  /** Writes no `replaced`, because the backup has not been verified. */
+  async beforeFounding(signal: AbortSignal): Promise<string | undefined> {
+    const all = await this.#list()
+    const clusterId = all.length === 0 ? undefined : await this.#place.newestCluster(signal)
+    if (clusterId === undefined) return undefined
+    const before = newestOf(all, clusterId)
+    const end = openEnd(before)
+    if (end !== undefined) await this.#add('claimed', end, before, signal)
+    const after = newestOf(await this.#list(), clusterId)
+    return find(after, 'replaced') === undefined ? find(after, 'resumed')?.name : undefined
+  }
+
   /**
-   * Called before a new cluster restores an intact backup. Claims the end that the backup belongs to, if any: empty
-   * instances have not done so.
+   * Called before a new cluster restores an intact backup. Completes the claim of the end that the backup belongs to, if any.
    *
    * @param damagedMs `createdMs` of the damaged backups that were passed over.
    * @returns the error if the claim could not be written, which does not prevent the restore.

@@ -60,7 +60,7 @@ export function originReport(ctx: Context): object {
 /** Only during `setup`. Does nothing unless a plugin manages the members, and the place outlives this instance. */
 export async function keepState(ctx: Context, config: BackupConfig, backups: Backups): Promise<void> {
   if (config.atFounding === 'empty' || (await isInDataDirectory(ctx, config))) return
-  const marks = marksOf(backups)
+  const marks = marksOf(ctx, backups)
   const isKept = ctx.state.keepWith({
     end: marks,
     restore: (call) =>
@@ -91,7 +91,7 @@ export async function keepState(ctx: Context, config: BackupConfig, backups: Bac
   })
 }
 
-function marksOf(backups: Backups): EndMarks {
+function marksOf({ state }: Context, backups: Backups): EndMarks {
   const { place, spool } = backups
   return new EndMarks({
     list: async () => (await place.list()).map(({ name }) => name),
@@ -99,6 +99,10 @@ function marksOf(backups: Backups): EndMarks {
       spool.with(Readable.from([Buffer.from(MARK_TEXT)]), signal, (file) => place.write(name, file, signal)),
     remove: (name) => place.remove(name),
     uniqueId: () => randomBytes(4).toString('hex'),
+    async newestCluster(signal) {
+      const { found } = await headersIn(place, signal)
+      return newestFirst(ofCluster(found, state.clusterName))[0]?.header.cluster
+    },
     async verify(clusterId, backupMs) {
       const name = nameOf(backupMs)
       const problem = await backups.problemAsLast(name, clusterId)

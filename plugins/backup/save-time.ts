@@ -59,7 +59,7 @@ export class SaveTime {
     const estimateMs = this.#estimateMs
     const neededSeconds = Math.ceil(estimateMs / USABLE_SHARE / 1000)
     return {
-      check: 'last backup',
+      check: 'at close',
       result: estimateMs > USABLE_SHARE * closeMs ? 'warning' : 'ok',
       found: `about ${Math.ceil(estimateMs / 1000)} s of the ${closeMs / 1000} s that close() has`,
       expected: 'at most half of that time, so that an orderly stop of all instances loses nothing',

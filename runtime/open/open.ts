@@ -251,6 +251,7 @@ class NodeBuilder {
     const peers = (this.peers = await this.#openPeers(storage, managed))
     if (firstState?.hasKeeper === true)
       peers?.bootstrap.restrict({ obstacle: () => undefined, awaitsState: true })
+    if (peers !== undefined) managed.endWatch?.restrict(peers.bootstrap)
     const retention = storage.changes.isVolatile ? this.#readRoom.bound(host.retention) : host.retention
     const changeLog = retention && new NodeChangeLog(retention, { clock, store: storage.changes })
     this.changeLog = changeLog

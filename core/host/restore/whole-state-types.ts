@@ -85,6 +85,12 @@ export interface EndKeeper {
    * The node deletes its former data once `formerClusters` of `ctx.state.origin` lists `clusterId`.
    */
   claim(call: EndCall & { readonly mayClaim: boolean }): Promise<boolean>
+  /**
+   * Called on empty instances before they found a cluster by DNS: from now on, `resume` of the newest end resolves with false.
+   * If that end was taken back already, resolves with a text that identifies it, and the founding waits 35 s for DNS to list
+   * that cluster. If it rejects, the founding goes on.
+   */
+  beforeFounding(signal: AbortSignal): Promise<string | undefined>
 }
 
 /** The argument of the methods of an `EndKeeper`. */

@@ -14,10 +14,12 @@ import type { CallDeadline } from '../../../core/node/replicated-log.ts'
 import { endedError } from '../../../core/node/state-errors.ts'
 import { LOST_MAJORITY } from '../../../core/node/waiters.ts'
 import type { Clock, IdentityStore, Timer } from '../../../core/ports.ts'
+import type { ClusterBootstrap } from '../../../core/raft-node/cluster/bootstrap.ts'
 import type { OtherClusters } from '../../../core/raft-node/managed/other-clusters.ts'
 import type { RaftNode } from '../../../core/raft-node/node.ts'
 import { decodeNodeInfo, encodeJoinRequest } from '../../../core/raft-node/peers/join-messages.ts'
 import type { FirstState } from './first-state.ts'
+import { FoundingClaim } from './founding-claim.ts'
 
 /** A last voter that starts within this time of the others continues the cluster, which saves a restore. */
 const LEADERLESS_MS = 5000
@@ -74,6 +76,17 @@ export class EndWatch {
     const missing =
       voters.length === 1 ? `the only voter, ${names}, with its disk` : `a majority of the voters ${names}`
     return `${missing}. It founds no new cluster from a backup: ${this.#obstacle}. ${LOST_MAJORITY}`
+  }
+
+  /** Makes a founding by DNS wait for a `FoundingClaim`. Before the node listens. */
+  restrict(bootstrap: ClusterBootstrap): void {
+    const { clock, firstState, otherClusters, founders } = this.#parts
+    const keeper = firstState.keeper?.end
+    if (keeper === undefined || otherClusters === undefined) return
+    const claim = new FoundingClaim(clock, keeper, this.#stopping.signal)
+    bootstrap.restrict({
+      obstacle: () => (bootstrap.lastSearch.answered.length + 1 < founders ? undefined : claim.obstacle()),
+    })
   }
 
   /** Before the node's first turn. */

@@ -1,7 +1,7 @@
 // The backup of the last voter that closes.
 import assert from 'node:assert/strict'
 import { existsSync } from 'node:fs'
-import { readFile, readdir, rename } from 'node:fs/promises'
+import { readFile, readdir, rename, writeFile } from 'node:fs/promises'
 import { extname, join } from 'node:path'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -83,20 +83,19 @@ test('without a schedule, a start deletes old last backups and partial files, an
 
 test('the last backup has all the time of close(), and one that is later still marks no end', async (t) => {
   const place = memoryPlace()
-  const cluster = await testCluster({ nodes: 0, discovery: { expect: 1 } })
-  t.after(() => cluster.close())
+  const cluster = await localCluster(t, ['a'], { shutdownMs: 100, pluginTimeoutMs: 2000 })
   const run = async (leaveMs: number): Promise<void> => {
     const plugins = { autopilot: { leaveMs }, backup: { place: () => place } }
-    const { db } = await cluster.start('a', {}, { plugins, shutdownMs: 100, pluginTimeoutMs: 2000 })
-    await db.increment('runs', 1, LONG)
-    await cluster.stop('a')
+    const db = await cluster.start('a', { plugins })
+    await db.increment('runs', LONG)
+    await db.close()
   }
   const kinds = (): string[] => [...place.files.keys()].map(extname)
   const late = Promise.withResolvers<void>()
   place.before = () => late.promise
   await run(100)
   late.resolve()
-  // The limit is in real time, so this upload has to outlast `pluginTimeoutMs`.
+  // This upload outlasts `pluginTimeoutMs`.
   place.before = (name) => (name.endsWith('.backup') ? sleep(2100) : undefined)
   await run(60_000)
   assert.equal(
@@ -113,13 +112,15 @@ test('doctor and the metrics report a backup that takes more than half of the ti
   const plugins = { autopilot: { leaveMs: 100 }, backup: { place: () => place }, prometheus: { port: 0 } }
   const cluster = await localCluster(t, ['a'], { plugins, shutdownMs: 100, pluginTimeoutMs: 3800 })
   const [db] = await cluster.startAll()
+  const config = { node: { id: 'a' }, storage: { dir: 'a' }, plugins: { backup: true } }
+  await writeFile(join(cluster.dir, 'concord.config.json'), JSON.stringify(config))
   const advice = async (): Promise<string> =>
     (await commands(t, cluster.dir)(['--data', join(cluster.dir, 'a'), 'doctor', '-o', 'table'])).stderr
-  assert.doesNotMatch(await advice(), /last backup: raise/)
+  assert.doesNotMatch(await advice(), /backup at close: raise/)
   place.before = () => sleep(2100)
   await db!.backup.create(LONG)
   place.before = () => undefined
-  assert.match(await advice(), /last backup: raise pluginTimeoutMs/)
+  assert.match(await advice(), /backup at close: raise pluginTimeoutMs/)
   const metrics = await (await fetch(new URL('/metrics', db!.plugin('prometheus').url))).text()
   assert.match(metrics, /^concord_backup_closing_limit_seconds\S* 4$/m)
   assert.ok(Number(/^concord_backup_closing_estimate_seconds\S* (.+)/m.exec(metrics)?.[1]) > 2)

@@ -106,7 +106,11 @@ test('instances found anew from an encrypted last backup twice, and the first la
   const reasons: string[] = []
   all.db(others[0]!).on('restart', ({ reason }) => reasons.push(reason))
   const ready = all.db(others[0]!).ready(LONG)
-  const watched = all.db(others[0]!).watch({ prefix: 'order', snapshot: true, ...LONG })[Symbol.asyncIterator]().next()
+  const watched = all
+    .db(others[0]!)
+    .watch({ prefix: 'order', snapshot: true, ...LONG })
+    [Symbol.asyncIterator]()
+    .next()
   assert.notEqual(await all.serve('paid', ...others), all.clusterId)
   await ready
   assert.match(JSON.stringify(await all.cluster.settle(watched)), /"snapshot":"begin"/)
@@ -128,6 +132,22 @@ test('the last voter joins a cluster that empty instances have founded from its 
   await all.db('d').put('order', 'sent')
   await all.start(all.last)
   await all.serve('sent', all.last, 'd')
+})
+
+test('empty instances found no cluster while DNS may not yet list a last voter that has continued', async (t) => {
+  const all = await Stopped.of(t)
+  await all.start('d', 'e')
+  const release = await all.hold('.claimed')
+  assert.equal((await all.db('d').status()).clusterId, '')
+  all.cluster.partition([all.last], ['d', 'e'])
+  await all.start(all.last)
+  await all.db(all.last).put('order', 'sent', LONG)
+  all.cluster.crash(all.last)
+  all.cluster.heal()
+  release()
+  await all.waitsFor('d', /DNS to list the former cluster/)
+  await all.start(all.last)
+  assert.equal(await all.serve('sent', all.last, 'd', 'e'), all.clusterId)
 })
 
 test('too few instances for a founding say so, and the last voter can still continue the cluster', async (t) => {

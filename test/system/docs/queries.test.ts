@@ -6,6 +6,7 @@ import { fileURLToPath } from 'node:url'
 import { families } from '../../../plugins/prometheus/families.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { generate } from '../../../scripts/generate-dashboard.ts'
+import { memoryPlace } from '../../plugins/backup/memory-place.ts'
 
 const root = fileURLToPath(new URL('../../..', import.meta.url))
 const read = (path: string): string => readFileSync(`${root}${path}`, 'utf8')
@@ -105,9 +106,14 @@ test('no query selects a bucket or a quantile by one of these spellings', () => 
   for (const query of queries) assert.doesNotMatch(query, /\b(?:le|quantile)\s*=~?\s*["']\d+(?:\.0)?["']/)
 })
 
-/** The names and labels of the metrics that `coordination` and `autopilot` declare, from a node that has run a schedule. */
+/** The names and labels of the metrics that plugins declare, from a node that has run a schedule. */
 async function ofPlugins(t: TestContext): Promise<(readonly [string, Set<string>])[]> {
-  const plugins = { coordination: true, autopilot: true, prometheus: { listen: false } }
+  const plugins = {
+    coordination: true,
+    autopilot: true,
+    backup: { place: memoryPlace },
+    prometheus: { listen: false },
+  }
   const cluster = await testCluster({ nodes: 1, config: { plugins } })
   t.after(() => cluster.close())
   const { db } = await cluster.leader()
@@ -116,10 +122,9 @@ async function ofPlugins(t: TestContext): Promise<(readonly [string, Set<string>
   await db.schedule('job', '* * * * * *', () => undefined)
   await cluster.advance(2000)
   const text = await db.plugin('prometheus').text()
-  return [...text.matchAll(/^(concord_(?:coordination|autopilot)_\w+)(\S*)/gm)].map(([, name, labels]) => [
-    name!,
-    new Set(labels!.match(/\w+(?==")/g)),
-  ])
+  return [...text.matchAll(/^(concord_(?:coordination|autopilot|backup_closing)_\w+)(\S*)/gm)].map(
+    ([, name, labels]) => [name!, new Set(labels!.match(/\w+(?==")/g))],
+  )
 }
 
 test('every metric in a query is exported, with the labels that the query uses', async (t) => {

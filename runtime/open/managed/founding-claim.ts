@@ -1,0 +1,52 @@
+/**
+ * Keeps empty instances from founding a cluster beside a last voter that has just returned, and that DNS does not list yet.
+ * They tell the keeper first. A last voter that comes later then gives way; for one that was earlier, they wait until DNS lists it.
+ */
+import type { EndKeeper } from '../../../core/host/restore/whole-state-types.ts'
+import type { Clock } from '../../../core/ports.ts'
+import { LIST_LAG_MS } from '../../../core/raft-node/cluster/bootstrap.ts'
+
+/** The last round of the search may have asked DNS some seconds ago. */
+const LISTED_AFTER_MS = LIST_LAG_MS + 5000
+/** The keeper is asked again after this time, because a cluster may have stopped since. */
+const VALID_MS = 60_000
+
+export class FoundingClaim {
+  readonly #clock: Clock
+  readonly #keeper: EndKeeper
+  readonly #signal: AbortSignal
+  #isAsking = false
+  #answeredAtMs = -Infinity
+  /** The end that a last voter has taken back, and when this node learned of that. */
+  #resumed: { readonly id: string; readonly atMs: number } | undefined
+
+  constructor(clock: Clock, keeper: EndKeeper, signal: AbortSignal) {
+    this.#clock = clock
+    this.#keeper = keeper
+    this.#signal = signal
+  }
+
+  /** See `FoundingRule.obstacle`. Only while enough instances for a founding run. */
+  obstacle(): string | undefined {
+    const nowMs = this.#clock.monotonicMs()
+    if (nowMs - this.#answeredAtMs > VALID_MS) {
+      if (!this.#isAsking) void this.#ask()
+      return 'the place of the backups to say whether the former cluster has ended'
+    }
+    if (this.#resumed === undefined || nowMs - this.#resumed.atMs >= LISTED_AFTER_MS) return undefined
+    return `DNS to list the former cluster, which has continued after its last orderly stop, or for ${LISTED_AFTER_MS / 1000} s to pass`
+  }
+
+  async #ask(): Promise<void> {
+    this.#isAsking = true
+    try {
+      const id = await this.#keeper.beforeFounding(this.#signal)
+      if (id !== this.#resumed?.id)
+        this.#resumed = id === undefined ? undefined : { id, atMs: this.#clock.monotonicMs() }
+    } catch {
+      // Go on: the restore reports a place that fails, and no last voter continues while it does.
+    }
+    this.#answeredAtMs = this.#clock.monotonicMs()
+    this.#isAsking = false
+  }
+}
