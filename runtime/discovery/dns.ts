@@ -5,23 +5,15 @@
  * A response without records is accepted. When a server does not respond, or fails, the last response stays
  * valid. Names are looked up without search domains, so they must be fully qualified.
  */
-import { Resolver } from 'node:dns/promises'
-import { isIP } from 'node:net'
-
+import { withDeadline } from '../../core/base/time.ts'
 import { ConcordError } from '../../core/errors.ts'
 import type { Clock, Discovery, Entropy, Timer } from '../../core/ports.ts'
 import { isAddress, MAX_ADDRESSES, sorted } from './addresses.ts'
+import { type DnsResolver, SystemResolver } from './dns-resolver.ts'
+import { type Listing, RecordSet } from './record-set.ts'
 
 /** Where to look: a service (`_concord._tcp.app.default.svc.cluster.local`), or hosts that share a port. */
 export type DnsQuestion = { readonly srv: string } | { readonly host: string; readonly port: number }
-
-/** The part of `node:dns` that is used; rejections have its error codes. */
-export interface DnsResolver {
-  resolveSrv(name: string): Promise<readonly { readonly name: string; readonly port: number }[]>
-  resolve4(name: string): Promise<readonly string[]>
-  resolve6(name: string): Promise<readonly string[]>
-  cancel(): void
-}
 
 export interface DnsOptions {
   /** At most 16; their addresses are combined. */
@@ -30,7 +22,7 @@ export interface DnsOptions {
   readonly intervalMs?: number | undefined
   /** Addresses of DNS servers; default those of the system. */
   readonly servers?: readonly string[] | undefined
-  /** Default: a resolver of Node.js that uses `servers`. */
+  /** Default: one that queries `servers`. */
   readonly resolver?: DnsResolver | undefined
   /** Reports why a query fails, once until it succeeds again. */
   readonly report?: ((problem: string) => void) | undefined
@@ -38,13 +30,11 @@ export interface DnsOptions {
 
 const QUESTIONS_MAX = 16
 const INTERVAL_MS = 5000
-/** For one server; the resolver tries each twice. */
-const TIMEOUT_MS = 2000
-const TRIES = 2
+/** Once one IP version has given addresses, the other gets this much longer. */
+const OTHER_VERSION_MS = 250
+const STOPPED = 'discovery has stopped'
 const ONLY_READY =
   'Kubernetes lists only pods that are ready, unless their service has publishNotReadyAddresses: true'
-/** Codes that are responses, not failures: there is no such name, or it has no records of this type. */
-const NOTHING: ReadonlySet<string> = new Set(['ENOTFOUND', 'ENODATA'])
 
 /** @throws `INVALID_OPTION` - an invalid name or port, or a server that is not an address. */
 export function dnsDiscovery(
@@ -57,9 +47,7 @@ export function dnsDiscovery(
     throw new ConcordError('INVALID_OPTION', message)
   }
   for (const question of questions) check(question)
-  const { resolver, servers } = options
-  const resolverNow = (): DnsResolver => resolver ?? systemResolver(servers)
-  return new DnsDiscovery(options, resolverNow, system)
+  return new DnsDiscovery(options, options.resolver ?? new SystemResolver(options.servers, system), system)
 }
 
 const nameOf = (question: DnsQuestion): string => ('srv' in question ? question.srv : question.host)
@@ -74,147 +62,122 @@ function check(question: DnsQuestion): void {
   })
 }
 
-function systemResolver(servers: readonly string[] | undefined): DnsResolver {
-  const resolver = new Resolver({ timeout: TIMEOUT_MS, tries: TRIES })
-  try {
-    if (servers !== undefined) resolver.setServers(servers)
-  } catch (cause) {
-    const message = `expected addresses of DNS servers, found ${servers?.join(', ')}`
-    throw new ConcordError('INVALID_OPTION', message, { cause })
-  }
-  return resolver
+function recordSetsOf(question: DnsQuestion, resolver: DnsResolver): RecordSet[] {
+  if ('srv' in question) return [new RecordSet({ resolver, name: question.srv, type: 'SRV' })]
+  const { host: name, port } = question
+  return (['A', 'AAAA'] as const).map((type) => new RecordSet({ resolver, name, type, port }))
 }
 
-/** The answers to one query for each question. `problem`: why they may lack addresses. */
-interface Listing {
-  readonly addresses: readonly string[]
-  readonly problem: string | undefined
-}
+const combined = (listings: readonly Listing[]): Listing => ({
+  addresses: sorted(listings.flatMap(({ addresses }) => addresses)),
+  problem: listings.find(({ problem }) => problem !== undefined)?.problem,
+})
+
+const lastAddresses = (sets: readonly RecordSet[]): readonly string[] =>
+  sorted(sets.flatMap(({ addresses }) => addresses ?? []))
 
 class DnsDiscovery implements Discovery {
   readonly #options: DnsOptions
-  /**
-   * Creates a new one each time: a resolver keeps the servers that the system had at first, and a machine may change
-   * networks.
-   */
-  readonly #resolverNow: () => DnsResolver
-  #resolver: DnsResolver
+  readonly #resolver: DnsResolver
   readonly #clock: Clock
   readonly #entropy: Entropy
-  #addresses: readonly string[] = []
-  /** The last response to each question. */
-  readonly #answers = new Map<DnsQuestion, readonly string[]>()
+  readonly #sets: ReadonlyMap<DnsQuestion, readonly RecordSet[]>
   readonly #reported = new Set<DnsQuestion>()
   #timer: Timer
-  /** The queries under way. */
-  #asking: Promise<Listing> | undefined
   #stopped = false
 
   constructor(
     options: DnsOptions,
-    resolverNow: () => DnsResolver,
+    resolver: DnsResolver,
     { clock, entropy }: { readonly clock: Clock; readonly entropy: Entropy },
   ) {
     this.#options = options
-    this.#resolverNow = resolverNow
-    this.#resolver = resolverNow()
+    this.#resolver = resolver
     this.#clock = clock
     this.#entropy = entropy
+    this.#sets = new Map(options.questions.map((question) => [question, recordSetsOf(question, resolver)]))
   }
 
   /** Does not wait for the first response: a name may be created later. */
   start(): Promise<void> {
-    void this.#ask()
+    void this.#askAll(false)
     return Promise.resolve()
   }
 
   candidates(): readonly string[] {
-    return this.#addresses
+    return lastAddresses([...this.#sets.values()].flat())
   }
 
-  readonly lookUp = async (): Promise<readonly string[]> => {
-    const { addresses, problem } = await this.#ask()
+  readonly lookUp = async ({ whole = false } = {}): Promise<readonly string[]> => {
+    const { addresses, problem } = await this.#askAll(whole)
     if (problem !== undefined) throw new ConcordError('NOT_READY', problem)
+    if (addresses.length === MAX_ADDRESSES)
+      throw new ConcordError('NOT_READY', `DNS lists ${MAX_ADDRESSES} addresses or more`)
     return addresses
   }
 
+  readonly maxAgeMs = (): number => Math.max(...[...this.#sets.values()].flat().map((set) => set.maxAgeMs))
+
   findings(): readonly string[] {
-    return this.#options.questions.map((question) => {
+    return [...this.#sets].map(([question, sets]) => {
       const name = nameOf(question)
-      const count = this.#answers.get(question)?.length
-      if (count === undefined) return `DNS has not responded for ${name}`
-      if (count === 0) return `DNS lists no address for ${name}; ${ONLY_READY}`
-      return `DNS lists ${count} ${count === 1 ? 'address' : 'addresses'} for ${name}`
+      const count = lastAddresses(sets).length
+      if (count > 0) return `DNS lists ${count} ${count === 1 ? 'address' : 'addresses'} for ${name}`
+      if (sets.some(({ addresses }) => addresses === undefined)) return `DNS has not responded for ${name}`
+      return `DNS lists no address for ${name}; ${ONLY_READY}`
     })
   }
 
-  /** Shares the queries that are under way. Never rejects. */
-  #ask(): Promise<Listing> {
-    if (this.#stopped) return Promise.resolve({ addresses: [], problem: 'discovery has stopped' })
-    return (this.#asking ??= this.#askAll())
-  }
-
-  async #askAll(): Promise<Listing> {
-    this.#clock.cancel(this.#timer)
-    this.#resolver = this.#resolverNow()
-    const problems = await Promise.all(this.#options.questions.map((question) => this.#askOne(question)))
-    this.#asking = undefined
-    if (this.#stopped) return this.#ask()
-    const addresses = (this.#addresses = sorted([...this.#answers.values()].flat()))
-    const intervalMs = this.#options.intervalMs ?? INTERVAL_MS
-    this.#timer = this.#clock.after(
-      intervalMs * (0.75 + 0.5 * this.#entropy.random()),
-      () => void this.#ask(),
+  /** Never rejects. */
+  async #askAll(whole: boolean): Promise<Listing> {
+    if (this.#stopped) return { addresses: [], problem: STOPPED }
+    const listings = await Promise.all(
+      this.#options.questions.map((question) => this.#askOne(question, whole)),
     )
-    if (addresses.length === MAX_ADDRESSES) problems.push(`DNS lists ${MAX_ADDRESSES} addresses or more`)
-    return { addresses, problem: problems.find((problem) => problem !== undefined) }
+    if (this.#stopped) return { addresses: [], problem: STOPPED }
+    const delayMs = (this.#options.intervalMs ?? INTERVAL_MS) * (0.75 + 0.5 * this.#entropy.random())
+    this.#clock.cancel(this.#timer)
+    this.#timer = this.#clock.after(delayMs, () => void this.#askAll(false))
+    return combined(listings)
   }
 
-  /** Resolves with the reason if the query fails. */
-  async #askOne(question: DnsQuestion): Promise<string | undefined> {
-    try {
-      const found = 'srv' in question ? await this.#service(question.srv) : await this.#hosts(question)
-      this.#answers.set(question, found.filter(isAddress).slice(0, MAX_ADDRESSES))
+  /** Ignores the failure of one IP version if the other gives addresses: many networks fail every query for AAAA records. */
+  async #askOne(question: DnsQuestion, whole: boolean): Promise<Listing> {
+    const answers = await this.#firstAnswers(this.#sets.get(question)!)
+    const { addresses, problem } = combined(
+      whole
+        ? await Promise.all([...answers].map(([set, first]) => set.complete(first)))
+        : [...answers.values()],
+    )
+    if (problem === undefined || addresses.length > 0) {
       this.#reported.delete(question)
-      return undefined
-    } catch (error) {
-      const problem = `DNS query for ${nameOf(question)} failed: ${(error as Error).message}`
-      if (this.#stopped || this.#reported.has(question)) return problem
-      this.#reported.add(question)
-      this.#options.report?.(`${problem}; the last response stays valid`)
-      return problem
+      return { addresses }
     }
+    if (!this.#stopped && !this.#reported.has(question))
+      this.#options.report?.(`${problem}; the last response stays valid`)
+    this.#reported.add(question)
+    return { addresses, problem }
   }
 
-  /** Targets stay names, which are resolved when a connection is opened. */
-  async #service(name: string): Promise<readonly string[]> {
-    const records = await orNothing(this.#resolver.resolveSrv(name))
-    return records.map(({ name: target, port }) => `${target.replace(/\.$/, '')}:${port}`)
-  }
-
-  /** Both record types together: if one query fails, the last addresses of both are kept. */
-  async #hosts({ host, port }: Extract<DnsQuestion, { host: string }>): Promise<readonly string[]> {
-    const found = await Promise.all([
-      orNothing(this.#resolver.resolve4(host)),
-      orNothing(this.#resolver.resolve6(host)),
-    ])
-    return found
-      .flat()
-      .map((address) => (isIP(address) === 6 ? `[${address}]:${port}` : `${address}:${port}`))
+  /** Omits an IP version that is late. Its query goes on, and `candidates` gets the result. */
+  async #firstAnswers(sets: readonly RecordSet[]): Promise<ReadonlyMap<RecordSet, Listing>> {
+    const answers = new Map<RecordSet, Listing>()
+    const found = Promise.withResolvers<void>()
+    const all = Promise.all(
+      sets.map(async (set) => {
+        const listing = await set.ask()
+        answers.set(set, listing)
+        if (listing.addresses.length > 0) found.resolve()
+      }),
+    )
+    await Promise.race([all, found.promise])
+    if (answers.size < sets.length) await withDeadline(this.#clock, OTHER_VERSION_MS, all, () => undefined)
+    return answers
   }
 
   async close(): Promise<void> {
     this.#stopped = true
     this.#clock.cancel(this.#timer)
-    if (this.#asking !== undefined) this.#resolver.cancel()
-  }
-}
-
-async function orNothing<T>(question: Promise<readonly T[]>): Promise<readonly T[]> {
-  try {
-    return await question
-  } catch (error) {
-    if (NOTHING.has((error as NodeJS.ErrnoException).code ?? '')) return []
-    throw error
+    this.#resolver.close()
   }
 }

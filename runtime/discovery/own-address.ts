@@ -1,11 +1,13 @@
 /** Finds the address at which other nodes reach a node that listens on all interfaces. */
 import { formatAddress, type HostPort } from '../../core/base/address.ts'
-import { sleep } from '../../core/base/time.ts'
+import { sleep, withDeadline } from '../../core/base/time.ts'
 import { ConcordError } from '../../core/errors.ts'
 import type { Clock } from '../../core/ports.ts'
 
 /** How long DNS may take to list a new instance whose address is ambiguous. */
 const LISTED_WITHIN_MS = 30_000
+/** The same for a machine with one IPv4 address, which it uses if DNS lists nothing. */
+const VERSION_WITHIN_MS = 10_000
 const ASK_EVERY_MS = 250
 
 export interface OwnAddressParts {
@@ -18,8 +20,17 @@ export interface OwnAddressParts {
   readonly lookUp: (() => Promise<readonly string[]>) | undefined
 }
 
+const isIpv6 = (address: string): boolean => address.startsWith('[')
+
+/** Prefers IPv4 if DNS lists both versions. */
+function onlyOfListedVersion(own: readonly string[], listed: readonly string[]): string | undefined {
+  const matching = own.filter((address) => isIpv6(address) === listed.every(isIpv6))
+  return listed.length > 0 && matching.length === 1 ? matching[0] : undefined
+}
+
 /**
- * The only address of the machine, or its only one of IPv4. Of several, the one that DNS lists.
+ * The only address of the machine. Of several, the one that DNS lists, or the only one of the IP version that DNS lists
+ * for other instances. If DNS does not decide, the only one of IPv4.
  *
  * @throws `INVALID_OPTION` - there is none, or there are several and DNS does not decide.
  */
@@ -27,15 +38,22 @@ export async function ownAddress({ clock, listen, hosts, lookUp }: OwnAddressPar
   const ipv4 = hosts.filter((host) => !host.includes(':'))
   const ipv6 = listen.host === '::' ? hosts.filter((host) => host.includes(':')) : []
   const own = [...new Set([...ipv4, ...ipv6])].map((host) => formatAddress(host, listen.port))
-  if (own.length === 1 || ipv4.length === 1) return own[0]!
-  const deadlineMs = clock.monotonicMs() + LISTED_WITHIN_MS
+  if (own.length === 1) return own[0]!
+  const deadlineMs = clock.monotonicMs() + (ipv4.length === 1 ? VERSION_WITHIN_MS : LISTED_WITHIN_MS)
   const mayAsk = lookUp !== undefined && own.length > 0
   while (mayAsk && clock.monotonicMs() < deadlineMs) {
-    const listed = await lookUp().catch((): readonly string[] => [])
-    const found = own.find((address) => listed.includes(address))
+    const answer = lookUp().catch((): readonly string[] => [])
+    const listed = await withDeadline(
+      clock,
+      deadlineMs - clock.monotonicMs(),
+      answer,
+      (): readonly string[] => [],
+    )
+    const found = own.find((address) => listed.includes(address)) ?? onlyOfListedVersion(own, listed)
     if (found !== undefined) return found
     await sleep(clock, ASK_EVERY_MS, { keepAlive: true })
   }
+  if (ipv4.length === 1) return own[0]!
   const expected = 'the address at which other nodes reach this one'
   const unlisted = mayAsk ? `, and DNS has listed none of them in ${LISTED_WITHIN_MS / 1000} s` : ''
   const why =

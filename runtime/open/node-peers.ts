@@ -2,7 +2,8 @@
 import { type ResolvedConfig, filesIn } from '../config/index.ts'
 import { routableHosts } from '../config/instance-defaults.ts'
 import { DEFAULT_LISTEN } from '../config/peer-address.ts'
-import type { DnsQuestion, DnsResolver } from '../discovery/dns.ts'
+import type { DnsResolver } from '../discovery/dns-resolver.ts'
+import type { DnsQuestion } from '../discovery/dns.ts'
 import { ownAddress } from '../discovery/own-address.ts'
 import { staticDiscovery } from '../discovery/static.ts'
 import { CommitRecorder } from '../../core/raft-node/cluster/commit-recorder.ts'
@@ -149,6 +150,7 @@ export async function peersOf(
     self: peering.self,
     plan: planOf(cluster),
     lookUp,
+    maxAgeMs: lookUp && dns?.maxAgeMs,
     asksAllMembers: isManaged,
     rejoins: isManaged,
     candidates: () => discovery.candidates(),

@@ -1,7 +1,7 @@
 /** The DNS name of a simulated cluster. Like a headless service of Kubernetes, it lists the instances that run, ready or not. */
 import { sleep } from '../../core/base/time.ts'
 import type { Clock } from '../../core/ports.ts'
-import type { DnsResolver } from '../discovery/dns.ts'
+import type { DnsResolver } from '../discovery/dns-resolver.ts'
 import type { Stream } from './prng.ts'
 import type { Simulation } from './simulation.ts'
 
@@ -57,13 +57,14 @@ export class SimulatedDns {
   /** @param clock of the process that asks, so that a paused or ended one gets no response. */
   resolver(clock: Clock): DnsResolver {
     return {
-      resolve4: async () => {
+      resolve: async (_name, type) => {
+        if (type !== 'A') return { values: [] }
         await sleep(clock, ANSWER_MS)
-        return this.#cut(this.#cached().hosts)
+        const { hosts, untilMs } = this.#cached()
+        const remainingMs = 1000 * Math.ceil(Math.round(untilMs - this.#simulation.now) / 1000)
+        return { values: this.#cut(hosts), ttlMs: this.#lagMs + remainingMs }
       },
-      resolve6: async () => [],
-      resolveSrv: async () => [],
-      cancel: () => {},
+      close: () => {},
     }
   }
 

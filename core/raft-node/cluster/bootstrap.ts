@@ -11,10 +11,11 @@
  * With `lookUp`, any number of nodes found one cluster. The coordinator needs a list of all instances that has itself,
  * and an acceptance from each of them: those that are not founders are witnesses, and join afterwards. Of two
  * coordinators, the one with the newer list has the other one in it, so both cannot succeed. The list also shows that a
- * coordinator is gone, which ends the acceptances that it got.
+ * coordinator is gone, which ends the acceptances that it got. Both decisions need a list that is whole, and newer than
+ * every node in it: see `NodeSearch.doubt`.
  */
 import { ConcordError } from '../../errors.ts'
-import type { Clock, Entropy, Founding, IdentityStore, NodeDescriptor } from '../../ports.ts'
+import type { Clock, Discovery, Entropy, Founding, IdentityStore, NodeDescriptor } from '../../ports.ts'
 import {
   decodeJoin,
   decodeConfirmation,
@@ -46,7 +47,8 @@ export interface BootstrapPorts {
   /** Addresses at which other nodes may be found; this node's own may be among them. */
   candidates(): readonly string[]
   /** See `Discovery.lookUp`. Only with the plan `expect`, whose count is then a minimum. */
-  readonly lookUp?: (() => Promise<readonly string[]>) | undefined
+  readonly lookUp?: Discovery['lookUp']
+  readonly maxAgeMs?: Discovery['maxAgeMs']
   /** Whether this node asks the other members when one does not admit it. Default false. */
   readonly asksAllMembers?: boolean | undefined
   /** Whether this node joins as a new incarnation when it finds that it was removed (runtime/open/managed/removal-watch.ts). Default false. */
@@ -103,6 +105,7 @@ export class ClusterBootstrap {
       self: parts.self,
       candidates: () => parts.candidates(),
       lookUp: parts.lookUp,
+      maxAgeMs: parts.maxAgeMs,
       ask: (address, request) => this.#ask(address, request),
     })
   }
@@ -160,7 +163,7 @@ export class ClusterBootstrap {
   describe(): NodeInfo {
     const { self, identity, lookUp } = this.#parts
     const info = { ...self, founding: identity.founding, clusterId: identity.clusterId || null }
-    return lookUp === undefined ? info : { ...info, canWitness: true }
+    return lookUp === undefined ? info : { ...info, canWitness: true, searchedMs: this.#search.searchedMs }
   }
 
   /**
@@ -293,16 +296,17 @@ export class ClusterBootstrap {
   async #awaitCoordinator({ id, by }: Founding, search: Search): Promise<void> {
     const coordinator = search.seen.find((node) => isSame(node, by))
     const isOver =
-      coordinator === undefined ? this.#hasAllFounders(id, search) : coordinator.founding?.id !== id
+      coordinator === undefined ? await this.#hasAllFounders(id, search) : coordinator.founding?.id !== id
     if (isOver) return this.#parts.identity.update({ founding: null })
     this.#report(`${by.name}/${by.incarnation}, with which this node has accepted to found a cluster`)
   }
 
   /** Whether every founder that still runs has answered. They ran when this node accepted, so DNS lists them by now. */
-  #hasAllFounders(id: string, { startedMs, gap }: Search): boolean {
+  async #hasAllFounders(id: string, { startedMs, gap }: Search): Promise<boolean> {
     if (this.#held?.id !== id) this.#held = { id, sinceMs: startedMs }
     const isLongAgo = startedMs - this.#held.sinceMs >= LIST_LAG_MS
-    return this.#parts.lookUp !== undefined && gap === undefined && isLongAgo
+    if (this.#parts.lookUp === undefined || gap !== undefined || !isLongAgo) return false
+    return (await this.#search.doubt()) === undefined
   }
 
   async #bootstrap(held: Founding | null, search: Search): Promise<void> {
@@ -312,8 +316,11 @@ export class ClusterBootstrap {
     if (members[0]!.name !== self.name) {
       // Another node is to coordinate: nodes that have accepted this attempt are free when they learn it.
       if (held !== null) await identity.update({ founding: null })
-      return this.#report(`${members[0]!.name} to found a cluster`)
+      return this.#report(this.#search.cacheDoubt() ?? `${members[0]!.name} to found a cluster`)
     }
+    const doubt = await this.#search.doubt()
+    if (this.#stopped) return
+    if (doubt !== undefined) return this.#report(doubt)
     const isHeld = held !== null && JSON.stringify(held.members) === JSON.stringify(members)
     const founding = isHeld
       ? held

@@ -1,6 +1,6 @@
 /** Asks the addresses from the config and from discovery which node is there, for a node that belongs to no cluster. */
 import { messageOf } from '../../errors.ts'
-import type { Clock, NodeDescriptor, Timer } from '../../ports.ts'
+import type { Clock, Discovery, NodeDescriptor, Timer } from '../../ports.ts'
 import { decodeNodeInfo, encodeJoinRequest, type NodeInfo } from '../peers/join-messages.ts'
 import { wasRefusedAs } from '../peers/refusal.ts'
 
@@ -14,7 +14,8 @@ export interface NodeSearchParts {
   readonly self: NodeDescriptor
   readonly candidates: () => readonly string[]
   /** See `Discovery.lookUp`. */
-  readonly lookUp?: (() => Promise<readonly string[]>) | undefined
+  readonly lookUp?: Discovery['lookUp']
+  readonly maxAgeMs?: Discovery['maxAgeMs']
   readonly ask: (address: string, request: Uint8Array) => Promise<Uint8Array>
 }
 
@@ -37,6 +38,14 @@ export interface Search extends SearchResult {
   readonly gap: string | undefined
 }
 
+/** A node that has answered at an address. */
+interface Occupant {
+  readonly incarnation: string
+  /** A monotonic time at which it already had that address. */
+  readonly sinceMs: number
+}
+
+const CACHES_EXPIRE = 'cached answers of DNS to expire, which may omit a running cluster'
 const NOTHING_LISTED =
   'DNS to list this node; it lists no address. Check the name in cluster.discovery.dns, that it has a port unless it names SRV records, and that it includes instances that are not ready'
 
@@ -44,10 +53,21 @@ export class NodeSearch {
   readonly #parts: NodeSearchParts
   /** DNS may list this node under another address than the one that it gives: a name, or that of the other IP version. */
   readonly #own: Set<string>
+  /** The nodes of the last round, by address. They are asked again, because the next answer of DNS may be cut differently. */
+  #occupants: ReadonlyMap<string, Occupant> = new Map()
+  /** The addresses of the last whole list that had not answered; the next round asks them. */
+  #overlooked: readonly string[] = []
+  /** When DNS first answered. */
+  #sinceMs: number | undefined
 
   constructor(parts: NodeSearchParts) {
     this.#parts = parts
     this.#own = new Set([parts.self.address])
+  }
+
+  /** For how many milliseconds this node has been getting answers from DNS. It has had its address at least that long. */
+  get searchedMs(): number {
+    return this.#sinceMs === undefined ? 0 : Math.floor(this.#parts.clock.monotonicMs() - this.#sinceMs)
   }
 
   /**
@@ -61,9 +81,13 @@ export class NodeSearch {
     const startedMs = clock.monotonicMs()
     const errors: string[] = []
     const listed = lookUp && (await lookUp().catch((error: unknown) => void errors.push(messageOf(error))))
+    if (listed !== undefined) this.#sinceMs ??= clock.monotonicMs()
+    const known = [...this.#occupants.keys(), ...this.#overlooked]
+    this.#overlooked = []
     const isOther = (address: string): boolean => !this.#own.has(address)
-    const addresses = [...new Set([...(listed ?? []), ...candidates(), ...further])].filter(isOther)
+    const addresses = [...new Set([...(listed ?? []), ...candidates(), ...further, ...known])].filter(isOther)
     const answers = await this.#askAll(addresses, suffices, errors)
+    if (lookUp !== undefined) this.#remember(answers)
     const nodes = addresses.flatMap((address) => answers.get(address) ?? [])
     const byIncarnation = new Map(nodes.map((node) => [node.incarnation, node]))
     byIncarnation.delete(self.incarnation)
@@ -76,6 +100,46 @@ export class NodeSearch {
       errors: errors.toSorted(),
       gap: lookUp && this.#gapIn(listed, silent),
     }
+  }
+
+  /**
+   * Why a list that DNS gives at `atMs` cannot be trusted yet, in words that complete "waits for". Addresses are reused, so
+   * a list that is older than one of the nodes may mean its predecessor, whose cluster has moved to other addresses.
+   */
+  cacheDoubt(atMs: number = this.#parts.clock.monotonicMs()): string | undefined {
+    const maxAgeMs = this.#parts.maxAgeMs?.() ?? 0
+    const starts = [...this.#occupants.values()].map(({ sinceMs }) => sinceMs)
+    const youngestMs = atMs - Math.max(this.#sinceMs ?? atMs, ...starts)
+    if (youngestMs >= maxAgeMs) return undefined
+    return `${CACHES_EXPIRE}: by their TTL, ${Math.ceil(maxAgeMs / 1000)} s after the start of the newest instance`
+  }
+
+  /**
+   * Checks the last round against a whole and recent list, which takes many queries. Resolves with the reason why that
+   * round may have missed an instance, in words that complete "waits for". Never rejects.
+   */
+  async doubt(): Promise<string | undefined> {
+    const { clock, lookUp } = this.#parts
+    const askedMs = clock.monotonicMs()
+    const tooEarly = this.cacheDoubt(askedMs)
+    if (lookUp === undefined || tooEarly !== undefined) return tooEarly
+    const listed = await lookUp({ whole: true }).catch(() => undefined)
+    this.#overlooked = (listed ?? []).filter(
+      (address) => !this.#own.has(address) && !this.#occupants.has(address),
+    )
+    // Check the age again: these answers may have had a longer TTL.
+    return this.#gapIn(listed, this.#overlooked) ?? this.cacheDoubt(askedMs)
+  }
+
+  #remember(answers: ReadonlyMap<string, NodeInfo>): void {
+    const nowMs = this.#parts.clock.monotonicMs()
+    const occupants = new Map<string, Occupant>()
+    for (const [address, { incarnation, searchedMs = 0 }] of answers) {
+      const known = this.#occupants.get(address)
+      const knownMs = known?.incarnation === incarnation ? known.sinceMs : nowMs
+      occupants.set(address, { incarnation, sinceMs: Math.min(knownMs, nowMs - searchedMs) })
+    }
+    this.#occupants = occupants
   }
 
   async #askAll(

@@ -75,6 +75,10 @@ async function addressAmong(hosts: readonly string[], listed: readonly string[] 
 test("the address for peers is the machine's, and of several the one that DNS lists", async () => {
   assert.equal(await addressAmong(['fd00::7']), '[fd00::7]:4200')
   assert.equal(await addressAmong(['fd00::7', '10.0.0.7']), '10.0.0.7:4200')
+  const both = ['10.0.0.7', 'fd00::7']
+  assert.equal(await addressAmong([...both, 'fd01::7'], ['[fd01::7]:4200']), '[fd01::7]:4200')
+  assert.equal(await addressAmong(both, ['[fd00::6]:4200']), '[fd00::7]:4200')
+  assert.equal(await addressAmong(both, ['10.0.0.6:4200', '[fd00::6]:4200']), '10.0.0.7:4200')
   const hosts = ['10.0.0.7', '10.1.0.7']
   assert.equal(await addressAmong(hosts, ['10.1.0.6:4200', '10.1.0.7:4200']), '10.1.0.7:4200')
   await assert.rejects(addressAmong(hosts), {

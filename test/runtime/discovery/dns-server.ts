@@ -16,6 +16,14 @@ export interface DnsServer {
   readonly records: Map<string, readonly Answer[]>
   state: ServerState
   questions: number
+  /** In seconds. */
+  ttl: number
+  /** Replaces `state` for the queries of one type. */
+  readonly stateOf: Partial<Record<Answer['type'], ServerState>>
+  /** Chooses the records of a response, which is not marked as truncated. */
+  select?: (answers: readonly Answer[], hasEdns: boolean) => readonly Answer[]
+  /** Changes the response to a query with EDNS. */
+  damage?: (response: Buffer) => Buffer
 }
 
 const TYPES = { A: 1, AAAA: 28, SRV: 33 } as const
@@ -57,15 +65,26 @@ export async function startDnsServer(
   port = 0,
 ): Promise<DnsServer> {
   const socket = createSocket('udp4')
-  const server: DnsServer = { address: '', records: new Map(), state: 'answering', questions: 0 }
+  const server: DnsServer = {
+    address: '',
+    records: new Map(),
+    state: 'answering',
+    questions: 0,
+    ttl: 0,
+    stateOf: {},
+  }
   socket.on('message', (query, from) => {
     server.questions++
-    if (server.state === 'silent') return
     const { name, type, end } = questionIn(query)
+    const asked = (['A', 'AAAA', 'SRV'] as const).find((each) => TYPES[each] === type)
+    const state = (asked && server.stateOf[asked]) ?? server.state
+    if (state === 'silent') return
+    const hasEdns = query.readUInt16BE(10) > 0
     const known = server.records.get(name)
-    const answers = (known ?? []).filter((answer) => TYPES[answer.type] === type)
+    const all = (known ?? []).filter((answer) => TYPES[answer.type] === type)
+    const answers = server.select?.(all, hasEdns) ?? all
     const failure = known === undefined ? NO_SUCH_NAME : 0
-    const code = server.state === 'failing' ? SERVER_FAILED : failure
+    const code = state === 'failing' ? SERVER_FAILED : failure
     const count = code === 0 ? answers.length : 0
     const head = Buffer.concat([
       query.subarray(0, 2),
@@ -74,9 +93,10 @@ export async function startDnsServer(
     ])
     const records = answers.slice(0, count).map((answer) => {
       const body = data(answer)
-      return Buffer.concat([u16(0xc00c, TYPES[answer.type], 1, 0, 0, body.length), body])
+      return Buffer.concat([u16(0xc00c, TYPES[answer.type], 1, 0, server.ttl, body.length), body])
     })
-    socket.send(Buffer.concat([head, ...records]), from.port, from.address)
+    const response = Buffer.concat([head, ...records])
+    socket.send(hasEdns && server.damage ? server.damage(response) : response, from.port, from.address)
   })
   socket.bind(port, host)
   await once(socket, 'listening')

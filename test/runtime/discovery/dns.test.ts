@@ -4,11 +4,12 @@ import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
 
 import type { Discovery } from '../../../core/ports.ts'
-import { dnsDiscovery, type DnsOptions, type DnsResolver } from '../../../runtime/discovery/dns.ts'
+import type { DnsAnswer, DnsResolver } from '../../../runtime/discovery/dns-resolver.ts'
+import { dnsDiscovery, type DnsOptions } from '../../../runtime/discovery/dns.ts'
 import { systemPorts } from '../../../runtime/system/system-ports.ts'
 import { until } from '../../support/until.ts'
 import { HeldClock } from '../../support/clock.ts'
-import { startDnsServer } from './dns-server.ts'
+import { type DnsServer, startDnsServer } from './dns-server.ts'
 
 const SERVICE = '_concord._tcp.app.default.svc.cluster.local'
 const HOST = 'app.default.svc.cluster.local'
@@ -51,10 +52,8 @@ test('lookUp asks at once, and rejects instead of giving an old or a cut list', 
   await assert.rejects(discovery.lookUp!(), /DNS query for .* failed/)
   assert.deepEqual(discovery.candidates(), ['10.0.0.1:4100'])
   const resolver: DnsResolver = {
-    resolve4: async () => Array.from({ length: 300 }, (_, at) => `10.0.${at >> 8}.${at & 255}`),
-    resolve6: async () => [],
-    resolveSrv: async () => [],
-    cancel: () => {},
+    resolve: async () => ({ values: Array.from({ length: 300 }, (_, at) => `10.0.${at >> 8}.${at & 255}`) }),
+    close: () => {},
   }
   await assert.rejects((await looking(t, { questions, resolver })).lookUp!(), /256 addresses or more/)
 })
@@ -98,15 +97,98 @@ test('a server that fails or does not respond removes no peer, and is reported o
   await discovery.close()
 })
 
+const SIX = [1, 2, 3, 4, 5, 6].map((n) => `10.0.0.${n}:4100`)
+
+/** A server that lists `SIX` as a host and as a service, and a discovery whose timeouts pass only with `clock`. */
+async function listingSix(
+  t: TestContext,
+  questions: DnsOptions['questions'] = [{ host: HOST, port: 4100 }],
+): Promise<{ server: DnsServer; discovery: Discovery; clock: HeldClock }> {
+  const server = await startDnsServer(t)
+  const hosts = SIX.map((address) => address.split(':')[0]!)
+  server.records.set(
+    HOST,
+    hosts.map((address) => ({ type: 'A', address })),
+  )
+  server.records.set(
+    SERVICE,
+    hosts.map((target) => ({ type: 'SRV', target, port: 4100 })),
+  )
+  const clock = new HeldClock()
+  const discovery = dnsDiscovery({ questions, servers: [server.address] }, { ...systemPorts, clock })
+  t.after(() => discovery.close())
+  return { server, discovery, clock }
+}
+
+test('one query gets all records from a server that gives only three without EDNS', async (t) => {
+  const { server, discovery } = await listingSix(t)
+  server.select = (answers, hasEdns) => (hasEdns ? answers : answers.slice(0, 3))
+  assert.deepEqual(await discovery.lookUp!(), SIX)
+})
+
+test('the whole list is collected from answers that are always cut', async (t) => {
+  const { server, discovery } = await listingSix(t)
+  server.select = (answers) => answers.filter((_, at) => (at + (server.questions >> 2)) % 6 < 3)
+  assert.equal((await discovery.lookUp!()).length, 3)
+  assert.deepEqual(await discovery.lookUp!({ whole: true }), SIX)
+})
+
+test('a query is repeated without EDNS if its response is refused, truncated, unrelated or damaged', async (t) => {
+  const { server, discovery } = await listingSix(t)
+  server.select = (answers, hasEdns) => (hasEdns ? answers.slice(0, 1) : answers)
+  const damages: Record<string, (response: Buffer) => Buffer> = {
+    refused: (response) => response.fill(0x81, 3, 4),
+    truncated: (response) => response.fill(0x83, 2, 3),
+    'another id': (response) => response.fill(response[0]! ^ 1, 0, 1),
+    'another name': (response) => response.fill('x', 13, 14),
+    'too short': (response) => response.subarray(0, -1),
+    'a loop in a name': (response) => response.fill(Buffer.from([0xc0, 12]), 12, 14),
+  }
+  for (const [name, damage] of Object.entries(damages)) {
+    server.damage = damage
+    assert.deepEqual(await discovery.lookUp!(), SIX, name)
+  }
+})
+
+test('a query for one IP version that fails or gets no response hides no address of the other', async (t) => {
+  const { server, discovery, clock } = await listingSix(t)
+  server.stateOf.AAAA = 'silent'
+  const listed = discovery.lookUp!({ whole: true })
+  await becomes(discovery, SIX)
+  await clock.advance(250)
+  assert.deepEqual(await listed, SIX)
+
+  const other = await listingSix(t)
+  other.server.stateOf.A = 'failing'
+  await assert.rejects(other.discovery.lookUp!(), /DNS query for .* failed/)
+  other.server.records.set(HOST, [{ type: 'AAAA', address: 'fd00::7' }])
+  assert.deepEqual(await other.discovery.lookUp!({ whole: true }), ['[fd00::7]:4100'])
+})
+
+test('the age that a list may have follows from the TTLs of its answers', async (t) => {
+  for (const [name, ttls, seconds] of [
+    ['Consul', [0, 0], 1],
+    ['Docker', [600, 600], 1],
+    ['CoreDNS', [0, 30, 2], 31],
+    ['a cache that does not count down', [60, 60], 30],
+    ['a cache of a minute', [60, 59], 61],
+    ["a cache with Docker's TTL", [600, 599], 301],
+  ] as const) {
+    for (const questions of [undefined, [{ srv: SERVICE }]]) {
+      const { server, discovery } = await listingSix(t, questions)
+      for (server.ttl of ttls) await discovery.lookUp!()
+      assert.equal(discovery.maxAgeMs!(), 1000 * seconds, name)
+    }
+  }
+})
+
 class Scripted implements DnsResolver {
   asked = 0
   answers: readonly { readonly name: string; readonly port: number }[] = []
-  resolve4 = (): Promise<readonly string[]> => Promise.resolve([])
-  resolve6 = (): Promise<readonly string[]> => Promise.resolve([])
-  cancel = (): void => {}
-  resolveSrv(): Promise<readonly { readonly name: string; readonly port: number }[]> {
+  close = (): void => {}
+  resolve(): Promise<DnsAnswer> {
     this.asked++
-    return Promise.resolve(this.answers)
+    return Promise.resolve({ values: this.answers.map(({ name, port }) => `${name}:${port}`) })
   }
 }
 

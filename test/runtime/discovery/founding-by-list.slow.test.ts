@@ -36,6 +36,71 @@ describe('founding with a plugin that manages the members', () => {
     await assertOneStore(cluster)
   })
 
+  test('instances found one cluster although every answer of DNS is cut', async (t) => {
+    const cluster = await clusterFor(t, {
+      nodes: 0,
+      seed: 1,
+      discovery: { maxRecords: 1, expect: 1 },
+      config,
+    })
+    await cluster.start('n1')
+    await assertOneStore(cluster)
+    cluster.pause('n1')
+    await startAll(cluster, namesOf('a', 3))
+    await cluster.advance(10_000)
+    cluster.resume('n1')
+    await assertOneStore(cluster)
+  })
+
+  test('an instance founds no cluster on a cached list that has its address from a predecessor', async (t) => {
+    const cluster = await clusterFor(t, {
+      nodes: 0,
+      seed: 1,
+      discovery: { cacheMs: 20_000, expect: 1 },
+      config,
+    })
+    await cluster.start('n1')
+    await assertOneStore(cluster)
+    // Restart n1 once both caches have expired: its queries fill them with a list that has only n1.
+    cluster.crash('n1')
+    await cluster.advance(20_000)
+    await (await cluster.start('n1')).db.ready()
+    await (await cluster.start('n2')).db.ready({ timeoutMs: 3000 })
+    await cluster.stop('n1')
+    cluster.remove('n1')
+    const { db } = await cluster.start('a1', { addressOf: 'n1' })
+    await cluster.advance(1000)
+    assert.match((await db.status()).waitsFor ?? '', /cached answers of DNS to expire/)
+    await assertOneStore(cluster)
+  })
+
+  test('founding waits for one TTL after the start of the newest instance, and no longer', async (t) => {
+    const cluster = await clusterFor(t, {
+      nodes: 0,
+      seed: 1,
+      discovery: { cacheMs: 10_000, expect: 2 },
+      config,
+    })
+    await cluster.start('n1')
+    await cluster.advance(5000)
+    const startedMs = cluster.now
+    await cluster.start('n2')
+    await cluster.until(() => clusterIdOf(cluster, 'n1') !== '')
+    assert.equal(Math.floor((cluster.now - startedMs) / 1000), 10)
+  })
+
+  test('a member that returns finds the cluster that has replaced its own, although answers are cut', async (t) => {
+    const cluster = await clusterFor(t, { nodes: 1, seed: 1, discovery: { maxRecords: 1 }, config })
+    cluster.crash('n1')
+    await (await cluster.start('a1')).db.ready()
+    for (let round = 0; round < 5; round++) {
+      const { db } = await cluster.start('n1')
+      await cluster.advance(1000)
+      assert.match((await db.status()).waitsFor ?? '', /another cluster of the same name/)
+      cluster.crash('n1')
+    }
+  })
+
   test('new instances wait for a cluster that is cut off, and join it afterwards', async (t) => {
     const cluster = await clusterFor(t, { discovery: true, config })
     await cluster.node('n1').db.put('kept', 1)

@@ -45,10 +45,9 @@ test(
 
 /** Makes DNS lookups use this server instead of the system's. */
 function asking(t: TestContext, server: DnsServer): void {
-  const { resolveSrv } = Resolver.prototype
-  t.mock.method(Resolver.prototype, 'resolveSrv', function (this: Resolver, name: string) {
+  t.mock.method(Resolver.prototype, 'getServers', function (this: Resolver) {
     this.setServers([server.address])
-    return resolveSrv.call(this, name)
+    return [server.address]
   })
 }
 
