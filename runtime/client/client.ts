@@ -374,9 +374,10 @@ export class EndpointClient implements Links {
 
   /** Follows the node's cluster if it continues that of this client. Returns why the node must not be used. */
   #checkCluster({ hello }: Connection): ConcordError | undefined {
+    // A standby goes with its own node into whichever cluster that founds or joins, as the node's owner does.
+    const isStarting = hello.clusterId === undefined || hello.awaitsState === true
+    if (this.awaitsTakeover && isStarting) this.#cluster.forget()
     if (this.#main === undefined) this.#cluster.follow(hello)
-    // Accept a standby's own node while it restores: the standby reports its status, and may have to take over.
-    if (this.awaitsTakeover && hello.awaitsState === true) return undefined
     return this.#cluster.refusal(hello, this.alternatives > 1)
   }
 

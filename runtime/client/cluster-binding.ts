@@ -11,6 +11,10 @@ export class ClusterBinding {
     return this.#own.clusterId
   }
 
+  forget(): void {
+    this.#own = {}
+  }
+
   /** Binds the client to the cluster of a node, if that is its first one, or continues its own. */
   follow(found: NodeCluster): void {
     const { clusterId, restoredFrom } = found
