@@ -79,16 +79,16 @@ class Stopped {
     return [...this.place.files.keys()].filter((name) => extname(name) === extension)
   }
 
-  /** Holds the writes of such marks from now on. Resolves, when one is held, with the function that releases them. */
-  async hold(extension: string): Promise<() => void> {
+  /** Holds the writes of such marks from now on. Resolves, when `count` are held, with the function that releases them. */
+  async hold(extension: string, count = 1): Promise<() => void> {
     const { promise, resolve } = Promise.withResolvers<void>()
-    let isHeld = false
+    let held = 0
     this.place.before = async (name) => {
       if (extname(name) !== extension) return
-      isHeld = true
+      held++
       await promise
     }
-    await this.until(() => isHeld)
+    await this.until(() => held >= count)
     return resolve
   }
 
@@ -106,11 +106,8 @@ test('instances found anew from an encrypted last backup twice, and the first la
   const reasons: string[] = []
   all.db(others[0]!).on('restart', ({ reason }) => reasons.push(reason))
   const ready = all.db(others[0]!).ready(LONG)
-  const watched = all
-    .db(others[0]!)
-    .watch({ prefix: 'order', snapshot: true, ...LONG })
-    [Symbol.asyncIterator]()
-    .next()
+  const watch = all.db(others[0]!).watch({ prefix: 'order', snapshot: true, ...LONG })
+  const watched = watch[Symbol.asyncIterator]().next()
   assert.notEqual(await all.serve('paid', ...others), all.clusterId)
   await ready
   assert.match(JSON.stringify(await all.cluster.settle(watched)), /"snapshot":"begin"/)
@@ -150,6 +147,26 @@ test('empty instances found no cluster while DNS may not yet list a last voter t
   assert.equal(await all.serve('sent', all.last, 'd', 'e'), all.clusterId)
 })
 
+test('an instance that was about to rejoin when its cluster ended takes part in the next founding', async (t) => {
+  const all = await Stopped.of(t)
+  const [last, away] = [all.last, all.others[0]!]
+  await all.start(last)
+  await all.serve('paid', last)
+  await all.until(async () => (await all.db(last).status()).members.length === 1)
+  await all.start(away)
+  let isRemoved = false
+  const off = all.db(away).on('restart', () => {
+    isRemoved = true
+    all.cluster.partition([last], [away])
+  })
+  await all.until(() => isRemoved)
+  off()
+  await all.stop(last)
+  all.cluster.heal()
+  await all.start('empty')
+  assert.notEqual(await all.serve('paid', 'empty', away), all.clusterId)
+})
+
 test('too few instances for a founding say so, and the last voter can still continue the cluster', async (t) => {
   const all = await Stopped.of(t)
   await all.start(all.others[0]!)
@@ -175,7 +192,7 @@ test('the last voter takes the end back before it serves, also in a place that r
 test('a last voter that returns unseen after a claim gives way', async (t) => {
   const all = await Stopped.of(t)
   await all.start(...all.others)
-  const release = await all.hold('.replaced')
+  const release = await all.hold('.replaced', 2)
   all.place.before = () => undefined
   all.cluster.partition([all.last], all.others)
   await all.start(all.last)
