@@ -27,12 +27,13 @@ export class Observer {
     const observed = members.map((member): Observation => {
       const before = this.#members.get(member.id)
       const missedMs = before === undefined ? 0 : Math.min(member.silentMs, before.missedMs + passedMs)
-      const answeringMs = missedMs >= ANSWERS_WITHIN_MS ? 0 : (before?.answeringMs ?? Infinity) + passedMs
+      const wasMissed = Math.max(missedMs, before?.missedMs ?? 0) >= ANSWERS_WITHIN_MS
+      const answeringMs = wasMissed ? 0 : (before?.answeringMs ?? Infinity) + passedMs
       return {
         ...member,
         missedMs,
         answeringMs,
-        stableMs: Math.min(member.readyMs, answeringMs),
+        stableMs: Math.max(0, Math.min(member.readyMs, answeringMs) - member.silentMs),
         leavingMs: member.isLeaving && before?.isLeaving === true ? before.leavingMs + passedMs : 0,
       }
     })

@@ -10,7 +10,7 @@ export interface ObservedMember extends ManagedMember {
   readonly missedMs: number
   /** For how long this leader has known that the member is leaving, in ms; 0 if it is not. */
   readonly leavingMs: number
-  /** The part of `readyMs` since this leader has last missed the member for a second. */
+  /** The part of `readyMs` since this leader has last missed the member for a second, up to its last answer. */
   readonly stableMs: number
 }
 

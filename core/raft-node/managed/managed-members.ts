@@ -56,6 +56,8 @@ export class ManagedMembers implements ManagedMembership {
     const { membership, membershipIndex, peers } = status(node.raft)
     const voters = new Set([...membership.voters, ...membership.outgoing])
     const nowMs = node.nowMs()
+    // Raft notices a crash only after an election timeout, during which the member could be chosen for a vote.
+    const gone = node.ports.network.peerStats.flatMap(({ id, connected }) => (connected ? [] : [id]))
     const memberOf = (id: NodeId): ManagedMember => {
       const isSelf = id === node.id
       const peer = peers.find((one) => one.id === id)
@@ -70,7 +72,9 @@ export class ManagedMembers implements ManagedMembership {
         isSelf,
         silentMs: peer === undefined ? 0 : Math.max(0, nowMs - peer.heardAtMs),
         readyMs: this.#presences.readyMsOf(id),
-        isCaughtUp: isSelf ? this.isConfirmed : peer?.caughtUp === true && presence !== undefined,
+        isCaughtUp: isSelf
+          ? this.isConfirmed
+          : peer?.caughtUp === true && presence !== undefined && !gone.includes(id),
         isLeaving: presence?.isLeaving === true,
         zone: presence?.zone ?? undefined,
         operatorChoice: staysLearner === true ? 'learner' : isChosen ? 'voter' : undefined,

@@ -104,6 +104,8 @@ describe('a cluster with the autopilot survives', () => {
     ] as const) {
       cluster.remove(lost)
       await untilNames(cluster, 'voter', voters)
+      // Wait until the change is committed: before that, a kill also counts against the old voters.
+      await cluster.node('n5').db.put('count', 0)
     }
     cluster.remove('n3')
     await cluster.leader()

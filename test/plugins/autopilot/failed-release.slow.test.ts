@@ -83,3 +83,22 @@ test('under a leader without the plugin, an instance is ready only once it votes
   await cluster.node('n1').db.cluster.promote('next')
   await db.ready()
 })
+
+test('an instance that has just crashed does not succeed a leaving voter', async (t) => {
+  const cluster = await founded(t, {})
+  await add(cluster, 'sound')
+  await add(cluster, 'broken')
+  cluster.remove('broken')
+  await cluster.advance(100)
+  await cluster.stop('n1')
+  assert.deepEqual(await votersOf(cluster), ['n2', 'n3', 'sound'])
+})
+
+test('instances that hang just before their time is up get no votes', async (t) => {
+  const cluster = await founded(t, {})
+  await Promise.all([add(cluster, 'x'), add(cluster, 'y')])
+  await cluster.advance(9500)
+  for (const name of ['x', 'y']) cluster.pause(name)
+  await cluster.advance(1500)
+  assert.deepEqual(await votersOf(cluster), ['n1', 'n2', 'n3'])
+})
