@@ -38,6 +38,8 @@ export interface SimulatedEnvironment {
   readonly dns?: SimulatedDns | undefined
   /** Set if a removed computer has had the same name, so that this one does not repeat its ids. */
   readonly builtAtMs?: number | undefined
+  /** No plugin waits for anything real, so their time limits use simulated time too. */
+  readonly arePluginsSimulated?: boolean | undefined
   /** Size of the segments of the log. */
   readonly segmentBytes: number
   /** Duration of a disk operation, in milliseconds. */
@@ -112,7 +114,7 @@ export class Computer {
       dns: dns?.resolver(clock),
       openEndpoint: undefined,
       isDiskSimulated: true,
-      stepClock,
+      stepClock: this.#around.arePluginsSimulated === true ? clock : stepClock,
     }
   }
 

@@ -85,7 +85,7 @@ async function isolateNewcomers(world: World, platform: Platform, chance: Stream
   platform.disturb()
   world.cutOff([...world.instances])
   const heal = async (): Promise<void> => {
-    await world.sleep(world.profile.dnsLagMs + chance.between(500, 5000))
+    await world.sleep(world.dnsAgeMs + chance.between(500, 5000))
     world.log('FAULT ends')
     world.cutOff([])
   }

@@ -2,8 +2,11 @@
 import { Stream } from '../../../../runtime/testing/prng.ts'
 import type { PlanOptions } from '../../raft/simulator.ts'
 
-/** The words for `--directed`. With `founding`, every seed has a fault during the founding, and no steps. */
-export const DEPLOY_DIRECTIONS = ['deploys', 'founding'] as const
+/**
+ * The words for `--directed`. With `founding`, every seed has a fault during the founding, and no steps. With `stops`, every seed
+ * has a bucket, and in each step all instances stop. With `releases`, each step is one of releases.ts.
+ */
+export const DEPLOY_DIRECTIONS = ['deploys', 'founding', 'stops', 'releases'] as const
 
 export const MOST_INSTANCES = 9
 
@@ -14,6 +17,10 @@ export interface Profile {
   /** They start within this time. */
   readonly startSpreadMs: number
   readonly dnsLagMs: number
+  /** Caches keep a list for so long. */
+  readonly dnsCacheMs: number
+  /** Each answer of DNS has three random records of the list. */
+  readonly cutsAnswers: boolean
   /** 0: instances have no zone. */
   readonly zones: number
   /** The share of new instances that get the address of one that is gone. */
@@ -23,6 +30,13 @@ export interface Profile {
   readonly heartbeatMs: number
   readonly snapshotLogBytes: number
   readonly callsPerSecond: number
+  readonly promoteAfterMs: number
+  /** The instances have the plugin `backup`, with a place that outlives them. */
+  readonly hasBucket: boolean
+  /** The longest way of a request to the bucket, and of its answer. */
+  readonly bucketMs: number
+  /** Added to the write of a backup. */
+  readonly uploadMs: number
   /** What happens to some of the first instances while they found the cluster. */
   readonly foundingFault: FaultKind | undefined
 }
@@ -32,10 +46,31 @@ const FAULTS = ['kill', 'kill', 'pause', 'partition'] as const
 export type FaultKind = (typeof FAULTS)[number] | 'isolation'
 
 const CHANGES = ['surge', 'unavailable', 'blueGreen', 'scale', 'scale', 'demote', 'promote'] as const
-export type ChangeKind = (typeof CHANGES)[number] | 'restartAll' | 'loseAll'
+export type ChangeKind = (typeof CHANGES)[number]
 
-/** A change by the platform or an operator, a fault, or both at once. */
+const TOTAL_STOPS = [
+  'restartAll',
+  'stopAll',
+  'stopAll',
+  'stopAll',
+  'takeTurns',
+  'takeTurns',
+  'crashAll',
+  'loseAll',
+] as const
+const RELEASES = [
+  'failedRelease',
+  'failedRelease',
+  'failedRelease',
+  'switchBack',
+  'switchBack',
+  'addPlugin',
+] as const
+export type EpisodeKind = (typeof TOTAL_STOPS | typeof RELEASES)[number]
+
+/** A change by the platform or an operator, a fault, or both at once; or else an episode, which has its own faults. */
 export interface Step {
+  readonly episode?: EpisodeKind
   readonly change: ChangeKind | undefined
   readonly fault: FaultKind | undefined
   /** Quiet time follows, after which the membership is checked. */
@@ -70,20 +105,28 @@ export function drawPlan(options: PlanOptions): Plan {
     snapshotLogBytes: swarm.chance(0.4) ? Math.floor(swarm.scaled(1000, 10_000)) : 1 << 20,
     callsPerSecond: swarm.scaled(3, 20),
     foundingFault: hasFaults && swarm.chance(0.3) ? swarm.pick(FAULTS) : undefined,
+    promoteAfterMs: swarm.chance(0.2) ? 10_000 : 3000,
+    hasBucket: swarm.chance(0.6) || options.directed === 'stops',
+    bucketMs: swarm.scaled(1, 200),
+    uploadMs: swarm.pick([0, 0, 500, 12_000]),
+    dnsCacheMs: swarm.pick([0, 0, 0, 2000, 5000, 15_000]),
+    cutsAnswers: swarm.chance(0.3),
   }
   if (options.directed === 'founding') {
     const foundingFault = swarm.pick([...FAULTS, 'isolation'] as const)
     return { options, profile: { ...profile, foundingFault }, faults: [], operations: [] }
   }
   const count = Math.ceil((1 + swarm.below(4)) * (options.events / 5000))
-  const faults = Array.from({ length: count }, () => drawStep(swarm, hasFaults))
+  const faults = Array.from({ length: count }, () => drawStep(swarm, hasFaults, options.directed))
   return { options, profile, faults, operations: [] }
 }
 
-function drawStep(swarm: Stream, hasFaults: boolean): Step {
+function drawStep(swarm: Stream, hasFaults: boolean, directed: PlanOptions['directed']): Step {
   const rest = { settles: swarm.chance(0.4), pick: swarm.uint32() }
-  if (hasFaults && swarm.chance(0.08))
-    return { change: swarm.pick(['restartAll', 'loseAll'] as const), fault: undefined, ...rest }
+  const alone = { change: undefined, fault: undefined, ...rest }
+  if (directed === 'releases') return { episode: swarm.pick(RELEASES), ...alone }
+  if (directed === 'stops' || swarm.chance(0.2)) return { episode: swarm.pick(TOTAL_STOPS), ...alone }
+  if (swarm.chance(0.2)) return { episode: swarm.pick(RELEASES), ...alone }
   if (hasFaults && swarm.chance(0.05)) return { change: undefined, fault: 'isolation', ...rest }
   const fault = hasFaults && swarm.chance(0.65) ? swarm.pick(FAULTS) : undefined
   const change = fault === undefined || swarm.chance(0.5) ? swarm.pick(CHANGES) : undefined

@@ -5,13 +5,15 @@ import type { Stream } from '../../../../runtime/testing/prng.ts'
 import { Violation } from '../../raft/invariants.ts'
 import { type ChangeKind, MOST_INSTANCES } from './plan.ts'
 import type { Traffic } from './traffic.ts'
-import { type Choices, leaderOf } from './votes.ts'
+import { type Choices, hasVote, leaderOf, votesFor } from './votes.ts'
 import { type Instance, LEAVE_MS, type World, serves } from './world.ts'
 
 /** Longer than any fault, and than the time after which founders give up on one that has died. */
 const READY_MS = 100_000
 /** For a `close()` without faults: far below the time at which it gives up. */
 const ORDERLY_CLOSE_MS = LEAVE_MS / 2
+/** For a vote that does not wait: well below the shortest `promoteAfterMs`. */
+const AT_ONCE_MS = 1000
 
 export class Platform {
   readonly choices: Choices = new Map()
@@ -28,8 +30,6 @@ export class Platform {
     if (kind === 'demote' || kind === 'promote') return this.#operate(kind, chance)
     this.#world.counters[kind]++
     if (kind === 'scale') return this.#scale(chance)
-    if (kind === 'restartAll') return this.#restartAll(chance)
-    if (kind === 'loseAll') return this.#loseAll(chance)
     const olds = shuffled(this.#world.instances, chance)
     const size = kind === 'blueGreen' ? olds.length : 1 + chance.below(Math.ceil(olds.length / 3))
     while (olds.length > 0) {
@@ -61,8 +61,12 @@ export class Platform {
 
   /** Whether an instance that may vote still serves without these. Otherwise no policy can keep the data. */
   hasHeirBeside(instances: readonly Instance[]): boolean {
+    return this.#heirs.some((one) => !instances.includes(one))
+  }
+
+  get #heirs(): Instance[] {
     const mayVote = ({ log }: Instance): boolean => (this.choices.get(log?.id ?? '') ?? 'voter') === 'voter'
-    return this.#world.instances.some((one) => serves(one) && mayVote(one) && !instances.includes(one))
+    return this.#world.instances.filter((one) => serves(one) && mayVote(one))
   }
 
   /** Stops these instances at about the same time, as soon as another one serves. */
@@ -70,20 +74,40 @@ export class Platform {
     const world = this.#world
     while (!this.hasHeirBeside(instances)) await this.startNew(1, chance)
     for (const instance of instances) instance.isRetiring = true
+    const startMs = world.now
+    const votes = votesFor(Math.min(world.instances.filter(hasVote).length, this.#heirs.length))
     const spreadMs = chance.pick([0, 0, 30, 500])
     const stop = async (instance: Instance): Promise<void> => {
       await world.sleep(chance.between(0, spreadMs))
       // A process that a fault has killed may return with its disk, and is then stopped again.
       while (world.instances.includes(instance)) {
         if (instance.isFaulty || instance.db === undefined) await world.sleep(100)
-        else if (await this.#close(instance)) world.remove(instance)
+        else if (await this.close(instance)) world.remove(instance)
       }
     }
     await Promise.all(instances.map(stop))
+    await this.#requireVotes('a leaving voter gets its successor at once', votes, startMs)
+  }
+
+  async requireThirdVoter(): Promise<void> {
+    const { instances, now } = this.#world
+    if (instances.filter(hasVote).length === 2 && this.#heirs.length > 2)
+      await this.#requireVotes('two voters get a third at once', 3, now)
+  }
+
+  /** Holds unless there has been a fault since `sinceMs`. */
+  #requireVotes(invariant: string, least: number, sinceMs: number): Promise<void> {
+    const world = this.#world
+    return world.require(invariant, AT_ONCE_MS, () => {
+      const { length } = world.instances.filter(hasVote)
+      return length >= least || world.orderlySinceMs > sinceMs
+        ? undefined
+        : `${length} instances vote, expected ${least}`
+    })
   }
 
   /** Closes the store and ends the process. False if it was killed meanwhile. */
-  async #close(instance: Instance): Promise<boolean> {
+  async close(instance: Instance): Promise<boolean> {
     const world = this.#world
     const { name, db } = instance
     const startMs = world.now
@@ -112,32 +136,6 @@ export class Platform {
     if (wanted >= instances.length) return this.startNew(wanted - instances.length, chance)
     await this.#stop(shuffled(instances, chance).slice(wanted), chance)
     if (instances.length === 1) counters.scaledToOne++
-  }
-
-  /** All instances stop at once, and return with their disks. */
-  async #restartAll(chance: Stream): Promise<void> {
-    const world = this.#world
-    const all = [...world.instances]
-    this.disturb()
-    for (const instance of all) instance.isRetiring = true
-    if (chance.chance(0.5)) await Promise.all(all.map((instance) => this.#close(instance)))
-    else for (const instance of all) world.kill(instance)
-    for (const instance of shuffled(all, chance)) {
-      await world.sleep(chance.between(0, 500))
-      instance.isRetiring = false
-      world.counters.returned++
-      world.start(instance)
-    }
-    await this.requireReady(all)
-  }
-
-  async #loseAll(chance: Stream): Promise<void> {
-    const world = this.#world
-    this.disturb()
-    for (const instance of world.instances.slice()) world.remove(instance)
-    world.clusterId = undefined
-    this.#traffic.forget()
-    await this.startNew(3 + chance.below(4), chance, world.profile.startSpreadMs)
   }
 
   /** From now on calls may fail, and a voter that an operator has chosen may lose its vote by its silence. */

@@ -6,8 +6,10 @@ import { Violation } from '../../raft/invariants.ts'
 import type { Failure, Outcome } from '../../raft/simulator.ts'
 import type { Counters } from './counters.ts'
 import { type Parties, injectFault } from './faults.ts'
-import type { Plan, Step } from './plan.ts'
+import type { EpisodeKind, Plan, Step } from './plan.ts'
 import { Platform } from './platform.ts'
+import { addPlugin, failedRelease, switchBack } from './releases.ts'
+import { crashAll, loseAll, restartAll, stopAll, takeTurns } from './total-stops.ts'
 import { Traffic } from './traffic.ts'
 import { brokenPromise, leaderOf } from './votes.ts'
 import { REMOVE_AFTER_MS, type World, createWorld } from './world.ts'
@@ -16,6 +18,8 @@ import { REMOVE_AFTER_MS, type World, createWorld } from './world.ts'
 const SETTLE_MS = 3 * REMOVE_AFTER_MS + 20_000
 /** A membership that keeps the promises must not change for so long. */
 const STEADY_MS = 1500
+
+const EPISODES = { failedRelease, switchBack, addPlugin, restartAll, stopAll, takeTurns, crashAll, loseAll }
 
 export async function run(plan: Plan, trace?: (line: string) => void): Promise<Outcome<Counters>> {
   const { seed } = plan.options
@@ -31,9 +35,10 @@ export async function run(plan: Plan, trace?: (line: string) => void): Promise<O
       await found(parties)
       for (const step of plan.faults) await take(parties, step)
       await settle(parties)
-      // Beside an operator's voter, `settle` does not wait for the spread over zones, which a new leader begins after a second.
+      // Beside an operator's voter, `settle` does not wait for the spread over zones, which a new leader begins after a second,
+      // and only with learners that are no longer new.
       if ([...parties.platform.choices.values()].some((choice) => choice !== 'learner'))
-        await world.sleep(STEADY_MS)
+        await world.sleep(STEADY_MS + plan.profile.promoteAfterMs)
       await requireSteady(world)
       await traffic.checkData(world.instances.at(-1)!.db!)
     })
@@ -52,12 +57,12 @@ export async function run(plan: Plan, trace?: (line: string) => void): Promise<O
 
 async function found(parties: Parties): Promise<void> {
   const { world, platform } = parties
-  const { nodes, startSpreadMs, dnsLagMs, foundingFault } = world.profile
+  const { nodes, startSpreadMs, foundingFault } = world.profile
   const chance = world.simulation.stream('founding')
   const fault = async (): Promise<void> => {
     if (foundingFault === undefined) return
     // Half of the faults wait for the few milliseconds between the first acceptance and the first leader.
-    if (chance.chance(0.5)) await world.sleep(chance.between(0, startSpreadMs + dnsLagMs + 500))
+    if (chance.chance(0.5)) await world.sleep(chance.between(0, startSpreadMs + world.dnsAgeMs + 500))
     else await untilFounding(world, chance)
     await injectFault(parties, foundingFault, chance, false)
   }
@@ -73,8 +78,9 @@ async function untilFounding(world: World, chance: Stream): Promise<void> {
   await world.sleep(chance.between(0, 6 * (delayMs + diskMs)))
 }
 
-async function take(parties: Parties, { change, fault, settles, pick }: Step): Promise<void> {
+async function take(parties: Parties, { episode, change, fault, settles, pick }: Step): Promise<void> {
   const { world, platform } = parties
+  if (episode !== undefined) await play(parties, episode, new Stream(pick, 'episode'))
   let isChanging = change !== undefined
   const changing = async (): Promise<void> => {
     if (change !== undefined) await platform.change(change, new Stream(pick, 'change'))
@@ -91,7 +97,15 @@ async function take(parties: Parties, { change, fault, settles, pick }: Step): P
   }
   await Promise.all([changing(), failing()])
   await recover(parties)
+  await platform.requireThirdVoter()
   if (settles) await settle(parties)
+}
+
+async function play(parties: Parties, episode: EpisodeKind, chance: Stream): Promise<void> {
+  if (episode === 'failedRelease' || episode === 'addPlugin') await settle(parties)
+  parties.world.log(`EPISODE ${episode}`)
+  parties.world.counters[episode]++
+  await EPISODES[episode](parties, chance)
 }
 
 /** Nothing is broken any more, so all instances serve, also one that has to join again. */

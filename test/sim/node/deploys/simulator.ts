@@ -11,6 +11,9 @@ export const simulator: Simulator<Plan, Counters> = {
   calm: {
     startSpreadMs: 0,
     dnsLagMs: 0,
+    dnsCacheMs: 0,
+    cutsAnswers: false,
+    uploadMs: 0,
     zones: 0,
     reuseRate: 0,
     snapshotLogBytes: 1 << 20,

@@ -24,6 +24,8 @@ class Ledger {
   readonly own = new Map<string, 'applied' | 'not-applied' | 'unknown'>()
 }
 
+type Saved = Pick<Ledger, 'floor' | 'own'>
+
 export class Traffic {
   /** Of all results, and their times. */
   hash = 0
@@ -55,9 +57,18 @@ export class Traffic {
     this.#send(instance, 'increment')
   }
 
-  /** All instances are lost, and the data with them. */
-  forget(): void {
-    this.#ledger = new Ledger()
+  /** What a backup that begins now must contain. */
+  acknowledged(): Saved {
+    return { floor: this.#ledger.floor, own: new Map(this.#ledger.own) }
+  }
+
+  /** All instances are lost, and the data with them, except what a backup has saved. */
+  forget(saved: Saved | undefined): void {
+    const { ceiling, own } = this.#ledger
+    const ledger = (this.#ledger = new Ledger())
+    if (saved === undefined) return
+    Object.assign(ledger, { floor: saved.floor, ceiling })
+    for (const key of own.keys()) ledger.own.set(key, saved.own.get(key) ?? 'unknown')
   }
 
   /** Each of these instances acknowledges a write that begins from now on, unless it stops serving. */

@@ -10,6 +10,12 @@ const MOST_VOTERS = 5
 const statusesOf = (instances: readonly Instance[]) =>
   instances.flatMap(({ log }) => (log === undefined ? [] : [status(log.raft)]))
 
+/** As its own log says. */
+export const hasVote = ({ log }: Instance): boolean => log?.membership.voters.includes(log.id) === true
+
+export const votesFor = (instances: number): number =>
+  instances >= MOST_VOTERS ? MOST_VOTERS : Math.min(instances, 3)
+
 /** The leader of the latest term among the instances that run. */
 export function leaderOf({ instances }: World): Instance | undefined {
   const termOf = ({ log }: Instance): number => status(log!.raft).term
@@ -59,7 +65,7 @@ export function brokenPromise(world: World, choices: Choices): string | undefine
   if (overridden !== undefined) return `${overridden.name} is not what an operator has chosen`
 
   const eligible = instances.filter((one) => membership.members[idOf(one)]!.staysLearner !== true)
-  const usual = eligible.length >= MOST_VOTERS ? MOST_VOTERS : Math.min(eligible.length, 3)
+  const usual = votesFor(eligible.length)
   const pinned = chosen('voter').length
   const perhapsPinned = pinned + chosen('either').length
   if (voters.length < Math.max(usual, pinned) || voters.length > Math.max(usual, perhapsPinned))

@@ -12,7 +12,9 @@ import { DNS_NAME, SimulatedDns } from '../../../../runtime/testing/dns.ts'
 import { Simulation } from '../../../../runtime/testing/simulation.ts'
 import { MemoryNetwork } from '../../../../runtime/transport/memory.ts'
 import { Violation } from '../../raft/invariants.ts'
+import { Bucket } from './bucket.ts'
 import { createCounters } from './counters.ts'
+import { useMemoryFiles } from './memory-files.ts'
 import type { Profile } from './plan.ts'
 
 /** Shorter than the default, because simulated seconds are the cost of a run. */
@@ -40,33 +42,41 @@ export interface Instance {
   isFaulty: boolean
 }
 
-/** Validated once; the differences between instances are added afterwards. */
-let template: Promise<ResolvedConfig> | undefined
+/** Validated once; the differences between seeds and instances are added afterwards. */
+type Templates = Readonly<Record<'unmanaged' | 'managed' | 'withBucket', ResolvedConfig>>
+let templates: Promise<Templates> | undefined
 
 export async function createWorld(
   seed: number,
   profile: Profile,
   trace?: (line: string) => void,
 ): Promise<World> {
+  return new World(seed, profile, await (templates ??= loadTemplates()), trace)
+}
+
+async function loadTemplates(): Promise<Templates> {
+  useMemoryFiles()
   // An import from the disk would end at a simulated time that differs from run to run.
   await import('../../../../runtime/discovery/dns.ts')
-  template ??= resolveConfig(
-    {
-      log: { level: 'silent' },
-      node: { id: 'template' },
-      storage: { dir: DIRECTORY },
-      cluster: {
-        name: 'sim',
-        discovery: { dns: [`${DNS_NAME}:4100`] },
-        listen: 'template:4100',
-        advertise: 'template:4100',
-        insecure: true,
-      },
-      plugins: { autopilot: { removeAfterMs: REMOVE_AFTER_MS, leaveMs: LEAVE_MS } },
-    },
-    { builtins },
-  )
-  return new World(seed, profile, await template, trace)
+  const autopilot = { removeAfterMs: REMOVE_AFTER_MS, leaveMs: LEAVE_MS }
+  return {
+    unmanaged: await templateWith({}),
+    managed: await templateWith({ autopilot }),
+    withBucket: await templateWith({ autopilot, backup: true }),
+  }
+}
+
+function templateWith(plugins: object): Promise<ResolvedConfig> {
+  const cluster = {
+    name: 'sim',
+    discovery: { dns: [`${DNS_NAME}:4100`] },
+    expect: 3,
+    listen: 'template:4100',
+    advertise: 'template:4100',
+    insecure: true,
+  }
+  const config = { log: { level: 'silent' }, node: { id: 'template' }, storage: { dir: DIRECTORY } }
+  return resolveConfig({ ...config, cluster, plugins }, { builtins })
 }
 
 export class World {
@@ -81,9 +91,12 @@ export class World {
   clusterId: string | undefined
   /** Since when there has been no fault, nor anything left of one; Infinity otherwise. */
   orderlySinceMs = Infinity
+  /** Overrides `reuseRate`: every new instance gets the address that became free last. */
+  reusesAddresses = false
   readonly #network: MemoryNetwork
   readonly #dns: SimulatedDns
-  readonly #template: ResolvedConfig
+  readonly #bucket: Bucket
+  readonly #templates: Templates
   readonly #trace: ((line: string) => void) | undefined
   readonly #byName = new Map<string, Instance>()
   /** The last name at each address. */
@@ -91,13 +104,17 @@ export class World {
   readonly #freeAddresses: string[] = []
   #cutOff: readonly Instance[] = []
 
-  constructor(seed: number, profile: Profile, config: ResolvedConfig, trace?: (line: string) => void) {
+  constructor(seed: number, profile: Profile, configs: Templates, trace?: (line: string) => void) {
     this.profile = profile
-    this.#template = config
+    this.#templates = configs
     this.#trace = trace
-    // Nothing here waits for the event loop of the real process, which would be far slower.
-    this.simulation = new Simulation(seed, (done) => nextTick(done))
-    this.#dns = new SimulatedDns(this.simulation, profile.dnsLagMs)
+    // Wait for the event loop of the real process, which is slower, only for the streams of backups: they take many ticks.
+    this.simulation = new Simulation(seed, profile.hasBucket ? setImmediate : nextTick)
+    this.#bucket = new Bucket(profile, this.simulation.stream('bucket'), (line) => this.log(line))
+    this.#dns = new SimulatedDns(this.simulation, profile.dnsLagMs, {
+      cacheMs: profile.dnsCacheMs,
+      maxRecords: profile.cutsAnswers ? 3 : undefined,
+    })
     const chance = this.simulation.stream('network')
     this.#network = new MemoryNetwork(this.simulation.clock, {
       delayMs: () => profile.delayMs * chance.between(0.5, 1.5),
@@ -119,6 +136,11 @@ export class World {
 
   get now(): number {
     return this.simulation.now
+  }
+
+  /** The age of the oldest list that DNS can give. */
+  get dnsAgeMs(): number {
+    return this.profile.dnsLagMs + this.profile.dnsCacheMs
   }
 
   /** Processes events until `script` has ended. @throws its error, or that of a task. */
@@ -182,12 +204,13 @@ export class World {
   // -------------------------------------------------------------------------------------- instances
 
   /** Starts an instance with a new name and an empty disk. */
-  add(): Instance {
+  add(inZone?: string): Instance {
     const { profile, simulation, counters } = this
     const chance = simulation.stream(`instance:${counters.started}`)
     // The first letter is random, because the order of names decides who coordinates the founding.
     const name = `${String.fromCharCode(97 + chance.below(26))}${++counters.started}`
-    const reused = chance.chance(profile.reuseRate) ? this.#freeAddresses.pop() : undefined
+    const reused =
+      chance.chance(profile.reuseRate) || this.reusesAddresses ? this.#freeAddresses.pop() : undefined
     if (reused !== undefined) counters.addressesReused++
     const address = reused ?? `host${counters.started}:4100`
     const clocks = {
@@ -200,10 +223,11 @@ export class World {
       simulation,
       network: this.#network,
       dns: this.#dns,
+      arePluginsSimulated: true,
       segmentBytes: 65_536,
       diskMs: (work) => (work === 'sync' ? profile.diskMs * chance.between(0.5, 1.5) : 0.02),
     })
-    const zone = profile.zones === 0 ? undefined : `zone${chance.below(profile.zones)}`
+    const zone = inZone ?? (profile.zones === 0 ? undefined : `zone${chance.below(profile.zones)}`)
     const idle = {
       db: undefined,
       log: undefined,
@@ -222,10 +246,10 @@ export class World {
   }
 
   /** Starts a process on the disk that the instance has. */
-  start(instance: Instance): void {
+  start(instance: Instance, isManaged = true): void {
     const { name, zone = 'no zone', computer } = instance
     this.log(`START ${name} at ${computer.address}, ${zone}`)
-    const opened = computer.open(this.#configOf(instance), {}, (storage) => {
+    const opened = computer.open(this.#configOf(instance, isManaged), {}, (storage) => {
       instance.identity = storage.identity
       return storage
     })
@@ -251,13 +275,20 @@ export class World {
       throw new Violation('never two clusters', `${name} leads ${clusterId}, beside ${this.clusterId}`)
   }
 
-  #configOf({ name, zone, computer: { address } }: Instance): ResolvedConfig {
-    const config = this.#template
-    const { heartbeatMs, snapshotLogBytes } = this.profile
+  #configOf({ name, zone, computer }: Instance, isManaged: boolean): ResolvedConfig {
+    const { address } = computer
+    const { heartbeatMs, snapshotLogBytes, promoteAfterMs, hasBucket } = this.profile
+    const config = this.#templates[!isManaged ? 'unmanaged' : hasBucket ? 'withBucket' : 'managed']
+    const { autopilot, backup } = config.plugins
+    const plugins = {
+      ...(autopilot && { autopilot: { ...autopilot, promoteAfterMs } }),
+      ...(backup && { backup: { ...backup, place: () => this.#bucket.placeFor(computer.process!.clock) } }),
+    }
     const write = (line: string): void => this.log(`  ${name} ${line.trim()}`)
     const quiet = { base: null, timestamp: false, serializers: { err: (error: Error) => error.message } }
     return {
       ...config,
+      plugins,
       logger: this.#trace && pino(quiet, { write }),
       node: { id: name, ...(zone === undefined ? {} : { zone }) },
       cluster: { ...config.cluster!, listen: address, advertise: address },
