@@ -45,7 +45,10 @@ export class Bucket {
       },
       write: async (name, path, signal) => {
         const bytes = contentOf(path)
-        if (name.endsWith('.backup')) await sleep(clock, uploadMs)
+        await sleep(
+          clock,
+          name.endsWith('.backup') ? uploadMs : this.#chance.between(0, Math.min(uploadMs, 2000)),
+        )
         await request(() => {
           signal.throwIfAborted()
           this.#log(`BUCKET gets ${name}`)

@@ -12,10 +12,12 @@ export function createCounters() {
     restartAll: 0,
     stopAll: 0,
     takeTurns: 0,
+    returnUnlisted: 0,
     crashAll: 0,
     loseAll: 0,
     failedRelease: 0,
     switchBack: 0,
+    evict: 0,
     addPlugin: 0,
     kill: 0,
     pause: 0,
@@ -55,7 +57,7 @@ export function createCounters() {
 
 export type Counters = ReturnType<typeof createCounters>
 
-/** Minimum counts per ten million events (about 500 seeds): at most a quarter of what such a run reaches. */
+/** Minimum counts per ten million events (about 350 seeds): at most about half of what such a run reaches. */
 export const expected: Partial<Counters> = {
   surge: 28,
   unavailable: 34,
@@ -65,7 +67,15 @@ export const expected: Partial<Counters> = {
   demote: 23,
   promote: 19,
   restartAll: 10,
+  stopAll: 16,
+  takeTurns: 12,
+  returnUnlisted: 3,
+  crashAll: 3,
   loseAll: 5,
+  failedRelease: 14,
+  switchBack: 9,
+  evict: 5,
+  addPlugin: 5,
   kill: 72,
   pause: 32,
   partition: 32,
@@ -76,7 +86,12 @@ export const expected: Partial<Counters> = {
   leadersFailed: 64,
   addressesReused: 130,
   returned: 110,
+  returnedLate: 5,
   rejoined: 27,
+  crashedWhenReady: 50,
+  resumed: 3,
+  refoundedEmpty: 3,
+  refoundedWithDisks: 3,
   writes: 12_000,
   reads: 5800,
   orderlyCalls: 8200,

@@ -85,7 +85,8 @@ async function isolateNewcomers(world: World, platform: Platform, chance: Stream
   platform.disturb()
   world.cutOff([...world.instances])
   const heal = async (): Promise<void> => {
-    await world.sleep(world.dnsAgeMs + chance.between(500, 5000))
+    // Give them longer if answers are cut: they need many to find each other.
+    await world.sleep(world.dnsAgeMs + chance.between(500, world.profile.dnsRecords > 0 ? 50_000 : 5000))
     world.log('FAULT ends')
     world.cutOff([])
   }

@@ -4,7 +4,7 @@ import type { PlanOptions } from '../../raft/simulator.ts'
 
 /**
  * The words for `--directed`. With `founding`, every seed has a fault during the founding, and no steps. With `stops`, every seed
- * has a bucket, and in each step all instances stop. With `releases`, each step is one of releases.ts.
+ * has a bucket, and in each step all instances stop. With `releases`, each step is one of releases.ts, or an isolation.
  */
 export const DEPLOY_DIRECTIONS = ['deploys', 'founding', 'stops', 'releases'] as const
 
@@ -19,8 +19,8 @@ export interface Profile {
   readonly dnsLagMs: number
   /** Caches keep a list for so long. */
   readonly dnsCacheMs: number
-  /** Each answer of DNS has three random records of the list. */
-  readonly cutsAnswers: boolean
+  /** Each answer of DNS has at most so many random records of the list; 0: all. */
+  readonly dnsRecords: number
   /** 0: instances have no zone. */
   readonly zones: number
   /** The share of new instances that get the address of one that is gone. */
@@ -35,7 +35,7 @@ export interface Profile {
   readonly hasBucket: boolean
   /** The longest way of a request to the bucket, and of its answer. */
   readonly bucketMs: number
-  /** Added to the write of a backup. */
+  /** Added to the write of a backup; up to 2 s of it to that of another file. */
   readonly uploadMs: number
   /** What happens to some of the first instances while they found the cluster. */
   readonly foundingFault: FaultKind | undefined
@@ -55,6 +55,7 @@ const TOTAL_STOPS = [
   'stopAll',
   'takeTurns',
   'takeTurns',
+  'returnUnlisted',
   'crashAll',
   'loseAll',
 ] as const
@@ -64,6 +65,7 @@ const RELEASES = [
   'failedRelease',
   'switchBack',
   'switchBack',
+  'evict',
   'addPlugin',
 ] as const
 export type EpisodeKind = (typeof TOTAL_STOPS | typeof RELEASES)[number]
@@ -110,7 +112,7 @@ export function drawPlan(options: PlanOptions): Plan {
     bucketMs: swarm.scaled(1, 200),
     uploadMs: swarm.pick([0, 0, 500, 12_000]),
     dnsCacheMs: swarm.pick([0, 0, 0, 2000, 5000, 15_000]),
-    cutsAnswers: swarm.chance(0.3),
+    dnsRecords: swarm.chance(0.3) ? swarm.pick([1, 3]) : 0,
   }
   if (options.directed === 'founding') {
     const foundingFault = swarm.pick([...FAULTS, 'isolation'] as const)
@@ -124,6 +126,7 @@ export function drawPlan(options: PlanOptions): Plan {
 function drawStep(swarm: Stream, hasFaults: boolean, directed: PlanOptions['directed']): Step {
   const rest = { settles: swarm.chance(0.4), pick: swarm.uint32() }
   const alone = { change: undefined, fault: undefined, ...rest }
+  if (directed === 'releases' && swarm.chance(0.2)) return { ...alone, fault: 'isolation' }
   if (directed === 'releases') return { episode: swarm.pick(RELEASES), ...alone }
   if (directed === 'stops' || swarm.chance(0.2)) return { episode: swarm.pick(TOTAL_STOPS), ...alone }
   if (swarm.chance(0.2)) return { episode: swarm.pick(RELEASES), ...alone }

@@ -29,7 +29,8 @@ export class Platform {
     this.#world.log(`CHANGE ${kind}`)
     if (kind === 'demote' || kind === 'promote') return this.#operate(kind, chance)
     this.#world.counters[kind]++
-    if (kind === 'scale') return this.#scale(chance)
+    if (kind === 'scale')
+      return this.scaleTo(chance.chance(0.3) ? 1 : 2 + chance.below(MOST_INSTANCES - 1), chance)
     const olds = shuffled(this.#world.instances, chance)
     const size = kind === 'blueGreen' ? olds.length : 1 + chance.below(Math.ceil(olds.length / 3))
     while (olds.length > 0) {
@@ -130,9 +131,8 @@ export class Platform {
     return true
   }
 
-  async #scale(chance: Stream): Promise<void> {
+  async scaleTo(wanted: number, chance: Stream): Promise<void> {
     const { instances, counters } = this.#world
-    const wanted = chance.chance(0.3) ? 1 : 2 + chance.below(MOST_INSTANCES - 1)
     if (wanted >= instances.length) return this.startNew(wanted - instances.length, chance)
     await this.#stop(shuffled(instances, chance).slice(wanted), chance)
     if (instances.length === 1) counters.scaledToOne++

@@ -16,7 +16,7 @@ export async function failedRelease({ world, platform, traffic }: Parties, chanc
     const instance = world.add(addsZones ? `added${at}` : undefined)
     instance.isRetiring = true
     for (let runs = chance.pick([1, 1, 2, 3]); runs > 0; runs--) {
-      await world.sleep(chance.between(0.1, 0.9) * (promoteAfterMs - heartbeatMs))
+      await world.sleep(Math.min(1, chance.between(0.1, 1.5)) * (promoteAfterMs - heartbeatMs))
       if (instance.isReady) world.counters.crashedWhenReady++
       if (hasVote(instance) && voters.length !== 2)
         throw new Violation(
@@ -42,6 +42,8 @@ export async function failedRelease({ world, platform, traffic }: Parties, chanc
   await traffic.requireWritable(olds)
   // The third voter has crashed, which the next step meets as a fault.
   if (voters.length === 2) platform.disturb()
+  // Stop old instances while the leader still remembers the answers of the failed ones.
+  else if (chance.chance(0.4)) await platform.change('unavailable', chance)
 }
 
 /** A blue-green deploy is taken back at once, onto the former addresses. A cached list then names only empty instances. */
@@ -50,6 +52,12 @@ export async function switchBack({ world, platform }: Parties, chance: Stream): 
   world.reusesAddresses = true
   await platform.change('blueGreen', chance)
   world.reusesAddresses = false
+}
+
+/** Only two instances are left before a replacement starts, as when a machine is drained. */
+export async function evict({ platform }: Parties, chance: Stream): Promise<void> {
+  await platform.scaleTo(2, chance)
+  await platform.startNew(1, chance)
 }
 
 /** A new instance has the plugin, while the old ones run without it. A platform would end one of them if it were ready. */

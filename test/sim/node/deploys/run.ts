@@ -8,8 +8,8 @@ import type { Counters } from './counters.ts'
 import { type Parties, injectFault } from './faults.ts'
 import type { EpisodeKind, Plan, Step } from './plan.ts'
 import { Platform } from './platform.ts'
-import { addPlugin, failedRelease, switchBack } from './releases.ts'
-import { crashAll, loseAll, restartAll, stopAll, takeTurns } from './total-stops.ts'
+import { addPlugin, evict, failedRelease, switchBack } from './releases.ts'
+import { crashAll, loseAll, restartAll, returnUnlisted, stopAll, takeTurns } from './total-stops.ts'
 import { Traffic } from './traffic.ts'
 import { brokenPromise, leaderOf } from './votes.ts'
 import { REMOVE_AFTER_MS, type World, createWorld } from './world.ts'
@@ -19,7 +19,18 @@ const SETTLE_MS = 3 * REMOVE_AFTER_MS + 20_000
 /** A membership that keeps the promises must not change for so long. */
 const STEADY_MS = 1500
 
-const EPISODES = { failedRelease, switchBack, addPlugin, restartAll, stopAll, takeTurns, crashAll, loseAll }
+const EPISODES = {
+  failedRelease,
+  switchBack,
+  evict,
+  addPlugin,
+  restartAll,
+  stopAll,
+  takeTurns,
+  returnUnlisted,
+  crashAll,
+  loseAll,
+}
 
 export async function run(plan: Plan, trace?: (line: string) => void): Promise<Outcome<Counters>> {
   const { seed } = plan.options
@@ -102,6 +113,8 @@ async function take(parties: Parties, { episode, change, fault, settles, pick }:
 }
 
 async function play(parties: Parties, episode: EpisodeKind, chance: Stream): Promise<void> {
+  if (episode === 'failedRelease' && chance.chance(0.4))
+    await parties.platform.scaleTo(chance.pick([1, 1, 2]), chance)
   if (episode === 'failedRelease' || episode === 'addPlugin') await settle(parties)
   parties.world.log(`EPISODE ${episode}`)
   parties.world.counters[episode]++

@@ -12,7 +12,7 @@ export const simulator: Simulator<Plan, Counters> = {
     startSpreadMs: 0,
     dnsLagMs: 0,
     dnsCacheMs: 0,
-    cutsAnswers: false,
+    dnsRecords: 0,
     uploadMs: 0,
     zones: 0,
     reuseRate: 0,

@@ -1,4 +1,5 @@
 /** The steps in which no instance runs for a while. None of them may need an operator. */
+import { LIST_LAG_MS } from '../../../../core/raft-node/cluster/bootstrap.ts'
 import type { Stream } from '../../../../runtime/testing/prng.ts'
 import type { Parties } from './faults.ts'
 import { shuffled } from './platform.ts'
@@ -63,21 +64,37 @@ export async function takeTurns(parties: Parties, chance: Stream): Promise<void>
   const startVoter = (): Promise<void> => bringBack(world, voters, chance, 0)
   const order = chance.pick(['voter', 'others', 'race', 'race'] as const)
   world.log(`FIRST ${order}`)
-  if (order === 'others' && chance.chance(0.5)) for (const instance of others()) world.remove(instance)
+  const losesDisks = order !== 'race' && chance.chance(0.5)
+  if (losesDisks) for (const instance of others()) world.remove(instance)
   await (order === 'voter' ? startVoter() : startOthers())
   const first = order === 'others' ? others() : voters
   if (order === 'race') {
     world.cutOff(voters)
-    await world.sleep(CLAIM_AFTER_MS + chance.between(-1500, 1500))
+    await world.sleep(CLAIM_AFTER_MS + chance.between(-1200, 1000))
     await startVoter()
-    await world.sleep(4000)
+    await world.sleep(6000)
   } else await platform.requireReady(first)
   await traffic.requireWritable(first)
   for (const instance of first) world.kill(instance)
   world.cutOff([])
   if (order !== 'race') await (order === 'voter' ? startOthers() : startVoter())
-  await world.sleep(2 * (CLAIM_AFTER_MS + world.dnsAgeMs))
+  // Empty instances wait for a last voter only as long as DNS may take to list it. Those with disks wait for ever.
+  await world.sleep(losesDisks ? LIST_LAG_MS - world.dnsAgeMs - 1000 : 1.5 * LIST_LAG_MS + world.dnsAgeMs)
   await bringBack(world, first, chance, 500)
+}
+
+/** After an orderly stop, the last voter and enough empty instances start at about the same time, before DNS lists them all. */
+export async function returnUnlisted(parties: Parties, chance: Stream): Promise<void> {
+  const { world, platform } = parties
+  if (!world.profile.hasBucket) return restartAll(parties, chance)
+  platform.disturb()
+  const voters = await closeAll(parties, chance, 0)
+  for (const instance of world.instances.slice()) if (!voters.includes(instance)) world.remove(instance)
+  await world.sleep(world.dnsAgeMs)
+  await Promise.all([
+    platform.startNew(FOUNDERS, chance),
+    bringBack(world, voters, chance, 1.5 * world.dnsAgeMs + 1000),
+  ])
 }
 
 /** All instances are killed. One returns beside enough new ones for a founding, which must wait for the others. */

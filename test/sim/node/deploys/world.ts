@@ -75,7 +75,7 @@ function templateWith(plugins: object): Promise<ResolvedConfig> {
     advertise: 'template:4100',
     insecure: true,
   }
-  const config = { log: { level: 'silent' }, node: { id: 'template' }, storage: { dir: DIRECTORY } }
+  const config = { log: { level: 'silent' }, node: { id: 'template' }, storage: { dir: DIRECTORY } } as const
   return resolveConfig({ ...config, cluster, plugins }, { builtins })
 }
 
@@ -113,7 +113,7 @@ export class World {
     this.#bucket = new Bucket(profile, this.simulation.stream('bucket'), (line) => this.log(line))
     this.#dns = new SimulatedDns(this.simulation, profile.dnsLagMs, {
       cacheMs: profile.dnsCacheMs,
-      maxRecords: profile.cutsAnswers ? 3 : undefined,
+      maxRecords: profile.dnsRecords || undefined,
     })
     const chance = this.simulation.stream('network')
     this.#network = new MemoryNetwork(this.simulation.clock, {

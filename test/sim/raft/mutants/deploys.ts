@@ -2,6 +2,9 @@
 import type { Mutant } from './mutant.ts'
 
 const POLICY = 'plugins/autopilot/policy.ts'
+const MANAGED = 'core/raft-node/managed'
+const MARKS = 'plugins/backup/end-marks.ts'
+const OPEN = 'runtime/open/managed'
 const CLUSTER = 'core/raft-node/cluster'
 
 const mutant = (
@@ -68,5 +71,98 @@ export const deployMutants: readonly Mutant[] = [
     'waits for ever for a coordinator that has died',
     [`${CLUSTER}/bootstrap.ts`, 'startedMs - this.#held.sinceMs >= LIST_LAG_MS', 'false'],
     'founding',
+  ),
+  mutant('A16', 'adds votes for new learners', [POLICY, '!isNewLearner(member, timing)', 'true'], 'releases'),
+  mutant(
+    'A17',
+    'moves a vote to a new learner for its zone',
+    [POLICY, 'kept.includes(member) || !isNew(member, timing)', 'true'],
+    'releases',
+  ),
+  mutant('A18', 'lets the successor of a voter wait', [POLICY, '? 3 : existing', '? 3 : 1'], 'releases'),
+  mutant('A19', 'lets the third voter wait', [POLICY, 'existing === 2 ?', 'false ?'], 'releases'),
+  mutant(
+    'A20',
+    'counts the earlier runs of a learner that has crashed',
+    [`${MANAGED}/presence-table.ts`, 'readyMs !== undefined || known?.run !== run', 'known === undefined'],
+    'releases',
+  ),
+  mutant(
+    'A21',
+    'counts the time in which a learner has hung',
+    ['plugins/autopilot/observer.ts', 'Math.min(member.readyMs, answeringMs)', 'member.readyMs'],
+    'releases',
+  ),
+  mutant(
+    'A22',
+    'is ready under a leader that lacks the plugin',
+    [`${MANAGED}/own-presence.ts`, '!isSpare || this.#hasFixedMembers', 'true'],
+    'releases',
+  ),
+  mutant(
+    'A23',
+    'counts the silence of a learner as time that it has run',
+    ['plugins/autopilot/observer.ts', ' - member.silentMs', ''],
+    'releases',
+  ),
+  mutant(
+    'A24',
+    'chooses a successor that has just crashed',
+    [`${MANAGED}/managed-members.ts`, ' && !gone.includes(id)', ''],
+    'releases',
+  ),
+  mutant(
+    'A25',
+    'founds on a cut list',
+    [`${CLUSTER}/node-search.ts`, 'lookUp({ whole: true })', 'lookUp({ whole: false })'],
+    'releases',
+  ),
+  mutant(
+    'A26',
+    'founds on a cached list',
+    [`${CLUSTER}/node-search.ts`, 'youngestMs >= maxAgeMs', 'true'],
+    'releases',
+  ),
+  mutant(
+    'A27',
+    'gives the last backup only pluginTimeoutMs',
+    [`${OPEN}/managed-parts.ts`, 'closeMs - spentMs', '0'],
+    'stops',
+  ),
+  mutant(
+    'A28',
+    'marks no end',
+    [`${OPEN}/last-save.ts`, 'await keeper.end.mark({ clusterId: identity.clusterId, term, signal })', ''],
+    'stops',
+  ),
+  mutant(
+    'A29',
+    'lets the last voter serve without taking the end back',
+    [`${OPEN}/end-watch.ts`, 'this.#mustResume = firstState.keeper?.end !== undefined', ''],
+    'stops',
+  ),
+  mutant(
+    'A30',
+    'lets the last voter ignore a claim',
+    [MARKS, 'if (rival === undefined) return true', 'return true'],
+    'stops',
+  ),
+  mutant(
+    'A31',
+    'claims an end that the last voter has taken back',
+    [MARKS, "find(marks, 'resumed') === undefined ?", 'true ?'],
+    'stops',
+  ),
+  mutant(
+    'A32',
+    'founds before DNS can list a last voter that has returned',
+    [`${OPEN}/founding-claim.ts`, '>= LISTED_AFTER_MS', '>= 0'],
+    'stops',
+  ),
+  mutant(
+    'A33',
+    'does not look for the last voter again after its claim',
+    [MARKS, 'if (openEnd(after)?.term !== end.term) return false', ''],
+    'stops',
   ),
 ]
