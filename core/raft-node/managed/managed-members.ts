@@ -18,6 +18,8 @@ import { PresenceTable } from './presence-table.ts'
 
 /** Added to the deadline of a step, so that the queue of changes reports a timeout first, also after a stall. */
 const GRACE_MS = 60_000
+/** A member that answers for this long while this node cannot dial it runs, and uses its own connection. */
+const ONE_WAY_MS = 1000
 /** The fields of a view that change all the time. */
 const DURATIONS: ReadonlySet<string> = new Set(['silentMs', 'readyMs'])
 
@@ -34,6 +36,7 @@ export class ManagedMembers implements ManagedMembership {
   readonly #promotedByOperator: NodeId[] = []
   /** See `mayBeRunning`. */
   #seenRunning = new Set<NodeId>()
+  #unconnectedSinceMs = new Map<NodeId, number>()
   /** The view that the listeners have been told of, without `DURATIONS`. */
   #reported = ''
   #isReportDue = false
@@ -56,8 +59,7 @@ export class ManagedMembers implements ManagedMembership {
     const { membership, membershipIndex, peers } = status(node.raft)
     const voters = new Set([...membership.voters, ...membership.outgoing])
     const nowMs = node.nowMs()
-    // Raft notices a crash only after an election timeout, during which the member could be chosen for a vote.
-    const gone = node.ports.network.peerStats.flatMap(({ id, connected }) => (connected ? [] : [id]))
+    const gone = this.#perhapsCrashed()
     const memberOf = (id: NodeId): ManagedMember => {
       const isSelf = id === node.id
       const peer = peers.find((one) => one.id === id)
@@ -87,6 +89,19 @@ export class ManagedMembers implements ManagedMembership {
       wantedVoters: this.#wantedVoters,
       members: [...new Set([...voters, ...membership.learners])].map(memberOf),
     }
+  }
+
+  /** Members without a connection that have not kept answering. Raft notices a crash only after an election timeout. */
+  #perhapsCrashed(): NodeId[] {
+    const { raft, ports } = this.#node
+    const { peers } = status(raft)
+    const keepsAnswering = (id: NodeId): boolean => {
+      const sinceMs = this.#unconnectedSinceMs.get(id) ?? Infinity
+      return peers.some((peer) => peer.id === id && peer.heardAtMs >= sinceMs + ONE_WAY_MS)
+    }
+    return ports.network.peerStats.flatMap(({ id, connected }) =>
+      connected || keepsAnswering(id) ? [] : [id],
+    )
   }
 
   async change(step: MembershipStep, deadline: CallDeadline): Promise<void> {
@@ -256,9 +271,12 @@ export class ManagedMembers implements ManagedMembership {
   }
 
   tick(): void {
-    const running = this.#node.ports.network.peerStats.filter(
-      ({ id, connected }) => connected || this.#seenRunning.has(id),
+    const { peerStats } = this.#node.ports.network
+    const unconnected = peerStats.filter(({ connected }) => !connected)
+    this.#unconnectedSinceMs = new Map(
+      unconnected.map(({ id }) => [id, this.#unconnectedSinceMs.get(id) ?? this.#node.nowMs()]),
     )
+    const running = peerStats.filter(({ id, connected }) => connected || this.#seenRunning.has(id))
     this.#seenRunning = new Set(running.map(({ id }) => id))
     this.#update(false)
   }
@@ -277,7 +295,10 @@ export class ManagedMembers implements ManagedMembership {
 
   /** On the leader: answers the presence of a member. */
   judge(presence: Presence): Verdict {
-    return this.#presences.judge(presence, this.#admitsMembers)
+    return this.#presences.judge(
+      presence,
+      this.#admitsMembers && !this.#perhapsCrashed().includes(presence.id),
+    )
   }
 
   /** Answers the leader's request for this node's presence. */

@@ -74,8 +74,8 @@ export class PresenceTable {
     await Promise.all(peers.filter(({ answers }) => answers).map(({ id }) => this.#ask(id)))
   }
 
-  /** Only on the leader. @param givesVotes false once it closes with its own vote. */
-  judge(presence: Presence, givesVotes: boolean): Verdict {
+  /** Only on the leader. @param mayPromote false if it would not promote this member even if that is caught up. */
+  judge(presence: Presence, mayPromote: boolean): Verdict {
     const { id } = presence
     const isNoted = id === this.#node.id || this.#note(presence)
     const { term, membership, peers } = status(this.#node.raft)
@@ -83,7 +83,7 @@ export class PresenceTable {
     const isGone = !Object.hasOwn(membership.members, id)
     return {
       term,
-      canVote: isNoted && (isVoter || (givesVotes && peers.some((peer) => peer.id === id && peer.caughtUp))),
+      canVote: isNoted && (isVoter || (mayPromote && peers.some((peer) => peer.id === id && peer.caughtUp))),
       mayGo: presence.isLeaving && (isNoted || isGone) && !isVoter && isMembershipSettled(this.#node.raft),
       chosen: this.#own.chosen,
     }

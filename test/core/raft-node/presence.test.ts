@@ -141,6 +141,18 @@ test('a leader that closes with its vote neither confirms nor promotes a learner
   await assert.rejects(step(leader, 'promote'), refusal('leaving'))
 })
 
+test('a learner that its leader cannot dial can take a vote once it has kept answering', async (t) => {
+  const { cluster, leader, member, step } = await threeVoters(t)
+  await step(leader, 'demote')
+  Object.defineProperty(leader.raftNode.ports.network, 'peerStats', {
+    value: [{ id: member.id, connected: false }],
+  })
+  const presence = managedOf(member).answerPresenceRequest([])
+  assert.equal(managedOf(leader).judge(presence).canVote, false)
+  await cluster.clock.advance(1500)
+  assert.equal(managedOf(leader).judge(presence).canVote, true)
+})
+
 test('a member does not wait for a leader of an earlier version, which cannot decode its presence', async (t) => {
   const { leader, member, leave } = await threeVoters(t)
   const unknownKind = Uint8Array.of(1, 200)
