@@ -14,6 +14,8 @@ const READY_MS = 100_000
 const ORDERLY_CLOSE_MS = LEAVE_MS / 2
 /** For a vote that does not wait: well below the shortest `promoteAfterMs`. */
 const AT_ONCE_MS = 1000
+/** The default of `failoverMs`. */
+const FAILOVER_MS = 3000
 
 export class Platform {
   readonly choices: Choices = new Map()
@@ -91,9 +93,12 @@ export class Platform {
   }
 
   async requireThirdVoter(): Promise<void> {
-    const { instances, now } = this.#world
-    if (instances.filter(hasVote).length === 2 && this.#heirs.length > 2)
-      await this.#requireVotes('two voters get a third at once', 3, now)
+    const { instances, now, orderlySinceMs } = this.#world
+    const voters = instances.filter(hasVote)
+    if (orderlySinceMs > now || voters.length !== 2 || this.#heirs.length <= 2) return
+    // A third voter that has crashed keeps its vote for `failoverMs`.
+    if (voters[0]!.log!.membership.voters.length > 2) await this.#world.sleep(FAILOVER_MS)
+    await this.#requireVotes('two voters get a third at once', 3, now)
   }
 
   /** Holds unless there has been a fault since `sinceMs`. */
