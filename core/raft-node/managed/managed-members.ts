@@ -218,6 +218,7 @@ export class ManagedMembers implements ManagedMembership {
   /** The member's process has ended: its address refuses connections. */
   peerLost(id: NodeId): void {
     this.#seenRunning.delete(id)
+    this.#presences.mayRestart(id)
   }
 
   endAdmissions(): void {
@@ -273,6 +274,7 @@ export class ManagedMembers implements ManagedMembership {
   tick(): void {
     const { peerStats } = this.#node.ports.network
     const unconnected = peerStats.filter(({ connected }) => !connected)
+    for (const { id } of unconnected) if (!this.#unconnectedSinceMs.has(id)) this.#presences.mayRestart(id)
     this.#unconnectedSinceMs = new Map(
       unconnected.map(({ id }) => [id, this.#unconnectedSinceMs.get(id) ?? this.#node.nowMs()]),
     )

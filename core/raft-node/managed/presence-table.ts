@@ -48,6 +48,12 @@ export class PresenceTable {
     return readyAtMs === undefined ? 0 : this.#node.nowMs() - readyAtMs
   }
 
+  /** Counts the member as new until its next presence: after a restart it answers Raft before it tells that. */
+  mayRestart(id: NodeId): void {
+    const row = this.#rows.get(id)
+    if (row !== undefined) row.readyAtMs = this.#node.nowMs()
+  }
+
   /** Asks the members that are due, and forgets what has ended. Called at every tick, and when the membership changes. */
   update(): void {
     const node = this.#node
