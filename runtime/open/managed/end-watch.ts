@@ -39,7 +39,7 @@ export interface EndWatchParts {
   /** How many instances a founding needs. */
   readonly founders: number
   /** Addresses at which instances may be found, other than this node's. */
-  readonly candidates: () => readonly string[]
+  readonly candidates: () => Promise<readonly string[]>
   readonly call: (address: string, request: Uint8Array, deadline: CallDeadline) => Promise<Uint8Array>
   readonly deleteFormerData: () => Promise<void> | undefined
 }
@@ -181,10 +181,11 @@ export class EndWatch {
   async #objection(): Promise<string | undefined> {
     const { clock, identity, otherClusters, founders, candidates, call } = this.#parts
     if (otherClusters?.problem !== undefined) return 'another cluster of its name runs'
+    const addresses = await candidates()
     const deadline = { deadlineMs: clock.monotonicMs() + ANSWER_MS }
     const running = new Set([idOf(identity)])
     await Promise.allSettled(
-      candidates().map(async (address) =>
+      addresses.map(async (address) =>
         running.add(idOf(decodeNodeInfo(await call(address, encodeJoinRequest({ kind: 'who' }), deadline)))),
       ),
     )

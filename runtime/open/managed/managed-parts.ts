@@ -92,7 +92,7 @@ export function managedPartsOf(node: OpeningNode): ManagedParts {
 
 function endWatchOf(
   node: OpeningNode,
-  { address, discovery, peering }: OpeningPeers,
+  { address, discovery, dns, peering }: OpeningPeers,
   firstState: FirstState,
   { otherClusters }: Watches,
 ): EndWatch {
@@ -102,7 +102,11 @@ function endWatchOf(
     firstState,
     otherClusters,
     founders: members === undefined ? expect : Object.keys(members).length,
-    candidates: () => discovery.candidates().filter((at) => at !== address),
+    candidates: async () => {
+      // Ask for the whole list: a cut answer may have fewer addresses than a founding needs.
+      const listed = (await dns?.lookUp?.({ whole: true }).catch(() => undefined)) ?? []
+      return [...new Set([...listed, ...discovery.candidates()])].filter((at) => at !== address)
+    },
     call: (at, request, deadline) => peering().call({ address: at }, request, deadline),
   })
 }

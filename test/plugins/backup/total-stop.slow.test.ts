@@ -257,3 +257,26 @@ test('a last backup that is damaged after the claim is waited for, also over ano
   await all.start(...all.others, 'empty')
   await all.serve('paid', ...all.others, 'empty')
 })
+
+test('instances with disks found anew although each answer of DNS lists too few of them', async (t) => {
+  const all = new Stopped()
+  all.cluster = await testCluster({ nodes: 0, discovery: { maxRecords: 1 } })
+  t.after(() => all.cluster.close())
+  const names = ['a', 'b', 'c', 'd']
+  await all.start(...names)
+  await all.serve(undefined, ...names)
+  await all.db('a').put('order', 'paid')
+  await all.stop(...names)
+  // Delay the claim until the whole list that each instance got at its start is out of date.
+  const backup = all.files('.backup')[0]!
+  const bytes = all.place.files.get(backup)!
+  all.place.files.delete(backup)
+  await all.start(...all.others)
+  for (let seconds = 0; seconds < 40; seconds++) {
+    await all.cluster.advance(1000)
+    for (const name of all.others)
+      assert.doesNotMatch((await all.db(name).status()).waitsFor ?? '', /a founding needs/)
+  }
+  all.place.files.set(backup, bytes)
+  await all.serve('paid', ...all.others)
+})
