@@ -13,7 +13,7 @@ services:
     build: .
     deploy: { replicas: 3 }
     restart: unless-stopped
-    # For requests in progress, shutdownMs, and plugins.autopilot.leaveMs.
+    # For requests in progress, and close(): shutdownMs, leaveMs and pluginTimeoutMs.
     stop_grace_period: 60s
     read_only: true
     cap_drop: [ALL]

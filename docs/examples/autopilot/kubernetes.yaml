@@ -29,7 +29,7 @@ spec:
       serviceAccountName: app
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # For preStop, requests in progress, shutdownMs, and plugins.autopilot.leaveMs.
+      # For preStop, requests in progress, and close(): shutdownMs, leaveMs and pluginTimeoutMs.
       terminationGracePeriodSeconds: 60
       securityContext:
         runAsNonRoot: true
