@@ -39,7 +39,7 @@ export interface MarkPlace {
   uniqueId(): string
   /** The cluster whose backup a new cluster would restore. */
   newestCluster(signal: AbortSignal): Promise<string | undefined>
-  /** Rejects with the reason unless this backup can be restored, and is the newest of its cluster. */
+  /** Rejects with the reason unless this backup can be restored, and is the newest of its cluster and of those that continue it. */
   verify(clusterId: string, backupMs: number, signal: AbortSignal): Promise<void>
 }
 
@@ -76,13 +76,14 @@ export class EndMarks implements EndKeeper {
   async resume({ clusterId, term, signal }: EndCall): Promise<boolean> {
     const before = await this.#marksOf({ clusterId, term })
     if (find(before, 'replaced') !== undefined) return false
+    const claimed = find(before, 'claimed')
     // Write it even if `ended` is missing: that write may still arrive.
-    await this.#add('resumed', before[0] ?? { clusterId, term, backupMs: NO_BACKUP }, before, signal)
+    if (claimed === undefined)
+      await this.#add('resumed', before[0] ?? { clusterId, term, backupMs: NO_BACKUP }, before, signal)
     const after = await this.#marksOf({ clusterId, term })
-    const rival = find(after, 'claimed') ?? find(after, 'replaced')
+    const rival = claimed ?? find(after, 'claimed') ?? find(after, 'replaced')
     if (rival === undefined) return true
-    await this.#add('replaced', rival, after, signal)
-    return false
+    return this.#giveWay(rival, after, signal)
   }
 
   async claim({ clusterId, term, mayClaim, signal }: Parameters<EndKeeper['claim']>[0]): Promise<boolean> {
@@ -165,6 +166,14 @@ export class EndMarks implements EndKeeper {
         await this.#place.remove(name)
       }
     }
+  }
+
+  /** Empty instances claim an end without reading its backup, so the last voter may have the only intact copy. */
+  async #giveWay(end: End, marks: readonly Mark[], signal: AbortSignal): Promise<false> {
+    if (end.backupMs !== NO_BACKUP && find(marks, 'replaced') === undefined)
+      await this.#place.verify(end.clusterId, end.backupMs, signal)
+    await this.#add('replaced', end, marks, signal)
+    return false
   }
 
   async #replace(end: End, before: readonly Mark[], signal: AbortSignal): Promise<boolean> {

@@ -37,6 +37,7 @@ interface Candidate {
 /** Bounds the lists of an `Origin`. */
 const MAX_LISTED = 100
 const PARALLEL_READS = 8
+const CLAIM_AGAIN_MS = 15_000
 const MARK_TEXT =
   'The name of this file records an orderly stop of a Concord cluster. Keep it with the backups.\n'
 const START_EMPTY =
@@ -103,11 +104,17 @@ function marksOf({ state }: Context, backups: Backups): EndMarks {
       const { found } = await headersIn(place, signal)
       return newestFirst(ofCluster(found, state.clusterName))[0]?.header.cluster
     },
-    async verify(clusterId, backupMs) {
+    async verify(clusterId, backupMs, signal) {
       const name = nameOf(backupMs)
       const problem = await backups.problemAsLast(name, clusterId)
       if (problem !== null)
         throw new Error(`its last backup, ${name} in ${place.name}, is of no use: ${problem}`)
+      const { found } = await headersIn(place, signal)
+      const later = found.find(({ header }) => header.formerClusters?.includes(clusterId))
+      if (later !== undefined)
+        throw new Error(
+          `the cluster that made ${later.file.name} has already continued this one, perhaps from an older backup than ${name}`,
+        )
     },
   })
 }
@@ -147,20 +154,17 @@ async function restoreNewest(
       damaged: [...damaged.keys()].slice(-MAX_LISTED),
       formerClusters: formerClusters.slice(0, MAX_LISTED),
     }
-    // Claim the end only here, where the file has been found intact.
-    const restore: FoundingCall['restore'] = async (...given) => {
-      const damagedMs = [...damaged.keys()].map(timeIn)
-      const err = await marks.beforeRestore(
+    const claim = (signal: AbortSignal): Promise<unknown> =>
+      marks.beforeRestore(
         header.cluster!,
         Math.trunc(header.createdMs),
-        damagedMs,
-        call.signal,
+        [...damaged.keys()].map(timeIn),
+        signal,
       )
-      if (err !== undefined)
-        log.warn(
-          { err },
-          'cannot record that the former cluster is replaced: its instances will not join with their disks',
-        )
+    let claimError: unknown
+    // Claim the end only here, where the file has been found intact.
+    const restore: FoundingCall['restore'] = async (...given) => {
+      claimError = await claim(call.signal)
       return call.restore(...given)
     }
     try {
@@ -170,6 +174,13 @@ async function restoreNewest(
         throw new Error(`${name}: ${(error as Error).message}`, { cause: error })
       damaged.set(name, problemOf(error))
       continue
+    }
+    if (claimError !== undefined) {
+      log.warn(
+        { err: claimError },
+        'cannot record yet that the former cluster is replaced: until then its instances do not join with their disks',
+      )
+      repeatClaim(ctx, claim)
     }
     for (const [skipped, problem] of damaged)
       log.error(
@@ -197,6 +208,16 @@ async function restoreNewest(
     { place: place.name },
     `this new cluster starts empty: the place has no backup of a cluster named "${state.clusterName}"`,
   )
+}
+
+/** Until it resolves without an error, or the node closes. */
+function repeatClaim({ clock, signal }: Context, claim: (signal: AbortSignal) => Promise<unknown>): void {
+  const attempt = async (): Promise<void> => {
+    const failure = await claim(signal).catch((error: unknown) => error)
+    if (failure !== undefined && !signal.aborted) timer = clock.after(CLAIM_AGAIN_MS, () => void attempt())
+  }
+  let timer = clock.after(CLAIM_AGAIN_MS, () => void attempt())
+  signal.addEventListener('abort', () => clock.cancel(timer))
 }
 
 /** `damaged` has the problems of the files whose first line is not a header, by name. */

@@ -280,3 +280,36 @@ test('instances with disks found anew although each answer of DNS lists too few 
   all.place.files.set(backup, bytes)
   await all.serve('paid', ...all.others)
 })
+
+test('the last voter keeps its data if empty instances have restored an older backup than its last', async (t) => {
+  const all = await Stopped.of(t)
+  const { last } = all
+  const name = all.files('.backup').at(-1)!
+  const intact = Buffer.from(all.place.files.get(name)!)
+  all.flipBit()
+  await all.start('d', 'e')
+  await all.serve(undefined, 'd', 'e')
+  await all.stop('d', 'e')
+  await all.start(last)
+  await all.waitsFor(last, /is of no use|cluster\.expect/)
+  assert.equal((await all.db(last).status()).clusterId, all.clusterId)
+  all.place.files.set(name, intact)
+  await all.stop(last)
+  await all.start(last)
+  await all.waitsFor(last, /has already continued|cluster\.expect/)
+  assert.equal((await all.db(last).status()).clusterId, all.clusterId)
+  await all.stop(last)
+  all.backup = { atFounding: 'empty' }
+  await all.start(last)
+  assert.equal(await all.serve('paid', last), all.clusterId)
+})
+
+test('former instances join a cluster that was founded while the place refused writes', async (t) => {
+  const all = await Stopped.of(t)
+  const write = t.mock.method(all.place, 'write', refuse)
+  await all.start('d', 'e')
+  await all.serve('paid', 'd', 'e')
+  write.mock.restore()
+  await all.start(all.last)
+  await all.serve('paid', all.last, 'd')
+})
