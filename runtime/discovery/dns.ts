@@ -141,15 +141,17 @@ class DnsDiscovery implements Discovery {
     return combined(listings)
   }
 
-  /** Ignores the failure of one IP version if the other gives addresses: many networks fail every query for AAAA records. */
+  /** Ignores an IP version whose first query fails, if the other gives addresses: many networks fail every query for AAAA records. */
   async #askOne(question: DnsQuestion, whole: boolean): Promise<Listing> {
     const answers = await this.#firstAnswers(this.#sets.get(question)!)
+    const withAddresses = [...answers].filter(([, first]) => first.addresses.length > 0)
+    const counted = withAddresses.length > 0 ? withAddresses : [...answers]
     const { addresses, problem } = combined(
       whole
-        ? await Promise.all([...answers].map(([set, first]) => set.complete(first)))
-        : [...answers.values()],
+        ? await Promise.all(counted.map(([set, first]) => set.complete(first)))
+        : counted.map(([, first]) => first),
     )
-    if (problem === undefined || addresses.length > 0) {
+    if (problem === undefined) {
       this.#reported.delete(question)
       return { addresses }
     }

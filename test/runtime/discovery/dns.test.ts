@@ -250,3 +250,20 @@ test('an invalid lookup is refused by name', () => {
     message: /expected addresses of DNS servers/,
   })
 })
+
+test('a list is not whole if an IP version gives addresses, and then fails', async (t) => {
+  let queries = 0
+  const resolver: DnsResolver = {
+    resolve: async (_name, type) => {
+      if (type === 'A' && ++queries > 3) throw new Error('timed out')
+      return { values: [type === 'A' ? '10.0.0.1' : 'fd00::7'], ttlMs: 0 }
+    },
+    close: () => undefined,
+  }
+  const discovery = await looking(t, {
+    questions: [{ host: HOST, port: 4100 }],
+    resolver,
+    intervalMs: 3_600_000,
+  })
+  await assert.rejects(discovery.lookUp!({ whole: true }), /timed out/)
+})
