@@ -92,6 +92,8 @@ export function environmentLayers(
           valueAt(mergeLayers(below).values, option.keys)
         )
           warnings.push(`${variable} turns off ${option.path}, which the config turns on`)
+        if (isSecretOrList(option.schema) && value === text && /^\s*\[.*,.*]\s*$/s.test(text))
+          warnings.push(`${variable} is taken as one secret. Write a list as JSON: ["old","new"]`)
         layers.push({ layer, values: treeOf(option.keys, value) })
       } catch (error) {
         if (!(error instanceof Unconvertible)) throw error

@@ -65,3 +65,10 @@ test('an invalid list of secrets is refused without a word of it', async (t) => 
     assert.doesNotMatch(message, /a secret of/)
   }
 })
+
+test('a list of secrets that has lost its quotes in a shell causes a warning', async (t) => {
+  const { warnings } = await load(t, { cluster }, { CONCORD_CLUSTER_SECRET: `[${SECRET},${SECRET}]` })
+  assert.deepEqual(warnings, [
+    'CONCORD_CLUSTER_SECRET is taken as one secret. Write a list as JSON: ["old","new"]',
+  ])
+})
