@@ -62,14 +62,17 @@ export function originReport(ctx: Context): object {
 export async function keepState(ctx: Context, config: BackupConfig, backups: Backups): Promise<void> {
   if (config.atFounding === 'empty' || (await isInDataDirectory(ctx, config))) return
   const marks = marksOf(ctx, backups)
+  const withRemedy = (error: unknown): never => {
+    throw new Error(`${backups.place.name}: ${(error as Error).message}. ${START_EMPTY}`, { cause: error })
+  }
   const isKept = ctx.state.keepWith({
-    end: marks,
-    restore: (call) =>
-      restoreNewest(ctx, backups, marks, call).catch((error: unknown) => {
-        throw new Error(`${backups.place.name}: ${(error as Error).message}. ${START_EMPTY}`, {
-          cause: error,
-        })
-      }),
+    end: {
+      mark: (call) => marks.mark(call),
+      resume: (call) => marks.resume(call),
+      claim: (call) => marks.claim(call),
+      beforeFounding: (signal) => marks.beforeFounding(signal).catch(withRemedy),
+    },
+    restore: (call) => restoreNewest(ctx, backups, marks, call).catch(withRemedy),
     // Without the lock, which is a write.
     save: async (signal) => {
       const { createdAt } = await backups.createLocked({ signal, isLast: true })

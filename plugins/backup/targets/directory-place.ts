@@ -70,7 +70,9 @@ async function fileOf(dir: string, name: string): Promise<KeptFile | undefined> 
   try {
     const found = await stat(join(dir, name))
     return found.isFile() ? { name, sizeBytes: found.size, modifiedMs: found.mtimeMs } : undefined
-  } catch {
+  } catch (error) {
+    // Fail if the volume does: a list without the newest backup or mark would lead to a wrong founding.
+    if (['EIO', 'ESTALE'].includes((error as NodeJS.ErrnoException).code ?? '')) throw error
     return undefined // the file was removed in the meantime
   }
 }

@@ -68,7 +68,7 @@ export class EndWatch {
   /** Completes "waits for"; undefined while the node has a leader, and during an ordinary election. */
   get waitsFor(): string | undefined {
     if (this.#mustResume)
-      return `the place of the backups to record that this last voter continues its cluster: ${this.#obstacle ?? NO_ANSWER}. If no other instance has run since it stopped, CONCORD_BACKUP_AT_FOUNDING=empty lets it continue without that`
+      return `the place of the backups to record that this last voter continues its cluster: ${this.#obstacle ?? NO_ANSWER}. If no other instance has run since it stopped, CONCORD_BACKUP_AT_FOUNDING=empty lets it continue without that; restart without it afterwards, or it makes no last backup`
     if (this.#obstacle === undefined || this.#node.hasLeader) return undefined
     const { membership } = this.#node
     const voters = [...new Set([...membership.voters, ...membership.outgoing])]

@@ -142,8 +142,10 @@ test('all members wait while the place cannot be read, say why, and go on by the
   let readyEvents = 0
   for (const node of nodes) node.db.on('ready', () => readyEvents++)
   const refusal = { code: 'NOT_READY', message: /access denied.*CONCORD_BACKUP_AT_FOUNDING=empty/ }
+  await fleet.waitsFor(nodes[0], /former cluster has ended.*access denied/)
+  await assert.rejects(nodes[0].db.ready(SHORT), refusal)
   for (const node of nodes) {
-    await fleet.waitsFor(node, /access denied/)
+    await fleet.waitsFor(node, /backup to be restored.*access denied/)
     assert.equal((await node.db.status()).ready, false)
     await assert.rejects(node.db.ready(SHORT), refusal)
     await assert.rejects(node.db.put('b', 1, SHORT), refusal)

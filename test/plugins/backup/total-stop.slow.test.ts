@@ -313,3 +313,17 @@ test('former instances join a cluster that was founded while the place refused w
   await all.start(all.last)
   await all.serve('paid', all.last, 'd')
 })
+
+test('empty instances also wait for a last voter that has continued if the place fails when they start', async (t) => {
+  const all = await Stopped.of(t)
+  await all.start(all.last)
+  await all.db(all.last).put('order', 'sent', LONG)
+  all.cluster.crash(all.last)
+  const list = t.mock.method(all.place, 'list', refuse)
+  await all.start('d', 'e')
+  await all.waitsFor('d', /access denied/)
+  list.mock.restore()
+  await all.waitsFor('d', /DNS to list the former cluster/)
+  await all.start(all.last)
+  assert.equal(await all.serve('sent', all.last, 'd', 'e'), all.clusterId)
+})
