@@ -1,14 +1,14 @@
 /**
  * Tests the simulator: inserts known bugs into the source, one by one, and runs the simulator until an
  * invariant is violated. A mutant that survives shows what the simulator does not detect, and results in exit
- * code 1.
+ * code 1. For a mutant that names a test, that test runs instead.
  */
 import { parseArgs } from 'node:util'
 import { changeMutants } from './mutants/changes.ts'
 import { coordinationMutants } from './mutants/coordination.ts'
 import { deployMutants } from './mutants/deploys.ts'
-import { hunt } from './mutants/hunt.ts'
-import type { Mutant } from './mutants/mutant.ts'
+import { hunt, huntByTest } from './mutants/hunt.ts'
+import type { Mutant, NamedTest } from './mutants/mutant.ts'
 import { coreMutants, nodeMutants } from './mutants/numbered.ts'
 import { olderCopyMutants } from './mutants/older-copy.ts'
 import { otherMutants } from './mutants/others.ts'
@@ -45,12 +45,28 @@ const wanted = [
 ].filter(isWanted)
 
 const counts: number[] = []
+let caughtByTests = 0
 for (const mutant of wanted) {
+  if (mutant.test !== undefined) {
+    if (reportTest(mutant, mutant.test)) caughtByTests++
+    continue
+  }
   const seeds = report(mutant)
   if (seeds !== undefined) counts.push(seeds)
 }
 const median = counts.toSorted((a, b) => a - b)[Math.floor(counts.length / 2)]
-console.log(`${counts.length} of ${wanted.length} caught, ${median ?? 'no'} seeds at the median`)
+console.log(
+  `${counts.length + caughtByTests} of ${wanted.length} caught, ${median ?? 'no'} seeds at the median`,
+)
+
+/** Returns whether the test detects the mutant. */
+function reportTest(mutant: Mutant, test: NamedTest): boolean {
+  const failure = huntByTest(mutant, test)
+  const verdict = failure === undefined ? `LIVES after ${test.file}` : `caught by ${test.file}: ${failure}`
+  console.log(`${mutant.id}   ${mutant.name}\n      ${verdict}`)
+  if (failure === undefined) process.exitCode = 1
+  return failure !== undefined
+}
 
 /** Returns the number of seeds until the detection; undefined when the mutant survives. */
 function report(mutant: Mutant): number | undefined {

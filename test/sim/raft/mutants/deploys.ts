@@ -6,6 +6,10 @@ const MANAGED = 'core/raft-node/managed'
 const MARKS = 'plugins/backup/end-marks.ts'
 const OPEN = 'runtime/open/managed'
 const CLUSTER = 'core/raft-node/cluster'
+const TOTAL_STOP = 'test/plugins/backup/total-stop.slow.test.ts'
+const LAST_SAVE = 'test/plugins/backup/last-save.slow.test.ts'
+const BY_LIST = 'test/runtime/discovery/founding-by-list.slow.test.ts'
+const DNS = 'test/runtime/discovery/dns.test.ts'
 
 const mutant = (
   id: string,
@@ -13,6 +17,13 @@ const mutant = (
   [file, find, put]: readonly [string, string, string],
   directed: Mutant['directed'] = 'deploys',
 ): Mutant => ({ id, name, needs: 'node', directed, edits: [{ file, find, put }] })
+
+const tested = (
+  id: string,
+  name: string,
+  [file, find, put]: readonly [string, string, string],
+  [testFile, pattern]: readonly [string, RegExp],
+): Mutant => ({ id, name, test: { file: testFile, pattern }, edits: [{ file, find, put }] })
 
 export const deployMutants: readonly Mutant[] = [
   mutant('A01', 'lets a lost voter keep its vote', [POLICY, '!isLost(member, timing) &&', '']),
@@ -164,5 +175,101 @@ export const deployMutants: readonly Mutant[] = [
     'does not look for the last voter again after its claim',
     [MARKS, 'if (openEnd(after)?.term !== end.term) return false', ''],
     'stops',
+  ),
+  tested(
+    'A34',
+    'trusts a mark despite a later log',
+    [MARKS, 'marks.some((mark) => mark.term < term)', 'false'],
+    [TOTAL_STOP, /a mark is void/],
+  ),
+  tested(
+    'A35',
+    'trusts a mark despite a later backup',
+    ['plugins/backup/service.ts', 'if (later !== undefined) return', 'if (false) return'],
+    [TOTAL_STOP, /a mark is void/],
+  ),
+  tested(
+    'A36',
+    'claims an end without verifying the last backup',
+    [MARKS, 'await this.#place.verify(clusterId, end.backupMs, signal)', ''],
+    [TOTAL_STOP, /a mark is void/],
+  ),
+  tested(
+    'A37',
+    'restores an older backup than the claimed one',
+    [MARKS, 'promised.length > 0', 'false'],
+    [TOTAL_STOP, /damaged after the claim/],
+  ),
+  tested(
+    'A38',
+    'replaces the former data with that of a cluster that was never restored',
+    [
+      'runtime/storage/file/former-data.ts',
+      'hasEarlier && earlier.clusterId === old.identity.endedClusterId',
+      'false',
+    ],
+    ['test/plugins/backup/last-backup.slow.test.ts', /keeps the data of an ended cluster/],
+  ),
+  tested(
+    'A39',
+    'passes over a newer backup that is archived',
+    ['plugins/backup/founding.ts', 'checkArchived(archived, [file])', ''],
+    [LAST_SAVE, /that is archived/],
+  ),
+  tested(
+    'A40',
+    'marks an end beside other voters',
+    [`${OPEN}/last-save.ts`, ' || !isEnd || !isOnlyVoter()', ''],
+    [LAST_SAVE, /beside other voters/],
+  ),
+  tested(
+    'A41',
+    'saves before the forwarded writes are applied',
+    [`${OPEN}/last-save.ts`, 'log.machine.appliedIndex < lastIndex', 'false'],
+    [LAST_SAVE, /has forwarded/],
+  ),
+  tested(
+    'A42',
+    'counts the age of a list only from the start of the coordinator',
+    [`${CLUSTER}/node-search.ts`, 'this.#sinceMs ?? atMs, ...starts', 'this.#sinceMs ?? atMs'],
+    [BY_LIST, /after the start of the newest instance/],
+  ),
+  tested(
+    'A43',
+    'looks for another cluster only in a cut list',
+    [`${OPEN}/other-cluster-watch.ts`, '[false, true]', '[false]'],
+    [BY_LIST, /finds the cluster that has replaced its own/],
+  ),
+  tested(
+    'A44',
+    'lets a learner become ready under a leader that closes with its vote',
+    [
+      `${MANAGED}/managed-members.ts`,
+      'this.#admitsMembers && !this.#perhapsCrashed()',
+      '!this.#perhapsCrashed()',
+    ],
+    ['test/core/raft-node/presence.test.ts', /closes with its vote neither confirms/],
+  ),
+  tested(
+    'A45',
+    'does not prefer a successor that has run for promoteAfterMs',
+    [POLICY, 'Number(isNew(member, timing)),', ''],
+    ['test/plugins/autopilot/failed-release.slow.test.ts', /prefers a learner that has run/],
+  ),
+  tested(
+    'A46',
+    'queries DNS without EDNS',
+    [
+      'runtime/discovery/dns-resolver.ts',
+      '(await this.#askWithEdns(resolver.getServers(), name, type)) ??',
+      '',
+    ],
+    [DNS, /gives only three without EDNS/],
+  ),
+  tested(
+    'A47',
+    'fails a lookup when one IP version fails',
+    ['runtime/discovery/dns.ts', 'problem === undefined || addresses.length > 0', 'problem === undefined'],
+    [DNS, /hides no address of the other/],
   ),
 ]

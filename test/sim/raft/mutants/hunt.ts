@@ -1,10 +1,10 @@
-/** Runs the simulator on a copy of the source with one mutant, in its own directory. */
+/** Runs the simulator, or a named test, on a copy of the source with one mutant, in its own directory. */
 import { spawnSync } from 'node:child_process'
 import { cpSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import type { Mutant } from './mutant.ts'
+import type { Mutant, NamedTest } from './mutant.ts'
 
 const root = fileURLToPath(new URL('../../../..', import.meta.url))
 
@@ -20,6 +20,9 @@ const NODE = [
   'test/support/coordination',
   'test/support/watches',
 ]
+/** The folders that a named test needs. */
+const TESTS = ['core', 'plugins', 'runtime', 'package.json', 'test']
+const TEST_TIMEOUT_MS = 240_000
 
 export interface Verdict {
   readonly caught: boolean
@@ -30,18 +33,39 @@ export interface Verdict {
 
 /** Runs one mutant in a copy of the core and the simulator, for at most `seeds` seeds. */
 export function hunt(mutant: Mutant, seed: number, seeds: number): Verdict {
+  return inCopy(mutant.needs === 'node' ? NODE : CORE, (directory) => {
+    insert(mutant, directory)
+    return runSimulator(directory, mutant, seed, seeds)
+  })
+}
+
+/** Returns the error with which the test fails on the mutant; undefined if it passes. Throws unless it passes without the mutant. */
+export function huntByTest(mutant: Mutant, test: NamedTest): string | undefined {
+  return inCopy(TESTS, (directory) => {
+    const failure = runTest(directory, test)
+    if (failure !== undefined)
+      throw new Error(`the test of ${mutant.id} fails without the mutant: ${failure}`)
+    insert(mutant, directory)
+    return runTest(directory, test)
+  })
+}
+
+function inCopy<T>(paths: readonly string[], run: (directory: string) => T): T {
   const directory = mkdtempSync(join(tmpdir(), 'concord-mutant-'))
   try {
     writeFileSync(join(directory, 'package.json'), '{"type":"module"}')
-    for (const path of mutant.needs === 'node' ? NODE : CORE) {
+    for (const path of paths) {
       cpSync(join(root, path), join(directory, path), { recursive: true })
     }
     symlinkSync(join(root, 'node_modules'), join(directory, 'node_modules'))
-    for (const one of mutant.edits) patch(join(directory, one.file), one.find, one.put)
-    return runSimulator(directory, mutant, seed, seeds)
+    return run(directory)
   } finally {
     rmSync(directory, { recursive: true })
   }
+}
+
+function insert({ edits }: Mutant, directory: string): void {
+  for (const { file, find, put } of edits) patch(join(directory, file), find, put)
 }
 
 function patch(file: string, find: string, put: string): void {
@@ -52,6 +76,25 @@ function patch(file: string, find: string, put: string): void {
     file,
     source.replace(find, () => put),
   )
+}
+
+/** Returns the start of the test's error, if it fails. Throws if its file does not load, or if it is missing or hangs. */
+function runTest(directory: string, { file, pattern }: NamedTest): string | undefined {
+  const { stdout, stderr, status, error } = spawnSync(
+    process.execPath,
+    ['--test-reporter=tap', '--test-force-exit', `--test-name-pattern=${String(pattern)}`, file],
+    { cwd: directory, encoding: 'utf8', timeout: TEST_TIMEOUT_MS, killSignal: 'SIGKILL' },
+  )
+  const results = [...stdout.matchAll(/^ *(ok|not ok) \d+ - (.*)$/gm)].filter(([, , name]) =>
+    pattern.test(name!),
+  )
+  if (error !== undefined || results.length !== 1) {
+    throw new Error(
+      `${file} gave ${results.length} results for ${String(pattern)}, expected 1: ${error?.message ?? `status ${status}`}\n${stderr.slice(0, 2000)}`,
+    )
+  }
+  if (results[0]![1] === 'ok') return undefined
+  return /^ *error: (?:\|-\s+)?(.*)$/m.exec(stdout)?.[1] ?? 'no message'
 }
 
 function runSimulator(directory: string, { directed, needs }: Mutant, seed: number, seeds: number): Verdict {

@@ -11,6 +11,13 @@ export interface Edit {
   readonly put: string
 }
 
+/** An ordinary test. It runs on the sources, without `dist/`. */
+export interface NamedTest {
+  readonly file: string
+  /** Matches its name, and not that of its suite. */
+  readonly pattern: RegExp
+}
+
 export interface Mutant {
   readonly id: string
   /** What the core does wrong: "a core that …". */
@@ -21,6 +28,8 @@ export interface Mutant {
   readonly directed?: Direction | (typeof DIRECTIONS | typeof DEPLOY_DIRECTIONS)[number] | typeof OLDER_COPY
   /** The code is outside the Raft core, and runs only in the simulator of whole nodes. */
   readonly needs?: 'node'
+  /** For a rule that no simulator reaches: the test that must fail instead. */
+  readonly test?: NamedTest
   readonly edits: readonly Edit[]
 }
 
