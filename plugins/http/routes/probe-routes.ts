@@ -35,6 +35,8 @@ async function readiness(node: NodeHealth): Promise<Check[]> {
   ]
   // Such a node refuses `status`, on which the other checks depend.
   if (known instanceof Error) return [...checks, { name: 'open', ok: false, text: known.message }]
+  // Name the state only if the check of the leader does not explain it.
+  const state = known?.ready === false && known.leader != null ? ` (readiness: ${known.readiness})` : ''
   return [
     ...checks,
     { name: 'open', ok: true, text: 'the node accepts calls' },
@@ -44,7 +46,7 @@ async function readiness(node: NodeHealth): Promise<Check[]> {
     {
       name: 'applied',
       ok: known?.ready === true,
-      text: `everything that was committed before the start has been applied${known?.ready === false ? ` (readiness: ${known.readiness})` : ''}`,
+      text: `everything that was committed before the start has been applied${state}`,
     },
   ]
 }
