@@ -269,7 +269,7 @@ export const deployMutants: readonly Mutant[] = [
   tested(
     'A47',
     'fails a lookup when one IP version fails',
-    ['runtime/discovery/dns.ts', 'problem === undefined || addresses.length > 0', 'problem === undefined'],
+    ['runtime/discovery/dns.ts', 'withAddresses.length > 0 ? withAddresses : [...answers]', '[...answers]'],
     [DNS, /hides no address of the other/],
   ),
 ]
