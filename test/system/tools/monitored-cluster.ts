@@ -38,7 +38,8 @@ export async function monitoredCluster(t: TestContext): Promise<readonly Monitor
       query: true,
       autopilot: true,
       coordination: true,
-      backup: { schedule: '0 0 1 1 *' },
+      // Only a place outside the data directory gets a last backup, and the metrics about it.
+      backup: { dir: 'backups', schedule: '0 0 1 1 *' },
       'audit-log': true,
     },
   }
