@@ -2,7 +2,13 @@
  * Access control. Tokens are replicated as hashes. They are checked when a call arrives, on every interface, and
  * again when its result is decided. A node that has lost contact to the leader refuses all tokens.
  */
-import { type Context, definePlugin, type Permission } from '../../core/plugin.ts'
+import {
+  type Context,
+  definePlugin,
+  OneAtATime,
+  type Permission,
+  type PluginSpace,
+} from '../../core/plugin.ts'
 import { type Caller, Changes } from './changes.ts'
 import { commands } from './commands.ts'
 import { createConfigToken, Tokens } from './tokens.ts'
@@ -15,7 +21,7 @@ import { operations } from './operations.ts'
 import { endingTokens, LastAdmin } from './last-admin.ts'
 import { BOOTSTRAP, EPOCH, HAD } from './records.ts'
 import { Retries } from './retries.ts'
-import { Roles } from './roles.ts'
+import { listRoles, Roles } from './roles.ts'
 import { listTokens, mustFindToken, tokenRecords } from './token-reads.ts'
 import { TokenUse } from './token-use.ts'
 import { applicationIn, reportingService } from './reporting-service.ts'
@@ -172,7 +178,13 @@ export const auth = definePlugin({
     // Ends for good, because a restore may remove the record of the bootstrap.
     let isCreatingToken = config.bootstrapToken !== undefined
     const awaitsFirstToken = (): boolean => isCreatingToken && ctx.space.local.get(BOOTSTRAP) === undefined
-    const shared: Shared = { known, changes: new Changes(ctx), lastAdmin: new LastAdmin(), awaitsFirstToken }
+    const shared: Shared = {
+      known,
+      changes: new Changes(ctx),
+      lastAdmin: new LastAdmin(),
+      listings: new OneAtATime(),
+      awaitsFirstToken,
+    }
     const tokens = new Tokens(ctx, applicationIn(ctx), shared.changes, shared.lastAdmin)
     const authorizer = new Authorizer(known, config, ctx, use)
     ctx.hooks.authorize.tap((request) => authorizer.authorize(request), { stage: -1000 })
@@ -197,6 +209,7 @@ interface Shared {
   readonly known: KnownTokens
   readonly changes: Changes
   readonly lastAdmin: LastAdmin
+  readonly listings: OneAtATime
   readonly awaitsFirstToken: () => boolean
 }
 
@@ -204,7 +217,7 @@ interface Shared {
 function serviceOn(
   ctx: Context,
   caller: Caller,
-  { known, changes, lastAdmin, awaitsFirstToken }: Shared,
+  { known, changes, lastAdmin, listings, awaitsFirstToken }: Shared,
 ): AuthService {
   const { space } = caller
   const tokens = new Tokens(ctx, caller, changes, lastAdmin)
@@ -213,9 +226,14 @@ function serviceOn(
     const epoch = await space.getEntry(EPOCH)
     return (await mustFindToken(new Draft(space, epoch?.revision ?? 0), given)).record
   }
+  /** Makes a linearizable read with the caller's rights and deadline, and then shares one scan with the listings that wait. */
+  const listed = async <R>(key: string, list: (space: PluginSpace) => Promise<R>): Promise<R> => {
+    await space.get(EPOCH)
+    return await listings.share(key, () => list(ctx.space))
+  }
   return {
     createToken: async (token, by) => tokens.create(checkNewToken(token), by),
-    listTokens: () => listTokens(space),
+    listTokens: () => listed('tokens', listTokens),
     revokeToken: async (id, more) => tokens.revoke(id, checkOptions(more, 'force')),
     rotateToken: async (id, more) => tokens.rotate(id, checkOptions(more, 'overlap')),
     grantRole: (id, role) => tokens.grantRole(id, role),
@@ -223,7 +241,7 @@ function serviceOn(
     setGrants: async (id, grants, more) => tokens.setGrants(id, grants, checkOptions(more, 'force')),
     createRole: (name, grants) => roles.create(name, grants),
     deleteRole: async (name, more) => roles.delete(name, checkOptions(more, 'force')),
-    listRoles: () => roles.list(),
+    listRoles: () => listed('roles', listRoles),
     bootstrap: () => tokens.bootstrap(),
     idOf: (token) => known.find(token)?.id,
     prefixesOf: (token, permission) =>

@@ -39,18 +39,17 @@ export class Roles {
       return { writes: deleted ? [remove(key)] : [], removesPermissions: deleted, result: { deleted } }
     })
   }
+}
 
-  /** All roles, the predefined ones first. */
-  async list(): Promise<Role[]> {
-    const { space } = this.#caller
-    await space.get(EPOCH) // a linearizable read: this node has now applied everything acknowledged earlier
-    // Copies, because a caller that changed these objects would change the permissions of tokens.
-    const found = structuredClone([...PREDEFINED.values()])
-    for await (const { key, value } of space.scan<RoleRecord>({ prefix: ROLES })) {
-      found.push({ name: key.slice(ROLES.length), grants: value.grants })
-    }
-    return found
+/** All roles, the predefined ones first. */
+export async function listRoles(space: PluginSpace): Promise<Role[]> {
+  await space.get(EPOCH) // a linearizable read: this node has now applied everything acknowledged earlier
+  // Copies, because a caller that changed these objects would change the permissions of tokens.
+  const found = structuredClone([...PREDEFINED.values()])
+  for await (const { key, value } of space.scan<RoleRecord>({ prefix: ROLES })) {
+    found.push({ name: key.slice(ROLES.length), grants: value.grants })
   }
+  return found
 }
 
 /** @throws `INVALID_ARGUMENT` - no role has this name. */

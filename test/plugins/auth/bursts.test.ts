@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
+import { promiseHooks } from 'node:v8'
 import { ConcordError } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { memoryNode } from '../../support/node.ts'
@@ -110,4 +111,32 @@ test('a follower keeps writing while 40 tokens rotate themselves at the leader',
   for (; !burst.isOver; writes++) await writer.put('a', writes)
   await ended
   assert.ok(writes >= 10, `${writes} writes`)
+})
+
+/** A measure of work that does not depend on the machine: a scan creates promises for each record. */
+async function promisesIn(work: () => Promise<unknown>): Promise<number> {
+  let count = 0
+  const stop = promiseHooks.onInit(() => void count++)
+  try {
+    await work()
+    return count
+  } finally {
+    stop()
+  }
+}
+
+test('listings of tokens and roles at once share their scans, and each gets a copy', async (t) => {
+  const { db, create } = await guarded(t)
+  await create(300, 'editor')
+  await times(300, (at) =>
+    db.roles.create({ name: `r${at}`, grants: [{ prefix: 'a/', permissions: ['read'] }] }),
+  )
+  for (const list of [(): Promise<object[]> => db.tokens.list(), () => db.roles.list()]) {
+    const one = await promisesIn(list)
+    const many = await promisesIn(() => times(20, list))
+    assert.ok(many < 6 * one, `${many} promises, and ${one} for one call`)
+    const [first, second] = await times(2, list)
+    assert.deepEqual(first, second)
+    assert.notEqual(first![0], second![0])
+  }
 })
