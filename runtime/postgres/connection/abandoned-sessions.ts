@@ -6,6 +6,7 @@
  * where the client knows no process id.
  */
 import { randomBytes } from 'node:crypto'
+import { OWN_SESSIONS } from './own-sessions.ts'
 
 /** Runs a statement on a connection that works. */
 type Send = <Row>(text: string, values: readonly unknown[]) => Promise<Row[]>
@@ -14,8 +15,8 @@ type Send = <Row>(text: string, values: readonly unknown[]) => Promise<Row[]>
 const MAX_REMEMBERED = 64
 
 /** A pooler gives an idle session to other clients, so only a direct connection (`$2`) can have left an idle one. */
-const LEFT = `from pg_catalog.pg_stat_activity, pg_catalog.split_part(query, '*/', 1) as tag
-  where usename = session_user and (tag = any($1::text[]) and state = 'active' or tag = any($2::text[]))`
+const LEFT = `from ${OWN_SESSIONS}, pg_catalog.split_part(query, '*/', 1) as tag
+  where (tag = any($1::text[]) and state = 'active' or tag = any($2::text[]))`
 
 /**
  * A session that may be committing is left alone: ending its wait for a synchronous standby would make an unreplicated

@@ -6,6 +6,7 @@
 import { sleep } from '../../../core/base/time.ts'
 import type { Clock } from '../../../core/ports.ts'
 import { tagInActivity } from './abandoned-sessions.ts'
+import { OWN_SESSIONS } from './own-sessions.ts'
 
 /** The share of `timeoutMs` for which a request may be silent before the server is asked. */
 const PATIENCE_SHARE = 0.1
@@ -17,13 +18,12 @@ const GRACE_MS = 250
 const PAUSE = { least: 2, most: 32 } as const
 
 /**
- * Behind a pooler this statement queues behind the one in question, which has therefore begun. Without `track_activities`
- * the server cannot tell.
+ * Behind a pooler this statement queues behind the one in question, which has therefore begun. The result is null if the
+ * statement cannot see itself at work, as without `track_activities`: it would not see the other one either.
  */
-const IS_AT_WORK = `select pg_catalog.current_setting('track_activities') = 'off' or exists (
-    select from pg_catalog.pg_stat_activity
-    where usename = session_user and pg_catalog.split_part(query, '*/', 1) = $1
-      and state = 'active' and wait_event_type is distinct from 'Client') as is_at_work`
+const IS_AT_WORK = `select case when pg_catalog.bool_or(pid = pg_catalog.pg_backend_pid()) then
+    pg_catalog.bool_or(pg_catalog.split_part(query, '*/', 1) = $1 and wait_event_type is distinct from 'Client')
+  end as is_at_work from ${OWN_SESSIONS} where state = 'active'`
 
 /** The part of `Database` that a check uses. */
 interface SecondConnection {
@@ -107,14 +107,14 @@ export class SilenceCheck {
     this.#notBeforeMs = nowMs + this.#pause * this.#patienceMs
   }
 
-  /** False if the server cannot be asked: a new connection would then be of no use either. */
+  /** False if the server cannot tell, or cannot be asked: a new connection would then be of no use either. */
   async #isServerIdle({ tag }: AwaitedRequest): Promise<boolean> {
     const second = (this.#second = this.#newConnection())
     try {
-      const [row] = await second.query<{ is_at_work: boolean }>(IS_AT_WORK, [tagInActivity(tag)], {
+      const [row] = await second.query<{ is_at_work: boolean | null }>(IS_AT_WORK, [tagInActivity(tag)], {
         background: true,
       })
-      return !row!.is_at_work
+      return row!.is_at_work === false
     } catch {
       return false
     } finally {

@@ -7,14 +7,15 @@
  * socket and a half-sent request need another process.
  */
 import type { Database } from './database.ts'
+import { OWN_SESSIONS } from './own-sessions.ts'
 
 /** A session counts as stalled after this many times the timeout of a statement: its process may be on a slow network. */
 const STALLED_FACTOR = 3
 
 /** A session that waits for its client is not committing. `offset 0` makes the server test the conditions first. */
 const END_STALLED = `select pg_catalog.pg_terminate_backend(pid) from (
-  select pid from pg_catalog.pg_stat_activity
-  where usename = session_user and datname = pg_catalog.current_database()
+  select pid from ${OWN_SESSIONS}
+  where datname = pg_catalog.current_database()
     and pg_catalog.starts_with(query, '/* concord ') and wait_event_type = 'Client'
     and (xact_start is not null or backend_xmin is not null)
     and state_change < pg_catalog.clock_timestamp() - $1::float8 * interval '1 ms'

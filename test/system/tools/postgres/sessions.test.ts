@@ -153,6 +153,36 @@ test('a statement at which the server works keeps its connection, and the server
   assert.ok(proxy.accepted <= 4, `${proxy.accepted} connections`)
 })
 
+test('a login with SET role waits for a lock on one connection, and ends the sessions that it leaves', async (t) => {
+  await server.query(`create role login login password '${server.password}' in role app`)
+  await server.query('alter role login set role = app')
+  const proxy = await startProxy(server)
+  atEnd(t, () => proxy.close())
+  await (await node(t, server.url, 60_000)).close()
+  const url = Object.assign(new URL(proxy.url), { username: 'login' }).href
+  const ofLogin = (): Promise<{ pid: number }[]> =>
+    server.query(`select pid from pg_stat_activity where usename = 'login' and wait_event_type = 'Lock'`)
+
+  const release = await lockTable(t, 'log')
+  const opening = open({ log: { level: 'silent' }, storage: { postgres: { url, timeoutMs: 20_000 } } })
+  opening.catch(() => undefined)
+  const first = await until('the start waits', async () => (await ofLogin())[0])
+  const { accepted } = proxy
+  await until('a second check has begun', () => proxy.accepted >= accepted + 2)
+  assert.deepEqual(await ofLogin(), [first])
+  await release()
+  const db = await opening
+  atEnd(t, () => db.close())
+
+  // Only the check can replace the connection before its timeout.
+  proxy.silence()
+  await db.put('k', 'by a login', { timeoutMs: 19_000 })
+  await until('the lost session has ended', async () => {
+    const left = await server.query('select from pg_stat_activity where pid = $1', [first.pid])
+    return left.length === 0
+  })
+})
+
 test('a process ends the transaction of one that is frozen', async (t) => {
   const proxy = await startProxy(server)
   atEnd(t, () => proxy.close())
