@@ -7,7 +7,6 @@ import type { Socket } from 'node:net'
 import { join } from 'node:path'
 import { sleep, withDeadline } from '../../core/base/time.ts'
 import { ConcordError, messageOf } from '../../core/errors.ts'
-import type { Timer } from '../../core/ports.ts'
 import type { Log } from '../../core/host/context-types.ts'
 import { CONTROL } from '../../core/store/internal.ts'
 import type { ResolvedConfig } from '../config/index.ts'
@@ -15,11 +14,11 @@ import { restartReasonOf, restartReasons } from '../config/storage.ts'
 import { dialPath, ignoreFailedWrites } from '../system/local-socket.ts'
 import type { StartAct } from '../open/accept-loss.ts'
 import type { OpenNode } from '../open/embedded-node.ts'
-import { FailurePause } from '../open/failure-pause.ts'
 import { filesIfFree } from '../open/node-files.ts'
 import type { NodeRun } from '../open/node-run.ts'
 import type { NodeStorage } from '../open/node-storage.ts'
 import { type OpenPorts, openResolved } from '../open/open.ts'
+import { RestartPolicy } from '../open/restart/restart-policy.ts'
 import { type SystemPorts, outside } from '../system/system-ports.ts'
 import { foreignOrigin, readEndpointFile } from '../protocol/socket-path.ts'
 import { DirectCalls } from './direct-calls.ts'
@@ -54,38 +53,58 @@ export interface OwnershipParts extends SystemPorts {
   readonly onRefusal?: ((refusal: ConcordError) => void) | undefined
 }
 
+type State =
+  | { readonly name: 'client' }
+  /** The process tries the lock, and opens the node if it gets it. */
+  | { readonly name: 'opening'; readonly ended: Promise<void> }
+  /** `handing-over`: the node closes for another process, or for a new start. */
+  | { readonly name: 'owner' | 'handing-over'; readonly node: OpenNode }
+
+/** What the process has learned since a node last answered. */
+interface Search {
+  sinceMs?: number
+  /** The lock is not tried earlier. */
+  lockAtMs: number
+  /** Another process goes first when the current node has ended. */
+  defersToSuccessor: boolean
+  /** Why the lock was refused at the last attempt. */
+  obstacle?: ConcordError
+  /** See `reportRefusal`. */
+  refusal?: Error | undefined
+}
+
+const newSearch = (): Search => ({ lockAtMs: -Infinity, defersToSuccessor: false })
+
 export class Ownership {
-  /** The node, while this process runs it. */
-  node: OpenNode | undefined
-  /** Why no node could be reached or opened at the last attempt. */
-  obstacle: ConcordError | undefined
   readonly directCalls = new DirectCalls()
   readonly #parts: OwnershipParts
-  readonly #failurePause: FailurePause
-  #opening: Promise<void> | undefined
+  readonly #policy: RestartPolicy
+  #state: State = { name: 'client' }
+  #search: Search = newSearch()
   #hasSeenNode: boolean
   #isWithdrawn = false
-  #defersToSuccessor = false
-  #lockAtMs = -Infinity
   #claimAtMs = -Infinity
-  #withoutNodeSinceMs: number | undefined
   /** The failure after which the next node of this process starts. */
   #restartCause: Error | undefined
-  /** The number of such starts, by reason. */
-  readonly #restarts: Record<string, number> = {}
-  /** The node that is closing for another process, or for a new start. */
-  #closingNode: OpenNode | undefined
-  #keepAlive: Timer | undefined
-  #reportedRefusal: Error | undefined
 
   constructor(parts: OwnershipParts) {
     this.#parts = parts
-    this.#failurePause = new FailurePause(parts.clock)
+    this.#policy = new RestartPolicy(parts.clock, parts.log)
     this.#hasSeenNode = parts.hasSeenNode === true
   }
 
+  /** The node, while this process runs it. */
+  get node(): OpenNode | undefined {
+    return 'node' in this.#state ? this.#state.node : undefined
+  }
+
+  /** Why no node could be opened at the last attempt. */
+  get obstacle(): ConcordError | undefined {
+    return this.#search.obstacle
+  }
+
   get isOpening(): boolean {
-    return this.#opening !== undefined
+    return this.#state.name === 'opening'
   }
 
   /** Whether this process would take over. */
@@ -95,7 +114,7 @@ export class Ownership {
 
   /** The node, while this process runs it and is not handing it over. */
   get keptNode(): OpenNode | undefined {
-    return this.node === this.#closingNode ? undefined : this.node
+    return this.#state.name === 'owner' ? this.#state.node : undefined
   }
 
   /** Whether this process would ask a node that lacks one of its plugins to close. */
@@ -119,14 +138,19 @@ export class Ownership {
       signal.throwIfAborted()
       const socket = await outside(dialOwner, dir)
       if (socket !== undefined) return ignoreFailedWrites(socket)
-      const refusal = this.#reportedRefusal
-      this.#reportedRefusal = undefined
+      const search = this.#search
+      const { refusal } = search
+      search.refusal = undefined
       if (refusal !== undefined) throw refusal
-      if (this.#defersToSuccessor)
-        this.#lockAtMs = Math.max(this.#lockAtMs, clock.monotonicMs() + successorMs)
-      this.#defersToSuccessor = false
-      if (this.isCandidate && clock.monotonicMs() >= this.#lockAtMs) {
-        await (this.#opening = outside(() => this.#tryToOpen()).finally(() => (this.#opening = undefined)))
+      if (search.defersToSuccessor)
+        search.lockAtMs = Math.max(search.lockAtMs, clock.monotonicMs() + successorMs)
+      search.defersToSuccessor = false
+      if (this.isCandidate && clock.monotonicMs() >= search.lockAtMs) {
+        const ended = outside(() => this.#tryToOpen()).finally(() => {
+          if (this.isOpening) this.#state = { name: 'client' }
+        })
+        this.#state = { name: 'opening', ended }
+        await ended
         if (this.node !== undefined) continue
       }
       await this.pause(signal)
@@ -137,28 +161,26 @@ export class Ownership {
   async pause(signal: AbortSignal): Promise<void> {
     const { clock, entropy } = this.#parts
     const nowMs = clock.monotonicMs()
-    const waitedMs = nowMs - (this.#withoutNodeSinceMs ??= nowMs)
+    const waitedMs = nowMs - (this.#search.sinceMs ??= nowMs)
     const pauseMs = Math.min(MAX_POLL_MS, Math.max(MIN_POLL_MS, waitedMs / 10))
     await sleep(clock, pauseMs * (0.5 + entropy.random() / 2), { signal, keepAlive: false })
   }
 
   /** Makes the next attempt to connect fail with the error that another thread has got from `onRefusal`. */
   reportRefusal(refusal: Error): void {
-    this.#reportedRefusal = refusal
+    this.#search.refusal = refusal
   }
 
   /** A node has answered. */
   connected(): void {
     this.#hasSeenNode = true
-    this.#defersToSuccessor = false
-    this.#withoutNodeSinceMs = this.obstacle = this.#reportedRefusal = undefined
-    this.#lockAtMs = -Infinity
-    this.#parts.clock.cancel(this.#keepAlive)
+    this.#search = newSearch()
+    this.#policy.releaseProcess()
   }
 
   /** @param defers whether another process goes first when the current node has ended. */
   deferToSuccessor(defers: boolean): void {
-    this.#defersToSuccessor = defers
+    this.#search.defersToSuccessor = defers
   }
 
   /** From now on this process does not take over. */
@@ -169,9 +191,13 @@ export class Ownership {
   /** Closes the node, if this process runs it. */
   async close(): Promise<void> {
     this.withdraw()
-    await this.#opening?.catch(() => undefined)
+    await this.#untilOpened()
     await this.node?.close()
-    this.#parts.clock.cancel(this.#keepAlive)
+    this.#policy.releaseProcess()
+  }
+
+  async #untilOpened(): Promise<void> {
+    if (this.#state.name === 'opening') await this.#state.ended.catch(() => undefined)
   }
 
   async #tryToOpen(): Promise<void> {
@@ -182,9 +208,9 @@ export class Ownership {
       const config = this.#parts.config()
       const storage = await filesIfFree(config, this.#parts)
       if (ConcordError.is(storage)) {
-        this.obstacle = storage
+        this.#search.obstacle = storage
         // Processes that ask at the same moment may refuse each other.
-        this.#lockAtMs = clock.monotonicMs() + LOCK_RETRY_MS * (0.5 + entropy.random())
+        this.#search.lockAtMs = clock.monotonicMs() + LOCK_RETRY_MS * (0.5 + entropy.random())
       } else
         this.#own(
           await openOn(
@@ -198,7 +224,7 @@ export class Ownership {
       if (restartReasonOf(this.#parts.config(), cause) !== undefined) return
       if (!this.#hasSeenNode) throw cause
       if (this.#parts.onFailedTakeover(cause)) return
-      this.#lockAtMs = clock.monotonicMs() + this.#failurePause.next()
+      this.#search.lockAtMs = clock.monotonicMs() + this.#policy.pause.next()
       this.#claimAtMs = clock.monotonicMs() + CLAIM_PAUSE_MS
       log.error({ err: cause }, 'this process cannot take over the shared node, and will try again')
       const text = `no process runs the shared node, and this one cannot take over: ${messageOf(cause)}`
@@ -210,45 +236,34 @@ export class Ownership {
 
   /** A shared node starts again by a takeover: its directory is free in between, so any process may run the next one. */
   #nextRun(config: ResolvedConfig): NodeRun | undefined {
-    const reasons = restartReasons(config)
-    if (reasons.length === 0) return undefined
-    for (const reason of reasons) this.#restarts[reason] ??= 0
+    if (restartReasons(config).length === 0) return undefined
     const after = this.#restartCause
     this.#restartCause = undefined
     return {
-      restarts: { ...this.#restarts },
+      restarts: this.#policy.counts(config),
       clusterId: undefined,
       after,
       signal: new AbortController().signal,
       created: () => undefined,
       stopping: (node, { error }) => {
-        const reason = restartReasonOf(config, error)
-        if (reason === undefined) return false
+        if (this.#policy.noteFailure(config, error) === undefined) return false
         this.#restartCause = error
-        this.#restarts[reason]!++
-        this.#closingNode = node
-        this.#parts.log.error({ err: error, reason }, `the node starts again: ${error!.message}`)
-        this.#holdProcess()
+        if (node === this.node) this.#state = { name: 'handing-over', node }
+        this.#policy.holdProcess(STAND_BY_MS)
         return true
       },
     }
   }
 
-  /** Keeps the process alive for a while without a node. */
-  #holdProcess(): void {
-    const { clock } = this.#parts
-    clock.cancel(this.#keepAlive)
-    this.#keepAlive = clock.after(STAND_BY_MS, () => undefined, { keepAlive: true })
-  }
-
   #own(node: OpenNode): void {
     const { clock } = this.#parts
-    this.#failurePause.started()
-    this.node = node
+    this.#policy.pause.started()
+    // The node may have failed before its start returned.
+    this.#state = { name: this.#restartCause === undefined ? 'owner' : 'handing-over', node }
     void node.closed.then(() => {
-      this.node = undefined
-      if (node === this.#closingNode) this.#closingNode = undefined
-      else this.#lockAtMs = clock.monotonicMs() + this.#failurePause.next()
+      if (this.#state.name === 'owner')
+        this.#search.lockAtMs = clock.monotonicMs() + this.#policy.pause.next()
+      this.#state = { name: 'client' }
     })
   }
 
@@ -256,13 +271,13 @@ export class Ownership {
   async #handOver(): Promise<void> {
     const { clock, log, config } = this.#parts
     // The socket is open before the start has ended.
-    await this.#opening?.catch(() => undefined)
+    await this.#untilOpened()
     const { node } = this
     if (node === undefined) return
     log.info('this process hands the shared node over, for a config with more plugins')
-    this.#closingNode = node
-    this.#defersToSuccessor = true
-    this.#holdProcess()
+    this.#state = { name: 'handing-over', node }
+    this.#search.defersToSuccessor = true
+    this.#policy.holdProcess(STAND_BY_MS)
     await withDeadline(clock, config().shutdownMs, this.directCalls.idle(), () => undefined)
     await node.close()
   }

@@ -9,17 +9,15 @@ import { ConcordError, type ErrorCode, messageOf } from '../../../core/errors.ts
 import type { MethodRunner } from '../../../core/host/client-methods.ts'
 import type { Log } from '../../../core/host/context-types.ts'
 import { hasEnded, isRejoining, needsNewIncarnation } from '../../../core/node/state-errors.ts'
-import type { Timer } from '../../../core/ports.ts'
 import { CONTROL } from '../../../core/store/internal.ts'
 import type { ResolvedConfig } from '../../config/index.ts'
-import { restartReasonOf, restartReasons } from '../../config/storage.ts'
 import { type SystemPorts, outside, systemPorts } from '../../system/system-ports.ts'
 import type { StartAct } from '../accept-loss.ts'
 import { type ConcordEvents, type OpenNode, checkListener, nodeListeners } from '../embedded-node.ts'
-import { FailurePause } from '../failure-pause.ts'
 import { type NodeLog, createLog } from '../node-log.ts'
 import type { NodeRun } from '../node-run.ts'
 import { type OpenPorts, openResolved } from '../open.ts'
+import { RestartPolicy } from './restart-policy.ts'
 
 /** The data needs another program or config, so further attempts would only hide that from the operator. */
 const FINAL: ReadonlySet<ErrorCode> = new Set([
@@ -29,42 +27,48 @@ const FINAL: ReadonlySet<ErrorCode> = new Set([
   'NODE_REMOVED',
 ])
 const READY_PAUSE_MS = 10
-const LONGEST_TIMER_MS = 2 ** 31 - 1
+
+/** The start of one node. */
+interface Attempt {
+  /** Set once the node has been created. */
+  node?: OpenNode
+  /** Why it has stopped before its start was complete. */
+  earlyStop?: Closed
+}
+
+type State =
+  | { readonly name: 'starting' | 'running' }
+  /** `obstacle`: the failure of the last node, or the error of the latest attempt to start the next one. */
+  | { readonly name: 'restarting'; readonly obstacle: Error }
+  /** The last node has failed, or no next one will be opened. */
+  | { readonly name: 'ended'; readonly result: Closed }
 
 export class Restarter {
   /** The node that takes calls, or the last one that did. */
   node!: OpenNode
-  /** Set during a restart: the failure of the last node, or the error of the latest attempt to start the next one. */
-  obstacle: Error | undefined
-  /** Set when the last node has failed, or no next one will be opened. */
-  result: Closed | undefined
   readonly config: ResolvedConfig
   /** The time and the randomness of all nodes, with the other ports that the caller has replaced. */
   readonly system: SystemPorts & Partial<OpenPorts>
   readonly #nodeLog: NodeLog
   readonly #listeners: Listeners<ConcordEvents>
-  readonly #restarts: Record<string, number>
-  readonly #pause: FailurePause
+  readonly #policy: RestartPolicy
   readonly #closing = new AbortController()
   readonly #closed = Promise.withResolvers<Closed>()
-  /** The node that was created last. It may still be starting. */
-  #newest: OpenNode | undefined
-  /** Why `#newest` has stopped before its start was complete. */
-  #earlyStop: Closed | undefined
+  #state: State = { name: 'starting' }
+  /** The latest one. */
+  #attempt: Attempt = {}
   #leader: ConcordEvents['leader'] | undefined
   #wasReady = false
   #onChange: (() => void) | undefined
-  #keepAlive: Timer
   #cleanup: Promise<void> | undefined
 
   private constructor(config: ResolvedConfig, system: Partial<OpenPorts>) {
     this.system = { ...systemPorts, ...system }
-    this.#pause = new FailurePause(this.system.clock)
     this.config = config
-    const about = () => this.#newest?.[CONTROL].telemetry.tracer?.logFields()
+    const about = () => this.#attempt.node?.[CONTROL].telemetry.tracer?.logFields()
     this.#nodeLog = createLog({ node: config.node.id, ...config.log, logger: config.logger, about })
     this.#listeners = nodeListeners(this.log)
-    this.#restarts = Object.fromEntries(restartReasons(config).map((reason) => [reason, 0]))
+    this.#policy = new RestartPolicy(this.system.clock, this.log)
   }
 
   /** Opens the first node. It is tried again only if it learns during its start that it needs a new incarnation. @throws the errors of `open`. */
@@ -75,9 +79,9 @@ export class Restarter {
   ): Promise<Restarter> {
     const restarter = new Restarter(config, system)
     const rejoin = (error: unknown): Promise<OpenNode> => {
-      const cause = restarter.#earlyStop?.error
+      const cause = restarter.#attempt.earlyStop?.error
       if (!needsNewIncarnation(cause)) throw error
-      restarter.#noteRestart(restartReasonOf(config, cause)!, cause!)
+      restarter.#policy.noteFailure(config, cause)
       return restarter.#open(config, {}, cause)
     }
     restarter.#adopt(await restarter.#open(config, act).catch(rejoin))
@@ -86,6 +90,16 @@ export class Restarter {
 
   get log(): Log {
     return this.#nodeLog.log
+  }
+
+  /** Why no node takes calls; defined during a restart. */
+  get obstacle(): Error | undefined {
+    return this.#state.name === 'restarting' ? this.#state.obstacle : undefined
+  }
+
+  /** Defined when no node will take calls again. */
+  get result(): Closed | undefined {
+    return this.#state.name === 'ended' ? this.#state.result : undefined
   }
 
   /** Resolves when the last node has stopped; never rejects. */
@@ -114,20 +128,20 @@ export class Restarter {
   async close(methods?: MethodRunner): Promise<void> {
     if (!this.#closing.signal.aborted) {
       this.#closing.abort()
-      if (this.obstacle !== undefined) {
-        this.#holdProcess()
+      if (this.#state.name === 'restarting') {
+        this.#policy.holdProcess()
         this.#cleanup = methods?.close()
-        this.#end({ reason: 'closed' })
-      } else if (this.result === undefined) void this.node[CONTROL].closeWith(methods)
+        this.#enter({ name: 'ended', result: { reason: 'closed' } })
+      } else if (this.#state.name === 'running') void this.node[CONTROL].closeWith(methods)
     }
     await Promise.all([this.closed, this.#cleanup])
   }
 
   #open(config: ResolvedConfig, act: StartAct, after?: Error): Promise<OpenNode> {
-    this.#earlyStop = undefined
+    this.#attempt = {}
     const run: NodeRun = {
       nodeLog: this.#nodeLog,
-      restarts: { ...this.#restarts },
+      restarts: this.#policy.counts(config),
       clusterId: (this.node as OpenNode | undefined)?.[CONTROL].clusterId,
       after,
       signal: this.#closing.signal,
@@ -138,7 +152,7 @@ export class Restarter {
   }
 
   #listenTo(node: OpenNode): void {
-    this.#newest = node
+    this.#attempt.node = node
     node.on('leader', (event) => this.#listeners.emit('leader', (this.#leader = event)))
     node.on('stall', (event) => this.#listeners.emit('stall', event))
     node.on('ready', (event) => {
@@ -150,41 +164,34 @@ export class Restarter {
 
   #adopt(node: OpenNode): void {
     this.node = node
-    this.#pause.started()
-    if (this.#earlyStop !== undefined) return void this.#stopping(node, this.#earlyStop)
-    this.obstacle = undefined
-    this.#onChange?.()
+    this.#policy.pause.started()
+    const { earlyStop } = this.#attempt
+    if (earlyStop !== undefined) return void this.#stopping(node, earlyStop)
+    this.#enter({ name: 'running' })
   }
 
   #stopping(node: OpenNode, why: Closed): boolean {
     const { error } = why
     if (node !== this.node) {
-      this.#earlyStop = why
-      return this.obstacle !== undefined || needsNewIncarnation(error)
+      this.#attempt.earlyStop = why
+      return this.#state.name === 'restarting' || needsNewIncarnation(error)
     }
-    const reason = restartReasonOf(this.config, error)
-    if (reason === undefined || this.#closing.signal.aborted) {
-      this.#end(why)
+    const reason = this.#closing.signal.aborted ? undefined : this.#policy.noteFailure(this.config, error)
+    if (reason === undefined) {
+      this.#enter({ name: 'ended', result: why })
       void node.closed.then(() => this.#finish())
       return false
     }
-    this.obstacle = error!
-    this.#noteRestart(reason, error!)
     const ports = this.#ports()
     // Its servers have kept the process alive, and will again.
-    if (ports.size > 0) this.#holdProcess()
+    if (ports.size > 0) this.#policy.holdProcess()
     // The failed node releases its ports and connections first.
     void outside(() => node.closed.then(() => this.#restart(error!, ports)))
-    this.#onChange?.()
+    this.#enter({ name: 'restarting', obstacle: error! })
     this.#listeners.emitLater('restart', { reason, error: error! })
     if (this.#leader !== undefined && this.#leader.leader !== null)
       this.#listeners.emitLater('leader', (this.#leader = { ...this.#leader, leader: null, isSelf: false }))
     return true
-  }
-
-  #noteRestart(reason: string, error: Error): void {
-    this.#restarts[reason]!++
-    this.log.error({ err: error, reason }, `the node starts again: ${error.message}`)
   }
 
   /** A new incarnation is empty at first, and `local` must not show that. Also resolves if the node stops, or `close` is called. */
@@ -194,9 +201,9 @@ export class Restarter {
       try {
         return await node.ready({ signal })
       } catch (error) {
-        if (!ConcordError.is(error) || !error.retryable || signal.aborted || this.#earlyStop !== undefined)
-          return
-        this.obstacle = error
+        const hasStopped = signal.aborted || this.#attempt.earlyStop !== undefined
+        if (!ConcordError.is(error) || !error.retryable || hasStopped) return
+        this.#state = { name: 'restarting', obstacle: error }
         await sleep(this.system.clock, READY_PAUSE_MS, { keepAlive: false })
       }
     }
@@ -211,30 +218,31 @@ export class Restarter {
     while (this.result === undefined) {
       try {
         // With jitter, because all processes of a store may have failed together.
-        await sleep(clock, this.#pause.next() * (0.5 + entropy.random() / 2), { signal, keepAlive: false })
+        const pauseMs = this.#policy.pause.next() * (0.5 + entropy.random() / 2)
+        await sleep(clock, pauseMs, { signal, keepAlive: false })
         const node = await this.#open(config, {}, after)
         if (isRejoining(after)) await this.#untilCaughtUp(node)
         if (this.result !== undefined) await node.close()
-        else if (this.#earlyStop !== undefined) throw this.#earlyStop.error
+        else if (this.#attempt.earlyStop !== undefined) throw this.#attempt.earlyStop.error
         else {
-          this.#releaseProcess()
+          this.#policy.releaseProcess()
           this.log.info({ revision: node[CONTROL].appliedRevision }, 'the node has started again')
           return this.#adopt(node)
         }
       } catch (thrown) {
-        await this.#newest?.closed
+        await this.#attempt.node?.closed
         if (this.result !== undefined) break
         const error = thrown instanceof Error ? thrown : new Error(messageOf(thrown))
         const code = ConcordError.is(error) ? error.code : undefined
         if (code !== undefined && FINAL.has(code) && !isRejoining(error)) {
           this.log.fatal({ err: error }, 'the node cannot start again, and stops')
-          this.#end({ reason: 'failed', error })
+          this.#enter({ name: 'ended', result: { reason: 'failed', error } })
           break
         }
         if (hasEnded(error)) after = error
         // Another socket may have been given such a port meanwhile.
         if (code === 'PLUGIN_FAILED') config = this.config
-        this.obstacle = error
+        this.#state = { name: 'restarting', obstacle: error }
         this.log.error({ err: error }, 'the node cannot start yet, and will try again')
       }
     }
@@ -253,26 +261,16 @@ export class Restarter {
     return ports
   }
 
-  #end(result: Closed): void {
-    this.obstacle = undefined
-    this.result = result
+  #enter(state: State): void {
+    this.#state = state
     this.#onChange?.()
   }
 
   #finish(): void {
-    this.#releaseProcess()
+    this.#policy.releaseProcess()
     this.#listeners.emit('stopped', this.result!)
     this.#nodeLog.flush()
     this.#closed.resolve(this.result!)
-  }
-
-  #holdProcess(): void {
-    this.#keepAlive ??= this.system.clock.after(LONGEST_TIMER_MS, () => undefined, { keepAlive: true })
-  }
-
-  #releaseProcess(): void {
-    this.system.clock.cancel(this.#keepAlive)
-    this.#keepAlive = undefined
   }
 }
 

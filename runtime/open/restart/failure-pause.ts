@@ -1,6 +1,6 @@
 /** The pause before a process runs a node again after it has failed to. With `shared`, the others go first meanwhile. */
-import { Backoff } from '../../core/base/time.ts'
-import type { Clock } from '../../core/ports.ts'
+import { Backoff } from '../../../core/base/time.ts'
+import type { Clock } from '../../../core/ports.ts'
 
 const FIRST_PAUSE_MS = 200
 const MAX_PAUSE_MS = 10_000
