@@ -68,9 +68,9 @@ export async function acquire(
       try {
         await abortable(claim.enqueue(), signal)
         earlyLosses = claim.loss === undefined ? 0 : earlyLosses + 1
-        if (claim.state === 'waiting' || claim.state === 'held') onQueued?.()
-        if (claim.state === 'waiting') await waitForTurn(claim, clock, deadlineMs, signal)
-        if (claim.loss === undefined && claim.state === 'held') return claim
+        if (claim.answer === 'waiting' || claim.answer === 'held') onQueued?.()
+        if (claim.answer === 'waiting') await waitForTurn(claim, clock, deadlineMs, signal)
+        if (claim.loss === undefined && claim.answer === 'held') return claim
         const { loss } = claim
         const releasing = claim.release()
         ctx.signal.throwIfAborted()
@@ -104,15 +104,15 @@ async function waitForTurn(
 }
 
 /** @param releaseError without a quorum the holder may be gone, so that error is the answer. */
-function refusalOf({ state, permitsFound }: Claim, request: LockRequest, releaseError: unknown): unknown {
+function refusalOf({ answer, permitsFound }: Claim, request: LockRequest, releaseError: unknown): unknown {
   const { name, permits, waitMs } = request
   const subject = `the lock ${JSON.stringify(name)}`
-  if (state === 'mismatch') {
+  if (answer === 'mismatch') {
     const theirs = permitsFound === permits ? 'another number' : permitsFound
     const text = `permits: found ${permits}, but the holder of ${subject} has ${theirs}; this node is of an earlier version, at which all callers must agree`
     return new ConcordError('INVALID_ARGUMENT', text, { details: { field: 'permits', name } })
   }
-  if (state === 'full') {
+  if (answer === 'full') {
     const text = `${subject} has as many waiters as plugins.coordination.waitersPerLock allows`
     return new ConcordError('OVERLOADED', text, { details: { name } })
   }

@@ -53,10 +53,25 @@ function wakeupsOf({ signal, clock }: ClaimContext): Wakeups {
 const isInterrupted = (error: unknown): boolean =>
   ConcordError.is(error) && error.outcome === 'unknown' && error.code !== 'TIMEOUT'
 
+type State =
+  /** Until the queue has answered, and after it has refused the ticket. */
+  | { readonly name: 'joining' }
+  /** `stopListening` ends the wait for the ticket's turn, or the watch for its removal. */
+  | { readonly name: 'waiting' | 'held'; readonly stopListening?: () => void }
+  /** `closing`: the store was closed while the lock was held. The ticket is still good for the rest of `work`. */
+  | { readonly name: 'closing' | 'lost'; readonly loss: ConcordError }
+  /** `firstAttempt` is absent if the ticket is left to its TTL. */
+  | {
+      readonly name: 'released'
+      readonly loss: ConcordError | undefined
+      readonly firstAttempt?: Promise<unknown>
+    }
+
 export class Claim {
   readonly id: string
   token: Revision = 0
-  state: FirstState = 'waiting'
+  /** What the queue has decided about the ticket; `lost` also if its renewals have failed. */
+  answer: FirstState = 'waiting'
   /** The permits of the first ticket, when this one joined. */
   permitsFound = 0
   /** What still runs under the lock: a closing store gives it `shutdownMs` before the release. */
@@ -71,18 +86,12 @@ export class Claim {
   readonly #lost = new AbortController()
   readonly #decided = Promise.withResolvers<void>()
   readonly #removeOnClose: () => void
+  #state: State = { name: 'joining' }
   #enqueuing: Promise<unknown> | undefined
   #mayExist = false
-  #loss: ConcordError | undefined
   #renewal: Renewal | undefined
-  #stopWaiting: (() => void) | undefined
-  #stopWatching: (() => void) | undefined
   /** Starts the call that waits behind those of other waiters. */
   #startNow: (() => void) | undefined
-  #isStopped = false
-  /** The store was closed while the lock was held: the ticket is still good for the rest of `work`. */
-  #isHeldAtClose = false
-  #released: Promise<unknown> | undefined
 
   constructor(ctx: ClaimContext, request: LockRequest) {
     this.#ctx = ctx
@@ -116,6 +125,14 @@ export class Claim {
     return this.#loss
   }
 
+  get #loss(): ConcordError | undefined {
+    return 'loss' in this.#state ? this.#state.loss : undefined
+  }
+
+  get #hasEnded(): boolean {
+    return 'loss' in this.#state
+  }
+
   /** Joins the queue, and starts the renewals. */
   enqueue(): Promise<void> {
     const enqueuing = this.#request.waitMs === 0 ? this.#enqueue(true) : this.#enqueueInTurn()
@@ -143,7 +160,7 @@ export class Claim {
   /** Resolves when the claim leaves the state `waiting`. */
   wait(): Promise<void> {
     const { permits, call, onWait } = this.#request
-    if (this.state === 'waiting' && !this.#isStopped && this.#stopWaiting === undefined) {
+    if (this.#state.name === 'waiting' && this.#state.stopListening === undefined) {
       const onEnd = onWait?.()
       const remove = wakeupsOf(this.#ctx).add({
         key: this.#key,
@@ -152,31 +169,35 @@ export class Claim {
         store: this.#ctx.store,
         caller: callerKey(this.#ctx.store),
         authToken: call.token,
-        wake: (state) => this.#setState(state),
+        wake: (state) => this.#takeAnswer(state),
       })
-      this.#stopWaiting = () => {
-        this.#stopWaiting = undefined
+      const stopListening = (): void => {
         remove()
         onEnd?.()
       }
+      this.#state = { name: 'waiting', stopListening }
     }
     return this.#decided.promise
   }
 
   /** Ends the renewals, and leaves the ticket to its TTL. */
   abandon(): void {
-    this.#stop()
+    if (this.#state.name !== 'released') this.#enter({ name: 'released', loss: this.#loss })
     this.#removeOnClose()
   }
 
   /** Removes the ticket. Resolves after the first attempt, with its error if it has failed; repeats it in the background. */
   release(): Promise<unknown> {
-    if (this.#released === undefined) this.#stop()
-    return (this.#released ??= new Promise((settled) => void this.#release(settled)))
+    if (this.#state.name === 'released' && this.#state.firstAttempt !== undefined)
+      return this.#state.firstAttempt
+    const { promise: firstAttempt, resolve } = Promise.withResolvers<unknown>()
+    this.#enter({ name: 'released', loss: this.#loss, firstAttempt })
+    void this.#release(resolve)
+    return firstAttempt
   }
 
   async #enqueue(isTry: boolean): Promise<void> {
-    if (this.#isStopped) return
+    if (this.#hasEnded) return
     const { store, clock, signal } = this.#ctx
     const { name, ttl, permits, value, call } = this.#request
     const sent = stamp(clock)
@@ -198,15 +219,15 @@ export class Claim {
         this.#mayExist ||= found.token > 0
         this.token = found.token
         this.permitsFound = found.permits
-        this.#setState(found.state)
+        this.#takeAnswer(found.state)
         break
       } catch (error) {
         this.#mayExist ||= (error as ConcordError).outcome !== 'not-applied'
-        if (!isInterrupted(error) || attempt === ENQUEUE_ATTEMPTS || this.#isStopped || signal.aborted)
+        if (!isInterrupted(error) || attempt === ENQUEUE_ATTEMPTS || this.#hasEnded || signal.aborted)
           throw error
       }
     }
-    if (this.#isStopped) return
+    if (this.#hasEnded) return
     this.#renewal = new Renewal({
       clock,
       ttl,
@@ -215,7 +236,7 @@ export class Claim {
       onRestart: this.#ctx.onRestart,
       renew: (options) =>
         this.#inTurn(async () => {
-          if (this.#isStopped && !this.#isHeldAtClose) return
+          if (this.#hasEnded && this.#state.name !== 'closing') return
           const { state } = await store.locks.renew({
             name,
             id: this.id,
@@ -224,7 +245,7 @@ export class Claim {
             ...call,
             ...options,
           })
-          this.#setState(state)
+          this.#takeAnswer(state)
         }),
       onLost: (why, cause) => this.#lose(why, cause),
     })
@@ -241,7 +262,7 @@ export class Claim {
     maxWaitMs?: number,
     stage: 'joining' | 'waiting' = 'waiting',
   ): Promise<R> {
-    if (this.state === 'held' || this.#isHeldAtClose) return call()
+    if (this.answer === 'held') return call()
     const { clock, signal } = this.#ctx
     const calls = waiterCallsOf(signal)[stage]
     const { result, startNow } = calls.add(call)
@@ -257,20 +278,26 @@ export class Claim {
     return result.finally(() => clock.cancel(timer))
   }
 
-  #setState(state: Claim['state']): void {
-    if (state === 'lost') return this.#lose(KEY_GONE)
-    if (state === 'waiting' || this.state !== 'waiting') return
-    this.state = state
-    this.#stopWaiting?.()
-    this.#startNow?.()
+  #takeAnswer(answer: FirstState): void {
+    if (answer === 'lost') return this.#lose(KEY_GONE)
+    if (this.answer !== 'waiting') return
+    this.answer = answer
+    if (answer === 'waiting') {
+      if (this.#state.name === 'joining') this.#state = { name: 'waiting' }
+      return
+    }
+    if (!this.#hasEnded) {
+      this.#enter({ name: answer === 'held' ? 'held' : 'joining' })
+      if (answer === 'held') this.#state = { name: 'held', stopListening: this.#watchForRemoval() }
+    }
     this.#decided.resolve()
-    if (state === 'held' && !this.#isStopped) this.#watchForRemoval()
   }
 
-  #watchForRemoval(): void {
+  /** Returns the function that ends the watch. */
+  #watchForRemoval(): () => void {
     const { store } = this.#ctx
     const { name, ttl, call } = this.#request
-    this.#stopWatching = removalsOf(this.#ctx).add({
+    return removalsOf(this.#ctx).add({
       key: this.#key,
       token: this.token,
       store,
@@ -286,34 +313,36 @@ export class Claim {
   }
 
   readonly #onStoreClosed = (): void => {
-    this.#isHeldAtClose = this.state === 'held'
-    this.#lose('the store was closed', this.#ctx.signal.reason)
+    const next = this.#state.name === 'held' ? 'closing' : 'lost'
+    this.#lose('the store was closed', this.#ctx.signal.reason, next)
   }
 
   /** The renewals go on for as long as `close()` waits, which may be longer than the TTL. */
   #finishWork(): Promise<unknown> | undefined {
     this.onClosing?.()
-    if (this.#isHeldAtClose && this.work !== undefined && this.#released === undefined)
-      this.#renewal?.resume()
+    if (this.#state.name === 'closing' && this.work !== undefined) this.#renewal?.resume()
     return this.work
   }
 
-  #lose(why: string, cause?: unknown): void {
-    if (this.#isStopped) return
-    this.#stop()
-    this.state = 'lost'
+  #lose(why: string, cause?: unknown, name: 'lost' | 'closing' = 'lost'): void {
+    if (this.#hasEnded) return
+    const loss = lockLost(this.#request.name, why, cause)
+    if (name === 'lost') this.answer = 'lost'
+    this.#enter({ name, loss })
     this.#decided.resolve()
-    this.#loss = lockLost(this.#request.name, why, cause)
-    this.#lost.abort(this.#loss)
+    this.#lost.abort(loss)
   }
 
-  #stop(): void {
-    this.#isStopped = true
-    this.#renewal?.stop()
-    this.#stopWaiting?.()
-    this.#stopWatching?.()
+  /** Ends what the previous state has started. */
+  #enter(state: State): void {
+    const previous = this.#state
+    this.#state = state
+    if (this.#hasEnded) {
+      this.#renewal?.stop()
+      removeAbortListener(this.#ctx.signal, this.#onStoreClosed)
+    }
+    if ('stopListening' in previous) previous.stopListening?.()
     this.#startNow?.()
-    removeAbortListener(this.#ctx.signal, this.#onStoreClosed)
   }
 
   async #release(settled: (error: unknown) => void): Promise<void> {
