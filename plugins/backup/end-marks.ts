@@ -76,6 +76,9 @@ export class EndMarks implements EndKeeper {
   async resume({ clusterId, term, signal }: EndCall): Promise<boolean> {
     const before = await this.#marksOf({ clusterId, term })
     if (find(before, 'replaced') !== undefined) return false
+    const end = openEnd(before)
+    // End a cluster without a state: no backup names it, so empty instances would found another one beside it.
+    if (end?.backupMs === NO_BACKUP) return this.#giveWay(end, before, signal)
     const claimed = find(before, 'claimed')
     // Write it even if `ended` is missing: that write may still arrive.
     if (claimed === undefined)

@@ -327,3 +327,20 @@ test('empty instances also wait for a last voter that has continued if the place
   await all.start(all.last)
   assert.equal(await all.serve('sent', all.last, 'd', 'e'), all.clusterId)
 })
+
+test('a last voter does not continue a cluster that stopped before its restore, because empty instances would not wait for it', async (t) => {
+  const all = await Stopped.of(t)
+  const read = all.place.read.bind(all.place)
+  const refusal = t.mock.method(all.place, 'read', (...[name, range]: Parameters<typeof read>) => {
+    if (range === undefined) throw new Error('access denied')
+    return read(name, range)
+  })
+  await all.start('d', 'e')
+  await all.waitsFor('d', /to be restored.*access denied/)
+  await all.stop('d', 'e')
+  refusal.mock.restore()
+  await all.start(all.last)
+  await all.waitsFor(all.last, /cluster\.expect/)
+  await all.start('f')
+  await all.serve('paid', all.last, 'f')
+})

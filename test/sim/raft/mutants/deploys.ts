@@ -272,4 +272,10 @@ export const deployMutants: readonly Mutant[] = [
     ['runtime/discovery/dns.ts', 'withAddresses.length > 0 ? withAddresses : [...answers]', '[...answers]'],
     [DNS, /hides no address of the other/],
   ),
+  tested(
+    'A48',
+    'continues a cluster that stopped before its restore',
+    [MARKS, 'end?.backupMs === NO_BACKUP', 'false'],
+    [TOTAL_STOP, /stopped before its restore/],
+  ),
 ]
