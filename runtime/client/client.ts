@@ -14,6 +14,7 @@ import { KeyLocks } from '../../core/store/txn/key-locks.ts'
 import type { ReadSpread } from './read-spread.ts'
 import { Redialer } from './redialer.ts'
 import { RequestValues } from './request-values.ts'
+import { WriteOrder } from './write-order.ts'
 import type { NodeHello, RequestHead } from '../protocol/messages.ts'
 import type { Candidacy, ClosingNotice, HelloToStandby } from '../protocol/standby.ts'
 import { addAbortListener, removeAbortListener } from '../../core/base/abort-listeners.ts'
@@ -64,6 +65,7 @@ export class EndpointClient implements Links {
   /** Key locks of this client's transactions. */
   readonly locks: KeyLocks
   readonly values = new RequestValues()
+  readonly writeOrder: WriteOrder
   /**
    * The node queues the transactions of its clients: a transaction waits there once it holds the lock in this
    * client.
@@ -107,6 +109,7 @@ export class EndpointClient implements Links {
     this.#entropy = entropy
     this.clock = clock
     this.locks = new KeyLocks(clock)
+    this.writeOrder = new WriteOrder(clock)
   }
 
   get alternatives(): number {

@@ -62,6 +62,8 @@ interface Pending {
   dueMs: number
   /** The listener on the caller's signal. */
   onAbort: (() => void) | undefined
+  /** See `recallWrites`. */
+  isRecalled?: true
 }
 
 export interface ConnectionOptions {
@@ -270,11 +272,24 @@ export class Connection implements Link {
   #listen(id: number, pending: Pending, signal: AbortSignal): void {
     pending.onAbort = () => {
       if (!pending.request.isWrite) return this.#giveUp(id, new AbortError(signal.reason, 'not-applied'))
-      this.#send({ kind: KIND.cancel, id, head: null, values: [] })
-      pending.dueMs = this.#clock.monotonicMs() + ABORT_TIMEOUT_MS
-      this.#checkBy(pending.dueMs)
+      this.#cancelWrite(pending)
     }
     addAbortListener(signal, pending.onAbort)
+  }
+
+  #cancelWrite(pending: Pending): void {
+    this.#send({ kind: KIND.cancel, id: pending.id, head: null, values: [] })
+    pending.dueMs = this.#clock.monotonicMs() + ABORT_TIMEOUT_MS
+    this.#checkBy(pending.dueMs)
+  }
+
+  recallWrites(): void {
+    this.#writes.refuseAll((request) => lostConnection(request, recalled(), 'not-applied'))
+    for (const pending of this.#pending.all()) {
+      if (pending.request.isOrdered !== true) continue
+      pending.isRecalled = true
+      this.#cancelWrite(pending)
+    }
   }
 
   #checkBy(dueMs: number): void {
@@ -292,10 +307,11 @@ export class Connection implements Link {
   #giveUpDue(nowMs: number): void {
     this.#timerDueMs = Infinity
     let nextMs = Math.min(...this.#windows.map((window) => window.refuseDue(nowMs)))
-    for (const { id, request, dueMs } of this.#pending.all()) {
+    for (const { id, request, dueMs, isRecalled } of this.#pending.all()) {
       const { signal } = request
       if (dueMs > nowMs) nextMs = Math.min(nextMs, dueMs)
-      else this.#giveUp(id, signal?.aborted ? new AbortError(signal.reason, 'unknown') : late(request))
+      else if (signal?.aborted === true) this.#giveUp(id, new AbortError(signal.reason, 'unknown'))
+      else this.#giveUp(id, isRecalled ? lostConnection(request, recalled()) : late(request))
     }
     const calls = this.#windows.reduce((sum, { size }) => sum + size, this.#pending.size)
     this.#checkBy(Math.max(nextMs, nowMs + calls / CHECKS_PER_MS))
@@ -383,7 +399,7 @@ export class Connection implements Link {
       this.#end(errorOf(head, undefined))
     } else if (kind === KIND.failure) {
       const pending = this.#settle(id)
-      pending?.resolve(lateRejection(errorOf(head, pending.request.signal?.reason)))
+      pending?.resolve(lateRejection(failureOf(pending, head)))
     } else if (kind === KIND.closing) {
       this.#receiveClosing(head as ClosingNotice)
     } else {
@@ -426,6 +442,15 @@ export class Connection implements Link {
     }
     this.#refuseUnsent(error)
   }
+}
+
+const recalled = (): Error => new Error('the write has held up other writes of this client')
+
+/** A write that the node has aborted because it was recalled counts as lost: its caller has not aborted it. */
+function failureOf({ request, isRecalled }: Pending, head: unknown): Error {
+  const error = errorOf(head, request.signal?.reason)
+  if (!isRecalled || !(error instanceof AbortError) || request.signal?.aborted === true) return error
+  return lostConnection(request, recalled(), error.outcome === 'unknown' ? undefined : 'not-applied')
 }
 
 function refuse({ resolve }: Unsent, error: Error): void {

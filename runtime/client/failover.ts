@@ -1,14 +1,16 @@
 /**
  * With several endpoints, a call that has failed at one of them is repeated at the next, within its own
  * deadline: if it certainly had no effect, or if it is safe to repeat (a read, or a write with a request id;
- * thesis, 6.3). The same holds for the successor of a shared node, and for the next connection of a lazy client. No sockets here.
+ * thesis, 6.3). The same holds for the successor of a shared node, and for the next connection of a lazy client. A write is not
+ * repeated once a later one has overtaken it. No sockets here.
  */
 import { codesOf } from '../../core/base/temporary-errors.ts'
-import { AbortError, ConcordError } from '../../core/errors.ts'
+import { AbortError, ConcordError, type Outcome } from '../../core/errors.ts'
 import { isTransformRefusal } from '../../core/hooks/tap-errors.ts'
-import { within } from '../../core/base/deadline.ts'
+import { sleep } from '../../core/base/time.ts'
 import { restoredBetween } from './cluster-binding.ts'
 import type { ClientRequest, Link, Links, Reply } from './request.ts'
+import type { WriteOrder } from './write-order.ts'
 
 /** The pause after all endpoints have failed. */
 const PAUSE_MS = 100
@@ -27,38 +29,58 @@ export const LOST = codesOf(['connectionLost'], { also: ['STOPPED'] })
 interface FailoverLinks extends Links {
   /** `link` waits until there is a node again. */
   readonly isLazy?: boolean | undefined
+  readonly writeOrder?: WriteOrder | undefined
 }
 
 export async function sendWithFailover(links: FailoverLinks, request: ClientRequest): Promise<Reply> {
+  const order = request.isOrdered === true ? links.writeOrder : undefined
+  const turn = order?.begin()
   let isUnknown = false
+  let lastError: ConcordError | undefined
   /** The link over which the write may have taken effect. */
   let written: Link | undefined
   let restored: ConcordError | undefined
-  for (let failures = 1; restored === undefined; failures++) {
-    let link: Link | undefined
-    try {
-      // Always after a microtask, so that a request that is aborted in the turn of its call is never sent.
-      link = await links.link(request)
-      // Do not repeat a write in a restored cluster: a backup may have the write, but has no request ids.
-      restored = written && restoredBetween(written, link)
-      if (restored === undefined) return await link.send(request)
-    } catch (error) {
-      // Only a node that lacks the plugin, or does not know the index yet, would accept a transformed value.
-      if (!ConcordError.is(error) || isTransformRefusal(error))
-        throw isUnknown ? inDoubt(error, request) : error
-      if (link !== undefined && UNAVAILABLE.has(error.code)) links.leave(link)
-      if (!mayContinue(links, request, error, failures)) throw isUnknown ? inDoubt(error, request) : error
-      isUnknown ||= error.outcome === 'unknown'
-      if (request.isWrite && error.outcome === 'unknown') written ??= link
-      // Without a pause, so that the calls reach the successor in their order.
-      if (links.awaitsTakeover === true && error.code === 'CONNECTION_LOST') continue
-      if (links.isLazy === true && failures === 1) continue
-      // Without a link, all endpoints have been tried.
-      if (link !== undefined && failures % links.alternatives !== 0) continue
-      await pause(links, request).catch((aborted: unknown) => {
-        throw isUnknown ? inDoubt(aborted, request) : aborted
-      })
+  try {
+    for (let failures = 1; ; failures++) {
+      let link: Link | undefined
+      try {
+        // Always after a microtask, so that a request that is aborted in the turn of its call is never sent.
+        link = await links.link(request)
+        while (turn !== undefined && !order!.isDue(turn, link)) {
+          link = undefined
+          await order!.wait(turn, request)
+          link = await links.link(request)
+        }
+        // Do not repeat a write in a restored cluster: a backup may have the write, but has no request ids.
+        restored = written && restoredBetween(written, link)
+        if (restored !== undefined) break
+        if (turn === undefined) return await link.send(request)
+        if (lastError !== undefined && order!.isOvertaken(turn, isUnknown)) break
+        order!.sent(turn, link)
+        const reply = await link.send(request)
+        order!.answered(turn, 'applied')
+        return reply
+      } catch (error) {
+        if (turn?.isInFlight === true) order!.answered(turn, outcomeOf(error))
+        // Only a node that lacks the plugin, or does not know the index yet, would accept a transformed value.
+        if (!ConcordError.is(error) || isTransformRefusal(error)) throw error
+        if (link !== undefined && UNAVAILABLE.has(error.code)) links.leave(link)
+        if (!mayContinue(links, request, error, failures)) throw error
+        lastError = error
+        isUnknown ||= error.outcome === 'unknown'
+        if (request.isWrite && error.outcome === 'unknown') written ??= link
+        if (links.awaitsTakeover === true && error.code === 'CONNECTION_LOST') continue
+        if (links.isLazy === true && failures === 1) continue
+        // Without a link, all endpoints have been tried.
+        if (link !== undefined && failures % links.alternatives !== 0) continue
+        await sleep(links.clock, PAUSE_MS, { signal: request.signal })
+      }
     }
+    if (restored === undefined) throw lastError
+  } catch (error) {
+    throw isUnknown ? inDoubt(error, request) : error
+  } finally {
+    if (turn !== undefined) order!.end(turn)
   }
   const text = `the write may have taken effect, and its requestId is no longer known: ${restored.message}`
   throw new ConcordError('CONNECTION_LOST', text, {
@@ -85,11 +107,8 @@ function mayContinue(
   return UNAVAILABLE.has(code) || LOST.has(code)
 }
 
-function pause({ clock }: Links, { deadlineMs, signal }: ClientRequest): Promise<void> {
-  const { promise, resolve } = Promise.withResolvers<void>()
-  const timer = clock.after(PAUSE_MS, resolve, { keepAlive: true })
-  return within(clock, { deadlineMs, signal }, promise).finally(() => clock.cancel(timer))
-}
+const outcomeOf = (error: unknown): Outcome =>
+  ConcordError.is(error) || error instanceof AbortError ? error.outcome : 'unknown'
 
 /** The last attempt had no effect, but an earlier one may have had. */
 function inDoubt(error: unknown, { signal }: ClientRequest): unknown {

@@ -31,6 +31,8 @@ export interface Sending {
   readonly isBound?: boolean | undefined
   /** See `OfferedOperation`. */
   readonly isUrgent?: boolean | undefined
+  /** An operation with a deadline of its own. It may run for long, so no other call waits for it. */
+  readonly isLong?: boolean | undefined
   /** The field `guard` in the input of a plugin's operation, which the node checks. */
   readonly inputGuard?: unknown
 }
@@ -94,6 +96,7 @@ export class RemoteCalls {
       head,
       values,
       isWrite,
+      isOrdered: isWrite && !isBound && sending.isUrgent !== true && sending.isLong !== true,
       hasRequestId: requestId !== undefined,
       hasSeveralGuards,
       deadlineMs,

@@ -279,6 +279,7 @@ export class RemoteStore extends StoreMethods implements Remote {
         call,
         isWrite: effect !== 'read',
         isUrgent,
+        isLong: offered.timeoutMs !== undefined,
         inputGuard: input['guard'],
       },
       call,

@@ -16,6 +16,8 @@ export interface ClientRequest {
   readonly values: readonly unknown[]
   /** Whether it may change something. This decides the outcome when it is lost. */
   readonly isWrite: boolean
+  /** A write that keeps its place among the writes of its client: see `WriteOrder`. */
+  readonly isOrdered?: boolean | undefined
   /** With a request id, a retry is safe. */
   readonly hasRequestId?: boolean | undefined
   /** Only for a node that has `combinesGuards`. */
@@ -41,6 +43,8 @@ export interface Link {
   send(request: ClientRequest): Promise<Reply>
   /** A caller begins or ceases to wait for the node. The connection keeps the process alive while any caller waits. */
   countWaiting?(change: 1 | -1): void
+  /** Asks the node to give up the ordered writes in flight. Those that it does not finish end as if the connection were lost. */
+  recallWrites?(): void
 }
 
 /** An answer, and the connection that it came over. */
