@@ -21,6 +21,8 @@ const UNKNOWN_AUTHORITY: ReadonlySet<string> = new Set([
 ])
 /** Most bytes that are read of a refusal. */
 const MAX_ANSWER_BYTES = 64 * 1024
+/** The beginning of `type` in the problem documents of a node. */
+const PROBLEM_TYPE = 'urn:concord-kv:problem:'
 
 export interface HttpDialOptions {
   readonly token?: string | undefined
@@ -29,10 +31,31 @@ export interface HttpDialOptions {
   readonly clock: Clock
 }
 
-export const httpEndpoint = (url: URL, options: HttpDialOptions): Endpoint => ({
-  url,
-  dial: (timeoutMs, signal) => outside(untraced, () => upgrade(url, options, timeoutMs, signal)),
-})
+export function httpEndpoint(url: URL, options: HttpDialOptions): Endpoint {
+  let hasServed = false
+  const dial = async (timeoutMs: number, signal: AbortSignal): Promise<Socket> => {
+    try {
+      const socket = await outside(untraced, () => upgrade(url, options, timeoutMs, signal))
+      hasServed = true
+      return socket
+    } catch (error) {
+      throw hasServed ? asOutage(url, error as ConcordError) : error
+    }
+  }
+  return { url, dial }
+}
+
+/**
+ * Makes a refusal temporary, for an address at which a node has answered before: a proxy may answer anything while its node
+ * is away. Only the node's refusal of the token stays final. Another cluster is recognized later, by its hello.
+ */
+function asOutage(endpoint: URL, error: ConcordError): ConcordError {
+  const { code, message, retryable, details } = error
+  if (retryable || code === 'STOPPED' || code === 'UNAUTHORIZED' || code === 'FORBIDDEN') return error
+  const status = details?.['status']
+  if (typeof status === 'number') return nodeIsAway(endpoint, status)
+  return new ConcordError('CANNOT_CONNECT', message, { retryable: true, details, cause: error })
+}
 
 function upgrade(
   endpoint: URL,
@@ -60,8 +83,12 @@ function upgrade(
     keepAlive: true,
   })
   request.on('error', (cause) => reject(unreachable(endpoint, cause)))
-  request.on('upgrade', (_response, socket, head) => {
+  request.on('upgrade', ({ headers }, socket, head) => {
     clock.cancel(timer)
+    if (headers.upgrade?.toLowerCase() !== CONNECT_PROTOCOL) {
+      socket.destroy()
+      return reject(noNode(endpoint, 101))
+    }
     socket.setNoDelay(true)
     socket.setKeepAlive(true, KEEP_ALIVE_MS)
     if (head.length > 0) socket.unshift(head)
@@ -96,21 +123,24 @@ async function refusalOf(endpoint: URL, response: IncomingMessage): Promise<Conc
   ) as ConcordError
 }
 
+/** The problem document of a node. Gateways send documents of the same format, but with types of their own. */
 function problemIn(text: string): Record<string, unknown> | undefined {
   try {
-    const found = JSON.parse(text) as unknown
-    const isProblem = typeof found === 'object' && found !== null && 'code' in found && 'detail' in found
-    return isProblem ? found : undefined
+    const found = Object(JSON.parse(text)) as Record<string, unknown>
+    const { type } = found
+    return typeof type === 'string' && type.startsWith(PROBLEM_TYPE) ? found : undefined
   } catch {
     return undefined
   }
 }
 
+function nodeIsAway(endpoint: URL, status: number): ConcordError {
+  const text = `${endpoint.origin}: no node answers; the server or proxy there says ${status}`
+  return new ConcordError('CANNOT_CONNECT', text, { retryable: true, details: { status } })
+}
+
 function noNode(endpoint: URL, status: number): ConcordError {
-  if (status >= 500) {
-    const text = `${endpoint.origin}: no node answers; the server or proxy there says ${status}`
-    return new ConcordError('CANNOT_CONNECT', text, { retryable: true, details: { status } })
-  }
+  if (status >= 500) return nodeIsAway(endpoint, status)
   const why = status === 404 ? '; or there is one, and its server or a proxy does not pass Upgrade on' : ''
   const text = `${endpoint.origin}: something listens there, but it is no node with plugins.http (it answered ${status})${why}`
   return new ConcordError('CANNOT_CONNECT', text, { retryable: false, details: { status } })

@@ -12,6 +12,8 @@ export interface Proxy {
   readonly url: string
   /** While it is set, every request gets this status, as from a proxy whose server is gone. */
   status: number | undefined
+  /** The body of these responses. */
+  body: string
   /** The number of requests that got it. */
   refused: number
   /** Ends all connections properly. */
@@ -23,7 +25,8 @@ export async function proxy(t: TestContext, url: string): Promise<Proxy> {
   const server = createServer((near) => {
     near.on('error', () => undefined)
     if (it.status !== undefined) {
-      near.once('data', () => near.end(`HTTP/1.1 ${it.status} Refused\r\ncontent-length: 0\r\n\r\n`))
+      const response = `HTTP/1.1 ${it.status} Refused\r\ncontent-length: ${Buffer.byteLength(it.body)}\r\n\r\n${it.body}`
+      near.once('data', () => near.end(response))
       it.refused++
       return
     }
@@ -36,6 +39,7 @@ export async function proxy(t: TestContext, url: string): Promise<Proxy> {
   const it: Proxy = {
     url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
     status: undefined,
+    body: '',
     refused: 0,
     end: () => {
       for (const socket of sockets) socket.end()

@@ -83,6 +83,7 @@ export function useWatch<Batch>(
   const [error, setError] = useState<Error>()
   const listener = useRef(onBatch)
   listener.current = onBatch
+  const hasServed = useRef(false)
   // A browser opens only six connections to a host, over all tabs.
   const json = isVisible.use() ? JSON.stringify(options) : undefined
   useTask(
@@ -93,6 +94,7 @@ export function useWatch<Batch>(
         try {
           for await (const batch of lines<Batch>('POST', 'watch', { json, signal })) {
             if (signal.aborted) return
+            hasServed.current = true
             if (isFirst) setError(undefined)
             listener.current(batch, isFirst)
             isFirst = false
@@ -100,7 +102,7 @@ export function useWatch<Batch>(
         } catch (failure) {
           if (signal.aborted) return
           setError(failure as Error)
-          if (isFirst && !isTransient(failure)) return
+          if (isFirst && isFinal(failure, hasServed.current)) return
         }
         await sleep(RETRY_MS)
       }
@@ -108,6 +110,13 @@ export function useWatch<Batch>(
     [json],
   )
   return error
+}
+
+/** Whether a refused watch stays closed. A proxy may answer anything while a node that has served the watch is away. */
+function isFinal(failure: unknown, hasServed: boolean): boolean {
+  if (isTransient(failure)) return false
+  const isFromNode = failure instanceof ApiError && failure.code !== 'PROXY' && /^[A-Z_]+$/.test(failure.code)
+  return isFromNode || !hasServed
 }
 
 export interface Action {
