@@ -7,7 +7,14 @@
 import { TimeSlice } from '../base/time.ts'
 import { Writer } from '../codec/bytes.ts'
 import { AbortError, ConcordError } from '../errors.ts'
-import type { ChangeLog, ChangeRetention, ChangeSearch, ChangeSelection, FoundChanges } from './types.ts'
+import type {
+  ChangeLog,
+  ChangeRetention,
+  ChangeSearch,
+  ChangeSelection,
+  FoundChanges,
+  LastBatch,
+} from './types.ts'
 import {
   type CommittedEntry,
   type Machine,
@@ -25,7 +32,7 @@ import { Dispatcher } from './dispatcher.ts'
 import { BLOCK_BYTES, type BlockStart, type ChangeGap, KeptBlocks } from './kept-blocks.ts'
 import { ChangeReader } from './reader.ts'
 import { type Recovered, recoverBlocks } from './recovery.ts'
-import { changesOfKey } from './search.ts'
+import { changesOfKey, lastBatchIn } from './search.ts'
 import { addAbortListener, removeAbortListener } from '../base/abort-listeners.ts'
 
 /**
@@ -43,6 +50,7 @@ const SEARCH_SLICE_MS = 2
 const SEARCH_WAIT_MS = 2000
 /** Ranges of skipped revisions that are remembered. */
 const MAX_SKIPS = 64
+const NO_BYTES = Buffer.alloc(0)
 
 export interface ChangeLogPorts {
   readonly clock: Clock
@@ -66,6 +74,8 @@ export class NodeChangeLog implements ChangeLog {
   #closedIndex = 0
   #revision = 0
   #lastChange = 0
+  /** The last batch up to `#lastChange`; undefined if it has to be searched. */
+  #newestBatch: LastBatch | undefined
   /** The revisions strictly between these were skipped: only a history that was lost can have had them. */
   #skips: readonly (readonly [before: number, after: number])[] = []
   /** See `offerMissing`. */
@@ -150,6 +160,7 @@ export class NodeChangeLog implements ChangeLog {
   restored({ index }: Entry, prefix: string, revision: number): void {
     if (index <= this.#recordedIndex) return
     this.#lastChange = revision
+    this.#newestBatch = undefined
     const { index: before, term, clusterTime } = this.#blocks.open
     if (prefix === '') return this.#startOver({ index: before, term, clusterTime, revision })
     this.close()
@@ -167,7 +178,14 @@ export class NodeChangeLog implements ChangeLog {
     const recorder = this.#recorder
     const isRecorded = entry.index > this.#recordedIndex
     const isKnown = isRecorded && !recorder.isTooLarge
-    this.#lastChange = isKnown ? Math.max(this.#lastChange, recorder.revision) : revision
+    if (!isKnown) {
+      this.#lastChange = revision
+      this.#newestBatch = undefined
+    } else if (recorder.revision > this.#lastChange) {
+      const { revision: changed, clusterTime } = recorder
+      this.#lastChange = changed
+      this.#newestBatch = { revision: changed, clusterTime, wallTime: entry.wallTime, isKept: true }
+    }
     if (!isRecorded) return
     const { open } = this.#blocks
     // The changes of this entry were not recorded. A reader inside the open block would skip them without noticing.
@@ -199,6 +217,7 @@ export class NodeChangeLog implements ChangeLog {
     this.#revision = machine.revision
     this.#beginAfter(machine, snapshot)
     this.#lastChange = machine.revision
+    this.#newestBatch = undefined
     this.compact(compactedRevision(machine))
     this.#wake()
   }
@@ -398,12 +417,51 @@ export class NodeChangeLog implements ChangeLog {
       if (block !== gap?.next) return undefined
       // The next steps would ask for the earlier blocks one by one, and wait for a tick each time.
       this.#awaitedAfter = 0
-      const nowMs = this.#clock.monotonicMs()
-      if (this.#searchWait?.gap !== gap) this.#searchWait = { gap, untilMs: nowMs + SEARCH_WAIT_MS }
-      const leftMs = this.#searchWait.untilMs - nowMs
-      if (leftMs <= 0) return { batches: [], after, searchedBytes: 0, isMissing: true }
-      await this.#changed(leftMs, signal)
+      if (!(await this.#awaitFetch(gap, signal)))
+        return { batches: [], after, searchedBytes: 0, isMissing: true }
     }
+  }
+
+  async lastBatch(through: number): Promise<LastBatch> {
+    checkRevision('through', through)
+    const lastChange = this.#lastChange
+    // While the log is replayed, the blocks have batches above `#revision`.
+    const isNewest = through >= lastChange && through <= this.#revision
+    const known = this.#newestBatch
+    if (isNewest && known !== undefined && known.revision <= through) return known
+    for (let { gap } = this; gap !== undefined && through < gap.through; { gap } = this) {
+      if (this.#failure !== undefined) throw this.#failure
+      this.#awaitedAfter = Math.min(this.#awaitedAfter, through - 1)
+      if (!(await this.#awaitFetch(gap, undefined))) break
+    }
+    const found = await this.#searchLastBatch(through)
+    if (isNewest && lastChange === this.#lastChange) this.#newestBatch = found
+    return found
+  }
+
+  async #searchLastBatch(wanted: number): Promise<LastBatch> {
+    let through = wanted
+    const { clusterTime } = this.#blocks.open
+    while (through > this.#compaction.through) {
+      const block = this.#blocks.endingAfter(through - 1)
+      if (block === undefined || block.after >= through) break
+      const bytes = block.sizeBytes === 0 ? NO_BYTES : await this.load(block)
+      if (bytes === undefined) break
+      const after = Math.max(block.after, this.#compaction.through)
+      const found = lastBatchIn(bytes, { after, through })
+      if (found !== undefined) return found
+      through = Math.min(through, after)
+    }
+    return { revision: through, clusterTime, wallTime: 0, isKept: false }
+  }
+
+  /** Waits until a missing block may have arrived. Resolves with false if searches have waited long enough for it. */
+  async #awaitFetch(gap: ChangeGap, signal: AbortSignal | undefined): Promise<boolean> {
+    const nowMs = this.#clock.monotonicMs()
+    if (this.#searchWait?.gap !== gap) this.#searchWait = { gap, untilMs: nowMs + SEARCH_WAIT_MS }
+    const leftMs = this.#searchWait.untilMs - nowMs
+    if (leftMs > 0) await this.#changed(leftMs, signal)
+    return leftMs > 0
   }
 
   /** Resolves when there may be more to read, the time is over, or the signal aborts. */

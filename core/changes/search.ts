@@ -1,8 +1,8 @@
-/** Finds the changes of one key in a block. There is no index by key, because every write would pay for it. */
+/** Finds the changes of one key in a block, or its last batch. There is no index, because every write would pay for it. */
 import type { TimeSlice } from '../base/time.ts'
 import { Writer } from '../codec/bytes.ts'
 import { RecordedReader } from '../machine/index.ts'
-import type { ChangeBatch } from './types.ts'
+import type { ChangeBatch, LastBatch } from './types.ts'
 
 /** The clock is read after about this many changes. */
 const CHANGES_PER_CHECK = 256
@@ -29,6 +29,19 @@ export async function changesOfKey(
     if (slice.isOver) await slice.next()
   }
   return found.reverse()
+}
+
+/** The last batch after the revision `after`, up to `through`. */
+export function lastBatchIn(
+  bytes: Buffer,
+  { after, through }: { readonly after: number; readonly through: number },
+): LastBatch | undefined {
+  const reader = new RecordedReader(bytes)
+  let last: ChangeBatch | undefined
+  for (let batch = reader.next(); batch !== undefined && batch.revision <= through; batch = reader.next())
+    last = batch
+  if (last === undefined || last.revision <= after) return undefined
+  return { revision: last.revision, clusterTime: last.clusterTime, wallTime: last.wallTime, isKept: true }
 }
 
 /** Records and commands both have a key as its length, followed by its UTF-8. */

@@ -80,6 +80,21 @@ export interface FoundChanges {
   readonly isMissing?: true
 }
 
+/**
+ * The last batch up to a revision. Two histories may have the same revisions and terms, as when a node starts on an older copy
+ * of its data, but their batches have different times.
+ */
+export interface LastBatch {
+  /** Revision of the batch. If `isKept` is false: there is no batch after this revision, and the log lacks the earlier ones. */
+  readonly revision: Revision
+  /** As in `ChangeBatch`; 0 for a restore. If `isKept` is false: no batch up to `revision` has a later time. */
+  readonly clusterTime: number
+  /** As in `ChangeBatch`; 0 for a restore, and if `isKept` is false. */
+  readonly wallTime: number
+  /** Whether the log has the batch. */
+  readonly isKept: boolean
+}
+
 /** One reader of the change log. */
 export interface ChangeReading extends BufferedIterator<ChangeBatch> {
   /** All selected batches up to this revision have been read. Also rises while `next` waits. */
@@ -113,6 +128,13 @@ export interface ChangeLog {
    * @throws `INVALID_ARGUMENT` - `through` is not a revision. `NOT_READY`, `STOPPED`, `AbortError`.
    */
   search(search: ChangeSearch): Promise<FoundChanges | undefined>
+  /**
+   * The last batch of any key up to the revision `through`, which this node must have reached. Waits like `search` if the node has
+   * missed that revision. Reads no block if the batch is the newest one.
+   *
+   * @throws `INVALID_ARGUMENT` - `through` is not a revision. `NOT_READY`, `STOPPED`.
+   */
+  lastBatch(through: Revision): Promise<LastBatch>
   /**
    * `oldest`: the lowest `after` that can be read from; it may rise without a write while the node fetches changes
    * that it has missed from other members. `newest`: the revision of the store, as applied on this node.

@@ -371,6 +371,7 @@ function changesFor(plugin: string, hasAsked: () => boolean, log: () => ChangeLo
   return Object.freeze<ChangeLog>({
     read: (selection) => checked().read(selection),
     search: (search) => checked().search(search),
+    lastBatch: (through) => checked().lastBatch(through),
     get range() {
       return checked().range
     },

@@ -82,6 +82,11 @@ export class Recorder {
     return this.#revision
   }
 
+  /** Cluster time of the last entry, as it is recorded. */
+  get clusterTime(): number {
+    return this.#clusterTime
+  }
+
   /** Starts an entry. Nothing is written unless it changes users' keys. */
   begin(entry: Entry, clusterTime: number): void {
     this.#entry = entry

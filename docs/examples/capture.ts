@@ -15,7 +15,7 @@ import { follow } from './follow.ts'
 const TABLES = `
   CREATE TABLE IF NOT EXISTS entries (key TEXT PRIMARY KEY, value TEXT NOT NULL) STRICT;
   CREATE TABLE IF NOT EXISTS changes (revision INTEGER NOT NULL, type TEXT NOT NULL, key TEXT NOT NULL, value TEXT) STRICT;
-  CREATE TABLE IF NOT EXISTS position (id INTEGER PRIMARY KEY CHECK (id = 1), revision INTEGER NOT NULL) STRICT;
+  CREATE TABLE IF NOT EXISTS position (id INTEGER PRIMARY KEY CHECK (id = 1), revision INTEGER NOT NULL, mark TEXT) STRICT;
   CREATE TEMPORARY TABLE IF NOT EXISTS present (key TEXT PRIMARY KEY) STRICT; -- in the snapshot that is being read
 `
 
@@ -25,7 +25,7 @@ const TABLES = `
  * The position is written in the same transaction as the rows: after a crash either both exist or neither does, and
  * the watch resumes after the last complete batch. If the changes since then are no longer kept, `changes` gets the
  * differences between `entries` and the store, at the revision of the snapshot. This also works if the store was
- * replaced by an empty one.
+ * replaced by an empty one, or by an older copy.
  *
  * @param sql a connection for this function only: a snapshot is one transaction, which stays open until all parts
  *   have arrived.
@@ -44,17 +44,23 @@ export async function capture(
   const addPresent = sql.prepare('INSERT INTO present VALUES (?)')
   const absent = sql.prepare('SELECT key FROM entries WHERE key NOT IN (SELECT key FROM present)')
   const addChange = sql.prepare('INSERT INTO changes VALUES (?, ?, ?, ?)')
-  const position = sql.prepare('SELECT revision FROM position')
-  const moveTo = sql.prepare('INSERT OR REPLACE INTO position VALUES (1, ?)')
+  const position = sql.prepare('SELECT revision, mark FROM position')
+  const moveTo = sql.prepare('INSERT OR REPLACE INTO position VALUES (1, ?, ?)')
 
   const drop = (revision: number, type: string, key: string): void => {
     dropEntry.run(key)
     addChange.run(revision, type, key, null)
   }
-  const after = position.get()?.['revision'] as number | undefined
+  const stored = position.get() as { revision: number; mark: string | null } | undefined
+  const from = { after: stored?.revision, afterMark: stored?.mark ?? undefined }
   try {
     const types = ['put', 'delete', 'expire'] as const
-    for await (const { revision, changes, snapshot } of follow(db, { prefix, types, after, signal })) {
+    for await (const { revision, mark, changes, snapshot } of follow(db, {
+      prefix,
+      types,
+      ...from,
+      signal,
+    })) {
       if (snapshot === undefined || snapshot === 'begin') {
         if (sql.isTransaction) sql.exec('ROLLBACK') // from an interrupted snapshot
         sql.exec('BEGIN IMMEDIATE')
@@ -76,7 +82,7 @@ export async function capture(
         sql.exec('DELETE FROM present')
       }
       if (snapshot === undefined || snapshot === 'end') {
-        moveTo.run(revision)
+        moveTo.run(revision, mark ?? null)
         sql.exec('COMMIT')
       }
     }

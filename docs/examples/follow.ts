@@ -17,7 +17,7 @@ export interface FollowOptions extends WatchOptions {
 }
 
 /**
- * The batches of `db.watch` with `snapshot: true`, starting after `after`. A snapshot can arrive at any time. An
+ * The batches of `db.watch` with `snapshot` and `marks`, starting after `after`. A snapshot can arrive at any time. An
  * interrupted one is followed by another, or by the changes after the last complete batch.
  *
  * Ends when `signal` aborts: abort it before you close the store. Rejects like `db.watch` if it cannot start, and
@@ -28,24 +28,26 @@ export async function* follow(
   { retryMs = 1000, ...options }: FollowOptions,
 ): AsyncGenerator<WatchBatch, void, undefined> {
   const { signal } = options
-  let { after } = options
+  let { after, afterMark } = options
   let hasBegun = false
   let stops = 0
   while (!signal.aborted) {
     try {
-      for await (const batch of db.watch({ ...options, after, snapshot: true })) {
+      for await (const batch of db.watch({ ...options, after, afterMark, marks: true, snapshot: true })) {
         hasBegun = true
         stops = 0
         yield batch
         // The caller has processed this batch. A watch cannot be resumed in the middle of a snapshot.
-        if (batch.snapshot === undefined || batch.snapshot === 'end') after = batch.revision
+        if (batch.snapshot === 'begin' || batch.snapshot === 'part') continue
+        after = batch.revision
+        afterMark = batch.mark
       }
     } catch (error) {
       if (signal.aborted) return
       if (!ConcordError.is(error)) throw error
       const { code, retryable } = error
       // This is another store, or its data was replaced: start with a snapshot.
-      if (code === 'REVISION_UNKNOWN') after = undefined
+      if (code === 'REVISION_UNKNOWN') after = afterMark = undefined
       else if (!hasBegun) throw error
       else if (code === 'STOPPED' && ++stops > MOST_STOPS) throw error
       // After COMPACTED, the next snapshot contains the changes that a slow reader has missed.

@@ -62,6 +62,13 @@ export interface WatchOptions extends CallOptions {
   /** Starts after this revision: the `revision` of the last batch that you processed. Default: starts now. */
   readonly after?: Revision | undefined
   /**
+   * The `mark` of the batch whose revision is `after`. The watch fails with `REVISION_UNKNOWN` if the store has reached that
+   * revision in another history. Nodes of earlier versions do not check it. Default: no such check.
+   */
+  readonly afterMark?: string | undefined
+  /** Adds a `mark` to each batch from which the watch can be resumed. Default false. */
+  readonly marks?: boolean | undefined
+  /**
    * Starts with a snapshot of the current keys, followed by all later changes, without gaps or repetitions. With
    * `after`: only if the changes after that revision are no longer kept. If the reader falls behind the kept changes,
    * the watch continues with another snapshot. Default false.
@@ -127,6 +134,11 @@ export interface WatchBatch<T = unknown> {
    */
   readonly revision: Revision
   /**
+   * With the option `marks`: identifies the history up to `revision`. Store both, and pass it as `afterMark`. Opaque text of at
+   * most 100 characters. Absent in a snapshot before its end, and from nodes of earlier versions.
+   */
+  readonly mark?: string | undefined
+  /**
    * When the changes were committed, by the cluster's clock, in ms since the cluster was founded. For a snapshot: when
    * its keys were read. For any other batch without changes: the current time, as known to the node.
    */
@@ -171,7 +183,8 @@ export interface WatchMethod {
    *
    * @throws `COMPACTED` - the changes after that revision are no longer kept, or a batch was larger than
    *   `maxBatchBytes`: watch with `snapshot: true`, or read the keys again and continue after `details.oldest`.
-   *   `REVISION_UNKNOWN` - the store has never had that revision: it is another cluster, or it has lost its data.
+   *   `REVISION_UNKNOWN` - the store has never had that revision: it is another cluster, or it has lost its data. With
+   *   `details.reason: 'other-history'` it has lost that revision, and has reached it again with other writes.
    *   `OVERLOADED` - the caller has reached `watchesPerCaller`; `details.count` has the number. `SNAPSHOT_TOO_OLD` -
    *   the reader was too slow for three snapshots in a row. `PLUGIN_FAILED` - a `regex` is text, and `re2js` is not
    *   installed. `INVALID_ARGUMENT`, `FORBIDDEN`, `STOPPED`, `AbortError`.

@@ -5,6 +5,7 @@
 import { type BufferedIterator, ConcordError, type ResultMemory, type Revision } from '../../core/plugin.ts'
 import type { EqualWatches } from './equal-selections.ts'
 import { compacted, restored, tooLarge } from './errors.ts'
+import { markAt, markOfChanges } from './marks.ts'
 import type { WatchBatch } from './methods.ts'
 import type { OpenWatch } from './open-watches.ts'
 import { TimedReader } from './timed-reader.ts'
@@ -29,6 +30,7 @@ export interface WatchStreamOptions {
   readonly previous: boolean
   readonly maxBatchBytes: number
   readonly heartbeatMs?: number | undefined
+  readonly marks?: boolean | undefined
 }
 
 export interface WatchStreamParts {
@@ -44,6 +46,9 @@ export interface WatchStreamParts {
   /** A snapshot of the current keys on this node. */
   readonly snapshot: () => Beginning
 }
+
+/** The `contentId` of a batch with its mark, by that of the batch without it. */
+const markedContents = new WeakMap<object, { readonly mark: string }>()
 
 export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
   readonly #parts: WatchStreamParts
@@ -90,7 +95,7 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
     if (reading === undefined) return undefined
     try {
       const batch = reading.take()
-      return batch && this.#deliver(batch)
+      return batch && this.#deliverChanges(batch)
     } catch (error) {
       this.#restart(error)
       return undefined
@@ -111,7 +116,7 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
       try {
         if (this.#reading !== undefined) return await this.#wait()
         const { done, value } = await this.#beginning.next()
-        if (done !== true) return { done: false, value: this.#deliver(value) }
+        if (done !== true) return { done: false, value: await this.#marked(this.#deliver(value)) }
         this.#interrupted = 0
         this.#readChanges(value)
       } catch (error) {
@@ -155,11 +160,11 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
       const next = await this.#reader!.next(Math.min(beatMs, progressMs))
       if (next?.done === true) return next
       if (next !== undefined && next.value.changes.length > 0)
-        return { done: false, value: this.#deliver(next.value) }
+        return { done: false, value: this.#deliverChanges(next.value) }
       const sinceMs = clock.monotonicMs()
       if (sinceMs < Math.min(beatMs, progressMs)) continue
       if (sinceMs >= beatMs || this.#reading!.position !== this.#delivered)
-        return { done: false, value: this.#positionReport() }
+        return { done: false, value: await this.#marked(this.#positionReport()) }
       progressMs = sinceMs + PROGRESS_MS
     }
   }
@@ -185,6 +190,24 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
     this.#setDelivered(batch.revision, this.#reading?.contentId)
     this.#parts.watching.open.changes += batch.changes.length
     return batch
+  }
+
+  /** Delivers a batch of the change log. */
+  #deliverChanges(batch: WatchBatch): WatchBatch {
+    this.#deliver(batch)
+    if (this.#parts.options.marks !== true) return batch
+    const { revision, clusterTime, wallTime, changes } = batch
+    const id = this.contentId
+    const marked = (id && markedContents.get(id)) ?? { mark: markOfChanges(batch) }
+    if (id !== undefined) markedContents.set(id, (this.contentId = marked))
+    return { revision, clusterTime, wallTime, changes, mark: marked.mark }
+  }
+
+  /** Adds the mark, if requested, to a batch that is not from the change log. A reader cannot resume within a snapshot. */
+  async #marked(batch: WatchBatch): Promise<WatchBatch> {
+    const { options, watching } = this.#parts
+    if (options.marks !== true || batch.snapshot === 'begin' || batch.snapshot === 'part') return batch
+    return { ...batch, mark: await markAt(watching.changes, batch.revision) }
   }
 
   /**

@@ -1,6 +1,8 @@
 /** The operation `watch`: a snapshot if requested, followed by the change log. */
-import { ConcordError, operation, type OperationCall, type Revision } from '../../core/plugin.ts'
-import { compacted } from './errors.ts'
+import { ConcordError, describe, operation, type OperationCall, type Revision } from '../../core/plugin.ts'
+import { compacted, invalidInput } from './errors.ts'
+import { checkMark } from './marks.ts'
+import type { WatchOptions } from './methods.ts'
 import { MAX_KEYS, type Selected, selectionOf } from './selection.ts'
 import { type EventStream, watchingOf } from './service.ts'
 import { snapshot as snapshotOf } from './snapshot.ts'
@@ -72,6 +74,12 @@ export const watch = operation({
       optional: true,
       description: 'start after this revision; default: now',
     },
+    afterMark: {
+      type: 'string',
+      optional: true,
+      description: 'the mark of that revision: fail if the store has another history',
+    },
+    marks: { type: 'boolean', optional: true, description: 'add a mark to each position' },
     snapshot: { type: 'boolean', default: false, description: 'start with a snapshot of the current keys' },
     previous: { type: 'boolean', default: false, description: 'include the values before the changes' },
     heartbeatMs: {
@@ -126,13 +134,19 @@ export const watch = operation({
 async function* begin(
   call: OperationCall<EventStream>,
   selected: Selected,
-  { after, snapshot }: { readonly after?: Revision | undefined; readonly snapshot: boolean },
+  { after, afterMark, snapshot }: Pick<WatchOptions, 'after' | 'afterMark' | 'snapshot'>,
 ): Beginning {
   const watching = watchingOf(call.service)
   const { changes } = watching
   if (after !== undefined && after > changes.range.newest) await checkRevisionExists(call, after, selected)
+  if (afterMark !== undefined) {
+    if (after === undefined)
+      throw invalidInput('afterMark', describe(afterMark), 'it only together with after')
+    await checkMark(changes, after, afterMark)
+  }
   const { oldest, clusterTimeNow: clusterTime } = changes.range
-  if (snapshot && (after === undefined || after < oldest)) return yield* snapshotOf(call, watching, selected)
+  if (snapshot === true && (after === undefined || after < oldest))
+    return yield* snapshotOf(call, watching, selected)
   // Changes between the call and the first `next` belong to the watch.
   const revision = after ?? call.calledAt
   if (revision < oldest) throw compacted(revision, oldest)

@@ -2,7 +2,7 @@
  * A stream that the client resumes. When the connection breaks, the node closes or has no leader, or a proxy
  * ends the response, the client opens it again, at another endpoint if there is one, after the last record
  * that the reader has received. It ends when the reader ends it, when its node announces that it starts again, when a
- * restored cluster replaces its own, or with an error that another attempt cannot resolve.
+ * restored cluster replaces its own, when the next node has another history, or with an error that another attempt cannot resolve.
  */
 import type { Revision } from '../../core/api/types.ts'
 import { inMicrotask } from '../../core/base/deferred.ts'
@@ -18,7 +18,12 @@ import { Outage } from './outage.ts'
 import type { RemoteCalls, Sending } from './remote-calls.ts'
 import { closeIterator, pages } from './remote-pages.ts'
 import type { Link, Reply } from './request.ts'
-import { HEARTBEAT_MS, type ResumableRecord, type StreamPosition } from '../protocol/stream-position.ts'
+import {
+  HEARTBEAT_MS,
+  type ResumableRecord,
+  type StreamInput,
+  type StreamPosition,
+} from '../protocol/stream-position.ts'
 
 /** A node that has had no leader for this long is left, if there is another endpoint: it gets no changes. */
 const LEADERLESS_MS = 10_000
@@ -39,6 +44,18 @@ export const LOST = codesOf(['connectionLost', 'timedOut'], { also: ['STOPPED'] 
 const REFUSING: ReadonlySet<ErrorCode> = new Set(['PLUGIN_NOT_ENABLED', 'UNSUPPORTED', 'SNAPSHOT_TOO_OLD'])
 
 const pageIn = (head: unknown): Page => (head as { readonly page: Page }).page
+
+/**
+ * Makes a watch ask for marks, by which the next node checks that it has the same history. Their options go into the head of the
+ * request: nodes of earlier versions ignore them there, but would refuse them in the input.
+ */
+function withMarks(sending: Sending): Sending {
+  if (sending.fields?.['name'] !== 'watch') return sending
+  const { marks = false, afterMark, ...input } = sending.values![0] as StreamInput
+  // An invalid value is sent as it is, and the node refuses it.
+  const newerInput = { marks: marks === false || marks, afterMark }
+  return { ...sending, fields: { ...sending.fields, newerInput }, values: [input] }
+}
 
 export class ResumableStream {
   readonly #calls: RemoteCalls
@@ -132,7 +149,9 @@ export class ResumableStream {
     const ask = (hasHeartbeats: boolean): Promise<Reply> => {
       const beatMs = Math.min(this.#position.heartbeatMs ?? Infinity, HEARTBEAT_MS)
       this.#silenceMs = hasHeartbeats ? beatMs + SILENCE_MS : Infinity
-      return this.#calls.send({ ...this.#sending, values: [this.#position.input(hasHeartbeats)], call })
+      return this.#calls.send(
+        withMarks({ ...this.#sending, values: [this.#position.input(hasHeartbeats)], call }),
+      )
     }
     try {
       return await ask(true)
@@ -234,7 +253,7 @@ export class CallRevision {
 
   /** @param sending the request that would open the stream. */
   constructor(calls: RemoteCalls, sending: Sending) {
-    this.#answer = this.#ask(calls, sending)
+    this.#answer = this.#ask(calls, withMarks(sending))
     // The first `next` reports the error, if it is called.
     this.#answer.catch(() => undefined)
     // A request is sent in a microtask, like those of all calls that follow in this turn.

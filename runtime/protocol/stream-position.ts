@@ -17,6 +17,8 @@ export interface ResumableRecord {
   /** In the batches of a watch. */
   readonly changes?: unknown
   readonly clusterTime?: unknown
+  /** Identifies the history up to `revision`, if the input has `marks`. */
+  readonly mark?: string | undefined
   /** Added by the client: see runtime/client/outage.ts. */
   readonly disconnectedMs?: number | undefined
   readonly disconnectReason?: string | undefined
@@ -41,6 +43,8 @@ export class StreamPosition {
   /** Heartbeats since the last record that the reader has received. */
   #unseenBeats = 0
   #after: Revision | undefined
+  /** The mark of `#after`; undefined if the node has sent none. */
+  #mark: string | undefined
   #isInSnapshot = false
   /** What an empty record repeats of the last one; undefined before the first. */
   #lastRevision: Revision | undefined
@@ -81,14 +85,19 @@ export class StreamPosition {
     return this.#lastRevision !== undefined && (this.#hasChanges || this.wantsHeartbeats)
   }
 
+  get #wantsMarks(): boolean {
+    return this.#input['marks'] === true
+  }
+
   /** A record without news. Within a snapshot it is a part of that, because a reader must not resume from it. */
   emptyRecord(): ResumableRecord {
     const clusterTime = this.#lastClusterTime
+    const mark = this.#mark
     return {
       revision: this.#isInSnapshot ? this.#lastRevision : this.#after,
       ...(clusterTime !== undefined && { clusterTime }),
       ...(this.#hasChanges && { changes: [] }),
-      ...(this.#isInSnapshot && { snapshot: 'part' }),
+      ...(this.#isInSnapshot ? { snapshot: 'part' } : this.#wantsMarks && mark !== undefined && { mark }),
     }
   }
 
@@ -98,8 +107,9 @@ export class StreamPosition {
    * @param hasHeartbeats false: for a node of a version without heartbeats, which refuses the field.
    */
   input(hasHeartbeats = true): StreamInput {
-    const { heartbeatMs = HEARTBEAT_MS, after: first, ...rest } = this.#input
+    const { heartbeatMs = HEARTBEAT_MS, after: first, afterMark: firstMark, ...rest } = this.#input
     const after = this.#after ?? first
+    const afterMark = this.#after === undefined ? firstMark : this.#mark
     return {
       ...rest,
       ...(hasHeartbeats && {
@@ -107,26 +117,38 @@ export class StreamPosition {
       }),
       // The reader has only part of a snapshot: only a new snapshot can deliver the missing keys.
       ...(this.#isInSnapshot ? { snapshot: true } : after !== undefined && { after }),
+      ...(!this.#isInSnapshot && afterMark !== undefined && { afterMark }),
     }
   }
 
   /** The record as the reader gets it; undefined for one without news for the reader. */
-  take(record: ResumableRecord): ResumableRecord | undefined {
-    const { revision, snapshot, leaderlessMs, ...rest } = record
+  take(received: ResumableRecord): ResumableRecord | undefined {
+    const { mark, ...unmarked } = received
+    const record = mark === undefined || this.#wantsMarks ? received : unmarked
+    const { revision, snapshot, leaderlessMs } = record
     this.#lastRevision = revision
     this.#lastClusterTime = record.clusterTime
     this.#hasChanges = Array.isArray(record.changes)
     if (snapshot !== undefined) {
       this.#isInSnapshot = snapshot !== 'end'
-      if (snapshot === 'end') this.#after = revision
+      if (snapshot === 'end') this.#moveTo(revision, mark)
       return record
     }
     const isNews = revision !== undefined && revision > (this.#after ?? -1)
-    if (isNews && !this.#isInSnapshot) this.#after = revision
+    if (isNews && !this.#isInSnapshot) this.#moveTo(revision, mark)
+    // The position may be from a node that sent no marks.
+    else if (revision === this.#after) this.#mark ??= mark
     this.#unseenBeats = leaderlessMs === undefined || isNews ? 0 : this.#unseenBeats + 1
     if (leaderlessMs === undefined) return isNews ? record : undefined
     if (this.wantsHeartbeats) return this.#unseenBeats % this.#beats === 0 ? record : undefined
+    if (!isNews || this.#isInSnapshot) return undefined
     // It reports the position of the stream, as a record without changes does.
-    return isNews && !this.#isInSnapshot ? { revision, ...rest } : undefined
+    const { leaderlessMs: _, ...report } = record
+    return report
+  }
+
+  #moveTo(revision: Revision | undefined, mark: string | undefined): void {
+    this.#after = revision
+    this.#mark = mark
   }
 }

@@ -166,8 +166,8 @@ function isTxnWrite({ request }: RequestHead): boolean {
 }
 
 /**
- * An operation of a plugin: the input is one value, and the options of the call are in the head. A stream that the client only
- * probes is opened and closed again: the answer has the revision at which it would begin.
+ * An operation of a plugin: the input is one value, and the options of the call are in the head, as are the fields of the input that
+ * nodes of earlier versions would refuse (`newerInput`). A stream that the client only probes is opened and closed again: the answer has the revision at which it would begin.
  */
 async function runOperation({
   node,
@@ -178,7 +178,9 @@ async function runOperation({
   abort,
   memory,
 }: Request): Promise<Answer> {
-  const input = record(values[0] ?? {}, 'input')
+  const { newerInput } = head
+  const own = record(values[0] ?? {}, 'input')
+  const input = newerInput === undefined ? own : { ...own, ...record(newerInput, 'newerInput') }
   // The guard of the call is in the input, that of the client's store in the options.
   const { guard } = options as GuardedOptions
   const hasOwnGuard = input['guard'] !== undefined

@@ -108,7 +108,7 @@ const bodyOf = (
   })
 
 /**
- * Formats batches as events of `text/event-stream`. Event ids are revisions. Only batches from which a client can
+ * Formats batches as events of `text/event-stream`. Event ids are revisions, with `marks` followed by the mark. Only batches from which a client can
  * resume set an id: a page that reconnects in the middle of a snapshot therefore restarts it.
  *
  * For one stream. Batches have no event name, because a page's `onmessage` receives only unnamed events; heartbeats
@@ -117,11 +117,12 @@ const bodyOf = (
 function eventFormatter(): (batch: WatchBatch) => string {
   let position: Revision | undefined
   return ({ leaderlessMs, ...batch }) => {
-    const { revision, clusterTime, snapshot } = batch
+    const { revision, clusterTime, snapshot, mark } = batch
     if (snapshot === 'begin' || snapshot === 'part') return message(batch)
     const hasMoved = revision !== position
     position = revision
-    const moved = hasMoved || snapshot === 'end' ? `id: ${revision}\n${message(batch)}` : ''
+    const id = mark === undefined ? revision : `${revision}:${mark}`
+    const moved = hasMoved || snapshot === 'end' ? `id: ${id}\n${message(batch)}` : ''
     if (leaderlessMs === undefined) return moved
     return `${moved}event: heartbeat\n${message({ revision, clusterTime, leaderlessMs })}`
   }

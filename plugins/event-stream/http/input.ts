@@ -1,12 +1,5 @@
 /** Reads the options of a watch over HTTP: from a JSON body, or from a query, in which lists are text. */
-import {
-  ConcordError,
-  describe,
-  readJson,
-  type JsonSchema,
-  type Revision,
-  type RouteCall,
-} from '../../../core/plugin.ts'
+import { ConcordError, describe, readJson, type JsonSchema, type RouteCall } from '../../../core/plugin.ts'
 import { invalidInput } from '../errors.ts'
 import type { WatchOptions } from '../methods.ts'
 import { MAX_KEYS } from '../selection.ts'
@@ -75,7 +68,7 @@ export function requestOf(
   const given = Object.entries((call[from] ?? {}) as Readonly<Record<string, unknown>>)
   const own = Object.fromEntries(given.filter(([name]) => from === 'body' || !CALL_OPTIONS.has(name)))
   const { keys, types, selections, wait: waits, lastEventId, ticket, ...rest } = own
-  const after = positionOf((call.headers['last-event-id'] ?? lastEventId) as string | undefined)
+  const position = positionOf((call.headers['last-event-id'] ?? lastEventId) as string | undefined)
   return {
     options: {
       heartbeatMs: HEARTBEAT_MS,
@@ -83,7 +76,7 @@ export function requestOf(
       ...(keys !== undefined && { keys: keysOf(keys) }),
       ...(types !== undefined && { types: typeof types === 'string' ? types.split(',') : types }),
       ...(selections !== undefined && { selections: selectionsOf(selections) }),
-      ...(after !== undefined && { after }),
+      ...position,
     } as WatchOptions,
     waitMs: waits === undefined ? undefined : durationOf(waits as string),
     ticket: ticket as string | undefined,
@@ -125,10 +118,11 @@ function checkNoOptionsInQuery({ query, body }: Pick<RouteCall, 'query' | 'body'
 }
 
 /** Overrides `after`: a client reconnects with its original URL. */
-function positionOf(id: string | undefined): Revision | undefined {
+function positionOf(id: string | undefined): Pick<WatchOptions, 'after' | 'afterMark'> | undefined {
   if (id === undefined || id === '') return undefined
-  const position = /^\d{1,16}$/.test(id) ? Number(id) : NaN
-  if (Number.isSafeInteger(position)) return position
+  const [, revision, afterMark] = /^(\d{1,16})(?::(.+))?$/.exec(id) ?? []
+  const after = Number(revision)
+  if (Number.isSafeInteger(after)) return { after, afterMark }
   throw invalidInput('Last-Event-ID', describe(id), 'the id of an event of this stream, which is a revision')
 }
 

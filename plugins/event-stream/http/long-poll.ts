@@ -29,6 +29,7 @@ export const POSITION_MS = 1000
 export interface Poll {
   readonly batches: readonly WatchBatch[]
   readonly revision: Revision
+  readonly mark?: string
 }
 
 /**
@@ -44,7 +45,7 @@ export async function poll(
   memory: ResultMemory,
 ): Promise<Poll | WatchBatch> {
   const batches: WatchBatch[] = []
-  let { revision } = first
+  let { revision, mark } = first
   let changes = 0
   let length = 0
   const untilMs = clock.monotonicMs() + waitMs
@@ -58,7 +59,7 @@ export async function poll(
       isSnapshot = batch?.snapshot !== undefined && batches.length === 0
       if (isSnapshot) return batch!
       if (batch === undefined || batch.snapshot !== undefined) break
-      ;({ revision } = batch)
+      ;({ revision, mark } = batch)
       changes += batch.changes.length
       const batchLength = JSON.stringify(toJson(batch)).length
       length += batchLength
@@ -74,7 +75,7 @@ export async function poll(
   } finally {
     if (!isSnapshot) await stream.return?.()
   }
-  return { batches, revision }
+  return { batches, revision, ...(mark !== undefined && { mark }) }
 }
 
 const isStopped = (error: unknown): boolean => {
@@ -90,6 +91,8 @@ export function snapshotFormatter(): (batch: WatchBatch) => string {
   return (batch) => {
     const text = before + JSON.stringify(toJson(batch))
     before = ','
-    return batch.snapshot === 'end' ? `${text}],"revision":${batch.revision}}}` : text
+    if (batch.snapshot !== 'end') return text
+    const mark = batch.mark === undefined ? '' : `,"mark":${JSON.stringify(batch.mark)}`
+    return `${text}],"revision":${batch.revision}${mark}}}`
   }
 }

@@ -38,6 +38,7 @@ const polledSchema: JsonSchema = {
       description: 'The batches, in the same format as the lines of the stream.',
     },
     revision: { type: 'integer', minimum: 0, description: 'Pass this as `after` in the next call.' },
+    mark: { type: 'string', description: 'With `marks`: pass this as `afterMark` in the next call.' },
   },
   required: ['batches', 'revision'],
 }
@@ -53,7 +54,7 @@ const shared: Pick<Route, 'description' | 'responses'> = {
       schema: polledSchema,
       streams: [EVENTS, LINES],
     },
-    409: { description: 'The store has never had the revision from which to watch.' },
+    409: { description: 'The store has never had the revision from which to watch, or has another history.' },
     410: {
       description: 'The changes after that revision are no longer kept: watch with `snapshot`.',
     },

@@ -223,13 +223,15 @@ class LiveMirror<T> implements Mirror<T> {
     const backoff = new Backoff(200, 5000)
     const lines = new LogThrottle(clock)
     let canResume = false
+    let mark: string | undefined
     while (!signal.aborted) {
       if (this.#hasRestarted) {
         canResume = this.#hasRestarted = false
         this.#hasOldOffset = true
       }
-      const after = canResume ? this.#revision : undefined
-      const watch = (this.#watch = store.watch({ ...call, prefix, heartbeatMs, snapshot: true, after }))
+      const from = canResume && { after: this.#revision, afterMark: mark }
+      const options = { ...call, prefix, heartbeatMs, snapshot: true, marks: true, ...from }
+      const watch = (this.#watch = store.watch(options))
       let snapshot: Update<T> | undefined
       let isOwnError = false
       try {
@@ -245,6 +247,7 @@ class LiveMirror<T> implements Mirror<T> {
           if (snapshot !== undefined) continue
           this.#apply(update, batch)
           canResume = true
+          mark = batch.mark
           if (!this.isStale) backoff.reset()
         }
       } catch (error) {
@@ -252,6 +255,8 @@ class LiveMirror<T> implements Mirror<T> {
         // In a client, only the end of the watch reports a restart.
         if (error.code === 'STOPPED' && error.details?.['reason'] !== undefined) this.#hasRestarted = true
         else if (this.#revision === -1) throw error
+        // Another history has its own cluster time.
+        if (error.code === 'REVISION_UNKNOWN') this.#hasOldOffset = true
         // A snapshot does not have the refused value if the key has been replaced since.
         if (NEEDS_SNAPSHOT.has(error.code) || isFromReadTap(error)) canResume = false
         if (!signal.aborted && lines.add() > 0)

@@ -10,6 +10,7 @@ const MAX_WAITING_CHARS = 16 * 1024 * 1024
 /** The fields that the command line uses of the records of a `resumable` operation. */
 export interface Batch {
   readonly revision: number
+  readonly mark?: string | undefined
   readonly changes?: readonly { readonly key?: unknown; readonly type?: unknown }[] | undefined
   readonly snapshot?: 'begin' | 'part' | 'end' | undefined
   readonly leaderlessMs?: number | undefined

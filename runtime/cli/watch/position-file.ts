@@ -11,6 +11,8 @@ export interface Position {
   /** Revisions of another cluster mean nothing in this one. */
   readonly clusterId: string | undefined
   readonly revision: number
+  /** Identifies the history up to the revision. Absent if the node or the command line was of an earlier version. */
+  readonly mark?: string | undefined
 }
 
 /** Undefined when there is no file. @throws `USAGE` - it cannot be read, or is not a position file. */
@@ -23,9 +25,9 @@ export async function readPosition(file: string): Promise<Position | undefined> 
     throw new CliError('USAGE', `--state: ${(error as Error).message}`)
   }
   const found = text.length > MAX_BYTES ? undefined : parsed(text)
-  const { format, clusterId, revision } = found ?? {}
+  const { format, clusterId, revision, mark } = found ?? {}
   if (format === FORMAT && Number.isSafeInteger(revision) && revision! >= 0) {
-    return { clusterId, revision: revision! }
+    return { clusterId, revision: revision!, ...(typeof mark === 'string' && { mark }) }
   }
   throw new CliError(
     'USAGE',

@@ -19,18 +19,27 @@ export interface WatchRunsOptions {
   /** The file that stores the position. */
   readonly state: string | undefined
   readonly clusterId: string | undefined
+  /** The command gets the marks of its batches. Default: only the state file does. */
+  readonly showsMarks?: boolean | undefined
+}
+
+/** The flags of the watch that say where it begins. */
+interface From {
+  readonly after?: number
+  readonly 'after-mark'?: string | undefined
 }
 
 /** Opens the watch. */
-type Watch = (from: { readonly after?: number }, signal: AbortSignal) => AsyncIterable<Batch>
+type Watch = (flags: From & { readonly marks?: true }, signal: AbortSignal) => AsyncIterable<Batch>
 
 export class WatchRuns {
   readonly #cli: Cli
   readonly #options: WatchRunsOptions
   readonly #stop = new AbortController()
+  readonly #marks = new WeakMap<Batch, string>()
   #run: CommandRun | undefined
   #caught: NodeJS.Signals | undefined
-  #kept: number | undefined
+  #kept: Position | undefined
 
   constructor(cli: Cli, options: WatchRunsOptions) {
     this.#cli = cli
@@ -60,13 +69,28 @@ export class WatchRuns {
 
   /** Starts over if the store no longer knows the position and the watch may begin with a snapshot. */
   async *#opened(watch: Watch, position: Position | undefined, isFresh: boolean): AsyncGenerator<Batch> {
-    const { signal } = this.#stop
     try {
-      yield* watch(position === undefined ? {} : { after: position.revision }, signal)
+      yield* this.#marked(
+        watch,
+        position === undefined ? {} : { after: position.revision, 'after-mark': position.mark },
+      )
     } catch (error) {
       const isLost = position !== undefined && ConcordError.is(error) && error.code === 'REVISION_UNKNOWN'
       if (!isLost || !isFresh) throw error
-      yield* watch({}, signal)
+      yield* this.#marked(watch, {})
+    }
+  }
+
+  /** Opens the watch, and notes the marks of its batches if there is a state file. */
+  async *#marked(watch: Watch, from: From): AsyncGenerator<Batch> {
+    const { state, showsMarks = false } = this.#options
+    const { signal } = this.#stop
+    if (state === undefined) return yield* watch(from, signal)
+    for await (const received of watch({ ...from, marks: true }, signal)) {
+      const { mark, ...unmarked } = received
+      const batch = showsMarks ? received : unmarked
+      if (mark !== undefined) this.#marks.set(batch, mark)
+      yield batch
     }
   }
 
@@ -97,7 +121,8 @@ export class WatchRuns {
       if (code !== 0) return this.#failed(code, revision)
     }
     // A watch cannot resume within a snapshot, only after its end.
-    if (batch.snapshot === undefined || batch.snapshot === 'end') await this.#keep(revision)
+    if (batch.snapshot === undefined || batch.snapshot === 'end')
+      await this.#keep(revision, this.#marks.get(batch))
   }
 
   async #runFor(lines: readonly Line[]): Promise<number> {
@@ -124,11 +149,12 @@ export class WatchRuns {
     throw new CliError('COMMAND_FAILED', text, next, code)
   }
 
-  async #keep(revision: number): Promise<void> {
+  async #keep(revision: number, mark: string | undefined): Promise<void> {
     const { state, clusterId } = this.#options
-    if (state === undefined || revision === this.#kept) return
-    await writePosition(state, { clusterId, revision })
-    this.#kept = revision
+    if (state === undefined || (revision === this.#kept?.revision && mark === this.#kept.mark)) return
+    const position = { clusterId, revision, mark }
+    await writePosition(state, position)
+    this.#kept = position
   }
 }
 

@@ -50,12 +50,16 @@ export async function runWatch(
     const call = { ...parsed, options: { ...parsed.options, ...more }, store: node, signal }
     return reportingOutages(cli, verb.run(call as unknown as CommandCall) as AsyncIterable<Batch>)
   }
-  const { latest, 'keep-going': keepGoing, state, snapshot } = parsed.options
+  const { latest, 'keep-going': keepGoing, state, snapshot, marks } = parsed.options
   if (command !== undefined) {
     checkCommand(command)
     const clusterId = node[CLUSTER_ID]
     const options = { command, latest: latest === true, keepGoing: keepGoing === true, clusterId }
-    const runs = new WatchRuns(cli, { ...options, state: state as string | undefined })
+    const runs = new WatchRuns(cli, {
+      ...options,
+      state: state as string | undefined,
+      showsMarks: marks === true,
+    })
     return runs.follow(open, snapshot === true)
   }
   const alone = Object.entries({ latest, 'keep-going': keepGoing, state }).find(

@@ -56,7 +56,13 @@ function streamOf(keyOf: (revision: number) => string): WatchStream {
   const clock = new ManualClock()
   const reading = new Endless(clock, keyOf)
   const range = { oldest: 0, newest: 1e9, clusterTime: 0, clusterTimeNow: 0, recorded: 0 }
-  const changes = { read: () => reading, range, left: () => 1, search: async () => undefined }
+  const changes = {
+    read: () => reading,
+    range,
+    left: () => 1,
+    search: async () => undefined,
+    lastBatch: () => assert.fail('no marks are requested'),
+  }
   const begin = async function* (): Beginning {
     yield { revision: 0, clusterTime: 0, changes: [] }
     return 0

@@ -259,6 +259,20 @@ describe('concord watch refuses', () => {
     await stopped(running)
   })
 
+  test('a position from another history is refused, although the store has its revision', async (t) => {
+    const at = await world(t)
+    const { revision } = await at.db.put('a', 1)
+    const first = at.watch(['--state', 'position', '--after', '0'])
+    await until('the position is saved', () => at.position('position') === revision)
+    await stopped(first)
+    const path = join(at.cwd, 'position')
+    const position = JSON.parse(readFileSync(path, 'utf8')) as { readonly mark: string }
+    writeFileSync(path, JSON.stringify({ ...position, mark: `${position.mark}1` }))
+    const { code, stderr } = await at.run('--state', 'position', '--', 'never')
+    assert.equal(code, 2)
+    assert.match(stderr, /^REVISION_UNKNOWN: .* is from another history/)
+  })
+
   test('flags without a command, and an unknown command', async (t) => {
     const at = await world(t)
     await at.db.put('a', 1)
