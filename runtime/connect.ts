@@ -56,7 +56,10 @@ export interface ConnectOptions {
   readonly use?: readonly ClientPlugin[] | undefined
   /** A pino logger for what methods of plugins log, such as a lost lock. Default: warnings and errors go to stderr. */
   readonly logger?: Log | undefined
-  /** How long `close()` waits for a function that runs under a lock, before it releases the lock. In ms, from 0; default 10,000. */
+  /**
+   * How long `close()` waits for functions that run under a lock, and then for the calls in progress. In ms, from 0; default
+   * 10,000.
+   */
   readonly shutdownMs?: number | undefined
 }
 

@@ -26,6 +26,7 @@ export const CHUNKS: readonly Chunk[] = [
   named(
     'calls',
     'runtime/protocol/',
+    'runtime/waiting/',
     'core/host/operations/operation-calls.ts',
     'core/store/txn/key-locks.ts',
   ),

@@ -86,7 +86,7 @@ const coreOrder =
 const partOf = (path: string) => path.split('/')[1]!.replace(/\.ts$/, '')
 /** The same for runtime/. */
 const runtimeOrder =
-  `system config storage transport discovery protocol postgres server client open shared thread
+  `system config storage transport discovery protocol waiting postgres server client open shared thread
   connect testing dev cli index adapters`.split(/\s+/)
 
 /** A part that is not listed can neither import others nor be imported. */

@@ -5,14 +5,17 @@
 import type { Socket } from 'node:net'
 import { ConcordError } from '../../core/errors.ts'
 import { within } from '../../core/base/deadline.ts'
-import { sleep } from '../../core/base/time.ts'
-import type { Deadline, Clock, Entropy } from '../../core/ports.ts'
+import { fromCaller } from '../../core/base/late-rejection.ts'
+import { Backoff, withDeadline } from '../../core/base/time.ts'
+import type { Deadline, Clock, Entropy, Timer } from '../../core/ports.ts'
 import type { Link, Links } from './request.ts'
 import { ClusterBinding, isRestoring } from './cluster-binding.ts'
 import { Connection, cannotConnect } from './connection.ts'
 import { KeyLocks } from '../../core/store/txn/key-locks.ts'
 import type { ReadSpread } from './read-spread.ts'
-import { Redialer } from './redialer.ts'
+import { CallsInProgress } from './calls-in-progress.ts'
+import { withPluginsOf } from './known-hello.ts'
+import { WaitingCalls } from '../waiting/waiting-calls.ts'
 import { RequestValues } from './request-values.ts'
 import { WriteOrder } from './write-order.ts'
 import type { NodeHello, RequestHead } from '../protocol/messages.ts'
@@ -21,8 +24,13 @@ import { addAbortListener, removeAbortListener } from '../../core/base/abort-lis
 
 /** Timeout for the node's hello, when the call itself has no deadline. */
 const HANDSHAKE_MS = 5000
-/** Longest pause between two attempts while calls wait for a node that restores a backup. */
-const RESTORING_PAUSE_MS = 200
+/** Longest pause between two attempts while calls wait. */
+const REDIAL_MS = 200
+/** Longest pause between two attempts of a lazy client that has not connected yet, while no call waits. */
+const IDLE_REDIAL_MS = 5000
+const MAX_WAITING = 262_144
+/** Bound of the arguments of calls that wait for a hello: that of a connection with the default config. */
+const MAX_HELD_BYTES = 128 * 1024 * 1024
 
 /** Finds the socket and connects to it, or throws `CANNOT_CONNECT`; ends at once when the signal aborts. */
 export type Dial = (signal: AbortSignal) => Promise<Socket>
@@ -73,23 +81,33 @@ export class EndpointClient implements Links {
   hasLocksAtNode = false
   /** Serves the eventual reads of a client with several endpoints. */
   spread: ReadSpread | undefined
+  /** See `keepDialling`. */
+  isLazy = false
+  /** See `withPluginsOf`. Undefined before the first connection, and for a standby, which follows the hello of each node. */
+  knownHello: NodeHello | undefined
+  /** The calls that `finish` waits for. */
+  readonly calls = new CallsInProgress()
   #lastTransactionId = 0
   readonly #dialer: Dialer
   readonly #entropy: Pick<Entropy, 'random'>
   readonly #closing = new AbortController()
   /** The current connection: the node has answered its hello, and it is not lost. */
   #open: Connection | undefined
-  /** The connection attempt in progress, for all callers that wait for it. */
-  #connecting: Promise<Connection> | undefined
+  /** The connection attempt in progress. It never rejects. */
+  #attempt: Promise<void> | undefined
   #handshaking: Connection | undefined
-  /** The latest deadline of the callers of `#connecting`, unless the client is lazy. */
-  #awaitedUntilMs = -Infinity
+  /** The calls that wait for a connection. */
+  readonly #waiting: WaitingCalls<Connection>
+  /** Begins the next attempt. It does not keep the process alive; the deadlines of the waiting calls do. */
+  #redial: Timer | undefined
+  readonly #idlePauses = new Backoff(REDIAL_MS, IDLE_REDIAL_MS)
   /** Why the last attempt failed. */
   #refused: unknown
   /** Connections that take no new calls, but still have some in flight. */
   readonly #left = new Set<Connection>()
-  /** Defined for a lazy client. */
-  #redialer: Redialer<Connection> | undefined
+  /** Defined while a lazy client has not connected yet. */
+  #onFirst: ((hello: NodeHello) => void) | undefined
+  #finished: Promise<void> | undefined
   readonly #cluster: ClusterBinding
 
   /** End the pauses of streams that wait for the successor of their node. */
@@ -110,6 +128,19 @@ export class EndpointClient implements Links {
     this.clock = clock
     this.locks = new KeyLocks(clock)
     this.writeOrder = new WriteOrder(clock)
+    this.#waiting = new WaitingCalls({
+      clock,
+      maxCalls: MAX_WAITING,
+      maxBytes: MAX_HELD_BYTES,
+      overloaded: (calls) =>
+        new ConcordError(
+          'OVERLOADED',
+          calls < MAX_WAITING
+            ? 'too many requests wait for the first connection; slow down'
+            : `${MAX_WAITING} calls wait for a connection already; slow down`,
+        ),
+      tooLate: () => this.#tooLate(),
+    })
   }
 
   get alternatives(): number {
@@ -118,10 +149,6 @@ export class EndpointClient implements Links {
 
   get awaitsTakeover(): boolean {
     return this.#dialer.standby !== undefined
-  }
-
-  get isLazy(): boolean {
-    return this.#redialer !== undefined
   }
 
   /** The endpoint in use; undefined for a node on this machine. */
@@ -136,6 +163,16 @@ export class EndpointClient implements Links {
 
   get isConnected(): boolean {
     return this.#open !== undefined
+  }
+
+  /** The next connection may lead to a node with further plugins. */
+  get mayLearn(): boolean {
+    return this.#open === undefined && this.knownHello !== undefined && !this.isClosed
+  }
+
+  /** Connects in the background if `mayLearn`. */
+  learn(): void {
+    if (this.mayLearn && this.#attempt === undefined && this.#waiting.size === 0) this.#dial()
   }
 
   /** Undefined until the client has connected to a node that belongs to a cluster. */
@@ -158,7 +195,7 @@ export class EndpointClient implements Links {
 
   /** The node's hello. Rejects with `CANNOT_CONNECT`. */
   async hello(timeoutMs: number): Promise<NodeHello> {
-    return (await this.#connected({ deadlineMs: this.nowMs() + timeoutMs })).hello
+    return await this.#connected({ deadlineMs: this.nowMs() + timeoutMs }, undefined, ({ hello }) => hello)
   }
 
   /**
@@ -167,20 +204,34 @@ export class EndpointClient implements Links {
    * @param onFirst gets the first hello, before any waiting call continues. Must not throw.
    */
   keepDialling(onFirst: (hello: NodeHello) => void): void {
-    this.#redialer = new Redialer({
-      clock: this.clock,
-      entropy: this.#entropy,
-      attempt: () => (this.#connecting = this.#connectOnce()),
-      // The refusal before this attempt would say that nothing listens.
-      tooLate: () => (this.#handshaking === undefined ? this.#tooLate() : doesNotAnswer()),
-      onFirst: ({ hello }) => onFirst(hello),
-    })
+    this.isLazy = true
+    this.#onFirst = onFirst
+    this.#dial()
   }
 
   async link(deadline: Deadline): Promise<Connection> {
-    // Calls that wait for this connection go first.
-    const open = this.#connecting === undefined ? this.#open : undefined
-    return open ?? (await this.#connected(deadline))
+    return this.#usable ?? (await this.#connected(deadline, undefined, (connection) => connection))
+  }
+
+  /** Calls that wait for a connection go first. */
+  get #usable(): Connection | undefined {
+    return this.#attempt === undefined ? this.#open : undefined
+  }
+
+  /**
+   * Calls `run` once there is a connection, for a new call that needs the node's hello. Waiting calls run in their order, and
+   * before any later call.
+   *
+   * @param held the arguments that the call keeps meanwhile.
+   */
+  async whenConnected<R>(deadline: Deadline, held: unknown, run: () => R): Promise<Awaited<R>> {
+    try {
+      this.calls.admit()
+      const start = (): R => this.calls.admitted(run)
+      return await (this.#usable === undefined ? this.#connected(deadline, held, start) : run())
+    } catch (error) {
+      throw fromCaller(error)
+    }
   }
 
   /** Sends a request that needs no answer, if there is a connection. */
@@ -229,16 +280,42 @@ export class EndpointClient implements Links {
   }
 
   /**
+   * Refuses new calls, and closes when those in progress have ended, at the latest after `limitMs`. They get one more attempt to
+   * connect, and do not wait for a node that is away.
+   */
+  finish(limitMs: number): Promise<void> {
+    return (this.#finished ??= this.#finish(limitMs))
+  }
+
+  async #finish(limitMs: number): Promise<void> {
+    const { calls } = this
+    calls.refuse(closed)
+    // Calls that wait for the first hello are counted only once they start.
+    const isStarting = this.#onFirst !== undefined && this.#waiting.size > 0
+    if (limitMs > 0 && (isStarting || calls.size > 0)) {
+      if (this.#waiting.size > 0 && this.#attempt === undefined) this.#dial()
+      const idle = isStarting ? this.#attempt!.then(() => calls.idle()) : calls.idle()
+      await withDeadline(this.clock, limitMs, idle, () => undefined)
+    }
+    await this.close()
+  }
+
+  /**
    * Calls in flight reject with `CONNECTION_LOST`; later ones, and those that wait to connect, with
    * `STOPPED`.
    */
   async close(): Promise<void> {
-    this.#closing.abort(closed())
-    this.#redialer?.close(closed())
+    this.#stopDialling()
     this.#open?.close()
     this.#handshaking?.close()
     for (const connection of this.#left) connection.close()
-    await Promise.all([this.#connecting?.catch(() => undefined), this.spread?.close()])
+    await Promise.all([this.#attempt, this.spread?.close()])
+  }
+
+  #stopDialling(): void {
+    this.#closing.abort(closed())
+    this.clock.cancel(this.#redial)
+    this.#waiting.rejectAll(closed())
   }
 
   /**
@@ -246,76 +323,71 @@ export class EndpointClient implements Links {
    * continues for the others, and for later ones. If a node is only slow to send its hello, the next call
    * finds the connection ready.
    */
-  async #connected(deadline: Deadline): Promise<Connection> {
+  #connected<R>(deadline: Deadline, held: unknown, run: (connection: Connection) => R): Promise<Awaited<R>> {
     if (this.isClosed) throw closed()
     const { deadlineMs, signal } = deadline
     const untilMs = Number.isFinite(deadlineMs) ? deadlineMs : this.nowMs() + HANDSHAKE_MS
-    if (this.#redialer !== undefined) return this.#redialer.wait({ deadlineMs: untilMs, signal })
-    this.#awaitedUntilMs = Math.max(this.#awaitedUntilMs, untilMs)
-    this.#connecting ??= this.#connectOnce()
-    return within(this.clock, { deadlineMs: untilMs, signal }, this.#connecting, () => this.#tooLate())
+    // While other calls wait, the next attempt is due soon.
+    if (this.#attempt === undefined && this.#waiting.size === 0) this.#dial()
+    return this.#waiting.add({ deadlineMs: untilMs, signal }, held, run)
   }
 
-  async #connectOnce(): Promise<Connection> {
-    try {
-      const { standby } = this.#dialer
-      const connection = await (standby === undefined ? this.#awaitRestore() : this.#awaitTakeover(standby))
-      this.#refused = undefined
-      return connection
-    } catch (error) {
-      this.#refused = error
-      throw error
-    } finally {
-      this.#connecting = undefined
-      this.#awaitedUntilMs = -Infinity
-      this.#handshaking = undefined
-    }
+  #dial(): void {
+    this.clock.cancel(this.#redial)
+    this.#attempt = this.#connect()
+      .then((connection) => this.#succeeded(connection))
+      .catch((error: unknown) => this.#failed(error))
   }
 
-  /** Dials again while the node restores a backup and a call may wait for it, as calls on that node do. */
-  async #awaitRestore(): Promise<Connection> {
-    for (;;) {
-      try {
-        return await this.#connect()
-      } catch (error) {
-        if (!isRestoring(error) || this.nowMs() >= this.#awaitedUntilMs) throw error
-        this.#refused = error
-      }
-      const pauseMs = RESTORING_PAUSE_MS * (0.5 + this.#entropy.random() / 2)
-      await sleep(this.clock, pauseMs, { signal: this.#closing.signal, keepAlive: false }).catch(() => {
-        throw closed()
-      })
-    }
+  #succeeded(connection: Connection): void {
+    const { hello, isLost } = connection
+    const { standby } = this.#dialer
+    if (this.isClosed) throw closed()
+    if (standby !== undefined && isLost) throw cannotConnect(new Error('the node is closing'))
+    if (standby === undefined) this.knownHello = withPluginsOf(hello, this.knownHello)
+    else standby.connected(hello)
+    this.#attempt = this.#handshaking = this.#refused = undefined
+    this.#onFirst?.(hello)
+    this.#onFirst = undefined
+    for (const end of this.#awaitingTakeover) end()
+    this.#waiting.release(connection)
+    // The connection was lost already, so calls have begun to wait again.
+    if (this.#waiting.size > 0 && this.#attempt === undefined) this.#dial()
   }
 
-  async #awaitTakeover(standby: Standby): Promise<Connection> {
-    for (;;) {
-      try {
-        const connection = await this.#connect()
-        if (connection.isLost) throw cannotConnect(new Error('the node is closing'))
-        standby.connected(connection.hello)
-        for (const end of this.#awaitingTakeover) end()
-        return connection
-      } catch (error) {
-        this.#refused = error
-        await standby.beforeRetry(error, this.#closing.signal).catch(() => {
-          throw this.isClosed ? closed() : error
-        })
-      }
-    }
+  /** Dials again, or rejects the waiting calls. The next call then tries again, so a refused token is not sent over and over. */
+  async #failed(error: unknown): Promise<void> {
+    const { standby } = this.#dialer
+    this.#refused = error
+    this.#handshaking = undefined
+    const isDue = standby?.beforeRetry(error, this.#closing.signal).then(
+      () => true,
+      () => false,
+    )
+    if (isDue !== undefined && (await isDue) && !this.isClosed) return this.#dial()
+    this.#attempt = undefined
+    // Calls on a node that restores a backup wait, too.
+    const mayWait = standby === undefined && (this.isLazy ? mayPass(error) : isRestoring(error))
+    const isAway = mayPass(error) && this.#finished !== undefined
+    if (this.isClosed || isAway) return this.#stopDialling()
+    if (!mayWait) return this.#waiting.rejectAll(error)
+    if (this.#waiting.size === 0 && this.#onFirst === undefined) return
+    const longestMs = this.#waiting.size > 0 ? REDIAL_MS : this.#idlePauses.next()
+    this.#redial = this.clock.after(longestMs * (0.5 + this.#entropy.random() / 2), () => this.#dial())
   }
 
   /** A standby must not wait for the next call: an idle node still votes, expires keys and serves its ports. */
   #reconnect(): void {
-    if (!this.awaitsTakeover || this.isClosed) return
-    this.#connecting ??= this.#connectOnce()
-    // The next call tries again, and reports the error.
-    this.#connecting.catch(() => undefined)
+    if (this.awaitsTakeover && !this.isClosed && this.#attempt === undefined) this.#dial()
   }
 
-  /** The error of the previous attempt says more than that the current one is still in progress. */
+  /**
+   * The error of the previous attempt says more than that the current one is still in progress. During the handshake of a lazy
+   * client it is out of date: it would say that nothing listens.
+   */
   #tooLate(): ConcordError {
-    return ConcordError.is(this.#refused) ? this.#refused : doesNotAnswer()
+    const isOutdated = this.isLazy && this.#handshaking !== undefined
+    return ConcordError.is(this.#refused) && !isOutdated ? this.#refused : doesNotAnswer()
   }
 
   /**
@@ -392,6 +464,10 @@ export class EndpointClient implements Links {
     this.#reconnect()
   }
 }
+
+/** A node that is closing may be followed by another one. */
+const mayPass = (error: unknown): boolean =>
+  ConcordError.is(error) && (error.retryable || error.code === 'STOPPED')
 
 const doesNotAnswer = (): ConcordError => cannotConnect(new Error('the node does not answer'))
 

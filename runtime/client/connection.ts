@@ -94,9 +94,13 @@ export class Connection implements Link {
   readonly #encoder = new MessageEncoder()
   readonly #outbox: Outbox
   readonly #pending = new RequestTable<Pending>()
-  readonly #reads = new SendWindow(refuse)
-  readonly #writes = new SendWindow(refuse)
-  readonly #urgent = new SendWindow(refuse)
+  readonly #refuse = ({ resolve }: Unsent, error: Error): void => {
+    this.countWaiting(-1)
+    resolve(lateRejection(error))
+  }
+  readonly #reads = new SendWindow(this.#refuse)
+  readonly #writes = new SendWindow(this.#refuse)
+  readonly #urgent = new SendWindow(this.#refuse)
   readonly #windows = [this.#urgent, this.#writes, this.#reads]
   readonly #handshake = Promise.withResolvers<void>()
   #nextId = 1
@@ -107,6 +111,8 @@ export class Connection implements Link {
   /** Iterators on the node that are not read to their end. */
   readonly #iterators = new Set<unknown>()
   #isLeft = false
+  /** A request has been given up since the node last sent something. */
+  #hasAbandoned = false
   #error: Error | undefined
   /** Set when the node has announced that it closes. */
   #closing: Error | undefined
@@ -186,8 +192,9 @@ export class Connection implements Link {
       if (this.#bytesBefore(request, window) > this.hello.frameBytes) {
         return reject(new ConcordError('OVERLOADED', 'too many requests wait for the connection; slow down'))
       }
-      if (window === undefined || window.isOpen) this.#transmit(request, resolve, window, nowMs)
-      else this.#checkBy(window.add({ request, resolve }, nowMs))
+      if (window === undefined || window.isOpen) return this.#transmit(request, resolve, window, nowMs)
+      this.countWaiting(1)
+      this.#checkBy(window.add({ request, resolve }, nowMs))
     })
   }
 
@@ -239,8 +246,9 @@ export class Connection implements Link {
     for (let next = window.take(clock); next !== undefined; next = window.take(clock)) {
       try {
         this.#transmit(next.request, next.resolve, window, clock.monotonicMs())
+        this.countWaiting(-1)
       } catch (error) {
-        refuse(next, error as Error)
+        this.#refuse(next, error as Error)
       }
     }
   }
@@ -318,9 +326,12 @@ export class Connection implements Link {
   }
 
   #giveUp(id: number, error: Error): void {
-    if (this.#pending.get(id) === undefined) return
+    const pending = this.#pending.get(id)
+    if (pending === undefined) return
     this.#send({ kind: KIND.cancel, id, head: null, values: [] })
-    const pending = this.#settle(id)!
+    pending.window?.abandoned(pending.bytes)
+    this.#hasAbandoned = true
+    this.#settle(id)
     pending.resolve(lateRejection(error))
     if (this.#error === undefined) this.#keepalive?.suspect(pending.sentAtMs)
   }
@@ -375,6 +386,12 @@ export class Connection implements Link {
       }
     } catch (error) {
       this.#end(error as Error)
+    }
+    if (!this.#hasAbandoned || this.isLost) return
+    this.#hasAbandoned = false
+    for (const window of this.#windows) {
+      window.heard()
+      this.#advance(window)
     }
   }
 
@@ -451,10 +468,6 @@ function failureOf({ request, isRecalled }: Pending, head: unknown): Error {
   const error = errorOf(head, request.signal?.reason)
   if (!isRecalled || !(error instanceof AbortError) || request.signal?.aborted === true) return error
   return lostConnection(request, recalled(), error.outcome === 'unknown' ? undefined : 'not-applied')
-}
-
-function refuse({ resolve }: Unsent, error: Error): void {
-  resolve(lateRejection(error))
 }
 
 export function cannotConnect(error: Error): ConcordError {

@@ -4,18 +4,14 @@
  * `RemoteStore` with the time that it has left. Later calls go there directly.
  */
 import type { Store, StoreDefaults } from '../../core/api/store.ts'
-import type { CallOptions, Entries, EntriesOptions, Entry } from '../../core/api/types.ts'
-import { fromCaller } from '../../core/base/late-rejection.ts'
-import { decodedBytes } from '../../core/base/to-array.ts'
-import { copyArgument, copyOptions } from '../../core/codec/copy-argument.ts'
-import { ConcordError } from '../../core/errors.ts'
+import type { CallOptions, Entries, EntriesOptions } from '../../core/api/types.ts'
+import { copyOptions } from '../../core/codec/copy-argument.ts'
 import type { MethodRunner } from '../../core/host/client-methods.ts'
-import { OperationStream } from '../../core/host/operations/operation-stream.ts'
 import { type Call, type CallRules, OPTIONS, checkCall } from '../../core/store/call-options.ts'
 import { INVOKE, INVOKE_METHOD, INVOKE_PLUGIN } from '../../core/store/internal.ts'
 import type { StoreOperation } from '../../core/store/operation.ts'
-import { ViewEntries } from '../../core/store/scan/view-revision.ts'
 import { type PluginMethod, StoreMethods, addPluginMethod } from '../../core/store/store-methods.ts'
+import { DeferredStore } from '../waiting/deferred-store.ts'
 import type { NodeHello } from '../protocol/messages.ts'
 import type { EndpointClient } from './client.ts'
 import {
@@ -25,9 +21,6 @@ import {
   methodsBeforeHello,
 } from './remote-methods.ts'
 import type { Remote, RemoteStore } from './remote-store.ts'
-
-/** Bound of the arguments of calls that wait for the first connection: that of a connection with the default config. */
-const MAX_HELD_BYTES = 128 * 1024 * 1024
 
 export interface LazyParts {
   readonly client: EndpointClient
@@ -48,7 +41,6 @@ class Startup {
   hello: NodeHello | undefined
   readonly #parts: LazyParts
   #assembled: ReturnType<LazyParts['assemble']> | undefined
-  #heldBytes = 0
 
   constructor(parts: LazyParts) {
     this.#parts = parts
@@ -79,34 +71,12 @@ class Startup {
     return checkCall(rules, defaults, options as object | undefined, own)
   }
 
-  /**
-   * Waits for a connection, and calls `run`. Waiting calls run in their order, and before any later call.
-   *
-   * @param held the arguments that the call keeps meanwhile.
-   */
-  async whenConnected<R>(call: Call, held: unknown, run: (hello: NodeHello) => R): Promise<Awaited<R>> {
-    if (this.#heldBytes > MAX_HELD_BYTES)
-      throw new ConcordError('OVERLOADED', 'too many requests wait for the first connection; slow down')
-    // A cycle has no size, and is refused when the call is made.
-    const bytes = unlessThrown(() => decodedBytes(held)) ?? 0
-    this.#heldBytes += bytes
-    try {
-      await this.client.link(call)
-    } catch (error) {
-      throw fromCaller(error)
-    } finally {
-      this.#heldBytes -= bytes
-    }
-    if (this.hello === undefined) throw new ConcordError('STOPPED', 'this client has been closed')
-    return await run(this.hello)
-  }
-
   async close(): Promise<void> {
     const cleanups = [this.earlyMethods.close(), this.#assembled?.methods.close()]
     // Without a first connection nothing needs to be released, and a cleanup would only wait for one.
     const isCleaning = this.hello !== undefined && cleanups.some((cleanup) => cleanup !== undefined)
     if (isCleaning) for (const cleanup of cleanups) await cleanup
-    await this.client.close()
+    await this.client.finish((this.#assembled?.methods ?? this.earlyMethods).shutdownLeftMs)
   }
 }
 
@@ -115,6 +85,7 @@ class LazyStore extends StoreMethods {
   /** Only the deadline and the signal are used here. */
   readonly #defaults: StoreDefaults
   readonly #derive: (hello: NodeHello) => RemoteStore
+  readonly #later: DeferredStore
   #remote: RemoteStore | undefined
   /** The stores that methods get before the first connection, by the name of the method. */
   #forMethods: Map<string, LazyStore> | undefined
@@ -125,6 +96,14 @@ class LazyStore extends StoreMethods {
     this.#startup = startup
     this.#defaults = defaults
     this.#derive = derive
+    this.#later = new DeferredStore({
+      clock: startup.client.clock,
+      defaults,
+      knowsTimeout: false,
+      check: (options, allowed) => startup.check(defaults, options, allowed),
+      wait: (deadline, held, run) => startup.client.whenConnected(deadline, held, run),
+      store: () => this.#remoteFor(startup.hello!),
+    })
   }
 
   #remoteFor(hello: NodeHello): RemoteStore {
@@ -148,42 +127,11 @@ class LazyStore extends StoreMethods {
   }
 
   override [INVOKE](operation: StoreOperation, ...given: unknown[]): Promise<unknown> {
-    return this.#direct?.[INVOKE](operation, ...given) ?? this.#invokeLater(operation, given)
-  }
-
-  async #invokeLater(operation: StoreOperation, given: readonly unknown[]): Promise<unknown> {
-    const params = given.slice(0, operation.arity).map(copyArgument)
-    const options = copyOptions(given[operation.arity])
-    const call = this.#startup.check(this.#defaults, options, operation.options)
-    return await this.#startup.whenConnected(call, params, (hello) =>
-      this.#remoteFor(hello)[INVOKE](operation, ...params, this.#withTimeLeft(options, call)),
-    )
-  }
-
-  /** A call without a timeout of its own gets the whole default of the node, which may be a day for an operation. */
-  #withTimeLeft(options: unknown, call: Call): unknown {
-    if ((call.options.timeoutMs ?? this.#defaults.timeoutMs) === undefined) return options
-    const timeoutMs = Math.max(1, call.deadlineMs - this.#startup.client.nowMs())
-    return { ...(options as object | undefined), timeoutMs }
+    return this.#direct?.[INVOKE](operation, ...given) ?? this.#later.invoke(operation, given)
   }
 
   override entries<T = unknown>(options?: EntriesOptions): Entries<T> {
-    const direct = this.#direct
-    if (direct !== undefined) return direct.entries<T>(options)
-    const copy = copyOptions(options)
-    const open = (): Promise<Entries<T>> =>
-      this.#startup.whenConnected(this.#startup.check(this.#defaults, copy, OPTIONS.entries), copy, (hello) =>
-        this.#remoteFor(hello).entries<T>(copy),
-      )
-    return new ViewEntries<T>(async function* (view): AsyncGenerator<Entry<T>, undefined, undefined> {
-      const entries = await open()
-      for await (const entry of entries) {
-        view.revision = entries.revision
-        yield entry
-      }
-      view.revision = entries.revision
-      return undefined
-    })
+    return (this.#direct ?? this.#later).entries<T>(options)
   }
 
   // ------------------------------------------------------------------------------------ plugins
@@ -211,56 +159,7 @@ class LazyStore extends StoreMethods {
   override [INVOKE_PLUGIN](name: string, method: PluginMethod, given: unknown): unknown {
     const direct = this.#direct
     if (direct !== undefined) return direct[INVOKE_PLUGIN](name, method, given)
-    const input = copyOptions(given)
-    const invoke = (hello: NodeHello, timed = input): unknown =>
-      this.#remoteFor(hello)[INVOKE_PLUGIN](name, method, timed)
-    return (this.#startup.operations.get(name) ?? method).isStream
-      ? this.#streamLater(input, invoke)
-      : this.#resultLater(input, invoke)
-  }
-
-  /** The other fields are input, which only the node can check. */
-  #callOf(input: unknown): Call {
-    const { timeoutMs, signal } = Object(input) as CallOptions
-    const options = { ...(timeoutMs !== undefined && { timeoutMs }), signal }
-    return this.#startup.check(this.#defaults, options, OPTIONS.call)
-  }
-
-  async #resultLater(
-    input: unknown,
-    invoke: (hello: NodeHello, timed: unknown) => unknown,
-  ): Promise<unknown> {
-    const call = this.#callOf(input)
-    const isObject =
-      input === undefined || (typeof input === 'object' && input !== null && !Array.isArray(input))
-    return await this.#startup.whenConnected(call, input, (hello) =>
-      invoke(hello, isObject ? this.#withTimeLeft(input, call) : input),
-    )
-  }
-
-  /**
-   * Waits from the call on, so that a watch begins before the writes that follow it. The stream then gets its whole timeout,
-   * which also limits each later page and each attempt to resume it.
-   */
-  #streamLater(input: unknown, invoke: (hello: NodeHello) => unknown): OperationStream {
-    const ended = new AbortController()
-    const stream = new OperationStream(
-      async () => {
-        const records = await opening
-        return { source: async () => sourceOf(records) }
-      },
-      () => ended.abort(),
-    )
-    const open = async (): Promise<OperationStream> => {
-      const call = this.#callOf(input)
-      stream.endWith(call.signal)
-      const waiting = { ...call, signal: ended.signal }
-      return (await this.#startup.whenConnected(waiting, input, invoke)) as OperationStream
-    }
-    const opening = open()
-    // The first `next` reports the error, if it is called.
-    opening.catch(() => undefined)
-    return stream
+    return this.#later.invokePlugin(name, this.#startup.operations.get(name) ?? method, given)
   }
 }
 
@@ -278,7 +177,7 @@ export class LazyClient extends LazyStore implements Remote {
     const startup = this.#startup
     if (startup.hello !== undefined) return await startup.root(startup.hello).ready(options)
     const call = startup.check({}, options, OPTIONS.call)
-    await startup.whenConnected(call, undefined, (hello) => void startup.root(hello))
+    await startup.client.whenConnected(call, undefined, () => void startup.root(startup.hello!))
   }
 
   close(): Promise<void> {
@@ -288,17 +187,6 @@ export class LazyClient extends LazyStore implements Remote {
   [Symbol.asyncDispose](): Promise<void> {
     return this.close()
   }
-}
-
-function sourceOf(records: OperationStream): AsyncIterable<unknown> {
-  const iterator = {
-    next: () => records.next(),
-    return: () => records.return(),
-    get viewRevision() {
-      return records.revision
-    },
-  }
-  return { [Symbol.asyncIterator]: () => iterator }
 }
 
 function unlessThrown<R>(work: () => R): R | undefined {

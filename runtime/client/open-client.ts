@@ -45,7 +45,9 @@ function assemble(
   parts: ClientParts,
 ): ReturnType<LazyParts['assemble']> {
   const { readDialers, token } = parts
-  const methods = remoteMethods(() => hello, { ...systemPorts, ...parts })
+  const reconnect = (): Promise<unknown> | undefined =>
+    client.mayLearn ? client.link({ deadlineMs: client.nowMs() + parts.timeoutMs }) : undefined
+  const methods = remoteMethods(() => client.knownHello ?? hello, { ...systemPorts, ...parts }, reconnect)
   if (readDialers.length > 1) {
     const readers = readDialers.map((one) => new EndpointClient(one, systemPorts, client))
     client.spread = new ReadSpread(client, readers)

@@ -3,7 +3,7 @@
  * keeps. Transactions are encoded and decoded here for all their callers.
  */
 import { copyArgument } from '../../core/codec/copy-argument.ts'
-import { type Call, type CallRules, checkCall } from '../../core/store/call-options.ts'
+import { type Call, type CallRules, checkCall, checkDefaults } from '../../core/store/call-options.ts'
 import { txn } from '../../core/store/key-operations.ts'
 import type { StoreDefaults } from '../../core/api/store.ts'
 import type { Guard, TxnRequest, TxnResult } from '../../core/api/types.ts'
@@ -67,11 +67,30 @@ export class RemoteCalls {
 
   /** Checks the options as a node does, so that an invalid call is not sent. */
   check(options: object | undefined, allowed: ReadonlySet<string>): Call {
-    const call = checkCall(this.rules, this.defaults, options, allowed)
+    let call: Call
+    try {
+      call = checkCall(this.rules, this.defaults, options, allowed)
+    } catch (error) {
+      return this.#refuse(error)
+    }
     // A default may not apply to this call: writes have no option `consistency`.
     return 'consistency' in call.options && !allowed.has('consistency')
       ? withoutOption(call, 'consistency')
       : call
+  }
+
+  defaultsWith(changed: StoreDefaults): StoreDefaults {
+    try {
+      return checkDefaults(this.rules, this.defaults, changed)
+    } catch (error) {
+      return this.#refuse(error)
+    }
+  }
+
+  /** The option may belong to a plugin of the next node. A client whose calls are all refused would never connect to it. */
+  #refuse(error: unknown): never {
+    this.client.learn()
+    throw error
   }
 
   /**

@@ -18,14 +18,21 @@ export interface RemoteMethodsParts {
   readonly createLog: () => Promise<Log>
 }
 
+/** Connects to the next node, which may have a plugin that the last one lacked. Undefined if there is a connection. */
+type Reconnect = () => Promise<unknown> | undefined
+
 /** One runner serves a client for its whole life, whichever nodes it connects to later. */
-export function remoteMethods(hello: () => NodeHello, parts: RemoteMethodsParts): MethodRunner {
+export function remoteMethods(
+  hello: () => NodeHello,
+  parts: RemoteMethodsParts,
+  reconnect?: Reconnect,
+): MethodRunner {
   const { operations = {}, methods: owners = {} } = hello()
   const known = knownMethods(
     parts,
     (name, plugin) => !operations[name] && (owners[name] ?? plugin) === plugin,
   )
-  const sources = known.map((source) => checkedAtCall(source, hello))
+  const sources = known.map((source) => checkedAtCall(source, hello, reconnect))
   for (const [name, plugin] of Object.entries(owners)) {
     if (!known.some(({ names }) => names.includes(name)))
       sources.push(withoutCode(name, plugin, parts.builtins))
@@ -86,10 +93,23 @@ function runnerOf(sources: readonly MethodSource[], parts: RemoteMethodsParts): 
   return new MethodRunner(sources, { clock, entropy, shutdownMs, logOf })
 }
 
-function checkedAtCall(source: MethodSource, hello: () => NodeHello): MethodSource {
-  const load: MethodSource['load'] = (name) => {
+function checkedAtCall(
+  source: MethodSource,
+  hello: () => NodeHello,
+  reconnect: Reconnect | undefined,
+): MethodSource {
+  const checked: MethodSource['load'] = (name) => {
     checkOffered(name, source.plugin, hello())
     return source.load(name)
+  }
+  const load: MethodSource['load'] = (name) => {
+    try {
+      return checked(name)
+    } catch (error) {
+      const connected = reconnect?.()
+      if (connected === undefined) throw error
+      return connected.then(() => checked(name))
+    }
   }
   return { ...source, load }
 }

@@ -15,18 +15,12 @@ import { BESIDE_INPUT, splitGiven, withTimeOf } from '../../core/host/operations
 import { OperationStream } from '../../core/host/operations/operation-stream.ts'
 import type { ResultFormat, VerbDescription } from '../../core/host/verbs/verb-description.ts'
 import type { CommandCall } from '../../core/plugin.ts'
-import { type Call, OPTIONS, checkDefaults, checkTtl, invalidOption } from '../../core/store/call-options.ts'
+import { type Call, OPTIONS, checkTtl, invalidOption } from '../../core/store/call-options.ts'
 import { callerKeyOf } from '../../core/store/caller-key.ts'
 import { runTxn } from '../../core/store/key-operations.ts'
 import type { StoreOperation } from '../../core/store/operation.ts'
 import { type ViewRevision, ViewEntries } from '../../core/store/scan/view-revision.ts'
-import {
-  type PluginMethod,
-  StoreMethods,
-  addMethodsOfOffPlugins,
-  addPluginMethod,
-  pluginIsOff,
-} from '../../core/store/store-methods.ts'
+import { type PluginMethod, StoreMethods, pluginIsOff } from '../../core/store/store-methods.ts'
 import type { Store, StoreDefaults } from '../../core/api/store.ts'
 import type { CallOptions, Entries, EntriesOptions, Entry, Key, TxnOperation } from '../../core/api/types.ts'
 import {
@@ -49,6 +43,8 @@ import {
 } from '../protocol/messages.ts'
 import { CallRevision, ResumableStream } from './resumable-stream.ts'
 import type { EndpointClient } from './client.ts'
+import { addMethodsOf } from './known-hello.ts'
+import { DeferredStore } from '../waiting/deferred-store.ts'
 import { RemoteCalls, type Sending, rulesOf, withoutOption } from './remote-calls.ts'
 import { conditionalWrite, runRemoteTransaction } from './remote-transactions.ts'
 import { remoteEntries, remoteRecords } from './remote-pages.ts'
@@ -68,7 +64,8 @@ export interface Remote extends Store, AsyncDisposable {
   ready(options?: CallOptions): Promise<void>
   /**
    * Ends what methods of plugins hold, such as mirrors and locks; a function that runs under a lock gets the
-   * `shutdownMs` of `connect` to end. Then calls in flight reject with `CONNECTION_LOST`, and later ones with `STOPPED`.
+   * `shutdownMs` of `connect` to end. Then finishes the calls in progress in the rest of that time, and ends the streams. A call
+   * that is still in flight then rejects with `CONNECTION_LOST`. Later calls, and those that find no node, reject with `STOPPED`.
    */
   close(): Promise<void>
 }
@@ -79,12 +76,14 @@ interface Served {
 }
 
 export class RemoteStore extends StoreMethods implements Remote {
-  readonly #calls: RemoteCalls
-  readonly #hello: NodeHello
+  readonly #client: EndpointClient
+  readonly #given: NodeHello
+  readonly #defaults: StoreDefaults
   readonly #methods: MethodRunner | undefined
-  readonly #operations: NodeHello['operations']
+  #current: { readonly hello: NodeHello; readonly calls: RemoteCalls } | undefined
   override readonly with: (defaults: StoreDefaults) => RemoteStore
 
+  /** @param hello applies unless the client has a `knownHello`. */
   constructor(
     client: EndpointClient,
     hello: NodeHello,
@@ -92,15 +91,35 @@ export class RemoteStore extends StoreMethods implements Remote {
     methods?: MethodRunner,
   ) {
     super()
-    const { offPlugins: off, operations } = hello
-    this.#hello = hello
+    this.#client = client
+    this.#given = hello
+    this.#defaults = defaults
     this.#methods = methods
-    this.#operations = operations
-    addMethodsOfOffPlugins(off)
-    for (const [name, offered] of Object.entries(operations ?? {})) addPluginMethod(name, offered)
-    const rules = rulesOf(client, hello)
-    this.#calls = new RemoteCalls(client, rules, defaults, hello.frameBytes)
-    this.with = (changed) => new RemoteStore(client, hello, checkDefaults(rules, defaults, changed), methods)
+    if (client.knownHello === undefined) addMethodsOf(hello)
+    this.with = (changed) => new RemoteStore(client, hello, this.#calls.defaultsWith(changed), methods)
+  }
+
+  get #hello(): NodeHello {
+    return this.#client.knownHello ?? this.#given
+  }
+
+  get #operations(): NodeHello['operations'] {
+    return this.#hello.operations
+  }
+
+  /** Renewed with the hello, because a later node may have the options of further plugins. */
+  get #calls(): RemoteCalls {
+    const hello = this.#hello
+    if (this.#current?.hello !== hello) {
+      const calls = new RemoteCalls(
+        this.#client,
+        rulesOf(this.#client, hello),
+        this.#defaults,
+        hello.frameBytes,
+      )
+      this.#current = { hello, calls }
+    }
+    return this.#current.calls
   }
 
   /** Most keys in one call, by the node's config. */
@@ -114,13 +133,13 @@ export class RemoteStore extends StoreMethods implements Remote {
   }
 
   async ready(options?: CallOptions): Promise<void> {
-    await this.#calls.client.link(this.#calls.check(options, OPTIONS.call))
+    await this.#client.whenConnected(this.#calls.check(options, OPTIONS.call), undefined, () => undefined)
   }
 
   async close(): Promise<void> {
     const cleanup = this.#methods?.close()
     if (cleanup !== undefined) await cleanup
-    await this.#calls.client.close()
+    await this.#client.finish(this.#methods?.shutdownLeftMs ?? 0)
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -137,7 +156,7 @@ export class RemoteStore extends StoreMethods implements Remote {
       {
         operation,
         items: Array.isArray(first) ? first.length : 0,
-        server: () => (served?.by ?? this.#calls.client).endpoint,
+        server: () => (served?.by ?? this.#client).endpoint,
       },
       work,
     )
@@ -146,6 +165,8 @@ export class RemoteStore extends StoreMethods implements Remote {
   async #invoke(operation: StoreOperation, given: readonly unknown[], served: Served): Promise<unknown> {
     // For an error that comes later, when the caller may have changed its objects.
     let asCalled = (): readonly unknown[] => given
+    const { calls } = this.#client
+    calls.begin()
     try {
       const { name, arity, effect } = operation
       const options = given[arity] as object | undefined
@@ -171,11 +192,13 @@ export class RemoteStore extends StoreMethods implements Remote {
       return decodeResult(operation.result, reply)
     } catch (error) {
       throw fromCaller(withRefusedKey(error, operation, asCalled(), this.#hello))
+    } finally {
+      calls.end()
     }
   }
 
   #encode(value: unknown): unknown {
-    return this.#calls.client.values.encode(value)
+    return this.#client.values.encode(value)
   }
 
   /** @param value encoded already, like `expected` here: the call may wait for a lock, or send it several times. */
@@ -194,6 +217,7 @@ export class RemoteStore extends StoreMethods implements Remote {
     options: EntriesOptions | undefined,
     moment: ViewRevision,
   ): AsyncGenerator<Entry<T>, undefined, undefined> {
+    this.#client.calls.admit()
     const call = this.#calls.check(options, OPTIONS.entries)
     const { prefix } = options ?? {}
     if (prefix !== undefined && typeof prefix !== 'string') throw invalidOption('prefix', prefix, 'a string')
@@ -204,7 +228,7 @@ export class RemoteStore extends StoreMethods implements Remote {
   // ------------------------------------------------------------------------------------ plugins
 
   [CALLER_KEY](): string {
-    return callerKeyOf(this.#calls.client, this.#calls.defaults)
+    return callerKeyOf(this.#client, this.#calls.defaults)
   }
 
   override [INVOKE_METHOD](name: string, given: readonly unknown[]): Promise<unknown> | undefined {
@@ -212,12 +236,15 @@ export class RemoteStore extends StoreMethods implements Remote {
   }
 
   override [INVOKE_PLUGIN](name: string, method: PluginMethod, given: unknown): unknown {
+    if (this.#operations?.[name] === undefined && this.#client.mayLearn)
+      return this.#afterConnecting().invokePlugin(name, method, given)
     // Another node in this process may have a plugin with an operation of that name, and of the other kind.
     if (!(this.#operations?.[name] ?? method).isStream)
       return this.#traced(name, undefined, () => this.#result(name, method, given))
     const input = copyOptions(given)
     const calledAt = this.#revisionOf(name, method, input)
     const stream = new OperationStream(async (signal) => {
+      this.#client.calls.admit()
       const { sending, call } = this.#buildRequest(name, method, input)
       stream.endWith(call.signal)
       if (this.#offered(name, method).isResumable === true) {
@@ -232,6 +259,19 @@ export class RemoteStore extends StoreMethods implements Remote {
       return { source: async () => this.#records(first, { ...call, signal, deadlineMs: Infinity }) }
     })
     return stream
+  }
+
+  /** For an operation that the last node lacked: the next one may have its plugin. */
+  #afterConnecting(): DeferredStore {
+    const client = this.#client
+    return new DeferredStore({
+      clock: client.clock,
+      defaults: this.#defaults,
+      knowsTimeout: true,
+      check: (options, allowed) => this.#calls.check(options as object, allowed),
+      wait: (deadline, held, run) => client.whenConnected(deadline, held, run),
+      store: () => this,
+    })
   }
 
   /** Undefined where the stream is not resumed, or the caller says where it begins. */
@@ -249,8 +289,18 @@ export class RemoteStore extends StoreMethods implements Remote {
   }
 
   async #result(name: string, method: PluginMethod, given: unknown): Promise<unknown> {
-    const { head, values } = await this.#calls.send(this.#buildRequest(name, method, given).sending)
-    return valueIfAny(values, (head as { readonly result: unknown }).result)
+    const { calls } = this.#client
+    calls.admit()
+    const { sending } = this.#buildRequest(name, method, given)
+    // A read with a deadline of its own may wait for long, and must not delay `close`.
+    const isAwaited = sending.isWrite === true || sending.isLong !== true
+    if (isAwaited) calls.begin()
+    try {
+      const { head, values } = await this.#calls.send(sending)
+      return valueIfAny(values, (head as { readonly result: unknown }).result)
+    } finally {
+      if (isAwaited) calls.end()
+    }
   }
 
   /** The options of the call are given together with the fields of the input, which the node checks. */

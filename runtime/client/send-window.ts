@@ -10,7 +10,7 @@ import type { Clock } from '../../core/ports.ts'
 import { Fifo } from '../protocol/fifo.ts'
 import { EncodedValue } from '../protocol/frames.ts'
 import { DrainRate } from './drain-rate.ts'
-import type { ClientRequest, Reply } from './request.ts'
+import { type ClientRequest, type Reply, late } from './request.ts'
 import { addAbortListener, removeAbortListener } from '../../core/base/abort-listeners.ts'
 
 const WINDOW_BYTES = 8 * 1024 * 1024
@@ -37,6 +37,8 @@ export class SendWindow {
   readonly #refuse: (unsent: Unsent, error: Error) => void
   readonly #waiting = new Fifo<Waiting, Waiting>()
   #sentBytes = 0
+  /** The part of `#sentBytes` whose callers have given up. */
+  #abandonedBytes = 0
   /** Of the current backlog: an earlier one may have had other kinds of calls. */
   #rate = new DrainRate(WINDOW_BYTES)
   #checkedAtMs = -Infinity
@@ -66,12 +68,27 @@ export class SendWindow {
     this.#sentBytes -= frameBytes + REQUEST_BYTES
   }
 
+  /**
+   * Keeps the room of a request that has been settled without an answer, until `heard`. It may still be in the buffer of the
+   * socket, which would grow with each failed call while the node hangs.
+   */
+  abandoned(frameBytes: number): void {
+    this.sent(frameBytes)
+    this.#abandonedBytes += frameBytes + REQUEST_BYTES
+  }
+
+  /** The node has sent something. */
+  heard(): void {
+    this.#sentBytes -= this.#abandonedBytes
+    this.#abandonedBytes = 0
+  }
+
   /** @returns the time at which `refuseDue` has to be called for it; infinite if it was refused. */
   add({ request, resolve }: Unsent, nowMs: number): number {
     const dueMs = nowMs + (request.deadlineMs - nowMs) * WAITING_SHARE
     if (this.size === 0) this.#rate = new DrainRate(WINDOW_BYTES)
     if (nowMs + this.#rate.leastMsFor(this.waitingBytes + this.size * REQUEST_BYTES) > dueMs) {
-      this.#refuse({ request, resolve }, notInTime())
+      this.#refuse({ request, resolve }, this.#tooLate(request))
       return Infinity
     }
     const onAbort = (): void => this.#drop(waiting, new AbortError(request.signal?.reason, 'not-applied'))
@@ -93,7 +110,7 @@ export class SendWindow {
       const nowMs = clock.monotonicMs()
       // The listener of a request in flight has made this room, before the listener of those that wait.
       if (signal?.aborted === true) this.#refuse(next, new AbortError(signal.reason, 'not-applied'))
-      else if (next.dueMs <= nowMs) this.#refuse(next, notInTime())
+      else if (next.dueMs <= nowMs) this.#refuse(next, this.#tooLate(next.request))
       else {
         const isEstimateNew = this.#rate.sent(next.bytes + REQUEST_BYTES, nowMs)
         if (isEstimateNew && nowMs - this.#checkedAtMs >= RECHECK_MS) this.refuseDue(nowMs)
@@ -113,7 +130,8 @@ export class SendWindow {
     let nextMs = Infinity
     let bytesBefore = 0
     for (const waiting of this.#waiting.values()) {
-      if (waiting.dueMs <= nowMs + this.#rate.leastMsFor(bytesBefore)) this.#drop(waiting, notInTime())
+      if (waiting.dueMs <= nowMs + this.#rate.leastMsFor(bytesBefore))
+        this.#drop(waiting, this.#tooLate(waiting.request))
       else {
         nextMs = Math.min(nextMs, waiting.dueMs)
         bytesBefore += waiting.bytes + REQUEST_BYTES
@@ -124,6 +142,11 @@ export class SendWindow {
 
   refuseAll(errorFor: (request: ClientRequest) => Error): void {
     for (const waiting of this.#waiting.values()) this.#drop(waiting, errorFor(waiting.request))
+  }
+
+  /** If failed calls fill the window, the node hangs, and making fewer calls would not help. */
+  #tooLate(request: ClientRequest): ConcordError {
+    return this.#abandonedBytes >= WINDOW_BYTES / 2 ? late(request, 'not-applied') : notInTime()
   }
 
   #drop(waiting: Waiting, error: Error): void {

@@ -31,6 +31,7 @@ import type { StoreOperation } from '../../core/store/operation.ts'
 import { type PluginMethod, StoreMethods } from '../../core/store/store-methods.ts'
 import { callerKeyOf } from '../../core/store/caller-key.ts'
 import { CALLER_KEY, CONTROL, INVOKE, INVOKE_METHOD, INVOKE_PLUGIN } from '../../core/store/internal.ts'
+import { CallsInProgress } from '../client/calls-in-progress.ts'
 import { EndpointClient } from '../client/client.ts'
 import { dialerOf } from '../client/dialer.ts'
 import { sendWithFailover } from '../client/failover.ts'
@@ -121,8 +122,7 @@ class Usage {
   closedClient: EndpointClient | undefined
   /** Writes in progress through the client. After a takeover, direct ones must not overtake them. */
   clientWrites = 0
-  #calls = 0
-  #onIdle: (() => void) | undefined
+  readonly #calls = new CallsInProgress()
   /** Weak, because a reader may drop a stream without ending it. */
   readonly #streams = new Set<WeakRef<OperationStream>>()
   readonly #dropped = new FinalizationRegistry<WeakRef<OperationStream>>((ref) => this.#streams.delete(ref))
@@ -136,13 +136,13 @@ class Usage {
   }
 
   async trackCall<R>(call: Promise<R>, isClientWrite: boolean): Promise<R> {
-    this.#calls++
+    this.#calls.begin()
     if (isClientWrite) this.clientWrites++
     try {
       return await call
     } finally {
       if (isClientWrite) this.clientWrites--
-      if (--this.#calls === 0) this.#onIdle?.()
+      this.#calls.end()
     }
   }
 
@@ -170,9 +170,8 @@ class Usage {
     this.closedClient = new EndpointClient(dialerOf([], 0), systemPorts)
     void this.closedClient.close()
     this.#endStreams(new ConcordError('STOPPED', 'the store has been closed'))
-    if (this.#calls === 0) return
-    const idle = new Promise<void>((resolve) => (this.#onIdle = resolve))
-    await withDeadline(access.client.clock, methods.shutdownLeftMs, idle, () => undefined)
+    if (this.#calls.size === 0) return
+    await withDeadline(access.client.clock, methods.shutdownLeftMs, this.#calls.idle(), () => undefined)
   }
 }
 

@@ -3,7 +3,7 @@ import { type Socket, connect as connectSocket, createServer } from 'node:net'
 import { join } from 'node:path'
 import type { TestContext } from 'node:test'
 import { Writer } from '../../core/codec/bytes.ts'
-import { type Config, type Remote, connect, open } from '../../runtime/index.ts'
+import { type Config, type ConnectOptions, type Remote, connect, open } from '../../runtime/index.ts'
 import { type Endpoint, openEndpoint } from '../../runtime/server/socket-server.ts'
 import {
   FrameReader,
@@ -95,8 +95,9 @@ export async function listening(t: TestContext, options: ListeningOptions = {}):
   return { dir, node, endpoint, sessions, complaints, client }
 }
 
-export async function clientOf(t: TestContext, dir: string): Promise<Remote> {
-  const remote = await connect(dir)
+/** By default its `close` does not wait for the calls that a test leaves behind. */
+export async function clientOf(t: TestContext, dir: string, options?: ConnectOptions): Promise<Remote> {
+  const remote = await connect(dir, { shutdownMs: 0, ...options })
   atEnd(t, () => remote.close())
   return remote
 }

@@ -6,7 +6,6 @@
  * leader writes it before it restores, and its restore is refused once the key has changed: so the late restore of a former
  * leader cannot replace what the cluster has acknowledged since.
  */
-import { within } from '../../../core/base/deadline.ts'
 import { Backoff } from '../../../core/base/time.ts'
 import { ConcordError, messageOf } from '../../../core/errors.ts'
 import { LATER_REVISIONS, STAGED_PREFIX, pluginSpace } from '../../../core/machine/index.ts'
@@ -16,6 +15,7 @@ import type { Clock, Deadline, Founding, IdentityStore, Timer } from '../../../c
 import type { Log, PluginSpace } from '../../../core/host/context-types.ts'
 import type { KeepingPlugin, StateKeeping } from '../../../core/host/restore/state-keeping.ts'
 import type { StateKeeper } from '../../../core/host/restore/whole-state-types.ts'
+import { WaitingCalls } from '../../waiting/waiting-calls.ts'
 
 /** No plugin can have this name, and no backup contains the space. */
 export const FOUNDING_SPACE = '$founding'
@@ -60,7 +60,7 @@ export class FirstState implements StateKeeping {
   readonly #ports: FirstStatePorts
   #plugin: KeepingPlugin | undefined
   #isPresent = false
-  readonly #waiting = new Set<() => void>()
+  readonly #waiting: WaitingCalls
   /** The node belonged to no cluster when it started. */
   #isNew = false
   #timer: Timer
@@ -73,6 +73,15 @@ export class FirstState implements StateKeeping {
 
   constructor(ports: FirstStatePorts) {
     this.#ports = ports
+    this.#waiting = new WaitingCalls({
+      clock: ports.clock,
+      maxCalls: MAX_WAITING,
+      overloaded: () => {
+        const text = `${MAX_WAITING} calls wait on this node, which waits for ${this.#obstacle}`
+        return new ConcordError('OVERLOADED', text, { details: { limit: MAX_WAITING } })
+      },
+      tooLate: () => this.#notReady(),
+    })
   }
 
   keepWith(plugin: KeepingPlugin): boolean {
@@ -132,18 +141,7 @@ export class FirstState implements StateKeeping {
   /** @throws `NOT_READY` - the state is still awaited at the deadline. `OVERLOADED`, `STOPPED`, `AbortError`. */
   async wait(deadline: Deadline): Promise<void> {
     if (!this.isAwaited) return
-    if (this.#waiting.size >= MAX_WAITING) {
-      const text = `${MAX_WAITING} calls wait on this node, which waits for ${this.#obstacle}`
-      throw new ConcordError('OVERLOADED', text, { details: { limit: MAX_WAITING } })
-    }
-    const { promise, resolve } = Promise.withResolvers<void>()
-    this.#waiting.add(resolve)
-    try {
-      if (this.#timer !== undefined)
-        await within(this.#ports.clock, deadline, promise, () => this.#notReady())
-    } finally {
-      this.#waiting.delete(resolve)
-    }
+    if (this.#timer !== undefined) await this.#waiting.add(deadline, undefined, () => undefined)
     if (this.isAwaited) throw stoppedError(this.#ports.log().stopCause)
   }
 
@@ -157,7 +155,7 @@ export class FirstState implements StateKeeping {
     this.#ports.clock.cancel(this.#timer)
     this.#timer = undefined
     this.#attempt?.abort(stoppedError(undefined))
-    for (const resolve of this.#waiting) resolve()
+    this.#waiting.release()
   }
 
   get #progress(): Progress | undefined {
@@ -194,7 +192,7 @@ export class FirstState implements StateKeeping {
       this.#ports.logger.warn(
         `this node has founded an empty cluster, and restores no backup: ${AT_STAKE}. ${REMEDY}`,
       )
-    for (const resolve of this.#waiting) resolve()
+    this.#waiting.release()
   }
 
   async #provide(signal: AbortSignal): Promise<void> {

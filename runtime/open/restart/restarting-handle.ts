@@ -15,19 +15,13 @@ import type {
   ReadOptions,
   Value,
 } from '../../../core/api/types.ts'
-import { copyArgument, copyOptions } from '../../../core/codec/copy-argument.ts'
+import { copyOptions } from '../../../core/codec/copy-argument.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import { MethodRunner, loadedMethods } from '../../../core/host/client-methods.ts'
-import { OperationStream } from '../../../core/host/operations/operation-stream.ts'
+import type { OperationStream } from '../../../core/host/operations/operation-stream.ts'
 import { needsNewIncarnation, restartingError, stoppedError } from '../../../core/node/state-errors.ts'
 import type { Plugin, PluginName, ServiceOf } from '../../../core/plugin.ts'
-import {
-  type Call,
-  NO_DEFAULTS,
-  OPTIONS,
-  checkCall,
-  checkDefaults,
-} from '../../../core/store/call-options.ts'
+import { NO_DEFAULTS, OPTIONS, checkCall, checkDefaults } from '../../../core/store/call-options.ts'
 import { callerKeyOf } from '../../../core/store/caller-key.ts'
 import {
   CALLER_KEY,
@@ -41,9 +35,10 @@ import { get, getEntry, put } from '../../../core/store/key-operations.ts'
 import type { Kv } from '../../../core/store/kv.ts'
 import type { StoreOperation } from '../../../core/store/operation.ts'
 import type { ReadHooks } from '../../../core/store/read-hooks-of.ts'
-import { ViewEntries } from '../../../core/store/scan/view-revision.ts'
 import { type PluginMethod, StoreMethods } from '../../../core/store/store-methods.ts'
 import type { StreamInput } from '../../protocol/stream-position.ts'
+import { DeferredStore, relayedEntries } from '../../waiting/deferred-store.ts'
+import { WaitingCalls } from '../../waiting/waiting-calls.ts'
 import type { ResolvedConfig } from '../../config/index.ts'
 import { restartReasons } from '../../config/storage.ts'
 import type { StartAct } from '../accept-loss.ts'
@@ -51,7 +46,8 @@ import type { Concord, ConcordEvents, NodeControl, OpenNode } from '../embedded-
 import { type OpenPorts, openResolved } from '../open.ts'
 import { continuedStream } from './continued-stream.ts'
 import { Restarter } from './restarter.ts'
-import { WaitingCalls } from './waiting-calls.ts'
+
+const MAX_WAITING = 65_536
 
 /** A node, or the handle of one that can start again. */
 export type NodeHandle = Concord & Pick<OpenNode, typeof CONTROL>
@@ -84,7 +80,16 @@ class Usage {
       Object.values(definitions).map(({ name, methods }) => loadedMethods(name, methods)),
       { clock, entropy, shutdownMs, logOf: (plugin) => restarter.log.child({ plugin }) },
     )
-    this.waiting = new WaitingCalls(clock, limits.queueBytes, () => restartingError(restarter.obstacle!))
+    this.waiting = new WaitingCalls({
+      clock,
+      maxCalls: MAX_WAITING,
+      maxBytes: limits.queueBytes,
+      overloaded: (calls, bytes) => {
+        const text = `the node is starting again, and ${calls} calls with ${bytes} bytes wait for it (limits.queueBytes)`
+        return new ConcordError('OVERLOADED', text)
+      },
+      tooLate: () => restartingError(restarter.obstacle!),
+    })
     restarter.onChange(() => this.#changed())
     this.#changed()
   }
@@ -121,6 +126,7 @@ class RestartingStore extends StoreMethods {
   readonly #restarter: Restarter
   readonly #defaults: StoreDefaults
   #local: LocalReads | undefined
+  #deferred: DeferredStore | undefined
 
   constructor(usage: Usage, defaults: StoreDefaults) {
     super()
@@ -143,13 +149,17 @@ class RestartingStore extends StoreMethods {
     return this.#restarter.obstacle !== undefined
   }
 
-  #check(options: unknown, allowed: ReadonlySet<string>): Call {
-    return checkCall(
-      this.#restarter.node[CONTROL].rules,
-      this.#defaults,
-      options as object | undefined,
-      allowed,
-    )
+  get #later(): DeferredStore {
+    const defaults = this.#defaults
+    return (this.#deferred ??= new DeferredStore({
+      clock: this.#restarter.system.clock,
+      defaults,
+      knowsTimeout: true,
+      check: (options, allowed) =>
+        checkCall(this.#restarter.node[CONTROL].rules, defaults, options as object | undefined, allowed),
+      wait: (deadline, held, run) => this.#usage.waiting.add(deadline, held, run),
+      store: () => this,
+    }))
   }
 
   override with(defaults: StoreDefaults): Store {
@@ -169,12 +179,12 @@ class RestartingStore extends StoreMethods {
   }
 
   override get<T = unknown>(key: Key, options?: ReadOptions): Promise<T | undefined> {
-    if (this.#mustWait) return this.#invokeLater(get, [key, options]) as never
+    if (this.#mustWait) return this.#later.invoke(get, [key, options]) as never
     return this.#read(this.#store.get<T>(key, options), options)
   }
 
   override getEntry<T = unknown>(key: Key, options?: ReadOptions): Promise<Entry<T> | undefined> {
-    if (this.#mustWait) return this.#invokeLater(getEntry, [key, options]) as never
+    if (this.#mustWait) return this.#later.invoke(getEntry, [key, options]) as never
     return this.#read(this.#store.getEntry<T>(key, options), options)
   }
 
@@ -188,7 +198,7 @@ class RestartingStore extends StoreMethods {
   }
 
   override put(key: Key, value: Value, options?: PutOptions): Promise<PutResult> {
-    if (this.#mustWait) return this.#invokeLater(put, [key, value, options]) as never
+    if (this.#mustWait) return this.#later.invoke(put, [key, value, options]) as never
     return this.#store.put(key, value, options).catch(this.#usage.rethrow)
   }
 
@@ -198,39 +208,14 @@ class RestartingStore extends StoreMethods {
     second?: unknown,
     third?: unknown,
   ): Promise<unknown> {
-    if (this.#mustWait) return this.#invokeLater(operation, [first, second, third])
+    if (this.#mustWait) return this.#later.invoke(operation, [first, second, third])
     return this.#store[INVOKE](operation, first, second, third).catch(this.#usage.rethrow)
-  }
-
-  async #invokeLater(operation: StoreOperation, given: readonly unknown[]): Promise<unknown> {
-    const params = given.slice(0, operation.arity).map(copyArgument)
-    const options = copyOptions(given[operation.arity]) as object | undefined
-    return this.#usage.waiting.add(this.#check(options, operation.options), params, (timeoutMs) =>
-      this[INVOKE](operation, ...params, { ...options, timeoutMs }),
-    )
   }
 
   override entries<T = unknown>(options?: EntriesOptions): Entries<T> {
     const copy = copyOptions(options)
-    const { rethrow, waiting } = this.#usage
-    const now = (): Entries<T> => this.#store.entries<T>(copy)
-    const open = (): Entries<T> | Promise<Entries<T>> =>
-      this.#mustWait ? waiting.add(this.#check(copy, OPTIONS.entries), copy, now) : now()
-    // Like that of a node, it begins with its first `next`.
-    return new ViewEntries<T>(async function* (view): AsyncGenerator<Entry<T>, undefined, undefined> {
-      try {
-        const opening = open()
-        const entries = opening instanceof Promise ? await opening : opening
-        for await (const entry of entries) {
-          view.revision = entries.revision
-          yield entry
-        }
-        view.revision = entries.revision
-        return undefined
-      } catch (error) {
-        return rethrow(error)
-      }
-    })
+    const open = (): Entries<T> => (this.#mustWait ? this.#later : this.#store).entries<T>(copy)
+    return relayedEntries(open, this.#usage.rethrow)
   }
 
   /** A stream ends with its node, and with that node's reason: it must not continue in another history. A rejoin keeps the history. */
@@ -249,52 +234,9 @@ class RestartingStore extends StoreMethods {
   }
 
   #invokePlugin(name: string, method: PluginMethod, given: unknown): unknown {
-    if (this.#mustWait) {
-      const input = copyOptions(given)
-      return method.isStream ? this.#streamLater(name, method, input) : this.#resultLater(name, method, input)
-    }
+    if (this.#mustWait) return this.#later.invokePlugin(name, method, given)
     const result = this.#store[INVOKE_PLUGIN](name, method, given)
     return result instanceof Promise ? result.catch(this.#usage.rethrow) : result
-  }
-
-  /** The other fields are input, which only the node can check. */
-  #callOf(input: unknown): Call {
-    const { timeoutMs, signal } = Object(input) as CallOptions
-    return this.#check({ timeoutMs, signal }, OPTIONS.call)
-  }
-
-  /** A call without a timeout of its own then gets the whole default of its operation, which may be a day. */
-  async #resultLater(name: string, method: PluginMethod, input: unknown): Promise<unknown> {
-    const call = this.#callOf(input)
-    const hasTimeout = (call.options.timeoutMs ?? this.#defaults.timeoutMs) !== undefined
-    const isTimed =
-      hasTimeout && (input === undefined || (typeof input === 'object' && !Array.isArray(input)))
-    return this.#usage.waiting.add(call, input, (timeoutMs) =>
-      this[INVOKE_PLUGIN](name, method, isTimed ? { ...input, timeoutMs } : input),
-    )
-  }
-
-  /** Waits from the call on, so that a watch begins before the writes that follow it. */
-  #streamLater(name: string, method: PluginMethod, input: unknown): OperationStream {
-    const ended = new AbortController()
-    const stream = new OperationStream(
-      async () => {
-        const records = await opening
-        return { source: async () => sourceOf(records) }
-      },
-      () => ended.abort(),
-      this.#restarter.system.clock,
-    )
-    const open = async (): Promise<OperationStream> => {
-      const { deadlineMs, signal } = this.#callOf(input)
-      stream.endWith(signal)
-      const invoke = () => this[INVOKE_PLUGIN](name, method, input) as OperationStream
-      return this.#usage.waiting.add({ deadlineMs, signal: ended.signal }, input, invoke)
-    }
-    const opening = open()
-    // The first `next` reports the error, if it is called.
-    opening.catch(() => undefined)
-    return stream
   }
 
   override [INVOKE_METHOD](name: string, given: readonly unknown[]): Promise<unknown> | undefined {
@@ -339,7 +281,9 @@ class RestartingHandle extends RestartingStore implements NodeHandle {
         if (!isStopped(error) || !needsNewIncarnation(restarter.obstacle)) return rethrow(error)
       }
     }
-    return waiting.add(call, undefined, (timeoutMs) => this.ready({ ...copy, timeoutMs }))
+    const leftMs = (): number =>
+      Math.max(1, Math.ceil(call.deadlineMs - restarter.system.clock.monotonicMs()))
+    return waiting.add(call, undefined, () => this.ready({ ...copy, timeoutMs: leftMs() }))
   }
 
   /** The service of a plugin of the application keeps its identity: that plugin knows of each `setup`. */
@@ -392,15 +336,4 @@ function followService({ restarter, rethrow }: Usage, name: string): object {
       },
     },
   )
-}
-
-function sourceOf(records: OperationStream): AsyncIterable<unknown> {
-  const iterator = {
-    next: () => records.next(),
-    return: () => records.return(),
-    get viewRevision() {
-      return records.revision
-    },
-  }
-  return { [Symbol.asyncIterator]: () => iterator }
 }

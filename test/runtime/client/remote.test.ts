@@ -336,9 +336,9 @@ describe('a call ends', () => {
     assert.equal((await rejection(db.get('k'))).code, 'CANNOT_CONNECT')
   })
 
-  test('when the client is closed', async (t) => {
-    const { client } = await listening(t)
-    const db = await client()
+  test('when the client is closed, and its shutdownMs have passed', async (t) => {
+    const { dir } = await listening(t)
+    const db = await connect(dir, { shutdownMs: 10 })
     const reading = rejection(db.get('k', waiting))
     await until('the node is ready', async () => (await db.status()).ready)
     await db.close()
@@ -448,7 +448,7 @@ async function pausedNode(t: TestContext): Promise<{ readonly db: Remote; readon
     },
     () => greeting,
   )
-  const db = await clientOf(t, dir)
+  const db = await clientOf(t, dir, { shutdownMs: 10 })
   const { promise, resolve } = Promise.withResolvers<void>()
   greeting = promise
   assert.equal((await rejection(db.delete('k'))).code, 'CONNECTION_LOST')

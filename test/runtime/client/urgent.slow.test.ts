@@ -36,7 +36,7 @@ async function stalling(t: TestContext, config: Config = {}) {
   const url = node.plugin('http').url!
   const client = async (kind: string): Promise<Remote> => {
     if (kind === 'the socket') return clientOf(t, join(dir, 'data'))
-    const db = await connect(url)
+    const db = await connect(url, { shutdownMs: 0 })
     atEnd(t, () => db.close())
     return db
   }

@@ -1,0 +1,41 @@
+/** Counts the calls of the application that `close` waits for, and refuses new ones from then on. */
+export class CallsInProgress {
+  size = 0
+  #refusal: (() => Error) | undefined
+  #onIdle: (() => void) | undefined
+
+  /** From now on `admit` and `begin` throw this error. */
+  refuse(refusal: () => Error): void {
+    this.#refusal = refusal
+  }
+
+  admit(): void {
+    if (this.#refusal !== undefined) throw this.#refusal()
+  }
+
+  /** Starts a call that was admitted before it had to wait. */
+  admitted<R>(start: () => R): R {
+    const refusal = this.#refusal
+    this.#refusal = undefined
+    try {
+      return start()
+    } finally {
+      this.#refusal ??= refusal
+    }
+  }
+
+  /** Admits a call and counts it. `end` must follow, unless this throws. */
+  begin(): void {
+    this.admit()
+    this.size++
+  }
+
+  end(): void {
+    if (--this.size === 0) this.#onIdle?.()
+  }
+
+  /** Resolves when no call is in progress. For one caller. */
+  async idle(): Promise<void> {
+    if (this.size > 0) await new Promise<void>((resolve) => (this.#onIdle = resolve))
+  }
+}

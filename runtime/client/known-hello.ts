@@ -1,0 +1,24 @@
+/** What a client knows of its nodes: the limits and defaults of the first one, and the plugins of all that it has reached. */
+import { addMethodsOfOffPlugins, addPluginMethod } from '../../core/store/store-methods.ts'
+import type { NodeHello } from '../protocol/messages.ts'
+
+/** Adds the operations of a node's plugins to all stores. */
+export function addMethodsOf({ offPlugins, operations = {} }: NodeHello): void {
+  addMethodsOfOffPlugins(offPlugins)
+  for (const [name, offered] of Object.entries(operations)) addPluginMethod(name, offered)
+}
+
+/**
+ * Adds the plugins of a node to the stores, and to what is known. None is forgotten: during a release another endpoint may
+ * still have it, and a node without it refuses the call.
+ */
+export function withPluginsOf(hello: NodeHello, known: NodeHello | undefined): NodeHello {
+  addMethodsOf(hello)
+  if (known === undefined) return hello
+  return {
+    ...known,
+    callOptions: { ...known.callOptions, ...hello.callOptions },
+    ...(hello.operations && { operations: { ...known.operations, ...hello.operations } }),
+    ...(hello.methods && { methods: { ...known.methods, ...hello.methods } }),
+  }
+}

@@ -1,0 +1,132 @@
+// What a client does when it is closed, and while its node is away or comes back changed.
+
+import assert from 'node:assert/strict'
+import { join } from 'node:path'
+import { type TestContext, test } from 'node:test'
+import { setFlagsFromString } from 'node:v8'
+import { runInNewContext } from 'node:vm'
+import { type ConnectOptions, type Remote, connect } from '../../../runtime/index.ts'
+import { KIND } from '../../../runtime/protocol/frames.ts'
+import { stopSystemClock } from '../../support/clock.ts'
+import { fakeNode } from '../../support/endpoint.ts'
+import { atEnd, fileNode, temporary } from '../../support/node.ts'
+import { fails, outcome } from '../../support/outcome.ts'
+import { until } from '../../support/until.ts'
+
+const LONG = { timeoutMs: 60_000 }
+
+async function clientOf(t: TestContext, dir: string, options?: ConnectOptions): Promise<Remote> {
+  const db = await connect(dir, { ...LONG, ...options })
+  atEnd(t, () => db.close())
+  return db
+}
+
+async function readToEnd(stream: AsyncIterable<unknown>): Promise<void> {
+  for await (const record of stream) assert.ok(record)
+}
+
+for (const lazy of [false, true]) {
+  const client = lazy ? 'a lazy client' : 'a client'
+
+  test(`${client} finishes the calls that were made before close(), and refuses later ones`, async (t) => {
+    const dir = await temporary(t)
+    const node = await fileNode(t, dir, { plugins: { 'event-stream': true } })
+    const db = await clientOf(t, join(dir, 'data'), { lazy, shutdownMs: 60_000 })
+    const calls = Promise.all([
+      ...Array.from({ length: 10 }, () => db.increment('visits', LONG)),
+      db.txn(async (tx) => tx.put('copy', (await tx.get('none')) ?? 1), LONG),
+    ])
+    const watching = fails(readToEnd(db.watch({ prefix: 'none/' })), 'STOPPED')
+    const closed = db.close()
+    await fails(db.put('late', 1), 'STOPPED')
+    await closed
+    assert.deepEqual(await node.getMany(['visits', 'copy', 'late']), [10, 1, undefined])
+    await Promise.all([calls, watching])
+  })
+
+  test(`${client} uses a plugin that was turned on after its first connection`, async (t) => {
+    const dir = await temporary(t)
+    const previous = await fileNode(t, dir)
+    const connected = async (): Promise<Remote> => {
+      const db = await clientOf(t, join(dir, 'data'), { lazy })
+      await db.ready()
+      return db
+    }
+    const [a, b, c, d] = [await connected(), await connected(), await connected(), await connected()]
+    const view = a.with(LONG)
+    await fails(view.limit('login', { limit: 3, window: 60 }), 'PLUGIN_NOT_ENABLED')
+    await previous.close()
+    await fileNode(t, dir, { plugins: { coordination: true, query: true, compression: true } })
+    // No other call has made these clients connect again.
+    assert.equal((await view.limit('login', { limit: 3, window: 60 })).remaining, 2)
+    assert.equal(await b.lock('job', LONG, () => 'held'), 'held')
+    assert.deepEqual(await c.query({ prefix: 'none/' }).toArray(), [])
+    await until('the option is known', () => d.put('k', 1, { compress: true }).catch(() => undefined))
+  })
+}
+
+test('close() does not wait for a node that is away', async (t) => {
+  const dir = await temporary(t)
+  const node = await fileNode(t, dir)
+  const db = await clientOf(t, join(dir, 'data'), { lazy: true })
+  await db.put('k', 1, LONG)
+  await node.close()
+  await fails(db.get('k', { timeoutMs: 20 }))
+  stopSystemClock(t)
+  const written = fails(db.put('k', 2, LONG), 'STOPPED')
+  await db.close()
+  assert.equal((await written).outcome, 'not-applied')
+})
+
+test('calls that have failed keep no memory while the node sends no hello', async (t) => {
+  setFlagsFromString('--expose-gc')
+  const gc = runInNewContext('gc') as () => void
+  const hello = Promise.withResolvers<void>()
+  let dials = 0
+  const dir = await fakeNode(
+    t,
+    (_request, end) => end(),
+    async () => (dials++ === 0 ? undefined : hello.promise),
+  )
+  const db = await clientOf(t, dir)
+  await fails(db.get('k'), 'CONNECTION_LOST')
+  const failed = async (): Promise<WeakRef<object>> => {
+    const { signal } = new AbortController()
+    await fails(db.get('k', { timeoutMs: 5, signal }), 'CANNOT_CONNECT')
+    return new WeakRef(signal)
+  }
+  const signal = await failed()
+  await failed()
+  await until('the call is collected', async () => {
+    await new Promise(setImmediate)
+    gc()
+    return signal.deref() === undefined
+  })
+})
+
+test('a node that hangs is sent one window of requests, and further ones when it answers again', async (t) => {
+  const clock = stopSystemClock(t)
+  let requests = 0
+  let wake = (): void => {}
+  let isAwake = false
+  const dir = await fakeNode(t, ({ kind, id }, _end, say) => {
+    if (kind !== KIND.request) return
+    wake = () => say({ kind: KIND.answer, id, head: { revision: 1 } })
+    if (isAwake) wake()
+    else requests++
+  })
+  const db = await clientOf(t, dir, { shutdownMs: 0 })
+  const value = 'x'.repeat(2 ** 19)
+  const errors = []
+  for (let calls = 1; calls <= 20; calls++) {
+    const call = outcome(db.put('k', value, { timeoutMs: 100 }))
+    await until('the request arrives', () => requests >= Math.min(calls, 16))
+    await clock.advance(100)
+    errors.push(await until('the call fails', () => call.error))
+  }
+  assert.deepEqual([requests, errors.at(-1)!.code, errors.at(-1)!.outcome], [16, 'TIMEOUT', 'not-applied'])
+  const written = db.put('k', 1)
+  isAwake = true
+  wake()
+  await written
+})
