@@ -3,10 +3,12 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import type { TestContext } from 'node:test'
 import { type Config, type Store, connect, open } from '../../../runtime/index.ts'
+import { proxy } from '../../plugins/http/proxies.ts'
 import { openParty } from '../../runtime/shared/parties.ts'
 import { localCluster, rolesOf } from '../../support/local-cluster.ts'
 import { atEnd, temporary } from '../../support/node.ts'
 import { freePorts } from '../../support/ports.ts'
+import { type RandomInteger, pick } from '../../support/seeds.ts'
 import { until } from '../../support/until.ts'
 
 export interface Kind {
@@ -26,14 +28,14 @@ export interface Running {
   readonly disturbances: readonly Disturbance[]
 }
 
-/** A restart or a takeover. It begins while calls are in flight. */
+/** A restart, a takeover or an outage. It begins while calls are in flight. */
 export interface Disturbance {
   readonly name: string
   /** It closes `db`, and opens another one. Otherwise watches, mirrors and locks must continue. */
   readonly replacesStore: boolean
   /** The codes with which calls may reject meanwhile. Their `outcome` must be true. */
   readonly interrupts: readonly string[]
-  readonly run: () => Promise<unknown>
+  readonly run: (below: RandomInteger) => Promise<unknown>
 }
 
 interface Closable {
@@ -180,6 +182,47 @@ const LAZY: Kind = {
   },
 }
 
+/** What proxies answer while they have no server. */
+const STATUSES = [200, 204, 301, 307, 400, 401, 403, 404, 408, 426, 429, 500, 502, 503]
+const BODIES = ['', '<html></html>', '{"type":"about:blank","code":"UNAUTHORIZED","detail":"sign in"}']
+
+/** A client whose proxy answers by itself for some attempts: while the node runs on, or while it restarts. */
+const behindProxy = (name: string, lazy: boolean): Kind => ({
+  name,
+  access: 'client',
+  async start(t) {
+    const [disk, [port]] = [await onDisk(t), await freePorts(1)]
+    const node = await restartable(t, () =>
+      open({ ...disk, plugins: { ...disk.plugins, http: { port: port! } } }),
+    )
+    const way = await proxy(t, `http://127.0.0.1:${port}`)
+    const db = await connect(way.url, { lazy, timeoutMs })
+    atEnd(t, () => db.close())
+    const outage = (what: string, cut: () => unknown): Disturbance => ({
+      name: what,
+      replacesStore: false,
+      interrupts: lazy ? LOST : [...LOST, 'CANNOT_CONNECT'],
+      async run(below) {
+        Object.assign(way, { status: pick(below, STATUSES), body: pick(below, BODIES), refused: 0 })
+        await cut()
+        await until('the proxy has refused the client twice', () => way.refused >= 2)
+        way.status = undefined
+        // An attempt that has been refused may still be reported to the next call.
+        await until('the client has its node', () =>
+          db.ready().then(
+            () => true,
+            () => false,
+          ),
+        )
+      },
+    })
+    return {
+      db,
+      disturbances: [outage('an outage', way.end), outage('a restart behind the proxy', node.restart)],
+    }
+  },
+})
+
 const WITH_TOKEN: Kind = {
   name: 'HTTP with a token',
   access: 'client',
@@ -279,6 +322,8 @@ export const KINDS: readonly Kind[] = [
   SOCKET,
   HTTP,
   LAZY,
+  behindProxy('client behind a proxy', false),
+  behindProxy('lazy client behind a proxy', true),
   WITH_TOKEN,
   SHARED_OWNER,
   SHARED_NON_OWNER,

@@ -1,6 +1,7 @@
 /**
  * Runs the program of a seed on one kind of store. The program is a shuffled list of all calls, cut into steps. The calls of
- * a step are concurrent, and in some steps the node restarts or changes meanwhile. Each step ends with a write of `FENCE`.
+ * a step are concurrent, and in some steps the node restarts, changes or is out of reach meanwhile, while further
+ * writes are made without waiting. Each step ends with a write of `FENCE`.
  * A watch of all keys, the witness, then shows which changes the step has made: it gives the model their revisions, and
  * resolves unknown outcomes.
  */
@@ -22,6 +23,7 @@ import { type Finished, explain } from './order.ts'
 import { PLUGIN_CALLS } from './plugin-calls.ts'
 import { REFUSED_CALLS } from './refused-calls.ts'
 import { STORE_CALLS, writing } from './store-calls.ts'
+import { UnawaitedWrites } from './unawaited-writes.ts'
 
 const CALLS: Calls = { ...STORE_CALLS, ...PLUGIN_CALLS, ...REFUSED_CALLS }
 /** How often a program has a call. Without further puts, most keys would be absent. */
@@ -59,6 +61,17 @@ interface OpenHold extends Hold {
 function shuffled<T>(items: readonly T[], below: RandomInteger): T[] {
   const left = [...items]
   return items.map(() => left.splice(below(left.length), 1)[0]!)
+}
+
+/** Whether a call may reject with this error during the disturbance. */
+function mayCause(
+  { interrupts }: Disturbance,
+  { code, outcome }: { readonly code?: unknown; readonly outcome?: unknown },
+  hasRequestId: boolean,
+): boolean {
+  // A client that has sent a write again reports every later error with an unknown outcome.
+  const mayBeResent = interrupts.includes('CONNECTION_LOST') && hasRequestId
+  return interrupts.includes(code as string) || (mayBeResent && outcome === 'unknown')
 }
 
 class Run {
@@ -154,10 +167,13 @@ class Run {
     await this.#reported(disturbance?.name ?? 'no restart', async () => {
       const db = this.#db
       const started = calls.map((call) => this.#attempt(call, db))
-      if (disturbance !== undefined) await this.#disturb(disturbance)
+      const unawaited = disturbance && (await this.#disturb(disturbance))
       const finished: Finished[] = []
       for (const [at, found] of (await Promise.all(started)).entries())
         finished.push(...(await this.#finish(calls[at]!, found, disturbance)))
+      await unawaited?.check(this.#running.db, (error, hasRequestId) =>
+        mayCause(disturbance!, error, hasRequestId),
+      )
 
       const requestId = `step ${step}`
       const put = writing(
@@ -175,12 +191,16 @@ class Run {
     this.#repeatable.push(...calls.filter(({ requestId }) => requestId !== undefined))
   }
 
-  async #disturb(disturbance: Disturbance): Promise<void> {
+  async #disturb(disturbance: Disturbance): Promise<UnawaitedWrites> {
     this.#disturbances++
+    // A generator of their own, because the number of these writes depends on timing.
+    const { name, below } = this.#draw(true)
+    const unawaited = new UnawaitedWrites(this.#running.db, name, below)
     // The calls are then in different stages.
     for (let turns = this.#below(4); turns > 0; turns--) await setImmediate()
-    await disturbance.run()
+    await disturbance.run(this.#below)
     if (disturbance.replacesStore) this.#witness = undefined
+    return unawaited
   }
 
   #attempt({ name, run }: Named, db: Store): Promise<unknown> {
@@ -193,15 +213,11 @@ class Run {
   /** Repeats an interrupted call that has a request id. Returns nothing for one that certainly had no effect. */
   async #finish(call: Named, first: unknown, disturbance: Disturbance | undefined): Promise<Finished[]> {
     const { name, expect, isStream, requestId } = call
-    const codes: readonly unknown[] = disturbance
-      ? [...disturbance.interrupts, ...(isStream ? LOST : [])]
-      : []
-    // A client that has sent a write again reports every later error with an unknown outcome.
-    const mayBeResent =
-      disturbance?.interrupts.includes('CONNECTION_LOST') === true && requestId !== undefined
     const isInterrupted = (result: unknown): boolean =>
       isRejected(result) &&
-      (codes.includes(result.rejected.code) || (mayBeResent && result.rejected.outcome === 'unknown'))
+      disturbance !== undefined &&
+      (mayCause(disturbance, result.rejected, requestId !== undefined) ||
+        (isStream === true && LOST.includes(result.rejected.code as string)))
     let found = first
     if (isInterrupted(found) && requestId !== undefined)
       await until(
