@@ -99,6 +99,8 @@ export interface NodeStart {
   readonly wanted?: SettingValues | undefined
   /** The settings that it requests for slices, as JSON text, by their names. */
   readonly sliceSettings?: ReadonlyMap<string, string> | undefined
+  /** Why the other processes that share this node object to the settings that it requests for a slice; empty if none does. */
+  readonly objectionOfStandbys?: ((slice: string) => string) | undefined
   /** See `MemberState.valuePlugins`. */
   readonly valuePlugins?: readonly string[] | undefined
   /** Where clients reach the plugins of this node, by their names; more may come while it runs. */

@@ -26,6 +26,10 @@ export function digestsOf(config: ResolvedConfig): ConfigDigests {
   return Object.fromEntries(paths.map((keys) => [keys.join('.'), digestOf(keys)]))
 }
 
+/** A hash of the settings of a slice, without the marks that follow their JSON in the log. */
+export const settingsDigestOf = (text: string): string =>
+  createHash('sha256').update(text.trimEnd()).digest('base64url').slice(0, 22)
+
 function comparableStorage(config: ResolvedConfig): object {
   const postgres = postgresIn(config)
   // Clients get the digests, and could test guesses of the password against them.

@@ -46,5 +46,8 @@ export async function agreeOnSettings(
   if (lack !== undefined) throw new ConcordError('SETTING_REFUSED', lack.message, { cause: lack })
   if (Object.keys(values).length > 0)
     await log.propose((writer) => encodeSettings(writer, { space: USERS }, values), deadline)
-  await log.configureSlices({ deadlineMs: log.nowMs() + CONFIGURE_MS })
+  await log.configureSlices({ deadlineMs: log.nowMs() + CONFIGURE_MS }).catch((error: unknown) => {
+    // A process that shares the node has objected. The node asks again while it runs.
+    if (!ConcordError.is(error) || error.code !== 'SLICE_MISSING') throw error
+  })
 }

@@ -1,15 +1,14 @@
 /** The sessions of a node's clients, and the data that a client gets when it connects. */
 import { RECORD_BYTES, frameBytes } from '../protocol/frames.ts'
 import type { NodeCluster } from '../protocol/messages.ts'
-import type { PluginVersions } from '../protocol/standby.ts'
 import { Sessions } from '../server/sessions.ts'
-import { digestsOf } from '../config/digests.ts'
+import type { Succession } from '../server/succession.ts'
 import type { ResolvedConfig } from '../config/index.ts'
 import { VERSION } from '../../core/base/version.ts'
 import type { Log } from '../../core/host/context-types.ts'
 import { toleratedFields } from '../../core/host/operations/operation-input.ts'
 import type { PluginHost } from '../../core/host/host.ts'
-import { type Machine, requiredSlices } from '../../core/machine/index.ts'
+import type { Machine } from '../../core/machine/index.ts'
 import type { Clock } from '../../core/ports.ts'
 import type { ReadBudget } from '../../core/store/read-budget.ts'
 import type { Telemetry } from '../../core/telemetry.ts'
@@ -37,12 +36,8 @@ export interface SessionsParts {
   /** Undefined while the node belongs to no cluster. */
   readonly clusterId: () => string | undefined
   readonly firstState?: Pick<FirstState, 'isAwaited' | 'origin'> | undefined
-  /** See `SuccessionOptions`. */
-  readonly handOver: (() => void) | undefined
+  readonly succession: Succession
 }
-
-const requiredPlugins = (machine: Machine): PluginVersions =>
-  Object.fromEntries(requiredSlices(machine).map(({ name, version }) => [name, version]))
 
 /** See `FoundingCall.restore` for the fields of the origin. */
 function clusterOf({ clusterId, firstState }: SessionsParts): NodeCluster {
@@ -94,12 +89,7 @@ export function sessionsOf(parts: SessionsParts): Sessions {
     },
     cluster: () => clusterOf(parts),
     progress: () => ({ revision: machine().revision, contactMs: contactMs() }),
-    succession: {
-      plugins: Object.keys(config.definitions),
-      configDigests: () => digestsOf(config),
-      required: () => requiredPlugins(machine()),
-      handOver: parts.handOver,
-    },
+    succession: parts.succession,
     // Hooks see the signal in the options of a call. Only those of built-in plugins are known to leave it alone.
     reusesSignals: config.use.length === 0,
     ready: (options) => node.ready(options),

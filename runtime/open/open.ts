@@ -13,6 +13,7 @@ import { NodeChangeLog } from '../../core/changes/change-log.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { MethodRunner, loadedMethods } from '../../core/host/client-methods.ts'
 import { valuePlugins } from '../../core/hooks/hooks.ts'
+import type { Machine } from '../../core/machine/index.ts'
 import { PluginHost } from '../../core/host/host.ts'
 import { type NodeLog, createLog } from './node-log.ts'
 import type { ManagedLog } from '../../core/node/replicated-log.ts'
@@ -29,6 +30,7 @@ import {
 import { ReadRoom, memoryOfProcess } from './memory-limits.ts'
 import type { NodeRun } from './node-run.ts'
 import { sessionsOf } from './node-sessions.ts'
+import { successionOf } from './node-succession.ts'
 import { type NodeStorage, type OpenStorage, openStorage } from './node-storage.ts'
 import { OpenNode } from './embedded-node.ts'
 import { FirstStateLog } from './managed/first-state-log.ts'
@@ -58,8 +60,10 @@ export interface OpenPorts extends PeerPorts {
   readonly isDiskSimulated?: boolean | undefined
   /** The clock for time limits of plugins, whose files and modules are real even if the time is simulated. */
   readonly stepClock?: Clock | undefined
-  /** Called when a process with more plugins claims the shared node, to close it. By default claims are not granted. */
+  /** Called when another process claims the shared node, to close it. By default claims are not granted. */
   readonly handOver?: (() => void) | undefined
+  /** The node follows a shared one, whose processes are about to connect. Default false. */
+  readonly isTakeover?: boolean | undefined
 }
 
 /** How long `open` waits for a node without peers to become ready. */
@@ -255,6 +259,9 @@ class NodeBuilder {
     const retention = storage.changes.isVolatile ? this.#readRoom.bound(host.retention) : host.retention
     const changeLog = retention && new NodeChangeLog(retention, { clock, store: storage.changes })
     this.changeLog = changeLog
+    const { handOver, isTakeover = false } = this.#system
+    const machine = (): Machine => present(this.log).machine
+    const succession = successionOf({ config, clock, host, machine, handOver, isTakeover })
     const opened = await openLog({
       id,
       config,
@@ -270,6 +277,7 @@ class NodeBuilder {
       changeLog,
       slices: host.slices,
       sliceSettings: host.sliceSettings,
+      objectionOfStandbys: (slice) => succession.objectionTo(slice, this.sessions?.standbys ?? []),
       valuePlugins: valuePlugins(host.hooks),
       urls: host.urls,
       reports: host.memberReports,
@@ -310,11 +318,11 @@ class NodeBuilder {
       telemetry: this.telemetry,
       node,
       reads: this.reads,
-      machine: () => log.machine,
+      machine,
       contactMs: () => log.contactMs(),
       clusterId: () => storage.identity.clusterId || undefined,
       firstState,
-      handOver: this.#system.handOver,
+      succession,
     }))
     node[CONTROL].attach(sessions)
     await host.ready()

@@ -7,14 +7,26 @@ import type { ClientHello, NodeHello } from './messages.ts'
 /** By the name of a plugin, the version of its slice; 0 if it has none. */
 export type PluginVersions = Readonly<Record<string, number>>
 
+/** The settings that a config requests for the slice of a plugin. */
+export interface WantedSettings {
+  /** A hash of their JSON. */
+  readonly digest: string
+  /** The version of the slice. */
+  readonly version: number
+}
+
 /** Part of the hello of a standby. When its config changes, it sends the request `candidacy` with the new one. */
 export interface Candidacy {
   /** Wall time since which the process has shared the node; the latest takes over. Absent: it does not take over. */
   readonly sinceMs?: number | undefined
   /** The plugins that are on in its config. Absent in earlier versions, and in a thread that is only a client. */
   readonly plugins?: PluginVersions | undefined
-  /** The node is to close for this process, if that has all plugins of the node and more. Default false. */
+  /** By the name of each plugin whose slice has settings. Absent in earlier versions. */
+  readonly settings?: Readonly<Record<string, WantedSettings>> | undefined
+  /** The node is to close for this process, if that has all plugins of the node, and more or other settings. Default false. */
   readonly claimsNode?: boolean | undefined
+  /** A call of `open` waits for the answer, and rejects if the profile has `unserved` plugins. Default false. */
+  readonly isOpening?: boolean | undefined
 }
 
 export interface StandbyHello extends ClientHello {
@@ -29,6 +41,10 @@ export interface NodeProfile {
   readonly required?: PluginVersions | undefined
   /** The node's process can go on as a client, so the node grants claims. Default false. */
   readonly handsOver?: boolean | undefined
+  /** The plugins whose settings in the candidacy are neither in effect nor those of the node. Absent on nodes of earlier versions. */
+  readonly unserved?: readonly string[] | undefined
+  /** The data has tokens, so a node serves clients only if its config turns their plugin on or off. Absent on nodes of earlier versions. */
+  readonly hasTokens?: boolean | undefined
 }
 
 export interface HelloToStandby extends NodeHello, NodeProfile {}

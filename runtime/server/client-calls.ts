@@ -85,7 +85,7 @@ export class ClientCalls {
     if (head.method === 'ready' && this.isStandby) return this.#ready(head, abort)
     if (head.method === 'candidacy' && this.isStandby) {
       const profile = this.#options.admitStandby(candidacyIn(head['candidacy']))
-      return Promise.resolve({ head: profile ?? null, values: [] })
+      return Promise.resolve({ head: typeof profile === 'string' ? null : profile, values: [] })
     }
     const options = optionsOf(head, abort, memory)
     const request = {

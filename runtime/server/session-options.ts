@@ -31,8 +31,8 @@ export interface ClientSessionOptions {
   readonly answered: TelemetryEvent<TelemetryEvents['request.answered']>
   /** The client came through the node's own socket. */
   readonly isLocal: boolean
-  /** Records the candidacy of a standby. Returns what it gets in addition to `hello`; undefined once the node is closing. */
-  readonly admitStandby: (candidacy: Candidacy) => NodeProfile | undefined
+  /** Records the candidacy of a standby. Returns what it gets in addition to `hello`, or why it cannot connect now. */
+  readonly admitStandby: (candidacy: Candidacy) => NodeProfile | string
   readonly iteratorIdleMs?: number | undefined
   /**
    * From answered requests of all clients, for the next ones: creating a signal costs more than a read. Undefined if a hook

@@ -274,8 +274,8 @@ export class ClientSession {
     }
     const isStandby = this.#options.isLocal && typeof standby === 'object' && standby !== null
     const added = isStandby ? this.#options.admitStandby(candidacyIn(standby)) : {}
-    if (added === undefined) {
-      this.#answers.fail(0, new ConcordError('CANNOT_CONNECT', 'the node is closing'))
+    if (typeof added === 'string') {
+      this.#answers.fail(0, new ConcordError('CANNOT_CONNECT', added))
       return this.#end(undefined)
     }
     this.#calls.isStandby = isStandby

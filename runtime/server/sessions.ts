@@ -19,7 +19,7 @@ import type { ClientSessionOptions } from './session-options.ts'
 import { IteratorLimit } from './iterator-limit.ts'
 import { RequestLimit } from './request-limit.ts'
 import { CREDIT_BYTES, type NodeHello, type NodeProgress, failureOf } from '../protocol/messages.ts'
-import { Succession, type SuccessionOptions } from './succession.ts'
+import type { Standby, Succession } from './succession.ts'
 
 /** Time for requests in flight when the node stops. */
 const FINISH_MS = 1000
@@ -34,7 +34,7 @@ export interface SessionsOptions {
   readonly clock: Clock
   readonly hello: Omit<NodeHello, 'protocol' | 'turns'>
   readonly cluster?: ClientSessionOptions['cluster']
-  readonly succession?: SuccessionOptions | undefined
+  readonly succession?: Succession | undefined
   readonly ready?: ClientSessionOptions['ready']
   readonly progress: () => NodeProgress
   readonly connections: number
@@ -59,14 +59,12 @@ export class Sessions {
   readonly #urgentLimit = new RequestLimit(MAX_IN_FLIGHT)
   readonly #iteratorLimit: IteratorLimit
   readonly #spareAborts: AbortController[] = []
-  readonly #succession: Succession
   #isOpen = true
   #restartCause: Error | undefined
   #warnedAtMs = -Infinity
 
   constructor(options: SessionsOptions) {
     this.#options = options
-    this.#succession = new Succession(options.succession)
     this.#requestLimit = new RequestLimit(options.inFlight ?? MAX_IN_FLIGHT)
     this.#iteratorLimit = new IteratorLimit(options.clock, options.iteratorBytes)
   }
@@ -118,7 +116,8 @@ export class Sessions {
       isLocal,
       admitStandby: (candidacy) => {
         session.standby = candidacy
-        return this.#succession.admit(session, candidacy)
+        const { succession } = this.#options
+        return succession === undefined ? {} : succession.admit(session, candidacy)
       },
       iteratorIdleMs,
       spareAborts: reusesSignals === true ? this.#spareAborts : undefined,
@@ -145,10 +144,16 @@ export class Sessions {
     for (const session of this.#sessions) session.announceRestart(cause)
   }
 
+  /** The sessions of the processes that share the node. */
+  get standbys(): Standby[] {
+    return [...this.#sessions].filter(({ standby }) => standby !== undefined)
+  }
+
   /** A process that shares the node would take over if it closed now. */
   get hasSuccessor(): boolean {
     return (
-      this.#succession.isClaimed || [...this.#sessions].some(({ standby }) => standby?.sinceMs !== undefined)
+      this.#options.succession?.isClaimed === true ||
+      [...this.#sessions].some(({ standby }) => standby?.sinceMs !== undefined)
     )
   }
 
@@ -159,7 +164,7 @@ export class Sessions {
    */
   dismissStandbys(): Promise<unknown> | undefined {
     const standbys = [...this.#sessions].filter(({ standby }) => standby !== undefined)
-    const successor = this.#succession.appoint(standbys)
+    const successor = this.#options.succession?.appoint(standbys)
     const writing = standbys.flatMap((session) => session.dismiss(session === successor) ?? [])
     if (writing.length === 0) return undefined
     return withDeadline(this.#options.clock, FINISH_MS, Promise.all(writing), () => undefined)

@@ -82,6 +82,8 @@ export class Ownership {
   #state: State = { name: 'client' }
   #search: Search = newSearch()
   #hasSeenNode: boolean
+  /** A node has accepted a connection, even if it has then closed for this process. */
+  #hasReachedNode = false
   #isWithdrawn = false
   #claimAtMs = -Infinity
   /** The failure after which the next node of this process starts. */
@@ -117,7 +119,7 @@ export class Ownership {
     return this.#state.name === 'owner' ? this.#state.node : undefined
   }
 
-  /** Whether this process would ask a node that lacks one of its plugins to close. */
+  /** Whether this process would ask a node that lacks one of its plugins, or their settings, to close. */
   get mayClaim(): boolean {
     return !this.#isWithdrawn && this.#parts.clock.monotonicMs() >= this.#claimAtMs
   }
@@ -137,6 +139,7 @@ export class Ownership {
     for (;;) {
       signal.throwIfAborted()
       const socket = await outside(dialOwner, dir)
+      this.#hasReachedNode ||= socket !== undefined
       if (socket !== undefined) return ignoreFailedWrites(socket)
       const search = this.#search
       const { refusal } = search
@@ -216,7 +219,7 @@ export class Ownership {
           await openOn(
             storage,
             config,
-            { handOver, run: this.#nextRun(config) },
+            { handOver, isTakeover: this.#hasSeenNode || this.#hasReachedNode, run: this.#nextRun(config) },
             this.#hasSeenNode ? {} : this.#parts.act,
           ),
         )
@@ -274,7 +277,7 @@ export class Ownership {
     await this.#untilOpened()
     const { node } = this
     if (node === undefined) return
-    log.info('this process hands the shared node over, for a config with more plugins')
+    log.info('this process hands the shared node over, for a config with more plugins or other options')
     this.#state = { name: 'handing-over', node }
     this.#search.defersToSuccessor = true
     this.#policy.holdProcess(STAND_BY_MS)
@@ -303,7 +306,7 @@ async function checkHasData(dir: string): Promise<void> {
 async function openOn(
   storage: NodeStorage,
   config: ResolvedConfig,
-  ports: Pick<OpenPorts, 'handOver' | 'run'>,
+  ports: Pick<OpenPorts, 'handOver' | 'isTakeover' | 'run'>,
   act: StartAct,
 ): Promise<OpenNode> {
   let isTaken = false

@@ -11,11 +11,26 @@ import { preloadPackages } from '../config/packages/unmet.ts'
 import { leaveMsOf } from '../open/managed/departure.ts'
 import type { OpenNode } from '../open/embedded-node.ts'
 import { type NodeLog, createLog } from '../open/node-log.ts'
-import type { Candidacy, HelloToStandby, NodeProfile, PluginVersions } from '../protocol/standby.ts'
+import type {
+  Candidacy,
+  HelloToStandby,
+  NodeProfile,
+  PluginVersions,
+  WantedSettings,
+} from '../protocol/standby.ts'
 import type { DirectCalls } from './direct-calls.ts'
 import type { NodeAccess } from './handle.ts'
 import { Ownership, type OwnershipParts } from './ownership.ts'
-import { onlyOnNode, pluginVersionsOf, unfitForData, unservedPlugins } from './plugin-fit.ts'
+import {
+  doubtedPlugins,
+  onlyOnNode,
+  pluginVersionsOf,
+  settingsOf,
+  unfitForData,
+  unfitForTokens,
+  unservedPlugins,
+  unservedSettings,
+} from './plugin-fit.ts'
 
 /** How long `open` waits at least for a node that another process is recovering or closing. */
 export const JOIN_MS = 30_000
@@ -23,6 +38,8 @@ export const JOIN_MS = 30_000
 const CLOSING_POLL_MS = 20
 /** How often a process that lacks a plugin of the node asks whether the data needs that plugin by now. */
 const FIT_POLL_MS = 1000
+/** A node of an earlier version closes only for a process with more plugins. Other settings count as this one, which cannot exist. */
+const OTHER_SETTINGS = '$settings'
 
 export interface ParticipantOptions extends Omit<
   OwnershipParts,
@@ -45,6 +62,9 @@ export class Participant implements NodeAccess {
   #config!: ResolvedConfig
   #digests!: ConfigDigests
   #plugins!: PluginVersions
+  #settings!: Readonly<Record<string, WantedSettings>>
+  /** A call of `open` waits for a node that serves this config. */
+  #isOpening: boolean
   /** Resolves when the last `reconfigure` has ended. */
   #reconfigured: Promise<unknown> = Promise.resolve()
   /** Defined while a new config is on trial. Restores the previous one. */
@@ -63,6 +83,8 @@ export class Participant implements NodeAccess {
     const { clock, entropy, isDedicated = false } = options
     const dir = (this.#dir = directoryOf(config))
     this.#options = options
+    // A thread that has been started again has no caller to refuse.
+    this.#isOpening = options.isClientOnly !== true && options.hasSeenNode !== true
     this.#use(config)
     this.#nodeLog = createLog({ node: config.node.id, ...config.log, logger: config.logger })
     const ownership = new Ownership({
@@ -114,20 +136,28 @@ export class Participant implements NodeAccess {
    * Resolves when a node with the plugins of this process answers, in this process or in another one.
    *
    * @throws the errors of `open`. `DIRECTORY_LOCKED`, `CANNOT_CONNECT` - the process that has the directory does not answer.
-   *   `SLICE_MISSING`, `PLUGIN_NOT_ENABLED` - the plugins of this process do not fit the data, or the node.
+   *   `SLICE_MISSING`, `PLUGIN_NOT_ENABLED` - the plugins of this process, or their settings, do not fit the data, or the node.
    */
   async join(): Promise<void> {
-    const { isClientOnly, hasSeenNode } = this.#options
     // Loading them takes longer than the rest of a takeover.
-    if (isClientOnly !== true) await preloadPackages(this.#config)
+    if (this.#options.isClientOnly !== true) await preloadPackages(this.#config)
     await this.#untilAnswered((waitMs) => this.client.hello(waitMs))
-    // A thread that has been started again has no caller to refuse.
-    if (isClientOnly !== true && hasSeenNode !== true) this.#checkFit(this.hello)
+    if (!this.#isOpening) return
+    this.#checkFit(this.#doubted(this.hello).length > 0 ? await this.#sendCandidacy() : this.hello)
+    this.#isOpening = false
   }
 
-  /** Resolves when the client is connected to the node that runs now, even if it had not yet read that the previous one closed. */
-  async catchUp(): Promise<void> {
-    const request = { head: { method: 'progress' }, values: [], isWrite: false }
+  /**
+   * For a participant that is only a client, after its thread has accepted this config. Resolves when the node that runs now knows
+   * its settings, even if the client had not yet read that the previous one closed.
+   */
+  async catchUp(config: ResolvedConfig): Promise<void> {
+    this.#use(config)
+    const head =
+      this.hello.required === undefined
+        ? { method: 'progress' }
+        : { method: 'candidacy', candidacy: this.#candidacy() }
+    const request = { head, values: [], isWrite: false }
     await this.#untilAnswered((waitMs) =>
       sendWithFailover(this.client, { ...request, deadlineMs: this.client.nowMs() + waitMs }),
     )
@@ -156,14 +186,18 @@ export class Participant implements NodeAccess {
   }
 
   /**
-   * Uses this config from now on: a hot reload has opened the directory again. Its plugins are treated like those of a process
+   * Uses this config from now on: a hot reload has opened the directory again. Its plugins and their settings are treated like those of a process
    * that joins, and the rest applies at the next takeover.
    *
    * @throws like `join`; the previous config then stays.
    */
   reconfigure(config: ResolvedConfig): Promise<void> {
     const done = this.#reconfigured.then(async () => {
-      if (isDeepStrictEqual(pluginVersionsOf(config), this.#plugins)) this.#use(config)
+      const isSame = isDeepStrictEqual(
+        [pluginVersionsOf(config), settingsOf(config)],
+        [this.#plugins, this.#settings],
+      )
+      if (isSame) this.#use(config)
       else await this.#tryPlugins(config)
       this.#compareConfigs()
       this.#followFit()
@@ -179,15 +213,18 @@ export class Participant implements NodeAccess {
     const endTrial = (cause: unknown): void => {
       failures.push(cause)
       this.#endTrial = undefined
+      this.#isOpening = false
       this.#use(previous)
     }
     this.#endTrial = endTrial
+    this.#isOpening = true
     this.#use(config)
     this.#ownership.forgetFailures()
     try {
       const profile = await this.#sendCandidacy()
       if (failures.length === 0) this.#checkFit(profile)
       this.#endTrial = undefined
+      this.#isOpening = false
     } catch (error) {
       endTrial(error)
       // Without a connection, the next hello has the candidacy.
@@ -201,7 +238,7 @@ export class Participant implements NodeAccess {
     for (;;) {
       await this.#untilAnswered((waitMs) => this.client.hello(waitMs))
       if (this.hello.required === undefined) return this.hello
-      const head = { method: 'candidacy', candidacy: this.#candidacy() }
+      const head = { method: 'candidacy', candidacy: this.#candidacyFor(this.hello) }
       const request = { head, values: [], isWrite: false, deadlineMs: this.client.nowMs() + JOIN_MS }
       // Never repeated as it is: at the next node it could claim for a config whose start has failed since.
       const reply = await (await this.client.link(request)).send(request).catch((error: unknown) => {
@@ -216,20 +253,48 @@ export class Participant implements NodeAccess {
     this.#config = config
     this.#digests = digestsOf(config)
     this.#plugins = pluginVersionsOf(config)
+    this.#settings = settingsOf(config)
   }
 
   #candidacy(): Candidacy {
-    if (this.#options.isClientOnly === true) return {}
+    if (this.#options.isClientOnly === true) return { settings: this.#settings }
     const { isCandidate, mayClaim } = this.#ownership
-    if (this.#isResigning) return { plugins: this.#plugins }
-    return { ...(isCandidate && { sinceMs: this.#sinceMs }), plugins: this.#plugins, claimsNode: mayClaim }
+    const wanted = { plugins: this.#plugins, settings: this.#settings }
+    if (this.#isResigning) return wanted
+    const claim = { claimsNode: mayClaim, isOpening: this.#isOpening }
+    return { ...(isCandidate && { sinceMs: this.#sinceMs }), ...wanted, ...claim }
+  }
+
+  #candidacyFor(profile: NodeProfile): Candidacy {
+    const candidacy = this.#candidacy()
+    const isClaiming =
+      this.#isOpening && this.#doubted(profile).length > 0 && onlyOnNode(this.#plugins, profile).length === 0
+    return isClaiming ? { ...candidacy, plugins: { ...this.#plugins, [OTHER_SETTINGS]: 0 } } : candidacy
+  }
+
+  #doubted(profile: NodeProfile): string[] {
+    return doubtedPlugins(this.#settings, this.#digests, profile)
+  }
+
+  #unfitFor(profile: NodeProfile): ConcordError | undefined {
+    return unfitForData(this.#plugins, profile, this.#dir) ?? unfitForTokens(this.#config, profile, this.#dir)
+  }
+
+  #unservedBy(profile: NodeProfile): ConcordError | undefined {
+    // The other options of most plugins may differ, so a doubt counts only for one that transforms values.
+    const names =
+      profile.unserved ??
+      this.#doubted(profile).filter((name) => this.#config.definitions[name]!.everyMember === true)
+    return (
+      unservedPlugins(this.#plugins, profile, this.#dir) ??
+      unservedSettings(names, this.#plugins, profile, this.#dir)
+    )
   }
 
   #checkFit(profile: NodeProfile): void {
     // A dedicated process makes no calls, so it can wait for its turn.
     const refusal =
-      unfitForData(this.#plugins, profile, this.#dir) ??
-      (this.#options.isDedicated === true ? undefined : unservedPlugins(this.#plugins, profile, this.#dir))
+      this.#unfitFor(profile) ?? (this.#options.isDedicated === true ? undefined : this.#unservedBy(profile))
     if (refusal !== undefined) throw refusal
   }
 
@@ -254,7 +319,7 @@ export class Participant implements NodeAccess {
     const head = { method: 'candidacy', candidacy: this.#candidacy() }
     const profile = (await link.send({ head, values: [], isWrite: false, ...deadline })).head
     if (!profile) return
-    const err = unfitForData(this.#plugins, profile, this.#dir)
+    const err = this.#unfitFor(profile)
     if (err !== undefined && err.message !== this.#unfit)
       this.log.error(
         { err },

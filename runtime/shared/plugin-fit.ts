@@ -1,9 +1,16 @@
-/** Compares the plugins of a process with those of the shared node and of its data, and says what to do if they do not fit. */
+/** Compares the plugins of a process and their settings with those of the shared node and of its data, and says what to do if they do not fit. */
 import { retireCommand } from '../../core/base/hints.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { slicesOf } from '../../core/host/host.ts'
+import { wantedSettingsOf } from '../../core/host/state/wanted-settings.ts'
+import { type ConfigDigests, settingsDigestOf } from '../config/digests.ts'
 import type { ResolvedConfig } from '../config/index.ts'
-import { type NodeProfile, type PluginVersions, unmetPlugins } from '../protocol/standby.ts'
+import {
+  type NodeProfile,
+  type PluginVersions,
+  type WantedSettings,
+  unmetPlugins,
+} from '../protocol/standby.ts'
 
 const SECTION = 'plugins.'
 
@@ -11,6 +18,29 @@ export function pluginVersionsOf({ definitions }: ResolvedConfig): PluginVersion
   const slices = new Map(slicesOf(Object.values(definitions)).map(({ name, version }) => [name, version]))
   return Object.fromEntries(Object.keys(definitions).map((name) => [name, slices.get(name) ?? 0]))
 }
+
+/** Throws like `wantedSettingsOf`. */
+export function settingsOf({ definitions, plugins }: ResolvedConfig): Record<string, WantedSettings> {
+  const settings: Record<string, WantedSettings> = {}
+  for (const { name, version } of slicesOf(Object.values(definitions))) {
+    const text = wantedSettingsOf(definitions[name]!, plugins[name] as object)
+    if (text !== undefined) settings[name] = { digest: settingsDigestOf(text), version }
+  }
+  return settings
+}
+
+/**
+ * The plugins whose settings a node of an earlier version may lack. It does not compare settings, so they are those with settings
+ * whose options differ.
+ */
+export const doubtedPlugins = (
+  settings: Readonly<Record<string, WantedSettings>>,
+  digests: ConfigDigests,
+  { config = {}, unserved }: NodeProfile,
+): string[] =>
+  Object.keys(unserved === undefined ? settings : {}).filter(
+    (name) => (config[SECTION + name] ?? digests[SECTION + name]) !== digests[SECTION + name],
+  )
 
 const pluginsOfNode = ({ config = {} }: NodeProfile): string[] =>
   Object.keys(config)
@@ -31,6 +61,30 @@ export function unfitForData(
   if (name === undefined) return undefined
   const text = `this process could never take over the shared node: the data needs the plugin "${name}" (version ${required[name]} of its data), and this config has it off, or in an earlier version. Turn it on, in that version or a later one: plugins: { '${name}': true }. To remove the plugin, stop using it, run "${retireCommand(name, dir)}" while the node still runs, and start this process again`
   return new ConcordError('SLICE_MISSING', text, { details: { plugin: name, dir } })
+}
+
+/** The error for a process that would refuse all calls after a takeover. A node of an earlier version has tokens if it checks them. */
+export function unfitForTokens(
+  { tokenPlugin: name, plugins }: ResolvedConfig,
+  profile: NodeProfile,
+  dir: string,
+): ConcordError | undefined {
+  if (name === undefined || plugins[name] !== undefined) return undefined
+  if (!(profile.hasTokens ?? pluginsOfNode(profile).includes(name))) return undefined
+  const text = `this process could never take over the shared node: the store has tokens, and this config does not mention plugins.${name}. Turn it on, or set plugins: { ${name}: false } to serve clients without tokens`
+  return new ConcordError('SLICE_MISSING', text, { details: { plugin: name, dir } })
+}
+
+/** The error for a process whose settings of the plugins `names` the node lacks, although it has claimed the node. */
+export function unservedSettings(
+  names: readonly string[],
+  plugins: PluginVersions,
+  profile: NodeProfile,
+  dir: string,
+): ConcordError | undefined {
+  if (names.length === 0) return undefined
+  const text = `this config has other options for ${listed(names)} than the shared node, and this process cannot take the node over: ${obstacleOf(plugins, profile)}`
+  return new ConcordError('SLICE_MISSING', text, { details: { plugin: names[0], plugins: names, dir } })
 }
 
 /** The error for a process whose plugins the node lacks, although it has claimed the node. */

@@ -65,7 +65,7 @@ export class ThreadParticipant implements JoinableAccess {
     const source = sourceOf(config, given)
     await this.#thread.reconfigure(source)
     this.#source = source
-    await this.#participant.catchUp()
+    await this.#participant.catchUp(config)
   }
 
   withdraw(): void {

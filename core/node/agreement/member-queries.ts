@@ -29,6 +29,7 @@ export class MemberQueries {
   readonly #node: NodeState
   readonly #others: OtherMembers
   readonly #start: Pick<NodeStart, 'urls' | 'reports' | 'wanted' | 'sliceSettings' | 'valuePlugins'>
+  readonly #objectionOfStandbys: NodeStart['objectionOfStandbys']
 
   constructor(node: NodeState, others: OtherMembers, start: NodeStart) {
     const { urls, reports, wanted, sliceSettings, valuePlugins } = start
@@ -36,7 +37,9 @@ export class MemberQueries {
     this.#others = others
     this.#start = { urls, reports, wanted, sliceSettings, valuePlugins }
     this.agreement = new SettingsAgreement(node, others, wanted ?? {})
-    this.sliceAgreement = new SliceAgreement(node, others, this.agreement, sliceSettings ?? new Map())
+    this.#objectionOfStandbys = start.objectionOfStandbys
+    const asked = { objections: this.#objectionsWithStandbys.bind(this) }
+    this.sliceAgreement = new SliceAgreement(node, asked, this.agreement, sliceSettings ?? new Map())
   }
 
   get support(): Support {
@@ -113,7 +116,22 @@ export class MemberQueries {
   objectionTo(question: Question): string {
     return question.kind === 'retired'
       ? this.#objectionToRetirement(question.index)
-      : objectionTo(this.support, question)
+      : objectionTo(this.support, question) || this.#objectionOfStandbysTo(question)
+  }
+
+  /** The processes that share a node are together one member, and each of them has a config. */
+  #objectionOfStandbysTo(question: Question): string {
+    return question.kind === 'sliceSettings' ? (this.#objectionOfStandbys?.(question.name) ?? '') : ''
+  }
+
+  async #objectionsWithStandbys(question: Question, deadline: CallDeadline): Promise<Objection[]> {
+    const others = await this.#others.objections(question, deadline)
+    return this.#withOwn(others, this.#objectionOfStandbysTo(question))
+  }
+
+  #withOwn(others: Objection[], reason: string): Objection[] {
+    const member = this.#node.id.split('/')[0]!
+    return reason === '' ? others : [...others, { member, reason, isAnswer: true }]
   }
 
   /**
@@ -145,8 +163,6 @@ export class MemberQueries {
   /** The objections of all members, including this node. */
   async #objectionsToRetirement(index: number, deadline: CallDeadline): Promise<Objection[]> {
     const others = await this.#others.objections({ kind: 'retired', index }, deadline)
-    const reason = this.#objectionToRetirement(index)
-    const member = this.#node.id.split('/')[0]!
-    return reason === '' ? others : [...others, { member, reason, isAnswer: true }]
+    return this.#withOwn(others, this.#objectionToRetirement(index))
   }
 }

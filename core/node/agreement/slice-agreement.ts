@@ -2,6 +2,9 @@
  * Puts the settings of slices into effect, by the rule of agreement.ts: when every member has confirmed that its config
  * requests the same. The command that carries them also activates the slice, which therefore never runs without them.
  *
+ * The members are the nodes of a cluster, or the processes on PostgreSQL. The processes that share a node are asked too
+ * (member-queries.ts).
+ *
  * A plugin that every member must run is activated in the same way (core/host/every-member.ts).
  *
  * Members can turn an active slice off again while it is unused (core/machine/slices/unused-slices.ts). So they are asked once
@@ -32,7 +35,7 @@ const FIRST_USE_MS = 5000
 
 export class SliceAgreement {
   readonly #node: NodeState
-  readonly #others: OtherMembers
+  readonly #others: Pick<OtherMembers, 'objections'>
   readonly #agreement: SettingsAgreement
   readonly #wanted: ReadonlyMap<string, string>
   /** Slices that were active in this run. If one is not any more, it was retired, and only a command brings it back. */
@@ -53,7 +56,7 @@ export class SliceAgreement {
   /** @param wanted the settings that this node's config requests, as text, by slice. */
   constructor(
     node: NodeState,
-    others: OtherMembers,
+    others: Pick<OtherMembers, 'objections'>,
     agreement: SettingsAgreement,
     wanted: ReadonlyMap<string, string>,
   ) {

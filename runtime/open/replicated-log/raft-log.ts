@@ -65,7 +65,7 @@ export async function openRaftLog(parts: LogParts): Promise<OpenedLog> {
   if (cut !== undefined)
     logger.warn({ ...cut }, 'removed an incomplete, unacknowledged write from the end of the log')
   const wanted = peers && wantedSettings(config)
-  const { sliceSettings, valuePlugins, urls, reports } = parts
+  const { sliceSettings, objectionOfStandbys, valuePlugins, urls, reports } = parts
   const start = {
     machine,
     slices: withUnmarked(slices),
@@ -74,6 +74,7 @@ export async function openRaftLog(parts: LogParts): Promise<OpenedLog> {
     sliceHistory,
     wanted,
     sliceSettings,
+    objectionOfStandbys,
     valuePlugins,
     urls,
     reports,
