@@ -23,7 +23,7 @@ export const testCluster = (options: TestClusterOptions = {}): Promise<TestClust
  * Checks whether a plugin follows the rules of the plugin API, and returns the violations; an empty list if there are none.
  * It opens and closes nodes with the plugin in this process: alone, beside all built-in plugins (in a temporary directory,
  * with a client and a free port on loopback), and as a simulated cluster. Run nothing else in the process meanwhile: every
- * resource that exists afterwards and did not before counts as left behind. Takes a second or two.
+ * resource that exists afterwards and did not before counts as left behind. Takes a second or two, and longer with `next`.
  *
  * @throws `CONFIG_INVALID` - `options` or `config` is invalid.
  * @throws `INVALID_OPTION` - there is no option of that name.

@@ -16,7 +16,8 @@
  * `slice-stored-values`: a slice with `storedValues` reads no field of a value. `values`: every `get` gives the same value,
  * and `read` undoes the wrapping of `write`. `every-member`: a plugin that transforms values declares `everyMember`. `beside`:
  * every built-in plugin works beside it. `client`: what works in the node's process works through a client. `cluster`: three
- * nodes agree, also after a restart.
+ * nodes agree, also after a restart. `release`: while a release changes the settings, or is rolled back, no process reads another
+ * value than was written, or gets less than its config says.
  */
 export type ConformanceRule =
   | 'definition'
@@ -38,6 +39,7 @@ export type ConformanceRule =
   | 'beside'
   | 'client'
   | 'cluster'
+  | 'release'
 
 /** One violation of the plugin API. */
 export interface Finding {

@@ -3,6 +3,7 @@
  * tests.
  */
 import type { Config } from '../../config/index.ts'
+import type { PostgresConfigOptions } from '../../config/config.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import type { Concord } from '../../open/embedded-node.ts'
 import type { BuiltinPlugins, Plugin } from '../../../core/plugin.ts'
@@ -12,6 +13,7 @@ import { runBesideBuiltins } from './beside/index.ts'
 import { checkDefinitionRules, checkOptions, checkRoutes, checkVerbs } from './definition.ts'
 import { type Finding, Findings, type Skipped } from './findings.ts'
 import { runLifecycle } from './lifecycle.ts'
+import { runRelease } from './release.ts'
 import { checkSliceRules, checkStoredValues } from './slice.ts'
 import { recordUsage } from './usage.ts'
 
@@ -37,13 +39,26 @@ export interface ConformanceOptions<O, S> {
   /** Commands for the slice, in a meaningful order; those that `exercise` proposes are checked as well. */
   readonly commands?: readonly unknown[] | undefined
   /**
+   * The next release, in which the plugin has other settings: its `options` (default: the same), and the `plugin` if its code differs.
+   * It is rolled out and rolled back in a cluster, under `shared` and on PostgreSQL, while each process repeats the last put of up to
+   * 8 keys of `exercise`. So let that put keys which the change concerns. Takes some seconds. Default: no release is tried.
+   */
+  readonly next?:
+    | { readonly options?: O | undefined; readonly plugin?: Plugin<string, O, S> | undefined }
+    | undefined
+  /**
+   * Like `storage.postgres`, for the release on PostgreSQL: an empty store, which the test leaves behind. Default: that check is
+   * skipped.
+   */
+  readonly postgres?: PostgresConfigOptions | undefined
+  /**
    * Called for each check that cannot be made, as beside a built-in plugin whose packages are not installed. Default: one
    * warning of the process lists them.
    */
   readonly onSkipped?: ((skipped: Skipped) => void) | undefined
 }
 
-const OPTIONS = ['options', 'config', 'exercise', 'commands', 'onSkipped']
+const OPTIONS = ['options', 'config', 'exercise', 'commands', 'next', 'postgres', 'onSkipped']
 
 /** See `pluginConformance` in runtime/testing/index.ts. @param builtins the plugins that a config may name. */
 export async function conformance<O, S>(
@@ -80,6 +95,12 @@ export async function conformance<O, S>(
   const { skipped, hasReadTap } = await runBesideBuiltins(life, repeated, findings)
   // A plugin with a `read` tap knows what it has stored.
   if (!hasReadTap) checkStoredValues(definition, sliceCommands, first?.options, steps, findings)
+  const released = given.next && checkDefinitionRules(given.next.plugin ?? plugin, findings)
+  if (released !== undefined && findings.all.length === 0) {
+    const next = { ...life, definition: released, options: (given.next?.options ?? options) as object | true }
+    const postgres = given.postgres && { postgres: given.postgres }
+    skipped.push(...(await runRelease({ previous: life, next, steps, postgres }, findings)))
+  }
   if (given.onSkipped === undefined) warnOf(definition.name, skipped)
   else for (const each of skipped) given.onSkipped(each)
   return findings.all
