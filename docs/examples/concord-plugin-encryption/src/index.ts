@@ -10,7 +10,7 @@ import {
   type Write,
 } from 'concord-kv/plugin'
 import { decrypt, encrypt, keyIdOf } from './envelope.ts'
-import { options, secretsOf, settingsOf, slice } from './keys.ts'
+import { checkSecret, options, outermost, secretsOf, settingsOf, slice } from './keys.ts'
 
 /** After the `write` taps of other plugins, so that those see plaintext. */
 const STAGE = 1000
@@ -28,7 +28,7 @@ interface Stored {
 
 interface Service {
   /** The prefixes below which values may be encrypted. */
-  readonly prefixes: readonly string[]
+  prefixes(): readonly string[]
   /** The id of the key that all members have agreed to write with. */
   writeKey(): string | undefined
   /** Undefined for a record that hooks do not get, such as a lock. */
@@ -41,7 +41,7 @@ async function statusOf({ scan, service }: OperationCall<Service>) {
   const keys = new Map<string, number>()
   let plaintext = 0
   let unreadable = 0
-  for (const prefix of service.prefixes) {
+  for (const prefix of service.prefixes()) {
     for await (const page of scan({ prefix, linearizable: true }, service.inspect)) {
       for (const { keyId, isReadable } of page) {
         if (keyId === undefined) plaintext += 1
@@ -72,8 +72,26 @@ const plugin = definePlugin({
   setup(ctx, given): Service {
     const secrets = secretsOf(given)
     const own = settingsOf(given)
-    const isSecret = ({ op, key }: Write) =>
-      (op === 'put' || op === 'increment') && isBelow(given.prefixes, key)
+
+    /** What the members have agreed on binds this one, even if its own options lack the prefix. */
+    function mustEncrypt(key: string): boolean {
+      const agreed = ctx.slice.settings
+      return isBelow(given.prefixes, key) || isBelow(agreed?.encrypted ?? agreed?.prefixes ?? [], key)
+    }
+    const isSecret = ({ op, key }: Write) => (op === 'put' || op === 'increment') && mustEncrypt(key)
+    const prefixes = () => [...own.prefixes, ...(ctx.slice.settings?.prefixes ?? [])]
+
+    // Refuses the start while other processes still run. `configure` is called only once all have these options.
+    ctx.onReady(() => {
+      for (const [id, fingerprint] of Object.entries(own.fingerprints))
+        checkSecret(id, fingerprint, ctx.space.local.get(id))
+      // A member of a cluster has not caught up yet, and may see settings that were replaced long ago.
+      const id = ctx.contactMs() === Infinity ? undefined : ctx.slice.settings?.writeKey
+      if (id !== undefined && !secrets.has(id))
+        throw new Error(
+          `the other processes write with the key ${quote(id)}: add it to plugins.encryption.keys`,
+        )
+    })
 
     /** The id of a key with which every member can read `name`. The own `writeKey` may be ahead of the others. */
     function agreedKey(name: string): string | undefined {
@@ -99,20 +117,34 @@ const plugin = definePlugin({
       return { ...write, value: encrypt(key, write.value, id, secrets.get(id)!) }
     }
 
-    /** A cluster that has just started needs a moment to agree. */
-    async function whenAgreed(writes: readonly Write[]) {
-      for (let tries = 0; tries < 60 && writes.some(mustWait); tries++)
+    /** A cluster that has just started needs a moment to agree. A refusal has to reach the caller before its deadline. */
+    async function whenAgreed(writes: readonly Write[], timeoutMs = Infinity) {
+      const endMs = ctx.clock.monotonicMs() + Math.min(3000, timeoutMs / 2 - 100)
+      while (writes.some(mustWait) && ctx.clock.monotonicMs() < endMs)
         await sleep(ctx.clock, 50, { signal: ctx.signal })
       return { writes: writes.map(encrypted) }
     }
 
     ctx.hooks.write.tap(
-      ({ writes }) => {
+      ({ writes, options: { timeoutMs } }) => {
         if (!writes.some(isSecret)) return undefined
-        return writes.some(mustWait) ? whenAgreed(writes) : { writes: writes.map(encrypted) }
+        return writes.some(mustWait) ? whenAgreed(writes, timeoutMs) : { writes: writes.map(encrypted) }
       },
       { stage: STAGE },
     )
+
+    /**
+     * A rollback drops a prefix while it has ciphertext. Such a value was encrypted for this very name, with a key that the store
+     * knows. Anything else only looks like an envelope.
+     */
+    function decryptLeftover(key: string, envelope: Uint8Array, keyId: string): unknown {
+      try {
+        return decrypt(key, envelope, keyId, secrets.get(keyId))
+      } catch (error) {
+        if (secrets.has(keyId) || keyId === '' || ctx.space.local.get(keyId) === undefined) return undefined
+        throw error
+      }
+    }
 
     /** Set during `inspect`. Only a `read` tap sees stored values, so it has to report them. */
     let inspected: Stored[] | undefined
@@ -120,9 +152,13 @@ const plugin = definePlugin({
       (value, { key }) => {
         const keyId = keyIdOf(value)
         inspected?.push({ keyId, isReadable: true })
-        return keyId === undefined ? undefined : decrypt(key, value as Uint8Array, keyId, secrets.get(keyId))
+        if (keyId === undefined) return undefined
+        return isBelow(prefixes(), key)
+          ? decrypt(key, value as Uint8Array, keyId, secrets.get(keyId))
+          : decryptLeftover(key, value as Uint8Array, keyId)
       },
-      { stage: STAGE, prefix: own.prefixes },
+      // For all keys, because the agreed prefixes may change while the node runs.
+      { stage: STAGE },
     )
 
     function inspect(record: ScannedRecord): Stored | undefined {
@@ -139,14 +175,12 @@ const plugin = definePlugin({
     }
 
     return {
-      prefixes: own.prefixes,
+      prefixes: () => outermost(prefixes()),
       writeKey: () => ctx.slice.settings?.writeKey,
       inspect,
       isOutdated(record) {
         const stored = inspect(record)
-        const wanted = isBelow(given.prefixes, record.key)
-          ? (agreedKey(record.key) ?? own.writeKey)
-          : undefined
+        const wanted = mustEncrypt(record.key) ? (agreedKey(record.key) ?? own.writeKey) : undefined
         return stored?.isReadable === true && stored.keyId !== wanted
       },
     }
@@ -173,7 +207,7 @@ const plugin = definePlugin({
       async run(call) {
         const pick = (record: ScannedRecord) => (call.service.isOutdated(record) ? record.key : undefined)
         let rewritten = 0
-        for (const prefix of call.service.prefixes) {
+        for (const prefix of call.service.prefixes()) {
           let after: string | undefined
           do {
             const keys: string[] = []

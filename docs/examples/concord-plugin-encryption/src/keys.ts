@@ -53,6 +53,8 @@ export function secretsOf({ keys, writeKey }: Options): ReadonlyMap<string, KeyO
 export interface Settings {
   /** Sorted; none starts with another one. */
   readonly prefixes: readonly string[]
+  /** The prefixes below which new values are encrypted, in the same form. Absent if those are all. */
+  readonly encrypted?: readonly string[] | undefined
   /** By id. A fingerprint identifies a secret without revealing it. */
   readonly fingerprints: Readonly<Record<string, string>>
   readonly writeKey: string
@@ -61,10 +63,16 @@ export interface Settings {
 const fingerprintOf = (text: string) =>
   createHmac('sha256', Buffer.from(text, 'base64')).update('fingerprint').digest('hex').slice(0, 16)
 
+/** Sorted, and without those that start with another one. */
+export function outermost(prefixes: readonly string[]): string[] {
+  const all = [...new Set(prefixes)].sort()
+  return all.filter((one) => !all.some((other) => other !== one && one.startsWith(other)))
+}
+
 export function settingsOf({ prefixes, decryptOnly, keys, writeKey }: Options): Settings {
-  const all = [...new Set([...prefixes, ...decryptOnly])].sort()
   return {
-    prefixes: all.filter((one) => !all.some((other) => other !== one && one.startsWith(other))),
+    prefixes: outermost([...prefixes, ...decryptOnly]),
+    ...(decryptOnly.length > 0 && { encrypted: outermost(prefixes) }),
     fingerprints: Object.fromEntries(Object.entries(keys).map(([id, text]) => [id, fingerprintOf(text)])),
     writeKey: writeKey ?? Object.keys(keys)[0] ?? '',
   }
@@ -79,8 +87,13 @@ export const slice: Slice<never, null, Settings, Options> = {
     for (const [id, fingerprint] of Object.entries(settings.fingerprints)) {
       const known = space.get(id)
       if (known === undefined) space.put(id, fingerprint)
-      else if (known !== fingerprint)
-        throw new Error(`the key "${id}" had another secret: restore it, and give a new secret a new id`)
+      else checkSecret(id, fingerprint, known)
     }
   },
+}
+
+/** @param known the fingerprint that the store has for this id, if any. */
+export function checkSecret(id: string, fingerprint: string, known: unknown): void {
+  if (known !== undefined && known !== fingerprint)
+    throw new Error(`the key "${id}" had another secret: restore it, and give a new secret a new id`)
 }

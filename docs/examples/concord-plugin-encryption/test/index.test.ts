@@ -15,7 +15,10 @@ const prefixes = ['secret/']
 const first = { prefixes, keys: { k1 } }
 const second = { prefixes, keys: { k1, k2 }, writeKey: 'k2' }
 
-/** Returns a function that restarts one node with other options. Without prefixes, the node shows stored values. */
+/** Without its taps, the node shows and takes stored values. */
+const withoutTaps = { ...plugin, setup: () => ({}) } as unknown as typeof plugin
+
+/** Returns a function that restarts one node with other options. */
 function restarts(t: TestContext) {
   const dir = mkdtempSync(join(tmpdir(), 'encryption-'))
   let db: { close(): Promise<void> } | undefined
@@ -23,12 +26,12 @@ function restarts(t: TestContext) {
     await db?.close()
     rmSync(dir, { recursive: true })
   })
-  return async (encryption: Partial<Options> | false) => {
+  return async (encryption: Partial<Options> | false, used = plugin) => {
     await db?.close()
     return (db = await open({
       storage: { dir },
       log: { level: 'silent' },
-      use: [plugin],
+      use: [used],
       plugins: { encryption },
     }))
   }
@@ -37,7 +40,9 @@ function restarts(t: TestContext) {
 test('keeps the contract of plugins', async () => {
   const findings = await pluginConformance(plugin, {
     options: first,
+    next: { options: { ...second, prefixes: [...prefixes, 'added/'] } },
     async exercise(_service, db) {
+      await db.put('added/a', 1)
       await db.put('secret/a', 1)
       assert.equal(await db.get('secret/a'), 1)
     },
@@ -78,7 +83,7 @@ test('an envelope hides its value, differs each time, and is valid only under it
   let db = await restart(first)
   await db.putMany(['secret/a', 'secret/b'].map((key) => ({ key, value: 'the same text' })))
 
-  db = await restart({ keys: { k1 } })
+  db = await restart(first, withoutTaps)
   const a = (await db.get<Uint8Array>('secret/a'))!
   const b = (await db.get<Uint8Array>('secret/b'))!
   assert.ok(!Buffer.from(a).includes('same'))
@@ -119,6 +124,15 @@ test('a missing key, a changed secret and invalid options have errors without se
   assert.equal(await (await restart(first)).get('secret/a'), 1)
 })
 
+test('after a rollback has dropped a prefix, its ciphertext is decrypted or refused', async (t) => {
+  const restart = restarts(t)
+  await (await restart({ ...first, prefixes: ['added/'] })).put('added/a', 1)
+  await (await restart({ ...second, prefixes: ['added/'] })).put('added/b', 2)
+  const db = await restart(first)
+  assert.equal(await db.get('added/a'), 1)
+  await assert.rejects(db.get('added/b'), { code: 'PLUGIN_FAILED', message: /no key with that id/ })
+})
+
 test('reencrypt encrypts earlier plaintext, keeps TTLs and concurrent writes, and decrypts again', async (t) => {
   const restart = restarts(t)
   const keys = Array.from({ length: 100 }, (_, n) => `secret/${n}`)
@@ -149,7 +163,7 @@ test('reencrypt encrypts earlier plaintext, keeps TTLs and concurrent writes, an
 
   db = await restart({ decryptOnly: prefixes, keys: { k1 } })
   assert.equal((await db.encryption.reencrypt()).plaintext, 100)
-  assert.equal(await (await restart({ keys: { k1 } })).get('secret/99'), 'old')
+  assert.equal(await (await restart(first, withoutTaps)).get('secret/99'), 'old')
 })
 
 test('in a rolling deploy, no member writes what another one cannot read', async (t) => {

@@ -8,6 +8,7 @@ import {
   quote,
   type ScannedRecord,
   type Slice,
+  type Write,
 } from 'concord-kv/plugin'
 import { fingerprintOf, isAsynchronous, problemOf, type Schema } from './standard.ts'
 
@@ -78,6 +79,20 @@ export function schemas(byPrefix: Readonly<Record<string, readonly Schema[]>>) {
     )
   }
 
+  /** The slice does not enforce this rule yet, but the config of this node relies on it. */
+  function checkPending(rule: Rule, write: Write): void {
+    const { key } = write
+    if (!key.startsWith(rule.prefix)) return
+    const name = `schema ${rule.version} of ${quote(rule.prefix)}`
+    if (write.op === 'increment') {
+      const text = `cannot increment ${quote(key)}: the members have not agreed on ${name} yet`
+      throw new ConcordError('NOT_READY', text, { details: { key } })
+    }
+    const problem = write.op === 'put' ? problemOf(schemaOf(rule), write.value) : undefined
+    if (problem !== undefined)
+      throw new ConcordError('RULE_BROKEN', `${quote(key)}: ${problem} (${name})`, { details: { key } })
+  }
+
   const slice: Slice<never, null, readonly Rule[], Options> = {
     version: 1,
     settings: rulesOf,
@@ -111,9 +126,28 @@ export function schemas(byPrefix: Readonly<Record<string, readonly Schema[]>>) {
       },
     }),
     slice,
-    setup(ctx) {
-      // Settings that come from a snapshot do not pass `configure`.
-      ctx.onReady(() => ctx.slice.settings?.forEach(schemaOf))
+    setup(ctx, options) {
+      const own = rulesOf(options)
+      let wasActive = false
+
+      /** The own rules that the members have not agreed on yet. None once the plugin has been retired. */
+      function pendingRules(): Rule[] {
+        const agreed = ctx.slice.settings
+        wasActive ||= agreed !== undefined
+        if (agreed === undefined) return wasActive ? [] : own
+        return own.filter(
+          (rule) => !agreed.some(({ prefix, version }) => prefix === rule.prefix && version >= rule.version),
+        )
+      }
+
+      ctx.onReady(() => {
+        wasActive ||= ctx.slice.settings !== undefined
+        // Settings that come from a snapshot do not pass `configure`.
+        ctx.slice.settings?.forEach(schemaOf)
+      })
+      ctx.hooks.write.tap(({ writes }) => {
+        for (const rule of pendingRules()) for (const write of writes) checkPending(rule, write)
+      })
     },
     operations: (operation) => ({
       'schemas.check': operation({
