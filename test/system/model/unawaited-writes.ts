@@ -1,12 +1,14 @@
 /** Writes that a program does not await, before and during a disturbance. Those that succeed must apply in the order of their calls. */
 import assert from 'node:assert/strict'
-import { setTimeout } from 'node:timers/promises'
+import { setImmediate, setTimeout } from 'node:timers/promises'
 import type { ConcordError, Store } from '../../../runtime/index.ts'
 import type { RandomInteger } from '../../support/seeds.ts'
 
 /** The model does not follow it. */
 const KEY = 'unawaited'
-const MAX_WRITES = 100
+/** The first writes are made in consecutive turns, so that some meet each stage of a node's closing. */
+const DENSE_WRITES = 100
+const MAX_WRITES = 200
 
 interface Written {
   readonly value: number
@@ -39,8 +41,7 @@ export class UnawaitedWrites {
           ),
         )
       }
-      // The pauses grow, so that the writes last through a long disturbance.
-      await setTimeout(1 + this.#writes.length / 10)
+      await (this.#writes.length < DENSE_WRITES ? setImmediate() : setTimeout(5))
     }
   }
 
