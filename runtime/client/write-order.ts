@@ -28,6 +28,11 @@ export class WriteOrder {
   #last: Turn | undefined
   /** The earliest write that is not in flight. No other may be sent. */
   #next: Turn | undefined
+  /**
+   * A failed write that has just become `#next`, and the previous one. If it ends at once, as the surplus of a burst does,
+   * `#next` returns there without passing all writes in flight. Any other change of the list clears this.
+   */
+  #displaced: { readonly by: Turn; readonly next: Turn | undefined } | undefined
   #held = 0
   #inFlight = 0
   /** The connection of all writes in flight, and the number of the latest. */
@@ -44,6 +49,7 @@ export class WriteOrder {
 
   /** Gives a new write its place. `end` must follow. */
   begin(): Turn {
+    this.#displaced = undefined
     const earlier = this.#last
     const turn: Turn = {
       number: ++this.#count,
@@ -104,7 +110,9 @@ export class WriteOrder {
     turn.isInFlight = false
     if (outcome === 'applied' && number > this.#applied) this.#applied = number
     if (outcome !== 'not-applied' && number > this.#perhapsApplied) this.#perhapsApplied = number
-    if (outcome !== 'applied' && number < (this.#next?.number ?? Infinity)) this.#next = turn
+    const isNext = outcome !== 'applied' && number < (this.#next?.number ?? Infinity)
+    this.#displaced = isNext ? { by: turn, next: this.#next } : undefined
+    if (isNext) this.#next = turn
     if (--this.#inFlight > 0) return
     this.#link = undefined
     if (this.#recall !== undefined) this.#clock.cancel(this.#recall)
@@ -118,10 +126,12 @@ export class WriteOrder {
     if (earlier !== undefined) earlier.later = later
     if (later === undefined) this.#last = earlier
     else later.earlier = earlier
-    turn.earlier = turn.later = undefined
+    turn.earlier = turn.later = this.#displaced = undefined
   }
 
-  #advance({ later }: Turn): void {
+  #advance(turn: Turn): void {
+    let later = this.#displaced?.by === turn ? this.#displaced.next : turn.later
+    this.#displaced = undefined
     while (later?.isInFlight === true) later = later.later
     this.#next = later
     later?.wake?.()
