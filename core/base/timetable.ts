@@ -6,6 +6,10 @@ import { describe } from './arguments.ts'
 const MAX_WAIT_MS = 60_000
 const MAX_CRON_LENGTH = 256
 
+/** The parser takes any text with a colon for one date. A date has a year, and no wildcard. */
+const hasTimeOfDay = (cron: string): boolean =>
+  cron.includes(':') && (/[*?]/.test(cron) || !/\d{4}/.test(cron))
+
 /** Makes the error for a bad input. `problem` says what was found and what was expected. */
 export type TimetableRefusal = (field: 'cron' | 'timeZone', problem: string) => Error
 
@@ -30,10 +34,14 @@ export class Timetable {
       throw refusal('timeZone', `found ${describe(timeZone)}, expected one such as "Europe/Berlin"`)
     const found = `found ${describe(cron)}, expected a cron expression such as "0 3 * * *"`
     if (typeof cron !== 'string' || cron.length > MAX_CRON_LENGTH) throw refusal('cron', found)
+    if (hasTimeOfDay(cron))
+      throw refusal('cron', `${found}: the minute and the hour are two fields, so 9:30 is "30 9"`)
     const Parser = await loadCronParser()
     let why = 'no such time exists in the calendar'
     try {
-      const timetable = new Timetable(new Parser(cron, { paused: true, timezone: timeZone }))
+      // Accept `0/15`, and treat lists and ranges of hours like a single hour at a change of the clocks.
+      const rules = { sloppyRanges: true, fixedTimeRule: 'no-wildcard' } as const
+      const timetable = new Timetable(new Parser(cron, { paused: true, timezone: timeZone, ...rules }))
       if (timetable.next(0) !== undefined) return timetable
     } catch (error) {
       why = (error as Error).message
