@@ -49,6 +49,7 @@ export type {
   Registration,
   RunInfo,
   RunOutcome,
+  CloseScheduleOptions,
   Schedule,
   ScheduledRun,
   ScheduleInfo,
@@ -130,6 +131,10 @@ const ofCoordination: OperationNames = {
   'limits.resetPrefix': 'promise',
   'schedules.list': 'promise',
   'schedules.remove': 'promise',
+  'schedules.run': 'promise',
+  'schedules.pause': 'promise',
+  'schedules.resume': 'promise',
+  'schedules.renew': 'promise',
 }
 
 const hasOnly = (value: object, fields: readonly string[]): boolean =>

@@ -33,7 +33,7 @@ export const coordination = definePlugin({
   setup(ctx: Context, config: CoordinationConfig) {
     declareScheduleMetrics(ctx)
     endHoldingsAfterLoss(ctx)
-    return { locks: setUpLocks(ctx, config), limits: new CounterQuota(ctx, config) }
+    return { locks: setUpLocks(ctx, config), limits: new CounterQuota(ctx, config), clock: ctx.clock }
   },
   operations: { ...lockOperations, ...registryOperations, ...limitOperations, ...scheduleOperations },
   commands: [lockVerb],

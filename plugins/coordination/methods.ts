@@ -4,6 +4,6 @@ import { elect } from './locks/election.ts'
 import { leader, observeLeader } from './locks/leader.ts'
 import { lock } from './locks/lock.ts'
 import { register, services } from './registry.ts'
-import { schedule } from './schedules/runner.ts'
+import { schedule } from './schedules/schedule.ts'
 
 export const methods = { lock, elect, leader, observeLeader, register, services, limit, resetLimit, schedule }

@@ -25,8 +25,6 @@ import { Renewal, stamp } from './renewal.ts'
 
 const MAX_ADDRESS_LENGTH = 2048
 const MAX_PAUSE_MS = 5000
-/** How a client, and a node that it has reached later, report that the node's version lacks an operation. */
-const LACKS_OPERATION: ReadonlySet<string> = new Set(['UNSUPPORTED', 'PLUGIN_NOT_ENABLED'])
 
 /** The options of `db.register`. */
 export interface RegisterOptions {
@@ -157,6 +155,10 @@ const INSTANCE: StandardSchema<ServiceInstance> = {
   },
 }
 
+function checkTouched({ touched }: { readonly touched: boolean }): void {
+  if (!touched) throw new Error('the entry has expired, or was deleted')
+}
+
 interface RegistrationParts {
   readonly service: string
   readonly key: Key
@@ -177,7 +179,6 @@ class LiveRegistration implements Registration {
   #revision: Revision = 0
   #renewal: Renewal | undefined
   #retryTimer: Timer
-  #hasOlderNode = false
   #isStopped = false
   #closed: Promise<void> | undefined
 
@@ -224,21 +225,25 @@ class LiveRegistration implements Registration {
 
   async #put(options: Pick<RegisterOptions, 'timeoutMs' | 'signal'> = {}): Promise<void> {
     const { store, clock } = this.#ctx
-    const { key, instance, ttl } = this.#parts
+    const { service, key, instance, ttl } = this.#parts
     const sent = stamp(clock)
     this.#revision = (await store.put(key, instance, { ...options, ttl })).revision
     if (this.#isStopped) return
     const isFirst = this.#renewal === undefined
+    const touch = async (call: { readonly timeoutMs: number }): Promise<void> =>
+      checkTouched(await store.touch(key, ttl, call))
     this.#renewal = new Renewal({
       clock,
       ttl,
       sent,
       keepAlive: false,
       onRestart: this.#ctx.onRestart,
-      renew: async (call) => {
-        const { touched } = await this.#touch(call)
-        if (!touched) throw new Error('the entry has expired, or was deleted')
-      },
+      // A client has only the operations that a node has offered to its process.
+      renew: async (call) =>
+        store.serviceInstances === undefined
+          ? touch(call)
+          : checkTouched(await store.serviceInstances.renew({ service, id: this.id, ttl, ...call })),
+      renewAtOlderNode: touch,
       onLost: (why) => {
         if (!hasWaited) this.#log.warn(`an instance of a service is registered again: ${why}`)
         this.#backoff.reset()
@@ -247,20 +252,6 @@ class LiveRegistration implements Registration {
     })
     // A lazy client may wait longer than the TTL for its node, so a slow first write causes no warning.
     const hasWaited = isFirst && this.#renewal.deadlineMs <= clock.monotonicMs()
-  }
-
-  async #touch(call: { readonly timeoutMs: number }): Promise<{ readonly touched: boolean }> {
-    const { store } = this.#ctx
-    const { service, key, ttl } = this.#parts
-    // A client has only the operations that a node has offered to its process.
-    if (this.#hasOlderNode || store.serviceInstances === undefined) return store.touch(key, ttl, call)
-    try {
-      return await store.serviceInstances.renew({ service, id: this.id, ttl, ...call })
-    } catch (error) {
-      if (!ConcordError.is(error) || !LACKS_OPERATION.has(error.code)) throw error
-      this.#hasOlderNode = true
-      return this.#touch(call)
-    }
   }
 
   async #registerAgain(): Promise<void> {

@@ -22,6 +22,8 @@ const FIRST_ATTEMPT_MS = 1000
  * an unknown outcome.
  */
 const TRANSIENT: ReadonlySet<string> = new Set(['TIMEOUT', 'STOPPED'])
+/** How a client, and a node that it has reached later, report that the node's version lacks an operation. */
+const LACKS_OPERATION: ReadonlySet<string> = new Set(['UNSUPPORTED', 'PLUGIN_NOT_ENABLED'])
 
 /** A moment on both clocks: the monotonic one stands still while the machine sleeps. */
 export interface Stamp {
@@ -35,6 +37,8 @@ export const stamp = (clock: Clock): Stamp => ({ monotonicMs: clock.monotonicMs(
 export const isRepeatable = (error: unknown): boolean =>
   ConcordError.is(error) && (error.retryable || error.outcome === 'unknown' || TRANSIENT.has(error.code))
 
+type Renew = (options: { readonly timeoutMs: number }) => Promise<unknown>
+
 export interface RenewalParts {
   readonly clock: Clock
   /** In seconds. */
@@ -43,8 +47,10 @@ export interface RenewalParts {
   readonly sent: Stamp
   /** Whether the timers keep the process alive. */
   readonly keepAlive: boolean
-  /** Sets the TTL again; rejects if it has not. */
-  readonly renew: (options: { readonly timeoutMs: number }) => Promise<unknown>
+  /** Sets the TTL again, by an operation that passes the other calls of its client; rejects if it has not. */
+  readonly renew: Renew
+  /** The same by calls of the store, for a node whose version lacks that operation. */
+  readonly renewAtOlderNode?: Renew | undefined
   /** After a restart the store may lack renewals that it has confirmed, so the key counts as lost. */
   readonly onRestart?: MethodContext['onRestart'] | undefined
   /** Called at most once, and not while the renewals are stopped. `cause` is the error of the last renewal, if it failed. */
@@ -62,6 +68,7 @@ export class Renewal {
   #renewTimer: Timer
   #lastError: unknown
   #isStopped = false
+  #hasOlderNode = false
   #stopListening: (() => void) | undefined
 
   constructor(parts: RenewalParts) {
@@ -133,19 +140,32 @@ export class Renewal {
   async #renew(): Promise<void> {
     this.check()
     if (this.#isStopped) return
-    const { clock, renew } = this.#parts
+    const { clock } = this.#parts
     const sent = stamp(clock)
     // Either the machine has slept or its wall clock was set: only a renewal can tell which.
     const isOverByWall = sent.wallMs - this.#confirmed.wallMs >= GIVE_UP_AT * this.#ttlMs
     this.#setDeadline(Math.min(this.#deadlineMs, isOverByWall ? sent.monotonicMs + WALL_GRACE_MS : Infinity))
     try {
-      await renew({ timeoutMs: Math.ceil(this.#timeoutMs) })
+      await this.#send({ timeoutMs: Math.ceil(this.#timeoutMs) })
       if (!this.#isStopped) this.#confirm(sent)
     } catch (error) {
       if (this.#isStopped) return
       this.#lastError = error
       if (!isRepeatable(error)) return this.#lose(`its renewal was refused: ${(error as Error).message}`)
       this.#renewAt(clock.monotonicMs() + this.#backoff.next())
+    }
+  }
+
+  async #send(options: Parameters<Renew>[0]): Promise<unknown> {
+    const { renew, renewAtOlderNode } = this.#parts
+    if (this.#hasOlderNode) return renewAtOlderNode!(options)
+    try {
+      return await renew(options)
+    } catch (error) {
+      const isLacking = ConcordError.is(error) && LACKS_OPERATION.has(error.code)
+      if (!isLacking || renewAtOlderNode === undefined) throw error
+      this.#hasOlderNode = true
+      return this.#send(options)
     }
   }
 

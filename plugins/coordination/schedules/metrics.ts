@@ -44,7 +44,18 @@ export function declareScheduleMetrics(ctx: MetricsContext): void {
     (info) => seconds(info.lastOkMs),
     'seconds',
   )
-  gauge('schedule_waiting', 'Planned times that have passed, and wait for their run.', (info) => info.waiting)
+  gauge(
+    'schedule_last_missed_timestamp',
+    'The latest planned time that has passed while no process ran the schedule.',
+    (info) => seconds(info.lastMissedMs),
+    'seconds',
+  )
+  gauge('schedule_paused', '1 while a schedule is paused.', (info) => Number(info.isPaused))
+  gauge(
+    'schedule_waiting',
+    'Planned times, retries and requests that wait for their run.',
+    (info) => info.waiting,
+  )
   ctx.metrics.gauge({
     name: 'schedule_last_run_timestamp',
     help: 'When the last run of a schedule started, with its host and outcome.',
@@ -59,9 +70,9 @@ export function declareScheduleMetrics(ctx: MetricsContext): void {
   })
   ctx.metrics.gauge({
     name: 'schedule_runs',
-    help: 'Runs of a schedule in the cluster by outcome, and skipped planned times, since its record was created.',
+    help: 'Runs of a schedule in the cluster by outcome, and skipped and missed planned times, since its record was created.',
     labels: ['schedule', 'outcome'],
-    maxSeries: 4000,
+    maxSeries: 6000,
     collect(set) {
       for (const { name, counts } of records.list())
         for (const [outcome, count] of Object.entries(counts)) set(count, { schedule: name, outcome })

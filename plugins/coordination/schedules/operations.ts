@@ -1,21 +1,48 @@
 /** `db.schedules`: the records of schedules, for operators. */
 import {
+  Backoff,
+  type Clock,
   compareKeys,
   ConcordError,
   type Entry,
   getManyAsEntries,
+  invalidArgument,
   isFromReadTap,
   type MethodOf,
   operation,
   type OperationCall,
+  type Revision,
   type ScannedRecord,
+  sleep,
+  type Store,
 } from '../../../core/plugin.ts'
-import { checkName } from '../input.ts'
+import { checkName, checkTtl } from '../input.ts'
 import { tableText, timeText } from '../table-text.ts'
-import { infoOf, isRecord, nameOf, runKey, SCHEDULES, stateKey, storedIn } from './record.ts'
-import type { ScheduleInfo } from './types.ts'
+import {
+  infoOf,
+  isRecord,
+  nameOf,
+  runInfoOf,
+  runKey,
+  type ScheduleRecord,
+  SCHEDULES,
+  stateKey,
+  storedIn,
+} from './record.ts'
+import { renewRunKey } from './run-key.ts'
+import type { RunInfo, ScheduleInfo } from './types.ts'
+
+type Call = OperationCall<{ readonly clock: Clock }>
 
 const tag = 'Schedules'
+const NAME = { type: 'string', minLength: 1, description: 'the name of the schedule' } as const
+
+const accessTo =
+  (call: string, ...permissions: readonly ('read' | 'write' | 'delete')[]) =>
+  ({ name }: { readonly name: string }) => {
+    const prefix = `${SCHEDULES}${checkName(`${call}: name`, name)}/`
+    return permissions.map((permission) => ({ permission, prefix }))
+  }
 
 function entryIn(record: ScannedRecord): Entry | undefined {
   try {
@@ -31,11 +58,11 @@ function tableOf(schedules: readonly ScheduleInfo[]): string {
   if (schedules.length === 0) return 'no schedules'
   return tableText([
     ['NAME', 'CRON', 'TIME ZONE', 'NEXT', 'LAST', 'HOST', 'PID', 'WAITING', 'OUTCOME'],
-    ...schedules.map(({ name, cron, timeZone, nextMs, last, waiting }) => [
+    ...schedules.map(({ name, cron, timeZone, nextMs, last, waiting, isPaused }) => [
       name,
       cron,
       timeZone,
-      timeText(nextMs),
+      isPaused ? 'paused' : timeText(nextMs),
       timeText(last?.plannedMs),
       last?.host ?? '-',
       last?.pid ?? '-',
@@ -79,11 +106,8 @@ const list = operation({
 
 const remove = operation({
   summary: 'remove the record of a schedule that no process runs any more',
-  input: { name: { type: 'string', minLength: 1, description: 'the name of the schedule' } },
-  access({ name }) {
-    const prefix = `${SCHEDULES}${checkName('schedules.remove: name', name)}/`
-    return (['read', 'delete'] as const).map((permission) => ({ permission, prefix }))
-  },
+  input: { name: NAME },
+  access: accessTo('schedules.remove', 'read', 'delete'),
   effect: 'write',
   target: ['name'],
   result: { type: 'object', required: ['removed'], properties: { removed: { type: 'boolean' } } },
@@ -110,7 +134,125 @@ const remove = operation({
   },
 })
 
-export const scheduleOperations = { 'schedules.list': list, 'schedules.remove': remove }
+/** @throws `INVALID_ARGUMENT` - the schedule has no record. */
+async function recordOf(store: Store, name: string): Promise<Entry<ScheduleRecord>> {
+  const { state } = storedIn([await store.getEntry(stateKey(name), { consistency: 'strong' })])
+  if (state !== undefined) return state
+  throw invalidArgument('name', name, 'a schedule that a process has started; "schedules list" shows them')
+}
+
+/** Replaces the record, unless `change` returns it as it is. Resolves with the record before the change. */
+async function update(
+  store: Store,
+  name: string,
+  change: (record: ScheduleRecord, origin: Revision) => ScheduleRecord,
+): Promise<ScheduleRecord> {
+  for (;;) {
+    const { value: record, revision, createRevision } = await recordOf(store, name)
+    const changed = change(record, createRevision)
+    if (changed === record || (await store.putIf(stateKey(name), changed, { ifRevision: revision })).ok)
+      return record
+  }
+}
+
+const UNKNOWN_NAME = [{ summary: 'an unknown name', body: { name: 'old-report' }, status: 400 }]
+
+const run = operation({
+  summary: 'run the job of a schedule now, in one of its processes',
+  input: {
+    name: NAME,
+    wait: { type: 'boolean', default: false, description: 'answer when the run has ended, with its outcome' },
+  },
+  access: accessTo('schedules.run', 'read', 'write'),
+  effect: 'write',
+  target: ['name'],
+  result: {
+    type: 'object',
+    required: ['plannedMs'],
+    properties: { plannedMs: { type: 'number' }, run: { type: 'object' } },
+  },
+  route: { tag, examples: UNKNOWN_NAME },
+  async run({ store, service, signal }: Call, { name, wait }): Promise<{ plannedMs: number; run?: RunInfo }> {
+    let plannedMs = 0
+    await update(store, name, (record, origin) => {
+      const { attempts = [], lastManual } = record
+      const waiting = attempts.find(
+        (one) => one.origin === origin && one.attempt === 1 && one.runId === undefined,
+      )
+      const earlier = [lastManual, ...attempts].map((one) => (one?.isManual ? one.plannedMs : 0))
+      plannedMs = waiting?.plannedMs ?? Math.max(Math.floor(service.clock.wallMs()), Math.max(...earlier) + 1)
+      if (waiting !== undefined) return record
+      // Whole seconds are for the times of the expression.
+      if (plannedMs % 1000 === 0) plannedMs++
+      // The request replaces the retries of an earlier one, so that their number stays bounded.
+      const others = attempts.filter(({ isManual, runId }) => isManual !== true || runId !== undefined)
+      return {
+        ...record,
+        attempts: [...others, { plannedMs, attempt: 1, retries: 0, isManual: true, origin }],
+      }
+    })
+    if (!wait) return { plannedMs }
+    for (const backoff = new Backoff(5, 250); ;) {
+      await sleep(service.clock, backoff.next(), { signal })
+      const { lastManual, attempts = [] } = (await recordOf(store, name)).value
+      if (lastManual !== undefined && lastManual.plannedMs >= plannedMs)
+        return { plannedMs, run: runInfoOf(lastManual) }
+      if (attempts.some((one) => one.isManual && one.plannedMs >= plannedMs)) continue
+      const text = `the record of the schedule ${JSON.stringify(name)} no longer has the request, as after a restore; the job may have run`
+      throw new ConcordError('CONFLICT', text, { outcome: 'unknown', retryable: false, details: { name } })
+    }
+  },
+})
+
+const pausing = (verb: 'pause' | 'resume', summary: string) =>
+  operation({
+    summary,
+    input: { name: NAME },
+    access: accessTo(`schedules.${verb}`, 'read', 'write'),
+    effect: 'write',
+    target: ['name'],
+    result: { type: 'object', required: ['changed'], properties: { changed: { type: 'boolean' } } },
+    route: { tag, examples: UNKNOWN_NAME },
+    async run({ store, service }: Call, { name }): Promise<{ changed: boolean }> {
+      const isPaused = verb === 'pause'
+      const differs = (record: ScheduleRecord): boolean => (record.isPaused === true) !== isPaused
+      const resumed = isPaused ? {} : { resumedMs: Math.floor(service.clock.wallMs()) }
+      const before = await update(store, name, (one) =>
+        differs(one) ? { ...one, isPaused, ...resumed } : one,
+      )
+      return { changed: differs(before) }
+    },
+  })
+
+const pause = pausing('pause', 'skip the planned times of a schedule until it is resumed')
+const resume = pausing('resume', 'end the pause of a schedule')
+
+const renew = operation({
+  summary: 'renew the run of a schedule',
+  input: {
+    name: NAME,
+    createRevision: { type: 'integer', minimum: 1, description: 'that of the guard of the run' },
+    ttl: { type: 'duration', description: 'seconds until the run is lost without another renewal' },
+  },
+  access: accessTo('schedules.renew', 'read', 'write'),
+  effect: 'write',
+  passes: 'all',
+  route: false,
+  verb: false,
+  async run({ store }: OperationCall, { name, createRevision, ttl }): Promise<{ renewed: boolean }> {
+    const guard = { key: runKey(name), createRevision }
+    return { renewed: await renewRunKey(store, guard, checkTtl('schedules.renew: ttl', ttl)) }
+  },
+})
+
+export const scheduleOperations = {
+  'schedules.list': list,
+  'schedules.remove': remove,
+  'schedules.run': run,
+  'schedules.pause': pause,
+  'schedules.resume': resume,
+  'schedules.renew': renew,
+}
 
 /** `db.schedules`. */
 export interface ScheduleOperations {
@@ -121,4 +263,23 @@ export interface ScheduleOperations {
    * `CONFLICT` during a run. Needs the permissions `read` and `delete` on `schedules/NAME/`.
    */
   readonly remove: MethodOf<typeof remove>
+  /**
+   * Requests a run, also during a pause. It starts in one of the schedule's processes once no other run is in progress, with
+   * the guard and the retries of a planned run. Requests that have not started are merged. Resolves with its `plannedMs` at once;
+   * with `wait`, when its last attempt has ended, and with that `run`. Needs `read` and `write` on `schedules/NAME/`.
+   *
+   * @throws `INVALID_ARGUMENT` - no such schedule. `TIMEOUT` - with `wait`; the run still takes place.
+   */
+  readonly run: MethodOf<typeof run>
+  /**
+   * Skips planned times until `resume`, and holds back those that wait, and retries. A run in progress goes on. `changed` is false
+   * if it was paused already. Needs `read` and `write` on `schedules/NAME/`.
+   *
+   * @throws `INVALID_ARGUMENT` - no such schedule.
+   */
+  readonly pause: MethodOf<typeof pause>
+  /** Ends a pause. Its result, permissions and errors are those of `pause`. */
+  readonly resume: MethodOf<typeof resume>
+  /** A step of `db.schedule`, which applications need not call. `renewed` is false if the run has ended. */
+  readonly renew: MethodOf<typeof renew>
 }

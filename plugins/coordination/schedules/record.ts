@@ -1,11 +1,11 @@
 /**
  * What the store has of a schedule: its record at `schedules/NAME/state`, and during a run the key `schedules/NAME/run`, which
  * has a TTL and is the run's guard. A planned time enters `waiting` once, which `noted` ensures, and leaves it once, in the
- * transaction that creates the run's key.
+ * transaction that creates the run's key. Processes of earlier versions keep the optional fields, but do not read them.
  */
 import { ConcordError, type Entry, type Key, type Revision } from '../../../core/plugin.ts'
 import type { TicketKind } from '../locks/table.ts'
-import type { RunInfo, ScheduleInfo } from './types.ts'
+import type { RunInfo, RunOutcome, ScheduleInfo } from './types.ts'
 
 export const SCHEDULES = 'schedules/'
 const STATE = '/state'
@@ -33,9 +33,28 @@ export const nameOf = (key: Key): string | undefined =>
 /** The times from one to the other, both included. */
 export type Span = readonly [fromMs: number, toMs: number]
 
+/** Earlier versions know no outcome `interrupted`, so such a run is stored and counted as a kind of `failed`. */
+type StoredOutcome = Exclude<RunOutcome, 'interrupted'>
+
 export interface StoredRun extends RunInfo {
   /** Random. By it a process recognizes a claim of its own whose answer was lost. */
   readonly id: string
+  readonly outcome: StoredOutcome
+  readonly isInterrupted?: true
+}
+
+/** See attempts.ts. */
+export interface Attempt extends Pick<RunInfo, 'plannedMs' | 'isManual'> {
+  /** From 1 on. */
+  readonly attempt: number
+  /** The option of the process that has claimed the first attempt. */
+  readonly retries: number
+  /** It does not start before this time. */
+  readonly dueMs?: number
+  /** The `id` of its run, once it is claimed. */
+  readonly runId?: string
+  /** For a request: the `createRevision` of the record then, which tells whether it was made after a restore. */
+  readonly origin?: Revision
 }
 
 /** plugins/index.ts recognizes it by `scheduleFormat`, and hides it from the taps that change values. */
@@ -55,7 +74,20 @@ export interface ScheduleRecord extends Pick<ScheduleInfo, 'cron' | 'timeZone' |
   readonly previous: StoredRun | null
   /** The latest runs whose key has expired. A process that never learned of its claim returns the time to `waiting`. */
   readonly lost: readonly Pick<StoredRun, 'id' | 'plannedMs'>[]
-  readonly counts: ScheduleInfo['counts']
+  readonly counts: Readonly<Record<Exclude<StoredOutcome, 'running'> | 'skipped', number>>
+  /** Random; see same-name.ts. */
+  readonly id?: string
+  readonly attempts?: readonly Attempt[]
+  /** The last attempt of the latest request to run now that is done. */
+  readonly lastManual?: StoredRun
+  /** How many of `counts.failed` were interrupted. */
+  readonly interruptedCount?: number
+  readonly missedCount?: number
+  /** The latest missed times, oldest first. A process that was only slow or cut off takes its times back. */
+  readonly missed?: readonly number[]
+  readonly isPaused?: boolean
+  /** When the last pause ended. */
+  readonly resumedMs?: number
 }
 
 /** The value of the run's key. */
@@ -76,6 +108,19 @@ function isRun(run: StoredRun | null | undefined): boolean {
   return hasTexts && isTime(plannedMs) && isTime(startedMs) && Number.isInteger(pid)
 }
 
+function hasOptionalFields(record: ScheduleRecord): boolean {
+  const { attempts = [], missed = [], interruptedCount = 0, missedCount = 0, lastManual = null } = record
+  const isAttempt = (one: Attempt | null): boolean => isTime(one?.plannedMs) && Number.isInteger(one?.attempt)
+  return (
+    Array.isArray(attempts) &&
+    attempts.every(isAttempt) &&
+    Array.isArray(missed) &&
+    missed.every(isTime) &&
+    [interruptedCount, missedCount].every(Number.isInteger) &&
+    isRun(lastManual)
+  )
+}
+
 /** Checks all that listings show: a caller who may write one record must not break the listing of all. */
 export function isRecord(value: unknown): value is ScheduleRecord {
   if (!hasFormat(value)) return false
@@ -89,6 +134,7 @@ export function isRecord(value: unknown): value is ScheduleRecord {
     hasCounts &&
     hasTimes &&
     isRun(last) &&
+    hasOptionalFields(value as ScheduleRecord) &&
     typeof cron === 'string' &&
     typeof timeZone === 'string'
   )
@@ -151,20 +197,23 @@ export function withLoss(record: ScheduleRecord, hasRunKey: boolean): ScheduleRe
   }
 }
 
+export function runInfoOf({ id: _, isInterrupted, ...run }: StoredRun): RunInfo {
+  return isInterrupted === true ? { ...run, outcome: 'interrupted' } : run
+}
+
 export function infoOf(name: string, record: ScheduleRecord, hasRunKey: boolean): ScheduleInfo {
   const { cron, timeZone, nextMs, last, lastOkMs, waiting, counts } = withLoss(record, hasRunKey)
-  const withoutId = (stored: StoredRun): RunInfo => {
-    const { id: _, ...run } = stored
-    return run
-  }
+  const { attempts = [], interruptedCount: interrupted = 0, missedCount: missed = 0 } = record
   return {
     name,
     cron,
     timeZone,
     nextMs,
-    last: last && withoutId(last),
+    last: last && runInfoOf(last),
     lastOkMs,
-    waiting: waiting.length,
-    counts,
+    lastMissedMs: record.missed?.at(-1) ?? null,
+    isPaused: record.isPaused === true,
+    waiting: waiting.length + attempts.filter(({ runId }) => runId === undefined).length,
+    counts: { ...counts, failed: counts.failed - interrupted, interrupted, missed },
   }
 }

@@ -1,16 +1,11 @@
 /** One run in its process: calls the job, and renews the run's key until the job has settled. */
-import {
-  ConcordError,
-  type Entry,
-  type Guard,
-  type MethodContext,
-  type Revision,
-  type Store,
-} from '../../../core/plugin.ts'
+import { AsyncLocalStorage } from 'node:async_hooks'
+import { ConcordError, type Entry, type Guard, type MethodContext, type Store } from '../../../core/plugin.ts'
 import { KEY_GONE } from '../locks/errors.ts'
 import { removalsOf } from '../locks/removals.ts'
 import { Renewal, type Stamp } from '../renewal.ts'
 import type { StoredRun } from './record.ts'
+import { renewRunKey } from './run-key.ts'
 import type { ScheduledRun } from './types.ts'
 
 const MAX_ERROR_LENGTH = 200
@@ -36,22 +31,29 @@ export class Run {
   readonly #guard: Guard
   readonly #aborting = new AbortController()
   readonly #renewal: Renewal
-  #revision: Revision
+  readonly #inJob = new AsyncLocalStorage<true>()
   #loss: ConcordError | undefined
   #stopWatching: (() => void) | undefined
 
   constructor(parts: RunParts) {
-    const { clock, ttl, sent, entry } = parts
+    const { name, store, clock, ttl, sent, entry } = parts
     this.#parts = parts
     this.#guard = Object.freeze({ key: entry.key, createRevision: entry.createRevision })
-    this.#revision = entry.revision
+    const { createRevision } = entry
+    const renewAtOlderNode = async (options: { readonly timeoutMs: number }): Promise<void> =>
+      checkRenewed(await renewRunKey(store, this.#guard, ttl, options))
     this.#renewal = new Renewal({
       clock,
       ttl,
       sent,
       keepAlive: false,
       onRestart: parts.onRestart,
-      renew: (options) => this.#renew(options),
+      // A client has only the operations that a node has offered to its process.
+      renew: async (options) =>
+        store.schedules?.renew === undefined
+          ? renewAtOlderNode(options)
+          : checkRenewed((await store.schedules.renew({ name, createRevision, ttl, ...options })).renewed),
+      renewAtOlderNode,
       onLost: (why, cause) => this.#lose(why, cause),
     })
   }
@@ -60,6 +62,11 @@ export class Run {
   get loss(): ConcordError | undefined {
     this.#renewal.check()
     return this.#loss
+  }
+
+  /** Whether the code that is running now was called by the job. */
+  get isCaller(): boolean {
+    return this.#inJob.getStore() === true
   }
 
   /** Asks the job to stop. The renewals go on until it has. */
@@ -77,9 +84,11 @@ export class Run {
       const wake = (): void => this.#lose(KEY_GONE)
       this.#stopWatching = removalsOf(this.#parts).add({ key, token, store, authToken: undefined, wake })
     }
-    let result: Pick<StoredRun, 'outcome' | 'error'> = { outcome: 'ok' }
+    let result: Pick<StoredRun, 'outcome' | 'error' | 'isInterrupted'> = { outcome: 'ok' }
     try {
-      await job({ plannedAt: new Date(claimed.plannedMs), signal, guard: this.#guard })
+      const { plannedMs, attempt = 1, isManual = false } = claimed
+      const run = { plannedAt: new Date(plannedMs), attempt, isManual, signal, guard: this.#guard }
+      await this.#inJob.run(true, job, run)
     } catch (error) {
       result = { outcome: 'failed', error: messageOf(error) }
       // A job that passes its signal on ends with that signal's reason.
@@ -89,7 +98,11 @@ export class Run {
     const { loss } = this
     this.#renewal.stop()
     this.#stopWatching?.()
+    // On Node.js 22 an enabled storage slows down every promise of the process.
+    this.#inJob.disable()
     if (loss !== undefined) report(loss)
+    else if (signal.aborted)
+      result = { outcome: 'failed', error: result.error ?? messageOf(signal.reason), isInterrupted: true }
     return { ...claimed, ...result, ...(loss && { outcome: 'lost' }), endedMs: Math.floor(clock.wallMs()) }
   }
 
@@ -100,30 +113,10 @@ export class Run {
     this.#loss = new ConcordError('LOCK_LOST', text, { cause, details: { name } })
     this.abort(this.#loss)
   }
+}
 
-  /** It compares revisions: the first `guard` of a cluster needs every member, and a renewal only a quorum. */
-  async #renew(options: { readonly timeoutMs: number }): Promise<void> {
-    const { store, ttl } = this.#parts
-    const { key, createRevision } = this.#guard
-    for (;;) {
-      const { succeeded, results } = await store.txn(
-        {
-          compare: [{ key, revision: this.#revision }],
-          success: [
-            { op: 'touch', key, ttl },
-            { op: 'get', key },
-          ],
-          failure: [{ op: 'get', key }],
-        },
-        options,
-      )
-      const { entry } = results.at(-1) as { readonly entry?: Entry }
-      if (entry?.createRevision !== createRevision) throw new ConcordError('LOCK_LOST', KEY_GONE)
-      // After a renewal whose answer was lost, the key has a revision that this process did not know.
-      this.#revision = entry.revision
-      if (succeeded) return
-    }
-  }
+function checkRenewed(isRenewed: boolean): void {
+  if (!isRenewed) throw new ConcordError('LOCK_LOST', KEY_GONE)
 }
 
 function messageOf(error: unknown): string {

@@ -1,6 +1,6 @@
 /**
- * `db.schedule`. Each process looks at the record when a planned time has come, when its own run has ended, and while the run
- * of another lasts. It needs only reads and transactions of the store, so it works with nodes of any version.
+ * One schedule in its process. It looks at the record when a planned time has come, when its own run has ended, while the run
+ * of another lasts, and when the record has work for it. It needs only calls of the store, so it works with nodes of any version.
  */
 import {
   AbortError,
@@ -8,9 +8,8 @@ import {
   ConcordError,
   deepEqualValues,
   type Entry,
-  invalidArgument,
   type MethodContext,
-  optionsCheck,
+  type Revision,
   type Store,
   Timetable,
   type TxnOperation,
@@ -20,12 +19,24 @@ import {
   addAbortListener,
   removeAbortListener,
 } from '../../../core/plugin.ts'
-import { checkName, checkTtl } from '../input.ts'
 import { isRepeatable, type Stamp, stamp } from '../renewal.ts'
-import { runKey, type Span, stateKey, type Stored, storedIn, type StoredRun } from './record.ts'
+import { startable, waitOf } from './attempts.ts'
+import {
+  isNoted,
+  isRecord,
+  runKey,
+  type ScheduleRecord,
+  type Span,
+  stateKey,
+  type Stored,
+  storedIn,
+  type StoredRun,
+} from './record.ts'
+import { watchRecord } from './record-watch.ts'
 import { Run } from './run.ts'
+import { type OpenSchedule, SameName } from './same-name.ts'
 import { type Plan, type Step, stepOf } from './step.ts'
-import type { Schedule, ScheduledRun, ScheduleOptions } from './types.ts'
+import type { CloseScheduleOptions, ScheduledRun, ScheduleOptions } from './types.ts'
 
 /** Interval between looks while planned times wait for the run of another process, which may close after that run. */
 const WAITING_POLL_MS = 1000
@@ -35,67 +46,13 @@ const EXPIRY_MARGIN_MS = 20
 const JUMP_MS = 60_000
 /** A wall clock that loses more than this was set back. The planned times that it passes again may not have run. */
 const SET_BACK_MS = 1000
-/** `Intl` accepts these, but takes BST for Bangladesh, and EST for a zone without daylight saving time. */
-const ZONE_ABBREVIATION = /^(?!utc|gmt)[a-z]{3}$/i
+/** Missed times are logged after this long: another process may have been about to run them. */
+const MISSED_LOG_MS = 1000
+const CLOSE_TIMEOUT_MS = 300_000
 /** As many planned times are remembered as can wait in a record. */
 const MAX_RAN = 1000
 
-type Job = (run: ScheduledRun) => unknown
-
-const checkOptions = optionsCheck({
-  rules: {
-    catchUp: 'boolean',
-    backlog: { minimum: 1, maximum: 1000 },
-    onError: 'function',
-    signal: 'signal',
-  },
-  others: ['timeZone', 'ttl', 'timeoutMs', 'token'],
-})
-
-export async function schedule(
-  ctx: MethodContext,
-  name: string,
-  cron: string,
-  job: Job,
-  options: ScheduleOptions = {},
-): Promise<Schedule> {
-  checkName('schedule: name', name)
-  if (typeof job !== 'function') {
-    const expected = 'a function, as in schedule(name, cron, job, options)'
-    throw invalidArgument('job', job, expected, { prefix: 'schedule' })
-  }
-  checkOptions(options, 'schedule')
-  const { timeZone = 'UTC', catchUp = false, backlog = 100 } = options
-  const ttl = checkTtl('schedule: ttl', options.ttl)
-  if (typeof timeZone === 'string' && ZONE_ABBREVIATION.test(timeZone)) {
-    const expected = 'a name such as "Europe/Berlin": an abbreviation can mean several zones'
-    throw invalidArgument('timeZone', timeZone, expected, { prefix: 'schedule', code: 'INVALID_OPTION' })
-  }
-  const timetable = await Timetable.of(cron, timeZone, (field, problem) => {
-    const [code, details] =
-      field === 'cron'
-        ? (['INVALID_ARGUMENT', { field }] as const)
-        : (['INVALID_OPTION', { option: field }] as const)
-    return new ConcordError(code, `schedule: ${field}: ${problem}`, { details })
-  })
-  ctx.signal.throwIfAborted()
-  if (options.signal?.aborted === true) throw new AbortError(options.signal.reason, 'not-applied')
-  // Not an error: a process that restarts after a one-time date must still start.
-  if (timetable.next(ctx.clock.wallMs()) === undefined)
-    ctx.log.warn({ schedule: name, cron, timeZone }, 'all planned times of the schedule are in the past')
-  const plan = { cron, timeZone, timetable, catchUp, backlog }
-  const runner = new Runner(ctx, { name, plan, job, ttl, options })
-  await runner.started
-  const close = (): Promise<void> => runner.close()
-  return {
-    name,
-    get nextAt() {
-      return runner.nextAt
-    },
-    close,
-    [Symbol.asyncDispose]: close,
-  }
-}
+export type Job = (run: ScheduledRun) => unknown
 
 interface Request {
   readonly name: string
@@ -105,7 +62,10 @@ interface Request {
   readonly options: ScheduleOptions
 }
 
-class Runner {
+export class Runner implements OpenSchedule {
+  recordId: string | undefined
+  readonly handle: AbortSignal
+  readonly #sameName: SameName
   readonly #ctx: MethodContext
   readonly #request: Request
   readonly #store: Store
@@ -129,6 +89,12 @@ class Runner {
   #ended: StoredRun | undefined
   /** When to look at the record even if no planned time has come, on the monotonic clock. */
   #lookAtMs = 0
+  /** The latest revisions of the record that a look has seen, and that the stream has reported with work. */
+  #seenRevision: Revision = 0
+  #workRevision: Revision = 0
+  /** Times that this process has counted as missed, until it has logged them. */
+  #unlogged: { readonly times: readonly number[]; readonly atMs: number } | undefined
+  #stopWatching: (() => void) | undefined
 
   constructor(ctx: MethodContext, request: Request) {
     const { timeoutMs, token } = request.options
@@ -142,6 +108,8 @@ class Runner {
     this.#lastRead = stamp(ctx.clock)
     this.#handledMs = Math.floor(this.#lastRead.wallMs)
     this.#nextId = ctx.entropy.id()
+    this.handle = ctx.signal
+    this.#sameName = new SameName(ctx.clock, request.name, this)
     this.#done = untraced(() => this.#live())
   }
 
@@ -154,17 +122,43 @@ class Runner {
     return this.#isClosed || nextMs === undefined ? undefined : new Date(nextMs)
   }
 
-  /** The wait is limited because the job itself may await it. */
-  close(): Promise<void> {
-    this.#stop()
-    return withDeadline(this.#ctx.clock, this.#request.ttl * 1000, this.#done, () => undefined)
+  async close({ interrupt = true, timeoutMs }: CloseScheduleOptions): Promise<void> {
+    // A job that awaits this call cannot end before it.
+    const limitMs = timeoutMs ?? (this.#run?.isCaller === true ? this.#request.ttl * 1000 : CLOSE_TIMEOUT_MS)
+    if (interrupt) this.#stop()
+    else this.#startNoMore()
+    await withDeadline(this.#ctx.clock, limitMs, this.#done, () => this.#stop())
+  }
+
+  wake(): void {
+    this.#lookAtMs = 0
+    this.#woken.resolve()
   }
 
   #stop(cause?: unknown): void {
-    this.#isClosed = true
+    this.#startNoMore()
     const text = `the schedule ${JSON.stringify(this.#request.name)} has been closed`
     this.#run?.abort(new ConcordError('STOPPED', text, { cause }))
+  }
+
+  #startNoMore(): void {
+    this.#isClosed = true
+    this.#sameName.leave()
+    this.#stopWatching?.()
+    this.#stopWatching = undefined
     this.#woken.resolve()
+  }
+
+  /**
+   * False while a later schedule on another handle replaces this one. On the same handle the application may want the times
+   * of two expressions, so those stay.
+   */
+  get #mayPlan(): boolean {
+    return (this.#sameName.successor?.handle ?? this.handle) === this.handle
+  }
+
+  get #mayStart(): boolean {
+    return !this.#isClosed && this.#run === undefined && this.#sameName.successor === undefined
   }
 
   async #live(): Promise<void> {
@@ -181,10 +175,7 @@ class Runner {
       () => this.#work,
     )
     // The record may lack times that have run, which a process that starts later would catch up on.
-    const removeOnRestart = this.#ctx.onRestart(() => {
-      this.#lookAtMs = 0
-      this.#woken.resolve()
-    })
+    const removeOnRestart = this.#ctx.onRestart(() => this.wake())
     try {
       await this.#follow()
       while (this.#run !== undefined) await this.#sleep(Infinity)
@@ -192,7 +183,7 @@ class Runner {
     } catch (error) {
       this.#started.reject(error)
     } finally {
-      this.#isClosed = true
+      this.#startNoMore()
       for (const signal of signals) removeAbortListener(signal, abort)
       removeOnClose()
       removeOnRestart()
@@ -238,7 +229,7 @@ class Runner {
   /** One attempt to record the end of the last run, and to leave to others what this process will not start. */
   async #leave(): Promise<void> {
     const isDue = (this.#plannedMs() ?? Infinity) <= this.#ctx.clock.wallMs()
-    if (this.#ended === undefined && !this.#mayHaveClaimed && !isDue) return
+    if (this.#ended === undefined && !this.#mayHaveClaimed && !isDue) return this.#logMissed()
     // Its own signal replaces that of the store, which may have aborted.
     await this.#look(withoutGuards(this.#store).with({ signal: new AbortController().signal })).catch(
       (err: unknown) => {
@@ -246,11 +237,33 @@ class Runner {
         this.#ctx.log.debug(fields, 'the closed schedule could not update its record')
       },
     )
+    this.#logMissed()
   }
 
   #start(): void {
     this.#isStarted = true
     this.#started.resolve()
+    if (this.#isClosed) return
+    const key = stateKey(this.#request.name)
+    this.#stopWatching ??= watchRecord({ ...this.#ctx, store: this.#store }, key, (change) => {
+      if (change !== undefined) {
+        const { value, revision } = change
+        if (revision <= this.#seenRevision || !isRecord(value) || !hasWork(value)) return
+        this.#workRevision = revision
+      }
+      this.wake()
+    })
+  }
+
+  /** @param record leaves out the times that another process has run after all. */
+  #logMissed(record?: ScheduleRecord): void {
+    const { times = [] } = this.#unlogged ?? {}
+    this.#unlogged = undefined
+    const missed = times.filter((time) => record === undefined || !isNoted(record.noted, time))
+    if (missed.length === 0) return
+    const [first, last] = [missed[0]!, missed.at(-1)!].map((ms) => new Date(ms).toISOString())
+    const fields = { schedule: this.#request.name, missed: missed.length, first, last }
+    this.#ctx.log.warn(fields, 'planned times were missed, because no process was running the schedule')
   }
 
   /** The first planned time that this process has not handled. */
@@ -298,7 +311,9 @@ class Runner {
         noted: this.#noted,
         ran: this.#ran,
         nextId: this.#nextId,
-        mayStart: !this.#isClosed && this.#run === undefined,
+        mayStart: this.#mayStart,
+        mayPlan: this.#mayPlan,
+        recordId: this.recordId,
         ended: this.#ended,
       }
       const step = stepOf(plan, own, stored)
@@ -309,6 +324,12 @@ class Runner {
         const fields = { schedule: name, skipped: step.skipped, backlog: plan.backlog }
         log.warn(fields, 'planned times are skipped, because more of them wait than the backlog allows')
       }
+      if (step.missed.length > 0) {
+        this.#logMissed(step.record)
+        this.#unlogged = { times: step.missed, atMs: sent.monotonicMs + MISSED_LOG_MS }
+      } else if (sent.monotonicMs >= (this.#unlogged?.atMs ?? Infinity)) this.#logMissed(step.record)
+      this.recordId = step.record.id
+      this.#seenRevision = stored.state!.revision
       this.#isNew = false
       this.#handledMs = Math.max(this.#handledMs, own.nowMs)
       this.#noted = step.record.noted
@@ -367,17 +388,21 @@ class Runner {
     return { succeeded, stored: storedIn(entries) }
   }
 
-  /** Plans the look that finds out whether the process of another run has died, or has left planned times waiting. */
+  /** Plans the look that finds out whether the process of another run has died, or that starts what is waiting. */
   #planLook({ state, run }: Stored): void {
+    const { clock } = this.#ctx
     this.#mayHaveClaimed = false
-    const isWaiting = state!.value.waiting.length > 0
+    const record = state!.value
+    const waits = startable(record).map((one) => waitOf(one, Math.floor(clock.wallMs())))
+    const waitMs = hasWaitingTimes(record) ? 0 : Math.min(...waits)
     let delayMs = Infinity
-    if (this.#ended !== undefined || state!.value.origin === 0) delayMs = 0
-    else if (this.#run === undefined && run !== undefined) {
+    if (this.#ended !== undefined || record.origin === 0 || this.#workRevision > state!.revision) delayMs = 0
+    else if (this.#mayStart && run !== undefined) {
       delayMs = (run.ttl ?? this.#request.ttl) * 1000 + EXPIRY_MARGIN_MS
-      if (isWaiting) delayMs = Math.min(delayMs, WAITING_POLL_MS)
-    } else if (this.#run === undefined && isWaiting) delayMs = 0
-    this.#lookAtMs = this.#ctx.clock.monotonicMs() + delayMs
+      if (waitMs < Infinity) delayMs = Math.min(delayMs, WAITING_POLL_MS)
+    } else if (this.#mayStart) delayMs = waitMs
+    this.#workRevision = 0
+    this.#lookAtMs = Math.min(clock.monotonicMs() + delayMs, this.#unlogged?.atMs ?? Infinity)
   }
 
   /** Throws if the claim was confirmed too late to rely on it; the next look then claims the time again. */
@@ -388,14 +413,13 @@ class Runner {
     this.#run = run
     this.#nextId = entropy.id()
     this.#mayHaveClaimed = false
-    this.#lookAtMs = Infinity
+    this.#lookAtMs = this.#unlogged?.atMs ?? Infinity
     const work = async (): Promise<void> => {
       // `await db.schedule(…)` returns first, so that the job can use the schedule.
       await new Promise<void>((resolve) => clock.soon(resolve))
       this.#ended = await run.perform(this.#request.job, (error) => this.#report(error, 'a run has failed'))
       this.#run = undefined
-      this.#lookAtMs = 0
-      this.#woken.resolve()
+      this.wake()
     }
     this.#work = work()
   }
@@ -409,6 +433,11 @@ class Runner {
     )
   }
 }
+
+const hasWaitingTimes = ({ waiting, isPaused }: ScheduleRecord): boolean =>
+  waiting.length > 0 && isPaused !== true
+
+const hasWork = (record: ScheduleRecord): boolean => hasWaitingTimes(record) || startable(record).length > 0
 
 /** A full store must not keep an application from starting: that application may be the one that makes room. */
 const mayPass = (error: unknown): boolean =>

@@ -1,7 +1,9 @@
 /** What a process changes in the record of a schedule when it looks at it. Pure: `runner.ts` reads, and writes the result. */
 import type { Timetable } from '../../../core/plugin.ts'
 import { THIS_PROCESS } from '../locks/process.ts'
+import { startable, waitOf, withSettledAttempts } from './attempts.ts'
 import {
+  type Attempt,
   counted,
   isNoted,
   joined,
@@ -14,6 +16,8 @@ import {
 
 /** Limits the work after a long sleep or a jump of the clock: each planned time costs a computation in its time zone. */
 const MAX_COUNTED = 100
+/** The same limit for the times of one gap without a process. */
+const MAX_MISSED = 1000
 /** If the record's next time is overdue by this much, no process has its expression any more. */
 const ABANDONED_MS = 60_000
 
@@ -23,6 +27,8 @@ export interface Plan {
   readonly timetable: Timetable
   readonly catchUp: boolean
   readonly backlog: number
+  readonly retries: number
+  readonly retryDelayMs: number
 }
 
 /** What a process knows when it looks at the record. */
@@ -39,6 +45,10 @@ export interface ProcessState {
   /** The id for its next run. No job has been called under it, but a claim with it may have been applied. */
   readonly nextId: string
   readonly mayStart: boolean
+  /** False if a later schedule of this process has replaced this one, with its expression. */
+  readonly mayPlan: boolean
+  /** The `id` of the record as it last saw it. */
+  readonly recordId: string | undefined
   /** A run of its own whose end is not yet recorded. */
   readonly ended: StoredRun | undefined
 }
@@ -49,8 +59,10 @@ export interface Step {
   readonly claimed: StoredRun | undefined
   /** The run's key belongs to this process, which has no further use for it. */
   readonly releases: boolean
-  /** The number of planned times that this step drops. */
+  /** The number of planned times and retries that this step drops from a full backlog. */
   readonly skipped: number
+  /** The planned times that this step counts as missed. */
+  readonly missed: readonly number[]
 }
 
 export function stepOf(plan: Plan, own: ProcessState, { state, run }: Stored): Step {
@@ -59,52 +71,90 @@ export function stepOf(plan: Plan, own: ProcessState, { state, run }: Stored): S
   let record = withoutClaim(withLoss(recordIn(plan, own, state), isBusy), own.nextId)
   if (own.ended !== undefined) record = withEnd(record, own.ended)
   const skippedBefore = record.counts.skipped
-  record = withoutRepeats(withDueTimes(record, plan, own), own)
-  const skipped = record.counts.skipped - skippedBefore
-  const [plannedMs, ...waiting] = record.waiting
-  if (isBusy || !own.mayStart || plannedMs === undefined)
-    return { record, claimed: undefined, releases, skipped }
-  const claimed: StoredRun = {
+  record = withSettledAttempts(record, { ...plan, ...own, runningId: isBusy ? run.value.id : undefined })
+  const passed = own.mayPlan ? withPassedTimes(record, plan, own) : { record, missed: [], inPause: 0 }
+  const { missed, inPause } = passed
+  record = withoutRepeats(passed.record, own)
+  const skipped = record.isPaused === true ? 0 : record.counts.skipped - skippedBefore - inPause
+  const next = isBusy || !own.mayStart ? undefined : nextAttempt(record, own.nowMs)
+  if (next === undefined) return { record, claimed: undefined, releases, skipped, missed }
+  record = withClaim(record, next, plan, own)
+  return { record, claimed: record.last!, releases, skipped, missed }
+}
+
+/** The oldest of what may start now. */
+function nextAttempt(record: ScheduleRecord, nowMs: number): Attempt | undefined {
+  const times = record.isPaused === true ? [] : record.waiting.slice(0, 1)
+  return [
+    ...startable(record).filter((one) => waitOf(one, nowMs) === 0),
+    ...times.map((plannedMs) => ({ plannedMs, attempt: 1, retries: 0 })),
+  ].sort((a, b) => a.plannedMs - b.plannedMs)[0]
+}
+
+function withClaim(record: ScheduleRecord, next: Attempt, plan: Plan, own: ProcessState): ScheduleRecord {
+  const { plannedMs, attempt, isManual } = next
+  const { attempts = [] } = record
+  const isListed = attempts.includes(next)
+  const last: StoredRun = {
     id: own.nextId,
     plannedMs,
+    ...(attempt > 1 && { attempt }),
+    ...(isManual === true && { isManual }),
     startedMs: own.nowMs,
     host: THIS_PROCESS.host,
     pid: THIS_PROCESS.pid,
     outcome: 'running',
   }
-  return { record: { ...record, waiting, last: claimed, previous: record.last }, claimed, releases, skipped }
+  const claimed = { ...next, retries: attempt === 1 ? plan.retries : next.retries, runId: last.id }
+  return {
+    ...record,
+    waiting: isListed ? record.waiting : record.waiting.slice(1),
+    ...((isListed || plan.retries > 0) && { attempts: [...attempts.filter((one) => one !== next), claimed] }),
+    last,
+    previous: record.last,
+  }
 }
 
 function recordIn(plan: Plan, own: ProcessState, state: Stored['state']): ScheduleRecord {
   const { cron, timeZone, timetable } = plan
   const planned = { cron, timeZone, nextMs: timetable.next(own.nowMs) ?? null }
+  const id = own.recordId ?? own.nextId
   if (state === undefined) {
     const counts = { ok: 0, failed: 0, lost: 0, skipped: 0 }
     const empty = { waiting: [], last: null, previous: null, lost: [], lastOkMs: null, counts }
-    return { scheduleFormat: 1, origin: 0, ...planned, noted: own.noted, ...empty }
+    return { scheduleFormat: 1, origin: 0, id, ...planned, noted: own.noted, ...empty }
   }
-  const { value, createRevision: origin } = state
+  const [value, origin] = [{ id, ...state.value }, state.createRevision]
   if (value.origin === origin) return value
   if (value.origin === 0) return { ...value, origin }
   // The record is a copy from the past. What it has as waiting or as missed may have run since then.
+  const attempts = (value.attempts ?? []).filter((one) => one.origin === origin)
   const noted = joined([...value.noted, ...own.noted], own.nowMs)
-  return { ...value, origin, ...planned, noted, waiting: [] }
+  return { ...value, origin, id: own.nextId, ...planned, noted, waiting: [], attempts }
 }
 
 /** In a store that has lost its latest writes, times that have run may be waiting again, or be unknown. */
 function withoutRepeats(record: ScheduleRecord, { ran, nowMs }: ProcessState): ScheduleRecord {
   const unknown = [...ran].filter((time) => !isNoted(record.noted, time)).map((time): Span => [time, time])
   const noted = unknown.length === 0 ? record.noted : joined([...record.noted, ...unknown], nowMs)
-  return { ...record, noted, waiting: record.waiting.filter((time) => !ran.has(time)) }
+  const attempts = record.attempts?.filter(
+    ({ plannedMs, attempt, runId }) => attempt > 1 || runId !== undefined || !ran.has(plannedMs),
+  )
+  const waiting = record.waiting.filter((time) => !ran.has(time))
+  return { ...record, noted, waiting, ...(attempts !== undefined && { attempts }) }
 }
 
 /** Undoes a claim under which no job was called. `withLoss` has already added it to `lost`. */
 function withoutClaim(record: ScheduleRecord, id: string): ScheduleRecord {
   const unused = record.lost.find((run) => run.id === id)
   if (unused === undefined) return record
+  const { attempts = [] } = record
+  const unclaimed = ({ runId: _, ...rest }: Attempt): Attempt => rest
   return {
     ...withoutLoss(record, id),
-    waiting: [unused.plannedMs, ...record.waiting],
+    ...(attempts.some(({ runId }) => runId === id)
+      ? { attempts: attempts.map((one) => (one.runId === id ? unclaimed(one) : one)) }
+      : { waiting: [unused.plannedMs, ...record.waiting] }),
     last: record.last?.id === id ? record.previous : record.last,
   }
 }
@@ -124,36 +174,88 @@ function withEnd(record: ScheduleRecord, ended: StoredRun): ScheduleRecord {
     last: record.last?.id === id ? ended : record.last,
     lastOkMs: outcome === 'ok' ? endedMs : record.lastOkMs,
     counts: counted(rest, outcome),
+    ...(ended.isInterrupted === true && { interruptedCount: (record.interruptedCount ?? 0) + 1 }),
   }
 }
 
-/** Adds the planned times that have passed on this process's clock, and that no other process has added. */
-function withDueTimes(record: ScheduleRecord, plan: Plan, own: ProcessState): ScheduleRecord {
+interface Passed extends Pick<Step, 'record' | 'missed'> {
+  /** How many times without a process are not missed, because they were in a pause. */
+  readonly inPause: number
+}
+
+/** Accounts for the planned times that have passed on this process's clock. */
+function withPassedTimes(record: ScheduleRecord, plan: Plan, own: ProcessState): Passed {
   const { cron, timeZone, timetable, backlog } = plan
   const { nowMs, handledMs } = own
+  const { nextMs, missed: missedBefore = [], missedCount = 0 } = record
+  const isSame = cron === record.cron && timeZone === record.timeZone
   const due = latestTimes(timetable, handledMs, nowMs, backlog + MAX_COUNTED)
-  if (own.isNew && plan.catchUp && record.nextMs !== null) {
-    const missed = timetable.last(record.nextMs - 1, handledMs)
-    if (missed !== undefined) due.unshift(missed)
+  if (own.isNew && plan.catchUp && nextMs !== null) {
+    const late = timetable.last(nextMs - 1, handledMs)
+    if (late !== undefined) due.unshift(late)
   }
   const added = due.filter((time) => !isNoted(record.noted, time))
-  const { nextMs } = record
-  const isSame = cron === record.cron && timeZone === record.timeZone
+  const gap = (isSame || own.isNew ? gapOf(record, plan, own, isSame) : []).filter(
+    (time) => !isNoted(record.noted, time) && !added.includes(time) && !missedBefore.includes(time),
+  )
+  const missed = gap.filter((time) => !isInPause(record, time))
+  const inPause = gap.length - missed.length
+  // Times that another process has counted as missed, and that this one runs after all.
+  const isOwn = (time: number): boolean =>
+    added.includes(time) || (time > nowMs && timetable.next(time - 1) === time)
+  const stillMissed = missedBefore.filter((time) => !isOwn(time))
+  const takenBack = missedBefore.length - stillMissed.length
+
   const hasPassed = (byMs: number): boolean => nextMs === null || nextMs <= nowMs - byMs
   // The expression of the process that started last stays while it is in use: in a deploy that is the new release's.
-  const mayPlan = own.isNew || (isSame ? added.length > 0 || hasPassed(0) : hasPassed(ABANDONED_MS))
-  const planned = mayPlan ? { cron, timeZone, nextMs: timetable.next(nowMs) ?? null } : {}
-  if (added.length === 0) return { ...record, ...planned }
+  const mayPlan =
+    own.isNew || (isSame ? added.length + takenBack > 0 || hasPassed(0) : hasPassed(ABANDONED_MS))
+  const result: ScheduleRecord = {
+    ...record,
+    ...(mayPlan && { cron, timeZone, nextMs: timetable.next(nowMs) ?? null }),
+    ...(missed.length + takenBack > 0 && {
+      missed: [...stillMissed, ...missed].sort((a, b) => a - b).slice(-MAX_COUNTED),
+      missedCount: missedCount + missed.length - takenBack,
+    }),
+    counts: counted(record, 'skipped', inPause),
+  }
+  return { record: added.length === 0 ? result : withWaiting(result, added, plan, nowMs), missed, inPause }
+}
+
+/**
+ * The times from the record's next one until this process began, or its clock jumped. Of another expression than its own
+ * the process knows only the first.
+ */
+function gapOf(
+  { nextMs }: ScheduleRecord,
+  plan: Plan,
+  { handledMs }: ProcessState,
+  isSame: boolean,
+): number[] {
+  if (nextMs === null || nextMs > handledMs) return []
+  return isSame ? latestTimes(plan.timetable, nextMs - 1, handledMs, MAX_MISSED) : [nextMs]
+}
+
+const isInPause = ({ isPaused, resumedMs = -Infinity }: ScheduleRecord, timeMs: number): boolean =>
+  isPaused === true || timeMs <= resumedMs
+
+/** Notes the times, and lets them wait, unless the schedule is paused. */
+function withWaiting(
+  record: ScheduleRecord,
+  added: readonly number[],
+  { timetable, backlog }: Plan,
+  nowMs: number,
+): ScheduleRecord {
   const first = added[0]!
   const before = record.noted.findLast(([, to]) => to < first)?.[1]
   const fromMs = before !== undefined && timetable.next(before) === first ? before : first
   const all = [...record.waiting, ...added].sort((a, b) => a - b)
+  const waiting = record.isPaused === true ? record.waiting : all.slice(-backlog)
   return {
     ...record,
-    ...planned,
     noted: joined([...record.noted, [fromMs, added.at(-1)!]], nowMs),
-    waiting: all.slice(-backlog),
-    counts: counted(record, 'skipped', Math.max(0, all.length - backlog)),
+    waiting,
+    counts: counted(record, 'skipped', all.length - waiting.length),
   }
 }
 

@@ -21,6 +21,8 @@ test('the list omits a record with a malformed field, and keeps the others', asy
     { cron: undefined },
     { counts: { ok: null } },
     { last: undefined },
+    { attempts: [null] },
+    { missed: ['soon'] },
     { last: { ...record.last, plannedMs: 'soon' } },
     { last: { ...record.last, host: undefined } },
   ])

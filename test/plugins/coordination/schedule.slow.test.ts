@@ -3,92 +3,16 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { hostname } from 'node:os'
-import { type TestContext, test } from 'node:test'
-import { pino } from 'pino'
-import {
-  type Clock,
-  ConcordError,
-  definePlugin,
-  type MethodContext,
-  type Permission,
-  sleep,
-  type Store,
-  Timetable,
-} from '../../../core/plugin.ts'
-import type { ScheduledRun, ScheduleOptions } from '../../../plugins/coordination/index.ts'
+import { test } from 'node:test'
+import { ConcordError, type Permission, sleep, type Store, Timetable } from '../../../core/plugin.ts'
+import type { ScheduledRun } from '../../../plugins/coordination/index.ts'
 import { isNoted, joined, type Span } from '../../../plugins/coordination/schedules/record.ts'
-import { schedule } from '../../../plugins/coordination/schedules/runner.ts'
-import type { Config } from '../../../runtime/index.ts'
-import { testCluster } from '../../../runtime/testing/index.ts'
+import { schedule } from '../../../plugins/coordination/schedules/schedule.ts'
 import { MemoryPlace } from '../../system/rights/fixture.ts'
 import { track } from './lock-fixture.ts'
+import { fleet, logging, only, SECONDLY, upTo } from './schedule-fixture.ts'
 
-const SECONDLY = '* * * * * *'
 const YEAR_MS = 365 * 86_400_000
-
-/** Gives tests the context of a method, in which they replace the clock or the store. Its taps refuse all that they see. */
-const probe = definePlugin({
-  name: 'probe',
-  version: '1.0.0',
-  apiVersion: 1,
-  setup({ hooks }) {
-    const refuse = (key: string): void => assert.ok(!key.startsWith('schedules/job/'), `a tap saw ${key}`)
-    hooks.write.tap(({ writes }) => writes.forEach(({ key }) => refuse(key)))
-    hooks.read.tap((value, { key }) => (refuse(key), value))
-  },
-  methods: { withContext: (ctx: MethodContext, take: (ctx: MethodContext) => void) => take(ctx) },
-})
-
-/** A cluster whose wall clock is 500 ms past a multiple of ten seconds. `starts` has the planned seconds since then. */
-async function fleet(t: TestContext, nodes = 1, config: Config = {}) {
-  const plugins = { coordination: true, probe: true, ...config.plugins } as never
-  const cluster = await testCluster({ nodes, config: { ...config, use: [probe], plugins } })
-  t.after(() => cluster.close())
-  const leader = await cluster.leader()
-  const [a = leader, b = leader] = cluster.nodes.filter(({ name }) => name !== leader.name)
-  const contextOf = (db: Store): Promise<MethodContext> =>
-    new Promise((take) => void (db as unknown as { withContext(take: unknown): unknown }).withContext(take))
-  const ctx = await contextOf(leader.db)
-  await cluster.advance(10_500 - (ctx.clock.wallMs() % 10_000))
-  const zeroMs = Math.round(ctx.clock.wallMs() / 1000 - 0.5) * 1000
-  const starts: number[] = []
-  const errors: string[] = []
-  let running = 0
-  const note = ({ plannedAt }: ScheduledRun): void => void starts.push((plannedAt.getTime() - zeroMs) / 1000)
-  return {
-    cluster,
-    leader,
-    a,
-    b,
-    ctx,
-    zeroMs,
-    starts,
-    errors,
-    note,
-    onError: (error: unknown) => errors.push((error as ConcordError).code ?? (error as Error).message),
-    info: async () => (await leader.db.schedules.list())[0]!,
-    taking: (ms: number) => async (run: ScheduledRun) => {
-      note(run)
-      if (running++ > 0) errors.push('overlap')
-      await sleep(ctx.clock, ms)
-      running--
-    },
-    /** Schedules in a process whose wall clock is off by `skew.ms`. */
-    skewed(skew: { ms: number }, options?: ScheduleOptions) {
-      const clock: Clock = {
-        monotonicMs: () => ctx.clock.monotonicMs(),
-        wallMs: () => ctx.clock.wallMs() + skew.ms,
-        after: (...given) => ctx.clock.after(...given),
-        soon: (...given) => ctx.clock.soon(...given),
-        cancel: (timer) => ctx.clock.cancel(timer),
-      }
-      return cluster.settle(schedule({ ...ctx, clock }, 'job', SECONDLY, note, options))
-    },
-  }
-}
-
-const upTo = (last: number, first = 1): number[] =>
-  Array.from({ length: last - first + 1 }, (_, at) => first + at)
 
 test('each planned time runs once in a cluster, and the list and the metrics show it', async (t) => {
   const { cluster, a, zeroMs, starts, errors, note, onError, info } = await fleet(t, 3)
@@ -101,9 +25,18 @@ test('each planned time runs once in a cluster, and the list and the metrics sho
   await cluster.advance(3000)
   assert.deepEqual([starts, errors], [upTo(3), ['no paper']])
   const { last, lastOkMs, ...rest } = await info()
-  const counts = { ok: 2, failed: 1, lost: 0, skipped: 0 }
+  const counts = only({ ok: 2, failed: 1 })
   const nextMs = zeroMs + 4000
-  assert.deepEqual(rest, { name: 'job', cron: SECONDLY, timeZone: 'UTC', nextMs, waiting: 0, counts })
+  assert.deepEqual(rest, {
+    name: 'job',
+    cron: SECONDLY,
+    timeZone: 'UTC',
+    nextMs,
+    lastMissedMs: null,
+    isPaused: false,
+    waiting: 0,
+    counts,
+  })
   const { startedMs, endedMs, ...run } = last!
   const where = { host: hostname(), pid: process.pid }
   assert.deepEqual(run, { plannedMs: zeroMs + 3000, ...where, outcome: 'failed', error: 'no paper' })
@@ -122,11 +55,11 @@ test('each planned time runs once in a cluster, and the list and the metrics sho
 })
 
 test('an expression with only past times is accepted, with one warning that names it', async (t) => {
-  const lines: Record<string, unknown>[] = []
-  const write = (line: string): void => void lines.push(JSON.parse(line) as Record<string, unknown>)
-  const logger = pino({ level: 'warn' }, { write })
-  const { cluster, leader, starts, note } = await fleet(t, 1, { log: { logger } })
+  const { lines, log } = logging()
+  const { cluster, leader, starts, note } = await fleet(t, 1, { log })
   const past = await leader.db.schedule('past', '0 0 3 * * * 2020', note)
+  const date = await leader.db.schedule('once', '2999-01-01T03:00:00', note)
+  assert.deepEqual(date.nextAt, new Date('2999-01-01T03:00Z'))
   await leader.db.schedule('future', '0 0 3 * * * 2999', note)
   await cluster.advance(120_000)
   assert.deepEqual([past.nextAt ?? null, starts], [null, []])
@@ -145,7 +78,7 @@ test('the run of a killed process is lost and not repeated, and the times behind
   await cluster.advance(1300)
   assert.deepEqual([starts, (await info()).waiting, (await info()).last!.outcome], [[1], 1, 'running'])
   await cluster.advance(2000)
-  assert.deepEqual([starts, (await info()).counts], [upTo(4), { ok: 3, failed: 0, lost: 1, skipped: 0 }])
+  assert.deepEqual([starts, (await info()).counts], [upTo(4), only({ ok: 3, lost: 1 })])
 })
 
 test('a runner that is cut off is aborted, its guard fails, and its times run after the outage', async (t) => {
@@ -174,7 +107,7 @@ test('times that pass during a run wait, and beyond the backlog the oldest are s
   for (let n = 0; n < 2; n++) await leader.db.schedule('job', SECONDLY, taking(3200), { backlog: 2, ttl: 1 })
   await cluster.advance(7400)
   assert.deepEqual([starts, errors], [[1, 3, 6], []])
-  assert.deepEqual((await info()).counts, { ok: 2, failed: 0, lost: 0, skipped: 3 })
+  assert.deepEqual((await info()).counts, only({ ok: 2, skipped: 3 }))
 })
 
 test('the guard of a run fails during the next one, which follows at once', async (t) => {
@@ -227,7 +160,7 @@ test('a claim whose answer is lost starts once, whether it was applied or not', 
     await leader.db.schedule('job', SECONDLY, note)
     await cluster.advance(3300)
     assert.deepEqual(starts, silentMs === 0 ? upTo(4) : [2, 3, 1, 4])
-    assert.deepEqual((await info()).counts, { ok: 4, failed: 0, lost: 0, skipped: 0 })
+    assert.deepEqual((await info()).counts, only({ ok: 4 }))
   }
 })
 
@@ -337,7 +270,10 @@ test('closing the store aborts a run, records its end, and leaves the waiting ti
   await cluster.advance(2000)
   await cluster.stop(a.name)
   const { last, waiting } = await info()
-  assert.deepEqual([last!.outcome, last!.error, errors], ['failed', 'the schedule "job" has been closed', []])
+  assert.deepEqual(
+    [last!.outcome, last!.error, errors],
+    ['interrupted', 'the schedule "job" has been closed', []],
+  )
   assert.ok(waiting >= 1)
   await b.db.schedule('job', SECONDLY, note)
   await cluster.advance(50)
@@ -400,6 +336,8 @@ test('bad input of a schedule is refused by name', async (t) => {
     [['', SECONDLY, job], 'INVALID_ARGUMENT', /name: found ""/],
     [['job', 'nightly', job], 'INVALID_ARGUMENT', /cron: found "nightly", expected a cron expression/],
     [['job', '0 0 30 2 *', job], 'INVALID_ARGUMENT', /no such time exists in the calendar/],
+    [['job', '0 9:00 * * 1-5', job], 'INVALID_ARGUMENT', /cron: found "0 9:00 .*two fields/],
+    [['job', SECONDLY, job, { retries: -1 }], 'INVALID_OPTION', /retries: found -1/],
     [['job', SECONDLY, {}, job], 'INVALID_ARGUMENT', /job: found .*a function/],
     [['job', SECONDLY, job, { timeZone: 'Berlin' }], 'INVALID_OPTION', /timeZone: found "Berlin"/],
     [['job', SECONDLY, job, { timeZone: 'BST' }], 'INVALID_OPTION', /timeZone: found "BST".*abbreviation/],
@@ -426,10 +364,13 @@ test('a timetable follows the changes of daylight saving time as the guide says'
   const [spring, autumn] = ['2027-03-28', '2027-10-31']
   assert.equal(await times('30 2 * * *', spring), '01:00')
   assert.equal(await times('30 2 * * *', autumn), '00:30')
-  assert.equal(await times('15 2,3 * * *', spring), '01:15')
-  assert.equal(await times('15 2,3 * * *', autumn), '00:15 01:15')
+  assert.equal(await times('15 2,3 * * *', spring), '01:00 01:15')
+  assert.equal(await times('15 2,3 * * *', autumn), '00:15')
+  assert.equal(await times('30 1-2 * * *', spring), '00:30 01:00')
+  assert.equal(await times('30 2,14 * * *', autumn), '00:30')
   for (const day of [spring, autumn]) {
     assert.equal(await times('*/30 * * * *', day), '00:00 00:30 01:00 01:30 02:00')
+    assert.equal(await times('0/30 * * * *', day), '00:00 00:30 01:00 01:30 02:00')
     assert.equal(await times('0 * * * *', day), '00:00 01:00 02:00')
   }
 })

@@ -1,7 +1,7 @@
 // Calls that keep or free something get through, however many other calls wait in the client or on the node.
 
 import assert from 'node:assert/strict'
-import { getEventListeners } from 'node:events'
+import { getEventListeners, once } from 'node:events'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { definePlugin, operation } from '../../../core/plugin.ts'
@@ -66,6 +66,26 @@ for (const kind of ['the socket', 'HTTP']) {
       burst.abort()
     })
     assert.deepEqual(await node.locks.list(), [])
+  })
+
+  test(`the run of a schedule is renewed behind a burst of writes, through ${kind}`, async (t) => {
+    const clock = stopSystemClock(t)
+    const { node, client } = await stalling(t, { limits: { queueBytes: 16 * 2 ** 20 } })
+    const db = await client(kind)
+    const burst = new AbortController()
+    const write = (): Promise<string> => stall(db.with({ signal: burst.signal }), 'x'.repeat(2 ** 19))
+    const started = Promise.withResolvers<void>()
+    const job = (): Promise<unknown> => (started.resolve(), once(burst.signal, 'abort'))
+    await db.schedule('import', '0 0 0 1 1 * 2999', job, { ttl: 30 })
+    await node.schedules.run({ name: 'import' })
+    await started.promise
+    assert.equal(await times(80, write).at(-1), 'OVERLOADED')
+    void times(20, write)
+    const { revision } = await node.status()
+    await clock.advance(10_100)
+    await until('the run is renewed', async () => (await node.status()).revision > revision)
+    burst.abort()
+    await until('the run has ended', async () => (await node.schedules.list())[0]!.counts.ok === 1)
   })
 
   test(`the release of a lock follows the writes that its holder has not awaited, through ${kind}`, async (t) => {

@@ -217,10 +217,23 @@ export const HOLDS: Holds = {
     await until('the schedule is recorded', async () => Boolean((await record())?.origin))
     return {
       async end() {
-        const counts = { ok: 0, failed: 0, lost: 0, skipped: 0 }
-        const info = { name, ...plan, nextMs, last: null, lastOkMs: null, waiting: 0, counts }
+        const counts = { ok: 0, failed: 0, interrupted: 0, lost: 0, skipped: 0, missed: 0 }
+        const info = {
+          name,
+          ...plan,
+          nextMs,
+          last: null,
+          lastOkMs: null,
+          lastMissedMs: null,
+          isPaused: true,
+          waiting: 0,
+          counts,
+        }
+        assertMatches(await db.schedules.pause({ name }), { changed: true }, 'the pause')
         assertMatches([await listed(), schedule.nextAt], [[info], new Date(nextMs)], 'the schedule')
         await schedule.close()
+        assertMatches(await db.schedules.resume({ name }), { changed: true }, 'the end of the pause')
+        await db.schedules.run({ name })
         const found = [await db.schedules.remove({ name }), await listed()]
         assertMatches(found, [{ removed: true }, []], 'after its removal')
       },

@@ -100,6 +100,7 @@ export async function fill(db: Store, keys = 10): Promise<Fixture> {
   const [written] = await db.putMany(['app/k', 'app/n'].map((key) => ({ key, value: 1 })))
   // A reset that finds no counter writes nothing.
   await db.limit('app/counted', { limit: 1, window: 86_400 })
+  await (await db.schedule('app/nightly', '@yearly', () => {})).close()
   return { spareToken: id, backup: name, revision: written!.revision, address: 'n9:4100' }
 }
 

@@ -34,6 +34,7 @@ const NUMBER = 'app/n'
 const ON_LIMIT: readonly Access[] = [{ permission: 'write', prefix: 'limits/app/' }]
 const ON_LOCK = on('read', 'write', 'delete').map((access) => ({ ...access, prefix: 'locks/app/job/' }))
 const ON_SCHEDULE = on('read', 'delete').map((access) => ({ ...access, prefix: 'schedules/app/job/' }))
+const ON_RECORD = on('read', 'write').map((access) => ({ ...access, prefix: 'schedules/app/nightly/' }))
 const SELECTION = { prefix: 'app/', where: { path: 'group', eq: 'a' } }
 
 /** By the name of the operation. Further examples of one operation follow the first in a list. */
@@ -113,6 +114,10 @@ const EXAMPLES: Readonly<Record<string, Example | readonly Example[]>> = {
   'limits.reset': example(ON_LIMIT, { key: 'app/login' }),
   'schedules.list': example(ON_SCHEDULE.slice(0, 1), { prefix: 'app/job' }),
   'schedules.remove': example(ON_SCHEDULE, { name: 'app/job' }),
+  'schedules.run': example(ON_RECORD, { name: 'app/nightly' }),
+  'schedules.pause': example(ON_RECORD, { name: 'app/nightly' }),
+  'schedules.resume': example(ON_RECORD, { name: 'app/nightly' }),
+  'schedules.renew': example(ON_RECORD, { name: 'app/nightly', createRevision: 1, ttl: 600 }),
   'limits.list': example([{ permission: 'read', prefix: 'limits/app/' }], { prefix: 'app/' }),
   'limits.resetPrefix': example(ON_LIMIT, { prefix: 'app/' }),
   'locks.enqueue': example(ON_LOCK, { name: 'app/job', id: 'a' }),

@@ -9,6 +9,18 @@ const mutant = (id: string, name: string, [file, find, put]: readonly [string, s
   edits: [{ file: `plugins/coordination/schedules/${file}`, find, put }],
 })
 
+const tested = (
+  id: string,
+  name: string,
+  edit: readonly [string, string, string],
+  pattern: RegExp,
+): Mutant => ({
+  id,
+  name,
+  edits: mutant(id, name, edit).edits,
+  test: { file: 'test/plugins/coordination/schedule-deploys.slow.test.ts', pattern },
+})
+
 export const scheduleMutants: readonly Mutant[] = [
   mutant('J01', 'claims a run although the record has changed', [
     'runner.ts',
@@ -20,7 +32,7 @@ export const scheduleMutants: readonly Mutant[] = [
     'due.filter((time) => !isNoted(record.noted, time))',
     'due.filter((time) => !record.waiting.includes(time) && time !== record.last?.plannedMs)',
   ]),
-  mutant('J03', 'starts a run during that of another process', ['step.ts', 'if (isBusy || ', 'if (']),
+  mutant('J03', 'starts a run during that of another process', ['step.ts', '= isBusy || ', '= ']),
   mutant('J04', 'skips the planned times that a faster clock has left behind', [
     'record.ts',
     'from <= timeMs && timeMs <= to',
@@ -43,4 +55,16 @@ export const scheduleMutants: readonly Mutant[] = [
     '[unused.plannedMs, ...record.waiting]',
     'record.waiting',
   ]),
+  tested(
+    'J08',
+    'does not repeat a run that is lost or has failed',
+    ['attempts.ts', 'if (isOk || one.attempt > one.retries)', 'if (isOk || one.attempt > 0)'],
+    /with 2 retries .* seed 1$/,
+  ),
+  tested(
+    'J09',
+    'does not count the planned times without a process',
+    ['step.ts', 'missedCount + missed.length - takenBack', 'missedCount'],
+    /with 0 retries .* seed 1$/,
+  ),
 ]

@@ -1,0 +1,51 @@
+/**
+ * The open schedules of one process, in the order of their calls. A hot reload calls `db.schedule` again without closing the
+ * earlier schedule, whose job is the code from before the edit.
+ */
+import type { Clock } from '../../../core/plugin.ts'
+
+export interface OpenSchedule {
+  /** The `id` of its record, which tells stores apart; undefined until it has read the record. */
+  readonly recordId: string | undefined
+  /** The signal of its store's handle. */
+  readonly handle: AbortSignal
+  /** Called when a later schedule of its name has been closed. */
+  wake(): void
+}
+
+/** By the clock, because each simulated process has its own; then by name. */
+const byProcess = new WeakMap<Clock, Map<string, OpenSchedule[]>>()
+
+export class SameName {
+  readonly #byName: Map<string, OpenSchedule[]>
+  readonly #name: string
+  readonly #own: OpenSchedule
+
+  /** Adds `own` as the newest schedule of its name. */
+  constructor(clock: Clock, name: string, own: OpenSchedule) {
+    this.#byName = byProcess.get(clock) ?? new Map<string, OpenSchedule[]>()
+    this.#name = name
+    this.#own = own
+    byProcess.set(clock, this.#byName.set(name, [...this.#all, own]))
+  }
+
+  get #all(): readonly OpenSchedule[] {
+    return this.#byName.get(this.#name) ?? []
+  }
+
+  /** The newest open schedule with the same record, unless that is this one. */
+  get successor(): OpenSchedule | undefined {
+    const { recordId } = this.#own
+    if (recordId === undefined || !this.#all.includes(this.#own)) return undefined
+    const newest = this.#all.findLast((one) => one.recordId === recordId)
+    return newest === this.#own ? undefined : newest
+  }
+
+  leave(): void {
+    if (!this.#all.includes(this.#own)) return
+    const others = this.#all.filter((one) => one !== this.#own)
+    if (others.length === 0) this.#byName.delete(this.#name)
+    else this.#byName.set(this.#name, others)
+    others.findLast(({ recordId }) => recordId === this.#own.recordId)?.wake()
+  }
+}

@@ -1,0 +1,85 @@
+/** `db.schedule`: checks the arguments, and starts a runner. */
+import {
+  AbortError,
+  ConcordError,
+  invalidArgument,
+  type MethodContext,
+  optionsCheck,
+  Timetable,
+} from '../../../core/plugin.ts'
+import { checkName, checkTtl } from '../input.ts'
+import { MAX_RETRY_DELAY_MS } from './attempts.ts'
+import { type Job, Runner } from './runner.ts'
+import type { CloseScheduleOptions, Schedule, ScheduleOptions } from './types.ts'
+
+/** `Intl` accepts these, but takes BST for Bangladesh, and EST for a zone without daylight saving time. */
+const ZONE_ABBREVIATION = /^(?!utc|gmt)[a-z]{3}$/i
+
+const checkOptions = optionsCheck({
+  rules: {
+    catchUp: 'boolean',
+    backlog: { minimum: 1, maximum: 1000 },
+    retries: { minimum: 0, maximum: 100 },
+    retryDelayMs: { minimum: 0, maximum: MAX_RETRY_DELAY_MS },
+    onError: 'function',
+    signal: 'signal',
+  },
+  others: ['timeZone', 'ttl', 'timeoutMs', 'token'],
+})
+
+const checkCloseOptions = optionsCheck({
+  rules: { interrupt: 'boolean', timeoutMs: { minimum: 0, maximum: 86_400_000 } },
+})
+
+const isPlain = (value: unknown): boolean =>
+  typeof value === 'object' && value !== null && value.constructor?.name === 'Object'
+
+export async function schedule(
+  ctx: MethodContext,
+  name: string,
+  cron: string,
+  job: Job,
+  options: ScheduleOptions = {},
+): Promise<Schedule> {
+  checkName('schedule: name', name)
+  if (typeof job !== 'function') {
+    const expected = 'a function, as in schedule(name, cron, job, options)'
+    throw invalidArgument('job', job, expected, { prefix: 'schedule' })
+  }
+  checkOptions(options, 'schedule')
+  const { timeZone = 'UTC', catchUp = false, backlog = 100, retries = 0, retryDelayMs = 1000 } = options
+  const ttl = checkTtl('schedule: ttl', options.ttl)
+  if (typeof timeZone === 'string' && ZONE_ABBREVIATION.test(timeZone)) {
+    const expected = 'a name such as "Europe/Berlin": an abbreviation can mean several zones'
+    throw invalidArgument('timeZone', timeZone, expected, { prefix: 'schedule', code: 'INVALID_OPTION' })
+  }
+  const timetable = await Timetable.of(cron, timeZone, (field, problem) => {
+    const [code, details] =
+      field === 'cron'
+        ? (['INVALID_ARGUMENT', { field }] as const)
+        : (['INVALID_OPTION', { option: field }] as const)
+    return new ConcordError(code, `schedule: ${field}: ${problem}`, { details })
+  })
+  ctx.signal.throwIfAborted()
+  if (options.signal?.aborted === true) throw new AbortError(options.signal.reason, 'not-applied')
+  // Not an error: a process that restarts after a one-time date must still start.
+  if (timetable.next(ctx.clock.wallMs()) === undefined)
+    ctx.log.warn({ schedule: name, cron, timeZone }, 'all planned times of the schedule are in the past')
+  const plan = { cron, timeZone, timetable, catchUp, backlog, retries, retryDelayMs }
+  const runner = new Runner(ctx, { name, plan, job, ttl, options })
+  await runner.started
+  const close = async (given: CloseScheduleOptions = {}): Promise<void> => {
+    // `close` may be passed on as a listener, and then gets the name of a signal, or an event.
+    const closing = isPlain(given) ? given : {}
+    checkCloseOptions(closing, 'schedule.close')
+    await runner.close(closing)
+  }
+  return {
+    name,
+    get nextAt() {
+      return runner.nextAt
+    },
+    close,
+    [Symbol.asyncDispose]: close,
+  }
+}
