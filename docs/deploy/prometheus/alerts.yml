@@ -372,12 +372,28 @@ groups:
       - alert: ConcordScheduleFailed
         expr: |
           max by (cluster, namespace, job, schedule) (
-            concord_coordination_schedule_last_run_timestamp_seconds{outcome=~"failed|lost"}
+            concord_coordination_schedule_last_run_timestamp_seconds{outcome=~"failed|interrupted|lost"}
           ) == max by (cluster, namespace, job, schedule) (concord_coordination_schedule_last_run_timestamp_seconds)
         labels: { severity: warning }
         annotations:
-          summary: 'The last run of the schedule {{ $labels.schedule }} of {{ $labels.job }} has failed or is lost'
+          summary: 'The last run of the schedule {{ $labels.schedule }} of {{ $labels.job }} has failed, was interrupted or is lost'
           runbook: docs/runbook.md#concordschedulefailed
+
+      - alert: ConcordScheduleMissed
+        expr: |
+          max by (cluster, namespace, job, schedule) (concord_coordination_schedule_last_missed_timestamp_seconds)
+          > clamp_max(
+            max by (cluster, namespace, job, schedule) (
+              concord_coordination_schedule_last_success_timestamp_seconds
+              or concord_coordination_schedule_waiting * 0
+            ),
+            time() - 3600
+          )
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: 'The schedule {{ $labels.schedule }} of {{ $labels.job }} has missed a planned time'
+          runbook: docs/runbook.md#concordschedulemissed
 
       - alert: ConcordLimitMemoryHigh
         expr: max by (cluster, namespace, job) (concord_coordination_limit_memory_ratio) >= 0.8

@@ -106,7 +106,7 @@ test('no query selects a bucket or a quantile by one of these spellings', () => 
   for (const query of queries) assert.doesNotMatch(query, /\b(?:le|quantile)\s*=~?\s*["']\d+(?:\.0)?["']/)
 })
 
-/** The names and labels of the metrics that plugins declare, from a node that has run a schedule. */
+/** The names and labels of the metrics that plugins declare, from a node that has run a schedule, and missed a time of it. */
 async function ofPlugins(t: TestContext): Promise<(readonly [string, Set<string>])[]> {
   const plugins = {
     coordination: true,
@@ -119,7 +119,10 @@ async function ofPlugins(t: TestContext): Promise<(readonly [string, Set<string>
   const { db } = await cluster.leader()
   // The first scrape starts to load the records of schedules.
   await db.plugin('prometheus').text()
-  await db.schedule('job', '* * * * * *', () => undefined)
+  const open = () => db.schedule('job', '* * * * * *', () => undefined)
+  await cluster.settle((await open()).close())
+  await cluster.advance(2000)
+  await open()
   await cluster.advance(2000)
   const text = await db.plugin('prometheus').text()
   return [...text.matchAll(/^(concord_(?:coordination|autopilot|backup_closing)_\w+)(\S*)/gm)].map(

@@ -101,6 +101,16 @@ test('three nodes with Prometheus', { timeout: 240_000 }, async (t) => {
     return (await prometheus.query(failed)).length === 3
   })
   await failing.close()
+  // A schedule of its own, because closing it may interrupt a run.
+  const sweep = async (): Promise<void> =>
+    (await nodes[0]!.db.schedule('sweep', '* * * * * *', () => {})).close()
+  await sweep()
+  await until('a time has passed', async () => (await nodes[0]!.db.schedules.list())[1]!.nextMs! < Date.now())
+  await sweep()
+  await until('all nodes export the missed time', async () => {
+    const missed = 'concord_coordination_schedule_last_missed_timestamp_seconds'
+    return (await prometheus.query(missed)).length === 3
+  })
   const scrapes = [await scrape(targets)]
   for (let round = 1; round <= 5; round++) {
     await Promise.all(nodes.map((node) => use(node, round)))

@@ -230,13 +230,59 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: app, schedule: report }
             exp_annotations:
-              summary: The last run of the schedule report of app has failed or is lost
+              summary: The last run of the schedule report of app has failed, was interrupted or is lost
               runbook: docs/runbook.md#concordschedulefailed
           - exp_labels: { severity: warning, job: app, schedule: sweep }
             exp_annotations:
-              summary: The last run of the schedule sweep of app has failed or is lost
+              summary: The last run of the schedule sweep of app has failed, was interrupted or is lost
               runbook: docs/runbook.md#concordschedulefailed
       - { alertname: ConcordScheduleFailed, eval_time: 22m }
+
+  - name: a run is interrupted
+    interval: 1m
+    input_series:
+      - series: 'concord_coordination_schedule_last_run_timestamp_seconds{job="app",instance="a",schedule="report",outcome="interrupted"}'
+        values: '60x5'
+    alert_rule_test:
+      - alertname: ConcordScheduleFailed
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: app, schedule: report }
+            exp_annotations:
+              summary: The last run of the schedule report of app has failed, was interrupted or is lost
+              runbook: docs/runbook.md#concordschedulefailed
+
+  - name: two schedules miss a time; one succeeds soon afterwards, and the other never has
+    interval: 1m
+    input_series:
+      - series: 'concord_coordination_schedule_last_missed_timestamp_seconds{job="app",instance="a",schedule="sweep"}'
+        values: '_x10 540x99'
+      - series: 'concord_coordination_schedule_last_success_timestamp_seconds{job="app",instance="a",schedule="sweep"}'
+        values: '0+60x109'
+      - series: 'concord_coordination_schedule_last_missed_timestamp_seconds{job="app",instance="a",schedule="report"}'
+        values: '_x10 540x99'
+      - series: 'concord_coordination_schedule_waiting{job="app",instance="a",schedule="report"}'
+        values: '0x109'
+    alert_rule_test:
+      - { alertname: ConcordScheduleMissed, eval_time: 9m }
+      - alertname: ConcordScheduleMissed
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: app, schedule: report }
+            exp_annotations:
+              summary: The schedule report of app has missed a planned time
+              runbook: docs/runbook.md#concordschedulemissed
+          - exp_labels: { severity: warning, job: app, schedule: sweep }
+            exp_annotations:
+              summary: The schedule sweep of app has missed a planned time
+              runbook: docs/runbook.md#concordschedulemissed
+      - alertname: ConcordScheduleMissed
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: app, schedule: report }
+            exp_annotations:
+              summary: The schedule report of app has missed a planned time
+              runbook: docs/runbook.md#concordschedulemissed
 
   - name: counters reach 80% of their share on the node with the smaller quota
     interval: 1m
