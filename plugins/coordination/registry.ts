@@ -5,7 +5,7 @@
 import {
   AbortError,
   Backoff,
-  ConcordError,
+  type ConcordError,
   invalidArgument,
   type Key,
   type Log,

@@ -197,7 +197,8 @@ export function withLoss(record: ScheduleRecord, hasRunKey: boolean): ScheduleRe
   }
 }
 
-export function runInfoOf({ id: _, isInterrupted, ...run }: StoredRun): RunInfo {
+export function runInfoOf(stored: StoredRun): RunInfo {
+  const { id: _, isInterrupted, ...run } = stored
   return isInterrupted === true ? { ...run, outcome: 'interrupted' } : run
 }
 

@@ -149,7 +149,10 @@ function withoutClaim(record: ScheduleRecord, id: string): ScheduleRecord {
   const unused = record.lost.find((run) => run.id === id)
   if (unused === undefined) return record
   const { attempts = [] } = record
-  const unclaimed = ({ runId: _, ...rest }: Attempt): Attempt => rest
+  const unclaimed = (attempt: Attempt): Attempt => {
+    const { runId: _, ...rest } = attempt
+    return rest
+  }
   return {
     ...withoutLoss(record, id),
     ...(attempts.some(({ runId }) => runId === id)
