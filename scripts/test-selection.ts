@@ -49,7 +49,9 @@ export const TESTED_SLOWLY: Readonly<Record<string, readonly string[]>> = {
   'runtime/shared/': tools('pm2'),
   'runtime/transport/': [CLUSTER],
   'docs/deploy/': tools('dashboard-panels', 'monitoring', 'nginx', 'prometheus-rules', 'systemd'),
+  'docs/examples/autopilot/': tools('network'),
   'docs/examples/nestjs/': tools('nestjs'),
+  'docs/examples/pm2/': tools('pm2'),
 }
 
 const RELATIVE_PATH = /['"](\.{1,2}\/[^'"\n]*\.[cm]?[jt]s)['"]/g

@@ -7,7 +7,7 @@ COPY concord.config.yaml concord-kv-*.tgz ./
 RUN echo '{ "type": "module" }' > package.json && npm install --ignore-scripts --no-audit --no-fund --omit=dev \
     "$(ls ./concord-kv-*.tgz 2>/dev/null || echo concord-kv@0.1)" express@5 express-session@1 re2js@2 \
     @aws-sdk/client-s3@3 @aws-sdk/lib-storage@3
-COPY app.ts ./
+COPY app.ts drain.ts ./
 RUN install -d -o node -g 0 -m 770 /var/lib/app /var/backups/app
 VOLUME /var/lib/app
 USER node

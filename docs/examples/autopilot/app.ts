@@ -2,10 +2,11 @@
 /* oxlint-disable oxc/no-async-endpoint-handlers -- Express 5 passes a rejection to the error handler */
 import { once } from 'node:events'
 import type { AddressInfo } from 'node:net'
-import { ConcordError, open } from 'concord-kv'
+import { open } from 'concord-kv'
 import { sessionStore } from 'concord-kv/adapters/express-session'
 import express from 'express'
 import session from 'express-session'
+import { drain } from './drain.ts'
 
 declare module 'express-session' {
   interface SessionData {
@@ -20,11 +21,6 @@ if (SESSION_SECRET === undefined) throw new Error('SESSION_SECRET is not set')
 const db = await open()
 
 const app = express()
-// server.close() ends only idle connections. One that a proxy keeps using would stay open until SIGKILL.
-app.use((_request, response, next) => {
-  if (!server.listening) response.set('Connection', 'close')
-  next()
-})
 // Never depends on the store: without a quorum, the platform would kill the instances that have the data.
 app.get('/livez', (_request, response) => void response.sendStatus(200))
 // The platform ends an old instance only when a new one is ready, which means that it can take a vote.
@@ -50,26 +46,26 @@ app.get('/', async (request, response) => {
 
 const server = app.listen(Number(PORT))
 await once(server, 'listening')
+
+// Not awaited here: it can take seconds while no cluster exists, and a signal may come meanwhile.
+const reporting = db.schedule('report', '* * * * *', async ({ plannedAt, guard }) => {
+  const visits = (await db.get<number>('visits')) ?? 0
+  await db.put(`reports/${plannedAt.toISOString()}`, { visits }, { guard, ttl: 3600 })
+})
+
 // Fly.io, Nomad, pm2 and a terminal may send SIGINT.
 for (const signal of ['SIGTERM', 'SIGINT']) process.once(signal, () => void stop())
 console.log(`listening on port ${(server.address() as AddressInfo).port}`)
 
-// db.schedule() can take seconds while no cluster exists, so the signal handlers are installed first.
-try {
-  await db.schedule('report', '* * * * *', async ({ plannedAt, guard }) => {
-    const visits = (await db.get<number>('visits')) ?? 0
-    await db.put(`reports/${plannedAt.toISOString()}`, { visits }, { guard, ttl: 3600 })
-  })
-} catch (error) {
-  // A signal came meanwhile. An uncaught error would end the process before close() has handed over the vote.
-  if (!ConcordError.is(error) || error.code !== 'STOPPED') throw error
-}
-
-/** The store closes last, because requests still use it. It then hands its vote to another instance. */
+/**
+ * The store closes last, because requests and the job still use it. It then hands its vote to another instance.
+ * The platform's grace period must cover these times.
+ */
 async function stop(): Promise<void> {
   if (!server.listening) return
-  // A response that never ends must not use up the time for the handover.
-  setTimeout(() => server.closeAllConnections(), 10_000).unref()
-  await once(server.close(), 'close')
+  await Promise.all([
+    drain(server, 10_000),
+    reporting.then((schedule) => schedule.close({ interrupt: false, timeoutMs: 30_000 })),
+  ])
   await db.close()
 }

@@ -13,8 +13,8 @@ services:
     build: .
     deploy: { replicas: 3 }
     restart: unless-stopped
-    # For requests in progress, and close(): shutdownMs, leaveMs and pluginTimeoutMs.
-    stop_grace_period: 60s
+    # For requests and a running job (30 s), and db.close(): shutdownMs, leaveMs and pluginTimeoutMs (40 s).
+    stop_grace_period: 90s
     read_only: true
     cap_drop: [ALL]
     security_opt: ['no-new-privileges:true']

@@ -29,8 +29,8 @@ spec:
       serviceAccountName: app
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # For preStop, requests in progress, and close(): shutdownMs, leaveMs and pluginTimeoutMs.
-      terminationGracePeriodSeconds: 60
+      # For preStop (5 s), requests and a running job (30 s), and db.close(): shutdownMs, leaveMs and pluginTimeoutMs (40 s).
+      terminationGracePeriodSeconds: 90
       securityContext:
         runAsNonRoot: true
         runAsUser: 1000

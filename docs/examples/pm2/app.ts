@@ -7,6 +7,7 @@ import { open } from 'concord-kv'
 import { sessionStore } from 'concord-kv/adapters/express-session'
 import express from 'express'
 import session from 'express-session'
+import { drain } from './drain.ts'
 
 declare module 'express-session' {
   interface SessionData {
@@ -96,10 +97,10 @@ process.once('SIGINT', () => void stop())
 console.log(`worker ${process.pid} listens on port ${(server.address() as AddressInfo).port}`)
 process.send?.('ready')
 
-/** The store closes last: requests and the job still use it. */
+/** The store closes last: requests and the job still use it. kill_timeout must cover these times. */
 async function stop(): Promise<void> {
   stopping.abort()
-  await Promise.all([reporting.close(), once(server.close(), 'close')])
+  await Promise.all([drain(server, 10_000), reporting.close({ interrupt: false, timeoutMs: 30_000 })])
   await db.close()
   // Returns a connection that pm2 has already sent to this worker. After a plain exit its client would wait for ever.
   if (cluster.worker !== undefined) await once(cluster.worker.disconnect(), 'disconnect')

@@ -9,7 +9,7 @@ module.exports = {
       // A reload stops the old worker when the new one has sent 'ready', or after listen_timeout.
       wait_ready: true,
       listen_timeout: 60_000,
-      // SIGKILL follows SIGINT after this time. The default of 1.6 s may cut off requests and db.close().
+      // SIGKILL follows SIGINT after this time. It covers 30 s for a running job, and 20 s for db.close().
       kill_timeout: 60_000,
       merge_logs: true,
     },

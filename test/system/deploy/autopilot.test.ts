@@ -17,6 +17,18 @@ const configWith = (env: Readonly<Record<string, string>>) =>
 const closeSeconds = ({ shutdownMs, pluginTimeoutMs, plugins }: Awaited<ReturnType<typeof configWith>>) =>
   (shutdownMs + (plugins['autopilot'] as { leaveMs: number }).leaveMs + pluginTimeoutMs) / 1000
 
+/** How long the application waits for its requests and its job before `close()`. */
+const JOB_SECONDS =
+  Number(
+    /interrupt: false, timeoutMs: (\w+)/.exec(read('../examples/autopilot/app.ts'))![1]!.replaceAll('_', ''),
+  ) / 1000
+
+test('the image has drain.ts, which is the same in all examples', () => {
+  assert.match(read('../examples/autopilot/Dockerfile'), /^COPY app.ts drain.ts /m)
+  for (const other of ['pm2', 'nestjs/src'])
+    assert.equal(read(`../examples/${other}/drain.ts`), read('../examples/autopilot/drain.ts'), other)
+})
+
 test('the pods of the Deployment find each other, have time to close, and have their packages', async (t) => {
   const config = await configWith(podEnvironment())
   const [{ spec }, peers] = deployment()
@@ -28,7 +40,7 @@ test('the pods of the Deployment find each other, have time to close, and have t
   assert.equal(spec.strategy.rollingUpdate.maxUnavailable, 0)
   const { containers, terminationGracePeriodSeconds } = spec.template.spec
   const preStopSeconds = Number(containers[0].lifecycle.preStop.exec.command[1])
-  assert.ok(terminationGracePeriodSeconds > preStopSeconds + closeSeconds(config))
+  assert.ok(terminationGracePeriodSeconds > preStopSeconds + JOB_SECONDS + closeSeconds(config))
   const needed = specifiersOf(unmetPackages(config, join(await temporary(t), 'package.json')))
   assert.notDeepEqual(needed, [])
   for (const name of needed) assert.ok(read('../examples/autopilot/Dockerfile').includes(` ${name}`), name)
@@ -36,7 +48,7 @@ test('the pods of the Deployment find each other, have time to close, and have t
 
 test('the containers of the Compose file have time to close, and share the place of their backups', async () => {
   const config = await configWith(composeEnvironment())
-  assert.ok(Number.parseInt(composeApp().stop_grace_period, 10) > closeSeconds(config))
+  assert.ok(Number.parseInt(composeApp().stop_grace_period, 10) > JOB_SECONDS + closeSeconds(config))
   assert.deepEqual(composeApp().volumes, [`backups:${(config.plugins['backup'] as { dir: string }).dir}`])
 })
 

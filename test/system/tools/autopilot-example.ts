@@ -11,6 +11,7 @@ import S3rver from 's3rver'
 import { until } from '../../support/until.ts'
 import { GATEWAY, addressOf, createNetwork, inPod } from '../chaos/deploys/network.ts'
 import { EXAMPLE, composeEnvironment, podEnvironment } from '../deploy/autopilot-example.ts'
+import { busyClients } from './busy-clients.ts'
 
 const [manifest, dir] = process.argv.slice(2) as [string, string]
 const dns = await createNetwork()
@@ -78,6 +79,7 @@ async function start(serial: number) {
     await new Promise((sent) => busy.write('GET /livez HTTP/1.1\r\nHost: app\r\n', sent))
     // A round trip on another connection, so that the server has read those lines.
     await fetch(`${url}/livez`)
+    const clients = await busyClients(`${url}/livez`, 200)
     child.kill(serial % 2 === 0 ? 'SIGINT' : 'SIGTERM')
     await until(`${place.name} stops listening`, () =>
       fetch(`${url}/livez`, { headers: { connection: 'close' } }).then(
@@ -85,6 +87,7 @@ async function start(serial: number) {
         () => true,
       ),
     )
+    await clients.resume()
     busy.write('\r\n')
     assert.match(await text(busy), /^HTTP\/1.1 200 .*Connection: close/s)
     assert.deepEqual(await exited, [0, null])

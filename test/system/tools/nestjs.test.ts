@@ -11,6 +11,7 @@ import { connect } from 'concord-kv'
 import { cleanEnvironment } from '../../support/cli/command.ts'
 import { atEnd, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
+import { busyClients } from './busy-clients.ts'
 
 const root = fileURLToPath(new URL('../../..', import.meta.url))
 const example = join(root, 'docs/examples/nestjs')
@@ -93,23 +94,29 @@ test('two processes of the NestJS application', async (t) => {
     assert.equal(waits.filter((seconds) => seconds > 3000 && seconds <= 3600).length, 7, String(waits))
   })
 
-  await t.test('finish a request that is in progress at SIGTERM', async () => {
-    await until('the job has run twice', () => [first, second].flatMap(reportsOf).length >= 2)
-    const headers = { 'Content-Type': 'application/json', Expect: '100-continue' }
-    const order = request(`${first.url}/orders`, { method: 'POST', headers, agent: false })
-    await once(order, 'continue')
-    first.child.kill('SIGTERM')
-    const isRefused = () =>
-      fetch(first.url, { method: 'HEAD' }).then(
-        () => false,
-        () => true,
-      )
-    await until('the server takes no more connections', isRefused)
-    const [response] = (await once(order.end('{}'), 'response')) as [IncomingMessage]
-    assert.equal(response.resume().statusCode, 201)
-    assert.deepEqual(await first.ended, [null, 'SIGTERM'])
-    assert.equal((await post(second, 'login')).status, 429)
-  })
+  await t.test(
+    'finish a request that is in progress at SIGTERM, and those of keep-alive clients',
+    async () => {
+      await until('the job has run twice', () => [first, second].flatMap(reportsOf).length >= 2)
+      const headers = { 'Content-Type': 'application/json', Expect: '100-continue' }
+      const order = request(`${first.url}/orders`, { method: 'POST', headers, agent: false })
+      await once(order, 'continue')
+      // A path without a route, which the throttler does not count.
+      const clients = await busyClients(first.url, 404)
+      first.child.kill('SIGTERM')
+      const isRefused = () =>
+        fetch(first.url, { method: 'HEAD' }).then(
+          () => false,
+          () => true,
+        )
+      await until('the server takes no more connections', isRefused)
+      await clients.resume()
+      const [response] = (await once(order.end('{}'), 'response')) as [IncomingMessage]
+      assert.equal(response.resume().statusCode, 201)
+      assert.deepEqual(await first.ended, [0, null])
+      assert.equal((await post(second, 'login')).status, 429)
+    },
+  )
 
   await t.test('run the job once for each planned time, also after one has ended', async () => {
     const before = reportsOf(second).length

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { type IncomingMessage, type RequestOptions, request } from 'node:http'
+import { Agent, type IncomingMessage, type RequestOptions, request } from 'node:http'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { text } from 'node:stream/consumers'
@@ -38,7 +38,7 @@ class Site {
   }
 
   /** The pids of the workers that have logged `event`, oldest first. */
-  workersThat(event: 'listens' | 'runs the node'): number[] {
+  workersThat(event: 'listens' | 'runs the node' | 'runs a long job'): number[] {
     const lines = this.#pm2.log('out').matchAll(new RegExp(`^worker (\\d+) ${event}`, 'gm'))
     return [...lines].map(([, pid]) => Number(pid))
   }
@@ -49,7 +49,7 @@ class Site {
     this.#port = Number(/listens on port (\d+)/.exec(this.#pm2.log('out'))![1])
   }
 
-  /** Each request has a connection of its own, as behind a proxy, so the workers get them in turn. */
+  /** Without an `agent`, each request has a connection of its own, so the workers get them in turn. */
   async open(method: string, path: string, options: RequestOptions = {}): Promise<IncomingMessage> {
     const sent = request({ host: '127.0.0.1', port: this.#port, agent: false, method, path, ...options })
     const [response] = (await once(sent.on('error', () => undefined).end(), 'response')) as [IncomingMessage]
@@ -87,6 +87,15 @@ class Site {
         return false
       }
     })
+  }
+
+  /** A client that takes each ticket over the connection of the one before, until the server ends that. */
+  keepAliveClient(): () => Promise<unknown> {
+    const agent = new Agent({ keepAlive: true, maxSockets: 1 })
+    return async () => {
+      const headers = { 'Idempotency-Key': `ticket-${this.#ids++}` }
+      this.tickets.push((await this.json<{ ticket: number }>('POST', '/tickets', { headers, agent })).ticket)
+    }
   }
 
   async withStore<R>(use: (db: Store) => Promise<R>): Promise<R> {
@@ -223,16 +232,21 @@ test('an Express application under pm2', { timeout: 540_000 }, async (t) => {
   }
 
   await t.test(
-    `${RELOADS} reloads under load, which turn plugins on and off, fail no request`,
+    `${RELOADS} reloads under load, which turn plugins on and off, fail no request and no job`,
     { timeout: Infinity },
     async (inner) => {
       let logins = 0
       const attempts: unknown[] = []
       const login = async (): Promise<void> =>
         assert.equal((await site.login(`user-${logins++}`)).status, 200)
-      await underLoad([visit, login, () => site.takeTicket(false)], RELOADS, async () => {
+      const keepAlive = [site.keepAliveClient(), site.keepAliveClient()]
+      await underLoad([visit, login, () => site.takeTicket(false), ...keepAlive], RELOADS, async () => {
         // The first reloads turn plugins on, roll back, and turn them on again.
         const release = [0, 2].includes(attempts.length) ? 'more-plugins' : 'example'
+        if (attempts.length === 1) {
+          await site.withStore((db) => db.schedules.run({ name: 'report' }))
+          await until('a job runs', () => site.workersThat('runs a long job').length === 1)
+        }
         deployBundle(pm2.dir, release)
         await pm2.run('reload', 'app')
         // The last takeover may still be under way.
@@ -250,6 +264,11 @@ test('an Express application under pm2', { timeout: 540_000 }, async (t) => {
       await checkTickets()
       await checkFlag('dark')
       assert.deepEqual(await site.withStore(missingReports), [])
+      await site.withStore(async (db) => {
+        assert.equal(await db.get('long-job'), 'done')
+        const { counts } = (await db.schedules.list())[0]!
+        assert.partialDeepStrictEqual(counts, { failed: 0, interrupted: 0, lost: 0 })
+      })
       assert.doesNotMatch(pm2.log('error'), /Error|"level":(?:50|60|"error"|"fatal")/)
       const takeovers = site.workersThat('runs the node').length - 1
       assert.ok(takeovers >= RELOADS)

@@ -86,7 +86,10 @@ export async function installPm2(t: TestContext, variables: Readonly<Record<stri
 /** The example, or a later release of it with more plugins. */
 export type Release = 'example' | 'more-plugins'
 
-/** Every request needs `query`. The slice of `idle` is active from the start of the node, like that of `coordination`. */
+/**
+ * Every request needs `query`. The slice of `idle` is active from the start of the node, like that of `coordination`.
+ * A run by hand lasts until a second after its worker was told to stop.
+ */
 function withMorePlugins(source: string): string {
   const changes = [
     ['import { open }', "import { definePlugin } from 'concord-kv/plugin'\nimport { open }"],
@@ -98,6 +101,16 @@ function withMorePlugins(source: string): string {
     [
       'const app = express()',
       "$&\napp.use((_, __, next) => db.count({ prefix: 'flags/' }).then(() => next()))",
+    ],
+    [
+      'async ({ plannedAt, guard }) => {',
+      `async ({ plannedAt, guard, isManual }) => {
+      if (isManual) {
+        console.log('worker', process.pid, 'runs a long job')
+        await once(stopping.signal, 'abort')
+        await new Promise((resolve) => setTimeout(resolve, 1000))
+        return void (await db.put('long-job', 'done', { guard }))
+      }`,
     ],
   ] as const
   return changes.reduce((text, [from, to]) => {

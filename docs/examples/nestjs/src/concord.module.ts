@@ -11,7 +11,7 @@ const openStore = (): Promise<Shared> =>
 export class ConcordModule implements OnApplicationShutdown {
   constructor(@Inject(DB) private readonly db: Shared) {}
 
-  /** Nest calls this hook after the last request has ended, and for global modules last. */
+  /** The last hook of app.close(), which Nest calls for global modules last. */
   async onApplicationShutdown(): Promise<void> {
     await this.db.close()
   }

@@ -1,11 +1,11 @@
-import { Inject, Injectable, Logger, type OnApplicationBootstrap, type OnModuleDestroy } from '@nestjs/common'
+import { Inject, Injectable, Logger, type OnApplicationBootstrap } from '@nestjs/common'
 import type { Schedule, ScheduledRun, Store } from 'concord-kv'
 import { DB } from './concord.module.js'
 
 const { REPORT_CRON = '0 3 * * *' } = process.env
 
 @Injectable()
-export class ReportService implements OnApplicationBootstrap, OnModuleDestroy {
+export class ReportService implements OnApplicationBootstrap {
   private readonly logger = new Logger(ReportService.name)
   private schedule: Schedule | undefined
 
@@ -18,9 +18,9 @@ export class ReportService implements OnApplicationBootstrap, OnModuleDestroy {
     })
   }
 
-  /** The first hook of a shutdown, so that no run starts while Nest closes what the job uses. */
-  async onModuleDestroy(): Promise<void> {
-    await this.schedule?.close()
+  /** Starts no more runs in this process, and gives a running job 30 s. */
+  async finish(): Promise<void> {
+    await this.schedule?.close({ interrupt: false, timeoutMs: 30_000 })
   }
 
   private async report({ plannedAt, guard }: ScheduledRun): Promise<void> {
