@@ -3,6 +3,12 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { Agent, type IncomingMessage, get } from 'node:http'
 import { text } from 'node:stream/consumers'
+import { setTimeout as sleep } from 'node:timers/promises'
+
+/** Between two requests of a client. */
+const PAUSE_MS = 20
+/** Well below the server's keepAliveTimeout, after which it may end an idle connection. */
+const IDLE_MS = 3000
 
 /**
  * Opens four connections. Two send one request after another; two are idle until `resume()`, and then do the same.
@@ -17,12 +23,14 @@ export async function busyClients(url: string, status: number): Promise<{ resume
     return response.headers.connection !== 'close'
   }
   async function repeat(agent: Agent): Promise<void> {
-    for (let isOpen = true; isOpen;) isOpen = await ask(agent)
+    while (await ask(agent)) await sleep(PAUSE_MS)
   }
   const agents = Array.from({ length: 4 }, () => new Agent({ keepAlive: true, maxSockets: 1 }))
+  const openedAt = performance.now()
   await Promise.all(agents.map(ask))
   const busy = Promise.all(agents.slice(0, 2).map(repeat))
   // resume() reports the failure.
   busy.catch(() => undefined)
-  return { resume: () => Promise.all([busy, ...agents.slice(2).map(repeat)]) }
+  const idle = (): Agent[] => (performance.now() - openedAt < IDLE_MS ? agents.slice(2) : [])
+  return { resume: () => Promise.all([busy, ...idle().map(repeat)]) }
 }
