@@ -40,7 +40,8 @@ export function withSettledAttempts(record: ScheduleRecord, settling: Settling):
     lost = lost.filter(({ id }) => id !== runId)
     const isOk = run?.outcome === 'ok' && record.lost.every(({ id }) => id !== runId)
     if (isOk || one.attempt > one.retries) {
-      if (one.isManual === true) lastManual = run ?? lastManual
+      if (one.isManual === true && one.plannedMs > (lastManual?.plannedMs ?? -Infinity))
+        lastManual = run ?? lastManual
       return []
     }
     const delayMs = Math.min(retryDelayMs * 2 ** (one.attempt - 1), LONGEST_DOUBLED_MS)

@@ -83,7 +83,7 @@ export interface ScheduleRecord extends Pick<ScheduleInfo, 'cron' | 'timeZone' |
   /** How many of `counts.failed` were interrupted. */
   readonly interruptedCount?: number
   readonly missedCount?: number
-  /** The latest missed times, oldest first. A process that was only slow or cut off takes its times back. */
+  /** The missed times of the last hour, and always the latest; oldest first. A process that was only slow or cut off takes its times back. */
   readonly missed?: readonly number[]
   readonly isPaused?: boolean
   /** When the last pause ended. */

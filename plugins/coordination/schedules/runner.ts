@@ -32,6 +32,7 @@ import {
   storedIn,
   type StoredRun,
 } from './record.ts'
+import { PassedTimes } from './passed-times.ts'
 import { watchRecord } from './record-watch.ts'
 import { Run } from './run.ts'
 import { type OpenSchedule, SameName } from './same-name.ts'
@@ -75,7 +76,11 @@ export class Runner implements OpenSchedule {
   #isStarted = false
   #isClosed = false
   #isNew = true
+  #hasJumped = false
+  /** The record has nothing that this process may have to start later, even without a further planned time. */
+  #isDone = true
   #handledMs: number
+  readonly #passed: PassedTimes
   #lastRead: Stamp
   #noted: readonly Span[] = []
   /** See `ProcessState.ran`. Oldest first. */
@@ -108,6 +113,7 @@ export class Runner implements OpenSchedule {
     this.#lastRead = stamp(ctx.clock)
     this.#handledMs = Math.floor(this.#lastRead.wallMs)
     this.#nextId = ctx.entropy.id()
+    this.#passed = new PassedTimes(request.plan.timetable, request.plan.backlog)
     this.handle = ctx.signal
     this.#sameName = new SameName(ctx.clock, request.name, this)
     this.#done = untraced(() => this.#live())
@@ -124,9 +130,11 @@ export class Runner implements OpenSchedule {
 
   async close({ interrupt = true, timeoutMs }: CloseScheduleOptions): Promise<void> {
     // A job that awaits this call cannot end before it.
-    const limitMs = timeoutMs ?? (this.#run?.isCaller === true ? this.#request.ttl * 1000 : CLOSE_TIMEOUT_MS)
+    const isFromJob = this.#run?.isCaller === true
+    const limitMs = timeoutMs ?? (isFromJob ? this.#request.ttl * 1000 : CLOSE_TIMEOUT_MS)
     if (interrupt) this.#stop()
     else this.#startNoMore()
+    if (isFromJob && !interrupt) return
     await withDeadline(this.#ctx.clock, limitMs, this.#done, () => this.#stop())
   }
 
@@ -198,8 +206,12 @@ export class Runner implements OpenSchedule {
     while (!this.#isClosed) {
       const plannedMs = this.#plannedMs()
       const untilLookMs = this.#lookAtMs - clock.monotonicMs()
-      if (plannedMs === undefined && untilLookMs === Infinity && this.#run === undefined) return
-      const waitMs = Math.min(untilLookMs, Timetable.waitMs(plannedMs ?? Infinity, clock.wallMs()))
+      const isIdle = plannedMs === undefined && untilLookMs === Infinity && this.#run === undefined
+      if (isIdle && this.#isDone) return
+      // Without a timer, an idle schedule does not keep the process alive.
+      const waitMs = isIdle
+        ? Infinity
+        : Math.min(untilLookMs, Timetable.waitMs(plannedMs ?? Infinity, clock.wallMs()))
       if (waitMs > 0) {
         await this.#sleep(waitMs)
         continue
@@ -282,6 +294,7 @@ export class Runner implements OpenSchedule {
       // Only the latest time that it has jumped over: if the clock is wrong, the others are still to come.
       const lastMs = this.#request.plan.timetable.last(this.#handledMs, thenMs)
       if (lastMs !== undefined) this.#handledMs = lastMs - 1
+      this.#hasJumped = true
     } else if (thenMs < before.wallMs - SET_BACK_MS) {
       this.#handledMs = Math.min(this.#handledMs, thenMs)
       for (const time of this.#ran) if (time > thenMs) this.#ran.delete(time)
@@ -307,6 +320,8 @@ export class Runner implements OpenSchedule {
       const own = {
         nowMs: Math.floor(sent.wallMs),
         handledMs: this.#handledMs,
+        due: this.#passed.between(this.#handledMs, Math.floor(sent.wallMs)),
+        hasJumped: this.#hasJumped,
         isNew: this.#isNew,
         noted: this.#noted,
         ran: this.#ran,
@@ -330,7 +345,7 @@ export class Runner implements OpenSchedule {
       } else if (sent.monotonicMs >= (this.#unlogged?.atMs ?? Infinity)) this.#logMissed(step.record)
       this.recordId = step.record.id
       this.#seenRevision = stored.state!.revision
-      this.#isNew = false
+      this.#isNew = this.#hasJumped = false
       this.#handledMs = Math.max(this.#handledMs, own.nowMs)
       this.#noted = step.record.noted
       for (const run of [step.record.previous, step.record.last])
@@ -393,6 +408,8 @@ export class Runner implements OpenSchedule {
     const { clock } = this.#ctx
     this.#mayHaveClaimed = false
     const record = state!.value
+    const { attempts = [], waiting, last } = record
+    this.#isDone = attempts.length + waiting.length === 0 && (last === null || last.outcome === 'ok')
     const waits = startable(record).map((one) => waitOf(one, Math.floor(clock.wallMs())))
     const waitMs = hasWaitingTimes(record) ? 0 : Math.min(...waits)
     let delayMs = Infinity
@@ -437,7 +454,9 @@ export class Runner implements OpenSchedule {
 const hasWaitingTimes = ({ waiting, isPaused }: ScheduleRecord): boolean =>
   waiting.length > 0 && isPaused !== true
 
-const hasWork = (record: ScheduleRecord): boolean => hasWaitingTimes(record) || startable(record).length > 0
+/** A running attempt counts, because its process may die. */
+const hasWork = (record: ScheduleRecord): boolean =>
+  hasWaitingTimes(record) || (record.attempts ?? []).length > 0
 
 /** A full store must not keep an application from starting: that application may be the one that makes room. */
 const mayPass = (error: unknown): boolean =>

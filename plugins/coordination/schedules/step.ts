@@ -2,6 +2,7 @@
 import type { Timetable } from '../../../core/plugin.ts'
 import { THIS_PROCESS } from '../locks/process.ts'
 import { startable, waitOf, withSettledAttempts } from './attempts.ts'
+import { latestTimes, MAX_COUNTED } from './passed-times.ts'
 import {
   type Attempt,
   counted,
@@ -14,10 +15,8 @@ import {
   withLoss,
 } from './record.ts'
 
-/** Limits the work after a long sleep or a jump of the clock: each planned time costs a computation in its time zone. */
-const MAX_COUNTED = 100
-/** The same limit for the times of one gap without a process. */
-const MAX_MISSED = 1000
+/** For this long the record lists a missed time, so that a process which was cut off can take it back. */
+const LISTED_MS = 3_600_000
 /** If the record's next time is overdue by this much, no process has its expression any more. */
 const ABANDONED_MS = 60_000
 
@@ -36,6 +35,10 @@ export interface ProcessState {
   readonly nowMs: number
   /** The process has handled its planned times until this one. */
   readonly handledMs: number
+  /** Its planned times after `handledMs` and until now. */
+  readonly due: readonly number[]
+  /** Its clock has jumped ahead since its last step. */
+  readonly hasJumped: boolean
   /** It has not yet completed a step. */
   readonly isNew: boolean
   /** `noted` as it last saw it. */
@@ -188,17 +191,18 @@ interface Passed extends Pick<Step, 'record' | 'missed'> {
 
 /** Accounts for the planned times that have passed on this process's clock. */
 function withPassedTimes(record: ScheduleRecord, plan: Plan, own: ProcessState): Passed {
-  const { cron, timeZone, timetable, backlog } = plan
+  const { cron, timeZone, timetable } = plan
   const { nowMs, handledMs } = own
   const { nextMs, missed: missedBefore = [], missedCount = 0 } = record
   const isSame = cron === record.cron && timeZone === record.timeZone
-  const due = latestTimes(timetable, handledMs, nowMs, backlog + MAX_COUNTED)
+  const due = [...own.due]
   if (own.isNew && plan.catchUp && nextMs !== null) {
     const late = timetable.last(nextMs - 1, handledMs)
-    if (late !== undefined) due.unshift(late)
+    if (late !== undefined && !isInPause(record, late)) due.unshift(late)
   }
   const added = due.filter((time) => !isNoted(record.noted, time))
-  const gap = (isSame || own.isNew ? gapOf(record, plan, own, isSame) : []).filter(
+  // Only once for each start or jump: a process with a slower clock takes the times back.
+  const gap = (own.isNew || (own.hasJumped && isSame) ? gapOf(record, plan, own, isSame) : []).filter(
     (time) => !isNoted(record.noted, time) && !added.includes(time) && !missedBefore.includes(time),
   )
   const missed = gap.filter((time) => !isInPause(record, time))
@@ -208,6 +212,7 @@ function withPassedTimes(record: ScheduleRecord, plan: Plan, own: ProcessState):
     added.includes(time) || (time > nowMs && timetable.next(time - 1) === time)
   const stillMissed = missedBefore.filter((time) => !isOwn(time))
   const takenBack = missedBefore.length - stillMissed.length
+  const listed = [...stillMissed, ...missed].sort((a, b) => a - b).slice(-MAX_COUNTED)
 
   const hasPassed = (byMs: number): boolean => nextMs === null || nextMs <= nowMs - byMs
   // The expression of the process that started last stays while it is in use: in a deploy that is the new release's.
@@ -216,8 +221,8 @@ function withPassedTimes(record: ScheduleRecord, plan: Plan, own: ProcessState):
   const result: ScheduleRecord = {
     ...record,
     ...(mayPlan && { cron, timeZone, nextMs: timetable.next(nowMs) ?? null }),
-    ...(missed.length + takenBack > 0 && {
-      missed: [...stillMissed, ...missed].sort((a, b) => a - b).slice(-MAX_COUNTED),
+    ...(missed.length + missedBefore.length > 0 && {
+      missed: listed.filter((time, at) => time > nowMs - LISTED_MS || at === listed.length - 1),
       missedCount: missedCount + missed.length - takenBack,
     }),
     counts: counted(record, 'skipped', inPause),
@@ -226,8 +231,8 @@ function withPassedTimes(record: ScheduleRecord, plan: Plan, own: ProcessState):
 }
 
 /**
- * The times from the record's next one until this process began, or its clock jumped. Of another expression than its own
- * the process knows only the first.
+ * The times from the record's next one until this process began, or its clock jumped. If the record has another expression,
+ * returns only its next time.
  */
 function gapOf(
   { nextMs }: ScheduleRecord,
@@ -236,7 +241,7 @@ function gapOf(
   isSame: boolean,
 ): number[] {
   if (nextMs === null || nextMs > handledMs) return []
-  return isSame ? latestTimes(plan.timetable, nextMs - 1, handledMs, MAX_MISSED) : [nextMs]
+  return isSame ? latestTimes(plan.timetable, nextMs - 1, handledMs, MAX_COUNTED) : [nextMs]
 }
 
 const isInPause = ({ isPaused, resumedMs = -Infinity }: ScheduleRecord, timeMs: number): boolean =>
@@ -260,17 +265,4 @@ function withWaiting(
     waiting,
     counts: counted(record, 'skipped', all.length - waiting.length),
   }
-}
-
-/** The last `limit` planned times after `afterMs` and until `untilMs`, oldest first. */
-function latestTimes(timetable: Timetable, afterMs: number, untilMs: number, limit: number): number[] {
-  let times: number[] = []
-  // In stretches of growing length, backwards from the end.
-  for (let toMs = untilMs, spanMs = 60_000; toMs > afterMs && times.length < limit; spanMs *= 2) {
-    const fromMs = Math.max(afterMs, toMs - spanMs)
-    const found = timetable.between(fromMs, toMs, limit + 1)
-    if (found.length > limit) spanMs /= 8
-    else [times, toMs] = [[...found, ...times], fromMs]
-  }
-  return times.slice(-limit)
 }

@@ -42,7 +42,7 @@ export interface ScheduledRun {
 
 /** Options of `close` of a schedule. */
 export interface CloseScheduleOptions {
-  /** False lets a running job finish: its signal aborts only after `timeoutMs`. Default true: it aborts at once. */
+  /** False lets a running job finish: its signal aborts only after `timeoutMs`, and a call by the job itself does not wait. Default true: it aborts at once. */
   readonly interrupt?: boolean | undefined
   /** How long to wait for a running job, in ms; 0 to 86,400,000. Default 300,000, or the TTL if the job itself calls `close`. */
   readonly timeoutMs?: number | undefined

@@ -13,7 +13,7 @@ const PERIOD_MS = 2000
 const STEPS = 14
 
 for (const retries of [0, 2]) {
-  for (const seed of seeds(20, 2)) {
+  for (const seed of seeds(20)) {
     test(`with ${retries} retries no planned time disappears in deploys and kills, seed ${seed}`, async (t) => {
       const random = new Stream(seed, `schedules with ${retries} retries`)
       /** What the record has said of each run, by planned time and attempt. */

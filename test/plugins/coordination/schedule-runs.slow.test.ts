@@ -260,3 +260,68 @@ test('a run is renewed at a node whose version lacks the operation', async (t) =
   await cluster.advance(13_000)
   assert.deepEqual((await info()).counts, only({ ok: 1 }))
 })
+
+test('a process whose clock is ahead counts no time for good, and causes no loop of writes', async (t) => {
+  const { cluster, leader, taking, skewed, info } = await fleet(t)
+  await leader.db.schedule(name, SECONDLY, taking(2500))
+  await cluster.advance(1000)
+  await skewed({ ms: 150_000 })
+  const { revision } = await leader.db.status()
+  await cluster.advance(2000)
+  assert.ok((await leader.db.status()).revision < revision + 20)
+  assert.equal((await info()).counts.missed, 0)
+})
+
+test('a schedule without a further time can be run by hand after a failure', async (t) => {
+  const { cluster, leader, zeroMs } = await fleet(t)
+  const date = new Date(zeroMs + 1000).toISOString()
+  await leader.db.schedule(name, date, ({ isManual }) => assert.ok(isManual), { onError() {} })
+  await cluster.advance(2000)
+  assert.equal((await leader.db.schedules.run({ name, wait: true })).run!.outcome, 'ok')
+})
+
+test('the times of a long outage are counted', async (t) => {
+  const { cluster, ctx, note, info } = await fleet(t)
+  const own = ctx.store.with({})
+  let isDown = false
+  const getEntry = (key: string): Promise<unknown> =>
+    isDown ? Promise.reject(new ConcordError('NO_LEADER', 'down')) : own.getEntry(key)
+  const store = { getEntry, txn: own.txn.bind(own), with: () => store } as unknown as typeof own
+  await cluster.settle(schedule({ ...ctx, store }, name, SECONDLY, note, { backlog: 1, onError() {} }))
+  isDown = true
+  await cluster.advance(110_000)
+  isDown = false
+  await cluster.advance(3000)
+  const { ok, skipped } = (await info()).counts
+  assert.equal(ok + skipped, 113)
+})
+
+test('a process with another expression repeats a lost run', async (t) => {
+  const { cluster, a, b } = await fleet(t, 3)
+  const attempts: number[] = []
+  await b.db.schedule(name, NIGHTLY, ({ attempt }) => void attempts.push(attempt))
+  await a.db.schedule(name, '1/10 * * * * *', never, { retries: 1, ttl: 1 })
+  await cluster.advance(1000)
+  cluster.crash(a.name)
+  await cluster.until(() => attempts.length > 0, 5000)
+  assert.deepEqual(attempts, [2])
+})
+
+test('a job that closes its own schedule without an interruption ends ok', async (t) => {
+  const { cluster, leader, info } = await fleet(t)
+  const own: Schedule = await leader.db.schedule(name, SECONDLY, () => own.close({ interrupt: false }))
+  await cluster.advance(2000)
+  assert.deepEqual((await info()).counts, only({ ok: 1 }))
+})
+
+test('catchUp does not run a time of a pause', async (t) => {
+  const { cluster, leader, starts, note, info } = await fleet(t)
+  const { db } = leader
+  await cluster.settle((await db.schedule(name, SECONDLY, note)).close())
+  await db.schedules.pause({ name })
+  await cluster.advance(2000)
+  await db.schedules.resume({ name })
+  await db.schedule(name, SECONDLY, note, { catchUp: true })
+  await cluster.advance(100)
+  assert.deepEqual([starts, (await info()).counts], [[], only({ skipped: 2 })])
+})
