@@ -37,6 +37,9 @@ export async function capture(
   signal: AbortSignal,
 ): Promise<void> {
   sql.exec(`PRAGMA journal_mode = WAL; ${TABLES}`)
+  // Upgrades a database that was created without this column.
+  if (!sql.prepare("SELECT 1 FROM pragma_table_info('position') WHERE name = 'mark'").get())
+    sql.exec('ALTER TABLE position ADD COLUMN mark TEXT')
   const putEntry = sql.prepare(
     'INSERT INTO entries VALUES (?, ?) ON CONFLICT DO UPDATE SET value = excluded.value WHERE value <> excluded.value',
   )

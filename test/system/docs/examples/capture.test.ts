@@ -148,3 +148,18 @@ test('after a crash between the rows and the position, neither is stored', LIMIT
   await until('the changes are captured', () => again.changes().length > 1)
   assert.deepEqual(again.changes(), ['put k/a 1', 'put k/b 1', 'put k/c 1'])
 })
+
+test('a database whose position has no column for the mark continues', LIMIT, async (t) => {
+  const node = await restarting(t)
+  const file = join(await temporary(t), 'k.db')
+  const { revision } = await node.db.put('k/a', 1)
+  const sql = new DatabaseSync(file)
+  sql.exec(`
+    CREATE TABLE position (id INTEGER PRIMARY KEY CHECK (id = 1), revision INTEGER NOT NULL) STRICT;
+    INSERT INTO position VALUES (1, ${revision})`)
+  sql.close()
+  await node.db.put('k/b', 2)
+  const running = capturing(t, node.client, file)
+  await until('the change is captured', () => running.changes().length > 0)
+  assert.deepEqual(running.changes(), ['put k/b 2'])
+})
