@@ -193,9 +193,9 @@ export class EndpointClient implements Links {
     return this.clock.monotonicMs()
   }
 
-  /** The node's hello. Rejects with `CANNOT_CONNECT`. */
+  /** The node's hello on the current connection; connects only if there is none. Rejects with `CANNOT_CONNECT`. */
   async hello(timeoutMs: number): Promise<NodeHello> {
-    return await this.#connected({ deadlineMs: this.nowMs() + timeoutMs }, undefined, ({ hello }) => hello)
+    return (await this.link({ deadlineMs: this.nowMs() + timeoutMs })).hello
   }
 
   /**

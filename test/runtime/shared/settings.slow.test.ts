@@ -63,6 +63,16 @@ for (const thread of [false, true]) {
     await handle({ thread, ...atLevel(2) })
     await untilLevels(old, 2, 2)
   })
+
+  test(`a hot reload of the last party that is not the owner completes a release (thread: ${thread})`, async (t) => {
+    const { party, handle } = await setUp(t)
+    const old = await handle({ thread, ...atLevel(1) })
+    await old.put('levels', 0)
+    await party(atLevel(2))
+    assert.deepEqual(await levelsOf(old), [2, 1])
+    await handle({ thread, ...atLevel(2) })
+    await untilLevels(old, 2, 2)
+  })
 }
 
 test('a party that stays keeps the settings, and the node goes to one that waits for others', async (t) => {
