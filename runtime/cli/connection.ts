@@ -18,6 +18,7 @@ import { isLeftOver } from '../protocol/socket-directories.ts'
 import { readEndpointFile } from '../protocol/socket-path.ts'
 import { ConcordError } from '../../core/errors.ts'
 import type { LocalCommandCall } from '../../core/plugin.ts'
+import { DISCONNECT } from '../../core/store/internal.ts'
 import type { RemoteStore } from '../client/remote-store.ts'
 import { decodeIdentity } from '../storage/file/identity.ts'
 import { identityPath } from '../storage/file/layout.ts'
@@ -33,18 +34,18 @@ export async function withNode<R>(cli: Cli, use: (node: RemoteStore) => Promise<
   try {
     return await use(node)
   } finally {
-    await node.close()
+    await node[DISCONNECT]()
   }
 }
 
-/** Like `withNode`; the caller closes the connection. */
+/** Like `withNode`; the caller closes the connection, with `DISCONNECT`. */
 export async function connectNode(cli: Cli): Promise<RemoteStore> {
   const { timeoutMs, consistency } = cli
   const node = await connected(cli, { token: await cli.token(), timeoutMs })
   try {
     return node.with({ timeoutMs, consistency })
   } catch (error) {
-    await node.close()
+    await node[DISCONNECT]()
     throw error
   }
 }

@@ -1,6 +1,7 @@
 /** Runs a verb of a plugin that decides by itself whether it needs the node: `PluginCommand.runStandalone`. */
 import { ConcordError } from '../../core/errors.ts'
 import type { ConnectedNode, StandaloneCommandCall } from '../../core/plugin.ts'
+import { DISCONNECT } from '../../core/store/internal.ts'
 import type { RemoteStore } from '../client/remote-store.ts'
 import { systemPorts } from '../system/system-ports.ts'
 import { VerbCommand } from './child/verb-command.ts'
@@ -35,7 +36,7 @@ export async function runStandalone(
   let connecting: Promise<ConnectedNode> | undefined
   const connect = (): Promise<ConnectedNode> =>
     (connecting ??= connectNode(cli).then((store) => {
-      opened.push(store)
+      opened.push({ close: () => store[DISCONNECT]() })
       return { store, run: (given) => runOn(store, given) }
     }))
   const call: StandaloneCommandCall = {

@@ -28,6 +28,7 @@ import {
   CALLER_KEY,
   CLUSTER_ID,
   DESCRIBE_VERBS,
+  DISCONNECT,
   INVOKE,
   INVOKE_METHOD,
   INVOKE_PLUGIN,
@@ -140,6 +141,15 @@ export class RemoteStore extends StoreMethods implements Remote {
     const cleanup = this.#methods?.close()
     if (cleanup !== undefined) await cleanup
     await this.#client.finish(this.#methods?.shutdownLeftMs ?? 0)
+  }
+
+  /**
+   * Like `close`, but does not wait for calls. A verb has awaited those that it needs, and others, such as the renewal of a lock,
+   * must not delay its exit when the node hangs.
+   */
+  async [DISCONNECT](): Promise<void> {
+    await this.#methods?.close()
+    await this.#client.close()
   }
 
   [Symbol.asyncDispose](): Promise<void> {
