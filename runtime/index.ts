@@ -152,6 +152,7 @@ export type {
   RestoreRequest,
   RevertOptions,
   SchemaIssue,
+  CloseScheduleOptions,
   RunInfo,
   RunOutcome,
   Schedule,
