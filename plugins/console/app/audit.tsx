@@ -5,7 +5,7 @@ import { labelOf } from './keys/text.ts'
 import { AdminsOnly } from './shared/admins-only.tsx'
 import { lines } from './shared/api.ts'
 import { Badge, type Column, Field, NeedsPlugin, Panel, Show, Table, Time } from './shared/components.tsx'
-import { count, dateTime, duration, excerpt } from './shared/format.ts'
+import { count, duration, excerpt, localTime } from './shared/format.ts'
 import { useLoad } from './shared/hooks.ts'
 import { OtherMembers } from './shared/member-links.tsx'
 import { href, navigate, useRoute } from './shared/route.ts'
@@ -71,7 +71,7 @@ function SearchForm({ filter }: { readonly filter: Filter }): VNode {
   useLayoutEffect(() => {
     for (const name of FILTERS) {
       const value = filter[name] ?? ''
-      field(name).value = value && isTime(name) ? dateTime(value) : value
+      field(name).value = value && isTime(name) ? localTime(value) : value
     }
   }, [filter])
   const submit = (event: Event): void => {

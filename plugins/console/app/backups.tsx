@@ -16,7 +16,7 @@ import {
   Time,
 } from './shared/components.tsx'
 import { confirm, notify } from './shared/dialogs.tsx'
-import { bytes, count, dateTime } from './shared/format.ts'
+import { bytes, count, localTime, zoneAt } from './shared/format.ts'
 import { useAction, useLoad } from './shared/hooks.ts'
 import { MemberLink, OtherMembers } from './shared/member-links.tsx'
 import { href } from './shared/route.ts'
@@ -92,7 +92,7 @@ async function restore(
       ))}
     </div>
   )
-  const title = `Restore the backup of ${dateTime(backup.createdAt)}?`
+  const title = `Restore the backup of ${localTime(backup.createdAt)} ${zoneAt(backup.createdAt)}?`
   if (!(await confirm({ title, text, action: 'Restore' }))) return
   onConfirm()
   const { revision } = await call<{ revision: number }>('POST', path, { body, timeoutMs })

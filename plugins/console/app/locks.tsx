@@ -3,9 +3,9 @@ import type { VNode } from 'preact'
 import { useState } from 'preact/hooks'
 import { labelOf } from './keys/text.ts'
 import { call, envelope } from './shared/api.ts'
-import { type Column, Empty, NeedsPlugin, Panel, Problem, Show, Table } from './shared/components.tsx'
+import { type Column, Empty, NeedsPlugin, Panel, Problem, Show, Table, Time } from './shared/components.tsx'
 import { confirm, notify } from './shared/dialogs.tsx'
-import { count, dateTime, duration, excerpt } from './shared/format.ts'
+import { count, duration, excerpt } from './shared/format.ts'
 import { useAction, useLoad } from './shared/hooks.ts'
 import { Pager } from './shared/pager.tsx'
 import { href } from './shared/route.ts'
@@ -153,7 +153,7 @@ export function LocksView(): VNode {
     nameColumn('Lock', 'locks'),
     { title: 'Holder', kind: 'wide', cell: ({ id, value }) => <code>{excerpt(value ?? id)}</code> },
     { title: 'Process', cell: ({ process }) => process && `${excerpt(process.host)}, pid ${process.pid}` },
-    { title: 'Asked at', cell: ({ process }) => process && dateTime(process.sinceMs) },
+    { title: 'Asked at', cell: ({ process }) => process && <Time at={process.sinceMs} /> },
     { title: 'Fencing token', kind: 'number', cell: ({ token }) => token },
     {
       title: 'Permits',

@@ -6,6 +6,7 @@ import { BackupsView } from './backups.tsx'
 import { alarmOf } from './cluster/health.ts'
 import { ClusterView } from './cluster/view.tsx'
 import { KeysView } from './keys/view.tsx'
+import { LimitsView } from './limits.tsx'
 import { LocksView } from './locks.tsx'
 import { SchedulesView } from './schedules.tsx'
 import { call, hasCode } from './shared/api.ts'
@@ -25,6 +26,7 @@ const VIEWS: readonly { readonly id: string; readonly title: string; readonly Vi
   { id: 'keys', title: 'Keys', View: KeysView },
   { id: 'locks', title: 'Locks', View: LocksView },
   { id: 'schedules', title: 'Schedules', View: SchedulesView },
+  { id: 'limits', title: 'Rate limits', View: LimitsView },
   { id: 'tokens', title: 'Tokens', View: TokensView },
   { id: 'backups', title: 'Backups', View: BackupsView },
   { id: 'audit', title: 'Audit', View: AuditView },

@@ -1,11 +1,13 @@
-/** The last and the next run of each schedule. */
+/** The last and the next run of each schedule: run it now, pause and resume it. */
 import type { VNode } from 'preact'
 import { useState } from 'preact/hooks'
+import { may, useRights } from './keys/rights.ts'
 import { labelOf } from './keys/text.ts'
 import { call } from './shared/api.ts'
-import { Badge, type Column, NeedsPlugin, Panel, Show, Table, Time } from './shared/components.tsx'
-import { count, excerpt } from './shared/format.ts'
-import { useLoad } from './shared/hooks.ts'
+import { Badge, type Column, NeedsPlugin, Panel, Problem, Show, Table, Time } from './shared/components.tsx'
+import { confirm, notify } from './shared/dialogs.tsx'
+import { count, duration, excerpt } from './shared/format.ts'
+import { useAction, useLoad } from './shared/hooks.ts'
 import { Pager } from './shared/pager.tsx'
 
 const PAGE_SIZE = 50
@@ -13,10 +15,14 @@ const REFRESH_MS = 2000
 /** A planned time may be this far in the past without a warning: clocks differ, and the list is not live. */
 const OVERDUE_MS = 60_000
 
-const TONES = { running: undefined, ok: 'good', failed: 'bad', lost: 'bad' } as const
+const TONES = { running: undefined, ok: 'good', failed: 'bad', interrupted: 'bad', lost: 'bad' } as const
 
 interface Run {
   readonly plannedMs: number
+  readonly attempt?: number
+  readonly isManual?: true
+  readonly startedMs: number
+  readonly endedMs?: number
   readonly host: string
   readonly pid: number
   readonly outcome: keyof typeof TONES
@@ -29,8 +35,25 @@ interface Schedule {
   readonly timeZone: string
   readonly nextMs: number | null
   readonly last: Run | null
+  readonly lastMissedMs?: number | null
+  /** Absent if the node is of a version that cannot run, pause or resume a schedule. */
+  readonly isPaused?: boolean
   readonly waiting: number
   readonly counts: Readonly<Record<string, number>>
+}
+
+const lastOf = ({ plannedMs, isManual, attempt }: Run): VNode => (
+  <>
+    <Time at={plannedMs} /> {isManual && <Badge>manual</Badge>}{' '}
+    {attempt !== undefined && <Badge tone="warn">attempt {attempt}</Badge>}
+  </>
+)
+
+/** The end of a run whose process has died is unknown. */
+function durationOf({ startedMs, endedMs, outcome }: Run): string | undefined {
+  const until = (atMs: number): string => duration(Math.max(0, atMs - startedMs))
+  if (outcome === 'running') return `${until(Date.now())} so far`
+  return endedMs === undefined ? undefined : until(endedMs)
 }
 
 const outcomeOf = ({ outcome, error }: Run): VNode => (
@@ -39,11 +62,11 @@ const outcomeOf = ({ outcome, error }: Run): VNode => (
   </>
 )
 
-const nextOf = ({ nextMs, waiting }: Schedule): VNode => (
+const nextOf = ({ nextMs, waiting, isPaused }: Schedule): VNode => (
   <>
-    {nextMs === null ? 'none' : <Time at={nextMs} />}{' '}
+    {isPaused ? <Badge tone="warn">paused</Badge> : nextMs === null ? 'none' : <Time at={nextMs} />}{' '}
     {waiting > 0 && <Badge tone="warn">{count(waiting)} waiting</Badge>}{' '}
-    {nextMs !== null && nextMs < Date.now() - OVERDUE_MS && <Badge tone="warn">overdue</Badge>}
+    {!isPaused && nextMs !== null && nextMs < Date.now() - OVERDUE_MS && <Badge tone="warn">overdue</Badge>}
   </>
 )
 
@@ -51,6 +74,17 @@ const countsOf = ({ counts }: Schedule): string =>
   Object.entries(counts)
     .flatMap(([outcome, runs]) => (runs > 0 ? `${count(runs)} ${outcome}` : []))
     .join(', ')
+
+const runsOf = (schedule: Schedule): VNode => (
+  <>
+    {countsOf(schedule)}
+    {typeof schedule.lastMissedMs === 'number' && (
+      <p class="muted">
+        last missed <Time at={schedule.lastMissedMs} />
+      </p>
+    )}
+  </>
+)
 
 const COLUMNS: readonly Column<Schedule>[] = [
   { title: 'Schedule', kind: 'wide', cell: ({ name }) => <span class="mono">{labelOf(name)}</span> },
@@ -62,12 +96,25 @@ const COLUMNS: readonly Column<Schedule>[] = [
       </>
     ),
   },
-  { title: 'Last run', cell: ({ last }) => (last === null ? 'never' : <Time at={last.plannedMs} />) },
+  { title: 'Last run', cell: ({ last }) => (last === null ? 'never' : lastOf(last)) },
+  { title: 'Duration', kind: 'number', cell: ({ last }) => last && durationOf(last) },
   { title: 'Outcome', kind: 'wide', cell: ({ last }) => last && outcomeOf(last) },
   { title: 'Process', cell: ({ last }) => last && `${excerpt(last.host)}, pid ${last.pid}` },
   { title: 'Next run', cell: nextOf },
-  { title: 'Runs', cell: countsOf },
+  { title: 'Runs', cell: runsOf },
 ]
+
+async function runNow({ name }: Schedule): Promise<void> {
+  const text = 'The job starts in one of the processes of the schedule, once no other run is in progress.'
+  if (!(await confirm({ title: `Run ${labelOf(name)} now?`, text, action: 'Run now' }))) return
+  await call('POST', 'schedules/run', { body: { name } })
+  notify(`Requested a run of ${labelOf(name)}.`)
+}
+
+async function pauseOrResume({ name, isPaused }: Schedule): Promise<void> {
+  await call('POST', `schedules/${isPaused ? 'resume' : 'pause'}`, { body: { name } })
+  notify(`${isPaused ? 'Resumed' : 'Paused'} ${labelOf(name)}.`)
+}
 
 function ScheduleList(): VNode {
   const [{ prefix, cursors }, setPosition] = useState({ prefix: '', cursors: [] as readonly string[] })
@@ -79,6 +126,26 @@ function ScheduleList(): VNode {
   )
   const next =
     page.data !== undefined && page.data.length > PAGE_SIZE ? page.data[PAGE_SIZE - 1]!.name : undefined
+  const { data: rights } = useRights()
+  const { run, isBusy, error } = useAction()
+  const button = (label: string, work: () => Promise<void>): VNode => (
+    <button aria-disabled={isBusy} onClick={() => run(() => work().finally(page.reload))}>
+      {label}
+    </button>
+  )
+  const buttons: Column<Schedule> = {
+    title: 'Actions',
+    kind: 'actions',
+    cell: (schedule) =>
+      schedule.isPaused !== undefined &&
+      rights !== undefined &&
+      may(rights, 'write', `schedules/${schedule.name}/`) && (
+        <>
+          {button('Run now…', () => runNow(schedule))}{' '}
+          {button(schedule.isPaused ? 'Resume' : 'Pause', () => pauseOrResume(schedule))}
+        </>
+      ),
+  }
   const isAll = prefix === '' && cursors.length === 0
   const actions = (
     <input
@@ -91,11 +158,12 @@ function ScheduleList(): VNode {
   )
   return (
     <Panel title="Schedules" actions={actions}>
+      <Problem error={error} isSticky />
       <Show of={page} what="schedules" empty={isAll ? 'There are no schedules.' : 'No schedules match.'}>
         {(rows) => (
           <Table
             label="Schedules"
-            columns={COLUMNS}
+            columns={[...COLUMNS, buttons]}
             rows={rows.slice(0, PAGE_SIZE)}
             rowKey={({ name }) => name}
           />

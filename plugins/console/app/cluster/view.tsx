@@ -4,7 +4,7 @@ import { useMemo, useRef } from 'preact/hooks'
 import type { ConsoleReport } from '../../report.ts'
 import { ApiError } from '../shared/api.ts'
 import { Badge, type Column, Panel, Problem, Show, Table } from '../shared/components.tsx'
-import { bytes, count, duration } from '../shared/format.ts'
+import { bytes, count, duration, zoneAt } from '../shared/format.ts'
 import { type Member, type MemberState, useMembers } from '../shared/members.ts'
 import { type NodeStatus, useStatus } from '../shared/status.ts'
 import { AutopilotSteps } from './autopilot.tsx'
@@ -197,10 +197,11 @@ function Charts(props: {
     () => seriesOf([...reports.values()]),
     [reports],
   )
+  const zone = `times in ${zoneAt(Date.now())}`
   return (
     <>
       <div class="columns">
-        <Panel title="Calls per second" actions={<span class="muted">all members</span>}>
+        <Panel title="Calls per second" actions={<span class="muted">all members, {zone}</span>}>
           <Chart
             label="Calls per second"
             times={times}
@@ -212,7 +213,7 @@ function Charts(props: {
             ]}
           />
         </Panel>
-        <Panel title="Latency" actions={<span class="muted">slowest member</span>}>
+        <Panel title="Latency" actions={<span class="muted">slowest member, {zone}</span>}>
           <Chart
             label="Latency"
             times={times}

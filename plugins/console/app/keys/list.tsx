@@ -1,6 +1,6 @@
 /** The folders and keys directly below a prefix, page by page, and the way back up. */
 import type { VNode } from 'preact'
-import { useState } from 'preact/hooks'
+import { useLayoutEffect, useState } from 'preact/hooks'
 import { folderEnd, type NameList } from '../../keys-api.ts'
 import { call } from '../shared/api.ts'
 import { Empty, Show } from '../shared/components.tsx'
@@ -46,7 +46,13 @@ async function loadPage(
   return { ...list, previews: await loadPreviews(list.items, signal) }
 }
 
-export function KeyList({ feed, rights, prefix }: ListProps): VNode {
+/** @param onShown called when a page has appeared. */
+export function KeyList({
+  feed,
+  rights,
+  prefix,
+  onShown,
+}: ListProps & { readonly onShown: () => void }): VNode {
   const [starts, setStarts] = useState<readonly string[]>([])
   const after = starts.at(-1)
   const page = useLive(
@@ -57,6 +63,8 @@ export function KeyList({ feed, rights, prefix }: ListProps): VNode {
       (next === null || compareKeys(key, next) <= 0 || key.startsWith(next)),
     [prefix, after, rights.read.join()],
   )
+  const isShown = page.data !== undefined
+  useLayoutEffect(() => (isShown ? onShown() : undefined), [isShown])
   const folder = foldersOf(prefix).at(-1)!
   const label = (name: string): string => labelOf(name.slice(folder.length) || name)
   // A deleted key is in no list, so its name is the only way to its history.

@@ -3,6 +3,7 @@ import type { VNode } from 'preact'
 import { useLayoutEffect, useRef, useState } from 'preact/hooks'
 import { grantedWithin, type Rights } from '../../keys-api.ts'
 import { Field, Panel, Problem, Show } from '../shared/components.tsx'
+import { useEscape } from '../shared/escape.ts'
 import { navigate, useRoute } from '../shared/route.ts'
 import { Editor } from './editor.tsx'
 import { ABSENT, type Entry, readEntries, timeLeft } from './entry.ts'
@@ -62,9 +63,11 @@ function NewKey({
   name: start,
   rights,
   close,
+  onClose,
   onCreate,
-}: DetailProps & { readonly onCreate: (key: string) => void }): VNode {
+}: DetailProps & { readonly onClose: () => void; readonly onCreate: (key: string) => void }): VNode {
   const [name, setName] = useState(start)
+  useEscape(onClose, () => (name === start ? undefined : 'The name that you have typed is lost.'))
   return (
     <Panel title="New key" actions={close}>
       <Field label="Key">
@@ -151,6 +154,20 @@ function Keys({ rights }: { readonly rights: Rights }): VNode {
     ;(detail.current.querySelector<HTMLElement>('[form=editor]') ?? detail.current).focus()
   }, [key, isNew])
 
+  // Opening a folder removes the link that had the focus. The list takes it, and passes it on to its first name.
+  const names = useRef<HTMLDivElement>(null)
+  const hasMounted = useRef(false)
+  useLayoutEffect(() => {
+    if (hasMounted.current && document.activeElement === document.body) names.current!.focus()
+    hasMounted.current = true
+  }, [prefix, key, isNew])
+  const focusFirstName = (): void => {
+    if (document.activeElement === names.current) names.current!.querySelector('a')?.focus()
+  }
+
+  // The editor keeps an unsaved edit, so there is nothing to ask.
+  useEscape(key === undefined ? undefined : go)
+
   const list = { feed, rights, prefix }
   const close = <button onClick={() => go()}>Close</button>
   return (
@@ -169,13 +186,17 @@ function Keys({ rights }: { readonly rights: Rights }): VNode {
           <Filter label="Prefix" param="prefix" placeholder="all keys" />
         </div>
         <Path prefix={prefix} search={search} />
-        {grantedWithin(rights.read, prefix).length === 0 ? (
-          <Problem error={forbidden(prefix === '' ? 'read any key' : `read keys below ${quoted(prefix)}`)} />
-        ) : search === '' ? (
-          <KeyList key={prefix} {...list} />
-        ) : (
-          <SearchResults key={JSON.stringify([prefix, search, searches])} {...list} search={search} />
-        )}
+        <div class="names" role="group" aria-label="List" tabIndex={-1} ref={names}>
+          {grantedWithin(rights.read, prefix).length === 0 ? (
+            <Problem
+              error={forbidden(prefix === '' ? 'read any key' : `read keys below ${quoted(prefix)}`)}
+            />
+          ) : search === '' ? (
+            <KeyList key={prefix} {...list} onShown={focusFirstName} />
+          ) : (
+            <SearchResults key={JSON.stringify([prefix, search, searches])} {...list} search={search} />
+          )}
+        </div>
       </Panel>
       {(key !== undefined || isNew) && (
         <div class="detail stack" tabIndex={-1} ref={detail}>
@@ -184,6 +205,7 @@ function Keys({ rights }: { readonly rights: Rights }): VNode {
               name={writable!}
               rights={rights}
               close={close}
+              onClose={go}
               onCreate={(created) => go({ key: created }, true)}
             />
           ) : mayOpen ? (

@@ -1,7 +1,7 @@
 /** The components that all views share. */
 import type { ComponentChildren, VNode } from 'preact'
 import { ApiError } from './api.ts'
-import { dateTime, sentence } from './format.ts'
+import { localTime, sentence, zoneAt } from './format.ts'
 import type { Loaded } from './hooks.ts'
 import { useStatus } from './status.ts'
 
@@ -146,7 +146,7 @@ export function Time({ at }: { readonly at: string | number }): VNode {
   const utc = new Date(at).toISOString()
   return (
     <time dateTime={utc} title={utc}>
-      {dateTime(at)}
+      <span>{localTime(at)}</span> <span class="zone">{zoneAt(at)}</span>
     </time>
   )
 }

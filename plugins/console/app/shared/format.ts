@@ -20,7 +20,15 @@ export function duration(ms: number): string {
 }
 
 /** `2026-01-31 14:05:09`, in the browser's time zone. */
-export const dateTime = (time: Date | string | number): string => new Date(time).toLocaleString('sv-SE')
+export const localTime = (time: string | number): string => new Date(time).toLocaleString('sv-SE')
+
+/** The browser's time zone at that time: `UTC`, `UTC-8`, `UTC+5:30`. */
+export function zoneAt(time: string | number): string {
+  const offset = -Math.round(new Date(time).getTimezoneOffset())
+  if (offset === 0) return 'UTC'
+  const [hours, minutes] = [Math.floor(Math.abs(offset) / 60), Math.abs(offset) % 60]
+  return `UTC${offset > 0 ? '+' : '-'}${hours}${minutes > 0 ? `:${String(minutes).padStart(2, '0')}` : ''}`
+}
 
 /** A message of the node as a sentence. A name at its start, such as that of a field, keeps its case. */
 export const sentence = (message: string): string =>

@@ -3,6 +3,7 @@ import type { VNode } from 'preact'
 import { useLayoutEffect, useRef, useState } from 'preact/hooks'
 import { call } from '../shared/api.ts'
 import { Field, Panel, Problem, Show } from '../shared/components.tsx'
+import { useEscape } from '../shared/escape.ts'
 import { useAction, useLoad } from '../shared/hooks.ts'
 import { GrantText, type Role, type TokenWithSecret } from './rights.tsx'
 import { showSecret } from './secret.tsx'
@@ -88,6 +89,10 @@ export function NewToken({ onAttempt, onClose }: FormProps): VNode {
   const { run, isBusy, error } = useAction()
   const form = useRef<HTMLFormElement>(null)
   useLayoutEffect(() => form.current!.querySelector('input')!.focus(), [])
+  useEscape(onClose, () => {
+    const isFilled = [...new FormData(form.current!).values()].some((value) => value !== '')
+    return isFilled ? 'What you have entered for the new token is lost.' : undefined
+  })
   const submit = (event: Event): void => {
     event.preventDefault()
     run(async () => {

@@ -1,6 +1,6 @@
 /** The tokens of the cluster: list, create, rotate and revoke. */
 import type { VNode } from 'preact'
-import { useMemo, useState } from 'preact/hooks'
+import { useMemo, useRef, useState } from 'preact/hooks'
 import { AdminsOnly } from '../shared/admins-only.tsx'
 import { call } from '../shared/api.ts'
 import {
@@ -81,6 +81,11 @@ function Tokens(): VNode {
   const list = useLoad(loadTokens, [])
   const { run, isBusy, error } = useAction()
   const [isCreating, setCreating] = useState(false)
+  const opener = useRef<HTMLButtonElement>(null)
+  const closeForm = (): void => {
+    setCreating(false)
+    opener.current?.focus()
+  }
   // Not in the route, because it may be a secret.
   const [search, setSearch] = useState('')
   const [wantedStarts, setStarts] = useState<readonly number[]>([])
@@ -130,14 +135,14 @@ function Tokens(): VNode {
         spellcheck={false}
         onInput={({ currentTarget }) => (setSearch(currentTarget.value), setStarts([]))}
       />
-      <button class="primary" aria-expanded={isCreating} onClick={() => setCreating(true)}>
+      <button ref={opener} class="primary" aria-expanded={isCreating} onClick={() => setCreating(true)}>
         New token
       </button>
     </>
   )
   return (
     <>
-      {isCreating && <NewToken onAttempt={list.reload} onClose={() => setCreating(false)} />}
+      {isCreating && <NewToken onAttempt={list.reload} onClose={closeForm} />}
       <Panel title="Tokens" actions={actions}>
         <Problem error={error} isSticky />
         <Show of={list} what="tokens">

@@ -203,6 +203,40 @@ test('the Keys view', MANY_SUBTESTS, async (t) => {
     assert.equal(await mayLeave(), true)
   })
 
+  await t.test('the focus stays in the list when a folder opens, and Escape closes a form', async () => {
+    await db.put('tree/branch/leaf', 'stored')
+    await page.evaluate('location.hash = "#/keys?prefix=tre"')
+    await shows(keysOf(page), /^tree\/$/)
+    await keysOf(page).focus()
+    for (const name of [/^branch\/$/, /^leaf$/]) {
+      await page.keyboard.press('Enter')
+      await shows(keysOf(page).and(page.locator(':focus')), name)
+    }
+    await page.keyboard.press('Enter')
+    await valueOf(page).fill('unsaved')
+    await page.keyboard.press('Escape')
+    await valueOf(page).waitFor({ state: 'detached' })
+    await shows(page.locator(':focus'), /^leaf$/)
+    await page.keyboard.press('Enter')
+    await holds(page, 'unsaved')
+    await button(page, 'Delete…').click()
+    await page.getByRole('dialog').waitFor()
+    await page.keyboard.press('Escape')
+    await page.locator('dialog').waitFor({ state: 'detached' })
+    await button(page, 'Discard edit').click()
+
+    await button(page, 'New key').click()
+    const name = page.getByRole('textbox', { name: 'Key', exact: true })
+    await name.fill('tree/typed')
+    await page.keyboard.press('Escape')
+    await answer(page, 'Cancel')
+    assert.equal(await name.inputValue(), 'tree/typed')
+    await page.keyboard.press('Escape')
+    await answer(page, 'Discard')
+    await name.waitFor({ state: 'detached' })
+    await db.delete('tree/branch/leaf')
+  })
+
   await t.test('types and the time of expiry survive an edit', async () => {
     const typed = (word: string) => ({
       object: {

@@ -1,11 +1,13 @@
-// The console's views of locks, services, tokens, backups and the audit log: in Chromium, below a path behind nginx.
+// The console's views of locks, services, schedules, rate limits, tokens, backups and the audit log: in Chromium, below a path behind nginx.
 
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
 import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { hostname } from 'node:os'
 import { test } from 'node:test'
 import type { Locator, Page } from 'playwright-core'
+import type { ScheduledRun } from '../../../../plugins/coordination/schedules/types.ts'
 import { memoryNode, temporary } from '../../../support/node.ts'
 import { until } from '../../../support/until.ts'
 import { ADMIN, consoleCluster } from './nodes.ts'
@@ -55,8 +57,8 @@ test('the console behind nginx', MANY_SUBTESTS, async (suite) => {
     await other.locks.enqueue({ name: 'without-process', id: 'b', ttl: 600 })
     await shows(locks, `billing/run ${MARKUP} ${hostname()}, pid ${process.pid} `)
     await shows(locks, ` ${first.token} 1 of 1 1 `)
-    await shows(locks, /uploads \{"host":"web-1"\} \S+ pid \d+ \S+ \S+ \d+ 1 of 3 0 /)
-    await shows(locks, `video a ${MARKUP}, pid 7 1970-01-01 09:00:00 `)
+    await shows(locks, /uploads \{"host":"web-1"\} \S+ pid \d+ \S+ \S+ UTC\+9 \d+ 1 of 3 0 /)
+    await shows(locks, `video a ${MARKUP}, pid 7 1970-01-01 09:00:00 UTC+9 `)
     await shows(locks, /without-process b \d+ 1 of 1 0 /)
     await shows(services, `search http://127.0.0.1:8080 {"zone":"${MARKUP}"}`)
     await shows(services, /mail mail-1:25 \d+ min/)
@@ -72,7 +74,7 @@ test('the console behind nginx', MANY_SUBTESTS, async (suite) => {
     await press(button(dialog, 'Release'))
     await shows(main, 'Released billing/run.')
     const second = await waiting
-    await shows(locks, new RegExp(`worker-2 \\S+ pid \\d+ \\S+ \\S+ ${second.token} 1 of 1 0 `))
+    await shows(locks, new RegExp(`worker-2 \\S+ pid \\d+ \\S+ \\S+ UTC\\+9 ${second.token} 1 of 1 0 `))
 
     // The lock passes on while the question is open.
     await press(button(locks, 'Release…').first())
@@ -114,20 +116,106 @@ test('the console behind nginx', MANY_SUBTESTS, async (suite) => {
     ])
     t.after(() => Promise.all([yearly, broken, working].map((schedule) => schedule.close())))
     const row = (name: string): Locator => rows(page).filter({ hasText: name })
-    await shows(row('new-year'), /^new-year 0 0 1 1 \* Europe\/Berlin never \d{4}-01-01 08:00:00/)
-    await shows(row(MARKUP), `running ${hostname()}, pid ${process.pid}`)
+    await shows(row('new-year'), /^new-year 0 0 1 1 \* Europe\/Berlin never \d{4}-01-01 08:00:00 UTC\+9/)
+    await shows(row(MARKUP), ` so far running ${hostname()}, pid ${process.pid}`)
     await shows(row(MARKUP), /\d+ waiting/)
-    const closing = broken.close()
+    const closing = broken.close({ interrupt: false })
     isFailing.resolve()
     await closing
     await shows(row(MARKUP), `failed ${MARKUP} ${hostname()}`)
-    await shows(row('report'), /^report .* UTC \d{4}-\S+ \S+ ok .* \d+ ok$/)
+    await shows(row('report'), /^report .* UTC \d{4}-\S+ \S+ UTC\+9 [\d.]+ m?s ok .* \d+ ok Run now… Pause$/)
     await checkAppearance(page, 'schedules')
     await page.clock.setFixedTime(Date.now() + 3_600_000)
     await shows(row(MARKUP), 'overdue')
     await page.clock.setSystemTime(Date.now())
     await page.getByRole('searchbox').fill('rep')
     await hasRows(page, 1)
+  })
+
+  await suite.test('a schedule is paused, run by hand and resumed', async (t) => {
+    const job = ({ attempt, signal }: ScheduledRun) =>
+      attempt === 1 ? Promise.reject(new Error('the first attempt')) : once(signal, 'abort')
+    const options = { retries: 1, retryDelayMs: 0, ttl: 600, onError() {} }
+    const schedule = await nodes[1]!.db.schedule('invoices', '0 0 1 1 *', job, options)
+    t.after(() => schedule.close())
+    const isPaused = async () => (await db.schedules.list({ prefix: 'invoices' }))[0]!.isPaused
+    await page.getByRole('searchbox').fill('invoices')
+    await shows(rows(page), /^invoices .* Pause$/)
+    await press(button(page, 'Pause'))
+    await shows(rows(page), /never paused Run now… Resume$/)
+    assert.equal(await isPaused(), true)
+    await button(page, 'Resume').click()
+    await shows(rows(page), / Pause$/)
+    assert.equal(await isPaused(), false)
+    await button(page, 'Run now…').click()
+    await press(button(dialog, 'Run now'))
+    await shows(main, 'Requested a run of invoices.')
+    await shows(rows(page), /manual attempt 2 .* so far running/)
+    await schedule.close()
+    await shows(rows(page), /attempt 2 [\d.]+ m?s interrupted .* 1 failed, 1 interrupted/)
+  })
+
+  await suite.test('missed times are shown, and a node of the version before gets no buttons', async (t) => {
+    const last = { plannedMs: 0, startedMs: 0, host: 'web-1', pid: 7, outcome: 'lost' }
+    const older = { name: 'old', cron: '@daily', timeZone: 'UTC', nextMs: null, last, waiting: 0, counts: {} }
+    const newer = { ...older, name: 'new', isPaused: false, lastMissedMs: 0, counts: { missed: 2 } }
+    await page.route('**/api/v1/schedules?*', (route) => route.fulfill({ json: { data: [newer, older] } }))
+    t.after(() => page.unrouteAll())
+    await page.getByRole('searchbox').fill('')
+    await shows(rows(page).first(), '2 missed last missed 1970-01-01 09:00:00 UTC+9 Run now… Pause')
+    await shows(rows(page).last(), /^old @daily UTC 1970-01-01 09:00:00 UTC\+9 lost web-1, pid 7 none$/)
+  })
+
+  await suite.test('the counter of a rate limit is found and reset', async () => {
+    await goTo(page, 'Rate limits')
+    await shows(main, 'No counters.')
+    const rule = { limit: 1, window: 600, blockFor: 3600 }
+    for (const key of ['login/ada', 'login/ada', 'login/bob', MARKUP]) await db.limits.take({ key, ...rule })
+    await shows(
+      rows(page),
+      /^login\/ada blocked for \d+ min fixed-window 10 min 1 \d+ min Reset… login\/bob /,
+    )
+    await shows(rows(page).last(), `${MARKUP} fixed-window`)
+    await checkAppearance(page, 'limits')
+    await Promise.all(
+      Array.from({ length: 51 }, (_, at) => db.limits.take({ key: `ip/${100 + at}`, ...rule })),
+    )
+    await page.getByRole('searchbox').fill('ip/')
+    await hasRows(page, 50)
+    await button(page, 'Next').click()
+    await shows(rows(page), /^ip\/150 /)
+    await page.getByRole('searchbox').fill('login/a')
+    await shows(rows(page), /^login\/ada /)
+    await press(button(page, 'Reset…'))
+    await press(button(dialog, 'Reset'))
+    await shows(main, /No counters begin with "login\/a"\. Reset login\/ada\./)
+    assert.equal((await db.limits.take({ key: 'login/ada', ...rule })).ok, true)
+    assert.equal((await db.limits.take({ key: 'login/bob', ...rule })).ok, false)
+  })
+
+  await suite.test('schedules and rate limits offer only what the token may do', async (t) => {
+    const { id, token } = await db.tokens.create({
+      name: 'support',
+      grants: [
+        ...['schedules/', 'limits/login/'].map((prefix) => ({ prefix, permissions: ['read' as const] })),
+        ...['schedules/report/', 'limits/login/b'].map((prefix) => ({
+          prefix,
+          permissions: ['write' as const],
+        })),
+      ],
+    })
+    t.after(() => db.tokens.revoke({ id }))
+    const own = await open(t, { url, token, view: 'schedules', timezoneId: 'America/St_Johns' })
+    const refused: string[] = []
+    own.on('response', (response) => void (response.status() === 403 && refused.push(response.url())))
+    await shows(rows(own).last(), /^report .* Run now… Pause$/)
+    await shows(rows(own).filter({ hasText: 'new-year' }), /-12-31 19:30:00 UTC-3:30$/)
+    await checkAppearance(own, 'schedules-narrow-token')
+    await goTo(own, 'Rate limits')
+    await shows(rows(own), /^login\/ada [^…]* login\/bob .* Reset…$/)
+    await own.getByRole('searchbox').fill('ip/')
+    await shows(own.getByRole('alert'), 'only those that begin with "login/".')
+    assert.deepEqual(refused, [])
   })
 
   await suite.test('a backup is created, verified, downloaded and restored', async () => {
@@ -137,7 +225,7 @@ test('the console behind nginx', MANY_SUBTESTS, async (suite) => {
     await press(button(page, 'Create backup'))
     await hasRows(page, 1)
     const { name } = (await db.backup.list())[0]!
-    await shows(rows(page), /^concord_backup_\S+ \S+ \S+ n1 /)
+    await shows(rows(page), /^concord_backup_\S+ \S+ \S+ UTC\+9 n1 /)
     await shows(main, 'list their own backups. Other members: n2, n3.')
     await press(button(page, 'Verify'))
     await shows(main, `${name} is intact.`)
@@ -225,7 +313,9 @@ test('the console behind nginx', MANY_SUBTESTS, async (suite) => {
     await shows(rows(page).last(), `put ${MARKUP} bootstrap ok ${revision}`)
     await hasRows(page, 2)
     // The fields and the table have the time of the browser, which is not UTC.
-    const second = (await rows(page).last().locator('time').innerText()).replace(' ', 'T').replace(/:00$/, '')
+    const second = (await rows(page).last().locator('time').innerText())
+      .replace(/ (\S+) UTC\+9$/, 'T$1')
+      .replace(/:00$/, '')
     await page.getByLabel('From', { exact: true }).fill(second)
     await page.getByLabel('To', { exact: true }).fill(second)
     await page.getByLabel('Result').selectOption('ok')
@@ -261,7 +351,7 @@ test('the console behind nginx', MANY_SUBTESTS, async (suite) => {
       const link = rows(page).nth(2).getByRole('link', { name: 'pseudonym' })
       const pseudonym = await link.innerText()
       const both = new RegExp(
-        `^\\S+ \\S+ n1 putMany ${pseudonym} and 1 more .* n1 put ${pseudonym} via application ok \\d+$`,
+        `^\\S+ \\S+ UTC\\+9 n1 putMany ${pseudonym} and 1 more .* n1 put ${pseudonym} via application ok \\d+$`,
       )
       await link.press('Enter')
       await shows(rows(page), both)
@@ -278,7 +368,7 @@ test('the console behind nginx', MANY_SUBTESTS, async (suite) => {
       }
       const [base, view] = (await other.getAttribute('href'))!.split('/console#/') as [string, string]
       const second = await open(t, { url: base, token: ADMIN, view })
-      await shows(rows(second), /^\S+ \S+ n2 delete users\/ada via application ok \d+$/)
+      await shows(rows(second), /^\S+ \S+ UTC n2 delete users\/ada via application ok \d+$/)
     },
   )
 
@@ -304,8 +394,23 @@ test('the console behind nginx', MANY_SUBTESTS, async (suite) => {
     await page.context().grantPermissions(['clipboard-read', 'clipboard-write'])
     await goTo(page, 'Tokens')
     await shows(rows(page), /^billing \S+ read on locks\/billing .* bootstrap signed in \S+ admin /)
-    await press(button(page, 'New token'))
     const form = region(page, 'New token')
+    await press(button(page, 'New token'))
+    await form.waitFor()
+    await page.keyboard.press('Escape')
+    await form.waitFor({ state: 'detached' })
+    await shows(page.locator(':focus'), /^New token$/)
+    await page.keyboard.press('Enter')
+    await form.getByLabel('Name').fill('typed')
+    await page.keyboard.press('Escape')
+    await shows(dialog, 'Close this form?')
+    await page.keyboard.press('Escape')
+    await page.locator('dialog').waitFor({ state: 'detached' })
+    assert.equal(await form.getByLabel('Name').inputValue(), 'typed')
+    await page.keyboard.press('Escape')
+    await press(button(dialog, 'Discard'))
+    await form.waitFor({ state: 'detached' })
+    await press(button(page, 'New token'))
     await typeInto(form.getByLabel('Name'), MARKUP)
     await form.getByLabel('Expires').selectOption('in 1 day')
     await form.getByLabel('flags read, write on flags/').check()
@@ -416,6 +521,7 @@ test('the console behind nginx', MANY_SUBTESTS, async (suite) => {
     const own = await open(t, { url: bare.plugin('http').url!, view: 'locks' })
     for (const [view, plugin] of [
       ['Locks', 'coordination'],
+      ['Rate limits', 'coordination'],
       ['Tokens', 'auth'],
       ['Backups', 'backup'],
       ['Audit', "'audit-log'"],
