@@ -20,6 +20,8 @@ export interface ContinuedParts {
 export function continuedStream({ clock, first, input, calledAt, open }: ContinuedParts): OperationStream {
   const position = new StreamPosition(input)
   let current = first
+  /** Taken from the first stream when that ends: to keep the stream would keep its node in memory. */
+  let start: { readonly revision: Revision | undefined } | undefined
   let isOver = false
   let hasBegun = false
   /** The cluster has ended before the first record, so the stream begins in the next one. */
@@ -32,8 +34,9 @@ export function continuedStream({ clock, first, input, calledAt, open }: Continu
     beginsAnew ||= !hasBegun && hasEnded(error)
     if (isOver || !(isLate || isRejoining(error) || (beginsAnew && hasEnded(error)))) throw error
     isResuming = true
+    start ??= { revision: current.calledAt ?? calledAt }
     if (beginsAnew) return void (current = open(input))
-    position.begin(first.calledAt ?? calledAt)
+    position.begin(start.revision)
     current = open({ ...position.input(false), heartbeatMs: position.heartbeatMs })
   }
 
