@@ -77,8 +77,8 @@ export class Runner implements OpenSchedule {
   #isClosed = false
   #isNew = true
   #hasJumped = false
-  /** The record has nothing that this process may have to start later, even without a further planned time. */
-  #isDone = true
+  /** A pause holds back a run, which this process may have to start even without a further planned time. */
+  #isHeldBack = false
   #handledMs: number
   readonly #passed: PassedTimes
   #lastRead: Stamp
@@ -207,11 +207,8 @@ export class Runner implements OpenSchedule {
       const plannedMs = this.#plannedMs()
       const untilLookMs = this.#lookAtMs - clock.monotonicMs()
       const isIdle = plannedMs === undefined && untilLookMs === Infinity && this.#run === undefined
-      if (isIdle && this.#isDone) return
-      // Without a timer, an idle schedule does not keep the process alive.
-      const waitMs = isIdle
-        ? Infinity
-        : Math.min(untilLookMs, Timetable.waitMs(plannedMs ?? Infinity, clock.wallMs()))
+      if (isIdle && !this.#isHeldBack) return
+      const waitMs = Math.min(untilLookMs, Timetable.waitMs(plannedMs ?? Infinity, clock.wallMs()))
       if (waitMs > 0) {
         await this.#sleep(waitMs)
         continue
@@ -408,8 +405,7 @@ export class Runner implements OpenSchedule {
     const { clock } = this.#ctx
     this.#mayHaveClaimed = false
     const record = state!.value
-    const { attempts = [], waiting, last } = record
-    this.#isDone = attempts.length + waiting.length === 0 && (last === null || last.outcome === 'ok')
+    this.#isHeldBack = record.waiting.length + (record.attempts?.length ?? 0) > 0 && record.isPaused === true
     const waits = startable(record).map((one) => waitOf(one, Math.floor(clock.wallMs())))
     const waitMs = hasWaitingTimes(record) ? 0 : Math.min(...waits)
     let delayMs = Infinity

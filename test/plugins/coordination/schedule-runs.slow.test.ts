@@ -272,12 +272,19 @@ test('a process whose clock is ahead counts no time for good, and causes no loop
   assert.equal((await info()).counts.missed, 0)
 })
 
-test('a schedule without a further time can be run by hand after a failure', async (t) => {
-  const { cluster, leader, zeroMs } = await fleet(t)
+test('a schedule without a further time stays for a retry that a pause holds back', async (t) => {
+  const { cluster, leader, zeroMs, info } = await fleet(t)
   const date = new Date(zeroMs + 1000).toISOString()
-  await leader.db.schedule(name, date, ({ isManual }) => assert.ok(isManual), { onError() {} })
-  await cluster.advance(2000)
-  assert.equal((await leader.db.schedules.run({ name, wait: true })).run!.outcome, 'ok')
+  await leader.db.schedule(name, date, ({ attempt }) => assert.equal(attempt, 2), {
+    retries: 1,
+    onError() {},
+  })
+  await cluster.advance(1000)
+  await leader.db.schedules.pause({ name })
+  await cluster.advance(3000)
+  await leader.db.schedules.resume({ name })
+  await cluster.advance(100)
+  assert.deepEqual((await info()).counts, only({ ok: 1, failed: 1 }))
 })
 
 test('the times of a long outage are counted', async (t) => {
