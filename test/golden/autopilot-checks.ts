@@ -31,12 +31,13 @@ export async function assertReportGoesOn(db: Concord): Promise<void> {
   const listed = async () => (await db.schedules.list({ prefix: 'report' }))[0]!
   const { cron, timeZone, last, counts } = await listed()
   assert.deepEqual([cron, timeZone, last?.outcome], [EVERY_SECOND, 'Europe/Berlin', 'ok'])
-  assert.deepEqual(counts, { ok: 1, failed: 1, lost: 0, skipped: 0 })
+  assert.deepEqual(counts, { ok: 1, failed: 1, interrupted: 0, lost: 0, skipped: 0, missed: 0 })
   let runs = 0
   const schedule = await db.schedule('report', EVERY_SECOND, () => void runs++, { timeZone })
   await until('a further run', () => runs > 0)
-  await schedule.close()
-  assert.deepEqual((await listed()).counts, { ...counts, ok: 1 + runs })
+  await schedule.close({ interrupt: false })
+  // The times since the data was written are missed, unless it comes from a backup.
+  assert.deepEqual({ ...(await listed()).counts, missed: 0 }, { ...counts, ok: 1 + runs })
 }
 
 /** @param waitingMs the first of the two planned times that waited when the process was killed. */

@@ -85,11 +85,15 @@ export class Run {
       this.#stopWatching = removalsOf(this.#parts).add({ key, token, store, authToken: undefined, wake })
     }
     let result: Pick<StoredRun, 'outcome' | 'error' | 'isInterrupted'> = { outcome: 'ok' }
+    let isInterrupted: boolean
     try {
       const { plannedMs, attempt = 1, isManual = false } = claimed
       const run = { plannedAt: new Date(plannedMs), attempt, isManual, signal, guard: this.#guard }
       await this.#inJob.run(true, job, run)
+      isInterrupted = signal.aborted
     } catch (error) {
+      // Before the report, because `onError` may close the schedule.
+      isInterrupted = signal.aborted
       result = { outcome: 'failed', error: messageOf(error) }
       // A job that passes its signal on ends with that signal's reason.
       const isAbort = signal.aborted && [error, (error as Error | undefined)?.cause].includes(signal.reason)
@@ -101,7 +105,7 @@ export class Run {
     // On Node.js 22 an enabled storage slows down every promise of the process.
     this.#inJob.disable()
     if (loss !== undefined) report(loss)
-    else if (signal.aborted)
+    else if (isInterrupted)
       result = { outcome: 'failed', error: result.error ?? messageOf(signal.reason), isInterrupted: true }
     return { ...claimed, ...result, ...(loss && { outcome: 'lost' }), endedMs: Math.floor(clock.wallMs()) }
   }

@@ -332,3 +332,11 @@ test('catchUp does not run a time of a pause', async (t) => {
   await cluster.advance(100)
   assert.deepEqual([starts, (await info()).counts], [[], only({ skipped: 2 })])
 })
+
+test('a run whose onError closes the schedule has failed, and is not interrupted', async (t) => {
+  const { cluster, leader, info } = await fleet(t)
+  const onError = (): void => void own.close()
+  const own: Schedule = await leader.db.schedule(name, SECONDLY, () => assert.fail(), { onError })
+  await cluster.advance(2000)
+  assert.deepEqual((await info()).counts, only({ failed: 1 }))
+})

@@ -25,7 +25,10 @@ async function heldNode(t: TestContext) {
     const { key } = Object(head) as { key?: string }
     if (kind === KIND.cancel) canceled.push(id)
     else if (key === undefined) say({ kind: KIND.answer, id, head: { revision: 1 } })
-    else ids.set(key, id) && keys.push(key)
+    else {
+      ids.set(key, id)
+      keys.push(key)
+    }
   })
   return {
     dir,
@@ -115,7 +118,7 @@ test('the writes of a lazy client keep their order while its node restarts', asy
     const enough = writes.length + 30
     await until('more writes are made', () => writes.length > enough)
   }
-  const setup: Parameters<typeof definePlugin>[0]['setup'] = (ctx) => void ctx.onClose(writeSome)
+  const setup: Parameters<typeof definePlugin>[0]['setup'] = (ctx) => ctx.onClose(writeSome)
   const config = {
     use: [definePlugin({ name: 'slow', version: '1.0.0', apiVersion: 1, setup })],
     plugins: { slow: true } as object,

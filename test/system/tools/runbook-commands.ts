@@ -34,7 +34,7 @@ function commands(): string[] {
 /**
  * Runs all commands, one after another; returns those that failed, with their output.
  *
- * @param backup the name of a backup, for commands that need one.
+ * @param backup the name of a backup, for commands that need one. The store must also have the schedule `sweep`.
  */
 export async function failedCommands(t: TestContext, node: MonitoredNode, backup: string): Promise<string[]> {
   const dir = await temporary(t)
@@ -45,7 +45,10 @@ export async function failedCommands(t: TestContext, node: MonitoredNode, backup
   const failed: string[] = []
   for (const command of commands()) {
     if (LEFT_OUT.has(command)) continue
-    const line = command.replace('127.0.0.1:9568', node.target).replace(/\bNAME\b/, backup)
+    const line = command
+      .replace('127.0.0.1:9568', node.target)
+      .replace('schedules run NAME', 'schedules run sweep')
+      .replace(/\bNAME\b/, backup)
     const said = await new Promise<string | undefined>((resolve) => {
       execFile('/bin/sh', ['-c', line], { cwd: node.cwd, env, timeout: 30_000 }, (error, stdout, stderr) =>
         resolve(error === null ? undefined : `${command}: ${error.code}\n${stdout}${stderr}`),
