@@ -17,6 +17,7 @@ import type { NodeHello } from '../../runtime/protocol/messages.ts'
 import { CONTROL } from '../../core/store/internal.ts'
 import { ReadBudget } from '../../core/store/read-budget.ts'
 import { Sessions } from '../../runtime/server/sessions.ts'
+import { Succession } from '../../runtime/server/succession.ts'
 import { writeEndpointFile } from '../../runtime/protocol/socket-path.ts'
 import { createTelemetry } from '../../core/telemetry.ts'
 import type { OpenNode } from '../../runtime/open/embedded-node.ts'
@@ -73,6 +74,16 @@ export async function listening(t: TestContext, options: ListeningOptions = {}):
       operations: options.operations,
       combinesGuards: options.combinesGuards ?? true,
     },
+    succession: new Succession({
+      clock: systemPorts.clock,
+      plugins: [],
+      configDigests: () => undefined,
+      required: () => ({}),
+      hasTokens: () => false,
+      settingsOf: () => undefined,
+      handOver: undefined,
+      isTakeover: false,
+    }),
     progress: () => ({ revision: 0, contactMs: 0 }),
     connections,
     reads: new ReadBudget(systemPorts.clock, () => 32 * 1024 * 1024),

@@ -17,6 +17,8 @@ import { pluginsWithOperations, recordsOf } from './operations.ts'
 export interface Fixture {
   /** Id of a token with the role `spare`. */
   readonly spareToken: string
+  /** The revision that has created the key of a schedule's run. */
+  readonly runRevision: number
   /** Name of a backup. */
   readonly backup: string
   /** A revision of `app/k`. */
@@ -100,8 +102,17 @@ export async function fill(db: Store, keys = 10): Promise<Fixture> {
   const [written] = await db.putMany(['app/k', 'app/n'].map((key) => ({ key, value: 1 })))
   // A reset that finds no counter writes nothing.
   await db.limit('app/counted', { limit: 1, window: 86_400 })
-  await (await db.schedule('app/nightly', '@yearly', () => {})).close()
-  return { spareToken: id, backup: name, revision: written!.revision, address: 'n9:4100' }
+  // Nor does the end of a pause without a pause, or the renewal of a run without its key.
+  for (const job of ['app/nightly', 'app/paused']) await (await db.schedule(job, '@yearly', () => {})).close()
+  await db.schedules.pause({ name: 'app/paused' })
+  const run = await db.put('schedules/app/running/run', { scheduleFormat: 1, id: 'a' })
+  return {
+    spareToken: id,
+    backup: name,
+    revision: written!.revision,
+    address: 'n9:4100',
+    runRevision: run.revision,
+  }
 }
 
 /** All that the examples can change in the replicated state, except the callers' own tokens. */

@@ -34,7 +34,8 @@ const NUMBER = 'app/n'
 const ON_LIMIT: readonly Access[] = [{ permission: 'write', prefix: 'limits/app/' }]
 const ON_LOCK = on('read', 'write', 'delete').map((access) => ({ ...access, prefix: 'locks/app/job/' }))
 const ON_SCHEDULE = on('read', 'delete').map((access) => ({ ...access, prefix: 'schedules/app/job/' }))
-const ON_RECORD = on('read', 'write').map((access) => ({ ...access, prefix: 'schedules/app/nightly/' }))
+const onRecord = (name: string): Access[] =>
+  on('read', 'write').map((access) => ({ ...access, prefix: `schedules/${name}/` }))
 const SELECTION = { prefix: 'app/', where: { path: 'group', eq: 'a' } }
 
 /** By the name of the operation. Further examples of one operation follow the first in a list. */
@@ -114,10 +115,13 @@ const EXAMPLES: Readonly<Record<string, Example | readonly Example[]>> = {
   'limits.reset': example(ON_LIMIT, { key: 'app/login' }),
   'schedules.list': example(ON_SCHEDULE.slice(0, 1), { prefix: 'app/job' }),
   'schedules.remove': example(ON_SCHEDULE, { name: 'app/job' }),
-  'schedules.run': example(ON_RECORD, { name: 'app/nightly' }),
-  'schedules.pause': example(ON_RECORD, { name: 'app/nightly' }),
-  'schedules.resume': example(ON_RECORD, { name: 'app/nightly' }),
-  'schedules.renew': example(ON_RECORD, { name: 'app/nightly', createRevision: 1, ttl: 600 }),
+  'schedules.run': example(onRecord('app/nightly'), { name: 'app/nightly' }),
+  'schedules.pause': example(onRecord('app/nightly'), { name: 'app/nightly' }),
+  'schedules.resume': example(onRecord('app/paused'), { name: 'app/paused' }),
+  'schedules.renew': {
+    needs: onRecord('app/running'),
+    args: ({ runRevision }) => [{ name: 'app/running', createRevision: runRevision, ttl: 600 }],
+  },
   'limits.list': example([{ permission: 'read', prefix: 'limits/app/' }], { prefix: 'app/' }),
   'limits.resetPrefix': example(ON_LIMIT, { prefix: 'app/' }),
   'locks.enqueue': example(ON_LOCK, { name: 'app/job', id: 'a' }),
