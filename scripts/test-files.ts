@@ -1,7 +1,8 @@
 /**
  * Which test files run where. `npm run test:tools` runs those of `test/system/tools`, which need more than Node.js and npm,
- * and `npm run test:packaging` those of `test/system/packaging`. Of the others, `npm run test:slow` runs the files named
- * `*.slow.test.ts`, and `npm test` the rest. A test compares these lists with the existing files.
+ * `npm run test:packaging` those of `test/system/packaging`, and `npm run test:windows` those of `test/system/windows`. Of the
+ * others, `npm run test:slow` runs the files named `*.slow.test.ts`, and `npm test` the rest.
+ * A test compares these lists with the existing files.
  */
 import { globSync } from 'node:fs'
 import { sep } from 'node:path'
@@ -111,7 +112,10 @@ export interface TestProcess {
 }
 
 /** `quick` is `npm test`. `platform` has the quick and slow files that may differ on another Node.js. */
-export type Selection = 'quick' | 'slow' | 'tools' | 'platform'
+export type Selection = 'quick' | 'slow' | 'tools' | 'windows' | 'platform'
+
+/** The folders that have a selection of their own. */
+const KIND_OF: Readonly<Record<string, Selection>> = { 'system/tools': 'tools', 'system/windows': 'windows' }
 
 /** The processes of a run, for the project in `root`. */
 export function testProcesses(root: string, selection: Selection): TestProcess[] {
@@ -120,8 +124,8 @@ export function testProcesses(root: string, selection: Selection): TestProcess[]
     const file = found.replaceAll(sep, '/')
     const folder = file.split('/').slice(1, 3).join('/')
     const slow = file.endsWith('.slow.test.ts')
-    const kind = folder === 'system/tools' ? 'tools' : slow ? 'slow' : 'quick'
-    const isOnPlatform = ON_PLATFORM[file] ?? (kind !== 'tools' && !SAME_EVERYWHERE.includes(folder))
+    const kind = KIND_OF[folder] ?? (slow ? 'slow' : 'quick')
+    const isOnPlatform = ON_PLATFORM[file] ?? (!(folder in KIND_OF) && !SAME_EVERYWHERE.includes(folder))
     const isSelected = selection === 'platform' ? isOnPlatform : selection === kind
     if (folder === 'system/packaging' || !isSelected) continue
     const name = TOGETHER.includes(folder) && !slow && !ALONE.includes(file) ? `test/${folder}/` : file

@@ -48,7 +48,7 @@ test('every test file is run once', () => {
   )
   assert.ok(there.length > 100)
   const [, packaging] = /"(.*)"/.exec(JSON.parse(read('package.json')).scripts['test:packaging'])!
-  const run = (['quick', 'slow', 'tools'] as const).flatMap((selection) => runIn(root, selection))
+  const run = (['quick', 'slow', 'tools', 'windows'] as const).flatMap((selection) => runIn(root, selection))
   assert.deepEqual([...run, ...globSync(packaging!, { cwd: root })].sort(), there.sort())
   assert.deepEqual(
     NAMED_FILES.filter((file) => !existsSync(join(root, file))),
