@@ -27,8 +27,8 @@ const WRITE_SHARE = 0.5
  * Snapshots for the sake of a short replay take at most this share of the time, so that they do not slow down a flood of
  * writes; unless the replay is `OVERDUE_FACTOR` times as long as it should be.
  */
-const TIME_SHARE = 0.02
-const OVERDUE_FACTOR = 4
+const TIME_SHARE = 0.01
+const OVERDUE_FACTOR = 8
 /** A closing node takes no snapshot that is estimated to take longer: calls wait for its successor, and it may soon be killed. */
 const LONGEST_CLOSING_MS = 1000
 /**
