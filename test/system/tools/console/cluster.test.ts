@@ -10,6 +10,7 @@ import { LONG_TIMEOUT, localCluster } from '../../../support/local-cluster.ts'
 import { atEnd, temporary } from '../../../support/node.ts'
 import { freePorts } from '../../../support/ports.ts'
 import { startPostgres, startProxy } from '../../../support/postgres.ts'
+import { until } from '../../../support/until.ts'
 import { ADMIN, spawnedCluster } from './nodes.ts'
 import { checkAppearance, consoleBrowser, MANY_SUBTESTS, press, shows, signIn, typeInto } from './page.ts'
 import { belowPath } from '../nginx.ts'
@@ -78,7 +79,9 @@ test('the frame and the Cluster view', MANY_SUBTESTS, async (suite) => {
   )
 
   await suite.test('shows a killed leader, also on the page that it has served', async (t) => {
-    const { name } = (await db.cluster.members()).find(({ leader }) => leader)!
+    const { name } = await until('a member leads', async () =>
+      (await db.cluster.members()).find(({ leader }) => leader),
+    )
     const leader = nodes.find((node) => node.name === name)!
     const follower = nodes.find((node) => node !== leader)!
     const pages = await Promise.all(
@@ -96,7 +99,7 @@ test('the frame and the Cluster view', MANY_SUBTESTS, async (suite) => {
     await shows(facts(other), /Leader n\d Responding 2 of 3/)
     await checkAppearance(own, 'disconnected')
     await leader.start()
-    await own.getByRole('alert').waitFor({ state: 'detached' })
+    await shows(own.getByRole('alert'), /^$/)
     for (const page of pages) await shows(facts(page), /Leader n\d Responding 3 of 3/)
   })
 
