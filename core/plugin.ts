@@ -190,5 +190,8 @@ export { decodeText, pemText, UndecodableText } from './base/text.ts'
 export { dateIn } from './codec/iso-date.ts'
 
 // Helpers: files
+export { retryWhileBusy } from './base/busy-files.ts'
+export { isDesktopFile } from './base/desktop-files.ts'
+export { volumeSpace } from './base/volume-space.ts'
 export { makeDirectory } from './base/make-directory.ts'
 export type { DirectoryFunctions } from './base/make-directory.ts'

@@ -175,7 +175,8 @@ const rules: readonly Rule[] = [
   {
     name: 'in core/ and runtime/open/managed/ time, chance, disk and network come only through core/ports.ts',
     holds: behindPorts,
-    allows: ({ target, typeOnly }) => typeOnly || !isWorld(target),
+    allows: ({ target, typeOnly }, file) =>
+      typeOnly || !isWorld(target) || (file === 'core/base/busy-files.ts' && target === 'node:timers'),
   },
   {
     name: 'runtime/storage/, runtime/transport/ and runtime/discovery/ import neither each other nor the node nor core/machine/',
@@ -253,7 +254,7 @@ const bans: readonly Ban[] = [
   },
   {
     name: 'in core/ and runtime/open/managed/ time, chance, disk and network come only through core/ports.ts',
-    holds: (file) => behindPorts(file) && file !== 'core/base/deferred.ts',
+    holds: (file) => behindPorts(file) && !oneOf('core/base/deferred.ts', 'core/base/busy-files.ts')(file),
     words: [...clocks, ...chance, ...timers, /\bperformance\.(?:now|timeOrigin)\b/],
   },
   {

@@ -1,5 +1,5 @@
 /** Lists the backups in a storage place, from their first and last lines, and verifies them. */
-import { type Clock, ConcordError, abridge, quote } from '../../core/plugin.ts'
+import { type Clock, ConcordError, abridge, quote, isDesktopFile } from '../../core/plugin.ts'
 import { usersKeys } from './format/contents.ts'
 import { type Header, LINE_BYTES_MAX, headerOf, problemOf, trailerOf } from './format/header.ts'
 import type { Keyring } from './format/keyring.ts'
@@ -8,6 +8,9 @@ import type { BackupPlace, KeptFile } from './targets/place.ts'
 import { openedHeader, readBackup } from './format/read-file.ts'
 
 export const SUFFIX = '.backup'
+
+/** A Mac keeps the attributes of `a.backup` in `._a.backup`. */
+export const isBackupName = (name: string): boolean => name.endsWith(SUFFIX) && !isDesktopFile(name)
 const TRAILER_BYTES = 256
 /** Number of files that are read in parallel. */
 const TOGETHER = 8
@@ -53,7 +56,7 @@ export class Catalogue {
 
   /** The newest backup first. */
   async list(): Promise<Listed[]> {
-    const files = (await this.#place.list()).filter(({ name }) => name.endsWith(SUFFIX))
+    const files = (await this.#place.list()).filter(({ name }) => isBackupName(name))
     const found: Listed[] = []
     for (let at = 0; at < files.length; at += TOGETHER) {
       found.push(...(await Promise.all(files.slice(at, at + TOGETHER).map((file) => this.#find(file)))))
@@ -109,7 +112,7 @@ export class Catalogue {
  * @throws `INVALID_ARGUMENT` - there is no backup of that name. `NOT_READY` - the storage place cannot read it now.
  */
 export async function mustFind(place: BackupPlace, name: string): Promise<KeptFile> {
-  const files = (await place.list()).filter((file) => file.name.endsWith(SUFFIX))
+  const files = (await place.list()).filter((file) => isBackupName(file.name))
   const found = files.find((file) => file.name === name)
   if (found?.unreadable !== undefined) throw new ConcordError('NOT_READY', `${name}: ${found.unreadable}`)
   if (found !== undefined) return found

@@ -7,7 +7,7 @@ import { realpath } from 'node:fs/promises'
 import { basename, dirname, isAbsolute, join, relative, resolve, sep } from 'node:path'
 import { Readable } from 'node:stream'
 import { ConcordError, type Context, type FoundingCall } from '../../core/plugin.ts'
-import { SUFFIX, headerIn, nameOf, timeIn } from './catalogue.ts'
+import { headerIn, isBackupName, nameOf, timeIn } from './catalogue.ts'
 import { EndMarks } from './end-marks.ts'
 import { type Header, problemOf } from './format/header.ts'
 import { removeLeftovers } from './leftovers.ts'
@@ -232,7 +232,7 @@ async function headersIn(
   readonly damaged: Map<string, string>
   readonly archived: KeptFile[]
 }> {
-  const all = (await place.list()).filter(({ name }) => name.endsWith(SUFFIX))
+  const all = (await place.list()).filter(({ name }) => isBackupName(name))
   const files = all.filter(({ unreadable }) => unreadable === undefined)
   const archived = all.filter(({ unreadable }) => unreadable !== undefined)
   const found: Candidate[] = []

@@ -4,11 +4,11 @@
  * before it changes anything.
  */
 import { createWriteStream } from 'node:fs'
-import fs, { mkdtemp, readdir, rename, rm, rmdir, stat } from 'node:fs/promises'
+import fs, { mkdtemp, readdir, rename, rm, stat } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
-import { ConcordError, makeDirectory } from '../../core/plugin.ts'
+import { ConcordError, makeDirectory, isDesktopFile, retryWhileBusy } from '../../core/plugin.ts'
 
 const PREFIX = 'backup-'
 /** What `mkdtemp` makes of the prefix. */
@@ -49,9 +49,8 @@ export class Spool {
     for (const name of names.filter((one) => DIRECTORY.test(one))) {
       const dir = join(this.dir, name)
       // `plugins.backup.dir` may be the same directory, with files of the user in it.
-      if ((await readdir(dir).catch(() => [])).join('/') !== FILE) continue
-      await rm(join(dir, FILE), { force: true })
-      await rmdir(dir)
+      const files = (await readdir(dir).catch(() => [])).filter((file) => !isDesktopFile(file))
+      if (files.join('/') === FILE) await retryWhileBusy(() => rm(dir, { recursive: true, force: true }))
     }
   }
 
@@ -72,7 +71,7 @@ export class Spool {
       })
       return await use(file)
     } finally {
-      await rm(dir, { recursive: true, force: true })
+      await retryWhileBusy(() => rm(dir, { recursive: true, force: true }))
     }
   }
 
@@ -81,8 +80,12 @@ export class Spool {
     const { size } = await stat(file)
     const dir = await mkdtemp(join(this.dir, PREFIX))
     const path = join(dir, FILE)
-    await rename(file, path)
-    return { path, sizeBytes: size, remove: () => rm(dir, { recursive: true, force: true }) }
+    await retryWhileBusy(() => rename(file, path))
+    return {
+      path,
+      sizeBytes: size,
+      remove: () => retryWhileBusy(() => rm(dir, { recursive: true, force: true })),
+    }
   }
 }
 

@@ -1,7 +1,7 @@
 /** Downloads and uploads of backup files. */
 import { createReadStream } from 'node:fs'
 import { statfs } from 'node:fs/promises'
-import { ConcordError, quote } from '../../core/plugin.ts'
+import { ConcordError, quote, volumeSpace } from '../../core/plugin.ts'
 import { SUFFIX } from './catalogue.ts'
 import { usersKeys } from './format/contents.ts'
 import type { Keyring } from './format/keyring.ts'
@@ -67,8 +67,7 @@ async function* withinFreeSpace(
   content: AsyncIterable<Uint8Array>,
   dir: string,
 ): AsyncGenerator<Uint8Array, void, undefined> {
-  const { bavail, bsize } = await statfs(dir)
-  let left = bavail * bsize * MAX_DISK_SHARE
+  let left = volumeSpace(await statfs(dir)).freeBytes * MAX_DISK_SHARE
   for await (const chunk of content) {
     left -= chunk.length
     if (left < 0) {

@@ -1,6 +1,7 @@
 /** The directory of `concord dev`: a directory of data and a log for each node, and how many there are. */
 import { readdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { retryWhileBusy } from '../../core/base/busy-files.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { nodeDisk } from '../storage/file/disk.ts'
 import { DATA_LOCK } from '../storage/file/layout.ts'
@@ -12,7 +13,7 @@ const FACTS = 'dev.json'
  * names in it are of the form below.
  */
 const LOCK = { ...DATA_LOCK, kernel: 'n0.log' }
-const OWN = /^(?:dev\.json|\.gitignore|lock|lock\.sock|n\d|n\d\.log)$/
+const OWN = /^(?:dev\.json|\.gitignore|lock|lock\.sock|\.lock\.challenge|n\d|n\d\.log)$/
 
 export interface DevDirectory {
   readonly dir: string
@@ -35,7 +36,7 @@ export async function takeDirectory(
   isFresh: boolean,
 ): Promise<DevDirectory> {
   await nodeDisk.makeDir(dir)
-  const other = (await readdir(dir)).find((name) => !OWN.test(name))
+  const other = (await nodeDisk.list(dir))?.find((name) => !OWN.test(name))
   if (other !== undefined) {
     throw new ConcordError('INVALID_OPTION', `${dir} is not a directory of concord dev: it contains ${other}`)
   }
@@ -72,8 +73,10 @@ async function empty(dir: string): Promise<void> {
     const why = `${dir} is not a directory of concord dev: it contains ${nodes[0]}, but no ${FACTS}`
     throw new ConcordError('INVALID_OPTION', why)
   }
-  await Promise.all(nodes.map((name) => rm(join(dir, name), { recursive: true, force: true })))
-  await rm(join(dir, FACTS), { force: true })
+  await Promise.all(
+    nodes.map((name) => retryWhileBusy(() => rm(join(dir, name), { recursive: true, force: true }))),
+  )
+  await retryWhileBusy(() => rm(join(dir, FACTS), { force: true }))
 }
 
 async function readCount(dir: string): Promise<number | undefined> {

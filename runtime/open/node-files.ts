@@ -5,7 +5,7 @@ import { type ResolvedConfig, filesIn } from '../config/index.ts'
 import {
   type StorageHost,
   buildOutputWarning,
-  groupWarning,
+  modeWarning,
   openFileStorage,
 } from '../storage/file/storage.ts'
 import type { SystemPorts } from '../system/system-ports.ts'
@@ -36,7 +36,7 @@ export async function filesOf(
     mayBlock,
   })
   return {
-    warning: host === undefined ? await groupWarning(opened.dir) : undefined,
+    warning: host === undefined ? await modeWarning(opened.dir) : undefined,
     unsafe: host === undefined ? await buildOutputWarning('storage.dir', opened.dir) : undefined,
     dir: opened.dir,
     verify: opened.verify,

@@ -32,7 +32,10 @@ export async function lockPluginDirectory(dir: string, owner: DirectoryOwner): P
   const isInData = storage.dir !== undefined && `${path}${sep}`.startsWith(`${storage.dir}${sep}`)
   const warning = isInData || isRunning ? undefined : await buildOutputWarning('the directory', path)
   if (warning !== undefined) log.warn(warning)
-  return lockedDirectory(path, await lockDirectory(path, PLUGIN_LOCK, !isRunning))
+  return lockedDirectory(
+    path,
+    await lockDirectory(path, PLUGIN_LOCK, { mayBlock: !isRunning, isCovered: isInData }),
+  )
 }
 
 function lockedDirectory(path: string, lock: SystemLock): LockedDirectory {

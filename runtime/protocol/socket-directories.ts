@@ -6,6 +6,7 @@ import { createHash } from 'node:crypto'
 import { lstat, mkdtemp, readdir, rm, rmdir } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { retryWhileBusy } from '../../core/base/busy-files.ts'
 import { isListening } from '../system/local-socket.ts'
 import {
   type EndpointFile,
@@ -51,8 +52,8 @@ export async function removeSocketFiles(dir: string): Promise<void> {
   const endpoint = await readEndpointFile(dir)
   if (endpoint !== undefined) await removeSocket(dir, endpoint.path)
   await removeEndpoint(dir)
-  await rm(endpointFilePath(dir), { force: true })
-  await rmdir(dir).catch(() => undefined)
+  await retryWhileBusy(() => rm(endpointFilePath(dir), { force: true }))
+  await retryWhileBusy(() => rmdir(dir)).catch(() => undefined)
 }
 
 /** Removes the directories that killed nodes have left, of any store. */

@@ -13,6 +13,7 @@ import { lstat, mkdir, mkdtemp, readFile, rm, rmdir, stat } from 'node:fs/promis
 import { tmpdir } from 'node:os'
 import { basename, dirname, join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
+import { retryWhileBusy } from '../../core/base/busy-files.ts'
 import { VERSION } from '../../core/base/version.ts'
 import { isListening } from '../system/local-socket.ts'
 import { replaceFile } from '../system/replace-file.ts'
@@ -53,7 +54,7 @@ export async function* socketPaths(dir: string): AsyncGenerator<string> {
   }
   const inside = join(dir, SOCKET)
   if (Buffer.byteLength(inside) <= MAX_PATH_BYTES) {
-    await rm(inside, { force: true })
+    await retryWhileBusy(() => rm(inside, { force: true }))
     yield inside
   }
   for (const base of new Set([tmpdir(), '/tmp'])) {
@@ -78,7 +79,7 @@ async function makePrivate(dir: string): Promise<boolean> {
     const found = await lstat(dir).catch(() => undefined)
     if (found?.isDirectory() !== true || found.uid !== process.geteuid?.()) return false
     if ((found.mode & 0o077) !== 0) return false
-    await rm(join(dir, SOCKET), { force: true })
+    await retryWhileBusy(() => rm(join(dir, SOCKET), { force: true }))
     return true
   }
 }
@@ -147,7 +148,7 @@ export async function removeEndpoint(dir: string): Promise<void> {
   const endpoint = await readEndpointFile(dir)
   // In a copy of a running node's directory, the file names the socket of that node.
   if (endpoint !== undefined && !(await isInUse(endpoint.path))) await removeSocket(dir, endpoint.path)
-  await rm(currentPath(dir), { force: true })
+  await retryWhileBusy(() => rm(currentPath(dir), { force: true }))
 }
 
 const isInUse = async (path: string): Promise<boolean> =>
@@ -157,14 +158,15 @@ const isInUse = async (path: string): Promise<boolean> =>
 export async function removeSocket(dir: string, path: string): Promise<void> {
   if (process.platform === 'win32' || basename(path) !== SOCKET) return
   const parent = dirname(path)
-  if (parent === dir) return rm(path, { force: true })
+  if (parent === dir) return retryWhileBusy(() => rm(path, { force: true }))
   if (!basename(parent).startsWith(TEMPORARY)) return
-  await rm(path, { force: true })
+  await retryWhileBusy(() => rm(path, { force: true }))
   await removeSocketDirectory(dir, path)
 }
 
 /** Removes the directory of a socket outside of the data directory, if it is empty. */
 export async function removeSocketDirectory(dir: string, path: string): Promise<void> {
   const parent = dirname(path)
-  if (parent !== dir && basename(parent).startsWith(TEMPORARY)) await rmdir(parent).catch(() => undefined)
+  if (parent !== dir && basename(parent).startsWith(TEMPORARY))
+    await retryWhileBusy(() => rmdir(parent)).catch(() => undefined)
 }

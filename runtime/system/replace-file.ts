@@ -1,5 +1,6 @@
 /** Replaces a small file atomically. The storage has its own way, through `Disk`. */
 import { rename, rm, writeFile } from 'node:fs/promises'
+import { retryWhileBusy } from '../../core/base/busy-files.ts'
 
 interface ReplaceOptions {
   /** Permissions of the new file, from its creation on. Default 0666, less the umask. */
@@ -15,11 +16,11 @@ export async function replaceFile(path: string, text: string, options: ReplaceOp
   const { temp = `${path}.${process.pid}.tmp`, ...writing } = options
   try {
     // A leftover would keep its own mode, or be a link.
-    await rm(temp, { force: true })
+    await retryWhileBusy(() => rm(temp, { force: true }))
     await writeFile(temp, text, { ...writing, flag: 'wx' })
-    await rename(temp, path)
+    await retryWhileBusy(() => rename(temp, path))
   } catch (error) {
-    await rm(temp, { force: true }).catch(() => undefined)
+    await retryWhileBusy(() => rm(temp, { force: true })).catch(() => undefined)
     throw error
   }
 }

@@ -164,7 +164,8 @@ export class LogWriter {
   /**
    * Removes the files of this log whose retention period has expired. First, an entry in the log records their names, and the
    * sequence number and hash of their last entry, so that the remaining entries can still be verified. The files are
-   * removed before that entry is written only if the disk has no room for it.
+   * removed before that entry is written only if the disk has no room for it. A file that another program has open stays
+   * until the next call, with all later ones.
    */
   cleanup(nowMs: number): Removed {
     this.#prepare()
@@ -175,13 +176,18 @@ export class LogWriter {
     const old = expired.filter(({ name }) => own?.has(name))
     if (old.length === 0) return { removed: [] }
     const gone = newestHead(old)
-    const removed = old.map(({ name }) => name)
-    const metadata = jsonOf({ files: removed, through_seq: gone.seq, through_hash: gone.hash })
+    const removed: string[] = []
+    const metadata = jsonOf({
+      files: old.map(({ name }) => name),
+      through_seq: gone.seq,
+      through_hash: gone.hash,
+    })
     const entry = ownEntry('audit.removed', nowMs, { metadata })
     const remove = (): void => {
       this.#checkDirectory()
-      for (const { name, path } of old) {
-        unlinkSync(path)
+      for (const { name, path } of old.slice(removed.length)) {
+        if (!unlinkUnlessBusy(path)) return
+        removed.push(name)
         this.#inventory.forget(name)
       }
     }
@@ -330,4 +336,16 @@ export function unwritten({ after, ownEntries, batches }: Resumption, { seq }: H
   // If in doubt, an entry is written twice rather than lost.
   const written = after === undefined ? 0 : Math.max(0, seq - after - ownEntries)
   return batches.flatMap(entriesIn).slice(written)
+}
+
+/** False if Windows refuses because the file is open. Not `retryWhileBusy`: entries would wait meanwhile, and this thread loads no core. */
+function unlinkUnlessBusy(path: string): boolean {
+  try {
+    unlinkSync(path)
+    return true
+  } catch (error) {
+    const { code } = error as NodeJS.ErrnoException
+    if (code === 'EBUSY' || (code === 'EPERM' && process.platform === 'win32')) return false
+    throw error
+  }
 }

@@ -8,7 +8,7 @@ import { type FileHandle, open, rename, rm, stat } from 'node:fs/promises'
 import { basename, dirname } from 'node:path'
 import { promisify } from 'node:util'
 import { setTimeout } from 'node:timers/promises'
-import { ConcordError, type PluginCommand, type Store } from '../../../core/plugin.ts'
+import { ConcordError, type PluginCommand, type Store, retryWhileBusy } from '../../../core/plugin.ts'
 import type { Progress } from '../caller.ts'
 import { SUFFIX } from '../catalogue.ts'
 import { progress, withProgress } from './progress.ts'
@@ -51,12 +51,12 @@ export async function downloadTo(
     await promisify(fsync)(file.fd)
     await file.close()
     await mustBeNew(path)
-    await rename(part, path)
+    await retryWhileBusy(() => rename(part, path))
     await syncDirectory(dirname(path)).catch(() => undefined) // some network file systems cannot
     return { name, sizeBytes }
   } catch (error) {
     await file.close()
-    await rm(part, { force: true })
+    await retryWhileBusy(() => rm(part, { force: true }))
     throw error
   }
 }

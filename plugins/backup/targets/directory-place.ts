@@ -5,7 +5,7 @@ import fs, { open, readdir, rename, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { promisify } from 'node:util'
-import { ConcordError, makeDirectory } from '../../../core/plugin.ts'
+import { ConcordError, makeDirectory, retryWhileBusy } from '../../../core/plugin.ts'
 import type { BackupPlace, KeptFile } from './place.ts'
 
 /** Not just `.part`, which browsers append to a download. */
@@ -15,7 +15,7 @@ export const PART = '.concord.part'
 export function directoryPlace(dir: string, verify?: () => Promise<void>): BackupPlace {
   const remove = async (name: string): Promise<void> => {
     await verify?.()
-    await rm(join(dir, name), { force: true })
+    await retryWhileBusy(() => rm(join(dir, name), { force: true }))
   }
   return {
     name: dir,
@@ -59,9 +59,9 @@ async function writeNew(dir: string, name: string, file: string, signal: AbortSi
   try {
     await pipeline(createReadStream(file), output, { signal })
     if ((await fileOf(dir, name)) !== undefined) throw taken()
-    await rename(part, join(dir, name))
+    await retryWhileBusy(() => rename(part, join(dir, name)))
   } catch (error) {
-    await rm(part, { force: true }).catch(() => undefined)
+    await retryWhileBusy(() => rm(part, { force: true })).catch(() => undefined)
     throw error
   }
 }

@@ -6,6 +6,7 @@ import { fdatasync } from 'node:fs'
 import { open, rm, stat, statfs } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { promisify } from 'node:util'
+import { volumeSpace } from '../../../core/base/volume-space.ts'
 import { type ResolvedConfig, filesIn, postgresIn } from '../../config/index.ts'
 import { ConcordError, messageOf } from '../../../core/errors.ts'
 import { LOST_MAJORITY } from '../../../core/node/waiters.ts'
@@ -343,8 +344,7 @@ const megabytes = (bytes: number): string => `${Math.floor(bytes / 1024 / 1024)}
 async function volumeOf(dir: string): Promise<{ readonly place: string; readonly freeBytes: number }> {
   let place = dir
   while (!(await isDirectory(place)) && dirname(place) !== place) place = dirname(place)
-  const { bavail, bsize } = await statfs(place)
-  return { place, freeBytes: bavail * bsize }
+  return { place, freeBytes: volumeSpace(await statfs(place)).freeBytes }
 }
 
 const isDirectory = (path: string): Promise<boolean> =>

@@ -8,6 +8,7 @@
  */
 import { rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
+import { retryWhileBusy } from '../../../core/base/busy-files.ts'
 import { assert } from '../../../core/base/assert.ts'
 import type { Machine, Slice } from '../../../core/machine/index.ts'
 import { LATER_REVISIONS, snapshotSource, stateHash } from '../../../core/machine/index.ts'
@@ -129,7 +130,7 @@ export async function resumeRecovery(
     return (await exists(identityPath(building))) ? swap(dir, await slices()) : undefined
   }
   // Left by an attempt that changed nothing, or by one that was interrupted before this last step.
-  await rm(building, { recursive: true, force: true })
+  await retryWhileBusy(() => rm(building, { recursive: true, force: true }))
   return undefined
 }
 
@@ -160,7 +161,7 @@ async function swap(dir: string, slices: readonly Slice[]): Promise<Recovered> {
     await nodeDisk.rename(from, to)
     for (const each of [dir, before, building]) await nodeDisk.syncDir(each)
   }
-  await rm(building, { recursive: true, force: true })
+  await retryWhileBusy(() => rm(building, { recursive: true, force: true }))
   const [old, examined] = await Promise.all([
     readIdentity(nodeDisk, before),
     examine(dir, async () => slices),

@@ -6,6 +6,7 @@
 import { mkdtemp, readFile, rm, stat } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { retryWhileBusy } from '../../../core/base/busy-files.ts'
 import { inShell } from '../../../core/base/hints.ts'
 import type { StartedNode } from '../../../core/plugin.ts'
 import { CONTROL } from '../../../core/store/internal.ts'
@@ -49,7 +50,7 @@ export async function startAlone(cli: Cli, plugin: string, isDryRun: boolean): P
     cli.hint('No config was found: the node runs with default limits and without other plugins.')
   const scratch = isDryRun && identity === undefined ? await mkdtemp(join(tmpdir(), 'concord-')) : undefined
   const removeScratch = async (): Promise<void> => {
-    if (scratch !== undefined) await rm(scratch, { recursive: true, force: true })
+    if (scratch !== undefined) await retryWhileBusy(() => rm(scratch, { recursive: true, force: true }))
   }
   const node = hasConfig || identity === undefined ? config.node : { ...config.node, id: identity.name }
   return run({ ...config, node, storage: { ...storage, dir: scratch ?? storage.dir } }, plugin, removeScratch)

@@ -21,12 +21,12 @@ const GROUP_MAY_WRITE = 0o020
 /** `fsGroup` sets this, too: files get the group of the pod, which has no other users. */
 const SET_GROUP_ID = 0o2000
 
-/** Creates the directory if it does not exist, and refuses one that every user of the machine may write to. */
+/** Creates the directory if it does not exist, and refuses one that every user of the machine may write to, if `chmod` can change that. */
 export async function prepareDirectory(disk: Disk, dir: string): Promise<void> {
   if (await disk.makeDir(dir)) await disk.syncDir(dirname(dir))
   if (process.platform === 'win32') return
   const { mode } = await fs.promises.stat(dir)
-  if ((mode & OTHERS_MAY_WRITE) === 0) return
+  if ((mode & OTHERS_MAY_WRITE) === 0 || !(await hasModes(dir))) return
   const found = octal(mode)
   throw new ConcordError(
     'INVALID_OPTION',
@@ -37,12 +37,24 @@ export async function prepareDirectory(disk: Disk, dir: string): Promise<void> {
   )
 }
 
+/** False on a volume that gives all files one mode, such as a drive of Windows under WSL, a CIFS share or FAT. */
+async function hasModes(dir: string): Promise<boolean> {
+  const probe = await fs.promises.mkdtemp(join(dir, '.modes-'))
+  try {
+    return ((await fs.promises.stat(probe)).mode & OTHERS_MAY_WRITE) === 0
+  } finally {
+    await fs.promises.rmdir(probe).catch(() => undefined)
+  }
+}
+
 const octal = (mode: number): string => (mode & 0o777).toString(8)
 
-/** The warning for a directory that the users of a group may write to; undefined for any other. */
-export async function groupWarning(dir: string): Promise<string | undefined> {
+/** The warning for a prepared directory that other users may write to; undefined for any other. */
+export async function modeWarning(dir: string): Promise<string | undefined> {
   if (process.platform === 'win32') return undefined
   const { mode, gid } = await fs.promises.stat(dir)
+  if ((mode & OTHERS_MAY_WRITE) !== 0)
+    return `storage.dir ${dir} is on a volume without file modes, where every user of this machine may read and change the data. Use another volume in production`
   if ((mode & GROUP_MAY_WRITE) === 0) return undefined
   const isInPod = process.env['KUBERNETES_SERVICE_HOST'] !== undefined
   if (isInPod && (mode & SET_GROUP_ID) !== 0) return undefined

@@ -6,7 +6,10 @@
  */
 import fs from 'node:fs'
 import { promisify } from 'node:util'
+import { retryWhileBusy } from '../../../core/base/busy-files.ts'
+import { isDesktopFile } from '../../../core/base/desktop-files.ts'
 import { makeDirectory } from '../../../core/base/make-directory.ts'
+import { volumeSpace } from '../../../core/base/volume-space.ts'
 
 export type Done<T = void> = (error: Error | null, value: T) => void
 
@@ -40,7 +43,7 @@ export interface Disk {
   open(path: string, mode: OpenMode, options?: { readonly durable?: boolean }): Promise<DiskFile>
   rename(from: string, to: string): Promise<void>
   unlink(path: string): Promise<void>
-  /** Names in a directory, sorted; undefined if the directory does not exist. */
+  /** Names in a directory, sorted, without those of desktops; undefined if the directory does not exist. */
   list(dir: string): Promise<string[] | undefined>
   /** Creates a directory and its parents, with mode 0700. False if it already existed. */
   makeDir(dir: string): Promise<boolean>
@@ -152,20 +155,20 @@ export async function statFile(
   }
 }
 
-/** The disk of this machine, through the thread pool of Node.js. */
+/** The disk of this machine, through the thread pool of Node.js. It waits five seconds for a file that is busy. */
 export const nodeDisk: Disk = {
   async open(path, mode, { durable = false } = {}) {
-    const fd = await openFd(path, openFlags(mode, durable), FILE_MODE)
+    const fd = await retryWhileBusy(() => openFd(path, openFlags(mode, durable), FILE_MODE))
     return new NodeFile(fd, durable && !HAS_DSYNC)
   },
 
-  rename: (from, to) => fs.promises.rename(from, to),
-  unlink: (path) => fs.promises.unlink(path),
+  rename: (from, to) => retryWhileBusy(() => fs.promises.rename(from, to)),
+  unlink: (path) => retryWhileBusy(() => fs.promises.unlink(path)),
   stat: (path) => statFile(path),
 
   async list(dir) {
     try {
-      return (await fs.promises.readdir(dir)).sort()
+      return (await fs.promises.readdir(dir)).filter((name) => !isDesktopFile(name)).sort()
     } catch (error) {
       if (errorCode(error) === 'ENOENT') return undefined
       throw error
@@ -175,7 +178,7 @@ export const nodeDisk: Disk = {
   makeDir: (dir) => makeDirectory(dir, fs.promises),
 
   removeDir: (dir) =>
-    fs.promises.rmdir(dir).catch((error: unknown) => {
+    retryWhileBusy(() => fs.promises.rmdir(dir)).catch((error: unknown) => {
       if (errorCode(error) !== 'ENOTEMPTY' && errorCode(error) !== 'EEXIST') throw error
     }),
 
@@ -189,10 +192,7 @@ export const nodeDisk: Disk = {
     }
   },
 
-  async space(dir) {
-    const { bavail, blocks, bsize } = await fs.promises.statfs(dir)
-    return { freeBytes: bavail * bsize, totalBytes: blocks * bsize }
-  },
+  space: async (dir) => volumeSpace(await fs.promises.statfs(dir)),
 }
 
 export function errorCode(error: unknown): string | undefined {

@@ -2,6 +2,7 @@
 import { lstat, stat } from 'node:fs/promises'
 import { dirname } from 'node:path'
 
+import { isBusyFile } from '../../../core/base/busy-files.ts'
 import { MalformedError, NEEDS_NEWER_VERSION, NewerFormatError } from '../../../core/codec/bytes.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import { isForbidden, describeOwner } from '../../../core/base/permission.ts'
@@ -55,6 +56,8 @@ export function storageFailed(action: string, place: string, cause: unknown): Co
 const TOO_MANY_FILES = 'Too many files are open: close some, or raise the limit (ulimit -n)'
 const NO_SPACE = 'Free some space on the volume'
 const NOT_ALLOWED = 'Give it to the user who runs the node, or run the node as its owner'
+const BUSY =
+  'Another program, such as a virus scanner or a sync program, keeps the file open, or this user may not change it'
 const ADVICE: Readonly<Record<string, string>> = {
   EACCES: NOT_ALLOWED,
   EPERM: NOT_ALLOWED,
@@ -72,6 +75,7 @@ const ADVICE: Readonly<Record<string, string>> = {
 function withAdvice(why: string, cause: unknown): string {
   // Deno's error for a missing permission names the flag that grants it.
   if (cause instanceof Error && cause.name === 'NotCapable') return why
+  if (isBusyFile(cause)) return `${why}. ${BUSY}`
   const advice = ADVICE[errorCode(cause) ?? ''] ?? 'Check the system log before you start the node again'
   return `${why.replace(/\.$/, '')}. ${advice}`
 }
@@ -117,7 +121,7 @@ function notOpened(dir: string, error: ConcordError): ConcordError {
 
 async function openFailureText(dir: string, cause: unknown): Promise<string> {
   const { message, path = dir } = cause as NodeJS.ErrnoException
-  if (isForbidden(cause)) {
+  if (isForbidden(cause) && !isBusyFile(cause)) {
     const user = process.geteuid?.()
     const advice = user === undefined ? '' : `. As root: mkdir -p ${dir} && chown -R ${user} ${dir}`
     return `storage.dir: no permission: ${await describeOwner(path, stat, user)}${advice}`

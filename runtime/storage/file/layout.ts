@@ -6,6 +6,7 @@
  *   committed                              how much of the log a member knows as committed: see commit-file.ts
  *   .lock                                  locked by the process that has the directory open; empty
  *   lock, lock.sock                        names that process; a second lock, and the only one of earlier versions
+ *   .lock.challenge                        asks that process whether it still runs: see lock/file-claim.ts
  *   log/segment-0000000000000001.log       the log
  *   log/spare-0000000000000001.zeros       space allocated in advance
  *   snapshots/snapshot-<index>-<term>.snap
@@ -46,6 +47,8 @@ export interface LockFiles {
   readonly kernel: string
   /** Names the process that holds the lock. */
   readonly holder: string
+  /** Exists while another process waits for a sign of life from the holder. */
+  readonly challenge: string
   /** On Linux, a socket that is also visible from other network namespaces. */
   readonly socket: string | undefined
   /** Distinguishes this lock from others on the same directory. */
@@ -53,12 +56,19 @@ export interface LockFiles {
 }
 
 /** `.lock` is hidden, because earlier versions take other unknown names for files of another program. */
-export const DATA_LOCK: LockFiles = { kernel: '.lock', holder: 'lock', socket: 'lock.sock', keySuffix: '' }
+export const DATA_LOCK: LockFiles = {
+  kernel: '.lock',
+  holder: 'lock',
+  challenge: '.lock.challenge',
+  socket: 'lock.sock',
+  keySuffix: '',
+}
 
 /** The directory of a plugin may contain files of other programs, and is copied while in use: `fs.cp` fails at a socket. */
 export const PLUGIN_LOCK: LockFiles = {
   kernel: '.concord.lock',
   holder: '.concord.pid',
+  challenge: '.concord.challenge',
   socket: undefined,
   keySuffix: '/plugin',
 }

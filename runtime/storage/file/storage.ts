@@ -15,7 +15,7 @@ import type {
   SnapshotStore,
 } from '../../../core/ports.ts'
 import { bootId } from '../../system/boot.ts'
-import { groupWarning, identify, prepareDirectory, checkNotForeign, sweepDirectory } from './directory.ts'
+import { modeWarning, identify, prepareDirectory, checkNotForeign, sweepDirectory } from './directory.ts'
 import { checkChangeFormat } from './change-file.ts'
 import { FileChanges } from './change-store.ts'
 import { CommitFile } from './commit-file.ts'
@@ -31,10 +31,10 @@ import { DATA_LOCK, identityPath, latestIdentityPath } from './layout.ts'
 import { RetryingDisk } from './retrying-disk.ts'
 import { Space } from './space.ts'
 import { type ThreadDisk, threadDisk } from './thread/thread-disk.ts'
-import { type Repairable, type RepairListener, Watchdog, verifyingDisk } from './watchdog.ts'
+import { type Repairable, type RepairListener, Watchdog } from './watchdog.ts'
 
 export { buildOutputWarning } from './build-output.ts'
-export { groupWarning }
+export { modeWarning }
 export type { FsyncMode, Repairable, RepairListener }
 
 const DEFAULT_SEGMENT_BYTES = 64 * 1024 * 1024
@@ -56,7 +56,7 @@ export interface StorageHost {
 const thisMachine: StorageHost = {
   disk: nodeDisk,
   urgentDisk: (fsync) => threadDisk(fsync === 'interval'),
-  lock: (dir, mayBlock) => lockDirectory(dir, DATA_LOCK, mayBlock),
+  lock: (dir, mayBlock) => lockDirectory(dir, DATA_LOCK, { mayBlock }),
   prepare: (dir) => prepareDirectory(nodeDisk, dir),
   realPath: (dir) => fs.promises.realpath(dir),
   bootId,
@@ -188,8 +188,7 @@ class OpenStorage implements FileStorage {
       this.#watchdog = new Watchdog({ dir, clock, lock, segment: () => this.log.lastSegment, files, failed })
     }
     const watchdog = this.#watchdog
-    const verifying = (plain: Disk): Disk =>
-      watchdog ? verifyingDisk(plain, () => watchdog.verify(plain.stat)) : plain
+    const verifying = (plain: Disk): Disk => (watchdog ? watchdog.guard(plain) : plain)
     const guarded = (plain: Disk): RetryingDisk => new RetryingDisk(verifying(plain), clock)
     const disk = guarded(host.disk)
     const urgentDisk = guarded(threads ?? host.disk)

@@ -7,7 +7,7 @@
  */
 import { ConcordError } from '../../../core/errors.ts'
 import type { Clock, Timer } from '../../../core/ports.ts'
-import { type Disk, type FileState, errorCode, nodeDisk, statFile } from './disk.ts'
+import { type Disk, type DiskFile, type FileState, errorCode, nodeDisk, statFile } from './disk.ts'
 import type { SystemLock } from './lock/lock.ts'
 import type { OpenSegment } from './log/open-segment.ts'
 
@@ -18,6 +18,7 @@ const REPAIR_DELAY_MS = 250
 const FILES_PER_CHECK = 64
 /** Covers the commit record at the end of a batch, which is never all zeros. */
 const SAMPLE_BYTES = 32
+const TAKEN = 'lost its lock files and was locked by another process'
 
 /** Files that the node can create again. */
 export interface Repairable {
@@ -93,15 +94,71 @@ export class Watchdog {
    * Rejects with `STORAGE_FAILED` unless the path still leads to this node's directory, with its log in it. The second
    * condition reveals a directory that was emptied, and that another node may use by now.
    */
-  async verify(stat: NonNullable<Disk['stat']> = statFile): Promise<void> {
+  async verify(disk: Disk = nodeDisk): Promise<void> {
     if (this.#loss !== undefined) throw this.#loss
     const { dir, lock, segment: current } = this.#options
+    const { stat = statFile } = disk
+    if (!lock.isFresh) await this.#renewLock(disk)
     const segment = current()
     const [root, file] = await Promise.all([stat(dir), segment && stat(segment.path)])
     if (root?.id !== lock.id) throw this.lose(dir, fateOf(root))
     // A segment that is no longer the last one may have been compacted.
     if (segment !== undefined && file?.id !== segment.id && segment === current())
       throw this.lose(segment.path, fateOf(file))
+  }
+
+  async #renewLock(disk: Disk): Promise<void> {
+    const { dir, lock } = this.#options
+    if (await lock.renew(disk)) return
+    // A directory that was replaced has the holder file of another process, too.
+    const root = await (disk.stat ?? statFile)(dir)
+    throw this.lose(dir, root?.id === lock.id ? TAKEN : fateOf(root))
+  }
+
+  /**
+   * The same disk, but it calls `verify` before it changes anything by its path, so that a node does not write into a directory
+   * that has taken the place of its own. A write to an open file neither begins nor succeeds unless the lock is still held.
+   */
+  guard(disk: Disk): Disk {
+    const verify = (): Promise<void> => this.verify(disk)
+    return {
+      ...disk,
+      open: async (path, mode, options) => {
+        if (mode === 'read') return disk.open(path, mode, options)
+        await verify()
+        return this.#fenced(await disk.open(path, mode, options), disk)
+      },
+      rename: (from, to) => verify().then(() => disk.rename(from, to)),
+      makeDir: (dir) => verify().then(() => disk.makeDir(dir)),
+      async unlink(path) {
+        await verify()
+        // A file that the node no longer needs may have been deleted by another process.
+        await disk.unlink(path).catch((error: unknown) => {
+          if (errorCode(error) !== 'ENOENT') throw error
+        })
+      },
+    }
+  }
+
+  #fenced(file: DiskFile, disk: Disk): DiskFile {
+    const { lock } = this.#options
+    return {
+      write: (buffer, length, position, done) => {
+        const whenHeld = (next: () => void): void =>
+          lock.isFresh ? next() : void this.#renewLock(disk).then(next, (error: Error) => done(error, 0))
+        whenHeld(() =>
+          file.write(buffer, length, position, (error, written) => whenHeld(() => done(error, written))),
+        )
+      },
+      resize: async (bytes) => {
+        if (!lock.isFresh) await this.#renewLock(disk)
+        await file.resize(bytes)
+      },
+      sync: (done) => file.sync(done),
+      read: (buffer, position) => file.read(buffer, position),
+      size: () => file.size(),
+      close: () => file.close(),
+    }
   }
 
   /** Fails the storage. Returns the error for the first loss. */
@@ -185,7 +242,7 @@ export class Watchdog {
       this.#onRepair(part.name)
     } catch (error) {
       if (ConcordError.is(error) && error.code === 'DIRECTORY_LOCKED')
-        throw this.lose(this.#options.dir, 'lost its lock files and was locked by another process')
+        throw this.lose(this.#options.dir, TAKEN)
       if (!this.#failing.has(part)) this.#onRepair(part.name, error)
       this.#failing.add(part)
     }
@@ -194,26 +251,3 @@ export class Watchdog {
 
 const fateOf = (found: FileState | undefined): string =>
   found === undefined ? 'was deleted or moved' : 'was replaced'
-
-/**
- * A disk that calls `verify` before it changes anything by its path, so that a node does not write into a directory that has
- * taken the place of its own. Writes to open files are not affected.
- */
-export function verifyingDisk(disk: Disk, verify: () => Promise<void>): Disk {
-  return {
-    ...disk,
-    async open(path, mode, options) {
-      if (mode !== 'read') await verify()
-      return disk.open(path, mode, options)
-    },
-    rename: (from, to) => verify().then(() => disk.rename(from, to)),
-    makeDir: (dir) => verify().then(() => disk.makeDir(dir)),
-    async unlink(path) {
-      await verify()
-      // A file that the node no longer needs may have been deleted by another process.
-      await disk.unlink(path).catch((error: unknown) => {
-        if (errorCode(error) !== 'ENOENT') throw error
-      })
-    },
-  }
-}

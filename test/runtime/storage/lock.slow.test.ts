@@ -12,7 +12,6 @@ import {
   readFileSync,
   rmSync,
   statSync,
-  utimesSync,
   writeFileSync,
 } from 'node:fs'
 import { connect, createServer } from 'node:net'
@@ -23,7 +22,6 @@ import { afterEach, beforeEach, suite, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { Worker } from 'node:worker_threads'
 
-import { isInUse, parseDuration } from '../../../runtime/storage/file/lock/socket-lock.ts'
 import { lockDirectory } from '../../../runtime/storage/file/lock/lock.ts'
 
 const CONTENDER = fileURLToPath(new URL('lock-contender.ts', import.meta.url))
@@ -185,33 +183,5 @@ suite('nodes of earlier versions', { skip: process.platform !== 'linux' }, () =>
     await lock.release()
     await assert.rejects(lockDirectory(dir), { code: 'DIRECTORY_LOCKED' })
     server.close()
-  })
-})
-
-suite('the lock file of an earlier version, where it has no sockets', () => {
-  const hasAges = spawnSync('ps', ['-o', 'etime=', '-p', String(process.pid)]).status === 0
-
-  test('counts while its process runs, not when another one has its pid', { skip: !hasAges }, async () => {
-    const file = join(dir, 'lock')
-    assert.equal(await isInUse(dir), false)
-    for (const hasKernelLock of [undefined, true]) {
-      writeFileSync(file, JSON.stringify({ pid: process.ppid, startTime: '', hasKernelLock }))
-      assert.equal(await isInUse(dir), true)
-      utimesSync(file, 1e9, 1e9)
-      assert.equal(await isInUse(dir), false)
-    }
-  })
-
-  test('contains durations as ps and .NET print them', () => {
-    const times = {
-      '00:07': 7,
-      '02:05': 125,
-      '1:00:00': 3600,
-      '3-01:00:01': 262_801,
-      '3.01:00:01.25': 262_801,
-    }
-    for (const [text, seconds] of Object.entries(times))
-      assert.equal(parseDuration(text), seconds * 1000, text)
-    assert.equal(parseDuration(''), undefined)
   })
 })

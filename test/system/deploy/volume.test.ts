@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { chmod, mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { groupWarning } from '../../../runtime/storage/file/storage.ts'
+import { modeWarning } from '../../../runtime/storage/file/storage.ts'
 import { temporary } from '../../support/node.ts'
 
 const HOST = 'KUBERNETES_SERVICE_HOST'
@@ -16,7 +16,7 @@ test('a data directory that its group may write to', { skip: process.platform ==
   await mkdir(dir)
   const isWarned = async (mode: number): Promise<boolean> => {
     await chmod(dir, mode)
-    return (await groupWarning(dir)) !== undefined
+    return (await modeWarning(dir)) !== undefined
   }
   delete process.env[HOST]
   assert.deepEqual(

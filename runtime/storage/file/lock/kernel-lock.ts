@@ -20,6 +20,11 @@ const TIMEOUT_MS = 100
 const SQLITE_BUSY = 5
 /** SQLITE_READONLY and SQLITE_CANTOPEN: `notWritableError` finds the cause. */
 const NOT_WRITABLE: readonly unknown[] = [8, 14]
+const SQLITE_TEXTS = [
+  ['database is locked', SQLITE_BUSY],
+  ['attempt to write a readonly database', 8],
+  ['unable to open database file', 14],
+] as const
 
 export interface KernelLock {
   release(): void
@@ -57,10 +62,15 @@ function attemptLock(
     return held(database)
   } catch (error) {
     database?.close()
-    const { errcode } = error as { readonly errcode?: number }
+    const errcode = sqliteCodeOf(error as Error)
     if (errcode === SQLITE_BUSY) return undefined
     throw NOT_WRITABLE.includes(errcode) ? notWritableError(path) : error
   }
+}
+
+/** Deno passes on only the text that SQLite has for a code. */
+function sqliteCodeOf({ errcode, message }: Error & { readonly errcode?: number }): number | undefined {
+  return errcode ?? SQLITE_TEXTS.find(([text]) => message.startsWith(text))?.[1]
 }
 
 /** SQLite does not report the cause; creating a directory next to the file yields the system's error. */
@@ -91,6 +101,6 @@ function hasLocks(sqlite: typeof Sqlite, path: string): boolean {
     lock?.release()
     return lock !== undefined
   } finally {
-    fs.rmSync(dir, { recursive: true, force: true })
+    fs.rmSync(dir, { recursive: true, force: true, maxRetries: 3 })
   }
 }

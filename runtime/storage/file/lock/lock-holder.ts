@@ -1,9 +1,17 @@
-/** The file that identifies the process which has a directory open, for the error message in other processes. */
+/**
+ * The file that identifies the process which has a directory open. Another process reads in it whether the locks of its own
+ * machine would have excluded the holder, and whom to name in its error.
+ */
 import fs from 'node:fs'
 import os from 'node:os'
 
-import { pidNamespace } from '../../../system/pids.ts'
-import { errorCode, isDiskFull } from '../disk.ts'
+import { retryWhileBusy } from '../../../../core/base/busy-files.ts'
+import { bootId, isSameBoot } from '../../../system/boot.ts'
+import { isRunning, pidNamespace } from '../../../system/pids.ts'
+import { systemPorts } from '../../../system/system-ports.ts'
+import { type Disk, FILE_MODE, errorCode, isDiskFull, nodeDisk } from '../disk.ts'
+
+const MAX_BYTES = 4096
 
 export interface Holder {
   readonly pid: number
@@ -15,35 +23,87 @@ export interface Holder {
   readonly pidNamespace?: string
   /** The process has also taken the kernel's lock on the directory. */
   readonly hasKernelLock?: boolean
+  /** Absent if the holder answers no challenges. */
+  readonly claim?: Claim
 }
 
-export async function writeHolder(path: string, hasKernelLock: boolean): Promise<void> {
-  const holder: Holder = {
+/** One use of a directory, and the mount through which its holder sees it. */
+export interface Claim {
+  readonly id: string
+  readonly platform: string
+  readonly bootId: string
+  readonly device: string
+  readonly inode: string
+}
+
+export type OwnHolder = Required<Holder>
+
+/** @param directoryId device and inode. */
+export function newHolder(directoryId: string, hasKernelLock: boolean): OwnHolder {
+  const { clock, entropy } = systemPorts
+  const [device = '', inode = ''] = directoryId.split(':')
+  return {
     pid: process.pid,
     startTime: startTimeOf(process.pid),
     host: os.hostname(),
     pidNamespace: pidNamespace(),
     hasKernelLock,
-  }
-  // Not through a temporary file: a node of an earlier version that starts at the same time uses the same name for that.
-  await fs.promises.rm(path, { force: true })
-  try {
-    await fs.promises.writeFile(path, `${JSON.stringify(holder)}\n`, { mode: 0o600 })
-  } catch (error) {
-    // A node must be able to start on a full volume.
-    if (!isDiskFull(error)) throw error
+    claim: { id: entropy.id(), platform: process.platform, bootId: bootId(clock), device, inode },
   }
 }
 
-/** Undefined if the file does not exist or is incomplete. */
-export async function readHolder(path: string): Promise<Holder | undefined> {
+/** A node must be able to start on a full volume: there the file stays empty, or the result is `no-space`. */
+export async function createHolderFile(
+  path: string,
+  holder: OwnHolder,
+): Promise<'created' | 'exists' | 'no-space'> {
+  const text = `${JSON.stringify(holder)}\n`
   try {
-    const holder = JSON.parse(await fs.promises.readFile(path, 'utf8')) as Partial<Holder> | null
-    return typeof holder?.pid === 'number' ? (holder as Holder) : undefined
+    await retryWhileBusy(() => fs.promises.writeFile(path, text, { mode: FILE_MODE, flag: 'wx' }))
   } catch (error) {
-    if (errorCode(error) === 'ENOENT' || error instanceof SyntaxError) return undefined
+    if (errorCode(error) === 'EEXIST') return 'exists'
+    if (!isDiskFull(error)) throw error
+    if ((error as NodeJS.ErrnoException).syscall === 'open') return 'no-space'
+  }
+  return 'created'
+}
+
+/** Undefined if the file does not exist. Null if it names no process: it is incomplete, or this user may not read it. */
+export async function readHolder(path: string, disk: Disk = nodeDisk): Promise<Holder | null | undefined> {
+  try {
+    const file = await disk.open(path, 'read')
+    const bytes = Buffer.alloc(MAX_BYTES)
+    const length = await file.read(bytes, 0).finally(() => file.close())
+    const holder = JSON.parse(bytes.toString('utf8', 0, length)) as Partial<Holder> | null
+    return typeof holder?.pid === 'number' ? (holder as Holder) : null
+  } catch (error) {
+    if (errorCode(error) === 'ENOENT') return undefined
+    if (errorCode(error) === 'EACCES' || error instanceof SyntaxError) return null
     throw error
   }
+}
+
+/**
+ * What the locks of this machine prove about the holder, once `own` has them. `gone`: it does not use this directory.
+ * `unknown`: only a challenge can tell.
+ */
+export function judgeHolder(holder: Holder | null, own: OwnHolder): 'gone' | 'running' | 'unknown' {
+  if (holder === null) return 'unknown'
+  const { claim, pid, hasKernelLock } = holder
+  const hasSockets = process.platform === 'linux'
+  // An earlier version answers no challenge. Without the kernel's lock or sockets, only its pid can show that it runs.
+  if (claim === undefined)
+    return hasSockets || hasKernelLock === true || pid === own.pid || !isRunning(pid) ? 'gone' : 'running'
+  const isSameMount =
+    claim.platform === own.claim.platform &&
+    claim.device === own.claim.device &&
+    isSameBoot(claim.bootId, own.claim.bootId)
+  if (!isSameMount) return 'unknown'
+  const isCopy = claim.inode !== own.claim.inode
+  // On POSIX systems a process may have lost the kernel's lock, but SQLite still excludes its other threads.
+  const wasExcluded =
+    hasKernelLock === true && own.hasKernelLock && (process.platform === 'win32' || pid === own.pid)
+  return isCopy || hasSockets || wasExcluded || !isRunning(pid) ? 'gone' : 'unknown'
 }
 
 /** Whether the holder is this process: another of its threads may have the directory open. */
@@ -53,8 +113,8 @@ export const isThisProcess = ({
   pidNamespace: namespace = pidNamespace(),
 }: Holder): boolean => pid === process.pid && startTime === startTimeOf(pid) && namespace === pidNamespace()
 
-export function describeHolder(holder: Holder | undefined): string {
-  if (holder === undefined) return 'another process'
+export function describeHolder(holder: Holder | null | undefined): string {
+  if (holder == null) return 'another process'
   const { pid, host = os.hostname() } = holder
   return host === os.hostname() ? `process ${pid}` : `process ${pid} of ${host}`
 }

@@ -1,22 +1,23 @@
 /**
  * Only one process may use a data directory (H43), on one machine or in containers that share the volume: the one that holds
  * the kernel's lock on a file in the directory. The kernel releases it when the process ends for whatever reason, so no stale
- * lock can remain. The directories of plugins are locked in the same way.
+ * lock can remain. Where such locks do not pass a mount, file-claim.ts decides. The directories of plugins are locked in the same way.
  */
 import fs from 'node:fs'
 import { join, resolve } from 'node:path'
 import { promisify } from 'node:util'
 
 import { ConcordError } from '../../../../core/errors.ts'
-import { idOfFile, statFile } from '../disk.ts'
+import { type Disk, idOfFile, statFile } from '../disk.ts'
+import { FileClaim } from './file-claim.ts'
 import { type SocketLock, takeSocketLock } from './socket-lock.ts'
 import { type KernelLock, lockFile } from './kernel-lock.ts'
 import { DATA_LOCK, type LockFiles } from '../layout.ts'
-import { type Holder, describeHolder, isThisProcess, readHolder, writeHolder } from './lock-holder.ts'
+import { type Holder, describeHolder, isThisProcess, newHolder, readHolder } from './lock-holder.ts'
 
 export interface DirectoryLock {
   /**
-   * Rejects with `DIRECTORY_LOCKED` if a node of an earlier version has started at the same time and also uses the directory.
+   * Rejects with `DIRECTORY_LOCKED` if another process has started at the same time and also uses the directory.
    * Call this once before anything is written to the directory.
    */
   confirm?(): Promise<void>
@@ -33,14 +34,24 @@ const held = new Map<string, SystemLock>()
 const openFd = promisify(fs.open)
 const closeFd = promisify(fs.close)
 
+export interface LockOptions {
+  /** False on a running node: the thread is not blocked for a process that requests the lock at the same time. Default true. */
+  readonly mayBlock?: boolean | undefined
+  /** The directory lies in one that this process has locked, so no previous holder needs a challenge. Default false. */
+  readonly isCovered?: boolean | undefined
+}
+
 /**
- * Rejects with `DIRECTORY_LOCKED`, naming the holder; nothing in the directory has then been changed.
- *
- * @param mayBlock false on a running node: the attempt does not wait for a process that requests the lock at the same time.
+ * Rejects with `DIRECTORY_LOCKED`, naming the holder; the data in the directory has then not been changed. Takes five seconds if
+ * a process of another machine, mount or boot has left the directory without closing it.
  */
-export async function lockDirectory(dir: string, files = DATA_LOCK, mayBlock = true): Promise<SystemLock> {
+export async function lockDirectory(
+  dir: string,
+  files = DATA_LOCK,
+  options: LockOptions = {},
+): Promise<SystemLock> {
   const lock = new SystemLock(dir, idOfFile(await fs.promises.stat(dir, { bigint: true })), files)
-  await lock.take(mayBlock)
+  await lock.take(options)
   return lock
 }
 
@@ -55,7 +66,7 @@ export class SystemLock implements DirectoryLock {
   #fd: number | undefined
   #kernel: { readonly lock: KernelLock; readonly id: string | undefined } | undefined
   #socketLock: SocketLock | undefined
-  #hasHolderFile = false
+  #claim: FileClaim | undefined
   #releasing: Promise<void> | undefined
 
   constructor(dir: string, id: string, files: LockFiles) {
@@ -73,17 +84,19 @@ export class SystemLock implements DirectoryLock {
     return join(this.#dir, this.#files.holder)
   }
 
-  async take(mayBlock: boolean): Promise<void> {
+  async take({ mayBlock = true, isCovered = false }: LockOptions): Promise<void> {
     if (held.has(this.#key)) throw alreadyOpenHere(this.#dir)
     held.set(this.#key, this)
     try {
       // NTFS does not reuse the ids of files.
       if (process.platform !== 'win32') this.#fd = await openFd(this.#dir, fs.constants.O_RDONLY)
       await this.#takeKernelLock(mayBlock)
-      this.#socketLock = await takeSocketLock(this.#dir, this.#key, this.#files, this.#fd)
-      if (this.#socketLock === undefined) throw await this.#inUse()
-      await writeHolder(this.#holderPath, this.#kernel !== undefined)
-      this.#hasHolderFile = true
+      const claim = new FileClaim(this.#dir, this.#files, newHolder(this.id, this.#kernel !== undefined))
+      this.#claim = claim
+      // Before the sockets: that of a holder behind another mount would look dead, and be replaced.
+      if (!isCovered && !(await claim.outlastHolder())) throw await this.#inUse()
+      this.#socketLock = await takeSocketLock(this.#key, this.#files, this.#fd)
+      if (this.#socketLock === undefined || !(await claim.take(isCovered))) throw await this.#inUse()
     } catch (error) {
       await this.release()
       throw error
@@ -105,6 +118,17 @@ export class SystemLock implements DirectoryLock {
 
   async confirm(): Promise<void> {
     if ((await this.#socketLock?.isHeld()) === false) throw inUseBy(this.#dir, undefined)
+    if ((await this.#claim!.read()) === 'other') throw await this.#inUse()
+  }
+
+  /** See `FileClaim.isFresh`. */
+  get isFresh(): boolean {
+    return this.#claim!.isFresh
+  }
+
+  /** See `FileClaim.renew`. */
+  renew(disk?: Disk): Promise<boolean> {
+    return this.#claim!.renew(disk)
   }
 
   /** Whether the path still leads to the directory that was locked. */
@@ -117,7 +141,7 @@ export class SystemLock implements DirectoryLock {
     return (
       (await this.#lacksKernelFile()) ||
       (await this.#socketLock?.isHeld()) === false ||
-      (await statFile(this.#holderPath)) === undefined
+      (await this.#claim!.read()) !== 'own'
     )
   }
 
@@ -130,9 +154,10 @@ export class SystemLock implements DirectoryLock {
    * process has locked it in the meantime.
    */
   async repair(): Promise<void> {
+    if ((await this.#claim!.read()) === 'other') throw await this.#inUse()
     if (await this.#lacksKernelFile()) await this.#takeKernelLock(false)
     if ((await this.#socketLock?.retake()) === false) throw await this.#inUse()
-    await writeHolder(this.#holderPath, this.#kernel !== undefined)
+    if (!(await this.#claim!.repair())) throw await this.#inUse()
   }
 
   release(): Promise<void> {
@@ -141,7 +166,7 @@ export class SystemLock implements DirectoryLock {
 
   async #release(): Promise<void> {
     try {
-      if (this.#hasHolderFile) await this.#removeHolderFile().catch(() => undefined)
+      await this.#claim?.release(() => this.isInPlace()).catch(() => undefined)
       await this.#socketLock?.release()
     } finally {
       this.#kernel?.lock.release()
@@ -150,18 +175,9 @@ export class SystemLock implements DirectoryLock {
     }
   }
 
-  /** Leaves the file of another process, and that of another directory at the same path. */
-  async #removeHolderFile(): Promise<void> {
-    const holder = await readHolder(this.#holderPath)
-    if ((holder === undefined || isThisProcess(holder)) && (await this.isInPlace()))
-      await fs.promises.rm(this.#holderPath, { force: true })
-  }
-
   async #inUse(): Promise<ConcordError> {
     const holder = await readHolder(this.#holderPath)
-    return holder !== undefined && isThisProcess(holder)
-      ? alreadyOpenHere(this.#dir)
-      : inUseBy(this.#dir, holder)
+    return holder != null && isThisProcess(holder) ? alreadyOpenHere(this.#dir) : inUseBy(this.#dir, holder)
   }
 }
 
@@ -172,7 +188,7 @@ function alreadyOpenHere(dir: string): ConcordError {
   })
 }
 
-function inUseBy(dir: string, holder: Holder | undefined): ConcordError {
+function inUseBy(dir: string, holder: Holder | null | undefined): ConcordError {
   return new ConcordError('DIRECTORY_LOCKED', `${dir} is in use by ${describeHolder(holder)}`, {
     details: { dir, pid: holder?.pid },
   })

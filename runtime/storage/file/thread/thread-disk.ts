@@ -2,6 +2,7 @@
  * The disk of this machine, for the calls that a write or a vote waits for. They run on a thread of the node, or in the
  * thread pool if there can be none. A file stays with the thread that has opened it, which closes it if it ends.
  */
+import { retryWhileBusy } from '../../../../core/base/busy-files.ts'
 import {
   type Disk,
   type DiskFile,
@@ -32,7 +33,7 @@ export function threadDisk(syncsInBackground: boolean): ThreadDisk {
       const thread = await main
       if (thread === undefined) return nodeDisk.open(path, mode, { durable })
       const openOn = async (owner: DiskThread, syncFile?: DiskFile): Promise<DiskFile> => {
-        const fd = await owner.call('open', path, openFlags(mode, durable), FILE_MODE)
+        const fd = await retryWhileBusy(() => owner.call('open', path, openFlags(mode, durable), FILE_MODE))
         return new ThreadFile(owner, fd, durable && !HAS_DSYNC, syncFile)
       }
       // Segments are opened with `update`. Each thread has its own descriptor, because Deno does not share them.
@@ -46,8 +47,15 @@ export function threadDisk(syncsInBackground: boolean): ThreadDisk {
       }
     },
 
-    rename: async (from, to) => (await main)?.call('rename', from, to) ?? nodeDisk.rename(from, to),
-    unlink: async (path) => (await main)?.call('unlink', path) ?? nodeDisk.unlink(path),
+    async rename(from, to) {
+      const thread = await main
+      await (thread ? retryWhileBusy(() => thread.call('rename', from, to)) : nodeDisk.rename(from, to))
+    },
+
+    async unlink(path) {
+      const thread = await main
+      await (thread ? retryWhileBusy(() => thread.call('unlink', path)) : nodeDisk.unlink(path))
+    },
 
     async stat(path) {
       const thread = await main

@@ -1,0 +1,214 @@
+/**
+ * The lock that needs only files, for mounts through which neither locks nor sockets pass, as between a host and its virtual
+ * machine.
+ *
+ * The holder file names the holder. A contender that cannot prove it gone writes its own name into a challenge file, and a
+ * living holder answers by deleting that. Without an answer the contender renames the challenge to the holder file. Only one
+ * of the deletion and the rename can succeed.
+ *
+ * A holder that was paused may have missed a challenge. So it trusts its claim only for a while after it has last looked for
+ * one, and reads the holder file before it writes again.
+ */
+import fs from 'node:fs'
+import { join } from 'node:path'
+
+import { retryWhileBusy } from '../../../../core/base/busy-files.ts'
+import { sleep } from '../../../../core/base/time.ts'
+import type { Timer } from '../../../../core/ports.ts'
+import { systemPorts } from '../../../system/system-ports.ts'
+import { type Disk, errorCode, nodeDisk, statFile } from '../disk.ts'
+import type { LockFiles } from '../layout.ts'
+import { type Holder, type OwnHolder, createHolderFile, judgeHolder, readHolder } from './lock-holder.ts'
+
+/** A holder looks for a challenge this often. */
+const ANSWER_EVERY_MS = 1000
+/** A holder trusts its claim for this long after it has looked. */
+const LEASE_MS = 3000
+/** A contender waits this long for an answer: the lease, and a margin for the caches of a mount. */
+const CHALLENGE_MS = 5000
+const POLL_MS = 50
+
+/** Other processes run in real time, whatever clock the node has. */
+const { clock } = systemPorts
+
+type Found = Holder | null | undefined
+
+export class FileClaim {
+  readonly #holderPath: string
+  readonly #challengePath: string
+  readonly #own: OwnHolder
+  /** By both clocks: on some systems the monotonic one stands still while the machine sleeps. */
+  #leaseEnd: LeaseEnd = { monotonicMs: -Infinity, wallMs: -Infinity }
+  #state: 'contending' | 'held' | 'lost' | 'released' = 'contending'
+  /** The holder that is gone, whose file `take` deletes. */
+  #predecessor: Found
+  #timer: Timer | undefined
+  #answering: Promise<unknown> | undefined
+
+  constructor(dir: string, files: LockFiles, own: OwnHolder) {
+    this.#holderPath = join(dir, files.holder)
+    this.#challengePath = join(dir, files.challenge)
+    this.#own = own
+  }
+
+  /**
+   * The first step, with the kernel's lock: challenges a holder that the locks of this machine may not exclude, for up to
+   * `CHALLENGE_MS`. False if the directory is in use.
+   */
+  async outlastHolder(): Promise<boolean> {
+    let holder = await readHolder(this.#holderPath)
+    if (holder !== undefined && this.#isGone(holder)) {
+      // End the challenge of a contender elsewhere, or find that it has won.
+      await remove(this.#challengePath)
+      holder = await readHolder(this.#holderPath)
+    }
+    if (holder === undefined) return true
+    if (judgeHolder(holder, this.#own) === 'running') return false
+    if (!this.#isGone(holder)) return this.#challenge(holder)
+    this.#predecessor = holder
+    return true
+  }
+
+  /**
+   * The second step, with all locks of this machine. False if a process elsewhere has taken the directory meanwhile.
+   *
+   * @param isCovered another lock excludes all other holders, so the first step was left out.
+   */
+  async take(isCovered: boolean): Promise<boolean> {
+    if (this.#state === 'held') return true
+    if (isCovered || this.#predecessor !== undefined) await remove(this.#holderPath)
+    const leaseEnd = newLeaseEnd()
+    if ((await createHolderFile(this.#holderPath, this.#own)) === 'exists') return false
+    this.#hold(leaseEnd)
+    return true
+  }
+
+  /** No other process can have won a challenge. While this is false, call `renew` before a write. */
+  get isFresh(): boolean {
+    const { monotonicMs, wallMs } = this.#leaseEnd
+    return this.#state !== 'lost' && clock.monotonicMs() < monotonicMs && clock.wallMs() < wallMs
+  }
+
+  /** Answers a challenge, and extends the lease. False if another process has taken the directory. Never rejects. */
+  async renew(disk: Disk = nodeDisk): Promise<boolean> {
+    const leaseEnd = newLeaseEnd()
+    try {
+      const isChallenged = (await (disk.stat ?? statFile)(this.#challengePath)) !== undefined
+      if (isChallenged && (await this.read(disk)) !== 'other')
+        await disk.unlink(this.#challengePath).catch(unlessMissing)
+      if (isChallenged || !this.isFresh) await this.read(disk)
+      this.#leaseEnd = leaseEnd
+    } catch {
+      // An error such as EMFILE proves no loss, and one of the disk also fails the next write.
+    }
+    return this.#state !== 'lost'
+  }
+
+  /** Whom the holder file names. The claim is lost for good once that is another process. */
+  async read(disk: Disk = nodeDisk): Promise<'own' | 'other' | 'nobody'> {
+    const holder = await readHolder(this.#holderPath, disk)
+    if (holder != null && !this.#isOwn(holder)) this.#state = 'lost'
+    if (this.#state === 'lost') return 'other'
+    // On a full volume the file is empty.
+    return holder === undefined ? 'nobody' : 'own'
+  }
+
+  /** Creates the holder file again if it was deleted. False if another process has taken the directory. */
+  async repair(): Promise<boolean> {
+    await createHolderFile(this.#holderPath, this.#own)
+    return (await this.read()) !== 'other'
+  }
+
+  /** @param isInPlace false if the path leads to another directory by now, whose files then stay. */
+  async release(isInPlace: () => Promise<boolean>): Promise<void> {
+    if (this.#state === 'held') this.#state = 'released'
+    clock.cancel(this.#timer)
+    await this.#answering
+    if (this.#state === 'released' && (await this.read()) === 'own' && (await isInPlace()))
+      await remove(this.#holderPath)
+  }
+
+  async #challenge(holder: Holder | null): Promise<boolean> {
+    const result = await createHolderFile(this.#challengePath, this.#own)
+    // Without space for a challenge, the locks of this machine are all there is.
+    if (result === 'no-space') {
+      this.#predecessor = holder
+      return true
+    }
+    // A challenge that exists is that of another contender, which may have been killed. Its answer serves both.
+    const isOwnChallenge = result === 'created'
+    let challenge = isOwnChallenge ? this.#own : await readHolder(this.#challengePath)
+    const endMs = clock.monotonicMs() + CHALLENGE_MS
+    for (let isOver = false; !isOver;) {
+      await sleep(clock, POLL_MS)
+      isOver = clock.monotonicMs() >= endMs
+      const [pending, current] = [await readHolder(this.#challengePath), await readHolder(this.#holderPath)]
+      // A file that was still being written names a process by now.
+      challenge ??= pending
+      const hasEnded = current === undefined || this.#isGone(current)
+      if (hasEnded || !isSame(current, holder)) {
+        if (isOwnChallenge) await remove(this.#challengePath)
+        if (hasEnded) this.#predecessor = current
+        return hasEnded
+      }
+      if (pending === undefined || (pending !== null && !isSame(pending, challenge))) return false
+    }
+    return this.#replaceHolder(isOwnChallenge)
+  }
+
+  async #replaceHolder(isOwnChallenge: boolean): Promise<boolean> {
+    const leaseEnd = newLeaseEnd()
+    try {
+      if (!isOwnChallenge) {
+        await nodeDisk.unlink(this.#challengePath)
+        if ((await createHolderFile(this.#challengePath, this.#own)) === 'exists') return false
+      }
+      await nodeDisk.rename(this.#challengePath, this.#holderPath)
+    } catch (error) {
+      unlessMissing(error)
+      return false
+    }
+    if ((await this.read()) === 'other') return false
+    this.#hold(leaseEnd)
+    return true
+  }
+
+  #hold(leaseEnd: LeaseEnd): void {
+    this.#state = 'held'
+    this.#leaseEnd = leaseEnd
+    this.#answerLater()
+  }
+
+  #answerLater(): void {
+    if (this.#state !== 'held') return
+    this.#timer = clock.after(ANSWER_EVERY_MS, () => {
+      this.#answering = this.renew().then(() => this.#answerLater())
+    })
+  }
+
+  #isGone(holder: Holder | null): boolean {
+    return judgeHolder(holder, this.#own) === 'gone'
+  }
+
+  #isOwn(holder: Holder): boolean {
+    return isSame(holder, this.#own)
+  }
+}
+
+interface LeaseEnd {
+  readonly monotonicMs: number
+  readonly wallMs: number
+}
+
+const newLeaseEnd = (): LeaseEnd => ({
+  monotonicMs: clock.monotonicMs() + LEASE_MS,
+  wallMs: clock.wallMs() + LEASE_MS,
+})
+
+const isSame = (one: Found, other: Found): boolean => one?.claim?.id === other?.claim?.id
+
+const remove = (path: string): Promise<void> => retryWhileBusy(() => fs.promises.rm(path, { force: true }))
+
+function unlessMissing(error: unknown): void {
+  if (errorCode(error) !== 'ENOENT') throw error
+}
