@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { rounds } from '../../support/repeats.ts'
 import { runBatch } from '../raft/batch.ts'
 import { hunt } from '../raft/mutants/hunt.ts'
 import { nodeMutants } from '../raft/mutants/numbered.ts'
@@ -11,7 +12,7 @@ test('a few seeds with faults violate no invariant, and the cluster serves again
   const tally = await runBatch(simulator, {
     seed: 1,
     stride: 1,
-    seeds: 8,
+    seeds: rounds(3, 8),
     seconds: Infinity,
     nodes: 0,
     events: 4000,
