@@ -10,8 +10,8 @@
 //
 // All processes load the same sources. They share the compile cache of Node.js (sources without types, compiled), which
 // cuts the CPU time of a small file to a third. It is kept between runs, in NODE_COMPILE_CACHE or node_modules/.cache/.
-// Four files run at a time, even on two cores, because many wait for timers or the disk; slow files and those
-// with tools, which start processes of their own, run two at a time. All files of a folder run in one process if their tests
+// Four files run at a time, even on two cores, because many wait for timers or the disk; of the slow files, which start
+// processes of their own, three do, and of those with tools two. All files of a folder run in one process if their tests
 // do not affect each other (test-files.ts).
 
 import { spawn } from 'node:child_process'
@@ -30,6 +30,7 @@ const TIMEOUT_MS = 240_000
  * internal assertion in Node.js 22.18; there the hooks at the top level of a file apply to the whole folder.
  */
 const HAS_SUITES = Number.parseInt(process.versions.node, 10) >= 24
+const CONCURRENCY = { quick: 4, platform: 4, slow: 3, tools: 2, windows: 4 }
 const TABLE_ROWS = 12
 /** A file of `npm test` that takes more CPU time is named at the end. That fails nothing: machines differ. */
 const QUICK_FILE_SECONDS = 3
@@ -127,7 +128,7 @@ const suite = spawn(
     '--test-reporter-destination=stdout',
     `--test-reporter=${new URL('test-exits.ts', import.meta.url).href}`,
     '--test-reporter-destination=stderr',
-    `--test-concurrency=${selection === 'slow' || selection === 'tools' ? 2 : 4}`,
+    `--test-concurrency=${CONCURRENCY[selection]}`,
     `--test-timeout=${TIMEOUT_MS}`,
     ...PRELOADED.map((file) => `--import=${new URL(file, import.meta.url).href}`),
     ...(hasCoverage ? COVERAGE_OPTIONS : []),
