@@ -10,6 +10,7 @@ import { dirname, join } from 'node:path'
 import type { Readable } from 'node:stream'
 import { after, before, describe, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
+import { variants } from '../../support/repeats.ts'
 import { environment, INSTALL, ok, pack, root } from './shell.ts'
 
 const MISSING = 'plugin "http" needs fastify: npm install fastify@5'
@@ -140,12 +141,15 @@ test('webpack, with tracing by the application and no exporters: no package of O
   ok('npm', [...INSTALL, '--ignore-scripts', '@opentelemetry/api@1'], project)
   const out = join(temp, 'webpack-traced')
   const webpack = join(project, 'node_modules/.bin/webpack')
-  const said = ok(webpack, ['--entry', './traced.mjs', '--target', 'node', '-o', out], project)
-  assert.doesNotMatch(said, /resolve '@(?:opentelemetry|grpc)/)
-  assert.match(
-    output(join(out, 'main.js')),
-    /^concord\.api\.put .*'otlp' needs @opentelemetry\/\S+(?:(?:,| and) @opentelemetry\/\S+)*: npm install @opentelemetry/,
-  )
+  // webpack's minifier takes five times as long as the build. The bundles of Next.js are always minified.
+  for (const minimize of variants(['--no-optimization-minimize'], ['--optimization-minimize'])) {
+    const said = ok(webpack, ['--entry', './traced.mjs', '--target', 'node', '-o', out, minimize], project)
+    assert.doesNotMatch(said, /resolve '@(?:opentelemetry|grpc)/)
+    assert.match(
+      output(join(out, 'main.js')),
+      /^concord\.api\.put .*'otlp' needs @opentelemetry\/\S+(?:(?:,| and) @opentelemetry\/\S+)*: npm install @opentelemetry/,
+    )
+  }
 })
 
 describe('with the optional packages', () => {

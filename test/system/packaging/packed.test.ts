@@ -42,6 +42,12 @@ const COMPILERS = variants(
     },
   ],
 )
+const EMPTY_PROJECT = JSON.stringify({
+  name: 'consumer',
+  private: true,
+  type: 'module',
+  allowScripts: { node: true, esbuild: false },
+})
 
 let temp = ''
 let tarball = ''
@@ -61,15 +67,7 @@ before(() => {
   project = join(temp, 'consumer')
   tarball = shell.pack(temp)
   cpSync(fixtures, project, { recursive: true })
-  writeFileSync(
-    join(project, 'package.json'),
-    JSON.stringify({
-      name: 'consumer',
-      private: true,
-      type: 'module',
-      allowScripts: { node: true, esbuild: false },
-    }),
-  )
+  writeFileSync(join(project, 'package.json'), EMPTY_PROJECT)
   // prettier-ignore
   ok('npm', [
     ...INSTALL, tarball, ...COMPILERS.map(({ spec }) => spec), 'typescript-5.6@npm:typescript@5.6',
@@ -77,7 +75,7 @@ before(() => {
   ])
   served = join(temp, 'served')
   cpSync(fixtures, served, { recursive: true })
-  cpSync(join(project, 'package.json'), join(served, 'package.json'))
+  writeFileSync(join(served, 'package.json'), EMPTY_PROJECT)
   // prettier-ignore
   ok('npm', [...INSTALL, '--ignore-scripts', tarball, ...OLDEST_PEERS], served)
   installed = join(project, 'node_modules', manifest.name)
@@ -177,7 +175,7 @@ describe('types in a CommonJS project with TypeScript 5.6', () => {
       // prettier-ignore
       ok(process.execPath, [
         join(project, 'node_modules/typescript-5.6/bin/tsc'), '--strict', '--skipLibCheck', 'false', '--esModuleInterop',
-        '--target', 'es2022', '--types', 'node', '--module', module, '--outDir', out, 'commonjs.cts',
+        '--skipDefaultLibCheck', '--target', 'es2022', '--types', 'node', '--module', module, '--outDir', out, 'commonjs.cts',
       ])
       symlinkSync(join(project, 'node_modules'), join(out, 'node_modules'), 'junction')
       assert.equal(ok(process.execPath, [join(out, 'commonjs.cjs')]), 'hello you 99\n')
@@ -190,8 +188,8 @@ describe('on a Node.js that is too old', () => {
   before(() => {
     old = join(temp, 'old')
     mkdirSync(old)
-    cpSync(join(project, 'package.json'), join(old, 'package.json'))
-    ok('npm', [...INSTALL, tarball, `node@${OLD_NODE}`], old)
+    writeFileSync(join(old, 'package.json'), EMPTY_PROJECT)
+    ok('npm', [...INSTALL, `node@${OLD_NODE}`], old)
   })
 
   const sentence = `Error: Concord needs Node.js ${manifest.engines.node}, and this is ${OLD_NODE}.\n`
@@ -206,7 +204,7 @@ describe('on a Node.js that is too old', () => {
       for (const entry of scripts) {
         const type = way === 'import' ? 'module' : 'commonjs'
         const args = [`--input-type=${type}`, '--eval', code[way](posix.join(manifest.name, entry))]
-        const { status, stderr } = run(bin('node', old), args, old)
+        const { status, stderr } = run(bin('node', old), args)
         assert.equal(status, 1)
         assert.ok(stderr.includes(sentence), stderr)
       }
@@ -214,11 +212,7 @@ describe('on a Node.js that is too old', () => {
   }
 
   test('the command reports it, too', () => {
-    const { status, stderr } = run(
-      bin('node', old),
-      [join(old, 'node_modules', manifest.name, manifest.bin.concord)],
-      old,
-    )
+    const { status, stderr } = run(bin('node', old), [join(installed, manifest.bin.concord)])
     assert.equal(status, 2)
     assert.equal(`Error: ${stderr}`, sentence)
   })
