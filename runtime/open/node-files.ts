@@ -18,7 +18,7 @@ export { lockDirectory } from '../storage/file/lock/lock.ts'
 /** Opens the files in the directory of the config, on this machine or on the disk of another host. */
 export async function filesOf(
   config: ResolvedConfig,
-  { clock, entropy }: SystemPorts,
+  { clock, entropy, ownsEventLoop }: SystemPorts,
   host?: StorageHost,
   mayBlock = true,
 ): Promise<NodeStorage> {
@@ -34,6 +34,8 @@ export async function filesOf(
     segmentBytes: storage.segmentBytes,
     host,
     mayBlock,
+    // A member must send its heartbeats while its disk is slow. Without `cluster`, a node has no peers as long as it runs.
+    writesDirectly: ownsEventLoop === true && config.cluster === undefined,
   })
   return {
     warning: host === undefined ? await modeWarning(opened.dir) : undefined,

@@ -22,7 +22,7 @@ export async function openDedicated(
   act: StartAct,
   onStandby: (standby: { close(): Promise<void> }) => void,
 ): Promise<DedicatedNode | undefined> {
-  const participant = new Participant(config, { ...systemPorts, act, isDedicated: true })
+  const participant = new Participant(config, { ...systemPorts, act, isDedicated: true, ownsEventLoop: true })
   const owned = Promise.withResolvers<OpenNode | undefined>()
   participant.onOwner(owned.resolve)
   const close = (): Promise<void> => participant.close().then(() => owned.resolve(undefined))

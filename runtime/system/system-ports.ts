@@ -17,6 +17,8 @@ import type { Clock, Entropy } from '../../core/ports.ts'
 export interface SystemPorts {
   readonly clock: Clock
   readonly entropy: Entropy
+  /** No application runs on this thread, so a node may block it for a short write. Default false. */
+  readonly ownsEventLoop?: boolean | undefined
 }
 
 /**

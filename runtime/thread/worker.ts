@@ -6,7 +6,7 @@ import { builtins } from '../../plugins/index.ts'
 import type { ResolvedConfig } from '../config/index.ts'
 import type { Concord } from '../open/embedded-node.ts'
 import { Restarter } from '../open/restart/restarter.ts'
-import { systemPorts } from '../system/system-ports.ts'
+import { type SystemPorts, systemPorts } from '../system/system-ports.ts'
 import { Participant } from '../shared/participant.ts'
 import { type ConfigSource, configFrom } from './config-source.ts'
 import {
@@ -20,6 +20,7 @@ import {
 import { socketOver } from './port-socket.ts'
 
 const FORWARDED: readonly ForwardedEvent[] = ['leader', 'ready', 'stall']
+const PORTS: SystemPorts = { ...systemPorts, ownsEventLoop: true }
 
 const parent: MessagePort = parentPort!
 const { source, act, hasSeenNode } = workerData as ThreadStart
@@ -56,7 +57,7 @@ function announce(node: Pick<Concord, 'on' | 'closed'>): void {
 type Handler = (message: ToThread) => void
 
 async function runAlone(config: ResolvedConfig): Promise<Handler> {
-  const nodes = await Restarter.open(config, act)
+  const nodes = await Restarter.open(config, act, PORTS)
   announce(nodes)
   void nodes.closed.then(end)
   /** The application opens one connection at a time, and waits for the hello of the next node. */
@@ -76,7 +77,7 @@ async function runAlone(config: ResolvedConfig): Promise<Handler> {
 
 async function runShared(config: ResolvedConfig): Promise<Handler> {
   const onRefusal = (error: Error): void => post({ kind: 'refusal', error: encodeError(error) })
-  const participant = new Participant(config, { ...systemPorts, act, hasSeenNode, onRefusal })
+  const participant = new Participant(config, { ...PORTS, act, hasSeenNode, onRefusal })
   participant.onOwner(announce)
   await participant.join().catch(async (error: unknown) => {
     await participant.close()

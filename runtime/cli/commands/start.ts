@@ -83,7 +83,7 @@ export async function start(cli: Cli, act: StartAct): Promise<number> {
 const openOrStandBy = (
   ...[config, act, onStandby]: Parameters<typeof openDedicated>
 ): Promise<DedicatedNode | undefined> =>
-  config.shared ? openDedicated(config, act, onStandby) : openNode(config, act)
+  config.shared ? openDedicated(config, act, onStandby) : openNode(config, act, { ownsEventLoop: true })
 
 /** An error about required packages, with the optional ones added: one install is to be enough. */
 function withAllPackages(error: unknown, config: ResolvedConfig): unknown {

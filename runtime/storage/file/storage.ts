@@ -30,6 +30,7 @@ import { FileSnapshots } from './snapshots/snapshot-store.ts'
 import { DATA_LOCK, identityPath, latestIdentityPath } from './layout.ts'
 import { RetryingDisk } from './retrying-disk.ts'
 import { Space } from './space.ts'
+import { DirectWrites } from './thread/direct-writes.ts'
 import { type ThreadDisk, threadDisk } from './thread/thread-disk.ts'
 import { type Repairable, type RepairListener, Watchdog } from './watchdog.ts'
 
@@ -44,7 +45,7 @@ const DEFAULT_INTERVAL_MS = 100
 export interface StorageHost {
   readonly disk: Disk
   /** The same disk for the calls that a write or a vote waits for. Absent: they use `disk`, too. */
-  urgentDisk?(fsync: FsyncMode): ThreadDisk
+  urgentDisk?(fsync: FsyncMode, direct?: DirectWrites): ThreadDisk
   lock(dir: string, mayBlock?: boolean): Promise<DirectoryLock>
   prepare(dir: string): Promise<void>
   /** Resolves symbolic links. Absent on a disk that has none. */
@@ -55,7 +56,7 @@ export interface StorageHost {
 
 const thisMachine: StorageHost = {
   disk: nodeDisk,
-  urgentDisk: (fsync) => threadDisk(fsync === 'interval'),
+  urgentDisk: (fsync, direct) => threadDisk(fsync === 'interval', direct),
   lock: (dir, mayBlock) => lockDirectory(dir, DATA_LOCK, { mayBlock }),
   prepare: (dir) => prepareDirectory(nodeDisk, dir),
   realPath: (dir) => fs.promises.realpath(dir),
@@ -78,6 +79,8 @@ export interface FileStorageOptions {
   readonly host?: StorageHost | undefined
   /** See `lockDirectory`. Default true. */
   readonly mayBlock?: boolean | undefined
+  /** Small writes may block the event loop while the disk is fast: see `DirectWrites`. Default false. */
+  readonly writesDirectly?: boolean | undefined
 }
 
 export interface FileStorage {
@@ -135,7 +138,8 @@ export async function openFileStorage(options: FileStorageOptions): Promise<File
     const dir = (await host.realPath?.(options.dir)) ?? options.dir
     await checkNotForeign(host.disk, dir)
     lock = await host.lock(dir, options.mayBlock)
-    threads = host.urgentDisk?.(options.fsync ?? 'always')
+    const direct = options.writesDirectly === true ? new DirectWrites(options.clock) : undefined
+    threads = host.urgentDisk?.(options.fsync ?? 'always', direct)
     const content = await identify(host.disk, dir, options.name, options)
     await checkChangeFormat(host.disk, dir)
     await sweepDirectory(host.disk, dir)

@@ -14,6 +14,7 @@ import {
   openFlags,
   statFile,
 } from '../disk.ts'
+import type { DirectWrites } from './direct-writes.ts'
 import { DiskThread } from './disk-thread.ts'
 
 export interface ThreadDisk extends Disk {
@@ -21,8 +22,11 @@ export interface ThreadDisk extends Disk {
   release(): Promise<void>
 }
 
-/** @param syncsInBackground fsyncs get a second thread, so that writes do not wait for them. */
-export function threadDisk(syncsInBackground: boolean): ThreadDisk {
+/**
+ * @param syncsInBackground fsyncs get a second thread, so that writes do not wait for them.
+ * @param direct makes small writes to segments on the event loop. Absent: no call blocks it.
+ */
+export function threadDisk(syncsInBackground: boolean, direct?: DirectWrites): ThreadDisk {
   const none = Promise.resolve(undefined)
   let main = DiskThread.acquire()
   let syncing = syncsInBackground ? DiskThread.acquire() : none
@@ -40,7 +44,8 @@ export function threadDisk(syncsInBackground: boolean): ThreadDisk {
       const syncThread = mode === 'update' ? await syncing : undefined
       const syncFile = syncThread && (await openOn(syncThread))
       try {
-        return await openOn(thread, syncFile)
+        const file = await openOn(thread, syncFile)
+        return mode === 'update' && direct !== undefined ? direct.over(file, path, durable) : file
       } catch (error) {
         await syncFile?.close()
         throw error
