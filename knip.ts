@@ -16,6 +16,7 @@ const ofSets = globSync('scripts/packages/*/package.json')
 export default {
   entry: [
     'runtime/cli/commands/dev-node.ts',
+    'runtime/cli/child/windows-guard.ts',
     'plugins/audit-log/writer/writer-thread.ts',
     'plugins/console/app/main.tsx',
     'runtime/thread/worker.ts',

@@ -42,6 +42,8 @@ export const CHUNKS: readonly Chunk[] = [
   inPlace('runtime/testing/conformance/left-behind.ts'),
   named('audit-files', 'plugins/audit-log/writer/writer-handler.ts'),
   inPlace('plugins/audit-log/writer/writer-port.ts'),
+  named('windows-command', 'runtime/cli/child/windows-command.ts'),
+  inPlace('runtime/cli/child/guarded.ts'),
 ]
 
 /** The entries that package.json does not name: threads and processes that Concord starts, and what the tests load. */
@@ -49,6 +51,7 @@ export const INNER_ENTRIES: readonly string[] = [
   'runtime/thread/worker.ts',
   'plugins/audit-log/writer/writer-thread.ts',
   'runtime/cli/commands/dev-node.ts',
+  'runtime/cli/child/windows-guard.ts',
   'runtime/config/validate/core-validators.ts',
 ]
 

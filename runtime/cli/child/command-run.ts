@@ -1,7 +1,11 @@
-/** One run of the command after `--`. It is started without a shell, and writes to this process's stdout and stderr. */
+/** One run of the command after `--`. No shell interprets its arguments. It writes to this process's stdout and stderr. */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { constants } from 'node:os'
 import { CliError } from '../failure.ts'
+import { guarded } from './guarded.ts'
+import { type Launch, killTree, launchOf } from './windows-command.ts'
+
+const IS_WINDOWS = process.platform === 'win32'
 
 /** The signals that a verb forwards to its command. */
 export const FORWARDED_SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
@@ -16,8 +20,8 @@ export interface CommandRunOptions {
   readonly env: Readonly<Record<string, string>>
   /** The command's stdin, which it does not have to read. Default: the stdin of this process. */
   readonly input?: string | undefined
-  /** The command leads a new session and process group. Default false. */
-  readonly detached?: boolean | undefined
+  /** The command leads a new session and process group; on Windows, it runs under windows-guard.ts. Default false. */
+  readonly isGroup?: boolean | undefined
 }
 
 export class CommandRun {
@@ -25,13 +29,15 @@ export class CommandRun {
   readonly ended: Promise<number>
   readonly #child: ChildProcess
 
-  constructor([file = '', ...args]: readonly string[], { env, input, detached = false }: CommandRunOptions) {
-    this.#child = spawn(file, args, {
-      env: { ...process.env, ...env },
-      stdio: [input === undefined ? 'inherit' : 'pipe', 'inherit', 'inherit'],
-      detached,
-      windowsHide: true,
-    })
+  /** @throws `COMMAND_FAILED` - it is known at once that the command cannot be started. */
+  constructor(command: readonly string[], options: CommandRunOptions) {
+    const [file = ''] = command
+    const { input } = options
+    try {
+      this.#child = start(command, options)
+    } catch (error) {
+      throw cannotRun(file, error as NodeJS.ErrnoException)
+    }
     const { stdin } = this.#child
     this.ended = new Promise((resolve, reject) => {
       this.#child.once('error', (error) => reject(cannotRun(file, error)))
@@ -51,9 +57,25 @@ export class CommandRun {
     return this.#child.pid
   }
 
+  /** On Windows, every signal ends the command and its descendants at once. */
   kill(signal: NodeJS.Signals): void {
-    this.#child.kill(signal)
+    const { pid, exitCode } = this.#child
+    if (!IS_WINDOWS) this.#child.kill(signal)
+    else if (pid !== undefined && exitCode === null) killTree(pid)
   }
+}
+
+function start(command: readonly string[], { env, input, isGroup = false }: CommandRunOptions): ChildProcess {
+  const all = { ...process.env, ...env }
+  const plain: Launch = IS_WINDOWS ? launchOf(command, all) : { file: command[0]!, args: command.slice(1) }
+  const { file, args, ...options } = IS_WINDOWS && isGroup ? guarded(plain) : { ...plain, env: {} }
+  return spawn(file, args, {
+    ...options,
+    env: { ...all, ...options.env },
+    stdio: [input === undefined ? 'inherit' : 'pipe', 'inherit', 'inherit'],
+    detached: isGroup && !IS_WINDOWS,
+    windowsHide: true,
+  })
 }
 
 export const codeOfSignal = (signal: NodeJS.Signals): number => BY_SIGNAL + constants.signals[signal]

@@ -1,5 +1,5 @@
 /** A command with its descendants, which do not outlive it, nor this process. */
-import { type ChildProcess, spawn, spawnSync } from 'node:child_process'
+import { type ChildProcess, spawn } from 'node:child_process'
 import { sleep } from '../../../core/base/time.ts'
 import { systemPorts } from '../../system/system-ports.ts'
 import { CommandRun } from './command-run.ts'
@@ -24,7 +24,7 @@ export class ProcessGroup {
     this.#graceMs = graceMs
     const watchdog = HAS_GROUPS ? startWatchdog() : undefined
     try {
-      this.#run = new CommandRun(command, { env, detached: HAS_GROUPS })
+      this.#run = new CommandRun(command, { env, isGroup: true })
     } catch (error) {
       watchdog?.stdin?.end()
       throw error
@@ -49,7 +49,7 @@ export class ProcessGroup {
     const { pid } = this.#run
     if (pid === undefined || this.#isGone) return false
     if (!HAS_GROUPS) {
-      spawnSync('taskkill', ['/pid', String(pid), '/t', '/f'], { stdio: 'ignore', windowsHide: true })
+      this.#run.kill('SIGKILL')
       return false
     }
     try {
