@@ -112,9 +112,19 @@ export function numberHint(found: unknown, unit: 'seconds' | 'milliseconds' | un
   return ` Write ${Number(number.toPrecision(12))}.`
 }
 
-/** Quotes a word of a suggested command, unless a shell would read it as it is. */
-export const inShell = (word: string): string =>
-  /^[\w./+:,-][\w./~+:,-]*$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`
+/**
+ * Quotes a word of a suggested command, unless a shell would read it as it is. On Windows it uses double quotes, the only ones
+ * that both cmd.exe and PowerShell know; within them, the first still expands `%NAME%` and the second `$NAME`.
+ */
+export function inShell(word: string): string {
+  if (process.platform === 'win32')
+    return /^[\w./+:-]+$/.test(word) ? word : `"${word.replace(/(\\*)("|$)/g, '$1$1$2$2')}"`
+  return /^[\w./+:,-][\w./~+:,-]*$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`
+}
+
+/** Suggests commands that run one after the other. Windows has no separator that all of its shells know. */
+export const inTurn = (...commands: readonly string[]): string =>
+  commands.join(process.platform === 'win32' ? ', then: ' : ' && ')
 
 /**
  * The command that removes a plugin's commands from the replicated state.

@@ -2,6 +2,7 @@
 import { readFile, stat } from 'node:fs/promises'
 import { resolve } from 'node:path'
 import { parseEnv } from 'node:util'
+import { inShell } from '../../core/base/hints.ts'
 import { decodeText } from '../../core/base/text.ts'
 
 const MAX_BYTES = 1024 * 1024
@@ -15,7 +16,11 @@ export async function ignoredDotenv(): Promise<string | undefined> {
     .filter(([name, value]) => /^CONCORD_\w+$/.test(name) && value !== '' && !(name in process.env))
     .map(([name]) => name)
   if (names.length === 0) return undefined
-  return `${resolve('.env')} is not read, so these have no effect: ${names.join(', ')}. Export them first: set -a; . ./.env; set +a`
+  const remedy =
+    process.platform === 'win32'
+      ? `Set them first, or put this in place of npx concord-kv: node --env-file=.env ${inShell(process.argv[1]!)}`
+      : 'Export them first: set -a; . ./.env; set +a'
+  return `${resolve('.env')} is not read, so these have no effect: ${names.join(', ')}. ${remedy}`
 }
 
 async function variablesIn(file: string): Promise<NodeJS.Dict<string>> {

@@ -3,7 +3,7 @@
  * of the stable interface (docs/cli.md).
  */
 import { escapeLine, escapeText } from '../../core/base/control-characters.ts'
-import { inShell } from '../../core/base/hints.ts'
+import { inShell, inTurn } from '../../core/base/hints.ts'
 import { AbortError, ConcordError, type ErrorCode } from '../../core/errors.ts'
 import { boundMessage } from '../../core/base/quote.ts'
 
@@ -257,7 +257,8 @@ function nextOfNode(code: string, where: Where): string | undefined {
 /** Keeps the data that was set aside, and starts the node on an empty directory. */
 function startEmptyCommand(dir: string, { verb, again = '' }: Where): string {
   const same = verb === 'start' ? again : ` --data ${inShell(dir)}`
-  return `mv ${inShell(dir)} ${inShell(`${dir}.diverged`)} && ${COMMAND} start${same}`
+  const move = process.platform === 'win32' ? 'move' : 'mv'
+  return inTurn(`${move} ${inShell(dir)} ${inShell(`${dir}.diverged`)}`, `${COMMAND} start${same}`)
 }
 
 function nextOf(code: string, { again = '' }: Where): string | undefined {

@@ -2,7 +2,7 @@
 import { existsSync } from 'node:fs'
 import { dirname, join, sep } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { inShell } from '../../core/base/hints.ts'
+import { inShell, inTurn } from '../../core/base/hints.ts'
 import type { ResolvedConfig } from '../config/index.ts'
 import { installedPackage } from '../config/packages/installed.ts'
 import { addCommand, packageManagerOf } from '../config/packages/package-manager.ts'
@@ -52,7 +52,10 @@ export function installBeside(file: string, cwd: string, packages: readonly stri
   const project = file.slice(0, at) || sep
   if (!existsSync(join(project, 'package.json'))) return addCommand('npm', ['--global', ...packages])
   const manager = packageManagerOf(project)
-  return manager === 'npm'
-    ? addCommand(manager, ['--prefix', inShell(project), ...packages])
-    : `(cd ${inShell(project)} && ${addCommand(manager, packages)})`
+  if (manager === 'npm') return addCommand(manager, ['--prefix', inShell(project), ...packages])
+  const add = addCommand(manager, packages)
+  // The `cd` of cmd.exe does not change the drive.
+  return process.platform === 'win32'
+    ? inTurn(`pushd ${inShell(project)}`, add)
+    : `(cd ${inShell(project)} && ${add})`
 }

@@ -4,6 +4,7 @@
  */
 import { fileURLToPath } from 'node:url'
 import { relative, resolve } from 'node:path'
+import { inShell } from '../../../core/base/hints.ts'
 import { locateConfig } from '../../config/load/locate.ts'
 import { DevCluster, type NodeView } from '../../dev/cluster.ts'
 import { type DevDirectory, takeDirectory } from '../../dev/directory.ts'
@@ -243,7 +244,7 @@ class DevSession {
     const ports = nodes.flatMap(({ name, ports: own }) =>
       Object.entries(own).map(([plugin, port]) => [`  ${name}`, `${plugin} on port ${port}`] as const),
     )
-    const at = (name: string): string => quoted(this.#short(this.#cluster.dataOf(name)))
+    const at = (name: string): string => inShell(this.#short(this.#cluster.dataOf(name)))
     this.#line('ready')
     this.#line(
       facts([
@@ -276,5 +277,3 @@ function consoleLines(nodes: readonly NodeView[]): (readonly [string, string])[]
   )
   return [...new Set(texts)].map((text, at) => [at === 0 ? '  console' : '', text])
 }
-
-const quoted = (path: string): string => (/^[\w./~+-]+$/.test(path) ? path : `'${path}'`)

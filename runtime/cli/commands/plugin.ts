@@ -1,6 +1,7 @@
 /** `concord plugin`: lists the plugins of the config, writes a new one, retires one. */
 import { mkdir, writeFile } from 'node:fs/promises'
 import { dirname, join, resolve } from 'node:path'
+import { inTurn } from '../../../core/base/hints.ts'
 import type { Cli } from '../cli.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import { CORE_VERBS } from '../../../core/host/definition-checks.ts'
@@ -89,8 +90,8 @@ export async function create(cli: Cli, name: string): Promise<void> {
   ]
   cli.hint(
     [
-      `Try it:       ${steps.join(' && ')}`,
-      `Pack it:      ${isInstalled ? 'npm install --legacy-peer-deps && ' : ''}npm pack`,
+      `Try it:       ${inTurn(...steps)}`,
+      `Pack it:      ${isInstalled ? inTurn('npm install --legacy-peer-deps', 'npm pack') : 'npm pack'}`,
       `In a config:  use: ['./concord-plugin-${name}'], plugins: { ${JSON.stringify(name)}: true }`,
     ].join('\n'),
   )

@@ -17,8 +17,12 @@ const EXAMPLE = `{"compare":[{"key":"a","revision":3}],"success":[{"op":"put","k
 
 export async function txn(cli: Cli, { file, requestId, guard }: TxnFlags): Promise<void> {
   if (file === undefined && process.stdin.isTTY) {
-    const example = `echo '${EXAMPLE}' | ${COMMAND} txn${cli.again}`
-    throw new CliError('USAGE', 'no transaction was given', `-f FILE, or on stdin: ${example}`)
+    // The shells of Windows have no common way to quote JSON.
+    const next =
+      process.platform === 'win32'
+        ? `-f FILE, or on stdin, a text such as ${EXAMPLE}`
+        : `-f FILE, or on stdin: echo '${EXAMPLE}' | ${COMMAND} txn${cli.again}`
+    throw new CliError('USAGE', 'no transaction was given', next)
   }
   const isStdin = file === undefined || file === '-'
   const bytes = isStdin ? await cli.stdin() : await readInput(file)
