@@ -4,37 +4,32 @@
 
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { appendFileSync, chmodSync, globSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { appendFileSync, chmodSync, existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
-import { basename, dirname, join, relative } from 'node:path'
+import { join, posix } from 'node:path'
 import { bundle } from '../plugins/console/bundle.ts'
 import { VERSION_CHECK, bundlePackage, specifier as specifierOf } from './bundle-package.ts'
 import { INNER_ENTRIES, ON_DEMAND } from './chunks.ts'
 import { compiledPluginValidators, compiledValidators } from './compile-validators.ts'
+import { move, remove } from './move-files.ts'
+import { pruneDeclarations } from './prune-declarations.ts'
+import { writeDeclarations } from './write-declarations.ts'
 
 const root = fileURLToPath(new URL('..', import.meta.url))
 const dist = join(root, 'dist')
 const fresh = join(root, `dist.${process.pid}.new`)
 const stale = join(root, `dist.${process.pid}.old`)
 
-/** Replaces each relative specifier of a declaration. */
-function rewriteSpecifiers(declaration: string, rewrite: (specifier: string) => string): string {
-  return declaration.replace(
-    /(\b(?:from|import|declare module)\s+['"]|\bimport\(\s*['"])(\.{1,2}\/[^'"]*)/g,
-    (_, before: string, specifier: string) => before + rewrite(specifier),
-  )
-}
-
 try {
   // Both have to end before the directory is removed.
-  const [declared, bundled] = await Promise.allSettled([writeDeclarations(), writeScripts()])
+  const [declared, bundled] = await Promise.allSettled([writeTypes(), writeScripts()])
   if (declared.status === 'rejected') throw declared.reason
   if (bundled.status === 'rejected') throw bundled.reason
   chmodSync(join(fresh, 'runtime/cli/concord.js'), 0o755)
-  swap()
+  await swap()
 } finally {
-  rmSync(fresh, { recursive: true, force: true })
-  rmSync(stale, { recursive: true, force: true })
+  await remove(fresh)
+  await remove(stale)
 }
 
 type Entry = string | { readonly types: string; readonly require: { readonly default: string } }
@@ -46,23 +41,20 @@ function entries(): readonly Exclude<Entry, string>[] {
   return Object.values(exports).filter((entry) => typeof entry !== 'string')
 }
 
-async function writeDeclarations(): Promise<void> {
+async function writeTypes(): Promise<void> {
   const compiler = join(root, 'node_modules/typescript/bin/tsc')
-  const args = ['-p', join(root, 'tsconfig.build.json'), '--outDir', fresh]
+  const emitted = join(fresh, 'emitted')
+  const args = ['-p', join(root, 'tsconfig.build.json'), '--outDir', emitted]
   const tsc = spawn(process.execPath, [compiler, ...args], { cwd: root, stdio: 'inherit' })
   const [status] = (await once(tsc, 'exit')) as [number | null]
   if (status !== 0) throw new Error('tsc has failed')
   // A plugin that imports only `concord-kv/plugin` sees the events of the built-in ones, which core may not import.
-  appendFileSync(join(fresh, 'core/plugin.d.ts'), "import '../plugins/index.ts';\n")
-  const seen = declarationsSeen()
-  for (const name of globSync('**/*.d.ts', { cwd: fresh })) {
-    const file = join(fresh, name)
-    // tsc does not rewrite the `.ts` of relative specifiers in declarations (TypeScript#61037).
-    const toScripts = (specifier: string) => specifier.replace(/ts$/, 'js')
-    if (seen.has(name)) writeFileSync(file, rewriteSpecifiers(readFileSync(file, 'utf8'), toScripts))
-    else rmSync(file)
-  }
-  writeCommonJs(seen)
+  appendFileSync(join(emitted, 'core/plugin.d.ts'), "import '../plugins/index.ts';\n")
+  const roots = entries().map(({ types }) => posix.relative('dist', types))
+  const read = (name: string): string => readFileSync(join(emitted, name), 'utf8')
+  writeDeclarations(pruneDeclarations(roots, read), roots, fresh)
+  await remove(emitted)
+  writeCommonJs()
 }
 
 async function writeScripts(): Promise<void> {
@@ -93,30 +85,14 @@ function writeEntryForBundlers(): void {
 }
 
 /**
- * The declarations that the package's entry points lead to. Users cannot import the others, which may refer to
- * optional peers.
+ * Writes the file that `require()` of an entry point loads. It loads the same modules, after it has checked the version
+ * of Node.js, because an old one cannot load a module by `require()`.
  */
-function declarationsSeen(): Set<string> {
-  const seen = new Set(entries().map(({ types }) => relative('dist', types)))
-  for (const name of seen) {
-    const text = readFileSync(join(fresh, name), 'utf8')
-    for (const [, specifier] of text.matchAll(/['"](\.{1,2}\/[^'"\n]*)\.ts['"]/g)) {
-      seen.add(join(dirname(name), `${specifier}.d.ts`))
-    }
-  }
-  return seen
-}
-
-/**
- * Writes the file that `require()` of an entry point loads, and its declarations. It loads the same modules, after it
- * has checked the version of Node.js, because an old one cannot load a module by `require()`. It needs separate
- * declarations, because TypeScript before 5.8 does not let a CommonJS file import those of a module.
- */
-function writeCommonJs(declarations: ReadonlySet<string>): void {
+function writeCommonJs(): void {
   for (const { require } of entries()) {
-    const file = relative('dist', require.default)
+    const file = posix.relative('dist', require.default)
     const check = specifierOf(file, VERSION_CHECK)
-    const module = `./${basename(file, '.cjs')}.js`
+    const module = `./${posix.basename(file, '.cjs')}.js`
     const declaration = readFileSync(join(fresh, file.replace(/\.cjs$/, '.d.ts')), 'utf8')
     // Tools that only read the file would not see a default export behind `module.exports =`.
     const exported = /^export default /m.test(declaration)
@@ -124,27 +100,22 @@ function writeCommonJs(declarations: ReadonlySet<string>): void {
       : `module.exports = require('${module}')`
     writeFileSync(join(fresh, file), `'use strict'\nrequire('${check}')\n${exported}\n`)
   }
-  const toCommonJs = (specifier: string) => specifier.replace(/\.js$/, '.cjs')
-  for (const name of declarations) {
-    const declaration = rewriteSpecifiers(readFileSync(join(fresh, name), 'utf8'), toCommonJs)
-    writeFileSync(join(fresh, name.replace(/\.ts$/, '.cts')), declaration)
-  }
 }
 
 /** With two builds at once, dist/ may exist again at this point: then it is moved aside again. */
-function swap(): void {
+async function swap(): Promise<void> {
   for (let attempt = 0; ; attempt++) {
     try {
-      renameSync(dist, stale)
+      await move(dist, stale)
     } catch (error) {
       if ((error as NodeJS.ErrnoException).code !== 'ENOENT') throw error
     }
     try {
-      renameSync(fresh, dist)
-      return
+      return await move(fresh, dist)
     } catch (error) {
-      if ((error as NodeJS.ErrnoException).code !== 'ENOTEMPTY' || attempt === 10) throw error
-      rmSync(stale, { recursive: true, force: true })
+      const isTaken = (error as NodeJS.ErrnoException).code === 'ENOTEMPTY' || existsSync(dist)
+      if (!isTaken || attempt === 10) throw error
+      await remove(stale)
     }
   }
 }

@@ -39,7 +39,10 @@ const OPTIONS = {
   logLevel: 'warning',
 } as const satisfies BuildOptions
 
-/** Writes the scripts and their source maps into `directory`, which will become dist/. */
+/**
+ * Writes the scripts into `directory`, which will become dist/. They keep the names of the sources, and a comment before
+ * each module has its path. So they get no source maps, which would be twice their size.
+ */
 export async function bundlePackage(sources: PackageSources, directory: string): Promise<void> {
   const { root, entries } = sources
   const options = { ...OPTIONS, absWorkingDir: root }
@@ -52,7 +55,6 @@ export async function bundlePackage(sources: PackageSources, directory: string):
       // As an entry of its own, a chunk is neither merged with another nor moved into the only entry that uses it.
       ...CHUNKS.map(({ file }) => ({ in: `chunk:${file}`, out: `unused/${file}` })),
     ],
-    sourcemap: 'external',
     plugins: [wrapping(root, graph), replacing(sources)],
   })
   const texts = new Map(outputFiles.map((file) => [file.path, file.text]))
@@ -63,8 +65,6 @@ export async function bundlePackage(sources: PackageSources, directory: string):
   }
   const finish = async ([from, to]: [string, string]): Promise<void> => {
     const { imports, inputs, entryPoint = '' } = metafile.outputs[from]!
-    const map = JSON.parse(texts.get(join(root, `${from}.map`))!) as { sources: string[]; mappings: string }
-    map.sources = map.sources.map((path) => specifier(to, posix.join(posix.dirname(from), path)))
     let code = texts.get(join(root, from))!
     for (const { path } of imports.filter(({ external }) => external !== true)) {
       code = code.replaceAll(`"${specifier(from, path)}"`, `"${specifier(to, paths.get(path)!)}"`)
@@ -76,12 +76,8 @@ export async function bundlePackage(sources: PackageSources, directory: string):
     // esbuild would put it after the imports of chunks, which then run first.
     if (entries.includes(source) && graph.reachedFrom([source]).has(IN_PLACE_OF_CHECK)) {
       code = `import "${specifier(to, `dist/${VERSION_CHECK}`)}";\n${code}`
-      map.mappings = `;${map.mappings}`
     }
-    const path = posix.relative('dist', to)
-    if (map.sources.length === 0) return write(path, code)
-    write(path, `${code}//# sourceMappingURL=${posix.basename(to)}.map\n`)
-    write(`${path}.map`, JSON.stringify(map))
+    write(posix.relative('dist', to), code)
   }
   await Promise.all([...paths].map(finish))
   const check = await transform(readFileSync(join(root, VERSION_CHECK_SOURCE), 'utf8'), { loader: 'ts' })
@@ -200,7 +196,7 @@ function wrapping(root: string, graph: Graph): Plugin {
 function finalPaths({ outputs }: Metafile): Map<string, string> {
   const paths = new Map<string, string>()
   for (const [path, { entryPoint, inputs }] of Object.entries(outputs)) {
-    if (path.endsWith('.map') || path.startsWith('dist/unused/')) continue
+    if (path.startsWith('dist/unused/')) continue
     const modules = Object.keys(inputs).sort((a, b) => inputs[b]!.bytesInOutput - inputs[a]!.bytesInOutput)
     const listed = modules.find((name) => name.startsWith('chunk:'))?.slice('chunk:'.length)
     const largest = stem(modules[0] ?? '').replace(/^\w+\//, '')

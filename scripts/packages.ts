@@ -13,6 +13,7 @@ import { once } from 'node:events'
 import * as fs from 'node:fs'
 import { dirname, join, relative } from 'node:path'
 import { fileURLToPath } from 'node:url'
+import { move, remove } from './move-files.ts'
 
 interface Locked {
   readonly version?: string
@@ -75,26 +76,26 @@ async function download(set: string, folder: string): Promise<void> {
           'them, so it must reach the npm registry. To work offline, run "npm run packages" beforehand.',
       )
     }
-    fs.renameSync(fresh, folder)
+    await move(fresh, folder)
   } catch (error) {
     // Another command may have installed the same set meanwhile.
     if (!fs.existsSync(folder)) throw error
   } finally {
-    fs.rmSync(fresh, { recursive: true, force: true })
+    await remove(fresh)
   }
 }
 
 /** Points `path` at `target`. Except on Windows, a process that reads `path` meanwhile finds the old or the new one. */
-function link(target: string, path: string): void {
+async function link(target: string, path: string): Promise<void> {
   if (fs.existsSync(path) && fs.realpathSync(path) === fs.realpathSync(target)) return
   fs.mkdirSync(dirname(path), { recursive: true })
   const fresh = `${path}.${process.pid}.new`
   fs.symlinkSync(relative(dirname(path), target), fresh, 'junction')
-  if (IS_WINDOWS) fs.rmSync(path, { force: true })
-  fs.renameSync(fresh, path)
+  if (IS_WINDOWS) await remove(path)
+  await move(fresh, path)
 }
 
-function linkCommand(command: string, installed: string): void {
+async function linkCommand(command: string, installed: string): Promise<void> {
   const [from, to] = [join(installed, '.bin', command), join(modules, '.bin', command)]
   if (!IS_WINDOWS) return link(from, to)
   // There a command is three scripts, which reach their package by a relative path.
@@ -111,8 +112,8 @@ async function install(set: string): Promise<void> {
   if (!fs.existsSync(folder)) await download(set, folder)
   const installed = join(folder, 'node_modules')
   for (const name of names) {
-    link(join(installed, name), join(modules, name))
-    for (const command of Object.keys(lockedOf(name).bin ?? {})) linkCommand(command, installed)
+    await link(join(installed, name), join(modules, name))
+    for (const command of Object.keys(lockedOf(name).bin ?? {})) await linkCommand(command, installed)
   }
 }
 

@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
-import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { join, posix } from 'node:path'
+import { join } from 'node:path'
 import { test } from 'node:test'
 import { promisify } from 'node:util'
 import type * as Concord from '../../runtime/index.ts'
@@ -34,12 +34,9 @@ async function loadedBy(code: string): Promise<Loaded> {
   return { count: own.length, sources: own.flatMap(sourcesOf), packages: [...new Set(packages)] }
 }
 
-function sourcesOf(url: string): string[] {
-  const map = new URL(`${url}.map`)
-  if (!existsSync(map)) return []
-  const { sources } = JSON.parse(readFileSync(map, 'utf8')) as { sources: string[] }
-  return sources.map((source) => posix.join('dist', posix.dirname(url.slice(dist.length)), source))
-}
+/** The build writes the path of each source before its code. */
+const sourcesOf = (url: string): string[] =>
+  readFileSync(new URL(url), 'utf8').match(/(?<=^\/\/ )\S+\.ts$/gm) ?? []
 
 const matching = (names: readonly string[], pattern: RegExp): string[] =>
   names.filter((name) => pattern.test(name))

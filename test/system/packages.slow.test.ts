@@ -69,7 +69,8 @@ async function repository(t: TestContext) {
     })
 
   write('package.json', { type: 'module' })
-  cpSync(join(root, 'scripts/packages.ts'), join(dir, 'scripts/packages.ts'))
+  for (const file of ['scripts/packages.ts', 'scripts/move-files.ts', 'core/base/busy-files.ts'])
+    cpSync(join(root, file), join(dir, file))
   lock('first', 'one', '1.0.0')
   lock('second', 'two', '1.0.0')
   return {

@@ -51,7 +51,7 @@ describe('installed from git, in a package that npm init has made', () => {
 
 test('an install in the clone itself builds only where something asks for dist/ and can build it', () => {
   const prepare = (command: string): boolean => {
-    ok('sh', ['-euc', `npm_command=${command} node scripts/prepare.js`], clone)
+    ok('sh', ['-euc', `npm_command=${command} node scripts/after-install.js`], clone)
     return existsSync(join(clone, 'dist'))
   }
   assert.equal(prepare('install'), false, 'without the development dependencies')

@@ -96,11 +96,24 @@ describe('what is in the package', () => {
       statSync(join(installed, name)).isFile(),
     )
     const meant =
-      /^(?:dist\/.+\.(?:c?js|c?js\.map|d\.c?ts)|docs\/(?!deploy\/prometheus\/tests).+|concord\.config\.ts|config\.schema\.json|package\.json|README\.md|LICENSE|CHANGELOG\.md|SECURITY\.md)$/
+      /^(?:dist\/.+\.(?:c?js|d\.c?ts)|docs\/(?!deploy\/prometheus\/tests).+|concord\.config\.ts|config\.schema\.json|package\.json|README\.md|LICENSE|CHANGELOG\.md|SECURITY\.md)$/
     assert.deepEqual(
       names.filter((name) => !meant.test(name)),
       [],
     )
+  })
+
+  test('it stays small: at most 610 files and 9 MB, in blocks of 4 KiB', () => {
+    const entries = globSync('**/*', { cwd: installed }).map((name) => statSync(join(installed, name)))
+    const files = entries.filter((entry) => entry.isFile()).length
+    const bytes = entries.reduce((sum, { size }) => sum + Math.ceil(size / 4096) * 4096, 0)
+    assert.ok(files <= 610 && bytes <= 9e6, `${files} files, ${bytes} bytes`)
+  })
+
+  test('it has no script that npm warns about when it installs a tarball', () => {
+    const { scripts } = JSON.parse(readFileSync(join(installed, 'package.json'), 'utf8'))
+    for (const name of ['preinstall', 'install', 'postinstall', 'prepare'])
+      assert.equal(scripts[name], undefined, name)
   })
 
   test('every export and the binary exist', () => {
