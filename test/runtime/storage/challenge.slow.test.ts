@@ -95,6 +95,26 @@ suite('a holder behind another mount', { concurrency: true }, () => {
     )
   })
 
+  test('writes nothing after a pause in which another process has used and closed the directory', async (t) => {
+    const { dir, child, put, kill } = await holder(t)
+    child.kill('SIGSTOP')
+    const late = put('late')
+    const db = await opened(t, dir)
+    await db.put('second', 1)
+    await db.close()
+    child.kill('SIGCONT')
+    assert.match(await late, /^(STORAGE_FAILED|STOPPED)$/)
+    await kill()
+    assert.equal(await (await opened(t, dir)).get('second'), 1)
+  })
+
+  test('keeps its directory while it has no file descriptors', async (t) => {
+    const { dir, put } = await holder(t)
+    assert.equal(await put('no descriptors'), 'written')
+    await assert.rejects(opened(t, dir), { code: 'DIRECTORY_LOCKED' })
+    assert.equal(await put('second'), 'written')
+  })
+
   test('is not challenged for a copy of its directory, nor by its successor on the same machine', async (t) => {
     const { dir, kill } = await holder(t)
     const copy = `${dir}-copy`

@@ -16,7 +16,7 @@ import { retryWhileBusy } from '../../../../core/base/busy-files.ts'
 import { sleep } from '../../../../core/base/time.ts'
 import type { Timer } from '../../../../core/ports.ts'
 import { systemPorts } from '../../../system/system-ports.ts'
-import { type Disk, errorCode, nodeDisk, statFile } from '../disk.ts'
+import { type Disk, errorCode, isOutOfDescriptors, nodeDisk, statFile } from '../disk.ts'
 import type { LockFiles } from '../layout.ts'
 import { type Holder, type OwnHolder, createHolderFile, judgeHolder, readHolder } from './lock-holder.ts'
 
@@ -42,6 +42,8 @@ export class FileClaim {
   #state: 'contending' | 'held' | 'lost' | 'released' = 'contending'
   /** The holder that is gone, whose file `take` deletes. */
   #predecessor: Found
+  /** Size and time of the holder file when it could not be that of a successor; undefined if it was missing. */
+  #stamp: string | undefined
   #timer: Timer | undefined
   #answering: Promise<unknown> | undefined
 
@@ -79,7 +81,7 @@ export class FileClaim {
     if (isCovered || this.#predecessor !== undefined) await remove(this.#holderPath)
     const leaseEnd = newLeaseEnd()
     if ((await createHolderFile(this.#holderPath, this.#own)) === 'exists') return false
-    this.#hold(leaseEnd)
+    await this.#hold(leaseEnd)
     return true
   }
 
@@ -99,18 +101,27 @@ export class FileClaim {
       if (isChallenged || !this.isFresh) await this.read(disk)
       this.#leaseEnd = leaseEnd
     } catch {
-      // An error such as EMFILE proves no loss, and one of the disk also fails the next write.
+      // An error of the disk proves no loss, and also fails the next write.
     }
     return this.#state !== 'lost'
   }
 
-  /** Whom the holder file names. The claim is lost for good once that is another process. */
+  /**
+   * Whom the holder file names. The claim is lost for good once that is another process.
+   *
+   * The file may name nobody: it is missing, empty on a full volume, that of another user, or no descriptor is free. The claim
+   * is then lost if the file has changed while the lease had run out: a successor deletes it when it closes the directory.
+   */
   async read(disk: Disk = nodeDisk): Promise<'own' | 'other' | 'nobody'> {
-    const holder = await readHolder(this.#holderPath, disk)
-    if (holder != null && !this.#isOwn(holder)) this.#state = 'lost'
+    const holder = await readHolder(this.#holderPath, disk).catch((error: unknown) => {
+      if (isOutOfDescriptors(error)) return null
+      throw error
+    })
+    const stamp = await this.#readStamp(disk)
+    if (this.isFresh) this.#stamp = stamp
+    if (holder == null ? stamp !== this.#stamp : !this.#isOwn(holder)) this.#state = 'lost'
     if (this.#state === 'lost') return 'other'
-    // On a full volume the file is empty.
-    return holder === undefined ? 'nobody' : 'own'
+    return stamp === undefined ? 'nobody' : 'own'
   }
 
   /** Creates the holder file again if it was deleted. False if another process has taken the directory. */
@@ -168,15 +179,22 @@ export class FileClaim {
       unlessMissing(error)
       return false
     }
-    if ((await this.read()) === 'other') return false
-    this.#hold(leaseEnd)
+    const holder = await readHolder(this.#holderPath)
+    if (holder != null && !this.#isOwn(holder)) return false
+    await this.#hold(leaseEnd)
     return true
   }
 
-  #hold(leaseEnd: LeaseEnd): void {
+  async #hold(leaseEnd: LeaseEnd): Promise<void> {
     this.#state = 'held'
     this.#leaseEnd = leaseEnd
+    this.#stamp = await this.#readStamp(nodeDisk)
     this.#answerLater()
+  }
+
+  async #readStamp(disk: Disk): Promise<string | undefined> {
+    const file = await (disk.stat ?? statFile)(this.#holderPath)
+    return file && `${file.bytes} ${file.modifiedNs}`
   }
 
   #answerLater(): void {
