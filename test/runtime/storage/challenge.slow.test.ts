@@ -48,7 +48,7 @@ async function opened(t: TestContext, dir: string) {
 function namesChangedIn(t: TestContext, dir: string): Set<string | null> {
   const names = new Set<string | null>()
   const watcher = watch(dir, (_event, name) => names.add(name))
-  atEnd(t, () => watcher.close())
+  atEnd(t, async () => watcher.close())
   return names
 }
 

@@ -36,7 +36,7 @@ test('a reader of all files delays a node for longer than one retry lasts, and d
     }),
   )
   const endScan = scan(dir)
-  atEnd(t, endScan)
+  atEnd(t, async () => endScan())
   const work = (async () => {
     for (let page = 0; page < 30; page++) await db.put(`pages/${page}`, 'x'.repeat(100_000))
     await db.cluster.snapshot()
@@ -50,7 +50,7 @@ test('a reader of all files delays a node for longer than one retry lasts, and d
 
   refusals = 0
   const endSecondScan = scan(dir)
-  atEnd(t, endSecondScan)
+  atEnd(t, async () => endSecondScan())
   const opening = open(config)
   await until('the node has its lock', () => fs.existsSync(join(dir, 'lock')))
   setTimeout(endSecondScan, 1000)
