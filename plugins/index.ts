@@ -199,6 +199,7 @@ export const builtins: BuiltinPlugins = {
         'services',
         'limit',
         'resetLimit',
+        'limits.add',
         'schedule',
       ],
       load: () => import('./coordination/methods.ts'),

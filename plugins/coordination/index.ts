@@ -2,6 +2,7 @@
 import { definePlugin, type Context } from '../../core/plugin.ts'
 import { limitOperations } from './limits/operations.ts'
 import { CounterQuota } from './limits/quota.ts'
+import { Refusals } from './limits/refusals.ts'
 import { slice } from './limits/slice.ts'
 import type { LimitMethods } from './limits/types.ts'
 import { lockOperations, type LockOperations } from './locks/operations.ts'
@@ -33,7 +34,12 @@ export const coordination = definePlugin({
   setup(ctx: Context, config: CoordinationConfig) {
     declareScheduleMetrics(ctx)
     endHoldingsAfterLoss(ctx)
-    return { locks: setUpLocks(ctx, config), limits: new CounterQuota(ctx, config), clock: ctx.clock }
+    return {
+      locks: setUpLocks(ctx, config),
+      limits: new CounterQuota(ctx, config),
+      refusals: new Refusals(ctx),
+      clock: ctx.clock,
+    }
   },
   operations: { ...lockOperations, ...registryOperations, ...limitOperations, ...scheduleOperations },
   commands: [lockVerb],

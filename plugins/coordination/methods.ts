@@ -1,9 +1,20 @@
 /** The methods that run in the caller's process. Clients load this module, so it imports nothing of the node's side. */
-import { limit, resetLimit } from './limits/methods.ts'
+import { add, limit, resetLimit } from './limits/methods.ts'
 import { elect } from './locks/election.ts'
 import { leader, observeLeader } from './locks/leader.ts'
 import { lock } from './locks/lock.ts'
 import { register, services } from './registry.ts'
 import { schedule } from './schedules/schedule.ts'
 
-export const methods = { lock, elect, leader, observeLeader, register, services, limit, resetLimit, schedule }
+export const methods = {
+  lock,
+  elect,
+  leader,
+  observeLeader,
+  register,
+  services,
+  limit,
+  resetLimit,
+  'limits.add': add,
+  schedule,
+}

@@ -33,6 +33,9 @@ export const checkOptions = (
   rules?: OptionsShape['rules'],
 ): void => optionsCheck({ rules, others, allowArray: true })(options)
 
+/** The rule of the option `reserve` of rate limiters. */
+export const RESERVE = { reserve: { minimum: 1, maximum: 1_000_000 } } as const
+
 /** Without its separator, the prefix `cache` would also own, and clear, the keys below `cached/`. */
 export function checkPrefix(prefix: unknown): string {
   if (

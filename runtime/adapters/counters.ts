@@ -2,6 +2,7 @@
  * The counters of one adapter, by name: `db.limits.count` in milliseconds, for any string as a name. They are not keys of the
  * store, so they stay within the rate limits' share of the memory quota.
  */
+import type { Store } from '../../core/api/store.ts'
 import { MAX_TTL_SECONDS } from '../../core/base/time.ts'
 import { type StoreSource, checkPrefix, checkStore } from './arguments.ts'
 import { keyPart } from './collection.ts'
@@ -23,19 +24,38 @@ const MAX_NAME_BYTES = 256
 /** Every counter has an end. One that should have none gets the longest TTL, 100 years, and is recognized by half of that. */
 const ENDLESS_MS = (MAX_TTL_SECONDS * 1000) / 2
 
+const ttlOf = (ttlMs: number): number => Math.min(Math.max(1, ttlMs) / 1000, MAX_TTL_SECONDS)
+
+const countOf = ({ ok, count, resetMs, existed }: Awaited<ReturnType<Store['limits']['count']>>): Count => ({
+  count: ok ? count : REFUSED,
+  leftMs: resetMs > ENDLESS_MS ? Infinity : resetMs,
+  isNew: !existed,
+})
+
 export class Counters {
   readonly #db: StoreSource
   readonly #prefix: string
+  readonly #reserve: number | undefined
 
-  constructor(db: StoreSource, prefix: string) {
+  constructor(db: StoreSource, prefix: string, reserve?: number) {
     checkStore(db)
+    this.#reserve = reserve
     this.#db = db
     this.#prefix = checkPrefix(prefix)
   }
 
-  /** `ttlMs` applies only to a new counter. */
-  add(name: string, by: number, ttlMs: number): Promise<Count> {
-    return this.#count(name, 'add', by, ttlMs)
+  /**
+   * @param ttlMs applies only to a new counter.
+   * @param most the library's limit, near which less is reserved.
+   */
+  async add(name: string, by: number, ttlMs: number, most: number): Promise<Count> {
+    const reserve = this.#reserve
+    if (reserve === undefined) return this.#count(name, 'add', by, ttlMs)
+    const limit = most >= 0 ? Math.min(Math.floor(most), Number.MAX_SAFE_INTEGER) : undefined
+    const added = await (
+      await this.#db
+    ).limits.add({ key: this.#keyOf(name), by, ttl: ttlOf(ttlMs), reserve, limit })
+    return countOf({ ...added, existed: added.count !== by })
   }
 
   set(name: string, count: number, ttlMs: number): Promise<Count> {
@@ -62,11 +82,8 @@ export class Counters {
     by: number,
     ttlMs: number | undefined,
   ): Promise<Count> {
-    const ttl = ttlMs === undefined ? undefined : Math.min(Math.max(1, ttlMs) / 1000, MAX_TTL_SECONDS)
-    const { ok, count, resetMs, existed } = await (
-      await this.#db
-    ).limits.count({ key: this.#keyOf(name), mode, by, ttl })
-    return { count: ok ? count : REFUSED, leftMs: resetMs > ENDLESS_MS ? Infinity : resetMs, isNew: !existed }
+    const ttl = ttlMs === undefined ? undefined : ttlOf(ttlMs)
+    return countOf(await (await this.#db).limits.count({ key: this.#keyOf(name), mode, by, ttl }))
   }
 
   #keyOf(name: string): string {

@@ -2,7 +2,7 @@
 import '../../core/base/supported-node.cts'
 import { invalidArgument } from '../../core/base/arguments.ts'
 import { systemPorts } from '../system/system-ports.ts'
-import { type StoreSource, checkOptions, checkPrefix, checkStore } from './arguments.ts'
+import { RESERVE, type StoreSource, checkOptions, checkPrefix, checkStore } from './arguments.ts'
 import { keyPart } from './collection.ts'
 
 /** Options of `rateLimitStore`. */
@@ -12,6 +12,11 @@ export interface RateLimitStoreOptions {
    * same prefix and the same `windowMs` share their counts, in all processes.
    */
   readonly prefix?: string | undefined
+  /**
+   * The most requests that a process counts with one write, 1 to 1,000,000; default 1. See `reserve` of `db.limit`: a busy
+   * client may then be refused early, by up to `reserve - 1` requests for each process.
+   */
+  readonly reserve?: number | undefined
 }
 
 /** The hits of a client in its current window. */
@@ -32,11 +37,13 @@ class ConcordRateLimitStore {
   prefix: string
   readonly #db: StoreSource
   readonly #basePrefix: string
+  readonly #reserve: number | undefined
   #windowMs: number | undefined
 
   constructor(db: StoreSource, options: RateLimitStoreOptions) {
     checkStore(db)
-    checkOptions(options, ['prefix'])
+    checkOptions(options, ['prefix'], RESERVE)
+    this.#reserve = options.reserve
     this.#db = db
     this.prefix = this.#basePrefix = checkPrefix(options.prefix ?? 'express/')
   }
@@ -73,7 +80,12 @@ class ConcordRateLimitStore {
       })
     }
     // The library compares the hits with its limit, which may differ for each request.
-    const options = { limit: Number.MAX_SAFE_INTEGER, window: this.#windowMs / 1000, cost }
+    const options = {
+      limit: Number.MAX_SAFE_INTEGER,
+      window: this.#windowMs / 1000,
+      cost,
+      reserve: this.#reserve,
+    }
     const { used, resetMs } = await (await this.#db).limit(this.#keyOf(client), options)
     return { totalHits: used, resetTime: new Date(systemPorts.clock.wallMs() + resetMs) }
   }
@@ -86,7 +98,7 @@ class ConcordRateLimitStore {
 
 /**
  * A store for express-rate-limit: `rateLimit({ store: rateLimitStore(db), … })`. Needs the plugin `coordination`. Each request
- * is one write. A failure of the store is an error, never the status 429: the library's option passOnStoreError decides
+ * is one write, except with `reserve`. A failure of the store is an error, never the status 429: the library's option passOnStoreError decides
  * whether the request passes.
  *
  * @throws `INVALID_ARGUMENT`, `INVALID_OPTION` - names the argument or option.

@@ -1,7 +1,7 @@
 /** `concord-kv/adapters/fastify-rate-limit`: a store for @fastify/rate-limit. */
 import '../../core/base/supported-node.cts'
 import { invalidArgument } from '../../core/base/arguments.ts'
-import { type StoreSource, checkOptions } from './arguments.ts'
+import { RESERVE, type StoreSource, checkOptions } from './arguments.ts'
 import { type Count, Counters, REFUSED } from './counters.ts'
 
 /** Options of `rateLimitStore`. */
@@ -11,6 +11,11 @@ export interface RateLimitStoreOptions {
    * prefix share their counts, in all processes.
    */
   readonly prefix?: string | undefined
+  /**
+   * The most requests that a process counts with one write, 1 to 1,000,000; default 1. See `reserve` of `db.limit`: a busy
+   * client may then be refused early, by up to `reserve - 1` requests for each process.
+   */
+  readonly reserve?: number | undefined
 }
 
 /** The requests of a client in its current window. */
@@ -68,7 +73,7 @@ function extensionMs(settings: Settings, timeWindow: number, excess: number): nu
 
 /**
  * A store for @fastify/rate-limit: `app.register(rateLimit, { store: rateLimitStore(db), … })`. Needs the plugin `coordination`.
- * Each request is one write; a refused one is two with `continueExceeding` or `exponentialBackoff`. A failure of the store
+ * Each request is one write, except with `reserve`; a refused one is two with `continueExceeding` or `exponentialBackoff`. A failure of the store
  * is an error, never the status 429: the library's option skipOnError decides whether the request passes.
  *
  * @returns a class, which the library instantiates.
@@ -78,8 +83,8 @@ export function rateLimitStore(
   db: StoreSource,
   options: RateLimitStoreOptions = {},
 ): new (settings: object) => RateLimitStore {
-  checkOptions(options, ['prefix'])
-  const counters = new Counters(db, options.prefix ?? 'fastify/')
+  checkOptions(options, ['prefix'], RESERVE)
+  const counters = new Counters(db, options.prefix ?? 'fastify/', options.reserve)
 
   return class ConcordRateLimitStore implements RateLimitStore {
     readonly #settings: Settings
@@ -108,7 +113,7 @@ export function rateLimitStore(
         throw invalidArgument('timeWindow', timeWindow, expected, { code: 'INVALID_OPTION' })
       }
       if (timeWindow === 0) return { current: 1, ttl: 0 }
-      const hits = hitsOf(await counters.add(key, 1, timeWindow))
+      const hits = hitsOf(await counters.add(key, 1, timeWindow, max))
       // The counter had no room. This is the lowest count that is refused: a high one would trigger the option `ban`.
       if (hits.current === REFUSED) return { ...hits, current: max + 1 }
       const excess = hits.current - max

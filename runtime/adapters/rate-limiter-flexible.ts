@@ -1,13 +1,18 @@
 /** `concord-kv/adapters/rate-limiter-flexible`: a limiter for rate-limiter-flexible. */
 import '../../core/base/supported-node.cts'
 import { invalidArgument } from '../../core/base/arguments.ts'
-import { type StoreSource, checkOptions } from './arguments.ts'
+import { RESERVE, type StoreSource, checkOptions } from './arguments.ts'
 import { type Count, Counters } from './counters.ts'
 
-/** Options of `rateLimiter`. All except `prefix` are the library's own, and it checks them. */
+/** Options of `rateLimiter`. All except `prefix` and `reserve` are the library's own, and it checks them. */
 export interface RateLimiterOptions {
   /** The beginning of its counters' keys, before `keyPrefix`: at most 256 bytes, ending in `/` or `:`. Default `flexible/`. */
   readonly prefix?: string | undefined
+  /**
+   * The most points that a process counts with one write, 1 to 1,000,000; default 1. See `reserve` of `db.limit`: a busy
+   * client may then be refused early, by up to `reserve - 1` points for each process.
+   */
+  readonly reserve?: number | undefined
   /** Points that a key may consume within `duration`. */
   readonly points: number
   /** Seconds from a key's first call until its points are forgotten; 0 for never. */
@@ -77,8 +82,8 @@ export function rateLimiter<Limiter>(
     const expected = 'the module rate-limiter-flexible, as in rateLimiter(flexible, db, options)'
     throw invalidArgument('library', typeof library, expected, { described: true })
   }
-  checkOptions(options, OPTIONS)
-  const counters = new Counters(db, options.prefix ?? 'flexible/')
+  checkOptions(options, OPTIONS, RESERVE)
+  const counters = new Counters(db, options.prefix ?? 'flexible/', options.reserve)
 
   // These four methods are what the library asks of a store. It builds blocks, delays and the insurance on them.
   class RateLimiterConcord extends (Object.getPrototypeOf(RateLimiterRedis) as BaseClass) {
@@ -92,7 +97,9 @@ export function rateLimiter<Limiter>(
       const whole = isReplacing && typeof points === 'number' ? Math.trunc(points) : points
       if (!Number.isSafeInteger(whole)) throw invalidArgument('points', points, 'a whole number')
       const ttlMs = durationMs > 0 ? durationMs : Infinity
-      return isReplacing ? counters.set(String(key), whole, ttlMs) : counters.add(String(key), whole, ttlMs)
+      return isReplacing
+        ? counters.set(String(key), whole, ttlMs)
+        : counters.add(String(key), whole, ttlMs, this.points)
     }
 
     _get(key: string | number): Promise<Count | undefined> {

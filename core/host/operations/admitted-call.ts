@@ -90,6 +90,7 @@ export class AdmittedCall implements WriteAuthority, FieldMaker<OperationCall> {
         token: this.call.options.token,
         actor: this.#admitted?.request.actor,
         requestId: this.call.requestId,
+        guard: this.call.guard,
         firstResult: LAZY,
         calledAt,
         signal: LAZY,

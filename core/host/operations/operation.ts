@@ -137,6 +137,8 @@ export interface OperationCall<Service = unknown, Command = unknown, Result = un
   readonly actor: string | undefined
   /** If the operation accepts one: to be passed to its single write. */
   readonly requestId: string | undefined
+  /** The guard of the call or of its store. Only a write checks it, so a guarded call must not be answered by a read alone. */
+  readonly guard: Guard | undefined
   /**
    * The write that an earlier attempt with this `requestId` and input has made: its `revision`, and the `answer` of the slice.
    * Undefined if there is none, or the call has no `requestId`. Call it first in a `run` that reads, checks or invents

@@ -19,8 +19,12 @@ export interface Algorithm {
   used(counter: Counter): number
   /** The same `elapsedMs` later, when it has `leftMs` to live: for a listing, which does not know the limit. */
   usedAfter(counter: Counter, elapsedMs: number, leftMs: number, windowMs: number): number
-  /** A negative cost takes units back, at most those that are counted. */
-  add(counter: Counter, cost: number, rate: Rate): Counter
+  /**
+   * A negative cost takes units back, at most those that are counted.
+   *
+   * @param holdMs the units may be used for this long, and the limit must hold whenever they are.
+   */
+  add(counter: Counter, cost: number, rate: Rate, holdMs: number): Counter
   /** The time until at most `units` are used. With 0: until the counter can be forgotten. */
   waitMs(counter: Counter, units: number, rate: Rate): number
 }
@@ -58,11 +62,13 @@ const slidingWindow: Algorithm = {
     for (let at = 1; at < counter.length; at += 2) if (counter[at]! > elapsedMs) used += counter[at + 1]!
     return used
   },
-  add(counter, cost, { limit, windowMs }) {
+  add(counter, cost, { limit, windowMs }, holdMs) {
     if (cost < 0) return withoutLatest(counter, -cost)
+    // No group ends before an earlier one.
+    const leftMs = Math.max(windowMs + holdMs, counter.length > 1 ? counter.at(-2)! : 0)
     if (counter.length > 1 && counter[0]! >= 0)
-      return [...counter.slice(0, -2), windowMs, counter.at(-1)! + cost]
-    return [limit <= GROUPS ? 0 : Math.floor(windowMs / GROUPS), ...counter.slice(1), windowMs, cost]
+      return [...counter.slice(0, -2), leftMs, counter.at(-1)! + cost]
+    return [limit <= GROUPS ? 0 : Math.floor(windowMs / GROUPS), ...counter.slice(1), leftMs, cost]
   },
   waitMs(counter, units) {
     let later = 0
@@ -104,7 +110,12 @@ const tokenBucket: Algorithm = {
   // The missing tokens fall evenly, to 0 at the end of the counter's life.
   usedAfter: ([used = 0, refilled = 0], elapsedMs, leftMs, windowMs) =>
     Math.ceil((used - refilled / windowMs) * (leftMs / (elapsedMs + leftMs))),
-  add: ([used = 0, refilled = 0], cost) => (used + cost > 0 ? [used + cost, refilled] : []),
+  add([used = 0, refilled = 0], cost, { limit, windowMs }, holdMs) {
+    if (used + cost <= 0) return []
+    // A bucket that is nearly full would refill held tokens before they are used, so it first loses what `holdMs` refills.
+    const least = holdMs === 0 ? 0 : Math.min(limit, Math.ceil((limit * holdMs) / windowMs) + 1 + cost)
+    return [Math.max(used + cost, least), refilled]
+  },
   waitMs([used = 0, refilled = 0], units, { limit, windowMs }) {
     if (used <= units) return 0
     const missing = BigInt(used - units) * BigInt(windowMs) - BigInt(refilled)

@@ -1,13 +1,19 @@
-/** The operations of rate limits. They check their input, and propose one command of the slice. */
+/** The operations of rate limits. They check their input, and propose at most one command of the slice. */
 import { type Access, invalidArgument, operation, type OperationCall } from '../../../core/plugin.ts'
 import { checkName } from '../input.ts'
 import { listCounters, pageText, resetCounters } from './by-prefix.ts'
 import { mayCreate } from './count.ts'
+import { HOLD_SHARE } from './reserves.ts'
 import { ADDS_NOTHING, type CounterQuota } from './quota.ts'
-import { BLOCKS_VERSION, type LimitAnswer, type LimitCommand } from './slice.ts'
+import type { Refusals } from './refusals.ts'
+import { BLOCKS_VERSION, type LimitAnswer, type LimitCommand, type Take } from './slice.ts'
 import type { LimitCountResult, LimitResult } from './types.ts'
 
-type Call = OperationCall<{ readonly limits: CounterQuota }, LimitCommand, LimitAnswer>
+type Call = OperationCall<
+  { readonly limits: CounterQuota; readonly refusals: Refusals },
+  LimitCommand,
+  LimitAnswer
+>
 
 const tag = 'Rate limits'
 const key = { type: 'string', minLength: 1, description: 'what is limited, such as login/ada' } as const
@@ -42,6 +48,12 @@ export const limitOperations = {
         optional: true,
         description: 'if this call is refused, refuse the key for this long',
       },
+      hold: {
+        type: 'duration',
+        minimum: 0,
+        optional: true,
+        description: 'the caller uses the units within this time, at most a 16th of the window',
+      },
       whenFull: {
         type: 'string',
         enum: ['error', 'allow', 'refuse'],
@@ -75,16 +87,30 @@ export const limitOperations = {
       tag,
       examples: [{ summary: 'Five logins a minute', body: { key: 'login/ada', limit: 5, window: 60 } }],
     },
-    run: (call: Call, { key: name, limit, window, algorithm, cost, blockFor = 0, whenFull }) => {
+    run: (call: Call, { key: name, limit, window, algorithm, cost, blockFor = 0, hold = 0, whenFull }) => {
       checkName('limits.take: key', name)
       if (window < 0.001)
         throw invalidArgument('window', window, 'seconds, from 0.001', { prefix: 'limits.take' })
       if (cost > limit)
         throw invalidArgument('cost', cost, `at most the limit, ${limit}`, { prefix: 'limits.take' })
-      const command = [algorithm, name, limit, Math.round(window * 1000), cost] as const
-      if (cost <= 0) return call.propose<LimitResult>(command, ADDS_NOTHING)
-      const blockMs = Math.max(1, Math.round(blockFor * 1000))
-      return call.service.limits.take(call, blockFor > 0 ? [...command, blockMs] : command, whenFull)
+      if (hold > window * HOLD_SHARE)
+        throw invalidArgument('hold', hold, 'seconds, at most a 16th of the window', {
+          prefix: 'limits.take',
+        })
+      const { limits, refusals } = call.service
+      const plain = [algorithm, name, limit, Math.round(window * 1000), cost] as const
+      if (cost === 0) return call.propose<LimitResult>(plain, ADDS_NOTHING)
+      if (cost < 0) return refusals.free(name, () => call.propose<LimitResult>(plain, ADDS_NOTHING))
+      const blockMs = blockFor > 0 ? Math.max(1, Math.round(blockFor * 1000)) : 0
+      const holdMs = algorithm === 'fixed-window' ? 0 : Math.ceil(hold * 1000)
+      const command: Take =
+        holdMs > 0 ? [...plain, blockMs, holdMs] : blockMs > 0 ? [...plain, blockMs] : plain
+      return refusals.take(
+        call,
+        command,
+        () => access({ key: name }),
+        () => limits.take(call, command, whenFull),
+      )
     },
   }),
 
@@ -154,9 +180,14 @@ export const limitOperations = {
     },
     verb: { name: 'limit reset' },
     route: { tag, examples: [{ summary: 'After a successful login', body: { key: 'login/ada' } }] },
-    run: async (call: Call, input) => ({
-      reset: await call.propose<boolean>(['reset', checkName('limits.reset: key', input.key)], ADDS_NOTHING),
-    }),
+    run: async (call: Call, input) => {
+      const name = checkName('limits.reset: key', input.key)
+      return {
+        reset: await call.service.refusals.free(name, () =>
+          call.propose<boolean>(['reset', name], ADDS_NOTHING),
+        ),
+      }
+    },
   }),
 
   'limits.list': operation({

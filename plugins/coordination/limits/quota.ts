@@ -12,7 +12,7 @@ import {
 import type { CoordinationConfig } from '../options.ts'
 import type { CountCommand } from './count.ts'
 import { countName, counterName } from './records.ts'
-import { BLOCKS_VERSION, type LimitAnswer, type LimitCommand, type Take } from './slice.ts'
+import { BLOCKS_VERSION, HOLDS_VERSION, type LimitAnswer, type LimitCommand, type Take } from './slice.ts'
 import type { LimitCountResult, LimitResult, LimitWhenFull } from './types.ts'
 
 type Proposer = Pick<OperationCall<unknown, LimitCommand, LimitAnswer>, 'propose' | 'space'>
@@ -22,7 +22,6 @@ type Memory = ReturnType<Context['space']['local']['memory']>
 
 /** Such a command adds no counter, so it is accepted at the memory quota. */
 export const ADDS_NOTHING = { freesMemory: true } as const
-const WITH_VERSION = { version: BLOCKS_VERSION } as const
 
 /** More than a new counter takes, on the heap or in total. */
 const bytesFor = (key: string): number => 192 + 2 * key.length
@@ -111,7 +110,7 @@ export class CounterQuota {
     whenFull: LimitWhenFull,
     onSettled?: () => void,
   ): Promise<Counted> {
-    const proposed = call.propose<Counted>(command, needsVersion(command) ? WITH_VERSION : undefined)
+    const proposed = call.propose<Counted>(command, versionOf(command))
     return (onSettled === undefined ? proposed : proposed.finally(onSettled)).catch((error: unknown) => {
       if (!ConcordError.is(error) || error.code !== 'MEMORY_FULL') throw error
       return this.#withoutRoom(call, command, whenFull, error)
@@ -158,11 +157,15 @@ export class CounterQuota {
 const nameOf = (command: Counting): string =>
   command[0] === 'count' ? countName(command[1]) : counterName(command[1], command[0], command[3])
 
-const needsVersion = (command: Counting): boolean => command.length > 5 || command[0] === 'count'
+/** Undefined for a command of the first version. */
+function versionOf(command: Counting): { readonly version: number } | undefined {
+  if (command.length > 6) return { version: HOLDS_VERSION }
+  return command.length > 5 || command[0] === 'count' ? { version: BLOCKS_VERSION } : undefined
+}
 
 /** The counter may end before the command is applied; the new one then takes its place. */
 const proposeExisting = (call: Proposer, command: Counting): Promise<Counted> =>
-  call.propose<Counted>(command, needsVersion(command) ? { ...ADDS_NOTHING, ...WITH_VERSION } : ADDS_NOTHING)
+  call.propose<Counted>(command, { ...ADDS_NOTHING, ...versionOf(command) })
 
 /** Of the fuller of the two quotas. */
 const freeBytesOf = ({ usedBytes, heapUsedBytes, store }: Memory, share: number): number =>

@@ -5,7 +5,15 @@
 import type { Slice, SliceSpace } from '../../../core/plugin.ts'
 import { ALGORITHMS, type Algorithm } from './algorithms.ts'
 import { type CountCommand, count } from './count.ts'
-import { UNUSED, type Stored, counterName, prefixOf, readRecord, toRecord } from './records.ts'
+import {
+  type CounterRecord,
+  UNUSED,
+  type Stored,
+  counterName,
+  prefixOf,
+  readRecord,
+  toRecord,
+} from './records.ts'
 import type { LimitAlgorithm, LimitCountResult, LimitResult } from './types.ts'
 
 /** Lists, which take less space in the log and less time to decode than objects. */
@@ -17,6 +25,7 @@ export type Take = readonly [
   windowMs: number,
   cost: number,
   blockMs?: number,
+  holdMs?: number,
 ]
 
 /** A `reset` answers whether the key had a counter. */
@@ -24,12 +33,14 @@ export type LimitAnswer = LimitResult | LimitCountResult | boolean | undefined
 
 /** The version of the slice that has blocks and `limits.count`. A store is raised to it by its first call that needs one. */
 export const BLOCKS_VERSION = 2
+/** The version that counts held units of sliding windows and token buckets. */
+export const HOLDS_VERSION = 3
 
 /** A map, because each decoded kind is a new string: as the name of a property, it makes V8 discard the optimized code. */
 const BY_KIND: ReadonlyMap<string, Algorithm> = new Map(Object.entries(ALGORITHMS))
 
 export const slice: Slice<LimitCommand, LimitAnswer> = {
-  version: BLOCKS_VERSION,
+  version: HOLDS_VERSION,
   baseVersion: 1,
   applyVersion: 6,
   // A slice with settings becomes active as soon as all members have it. Limits and guards then need only a quorum.
@@ -47,20 +58,45 @@ export const slice: Slice<LimitCommand, LimitAnswer> = {
   },
 }
 
-function take(
-  space: SliceSpace,
-  algorithm: Algorithm,
-  { 0: kind, 1: key, 2: limit, 3: windowMs, 4: cost, 5: blockMs = 0 }: Take,
-  clusterTime: number,
-): LimitResult {
-  const rate = { limit, windowMs }
+function take(space: SliceSpace, algorithm: Algorithm, command: Take, clusterTime: number): LimitResult {
   // Each algorithm and window has its own counter: callers that disagree on them cannot reset each other's counts.
-  const name = counterName(key, kind, windowMs)
+  const name = counterName(command[1], command[0], command[3])
   // Cluster time has fractions. Deadlines are set to whole milliseconds.
   const fractionMs = clusterTime % 1
   const stored = space.get<Stored>(name)
   const ttlMs = stored === undefined ? 0 : Math.round(space.ttlMs(name)! + fractionMs)
   const found = stored === undefined || ttlMs === 0 ? UNUSED : readRecord(stored, ttlMs)
+  return decide(algorithm, found, command, (record, keepMs) => {
+    if (keepMs > 0) space.put(name, record, { ttlMs: keepMs - fractionMs })
+    else space.delete(name)
+  })
+}
+
+/** Whether the counter was full or blocked when it was written. Time only frees units, so any other counter admits the call. */
+export function mayRefuse(stored: Stored | undefined, { 0: kind, 2: limit, 4: cost }: Take): boolean {
+  return stored !== undefined && (stored[0] < 0 || BY_KIND.get(kind)!.used(stored.slice(1)) > limit - cost)
+}
+
+/** The answer of the command, if it would be a refusal that changes nothing. */
+export function refusalOf(stored: Stored, ttlMs: number, command: Take): LimitResult | undefined {
+  // A read rounds the TTL up, and the command may round it down.
+  const found = readRecord(
+    stored,
+    Math.min(ttlMs, stored[0] < 0 ? Math.max(-stored[0], stored[1]!) : stored[0]),
+  )
+  let isChange = false
+  const result = decide(BY_KIND.get(command[0])!, found, command, () => (isChange = true))
+  return result.ok || isChange ? undefined : result
+}
+
+/** @param write gets the new record, and how long it is needed. Not called if nothing changes. */
+function decide(
+  algorithm: Algorithm,
+  found: CounterRecord,
+  { 2: limit, 3: windowMs, 4: cost, 5: blockMs = 0, 6: holdMs = 0 }: Take,
+  write: (record: Stored, keepMs: number) => void,
+): LimitResult {
+  const rate = { limit, windowMs }
   let counter = found.leftMs === 0 ? [] : algorithm.advance(found.counter, found.elapsedMs, rate)
 
   // A read is answered like a call with the cost 1.
@@ -68,15 +104,13 @@ function take(
   const fits = cost < 0 || algorithm.used(counter) <= limit - wanted
   const ok = cost < 0 || (fits && found.blockedMs === 0)
   const isChange = ok && (cost > 0 || (cost < 0 && counter.length > 0))
-  if (isChange) counter = algorithm.add(counter, cost, rate)
+  if (isChange) counter = algorithm.add(counter, cost, rate, holdMs)
   const waitMs = algorithm.waitMs(counter, ok ? 0 : limit - wanted, rate)
   const beginsBlock = !ok && blockMs > 0 && found.blockedMs === 0
   const blockedMs = beginsBlock ? blockMs : found.blockedMs
   if (isChange || beginsBlock) {
     const countsMs = isChange ? waitMs : algorithm.waitMs(counter, 0, rate)
-    const keepMs = Math.max(countsMs, blockedMs)
-    if (keepMs > 0) space.put(name, toRecord(counter, countsMs, blockedMs), { ttlMs: keepMs - fractionMs })
-    else space.delete(name)
+    write(toRecord(counter, countsMs, blockedMs), Math.max(countsMs, blockedMs))
   }
   const used = algorithm.used(counter)
   const counterResetMs = isChange ? waitMs : Math.min(waitMs, found.leftMs)

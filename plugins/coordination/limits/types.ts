@@ -33,7 +33,37 @@ export interface LimitOptions extends WriteOptions {
   readonly blockFor?: number | undefined
   /** Default: `plugins.coordination.limitsWhenFull` of the node, which is `error` unless it is set. */
   readonly whenFull?: LimitWhenFull | undefined
+  /**
+   * The most units that this process takes with one write, 1 to 1,000,000; default 1. Later calls get them without a round trip,
+   * for up to a second. No more than `limit` are ever admitted, but units that a process has taken and not used are missing.
+   * A call with a `requestId` or a guard uses no reserve.
+   */
+  readonly reserve?: number | undefined
 }
+
+/** The input of `db.limits.take`. */
+export interface LimitTakeOptions extends Omit<LimitOptions, 'reserve'> {
+  /** 1 to 512 bytes of UTF-8. */
+  readonly key: string
+  /**
+   * Seconds, at most a 16th of `window`; default 0. The caller uses the units within this time, as `reserve` does, so a sliding
+   * window or a token bucket counts them for that much longer.
+   */
+  readonly hold?: number | undefined
+}
+
+/** The input of `db.limits.add`. */
+export interface LimitAddOptions extends Omit<LimitCountOptions, 'mode' | 'by'> {
+  /** A whole number to add. Default 1. */
+  readonly by?: number | undefined
+  /** As for `limit`. */
+  readonly reserve?: number | undefined
+  /** The count above which the caller refuses. Less is reserved near it. Default: none. */
+  readonly limit?: number | undefined
+}
+
+/** A counter after a call of `db.limits.add`. With `reserve`, `count` may include units that other processes have not used yet. */
+export type LimitAddResult = Omit<LimitCountResult, 'existed'>
 
 /** The decision of a rate limit. */
 export interface LimitResult {
@@ -114,7 +144,7 @@ export interface LimitPage {
 /** What the plugin `coordination` adds to the store for rate limits. The caller needs `write` for the key `limits/KEY`. */
 export interface LimitMethods {
   /**
-   * Counts a call against a limit that all nodes share, in one command. A failure of the store rejects like a write; it is
+   * Counts a call against a limit that all nodes share, with at most one command. A failure of the store rejects like a write; it is
    * never `ok: false`.
    *
    * @param key 1 to 512 bytes of UTF-8.
@@ -127,7 +157,9 @@ export interface LimitMethods {
   /** The operations, which are also HTTP routes and commands. */
   readonly limits: {
     /** See `limit`. */
-    take(input: { readonly key: string } & LimitOptions): Promise<LimitResult>
+    take(input: LimitTakeOptions): Promise<LimitResult>
+    /** Like `count` with the mode `add`, and with the option `reserve` of `limit`. It runs in the caller's process, and has no route. */
+    add(input: LimitAddOptions): Promise<LimitAddResult>
     /**
      * Changes or reads a counter that has no limit, in one command: for a library that compares counts with its own limits.
      *

@@ -42,8 +42,8 @@ function keeping(result: unknown = new Promise(() => undefined)) {
 }
 
 const PARTS =
-  `service store space propose mayRead afterReadHooks beforeWriteHooks token actor requestId firstResult calledAt signal scan
-  memory pause`.split(/\s+/)
+  `service store space propose mayRead afterReadHooks beforeWriteHooks token actor requestId guard firstResult calledAt signal
+  scan memory pause`.split(/\s+/)
 
 describe('the call of an operation', () => {
   const copies: Readonly<Record<string, (given: OperationCall) => OperationCall>> = {

@@ -5,10 +5,11 @@ import { test } from 'node:test'
 import rateLimit from '@fastify/rate-limit'
 import fastify from 'fastify'
 import flexible from 'rate-limiter-flexible'
+import { rateLimitStore as expressStore } from '../../../runtime/adapters/express-rate-limit.ts'
 import { rateLimitStore } from '../../../runtime/adapters/fastify-rate-limit.ts'
 import { rateLimiter } from '../../../runtime/adapters/rate-limiter-flexible.ts'
 import type { Store } from '../../../runtime/index.ts'
-import { fileNode, temporary } from '../../support/node.ts'
+import { fileNode, memoryNode, temporary } from '../../support/node.ts'
 import { otherProcess } from './other-process.ts'
 
 const LIBRARIES = ['flexible', 'fastify'] as const
@@ -57,4 +58,29 @@ test('two processes under a narrow token admit exactly the limit of a burst', as
     assert.equal(burst.filter(Boolean).length, 23, library)
     assert.deepEqual([await there(library), await here(library)], [false, false])
   }
+})
+
+test('with a reserve, each limiter admits exactly its limit, and writes for few of the requests', async (t) => {
+  const db = await memoryNode(t, { plugins: { coordination: true } })
+  const [max, reserve] = [500, 20]
+  const limiter = rateLimiter(flexible, db, { points: max, duration: 3600, reserve })
+  const app = fastify()
+  await app.register(rateLimit, { store: rateLimitStore(db, { reserve }), max, timeWindow: '1 hour' })
+  app.get('/', () => '')
+  const store = expressStore(db, { reserve })
+  store.init({ windowMs: 3_600_000 })
+  const passes = {
+    flexible: () =>
+      limiter.consume('ada').then(Boolean, (refusal: unknown) => assert.ok(!(refusal instanceof Error))),
+    fastify: async () => (await app.inject('/')).statusCode === 200,
+    express: async () => (await store.increment('ada')).totalHits <= max,
+  }
+  for (const [library, request] of Object.entries(passes)) {
+    const { revision } = await db.status()
+    let admitted = 0
+    for (let at = 0; at < max + 20; at++) if (await request()) admitted++
+    assert.equal(admitted, max, library)
+    assert.ok((await db.status()).revision - revision < max / 2, library)
+  }
+  assert.throws(() => expressStore(db, { reserve: 0 }), { code: 'INVALID_OPTION', message: /reserve/ })
 })

@@ -31,6 +31,22 @@ export function rateLimitTests(subject: Subject): void {
     await assert.rejects(limits.count({ key, mode: 'set' }), /ttl: found undefined/)
   })
 
+  test('a reserve takes units in advance, and hands each out once', async () => {
+    const { db } = subject
+    const rate = { limit: 100, window: 3600, reserve: 5 }
+    const seen: number[] = []
+    let wasAhead = false
+    for (let call = 0; call < 40; call++) {
+      const { used } = await db.limit('reserved/a', rate)
+      seen.push(used)
+      wasAhead ||= (await db.limit('reserved/a', { ...rate, cost: 0 })).used > used
+    }
+    assert.deepEqual([seen, wasAhead], [seen.map((_, at) => at + 1), true])
+    for (const count of [1, 2, 3])
+      assert.equal((await db.limits.add({ key: 'reserved/b', ttl: 3600, reserve: 5 })).count, count)
+    await db.limits.resetPrefix({ prefix: 'reserved/' })
+  })
+
   test('a rate limit blocks a key, lists it, and resets it by prefix', async () => {
     const { db, direct } = subject
     const options = { limit: 1, window: 3600, blockFor: 7200, whenFull: 'refuse' } as const

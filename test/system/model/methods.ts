@@ -20,6 +20,7 @@ export const EXCLUDED: Readonly<Record<string, readonly string[]>> = {
   '`schedule` calls it': ['schedules.renew'],
   '`register` calls it': ['serviceInstances.renew'],
   'they are the steps of `lock`': ['locks.enqueue', 'locks.wait', 'locks.renew', 'locks.release'],
+  'it calls `limits.count`': ['limits.add'],
   '`limit` and `resetLimit` call them': ['limits.take', 'limits.reset'],
 }
 
