@@ -132,7 +132,9 @@ for (const algorithm of ALGORITHMS) {
     await burst(limit, plain)
     await cluster.advance(takenMs + windowMs + 100 - cluster.now)
     await burst(limit, plain)
-    assert.ok(calls.length > limit)
+    await cluster.advance(2000)
+    await burst(limit, plain)
+    assert.ok(calls.length > 2 * limit - 32)
     for (const { fromMs, endMs } of calls) {
       const later = calls.filter((other) => other.fromMs >= fromMs).sort((a, b) => a.toMs - b.toMs)
       if (algorithm === 'fixed-window')
