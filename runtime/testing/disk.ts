@@ -6,7 +6,7 @@
  * `crash` stops it at once, `crashAt` at a given operation: operations in progress then never complete. `powerLoss`
  * returns the disk as it is found after a power loss, `processCrash` the one with its page cache intact.
  */
-import { dirname } from 'node:path'
+import { dirname, sep } from 'node:path'
 
 import type { Disk, DiskFile, Done, OpenMode } from '../storage/file/disk.ts'
 import { BLOCK, Inode } from './inode.ts'
@@ -35,6 +35,9 @@ export interface DiskScheduler {
 }
 
 const AT_ONCE: DiskScheduler = { later: queueMicrotask, hand: (answer) => answer() }
+
+/** The name of a file or directory on this disk. It has `/` on every system, also where `join` writes `\`. */
+const nameOf = (path: string): string => (sep === '/' ? path : path.replaceAll(sep, '/'))
 
 export class CrashDisk implements Disk {
   names = new Map<string, Inode>()
@@ -149,6 +152,7 @@ export class CrashDisk implements Disk {
   }
 
   open(path: string, mode: OpenMode, { durable = false } = {}): Promise<DiskFile> {
+    path = nameOf(path)
     return this.#run('open', `${mode} ${path}`, () => {
       let inode = this.names.get(path)
       if (mode === 'create') {
@@ -246,6 +250,8 @@ export class CrashDisk implements Disk {
   }
 
   rename(from: string, to: string): Promise<void> {
+    from = nameOf(from)
+    to = nameOf(to)
     return this.#run('rename', `${from} ${to}`, () => {
       const inode = this.names.get(from)
       if (inode === undefined) throw errorWith('ENOENT', from)
@@ -257,6 +263,7 @@ export class CrashDisk implements Disk {
   }
 
   unlink(path: string): Promise<void> {
+    path = nameOf(path)
     return this.#run('unlink', path, () => {
       const inode = this.names.get(path)
       if (inode === undefined) throw errorWith('ENOENT', path)
@@ -267,6 +274,7 @@ export class CrashDisk implements Disk {
   }
 
   list(dir: string): Promise<string[] | undefined> {
+    dir = nameOf(dir)
     return this.#run('list', dir, () => {
       if (!this.dirs.has(dir)) return undefined
       const inside = [...this.names.keys()].filter((path) => dirname(path) === dir)
@@ -275,6 +283,7 @@ export class CrashDisk implements Disk {
   }
 
   makeDir(dir: string): Promise<boolean> {
+    dir = nameOf(dir)
     return this.#run('makeDir', dir, () => {
       const made = !this.dirs.has(dir)
       this.dirs.add(dir)
@@ -283,6 +292,7 @@ export class CrashDisk implements Disk {
   }
 
   syncDir(dir: string): Promise<void> {
+    dir = nameOf(dir)
     return this.#run('syncDir', dir, () => {
       this.faults.syncDir?.(dir)
       this.#dirChanges = this.#dirChanges.filter((change) => {
@@ -300,7 +310,7 @@ export class CrashDisk implements Disk {
 
   /** Contents as a process would read them; a copy. */
   contents(path: string): Buffer {
-    return Buffer.from(this.names.get(path)!.live)
+    return Buffer.from(this.names.get(nameOf(path))!.live)
   }
 
   /** Replaces the contents, durable and cached: to damage a file, or to exchange it. */
@@ -309,6 +319,7 @@ export class CrashDisk implements Disk {
   }
 
   #set(path: string, bytes: Buffer): void {
+    path = nameOf(path)
     const inode = Inode.of(bytes)
     for (let block = 0; block * BLOCK < bytes.length; block++) inode.blocks.add(block)
     this.names.set(path, inode)
@@ -321,6 +332,7 @@ export class CrashDisk implements Disk {
   }
 
   remove(path: string): void {
+    path = nameOf(path)
     this.names.delete(path)
     this.durableNames.delete(path)
   }
