@@ -28,7 +28,9 @@ export const installOwnCopyCommand = (from: string = import.meta.url): string =>
   addCommand('npm', ownCopy('npm', from))
 
 function ownCopy(manager: PackageManager, from: string): string[] {
-  const source = sourceOf(dirname(findPackageJSON(from)!))
+  // On Windows the path comes with the prefix \\?\, which package managers do not understand.
+  const manifest = findPackageJSON(from)!.replace(/^\\\\\?\\(?=[A-Za-z]:)/, '')
+  const source = sourceOf(dirname(manifest))
   if (manager !== 'npm') return [inShell(source === NAME ? NAME : `${NAME}@${source}`)]
   return [...(source.startsWith('git+') ? ['--allow-git=root'] : []), inShell(source)]
 }

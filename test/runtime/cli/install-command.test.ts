@@ -10,6 +10,11 @@ import { installCommand } from '../../../runtime/cli/install-command.ts'
 import { installBeside } from '../../../runtime/cli/missing-packages.ts'
 import { project } from '../config/project.ts'
 
+const IS_WINDOWS = process.platform === 'win32'
+const quoted = (word: string): string => (IS_WINDOWS ? `"${word}"` : `'${word}'`)
+/** A path without spaces, which is quoted only for its backslashes. */
+const plain = (path: string): string => (IS_WINDOWS ? quoted(path) : path)
+
 test('an installation is suggested from where this copy of the package came', (t) => {
   const dir = realpathSync(mkdtempSync(join(tmpdir(), 'concord-install-')))
   t.after(() => rmSync(dir, { recursive: true }))
@@ -28,15 +33,18 @@ test('an installation is suggested from where this copy of the package came', (t
   }
   const released = 'https://registry.npmjs.org/concord-kv/-/concord-kv-0.1.0.tgz'
   assert.equal(from(released), 'npm install concord-kv')
-  assert.equal(from('file:../a%20b.tgz'), `npm install '${dir}/a b.tgz'`)
+  assert.equal(from('file:../a%20b.tgz'), `npm install ${quoted(join(dir, 'a b.tgz'))}`)
   assert.equal(
     from('git+ssh://git@example.org/concord.git#abc'),
-    `npm install --allow-git=root 'git+ssh://git@example.org/concord.git#abc'`,
+    `npm install --allow-git=root ${quoted('git+ssh://git@example.org/concord.git#abc')}`,
   )
   const clone = put('clone/dist/cli.js')
   put('clone/package.json', { name: 'concord-kv' })
   put('clone/.git/HEAD')
-  assert.equal(installCommand(app, clone), `npm install --allow-git=root git+file://${dir}/clone`)
+  assert.equal(
+    installCommand(app, clone),
+    `npm install --allow-git=root ${plain(`git+file://${join(dir, 'clone')}`)}`,
+  )
   put('app/node_modules/concord-kv/package.json')
   assert.equal(installCommand(join(app, 'src'), clone), undefined, 'it is installed')
 })
@@ -46,9 +54,10 @@ test('missing packages are installed where the running copy finds them', (t) => 
   const files = ['app/package.json', `app/${copy}`, 'opt/package.json', `opt/${copy}`, `lib/${copy}`]
   const dir = project(t, Object.fromEntries([...files, 'package-lock.json'].map((file) => [file, '{}'])))
   const beside = (place: string): string => installBeside(join(dir, place, copy), join(dir, 'app'), ['a@1'])
+  const opt = plain(join(dir, 'opt'))
   assert.equal(beside('app'), 'npm install a@1')
-  assert.equal(beside('opt'), `npm install --prefix ${dir}/opt a@1`)
+  assert.equal(beside('opt'), `npm install --prefix ${opt} a@1`)
   assert.equal(beside('lib'), 'npm install --global a@1')
   writeFileSync(join(dir, 'opt/yarn.lock'), '')
-  assert.equal(beside('opt'), `(cd ${dir}/opt && yarn add a@1)`)
+  assert.equal(beside('opt'), IS_WINDOWS ? `pushd ${opt}, then: yarn add a@1` : `(cd ${opt} && yarn add a@1)`)
 })
