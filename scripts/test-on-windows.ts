@@ -3,7 +3,7 @@
 //   npm run test:windows -- build example      the named parts:
 //       build      builds dist/, and compares it with that of Linux
 //       example    runs README's example
-//       own        the tests that exist only for Windows, in test/system/windows
+//       own        the tests that exist only for Windows, in test/system/windows; they have only the packages of package.json
 //       suite      the tests of `npm test`
 //   npm run test:windows -- test/runtime/config      the named files and folders, with the options of scripts/test.ts
 //
@@ -24,6 +24,8 @@ import { type Ran, type RunOptions, Wine } from './wine.ts'
 
 /** The newest line that Wine 8 of Debian 12 runs. */
 const NODE_VERSION = process.env['WINDOWS_NODE_VERSION'] ?? '22.24.0'
+/** Node.js 22 applies it to all tests of a process together, and they take longer under Wine. */
+const TIMEOUT_MS = 900_000
 const MANIFESTS = ['package.json', 'package-lock.json']
 const FOR_WINDOWS = ['--os=win32', '--cpu=x64', '--include=dev', '--include=optional', '--ignore-scripts']
 
@@ -92,12 +94,13 @@ function copyCheckout(): void {
   }
 }
 
-async function prepare(): Promise<void> {
+/** @param hasSuite whether tests of `npm test` will run, which need more packages. */
+async function prepare(hasSuite: boolean): Promise<void> {
   // All have to end before a failure removes their folders.
   const steps = [
     downloadNode(),
     downloadPackages(root),
-    downloadPackages(join(root, 'scripts/packages/test')),
+    hasSuite ? downloadPackages(join(root, 'scripts/packages/test')) : Promise.resolve(undefined),
     wine.start(),
   ] as const
   await Promise.allSettled(steps)
@@ -107,11 +110,12 @@ async function prepare(): Promise<void> {
   // packages of the tests lie one folder above the checkout, where Node.js finds them too.
   fs.symlinkSync(exe, nodeFolder)
   fs.symlinkSync(packages, join(checkout, 'node_modules'))
-  fs.symlinkSync(testPackages, join(home, 'node_modules'))
+  if (testPackages !== undefined) fs.symlinkSync(testPackages, join(home, 'node_modules'))
 }
 
 function node(args: readonly string[], onOutput?: RunOptions['onOutput']): Promise<Ran> {
   const env = {
+    TEST_UNDER_WINE: '1',
     WINEPATH: wine.pathOf(nodeFolder),
     NODE_COMPILE_CACHE: wine.pathOf(join(wine.drive, 'compiled')),
   }
@@ -164,7 +168,8 @@ async function example(): Promise<void> {
 const given = process.argv.slice(2)
 const options = given.filter((one) => one.startsWith('-'))
 const files = given.filter((one) => !one.startsWith('-') && one.includes('/'))
-const tests = (...args: string[]): Promise<void> => show('scripts/test.ts', ...options, ...args)
+const tests = (...args: string[]): Promise<void> =>
+  show('scripts/test.ts', `--test-timeout=${TIMEOUT_MS}`, ...options, ...args)
 const PARTS = new Map([
   ['build', build],
   ['example', example],
@@ -202,7 +207,7 @@ try {
   if (!fs.existsSync(join(root, 'dist')))
     throw new Error('dist/ is missing: run "npm run test:windows", which builds it')
   console.log(`Node.js ${NODE_VERSION} for Windows, under ${wine.version()}`)
-  await prepare()
+  await prepare(files.length > 0 || parts.some(([name]) => name === 'suite'))
   for (const [name, run] of parts) {
     console.log(`\n-- ${name}`)
     await run().catch(fail)

@@ -15,7 +15,15 @@
 // do not affect each other (test-files.ts).
 
 import { spawn } from 'node:child_process'
-import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import {
+  existsSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  realpathSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs'
 import { tmpdir } from 'node:os'
 import { basename, join, relative, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
@@ -38,7 +46,12 @@ const QUICK_FILE_SECONDS = 3
 const MAX_CACHED_FILES = 30_000
 const PRELOADED = ['test-thread-cache.ts', 'test-context.ts', 'test-cpu-time.ts']
 /** Goes into `NODE_OPTIONS`, so that child processes inherit it. A test that cleans that variable finds it in `TEST_LOADER`. */
-const TEST_LOADER = `--import=${new URL('test-loader.ts', import.meta.url).href}`
+const TEST_LOADER = [
+  'test-loader.ts',
+  ...(process.env['TEST_UNDER_WINE'] === undefined ? [] : ['wine-keep-alive.ts']),
+]
+  .map((file) => `--import=${new URL(file, import.meta.url).href}`)
+  .join(' ')
 const COVERAGE_OPTIONS = [
   '--experimental-test-coverage',
   ...['core', 'plugins', 'runtime'].map((folder) => `--test-coverage-include=${folder}/**`),
@@ -50,7 +63,9 @@ if (!existsSync(join(root, 'dist'))) {
   console.error('dist/ is missing: run the tests by "npm test" or "npm run test:changed", which build it')
   process.exit(2)
 }
-const own = mkdtempSync(join(tmpdir(), 'concord-suite-'))
+/** Without links and short names, as a process reports its directory. On macOS /var is a link. */
+const temporary = realpathSync.native(tmpdir())
+const own = mkdtempSync(join(temporary, 'concord-suite-'))
 const timesFile = join(own, 'times.jsonl')
 const { NODE_DISABLE_COMPILE_CACHE: _, ...environment } = process.env
 
@@ -142,6 +157,7 @@ const suite = spawn(
       ...compileCache,
       NODE_OPTIONS: `${environment['NODE_OPTIONS'] ?? ''} ${TEST_LOADER}`,
       TEST_LOADER,
+      [process.platform === 'win32' ? 'TEMP' : 'TMPDIR']: temporary,
       CPU_TIMES_FILE: timesFile,
       // For what several test files need, and only the first has to make.
       TEST_RUN_DIR: own,

@@ -20,9 +20,9 @@ import {
   type Page,
   type RequestHead,
 } from '../../runtime/protocol/messages.ts'
-import { readEndpointFile, writeEndpointFile } from '../../runtime/protocol/socket-path.ts'
+import { readEndpointFile } from '../../runtime/protocol/socket-path.ts'
 import { ConcordError, ERROR_CODES, type ErrorCode, connect } from '../../runtime/index.ts'
-import { RawClient } from '../support/endpoint.ts'
+import { RawClient, listenAsNode } from '../support/endpoint.ts'
 import { LONG_TIMEOUT } from '../support/local-cluster.ts'
 import { atEnd, fileNode, temporary } from '../support/node.ts'
 import { until } from '../support/until.ts'
@@ -86,8 +86,6 @@ function seenOf({ kind, head, values }: Message, earlier: Message): object {
 /** Sends the recorded responses in their order, and records the requests. */
 async function recordedNode(t: TestContext, asked: Message[]): Promise<string> {
   const answers = exchanges.flatMap(({ answered }) => answered)
-  const dir = await temporary(t)
-  const path = join(dir, 'endpoint.sock')
   const server = createServer((socket) => {
     const reader = new FrameReader(2 ** 24)
     socket.on('error', () => undefined)
@@ -102,10 +100,7 @@ async function recordedNode(t: TestContext, asked: Message[]): Promise<string> {
       }
     })
   })
-  await new Promise<void>((resolve) => server.listen(path, resolve))
-  atEnd(t, () => new Promise((resolve) => server.close(resolve)))
-  await writeEndpointFile(dir, { path, config: null, mode: null })
-  return dir
+  return listenAsNode(t, server)
 }
 
 test('a client sends an earlier node the requests that it knows, and understands its responses', async (t) => {

@@ -1,5 +1,6 @@
 /** A node without a disk that listens on a socket, and clients of it. */
-import { type Socket, connect as connectSocket, createServer } from 'node:net'
+import { once } from 'node:events'
+import { type Server, type Socket, connect as connectSocket, createServer } from 'node:net'
 import { join } from 'node:path'
 import type { TestContext } from 'node:test'
 import { Writer } from '../../core/codec/bytes.ts'
@@ -18,7 +19,12 @@ import { CONTROL } from '../../core/store/internal.ts'
 import { ReadBudget } from '../../core/store/read-budget.ts'
 import { Sessions } from '../../runtime/server/sessions.ts'
 import { Succession } from '../../runtime/server/succession.ts'
-import { writeEndpointFile } from '../../runtime/protocol/socket-path.ts'
+import {
+  readEndpointFile,
+  socketPaths,
+  writeEndpointFile,
+  removeSocket,
+} from '../../runtime/protocol/socket-path.ts'
 import { createTelemetry } from '../../core/telemetry.ts'
 import type { OpenNode } from '../../runtime/open/embedded-node.ts'
 import { systemPorts } from '../../runtime/system/system-ports.ts'
@@ -180,8 +186,6 @@ export async function fakeNode(
   beforeHello: () => Promise<void> = async () => undefined,
   more: object = {},
 ): Promise<string> {
-  const dir = await temporary(t)
-  const path = join(dir, 'endpoint.sock')
   const server = createServer((socket) => {
     const reader = new FrameReader(2 ** 20)
     socket.on('error', () => undefined)
@@ -207,8 +211,21 @@ export async function fakeNode(
       }
     })
   })
-  await new Promise<void>((resolve) => server.listen(path, resolve))
-  atEnd(t, () => new Promise((resolve) => server.close(resolve)))
+  return listenAsNode(t, server)
+}
+
+/** Lets a server listen where a node would, until the end of the test. Returns the directory of that node. */
+export async function listenAsNode(t: TestContext, server: Server): Promise<string> {
+  const dir = await temporary(t)
+  const path = (await socketPaths(dir).next()).value as string
+  await once(server.listen(path), 'listening')
+  atEnd(t, async () => {
+    await new Promise((resolve) => server.close(resolve))
+    await removeSocket(dir, path)
+  })
   await writeEndpointFile(dir, { path, config: null, mode: null })
   return dir
 }
+
+/** The socket or the named pipe of the node in `dir`. */
+export const socketOf = async (dir: string): Promise<string> => (await readEndpointFile(dir))!.path

@@ -9,9 +9,9 @@ import { test } from 'node:test'
 import { promisify } from 'node:util'
 import { cleanEnvironment } from '../support/cli/command.ts'
 import { temporary } from '../support/node.ts'
+import { needs } from '../support/features.ts'
 
 const ENTRY = new URL('../../dist/runtime/index.js', import.meta.url).href
-const POSIX = { skip: process.platform === 'win32' }
 
 /** Resolves to the output of `code`, which has `open` and the config `base`. Rejects if it fails or hangs. */
 async function run(cwd: string, code: string, ...flags: string[]): Promise<string> {
@@ -65,8 +65,11 @@ test('watches with a prefix get every change of a burst of puts', async (t) => {
 })
 
 // With 1,024 sockets ready, libuv polls again instead of running timers, which then look like fake ones.
-test('a store opens while over a thousand sockets of the application have data', POSIX, async (t) => {
-  const code = `const { once } = await import('node:events')
+test(
+  'a store opens while over a thousand sockets of the application have data',
+  needs('Unix sockets'),
+  async (t) => {
+    const code = `const { once } = await import('node:events')
     const { stat } = await import('node:fs/promises')
     const { connect, createServer } = await import('node:net')
     const inMemory = { ...base, storage: 'memory' }
@@ -89,8 +92,9 @@ test('a store opens while over a thousand sockets of the application have data',
     isBusy = false
     console.log(...new Set(await Promise.all(opening)))
     process.exit()`
-  assert.equal(await run(await temporary(t), code), 'open')
-})
+    assert.equal(await run(await temporary(t), code), 'open')
+  },
+)
 
 test('under the permission model a store on disk works, or the error names --permission', async (t) => {
   const code = `try {

@@ -18,6 +18,7 @@ import { temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 import { all, inWords } from './log.ts'
 import { DAY_MS, NOON, batchOf, puts, writerFor } from './written.ts'
+import { needs } from '../../support/features.ts'
 
 async function* nothing(): AsyncGenerator<never> {}
 
@@ -67,7 +68,7 @@ describe('the files of the log', () => {
     assert.equal((await verify(dir, [])).result, 'intact')
   })
 
-  test('are accessible only to their owner', { skip: process.platform === 'win32' }, async (t) => {
+  test('are accessible only to their owner', needs('file modes'), async (t) => {
     const dir = join(await temporary(t), 'log')
     const writer = writerFor(dir, { plainKeys: false })
     writer.append(puts(['a']))
@@ -184,32 +185,36 @@ describe('the files of the log', () => {
     other.close()
   })
 
-  test('are followed into the next one, also when one is missing', async (t) => {
-    const dir = await temporary(t)
-    const writer = writerFor(dir)
-    for (const key of ['a', 'b', 'c']) {
-      writer.append(puts([key]))
-      writer.rotate(NOON)
-    }
-    const ended = new AbortController()
-    const heard = new Set<string>()
-    const following = (async () => {
-      const call = { options: { follow: true }, signal: ended.signal }
-      for await (const { key } of tail(dir, { operation: 'put' }, nothing(), call)) heard.add(key!)
-    })()
-    await until('the writer takes entries again', () => {
-      writer.append(puts(['d']))
-      return heard.has('d')
-    })
-    await rm(join(dir, 'audit_2026-01-31_4.jsonl'))
-    assert.throws(() => writer.append(puts(['e'])), /was changed, moved or removed/)
-    writer.append()
-    await until('the last entry is reported', () => heard.has('e'))
-    ended.abort()
-    await following
-    assert.deepEqual([...heard], ['d', 'e'], 'and not what is in the oldest')
-    writer.close()
-  })
+  test(
+    'are followed into the next one, also when one is missing',
+    needs('deletion of open files'),
+    async (t) => {
+      const dir = await temporary(t)
+      const writer = writerFor(dir)
+      for (const key of ['a', 'b', 'c']) {
+        writer.append(puts([key]))
+        writer.rotate(NOON)
+      }
+      const ended = new AbortController()
+      const heard = new Set<string>()
+      const following = (async () => {
+        const call = { options: { follow: true }, signal: ended.signal }
+        for await (const { key } of tail(dir, { operation: 'put' }, nothing(), call)) heard.add(key!)
+      })()
+      await until('the writer takes entries again', () => {
+        writer.append(puts(['d']))
+        return heard.has('d')
+      })
+      await rm(join(dir, 'audit_2026-01-31_4.jsonl'))
+      assert.throws(() => writer.append(puts(['e'])), /was changed, moved or removed/)
+      writer.append()
+      await until('the last entry is reported', () => heard.has('e'))
+      ended.abort()
+      await following
+      assert.deepEqual([...heard], ['d', 'e'], 'and not what is in the oldest')
+      writer.close()
+    },
+  )
 
   test('are followed without a gap after the newest entries', async (t) => {
     const dir = await temporary(t)
@@ -254,7 +259,7 @@ describe('the files of the log', () => {
     for (const [at, key] of keys.entries()) assert.equal(pseudonyms.of(key), first[at])
   })
 
-  test('are replaced by new ones after a move or removal', async (t) => {
+  test('are replaced by new ones after a move or removal', needs('deletion of open files'), async (t) => {
     const dir = join(await temporary(t), 'log')
     const writer = writerFor(dir, { plainKeys: false })
     writer.append(puts(['a']))
@@ -276,34 +281,38 @@ describe('the files of the log', () => {
     )
   })
 
-  test('leave neither empty files nor descriptors behind while the directory cannot be synced', async (t) => {
-    const dir = await temporary(t)
-    const writer = writerFor(dir)
-    let isBroken = true
-    const { fsyncSync } = fs
-    const mocked = [
-      t.mock.method(fs, 'openSync'),
-      t.mock.method(fs, 'closeSync'),
-      t.mock.method(fs, 'fsyncSync', (fd: number) => {
-        if (isBroken) throw Object.assign(new Error('i/o error'), { code: 'EIO' })
-        fsyncSync(fd)
-      }),
-    ] as const
-    syncBuiltinESMExports()
-    t.after(() => {
-      for (const { mock } of mocked) mock.restore()
+  test(
+    'leave neither empty files nor descriptors behind while the directory cannot be synced',
+    needs('fsync of directories'),
+    async (t) => {
+      const dir = await temporary(t)
+      const writer = writerFor(dir)
+      let isBroken = true
+      const { fsyncSync } = fs
+      const mocked = [
+        t.mock.method(fs, 'openSync'),
+        t.mock.method(fs, 'closeSync'),
+        t.mock.method(fs, 'fsyncSync', (fd: number) => {
+          if (isBroken) throw Object.assign(new Error('i/o error'), { code: 'EIO' })
+          fsyncSync(fd)
+        }),
+      ] as const
       syncBuiltinESMExports()
-    })
-    const [opened, closed] = mocked
-    for (let n = 0; n < 3; n++) assert.throws(() => writer.append(), /i\/o error/)
-    assert.deepEqual(await logsIn(dir), [])
-    assert.equal(opened.mock.callCount(), closed.mock.callCount())
-    isBroken = false
-    writer.append(puts(['a']))
-    writer.close()
-    assert.deepEqual(await logsIn(dir), ['audit_2026-01-31.jsonl'])
-    assert.equal((await verify(dir, [])).result, 'intact')
-  })
+      t.after(() => {
+        for (const { mock } of mocked) mock.restore()
+        syncBuiltinESMExports()
+      })
+      const [opened, closed] = mocked
+      for (let n = 0; n < 3; n++) assert.throws(() => writer.append(), /i\/o error/)
+      assert.deepEqual(await logsIn(dir), [])
+      assert.equal(opened.mock.callCount(), closed.mock.callCount())
+      isBroken = false
+      writer.append(puts(['a']))
+      writer.close()
+      assert.deepEqual(await logsIn(dir), ['audit_2026-01-31.jsonl'])
+      assert.equal((await verify(dir, [])).result, 'intact')
+    },
+  )
 
   test('are synced as configured', async (t) => {
     const synced = t.mock.method(fs, 'fdatasyncSync')

@@ -11,14 +11,15 @@ import { verify } from '../../../plugins/audit-log/chain/verify.ts'
 import { WriterHandler } from '../../../plugins/audit-log/writer/writer-handler.ts'
 import type { FromWriter } from '../../../plugins/audit-log/writer/writer-messages.ts'
 import type { Concord } from '../../../runtime/index.ts'
-import { memoryNode, temporary } from '../../support/node.ts'
+import { memoryNode, temporary, atEnd } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 import { rejection } from '../../support/outcome.ts'
 import { all, audited, entriesOf, filesOf, reopened } from './log.ts'
 import { DAY_MS, NOON, batchOf, puts, writerFor } from './written.ts'
+import { needs } from '../../support/features.ts'
 
 const FIRST = 'audit_2026-01-31.jsonl'
-const POSIX = { skip: process.platform === 'win32' }
+const MOVES_DIRECTORY = needs('deletion and renaming of open directories')
 
 const systemError = (code: string): Error => Object.assign(new Error(code), { code })
 
@@ -53,7 +54,7 @@ suite('a failed fsync', () => {
       fdatasyncSync(fd)
     })
     const writer = writerFor(dir)
-    t.after(() => writer.close())
+    atEnd(t, async () => writer.close())
     writer.append(puts(['a']))
     writer.sync()
     const syncedBytes = writer.bytes
@@ -224,7 +225,7 @@ suite('the writer', () => {
     writer.close()
   })
 
-  test('never writes to an unlocked directory or another log', POSIX, async (t) => {
+  test('never writes to an unlocked directory or another log', MOVES_DIRECTORY, async (t) => {
     const dir = join(await temporary(t), 'log')
     fs.mkdirSync(dir)
     const writer = writerFor(dir, { lock: lockOf(dir), plainKeys: false })
@@ -245,7 +246,7 @@ suite('the writer', () => {
   })
 })
 
-suite('a node', { ...POSIX, concurrency: true }, () => {
+suite('a node', { ...MOVES_DIRECTORY, concurrency: true }, () => {
   const reportOf = async (db: Concord) =>
     (await db.status()).reports['audit-log'] as { trouble: string | null; lost: number }
 
@@ -299,32 +300,36 @@ suite('a node', { ...POSIX, concurrency: true }, () => {
   })
 })
 
-test('ctx.lockDirectory resolves links, repairs its files, and notices a new directory', POSIX, async (t) => {
-  const root = fs.realpathSync(await temporary(t))
-  const dir = join(root, 'real', 'own')
-  fs.mkdirSync(join(root, 'real'))
-  fs.symlinkSync('real', join(root, 'link'))
-  const files = definePlugin({
-    name: 'files',
-    version: '1.0.0',
-    apiVersion: 1,
-    setup: (ctx) => ({ lock: (at: string) => ctx.lockDirectory(at) }),
-  })
-  const db = await memoryNode(t, { use: [files], plugins: { files: true } as never })
-  const { lock } = db.plugin(files)
-  await assert.rejects(lock('own'), { code: 'INVALID_ARGUMENT', message: /expected an absolute path/ })
-  const first = await lock(join(root, 'link', 'own'))
-  assert.equal(first.path, dir)
-  await assert.rejects(lock(dir), { code: 'DIRECTORY_LOCKED' })
-  for (const name of fs.readdirSync(dir)) fs.rmSync(join(dir, name))
-  assert.deepEqual([await first.isHeld(), await first.isHeld()], [true, true])
-  assert.deepEqual(fs.readdirSync(dir).sort(), ['.concord.lock', '.concord.pid'])
-  fs.rmSync(dir, { recursive: true })
-  const second = await lock(dir)
-  assert.equal(await first.isHeld(), false)
-  await first.release()
-  assert.deepEqual(fs.readdirSync(dir).sort(), ['.concord.lock', '.concord.pid'])
-  await db.close()
-  assert.deepEqual([await second.isHeld(), fs.readdirSync(dir)], [false, ['.concord.lock']])
-  await assert.rejects(lock(dir), { code: 'STOPPED' })
-})
+test(
+  'ctx.lockDirectory resolves links, repairs its files, and notices a new directory',
+  needs('symbolic links', 'deletion and renaming of open directories'),
+  async (t) => {
+    const root = fs.realpathSync(await temporary(t))
+    const dir = join(root, 'real', 'own')
+    fs.mkdirSync(join(root, 'real'))
+    fs.symlinkSync('real', join(root, 'link'))
+    const files = definePlugin({
+      name: 'files',
+      version: '1.0.0',
+      apiVersion: 1,
+      setup: (ctx) => ({ lock: (at: string) => ctx.lockDirectory(at) }),
+    })
+    const db = await memoryNode(t, { use: [files], plugins: { files: true } as never })
+    const { lock } = db.plugin(files)
+    await assert.rejects(lock('own'), { code: 'INVALID_ARGUMENT', message: /expected an absolute path/ })
+    const first = await lock(join(root, 'link', 'own'))
+    assert.equal(first.path, dir)
+    await assert.rejects(lock(dir), { code: 'DIRECTORY_LOCKED' })
+    for (const name of fs.readdirSync(dir)) fs.rmSync(join(dir, name))
+    assert.deepEqual([await first.isHeld(), await first.isHeld()], [true, true])
+    assert.deepEqual(fs.readdirSync(dir).sort(), ['.concord.lock', '.concord.pid'])
+    fs.rmSync(dir, { recursive: true })
+    const second = await lock(dir)
+    assert.equal(await first.isHeld(), false)
+    await first.release()
+    assert.deepEqual(fs.readdirSync(dir).sort(), ['.concord.lock', '.concord.pid'])
+    await db.close()
+    assert.deepEqual([await second.isHeld(), fs.readdirSync(dir)], [false, ['.concord.lock']])
+    await assert.rejects(lock(dir), { code: 'STOPPED' })
+  },
+)

@@ -13,6 +13,7 @@ import { openResolved } from '../../../runtime/open/open.ts'
 import { systemPorts } from '../../../runtime/system/system-ports.ts'
 import { atEnd, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
+import { needs } from '../../support/features.ts'
 
 /** Not passphrases, whose stretching takes time. */
 const KEY = '0123456789abcdef'.repeat(4)
@@ -218,7 +219,7 @@ suite('a backup', () => {
 
   test(
     'warns about a key file that every user may read, not about one of a group, as Kubernetes makes it',
-    { skip: process.platform === 'win32' },
+    needs('file modes'),
     async (t) => {
       const dir = await temporary(t)
       const keyFile = join(dir, 'key')

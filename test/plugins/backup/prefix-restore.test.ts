@@ -6,7 +6,7 @@ import { test, type TestContext } from 'node:test'
 import type { Concord, Config, Store, WatchOptions } from '../../../runtime/index.ts'
 import { HEAD_BYTES, readBlockHead, readHeader } from '../../../runtime/storage/file/change-file.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
-import { fileNode, memoryNode, temporary } from '../../support/node.ts'
+import { fileNode, memoryNode, temporary, atEnd } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 import { untilEnd } from '../event-stream/store.ts'
 import { memoryPlace } from './memory-place.ts'
@@ -121,7 +121,7 @@ test('watches resume across the restore after a replay, and after a start from a
   // Earlier versions know only the heads of blocks, and must find the restore missing there.
   const [name] = await readdir(join(dir, 'data', 'changes'))
   const handle = await openFile(join(dir, 'data', 'changes', name!))
-  t.after(() => handle.close())
+  atEnd(t, () => handle.close())
   const file = {
     read: async (into: Buffer, at: number) => (await handle.read(into, 0, into.length, at)).bytesRead,
   }

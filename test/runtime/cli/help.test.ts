@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { globSync, readFileSync } from 'node:fs'
 import { test } from 'node:test'
 import { fileURLToPath } from 'node:url'
+import { join } from 'node:path'
 import type { Command } from 'commander'
 import { again as againOf } from '../../../runtime/cli/cli.ts'
 import { sentenceOf } from '../../../runtime/cli/failure.ts'
@@ -132,7 +133,7 @@ test('every command that a message names exists', () => {
   let found = 0
   for (const path of files) {
     // Descriptions of options name a verb, and advise nothing.
-    if (path.endsWith('config/schema.ts')) continue
+    if (path.endsWith(join('config', 'schema.ts'))) continue
     const code = source(path).replaceAll(/^\s*(?:\/?\*|\/\/).*$/gm, '')
     assert.doesNotMatch(code, bare, `${path}: without npx concord-kv`)
     for (const [, words] of code.matchAll(/(?:npx concord-kv|\$\{COMMAND\}) ([a-z]+(?: [a-z]+)?)/g)) {

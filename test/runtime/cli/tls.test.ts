@@ -14,6 +14,7 @@ import { createAuthority, isAddress, issue, type Issued } from '../../../runtime
 import { readCertificates } from '../../../runtime/transport/certificates.ts'
 import { atEnd, temporary } from '../../support/node.ts'
 import { commands } from '../../support/cli/command.ts'
+import { has } from '../../support/features.ts'
 
 const DAY_MS = 86_400_000
 const now = Date.now()
@@ -106,7 +107,7 @@ test('concord tls issues usable certificates; overwriting needs --yes', async (t
   const issued = await run(['tls', 'issue', 'n1', '--san', 'localhost', '127.0.0.1', '--days', '5000'])
   assert.equal(issued.code, 0, issued.stderr)
   const at = (name: string) => join(cwd, 'tls', name)
-  for (const key of ['ca.key', 'n1.key']) assert.equal(modeOf(at(key)), '600')
+  if (has('file modes')) for (const key of ['ca.key', 'n1.key']) assert.equal(modeOf(at(key)), '600')
   const certificates = { ca: at('ca.pem'), cert: at('n1.pem'), key: at('n1.key') }
   await readCertificates(certificates, 'n1')
   const node = new X509Certificate(readFileSync(certificates.cert))

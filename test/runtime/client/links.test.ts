@@ -1,7 +1,6 @@
 // Which connection a client of several nodes uses, and until when, with a test clock.
 
 import assert from 'node:assert/strict'
-import { join } from 'node:path'
 import { type TestContext, describe, test } from 'node:test'
 import type { ClientRequest, Reply } from '../../../runtime/client/request.ts'
 import { type Dialer, EndpointClient } from '../../../runtime/client/client.ts'
@@ -15,7 +14,7 @@ import { atEnd } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 import { HeldClock } from '../../support/clock.ts'
 import { rejection } from '../../support/outcome.ts'
-import { fakeNode } from '../../support/endpoint.ts'
+import { fakeNode, socketOf } from '../../support/endpoint.ts'
 
 /** Only reports that the connection is lost. */
 const silent = { ask: () => undefined, unsentBytes: () => 0, suspended: () => undefined }
@@ -50,10 +49,7 @@ class Node {
       if (!this.isMute && method !== this.isSilentTo)
         say({ kind: KIND.answer, id, head: this.#answerTo(method) })
     }
-    this.path = join(
-      await fakeNode(t, answer, async () => void this.greeted++, { clusterId }),
-      'endpoint.sock',
-    )
+    this.path = await socketOf(await fakeNode(t, answer, async () => void this.greeted++, { clusterId }))
     return this
   }
 

@@ -9,7 +9,6 @@ import { join } from 'node:path'
 import { describe, test, type TestContext } from 'node:test'
 import { definePlugin } from '../../../core/plugin.ts'
 import { INVOKE, RUN_COMMAND } from '../../../core/store/internal.ts'
-import { writeEndpointFile } from '../../../runtime/protocol/socket-path.ts'
 import { KIND } from '../../../runtime/protocol/frames.ts'
 import type { RequestHead } from '../../../runtime/protocol/messages.ts'
 import { AbortError, ConcordError, connect } from '../../../runtime/index.ts'
@@ -22,7 +21,8 @@ import { stopSystemClock } from '../../support/clock.ts'
 import { until } from '../../support/until.ts'
 import { beforeNextRead } from '../transport/nodes.ts'
 import { rejection } from '../../support/outcome.ts'
-import { clientOf, fakeNode, listening } from '../../support/endpoint.ts'
+import { clientOf, fakeNode, listening, listenAsNode } from '../../support/endpoint.ts'
+import { needs } from '../../support/features.ts'
 
 const concordError = (error: unknown): ConcordError => {
   if (ConcordError.is(error)) return error
@@ -483,7 +483,7 @@ describe('connect', () => {
     assert.equal(gone.retryable, true)
   })
 
-  test('reports a directory that this user may not read, and its owner', async (t) => {
+  test('reports a directory that this user may not read, and its owner', needs('file modes'), async (t) => {
     const dir = await temporary(t)
     await fileNode(t, dir)
     const data = join(dir, 'data')
@@ -507,16 +507,12 @@ describe('connect', () => {
   })
 
   test('reports another protocol as a permanent error', async (t) => {
-    const dir = await temporary(t)
-    const path = join(dir, 'endpoint.sock')
     const server = createServer((socket) => {
       atEnd(t, async () => void socket.destroy())
       socket.on('error', () => undefined)
       socket.write('HTTP/1.1 400 Bad Request\r\n\r\n')
     })
-    await new Promise<void>((resolve) => server.listen(path, resolve))
-    atEnd(t, () => new Promise((resolve) => server.close(resolve)))
-    await writeEndpointFile(dir, { path, config: null, mode: null })
+    const dir = await listenAsNode(t, server)
     const error = concordError(await rejection(connect(dir)))
     assert.deepEqual([error.code, error.retryable], ['CANNOT_CONNECT', false])
   })
@@ -544,12 +540,8 @@ describe('connect', () => {
 
   test('times out at a socket that does not respond', async (t) => {
     const clock = stopSystemClock(t)
-    const dir = await temporary(t)
-    const path = join(dir, 'endpoint.sock')
     const server = createServer((socket) => atEnd(t, async () => void socket.destroy()))
-    await new Promise<void>((resolve) => server.listen(path, resolve))
-    atEnd(t, () => new Promise((resolve) => server.close(resolve)))
-    await writeEndpointFile(dir, { path, config: null, mode: null })
+    const dir = await listenAsNode(t, server)
     const connecting = rejection(connect(dir, { timeoutMs: 20 }))
     await once(server, 'connection')
     await clock.advance(20)

@@ -1,5 +1,4 @@
 /** Nodes with a stream that clients resume, `ticks`; they handle each opening as the test says. */
-import { join } from 'node:path'
 import type { TestContext } from 'node:test'
 import type { ConcordError, Remote } from '../../../runtime/index.ts'
 import { EndpointClient } from '../../../runtime/client/client.ts'
@@ -10,7 +9,7 @@ import { RemoteStore } from '../../../runtime/client/remote-store.ts'
 import { systemPorts } from '../../../runtime/system/system-ports.ts'
 import { atEnd } from '../../support/node.ts'
 import { ManualClock } from '../../support/clock.ts'
-import { fakeNode } from '../../support/endpoint.ts'
+import { fakeNode, socketOf } from '../../support/endpoint.ts'
 
 /**
  * The response to one request for a page: records, the end of the stream, an error, or the end of the
@@ -54,11 +53,12 @@ export async function tickingNodes(
   ...each: readonly Openings[]
 ): Promise<Pick<Ticking, 'db' | 'pauses' | 'clock'> & { readonly nodes: readonly Node[] }> {
   const nodes = await Promise.all(each.map((openings) => tickingNode(t, openings)))
+  const sockets = await Promise.all(nodes.map(({ dir }) => socketOf(dir)))
   let first = 0
   const dialer = {
     alternatives: nodes.length,
     endsInSilence: true,
-    dial: () => dialPath(join(nodes[first]!.dir, 'endpoint.sock')),
+    dial: () => dialPath(sockets[first]!),
     moveOn: () => void (first = (first + 1) % nodes.length),
   }
   const clock = new ManualClock()

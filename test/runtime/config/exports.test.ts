@@ -8,6 +8,7 @@ import { join } from 'node:path'
 import { describe, test, type TestContext } from 'node:test'
 import { loadConfig } from '../../../runtime/config/index.ts'
 import { failure, project, put } from './project.ts'
+import { needs } from '../../support/features.ts'
 
 const env = {}
 
@@ -53,11 +54,13 @@ describe('a CommonJS config that exports nothing never means defaults', () => {
     })
   }
 
-  test('nor when it is loaded again, twice at once, or through a link', async (t) => {
+  test('nor when it is loaded again, or twice at once', async (t) => {
     const cwd = app(t, 'none', 'concord.config.ts', 'const config = {}')
     await Promise.all([1, 2].map(() => failure('CONFIG_NOT_LOADED', loadConfig({ cwd, env }))))
     await failure('CONFIG_NOT_LOADED', loadConfig({ cwd, env }))
+  })
 
+  test('nor when it is loaded through a link', needs('symbolic links'), async (t) => {
     const linked = project(t, { 'of/package.json': '{}', 'of/other.ts': 'const config = {}' })
     symlinkSync(join(linked, 'of/other.ts'), join(linked, 'concord.config.ts'))
     await failure('CONFIG_NOT_LOADED', loadConfig({ cwd: linked, env }))

@@ -205,8 +205,11 @@ describe('variables', () => {
   test('with a ~ or quotes meant for a shell are refused with a correction, unless such a directory exists', async (t) => {
     const cwd = project(t, { 'concord.config.json': '{ "plugins": { "auth": true } }' })
     const load = (env: Record<string, string>) => loadConfig({ cwd, env, builtins })
+    const { HOME } = process.env
+    t.after(() => (HOME === undefined ? delete process.env['HOME'] : (process.env['HOME'] = HOME)))
+    process.env['HOME'] = '/home/ada'
     for (const [found, why] of [
-      ['~/data', /only a shell replaces ~ by the home directory\. Write "\//],
+      ['~/data', /only a shell replaces ~ by the home directory\. Write "(?:\/|[A-Z]:)/],
       ['"./data"', /the quotes would be part of the name\. Write "\.\/data"$/],
       ["'/srv/data'", /the quotes would be part of the name\. Write "\/srv\/data"$/],
       ['${HOME}/data', /nothing replaces \$\{HOME\} here\. Write "\/.*data"$/],
@@ -218,13 +221,12 @@ describe('variables', () => {
       const error = await failure('CONFIG_INVALID', load({ CONCORD_DATA_DIR: found }))
       assert.match(error.message, /: CONCORD_DATA_DIR \(storage\.dir\): found "/)
       assert.match(error.message, why)
-      mkdirSync(join(cwd, found), { recursive: true })
     }
+    mkdirSync(join(cwd, '~/data'), { recursive: true })
     const before = process.cwd()
-    t.after(() => process.chdir(before))
     process.chdir(cwd)
-    const { storage } = await load({ CONCORD_DATA_DIR: '~/data' })
-    assert.deepEqual(filesIn({ storage })?.dir, join(process.cwd(), '~/data'), 'it is there, and meant')
+    const { storage } = await load({ CONCORD_DATA_DIR: '~/data' }).finally(() => process.chdir(before))
+    assert.deepEqual(filesIn({ storage })?.dir, join(cwd, '~/data'), 'it is there, and meant')
   })
 
   test('that nothing replaces in a secret cause a warning, which names what sets the secret', async () => {

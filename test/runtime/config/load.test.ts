@@ -7,6 +7,7 @@ import { after, before, describe, test } from 'node:test'
 import { loadConfig } from '../../../runtime/config/index.ts'
 import { CONFIG_FILES } from '../../../runtime/config/load/locate.ts'
 import { failure, project, put } from './project.ts'
+import { needs } from '../../support/features.ts'
 
 const env = {}
 
@@ -195,12 +196,14 @@ describe('where the config is looked for', () => {
 })
 
 describe('a config that cannot be read', () => {
-  test('is an error: a directory, a broken link', async (t) => {
+  test('is an error: a directory', async (t) => {
     const dir = project(t, {})
     mkdirSync(join(dir, 'concord.config.ts'))
     const error = await failure('CONFIG_NOT_LOADED', loadConfig({ cwd: dir, env }))
     assert.match(error.message, /concord\.config\.ts cannot be read: it is a directory/)
+  })
 
+  test('is an error: a broken link', needs('symbolic links'), async (t) => {
     const linked = project(t, {})
     symlinkSync(join(linked, 'nowhere.yaml'), join(linked, 'concord.config.yaml'))
     // A broken link must not be treated as a missing file.
@@ -208,7 +211,7 @@ describe('a config that cannot be read', () => {
     assert.match(broken.message, /concord\.config\.yaml cannot be read: the link leads nowhere/)
   })
 
-  test('is an error: no permission', { skip: process.platform === 'win32' }, async (t) => {
+  test('is an error: no permission', needs('file modes'), async (t) => {
     const cwd = project(t, { 'concord.config.json': '{}' })
     chmodSync(join(cwd, 'concord.config.json'), 0)
     if (process.getuid!() !== 0) {
@@ -237,9 +240,7 @@ describe('a config that cannot be read', () => {
 
 test(
   'in a directory that cannot be listed only a config with the exact name is found',
-  {
-    skip: process.platform === 'win32',
-  },
+  needs('file modes'),
   (t) => {
     const dir = project(t, { 'one/concord.config.json': '{ "timeoutMs": 7000 }', 'none/package.json': '{}' })
     const [one, none] = [join(dir, 'one'), join(dir, 'none')]
@@ -306,7 +307,7 @@ describe('a config that fails while it loads', () => {
       'a file it reads is missing (ENOENT is not "no config")',
       'concord.config.ts',
       `import { readFileSync } from 'node:fs'\n\nexport default { cert: readFileSync('missing.pem') }`,
-      /failed while it ran: ENOENT: no such file or directory, open 'missing\.pem' \(line 3:\d+\)/,
+      /failed while it ran: ENOENT: no such file or directory, open '(?:.*\\)?missing\.pem' \(line 3:\d+\)/,
     ],
     [
       'TypeScript syntax',

@@ -13,6 +13,7 @@ import { atEnd } from '../../support/node.ts'
 import { freePorts } from '../../support/ports.ts'
 import { until } from '../../support/until.ts'
 import { ENTRY } from '../thread/built.ts'
+import { needs } from '../../support/features.ts'
 
 const plugins = { autopilot: { removeAfterMs: 3000 }, 'event-stream': true }
 const timeoutMs = 60_000
@@ -40,61 +41,67 @@ const KINDS = {
   'application-thread': { thread: true },
 }
 
-const POSIX = { skip: process.platform === 'win32' }
+test(
+  'paused processes of each kind rejoin, and watches have each change once',
+  needs('signals'),
+  async (t) => {
+    const cluster = await localCluster(t, ['a'], { plugins, timeoutMs, cluster: { voters: 1 } })
+    const [a] = (await cluster.startAll()) as [Concord]
+    const ports = await freePorts(Object.keys(KINDS).length)
+    const children = await Promise.all(
+      Object.entries(KINDS).map(async ([name, kind], at) => {
+        const cwd = join(cluster.dir, name)
+        const members = { ...cluster.members, [name]: `127.0.0.1:${ports[at]}` }
+        const section = { name: 'test', members, secret: SECRET, voters: 1 }
+        const config = { ...kind, node: { id: name }, storage: { dir: join(cwd, 'data') }, cluster: section }
+        await mkdir(cwd)
+        const text = JSON.stringify({ ...config, plugins, timeoutMs, log: { level: 'silent' } })
+        await writeFile(join(cwd, 'concord.config.mjs'), `export default ${text}`)
+        if (name.startsWith('start')) return (await startNode(t, cwd)).child
+        await writeFile(join(cwd, 'main.mjs'), APPLICATION)
+        const child = spawn(process.execPath, ['main.mjs'], {
+          cwd,
+          env: cleanEnvironment(),
+          stdio: 'inherit',
+        })
+        const ended = once(child, 'exit')
+        atEnd(t, () => (child.kill('SIGKILL'), ended))
+        await until(`${name} watches`, () => a.get(`out/${name}`))
+        return child
+      }),
+    )
+    const watches = []
+    for (const name of ['start', 'start-shared']) {
+      const client = await connect(join(cluster.dir, name, 'data'), { timeoutMs })
+      atEnd(t, () => client.close())
+      watches.push(client.watch({ prefix: 'in/', after: (await a.status()).revision }))
+    }
+    const keysOf = async (watch: ReturnType<Concord['watch']>): Promise<string[]> => {
+      const seen: string[] = []
+      for await (const { changes } of watch) if (seen.push(...changes.map(({ key }) => key)) >= 2) break
+      return seen
+    }
+    const reading = Promise.allSettled(watches.map(keysOf))
+    const before = await a.cluster.members()
 
-test('paused processes of each kind rejoin, and watches have each change once', POSIX, async (t) => {
-  const cluster = await localCluster(t, ['a'], { plugins, timeoutMs, cluster: { voters: 1 } })
-  const [a] = (await cluster.startAll()) as [Concord]
-  const ports = await freePorts(Object.keys(KINDS).length)
-  const children = await Promise.all(
-    Object.entries(KINDS).map(async ([name, kind], at) => {
-      const cwd = join(cluster.dir, name)
-      const members = { ...cluster.members, [name]: `127.0.0.1:${ports[at]}` }
-      const section = { name: 'test', members, secret: SECRET, voters: 1 }
-      const config = { ...kind, node: { id: name }, storage: { dir: join(cwd, 'data') }, cluster: section }
-      await mkdir(cwd)
-      const text = JSON.stringify({ ...config, plugins, timeoutMs, log: { level: 'silent' } })
-      await writeFile(join(cwd, 'concord.config.mjs'), `export default ${text}`)
-      if (name.startsWith('start')) return (await startNode(t, cwd)).child
-      await writeFile(join(cwd, 'main.mjs'), APPLICATION)
-      const child = spawn(process.execPath, ['main.mjs'], { cwd, env: cleanEnvironment(), stdio: 'inherit' })
-      const ended = once(child, 'exit')
-      atEnd(t, () => (child.kill('SIGKILL'), ended))
-      await until(`${name} watches`, () => a.get(`out/${name}`))
-      return child
-    }),
-  )
-  const watches = []
-  for (const name of ['start', 'start-shared']) {
-    const client = await connect(join(cluster.dir, name, 'data'), { timeoutMs })
-    atEnd(t, () => client.close())
-    watches.push(client.watch({ prefix: 'in/', after: (await a.status()).revision }))
-  }
-  const keysOf = async (watch: ReturnType<Concord['watch']>): Promise<string[]> => {
-    const seen: string[] = []
-    for await (const { changes } of watch) if (seen.push(...changes.map(({ key }) => key)) >= 2) break
-    return seen
-  }
-  const reading = Promise.allSettled(watches.map(keysOf))
-  const before = await a.cluster.members()
+    for (const child of children) child.kill('SIGSTOP')
+    await until('all are removed', async () => (await a.cluster.members()).length === 1)
+    await a.put('in/1', 1)
+    for (const child of children) child.kill('SIGCONT')
+    await until('all are back', async () => (await a.cluster.members()).length === before.length)
+    await a.put('in/2', 2)
 
-  for (const child of children) child.kill('SIGSTOP')
-  await until('all are removed', async () => (await a.cluster.members()).length === 1)
-  await a.put('in/1', 1)
-  for (const child of children) child.kill('SIGCONT')
-  await until('all are back', async () => (await a.cluster.members()).length === before.length)
-  await a.put('in/2', 2)
-
-  const value = ['in/1', 'in/2']
-  for (const result of await reading) assert.deepEqual(result, { status: 'fulfilled', value })
-  for (const name of Object.keys(KINDS).filter((kind) => kind.startsWith('application'))) {
-    await until(`${name} has seen both`, async () => (await a.get<string[]>(`out/${name}`))!.length > 0)
-    assert.deepEqual(await a.get(`out/${name}`), value)
-  }
-  const kept = (await a.cluster.members()).filter(({ id }) => before.some((old) => old.id === id))
-  assert.equal(kept.length, 1)
-  for (const child of children.slice(0, 2)) {
-    child.kill('SIGTERM')
-    assert.deepEqual(await once(child, 'exit'), [0, null])
-  }
-})
+    const value = ['in/1', 'in/2']
+    for (const result of await reading) assert.deepEqual(result, { status: 'fulfilled', value })
+    for (const name of Object.keys(KINDS).filter((kind) => kind.startsWith('application'))) {
+      await until(`${name} has seen both`, async () => (await a.get<string[]>(`out/${name}`))!.length > 0)
+      assert.deepEqual(await a.get(`out/${name}`), value)
+    }
+    const kept = (await a.cluster.members()).filter(({ id }) => before.some((old) => old.id === id))
+    assert.equal(kept.length, 1)
+    for (const child of children.slice(0, 2)) {
+      child.kill('SIGTERM')
+      assert.deepEqual(await once(child, 'exit'), [0, null])
+    }
+  },
+)

@@ -3,6 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { join } from 'node:path'
 
 import { type DirectoryContents, readDirectory } from '../../../runtime/storage/file/check.ts'
 import { CrashDisk } from '../../../runtime/testing/disk.ts'
@@ -61,7 +62,7 @@ test('reports damage with file, offset and the readable part', async () => {
     ['CORRUPTED', 'CORRUPTED'],
   )
   for (const { details } of problems) {
-    assert.ok((details!['file'] as string).startsWith(DIR))
+    assert.ok((details!['file'] as string).startsWith(join(DIR)))
     assert.equal(typeof details!['offset'], 'number')
   }
   assert.deepEqual([log, snapshots], [undefined, []])
@@ -80,7 +81,7 @@ test('each damaged segment is reported once, also behind the first one', async (
   const { problems, readable } = await check(disk)
   assert.deepEqual(
     problems.map(({ details }) => details!['file']),
-    [segments[0], segments.at(-1)],
+    [join(segments[0]!), join(segments.at(-1)!)],
   )
   assert.equal(readable.length, segments.length - 2)
 })
@@ -106,5 +107,5 @@ test('a missing identity and a half-written file are reported', async () => {
   disk.replace(`${DIR}/identity.json.tmp`, Buffer.from('{'))
   const { problems, halfWritten } = await check(disk)
   assert.match(problems[0]!.message, /identity\.json, offset 0: the file is missing/)
-  assert.deepEqual(halfWritten, [`${DIR}/identity.json.tmp`])
+  assert.deepEqual(halfWritten, [join(DIR, 'identity.json.tmp')])
 })

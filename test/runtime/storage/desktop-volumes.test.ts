@@ -8,6 +8,7 @@ import { pino } from 'pino'
 import { volumeSpace } from '../../../core/plugin.ts'
 import { type Config, open } from '../../../runtime/index.ts'
 import { atEnd, temporary } from '../../support/node.ts'
+import { needs } from '../../support/features.ts'
 
 async function opened(t: TestContext, dir: string, config: Config = {}) {
   const db = await open({ storage: { dir }, timeoutMs: 60_000, log: { level: 'silent' }, ...config })
@@ -29,7 +30,7 @@ test('a new node ignores the files of desktops in all its folders, and lists non
 
 test(
   'a node warns once on a volume without modes, and refuses such a mode where chmod helps',
-  { skip: process.platform === 'win32' && 'Windows has no file modes' },
+  needs('file modes'),
   async (t) => {
     const dir = fs.realpathSync(await temporary(t))
     fs.chmodSync(dir, 0o777)

@@ -88,7 +88,7 @@ test('damage in the second identity file is refused, with its name', async () =>
     disk.replace(LATEST, bent)
     await assert.rejects(
       run(disk, 2),
-      { code: 'CORRUPTED', message: /^\/data\/identity, offset/ },
+      { code: 'CORRUPTED', message: /^[/\\]data[/\\]identity, offset/ },
       `at ${at}`,
     )
   }

@@ -13,6 +13,7 @@ import { type ThreadDisk, threadDisk } from '../../../runtime/storage/file/threa
 import { atEnd, temporary } from '../../support/node.ts'
 import { ManualClock } from '../../support/clock.ts'
 import { command, metaAt, seededEntropy, takeSnapshot } from './fixtures.ts'
+import { needs } from '../../support/features.ts'
 
 /** A named pipe: opening it for reading blocks until `unblock` is called. */
 async function pipe(t: TestContext) {
@@ -38,7 +39,7 @@ async function fileOf(t: TestContext, disk: ThreadDisk) {
   return { path, file }
 }
 
-suite('the disk thread', { skip: process.platform === 'win32' }, () => {
+suite('the disk thread', needs('FIFOs'), () => {
   for (const fsync of ['always', 'interval'] as const) {
     test(`fsync ${fsync}: appends, new segments, a reset and the identity do not wait for the thread pool`, async (t) => {
       const { path, unblock } = await pipe(t)

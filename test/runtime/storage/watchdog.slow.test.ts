@@ -17,8 +17,9 @@ import { until } from '../../support/until.ts'
 import { ManualClock } from '../../support/clock.ts'
 import { rejection } from '../../support/outcome.ts'
 import { command, metaAt, seededEntropy, takeSnapshot } from './fixtures.ts'
+import { needs } from '../../support/features.ts'
 
-const POSIX = { skip: process.platform === 'win32' }
+const MOVES_DIRECTORY = needs('deletion and renaming of open directories')
 
 async function clientOf(t: TestContext, dir: string) {
   const client = await connect(dir, { timeoutMs: 60_000 })
@@ -104,7 +105,7 @@ const LOSSES: Record<string, readonly [(at: Watched) => unknown, RegExp]> = {
   ],
 }
 
-suite('the storage of a running node', POSIX, () => {
+suite('the storage of a running node', MOVES_DIRECTORY, () => {
   for (const [what, [cause, message]] of Object.entries(LOSSES)) {
     test(`fails after ${what}, and changes no file when it closes`, async (t) => {
       const at = await watched(t)
@@ -206,7 +207,7 @@ suite('the storage of a running node', POSIX, () => {
   })
 })
 
-suite('a running node', { ...POSIX, concurrency: true }, () => {
+suite('a running node', { ...MOVES_DIRECTORY, concurrency: true }, () => {
   test('stops when its directory is replaced, and leaves the socket and lock of the new node', async (t) => {
     const root = await temporary(t)
     const dir = join(root, 'data')

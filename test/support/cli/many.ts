@@ -20,6 +20,7 @@ export interface Response {
 process.stdout.setMaxListeners(0)
 
 async function run({ args, cwd, env, input }: Request): Promise<Response> {
+  const home = process.cwd()
   process.chdir(cwd)
   const before = { ...process.env }
   Object.assign(process.env, env)
@@ -41,6 +42,8 @@ async function run({ args, cwd, env, input }: Request): Promise<Response> {
     assert.equal(process.listenerCount('SIGINT'), 0, `still handles signals: ${args.join(' ')}`)
     return { code, stdout: Buffer.concat(out), stderr: Buffer.concat(err).toString() }
   } finally {
+    // Windows cannot delete a folder that is a process's current one.
+    process.chdir(home)
     for (const name of Object.keys(env)) delete process.env[name]
     Object.assign(process.env, before)
   }

@@ -11,6 +11,7 @@ import { loadConfig } from '../../../runtime/config/index.ts'
 import { specifiersOf, unmetPackages } from '../../../runtime/config/packages/unmet.ts'
 import { temporary } from '../../support/node.ts'
 import { folder, read } from './files.ts'
+import { needs } from '../../support/features.ts'
 
 /** All that the config of the templates needs in an empty directory, optional packages included. */
 async function neededPackages(dir: string): Promise<string[]> {
@@ -24,7 +25,7 @@ async function neededPackages(dir: string): Promise<string[]> {
   return specifiersOf(unmetPackages(config, join(dir, 'package.json')))
 }
 
-test('the image', { skip: process.platform === 'win32' }, async (t) => {
+test('the image', needs('a POSIX shell'), async (t) => {
   const dir = await temporary(t)
   await writeFile(join(dir, 'npm'), '#!/bin/sh\necho "$@"\n')
   await chmod(join(dir, 'npm'), 0o755)

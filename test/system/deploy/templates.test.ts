@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { join, sep } from 'node:path'
 import { test } from 'node:test'
 import { commands } from '../../support/cli/command.ts'
 import { temporary } from '../../support/node.ts'
@@ -16,7 +16,7 @@ test('concord init --template', async (t) => {
     const { code, stdout, stderr } = await run(['init', '--template', template])
     assert.equal(code, 0, stderr)
     const { created } = JSON.parse(stdout) as { readonly created: readonly string[] }
-    const names = created.map((path) => path.slice(join(cwd, 'deploy/').length))
+    const names = created.map((path) => path.slice(join(cwd, 'deploy/').length).replaceAll(sep, '/'))
     for (const name of names) assert.equal(readFileSync(join(cwd, 'deploy', name), 'utf8'), read(name))
 
     const needed = template === 'systemd' ? [] : ['Dockerfile', instruction('COPY').split(' ')[0]!]

@@ -6,10 +6,11 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { modeWarning } from '../../../runtime/storage/file/storage.ts'
 import { temporary } from '../../support/node.ts'
+import { needs } from '../../support/features.ts'
 
 const HOST = 'KUBERNETES_SERVICE_HOST'
 
-test('a data directory that its group may write to', { skip: process.platform === 'win32' }, async (t) => {
+test('a data directory that its group may write to', needs('file modes'), async (t) => {
   const before = process.env[HOST]
   t.after(() => (before === undefined ? delete process.env[HOST] : (process.env[HOST] = before)))
   const dir = join(await temporary(t), 'data')

@@ -7,7 +7,7 @@ import { DatabaseSync } from 'node:sqlite'
 import { test, type TestContext } from 'node:test'
 import type { Store } from '../../../../runtime/index.ts'
 import { capture } from '../../../../docs/examples/capture.ts'
-import { memoryNode, temporary } from '../../../support/node.ts'
+import { memoryNode, temporary, atEnd } from '../../../support/node.ts'
 import { until } from '../../../support/until.ts'
 import { restarting } from './restarting.ts'
 
@@ -32,7 +32,7 @@ function capturing(t: TestContext, db: Store, file: string): Capturing {
     sql.close()
     reader.close()
   }
-  t.after(stop)
+  atEnd(t, stop)
   return {
     changes: () =>
       reader
