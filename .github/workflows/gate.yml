@@ -28,7 +28,7 @@ jobs:
       fail-fast: false
       matrix:
         # The stages of .ci/run; a test compares the two lists.
-        stage: [tests, static, slow, tools, package, simulators, faults]
+        stage: [tests, static, slow, tools, package, windows, simulators, faults]
     runs-on: ubuntu-latest
     timeout-minutes: 120
     env:

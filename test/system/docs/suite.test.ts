@@ -14,7 +14,7 @@ import {
   writeFileSync,
 } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { dirname, join } from 'node:path'
+import { dirname, join, sep } from 'node:path'
 import { test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import {
@@ -39,17 +39,20 @@ const runIn = (cwd: string, selection: Selection): string[] =>
     .flatMap(({ files }) => files)
     .sort()
 
+const find = (pattern: string): string[] =>
+  globSync(pattern, { cwd: root }).map((file) => file.replaceAll(sep, '/'))
+
 const read = (file: string): string => readFileSync(join(root, file), 'utf8')
 
 test('every test file is run once', () => {
   // The fixtures of packaging run inside its tests.
-  const there = globSync('test/**/*.test.ts', { cwd: root }).filter(
+  const there = find('test/**/*.test.ts').filter(
     (file) => !file.startsWith('test/system/packaging/fixtures/'),
   )
   assert.ok(there.length > 100)
   const [, packaging] = /"(.*)"/.exec(JSON.parse(read('package.json')).scripts['test:packaging'])!
   const run = (['quick', 'slow', 'tools', 'windows'] as const).flatMap((selection) => runIn(root, selection))
-  assert.deepEqual([...run, ...globSync(packaging!, { cwd: root })].sort(), there.sort())
+  assert.deepEqual([...run, ...find(packaging!)].sort(), there.sort())
   assert.deepEqual(
     NAMED_FILES.filter((file) => !existsSync(join(root, file))),
     [],
@@ -57,7 +60,7 @@ test('every test file is run once', () => {
   )
 })
 
-/** The conditions, besides the operating system, under which a test may be skipped: it cannot run on that machine. */
+/** The conditions, besides `needs()` and another system than Linux, under which a test may be skipped: it cannot run on that machine. */
 const CANNOT_RUN = [
   'skip: !onLinux',
   'skip: !hasAges',
@@ -72,9 +75,9 @@ const CANNOT_RUN = [
 
 test('a test is skipped only on a machine where it cannot run', () => {
   const skips = /\b(?:skip|todo): |[{,] (?:skip|todo) ?[,}]|\.(?:skip|todo)\b|\bTEST_REPEATS\b/
-  const byPlatform = /skip: process\.platform (?:=== 'win32'|!== 'linux')(?: && '[^']*')?(?:,| \})/
-  const own = ['test/system/docs/suite.test.ts', 'test/support/repeats.ts']
-  const found = globSync('test/**/*.ts', { cwd: root })
+  const byPlatform = /skip: process\.platform !== 'linux'(?: && '[^']*')?(?:,| \})/
+  const own = ['test/system/docs/suite.test.ts', 'test/support/repeats.ts', 'test/support/features.ts']
+  const found = find('test/**/*.ts')
     .filter((file) => !own.includes(file))
     .flatMap((file) => {
       const text = read(file)
@@ -96,6 +99,8 @@ test('the gate runs every script of tests, and its workflow every stage', () => 
   for (const stage of stages) assert.ok(always.includes(`if wants ${stage}; then`), stage)
   for (const script of ['test:slow', 'test:tools', 'test:packaging'])
     assert.ok(always.includes(`" ${script};`), script)
+  assert.ok(always.includes('" test:windows -- build example own;'))
+  assert.ok(gate.slice(always.length).includes('" test:windows -- suite;'))
 })
 
 test('without a build the runner names the commands that build', (t) => {
@@ -113,7 +118,7 @@ test('without a build the runner names the commands that build', (t) => {
 
 test('no test has syntax that the oldest supported Node.js lacks', () => {
   // The sources in plugin-types are compiled, and never run.
-  const files = globSync('test/**/*.ts', { cwd: root }).filter((file) => !file.includes('/plugin-types/'))
+  const files = find('test/**/*.ts').filter((file) => !file.includes('/plugin-types/'))
   const found = files.filter((file) =>
     /^\s*(?:await )?using \w+ =/m.test(readFileSync(join(root, file), 'utf8')),
   )
