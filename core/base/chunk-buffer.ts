@@ -33,9 +33,9 @@ export class ChunkBuffer {
   /** Removes and returns the first bytes, which must be there. */
   take(bytes: number): Buffer {
     const first = this.peek(bytes)
-    if (first.length === bytes) this.#chunks.shift()
-    else this.#chunks[0] = first.subarray(bytes)
     this.#length -= bytes
+    if (first.length === bytes) return this.#chunks.shift()!
+    this.#chunks[0] = first.subarray(bytes)
     return first.subarray(0, bytes)
   }
 }

@@ -208,6 +208,16 @@ export class Writer {
     this.length = end + width
   }
 
+  /**
+   * Makes the byte at `position` the varint of the number of bytes after it. Unlike `insertVarint`, it moves them only if there
+   * are more than 127.
+   */
+  fillLength(position: number): void {
+    const bytes = this.length - position - 1
+    this.buffer[position] = bytes < 0x80 ? bytes : (bytes & 0x7f) | 0x80
+    if (bytes >= 0x80) this.insertVarint(position + 1, Math.floor(bytes / 128))
+  }
+
   /** Discards everything written from `length` on. */
   truncate(length: number): void {
     this.length = length

@@ -417,6 +417,7 @@ export class EndpointClient implements Links {
     const connection: Connection = new Connection(socket, {
       clock: this.clock,
       endsInSilence: this.#dialer.endsInSilence,
+      calls: (this.#main ?? this).calls,
       onLost: () => this.#lost(connection),
       onSuspect: () => this.leave(connection),
       onCluster: () => {

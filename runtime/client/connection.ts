@@ -19,7 +19,7 @@ import {
   pageBytes,
   readMessage,
 } from '../protocol/frames.ts'
-import { type ClientRequest, type Link, type Reply, late, lostConnection, withTimeLeft } from './request.ts'
+import { type ClientRequest, type Link, type Reply, late, lostConnection, nodesShareOf } from './request.ts'
 import {
   type ClusterNotice,
   type NodeHello,
@@ -70,6 +70,8 @@ export interface ConnectionOptions {
   readonly clock: Clock
   /** A silent connection is given up: for clients that can use another node. */
   readonly endsInSilence: boolean
+  /** The calls of the client that have begun, sent or not. */
+  readonly calls: { readonly size: number }
   /** Called once. */
   readonly onLost: () => void
   /** The connection may be dead: new calls use another one. */
@@ -85,6 +87,7 @@ export class Connection implements Link {
   restartError: Error | undefined
   readonly #socket: Socket
   readonly #clock: Clock
+  readonly #calls: ConnectionOptions['calls']
   readonly #onLost: () => void
   readonly #onSuspect: () => void
   readonly #onClosing: ConnectionOptions['onClosing']
@@ -119,11 +122,12 @@ export class Connection implements Link {
 
   constructor(
     socket: Socket,
-    { clock, endsInSilence, onLost, onSuspect, onClosing, onCluster }: ConnectionOptions,
+    { clock, endsInSilence, calls, onLost, onSuspect, onClosing, onCluster }: ConnectionOptions,
   ) {
     this.#socket = socket
     this.#outbox = new Outbox(socket, this.#encoder)
     this.#clock = clock
+    this.#calls = calls
     this.#onLost = onLost
     this.#onSuspect = onSuspect
     this.#onClosing = onClosing
@@ -226,10 +230,11 @@ export class Connection implements Link {
   ): void {
     const { deadlineMs: dueMs, head, signal } = request
     const id = this.#nextId++
-    const { formats, record } = this.#encoder
-    const readable = request.values.map((value) => forFormats(value, formats))
-    const values = carriesRecords(head.method) ? readable.map(record) : readable
-    const bytes = this.#send({ kind: KIND.request, id, head: withTimeLeft(head, dueMs - sentAtMs), values })
+    const values = request.values.length === 0 ? request.values : this.#valuesOf(request)
+    const timeoutMs = dueMs === Infinity ? undefined : nodesShareOf(dueMs - sentAtMs)
+    const message = { kind: KIND.request, id, head, values, timeoutMs }
+    const isAlone = this.#calls.size <= 1 && window?.isEmpty === true
+    const bytes = this.#send(message, this.hello.frameBytes, isAlone)
     const pending: Pending = { id, request, sentAtMs, window, bytes, resolve, dueMs, onAbort: undefined }
     window?.sent(bytes)
     if (request.onPage === undefined) this.countWaiting(1)
@@ -238,6 +243,12 @@ export class Connection implements Link {
     if (dueMs === Infinity) this.#keepalive?.beginEndless()
     else this.#checkBy(dueMs)
     if (signal !== undefined) this.#listen(id, pending, signal)
+  }
+
+  #valuesOf({ head, values }: ClientRequest): readonly unknown[] {
+    const { formats, record } = this.#encoder
+    const readable = values.map((value) => forFormats(value, formats))
+    return carriesRecords(head.method) ? readable.map(record) : readable
   }
 
   /** Sends the requests for which the window has room now. */
@@ -373,8 +384,8 @@ export class Connection implements Link {
   }
 
   /** Returns the size of the frame; 0 when the connection has ended. */
-  #send(message: Message, maxBytes = this.hello.frameBytes): number {
-    return this.#error === undefined ? this.#outbox.send(message, maxBytes) : 0
+  #send(message: Message, maxBytes = this.hello.frameBytes, isAlone = false): number {
+    return this.#error === undefined ? this.#outbox.send(message, maxBytes, isAlone) : 0
   }
 
   #take(chunk: Buffer): void {

@@ -21,6 +21,8 @@ import {
 } from '../protocol/messages.ts'
 import { traceFields } from './tracing.ts'
 
+const NO_VALUES: readonly unknown[] = []
+
 export interface Sending {
   readonly method: string
   readonly fields?: Readonly<Record<string, unknown>> | undefined
@@ -99,16 +101,16 @@ export class RemoteCalls {
    * @throws `INVALID_VALUE`, `VALUE_TOO_LARGE`, `OVERLOADED` - synchronously.
    */
   send(sending: Sending): Promise<Reply> {
-    const { method, fields, values: given = [], call, isWrite = false, isBound = false } = sending
+    const { method, fields, values: given = NO_VALUES, call, isWrite = false, isBound = false } = sending
     const { client } = this
     const options = optionsToSend(call, isWrite)
-    const head: RequestHead = {
-      method,
-      ...copyArgument(fields),
-      ...traceFields(),
-      ...(options && { options }),
-    }
-    const values = given.map((value) => client.values.encode(value, carriesRecords(method)))
+    const trace = traceFields()
+    const plain: RequestHead = { method, ...(hasObject(fields) ? copyArgument(fields) : fields) }
+    const head =
+      trace === undefined && options === undefined
+        ? plain
+        : { ...plain, ...trace, ...(options && { options }) }
+    const values = given.length === 0 ? given : client.values.encodeAll(given, carriesRecords(method))
     const { deadlineMs, signal, requestId } = call
     const hasSeveralGuards = isWrite && areSeveral(call.guard, sending.inputGuard)
     const request = {
@@ -121,6 +123,7 @@ export class RemoteCalls {
       deadlineMs,
       signal,
     }
+    if (values.length === 0) return this.#route(request, call, isBound)
     // A burst may have reached the bound, and exceeded it by one request.
     const heldBytes = sending.isUrgent === true ? 2 * this.#heldBytes : this.#heldBytes
     return client.values.holdDuring(values, heldBytes, () => this.#route(request, call, isBound))
@@ -156,6 +159,11 @@ export class RemoteCalls {
   async txnAnswer(sending: Sending): Promise<TxnResult> {
     return decodeResult(txn.result, await this.send(sending)) as TxnResult
   }
+}
+
+function hasObject(fields: Sending['fields']): boolean {
+  for (const name in fields) if (typeof fields[name] === 'object') return true
+  return false
 }
 
 function areSeveral(guard: Call['guard'], inputGuard: unknown): boolean {

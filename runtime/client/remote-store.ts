@@ -52,7 +52,7 @@ import { remoteEntries, remoteRecords } from './remote-pages.ts'
 import type { Reply } from './request.ts'
 import { openRequestValue } from './request-values.ts'
 import { type StreamInput, StreamPosition, beginsAtCall } from '../protocol/stream-position.ts'
-import { traced } from './tracing.ts'
+import { mayTrace, traced } from './tracing.ts'
 
 /** The store of a node in another process, with methods to close the connection. */
 export interface Remote extends Store, AsyncDisposable {
@@ -157,6 +157,10 @@ export class RemoteStore extends StoreMethods implements Remote {
   }
 
   override [INVOKE](operation: StoreOperation, ...given: unknown[]): Promise<unknown> {
+    return mayTrace() ? this.#invokeTraced(operation, given) : this.#invoke(operation, given, undefined)
+  }
+
+  #invokeTraced(operation: StoreOperation, given: readonly unknown[]): Promise<unknown> {
     const served: Served = {}
     return this.#traced(operation.name, given[0], () => this.#invoke(operation, given, served), served)
   }
@@ -172,36 +176,43 @@ export class RemoteStore extends StoreMethods implements Remote {
     )
   }
 
-  async #invoke(operation: StoreOperation, given: readonly unknown[], served: Served): Promise<unknown> {
+  async #invoke(
+    operation: StoreOperation,
+    given: readonly unknown[],
+    served: Served | undefined,
+  ): Promise<unknown> {
     // For an error that comes later, when the caller may have changed its objects.
-    let asCalled = (): readonly unknown[] => given
+    let asCalled = given
+    let sending: Sending | undefined
     const { calls } = this.#client
     calls.begin()
     try {
       const { name, arity, effect } = operation
       const options = given[arity] as object | undefined
-      const checked = this.#calls.check(options, operation.options)
+      const remote = this.#calls
+      const checked = remote.check(options, operation.options)
       // The node could not tell a default from an option of the call.
       const isDefaultIgnored = operation.options === OPTIONS.status && checked.ownConsistency === undefined
       const call = isDefaultIgnored ? withoutOption(checked, 'consistency') : checked
-      if (operation === runTxn) return await runRemoteTransaction(this.#calls, given[0] as never, call)
+      if (operation === runTxn) return await runRemoteTransaction(remote, given[0] as never, call)
       if (name === 'putIf' || name === 'deleteIf') {
         checkTtl(call.options.ttl)
         const key = checkKey(given[0])
         const value = name === 'putIf' ? this.#encode(given[1]) : undefined
-        asCalled = () => [key, value]
+        asCalled = [key, value]
         return await this.#writeIf(name, key, value, call)
       }
       operation.check?.(call.options, given[0] as never, given[1] as never)
       const setAside: unknown[] = []
       const fields = encodeParams(operation, setAside, given)
-      const values = setAside.map((value) => this.#encode(value))
-      asCalled = () => decodeParams(operation, values, fields)
-      const reply = await this.#calls.send({ method: name, fields, values, call, isWrite: effect !== 'read' })
-      if ('endpoint' in reply) served.by = reply
+      const values = this.#client.values.encodeAll(setAside)
+      sending = { method: name, fields, values, call, isWrite: effect !== 'read' }
+      const reply = await remote.send(sending)
+      if (served !== undefined && 'endpoint' in reply) served.by = reply
       return decodeResult(operation.result, reply)
     } catch (error) {
-      throw fromCaller(withRefusedKey(error, operation, asCalled(), this.#hello))
+      if (sending !== undefined) asCalled = decodeParams(operation, sending.values!, sending.fields!)
+      throw fromCaller(withRefusedKey(error, operation, asCalled, this.#hello))
     } finally {
       calls.end()
     }
@@ -250,7 +261,9 @@ export class RemoteStore extends StoreMethods implements Remote {
       return this.#afterConnecting().invokePlugin(name, method, given)
     // Another node in this process may have a plugin with an operation of that name, and of the other kind.
     if (!(this.#operations?.[name] ?? method).isStream)
-      return this.#traced(name, undefined, () => this.#result(name, method, given))
+      return mayTrace()
+        ? this.#traced(name, undefined, () => this.#result(name, method, given))
+        : this.#result(name, method, given)
     const input = copyOptions(given)
     const calledAt = this.#revisionOf(name, method, input)
     const stream = new OperationStream(async (signal) => {
@@ -323,9 +336,10 @@ export class RemoteStore extends StoreMethods implements Remote {
     const { effect, isGuarded, isStrict, passes, tolerated = [] } = offered
     const strictly = isStrict === true ? tolerated : undefined
     const { options, input } = splitGiven(name, this.#calls.rules, given, strictly)
-    for (const [field, value] of Object.entries(input)) {
+    for (const field of Object.keys(input)) {
+      const value = input[field]
       if (typeof value === 'function') throw staysHere(name, field, 'a function')
-      if (isRegExp(value)) throw staysHere(name, field, 'a RegExp')
+      if (typeof value === 'object' && isRegExp(value)) throw staysHere(name, field, 'a RegExp')
     }
     const checked = this.#calls.check(options, isGuarded ? BESIDE_INPUT : OPTIONS.defaults)
     const call = withTimeOf(offered, checked, this.#calls.rules)

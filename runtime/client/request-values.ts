@@ -33,6 +33,9 @@ export function forFormats(value: unknown, { keepsBuffers, recordBytes = 0 }: Fo
   return isKnown ? value : openRequestValue(value)
 }
 
+const needsEncoding = (value: unknown): value is object =>
+  typeof value === 'object' && value !== null && !(value instanceof RequestValue)
+
 /** Encodes the values of one client's requests, and bounds their memory. */
 export class RequestValues {
   readonly #writer = new Writer()
@@ -45,7 +48,7 @@ export class RequestValues {
    * @throws `INVALID_VALUE`, `VALUE_TOO_LARGE`
    */
   encode(value: unknown, isRecord = false): unknown {
-    if (typeof value !== 'object' || value === null || value instanceof RequestValue) return value
+    if (!needsEncoding(value)) return value
     // A getter of a value may make a call of its own in the middle of that value.
     const writer = this.#writer.busy ? new Writer(256) : this.#writer
     writer.keepsBuffers = true
@@ -53,6 +56,11 @@ export class RequestValues {
     if (isRecord) writeRecord(writer, value, RECORD_BYTES)
     else encodeValue(writer, value)
     return new RequestValue(writer.take(), isRecord, writer.metBuffer)
+  }
+
+  /** Like `encode`. Returns the list itself if that changes none of them. */
+  encodeAll(values: readonly unknown[], isRecord = false): readonly unknown[] {
+    return values.some(needsEncoding) ? values.map((value) => this.encode(value, isRecord)) : values
   }
 
   /**

@@ -70,11 +70,6 @@ export interface Links {
   leave(link: Link): void
 }
 
-export function withTimeLeft(head: RequestHead, leftMs: number): RequestHead {
-  if (leftMs === Infinity) return head
-  return { timeoutMs: nodesShareOf(leftMs), ...head }
-}
-
 /** The node's share of the time that the caller has left. */
 export const nodesShareOf = (leftMs: number): number =>
   Math.max(1, leftMs * HEAD_START, leftMs - MAX_HEAD_START_MS)

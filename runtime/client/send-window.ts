@@ -60,6 +60,11 @@ export class SendWindow {
     return this.#sentBytes < WINDOW_BYTES && this.#waiting.size === 0
   }
 
+  /** None of its requests is in flight. */
+  get isEmpty(): boolean {
+    return this.#sentBytes === 0
+  }
+
   sent(frameBytes: number): void {
     this.#sentBytes += frameBytes + REQUEST_BYTES
   }

@@ -1,7 +1,7 @@
 /**
  * Calls of a client in a traced application: each one within a sampled span has a span of its own, and
  * requests tell the node which span is active, so that its spans are in the same trace. Without tracing a
- * call costs one check.
+ * call costs two checks.
  */
 import { VERSION } from '../../core/base/version.ts'
 import { codeOf } from '../../core/store/call-events.ts'
@@ -58,6 +58,9 @@ export function traceFields(): TraceFields | undefined {
   const tracestate = traceState?.serialize()
   return tracestate ? { traceparent, tracestate } : { traceparent }
 }
+
+/** False while the application has not registered OpenTelemetry. */
+export const mayTrace = (): boolean => traceRegistry() !== undefined
 
 /** One call of the client. */
 export interface TracedCall {

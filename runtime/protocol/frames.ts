@@ -15,9 +15,11 @@
  */
 import { ChunkBuffer } from '../../core/base/chunk-buffer.ts'
 import { MalformedError, Reader, type Writer } from '../../core/codec/bytes.ts'
-import { PACKED } from '../../core/codec/format.ts'
-import { decodeRecord, encodeRecord, encodeValue, openEncoded, readEncoded } from '../../core/codec/index.ts'
+import { PACKED, SCALAR } from '../../core/codec/format.ts'
+import { decodeRecord, encodeRecord, encodeValue, openEncoded } from '../../core/codec/index.ts'
+import { readTopScalar } from '../../core/codec/stored.ts'
 import { ConcordError } from '../../core/errors.ts'
+import { readCommonHead, writeCommonHead } from './common-heads.ts'
 
 /**
  * The protocol version that both sides must support; raised when an old side could misunderstand a new one.
@@ -39,7 +41,6 @@ export const RECORD_BYTES = 1024 * 1024 * 1024
 const RECORD = 0x01
 
 export const KIND = { hello: 1, request: 2, cancel: 3, answer: 4, failure: 5, closing: 6, page: 7 } as const
-const KINDS: ReadonlySet<number> = new Set(Object.values(KIND))
 
 export interface Message {
   readonly kind: number
@@ -47,6 +48,8 @@ export interface Message {
   readonly id: number
   readonly head: unknown
   readonly values: readonly unknown[]
+  /** Of a request that is sent: it becomes the first field of the head. */
+  readonly timeoutMs?: number | undefined
 }
 
 /** A value that is already encoded. */
@@ -90,7 +93,7 @@ export function writeMessage(writer: Writer, message: Message, maxBytes: number)
     writer.u32le(0)
     writer.u8(message.kind)
     writer.varint(message.id)
-    writeEnvelope(writer, message.head)
+    writeHead(writer, message)
     for (const value of message.values) writeEnvelope(writer, value)
     const bytes = writer.length - start - LENGTH_BYTES
     if (bytes > maxBytes) throw tooLarge(bytes, maxBytes)
@@ -101,14 +104,24 @@ export function writeMessage(writer: Writer, message: Message, maxBytes: number)
   }
 }
 
+function writeHead(writer: Writer, { head, timeoutMs }: Message): void {
+  if (typeof head !== 'object' || head === null) return writeEnvelope(writer, head)
+  const start = writer.length
+  writer.u8(0)
+  if (writeCommonHead(writer, head, timeoutMs)) return writer.fillLength(start)
+  writer.truncate(start)
+  writeEnvelope(writer, timeoutMs === undefined ? head : { timeoutMs, ...head })
+}
+
 function writeEnvelope(writer: Writer, value: unknown): void {
   if (value instanceof EncodedValue) {
     writer.varint(value.bytes.length)
     return writer.bytes(value.bytes)
   }
   const start = writer.length
+  writer.u8(0)
   encodeValue(writer, value)
-  writer.insertVarint(start, writer.length - start)
+  writer.fillLength(start)
 }
 
 function tooLarge(found: number, limit: number): ConcordError {
@@ -123,29 +136,30 @@ function tooLarge(found: number, limit: number): ConcordError {
 export function readMessage(frame: Uint8Array): Message {
   const reader = new Reader(frame)
   const kind = reader.u8()
-  if (!KINDS.has(kind)) throw new MalformedError(`unknown kind of message ${kind}`, 0)
+  if (kind < KIND.hello || kind > KIND.page) throw new MalformedError(`unknown kind of message ${kind}`, 0)
   const id = reader.varint()
-  const head = readEnvelope(reader)
+  const head = readEnvelope(reader, true)
   const values: unknown[] = []
-  while (reader.remaining > 0) values.push(readEnvelope(reader))
+  while (reader.remaining > 0) values.push(readEnvelope(reader, false))
   return { kind, id, head, values }
 }
 
 /** Compressed values are refused: a few bytes must not turn into a lot of memory. */
-function readEnvelope(reader: Reader): unknown {
+function readEnvelope(reader: Reader, isHead: boolean): unknown {
   const bytes = reader.varint()
   const from = reader.skip(bytes)
-  const { buffer, offset: to } = reader
+  const { buffer, offset: to, end } = reader
   const form = bytes > 0 ? buffer[from]! : 0
   if (form === RECORD) return decodeRecord(buffer.subarray(from + 1, to))
   if (form > PACKED) throw new MalformedError('a compressed value', to)
-  // A container is checked while it is decoded.
-  if (form !== PACKED) {
-    const envelope = new Reader(buffer, from, to)
-    readEncoded(envelope)
-    envelope.finish()
-  }
-  return openEncoded(buffer, from, to)
+  if (form < SCALAR) throw new MalformedError(`unknown version or form ${form}`, from)
+  reader.offset = from + 1
+  reader.end = to
+  const read = form === SCALAR ? readTopScalar(reader) : isHead ? readCommonHead(reader) : undefined
+  if (form === SCALAR) reader.finish()
+  reader.offset = to
+  reader.end = end
+  return read === undefined ? openEncoded(buffer, from, to) : read
 }
 
 /** Splits incoming data into frames. Holds at most one incomplete frame, and what has arrived with it. */

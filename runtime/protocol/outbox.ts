@@ -1,6 +1,7 @@
 /**
  * Collects the frames that one side of a connection sends, and writes them to its socket together at the end of the tick. A
- * write costs more than everything else in a call, and no frame waits for another pass of the event loop.
+ * write costs more than everything else in a call, and no frame waits for another pass of the event loop. A frame
+ * that no other is expected to follow is written at once.
  */
 import type { Socket } from 'node:net'
 import { atEndOfTick } from '../../core/base/deferred.ts'
@@ -40,19 +41,22 @@ export class Outbox {
   }
 
   /**
+   * @param isAlone its call is the only one in progress on this side.
    * @returns the size of the frame.
    * @throws like `writeMessage`; nothing of the message is sent then.
    */
-  send(message: Message, maxBytes: number): number {
+  send(message: Message, maxBytes: number, isAlone = false): number {
     this.#copyEncoded()
     const isNested = this.#writer.busy
     const writer = isNested ? new Writer(256) : this.#writer
     const start = writer.length
     writer.keepsBuffers = this.#encoder.formats.keepsBuffers
-    this.#schedule()
+    const isWrittenNow = isAlone && !isNested && !this.#isScheduled
+    if (!isWrittenNow) this.#schedule()
     writeMessage(writer, message, maxBytes)
     const bytes = writer.length - start
     if (isNested) this.#nested.push(writer.take())
+    else if (isWrittenNow) this.flush()
     else this.#countFrame()
     return bytes
   }

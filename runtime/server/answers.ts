@@ -10,7 +10,7 @@ import { SMALL_BYTES } from '../../core/store/read-budget.ts'
 import { ReadMemory } from '../../core/store/read-memory.ts'
 import type { MessageEncoder } from '../protocol/encoder.ts'
 import { EncodedValue, KIND, type Message, pageBytes } from '../protocol/frames.ts'
-import { type Answer, carriesRecords, failureOf, iteratorIn, type RequestHead } from '../protocol/messages.ts'
+import { type Answer, carriesRecords, failureOf, iteratorIn } from '../protocol/messages.ts'
 import { Outbox } from '../protocol/outbox.ts'
 import { type InFlight, isWrite } from './client-calls.ts'
 import type { Push } from './credit.ts'
@@ -143,9 +143,9 @@ export class Answers {
 
   /** Ends a request, with its answer or else with the error. */
   respond(request: InFlight, answer: Answer | undefined, error?: unknown): void {
-    const { id, head, bytes } = request
+    const { id, bytes } = request
     try {
-      this.#reportSizes(bytes, answer === undefined ? this.fail(id, error) : this.#answer(id, head, answer))
+      this.#reportSizes(bytes, answer === undefined ? this.fail(id, error) : this.#answer(request, answer))
     } catch (thrown) {
       this.#session.failed(thrown)
     }
@@ -158,13 +158,14 @@ export class Answers {
     if (answered.isWanted) answered.emit({ receivedBytes, sentBytes })
   }
 
-  #answer(id: number, request: RequestHead, { head, values }: Answer): number {
+  #answer({ id, head: request, queue, isCounted }: InFlight, { head, values }: Answer): number {
     const { method } = request
     const { frameBytes } = this.#options.hello
     const maxBytes = method === 'next' ? pageBytes(frameBytes, this.#encoder.formats.recordBytes) : frameBytes
     try {
       const sent = carriesRecords(method) ? values.map(this.#encoder.record) : values.map(this.#passOn)
-      return this.send({ kind: KIND.answer, id, head, values: sent }, maxBytes)
+      const isAlone = isCounted && queue.running === 1 && !queue.hasWaiting
+      return this.send({ kind: KIND.answer, id, head, values: sent }, maxBytes, isAlone)
     } catch (error) {
       // The call has taken effect; only its answer cannot be sent.
       if (!ConcordError.is(error)) throw error
@@ -196,8 +197,8 @@ export class Answers {
   }
 
   /** Returns the size of the message; 0 when the client has disconnected. */
-  send(message: Message, maxBytes = this.#options.hello.frameBytes): number {
-    return this.#isOver ? 0 : this.#outbox.send(message, maxBytes)
+  send(message: Message, maxBytes = this.#options.hello.frameBytes, isAlone = false): number {
+    return this.#isOver ? 0 : this.#outbox.send(message, maxBytes, isAlone)
   }
 }
 

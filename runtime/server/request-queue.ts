@@ -48,6 +48,11 @@ export class RequestQueue<Request extends Sized> {
     return running >= MAX_RUNNING || this.#runningBytes >= this.#maxBytes || this.limit.isFullFor(running)
   }
 
+  /** The requests that run, without those that another limit bounds. */
+  get running(): number {
+    return this.#running
+  }
+
   get hasWaiting(): boolean {
     return this.#waiting.size > 0
   }

@@ -4,10 +4,10 @@
  */
 import fs from 'node:fs'
 import { chmod, lstat } from 'node:fs/promises'
-import { type Server, type Socket, createServer } from 'node:net'
+import type { Server, Socket } from 'node:net'
 import { basename, dirname } from 'node:path'
 import { promisify } from 'node:util'
-import { closeKeepingFile } from '../system/local-socket.ts'
+import { closeKeepingFile, localServer } from '../system/local-socket.ts'
 
 const openFd = promisify(fs.open)
 const closeFd = promisify(fs.close)
@@ -31,7 +31,7 @@ export class SocketListener {
     accept: (socket: Socket) => void,
     failed: (error: Error) => void,
   ): Promise<SocketListener> {
-    const listener = new SocketListener(path, createServer(accept).unref())
+    const listener = new SocketListener(path, localServer(accept).unref())
     try {
       await listener.#listen()
     } catch (error) {

@@ -1,11 +1,53 @@
 /** Unix sockets and named pipes: what the client, the server and the directory lock share. */
 import { lstat, rename } from 'node:fs/promises'
-import { type Socket, createConnection } from 'node:net'
+import { type OnReadOpts, type Server, Socket, createConnection, createServer } from 'node:net'
+
+/** Whether sockets use `onread`. Other runtimes lack it or imitate it, and Windows may keep the buffer during a read. */
+const SHARES_BUFFER =
+  process.platform !== 'win32' && !('deno' in process.versions) && !('bun' in process.versions)
+/** All sockets of this thread read into it. */
+let readBuffer: Buffer | undefined
+
+/**
+ * The option with which a socket emits `data` as usual, at a lower cost. Without it, Node.js allocates 64 KiB for each read,
+ * and schedules a tick after it: a tenth of a small call.
+ */
+function readsOf(socketOf: () => Socket): { readonly onread?: OnReadOpts } {
+  if (!SHARES_BUFFER) return {}
+  const buffer = (readBuffer ??= Buffer.allocUnsafeSlow(64 * 1024))
+  const callback = (bytes: number): boolean => {
+    const socket = socketOf()
+    const chunk = Buffer.allocUnsafe(bytes)
+    buffer.copy(chunk, 0, 0, bytes)
+    if (socket.readableFlowing !== true || socket.readableLength > 0) return socket.push(chunk)
+    socket.emit('data', chunk)
+    return true
+  }
+  return { onread: { buffer, callback } }
+}
+
+/** A server for a path, whose sockets read like those of `dialPath`. */
+export function localServer(accept: (socket: Socket) => void): Server {
+  if (!SHARES_BUFFER) return createServer(accept)
+  // A server has no option `onread`, so the handle moves to a new socket before its first read.
+  return createServer({ pauseOnConnect: true }, (accepted) => {
+    /* oxlint-disable no-underscore-dangle -- Node.js has no public name for the handle */
+    const owner = accepted as { _handle?: { readonly useUserBuffer?: unknown } | null }
+    const handle = owner._handle
+    if (typeof handle?.useUserBuffer !== 'function') return accept(accepted.resume())
+    owner._handle = null
+    /* oxlint-enable no-underscore-dangle */
+    accepted.destroy()
+    const options = { handle, readable: true, writable: true, ...readsOf(() => socket) }
+    const socket: Socket = new Socket(options)
+    accept(socket)
+  })
+}
 
 /** Connects to a path. Rejects with the error of the system. */
 export function dialPath(path: string): Promise<Socket> {
   return new Promise((resolve, reject) => {
-    const socket = createConnection(path)
+    const socket: Socket = createConnection({ path, ...readsOf(() => socket) })
     socket.once('error', reject)
     socket.once('connect', () => {
       socket.off('error', reject)
