@@ -57,7 +57,8 @@ function inheritsNothing(value: object): boolean {
   let prototype = Object.getPrototypeOf(value) as object | null
   for (let empty = 0; empty <= MAX_EMPTY_PROTOTYPES; empty++) {
     if (prototype === null || isRoot(prototype)) return true
-    if (Reflect.ownKeys(prototype).length > 0) return false
+    // Listing the methods of a class takes long, and the signal of each operation gets here.
+    if (Object.hasOwn(prototype, 'constructor') || Reflect.ownKeys(prototype).length > 0) return false
     prototype = Object.getPrototypeOf(prototype) as object | null
   }
   return false

@@ -131,7 +131,8 @@ export function lastId(log: Log): EntryId {
 
 /** The term, clusterTime and wallTime of the newest entry, or of the snapshot when there is none. */
 export function lastStamp(log: Log): Pick<Entry, 'term' | 'clusterTime' | 'wallTime'> {
-  return log.entries.at(-1) ?? log.snapshot
+  const { entries } = log
+  return entries.length > 0 ? entries[entries.length - 1]! : log.snapshot
 }
 
 /** Never 0 for an unknown term: a compacted entry has a term, it is just not in memory any more (H20). */
@@ -246,7 +247,8 @@ export function lastAtOrBefore(log: Log, index: Index, term: Term): EntryId {
 }
 
 export function effectiveMembership(log: Log): MembershipRecord {
-  return log.memberships.at(-1)!
+  // Not `at`, which calls into V8's runtime: every read gets here.
+  return log.memberships[log.memberships.length - 1]!
 }
 
 /** The committed membership, which no truncation can roll back. */

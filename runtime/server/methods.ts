@@ -17,7 +17,7 @@ import type { GuardedOptions, Key, TxnOperation, TxnRequest, TxnResult, Value } 
 import type { ClientLocks } from './client-locks.ts'
 import { Credit, type Push } from './credit.ts'
 import type { Iterators } from './iterators.ts'
-import { type Answer, type Page, type RequestHead, setAsideIfAny, valueAt } from '../protocol/messages.ts'
+import { type Answer, type NodeHello, type Page, type RequestHead, offeredFor, setAsideIfAny, valueAt } from '../protocol/messages.ts'
 import { decodeParams, record, encodeResult } from '../protocol/call-codec.ts'
 import { quote } from '../../core/base/quote.ts'
 import { INVOKE } from '../../core/store/internal.ts'
@@ -156,8 +156,9 @@ export function methodOf({ method }: RequestHead): Method {
   throw new ConcordError('INVALID_ARGUMENT', `this node has no method ${quote(method)}`)
 }
 
-export const releasesSignal = ({ method }: RequestHead): boolean =>
-  METHODS.get(method)?.releasesSignal === true
+/** An operation that returns one result has a signal of its own, which follows that of the request until its end. */
+export const releasesSignal = (head: RequestHead, hello: NodeHello): boolean =>
+  METHODS.get(head.method)?.releasesSignal === true || offeredFor(head, hello)?.isStream === false
 
 /** A transaction with nothing but `get` is a read. The request has not been checked yet. */
 function isTxnWrite({ request }: RequestHead): boolean {
@@ -185,7 +186,11 @@ async function runOperation({
   const { guard } = options as GuardedOptions
   const hasOwnGuard = input['guard'] !== undefined
   const store = hasOwnGuard && guard !== undefined ? node.with({ guard }) : node
-  const given = { ...input, ...options, ...(hasOwnGuard && { guard: input['guard'] }) }
+  // A spread that adds fields is slow. The input belongs to this request, and only options of the client can have any name.
+  const given =
+    head.options === undefined
+      ? Object.assign(input, options)
+      : { ...input, ...options, ...(hasOwnGuard && { guard: input['guard'] }) }
   const result = callPlugin(store, String(head['name']), given)
   if (result instanceof OperationStream) {
     const isProbe = head['isProbe'] === true

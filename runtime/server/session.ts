@@ -323,7 +323,7 @@ export class ClientSession {
     if (
       spare !== undefined &&
       spare.length < MAX_SPARE_ABORTS &&
-      releasesSignal(head) &&
+      releasesSignal(head, this.#options.hello) &&
       !abort.signal.aborted
     )
       spare.push(abort)

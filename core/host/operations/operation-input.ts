@@ -62,6 +62,7 @@ export const toleratedFields = ({ strict }: Pick<Operation, 'strict'>): readonly
  * @throws `INVALID_ARGUMENT` - names the path of a field that is undefined.
  */
 export function checkDefined(operation: string, field: string, value: unknown): void {
+  if (value !== undefined && typeof value !== 'object') return
   const path = undefinedIn(value, abridge(field), new Set())
   if (path === undefined) return
   const text = `${operation}: ${path}: found undefined, expected a value, or no such field`

@@ -35,6 +35,8 @@ export class RunningCall implements CallSignals {
   timer: Timer
   /** Its position among the calls under the shared timer; -1 if it is not among them. */
   recentAt = -1
+  /** Its caller is a client. */
+  isRemote = false
   #controller: AbortController | undefined
   /** Most calls have one listener at a time. */
   #listener: (() => void) | undefined
@@ -114,7 +116,7 @@ export class RunningCalls {
   readonly #recent: RunningCall[] = []
   /** The calls that wait with a timer of their own. */
   readonly #timed = new Set<RunningCall>()
-  /** Set while there are recent calls. */
+  /** Set while there are recent calls. After a call of a client it stays for the next one, which is likely to follow. */
   #sharedTimer: Timer
   #closedBy: ConcordError | undefined
 
@@ -131,10 +133,12 @@ export class RunningCalls {
   close(error: ConcordError): void {
     this.#closedBy ??= error
     for (const running of [...this.#timed, ...this.#recent]) running.abort(error)
+    if (this.#recent.length === 0) this.#cancelShared()
   }
 
   /** Before `run` is called. */
-  begin(running: RunningCall, { deadlineMs, signal }: Call): void {
+  begin(running: RunningCall, { deadlineMs, signal, caller }: Call): void {
+    running.isRemote = caller === 'client'
     // A store call that waits for the same deadline knows the cause, and whether it may have taken effect.
     running.untilMs = deadlineMs + GRACE_MS
     if (this.#closedBy !== undefined) running.abort(this.#closedBy)
@@ -170,8 +174,8 @@ export class RunningCalls {
 
   #addRecent(running: RunningCall): void {
     running.recentAt = this.#recent.length
-    if (this.#recent.push(running) === 1)
-      this.#sharedTimer = this.#clock.after(SHARED_TIMER_MS, this.#timeRecent, KEEP_ALIVE)
+    this.#recent.push(running)
+    this.#sharedTimer ??= this.#clock.after(SHARED_TIMER_MS, this.#timeRecent, KEEP_ALIVE)
   }
 
   #removeRecent(running: RunningCall): void {
@@ -181,10 +185,16 @@ export class RunningCalls {
       this.#recent[last.recentAt] = last
     }
     running.recentAt = -1
-    if (this.#recent.length === 0) this.#clock.cancel(this.#sharedTimer)
+    if (this.#recent.length === 0 && (!running.isRemote || this.#closedBy !== undefined)) this.#cancelShared()
+  }
+
+  #cancelShared(): void {
+    this.#clock.cancel(this.#sharedTimer)
+    this.#sharedTimer = undefined
   }
 
   readonly #timeRecent = (): void => {
+    this.#sharedTimer = undefined
     const nowMs = this.#clock.monotonicMs()
     // Also for a call that is overdue: after a stall, the timers of its store calls have to run first.
     for (const running of this.#recent.splice(0)) {
