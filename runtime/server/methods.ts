@@ -17,7 +17,15 @@ import type { GuardedOptions, Key, TxnOperation, TxnRequest, TxnResult, Value } 
 import type { ClientLocks } from './client-locks.ts'
 import { Credit, type Push } from './credit.ts'
 import type { Iterators } from './iterators.ts'
-import { type Answer, type NodeHello, type Page, type RequestHead, offeredFor, setAsideIfAny, valueAt } from '../protocol/messages.ts'
+import {
+  type Answer,
+  type NodeHello,
+  type Page,
+  type RequestHead,
+  offeredFor,
+  setAsideIfAny,
+  valueAt,
+} from '../protocol/messages.ts'
 import { decodeParams, record, encodeResult } from '../protocol/call-codec.ts'
 import { quote } from '../../core/base/quote.ts'
 import { INVOKE } from '../../core/store/internal.ts'

@@ -39,7 +39,7 @@ export function localServer(accept: (socket: Socket) => void): Server {
     /* oxlint-enable no-underscore-dangle */
     accepted.destroy()
     const options = { handle, readable: true, writable: true, ...readsOf(() => socket) }
-    const socket: Socket = new Socket(options)
+    const socket: Socket = new Socket(options as object)
     accept(socket)
   })
 }

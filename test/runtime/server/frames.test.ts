@@ -31,7 +31,18 @@ describe('a value in a frame', () => {
 })
 
 describe('a common head', () => {
-  const keys = ['', 'k', 'ü'.repeat(30), '€', 'x'.repeat(90), 'x'.repeat(200), 'x'.repeat(2000), 7, null, ['k']]
+  const keys = [
+    '',
+    'k',
+    'ü'.repeat(30),
+    '€',
+    'x'.repeat(90),
+    'x'.repeat(200),
+    'x'.repeat(2000),
+    7,
+    null,
+    ['k'],
+  ]
   const requests = [
     ...keys.flatMap((key) => [
       { method: 'get', key },
