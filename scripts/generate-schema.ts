@@ -141,7 +141,10 @@ function mapSchemas(schema: Schema, change: (one: Schema) => Schema): Schema {
 function formatted(file: string, text: string): string {
   const { stdout, stderr, status } = spawnSync(
     process.execPath,
-    [`${root}node_modules/oxfmt/bin/oxfmt`, `--stdin-filepath=${file}`],
+    [
+      fileURLToPath(new URL('bin/oxfmt', import.meta.resolve('oxfmt/package.json'))),
+      `--stdin-filepath=${file}`,
+    ],
     { cwd: root, input: text, encoding: 'utf8' },
   )
   if (status !== 0) throw new Error(`oxfmt failed: ${stderr}`)

@@ -3,7 +3,7 @@
  * schema validates.
  */
 import assert from 'node:assert/strict'
-import { join } from 'node:path'
+import { join, resolve } from 'node:path'
 import { describe, test, type TestContext } from 'node:test'
 import { loadConfig, resolveConfig, type Config } from '../../../runtime/config/index.ts'
 import { definePlugin, optionsSchema } from '../../../core/plugin.ts'
@@ -73,7 +73,13 @@ describe('on, off and options', () => {
       baseDir: '/srv',
     })
     assert.deepEqual(config.plugins, {
-      http: { port: 4000, host: '127.0.0.1', dir: '/srv/logs', limits: { bodyBytes: 1024 }, origins: [] },
+      http: {
+        port: 4000,
+        host: '127.0.0.1',
+        dir: resolve('/srv/logs'),
+        limits: { bodyBytes: 1024 },
+        origins: [],
+      },
       'audit-log': false,
     })
     assert.deepEqual(imported, ['http'])
@@ -99,7 +105,7 @@ describe('on, off and options', () => {
     }
     const inMode = async (mode: string) =>
       (await resolveConfig(withPlugins(base, { env }), { builtins, mode, baseDir: '/' })).plugins
-    const rest = { dir: '/logs', limits: { bodyBytes: 1024 } }
+    const rest = { dir: resolve('/logs'), limits: { bodyBytes: 1024 } }
     const given = { port: 1, host: '127.0.0.1', origins: ['a', 'b'], ...rest }
     assert.deepEqual(await inMode('keep'), { http: given })
     assert.deepEqual(await inMode('drop'), { http: false })

@@ -185,7 +185,7 @@ describe('all at once', () => {
       'env.production.log: unknown option "levle". Did you mean "level"?',
       'env.test.log.level: "loud" is not allowed. Expected "trace", "debug", "info", "warn", "error", "fatal" or "silent".',
     ])
-    assert.match(error.message, /^\/.*concord\.config\.json: 6 problems\n {2}plugins\.htpp: /)
+    assert.match(error.message, /^(?:\/|[A-Z]:\\).*concord\.config\.json: 6 problems\n {2}plugins\.htpp: /)
   })
 
   test('problems in an active and in an inactive mode have the same path', async () => {

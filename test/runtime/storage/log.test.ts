@@ -3,6 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
+import { join } from 'node:path'
 
 import type { Entry } from '../../../core/raft/types.ts'
 import type { FileStorage } from '../../../runtime/storage/file/storage.ts'
@@ -157,7 +158,7 @@ test('H33: a torn tail is erased durably before the first append, twice in a row
 
     const { storage: next, log } = await recoverOn(disk, { seed: 10 + round })
     assert.equal(log.entries.length, round - 1)
-    assert.equal(log.cut?.file, SEGMENT(1))
+    assert.equal(log.cut?.file, join(SEGMENT(1)))
     assert.ok(log.cut.bytes > 1000)
     // Shorter than what was cut: what is left of that would be behind it.
     await next.log.append({ entries: [command(round, 1, `kept ${round}`)], mustSync: false })

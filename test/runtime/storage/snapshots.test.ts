@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
+import { join } from 'node:path'
 
 import { ConcordError } from '../../../core/errors.ts'
 import type { SnapshotStore } from '../../../core/ports.ts'
@@ -150,7 +151,7 @@ test('H38: an older snapshot is used when the log covers the gap; otherwise the 
   await assert.rejects(recoverOn(disk, { seed: 3 }), (error) => {
     assert.ok(ConcordError.is(error))
     assert.equal(error.code, 'CORRUPTED')
-    assert.equal(error.details?.['file'], SNAPSHOT(28, 1))
+    assert.equal(error.details?.['file'], join(SNAPSHOT(28, 1)))
     assert.equal(typeof error.details?.['offset'], 'number')
     return true
   })
@@ -162,7 +163,8 @@ test('H35: a snapshot is fsynced before its rename, and its directory before the
   await storage.log.append({ entries: [command(1, 1, 'a')], mustSync: true })
   const journal = (disk.journal = [] as string[])
   await takeSnapshot(storage, metaAt(1, 1), bytesOf(100_000))
-  const steps = journal.filter((step) => step.includes('snap'))
+  // The ballast is written in the background, into the same directory.
+  const steps = journal.filter((step) => step.includes('snap') && !step.includes('ballast'))
   const at = (prefix: string) => steps.findLastIndex((step) => step.startsWith(prefix))
   assert.ok(at('write') < at('sync '), steps.join('\n'))
   assert.ok(at('sync ') < at('rename') && at('rename') < at('syncDir'), steps.join('\n'))
