@@ -1,5 +1,15 @@
-/** What a test needs of the system, if not every system has it. Linux has all of these. */
-import { closeSync, lstatSync, mkdtempSync, openSync, readdirSync, rmSync, symlinkSync } from 'node:fs'
+/** What a test needs of the system, if not every system has it. On Linux no test is skipped for one of these. */
+import { execSync, spawnSync } from 'node:child_process'
+import {
+  closeSync,
+  lstatSync,
+  mkdtempSync,
+  openSync,
+  readdirSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 
@@ -35,6 +45,15 @@ function canDeleteOpen(path: string): boolean {
   }
 }
 
+/** The cmd.exe of Wine 8 also expands the variables that it finds in the arguments of a batch file. */
+function keepsPercentSigns(path: string): boolean {
+  writeFileSync(`${path}.cmd`, '@echo %*\r\n')
+  return execSync(`"${path}.cmd" a%NO_SUCH_VARIABLE%`, { encoding: 'utf8' }).includes('%')
+}
+
+/** The taskkill of Wine 8 refuses `/t` with exit code 1. Others report with 128 that no process has this id. */
+const canKillTree = (): boolean => spawnSync('taskkill', ['/pid', '2147483644', '/t', '/f']).status !== 1
+
 const FEATURES = {
   'a POSIX shell': isPosix,
   'deletion and renaming of open directories': isPosix,
@@ -42,8 +61,10 @@ const FEATURES = {
   FIFOs: isPosix,
   'file modes': isPosix,
   'fsync of directories': isPosix,
+  'percent signs in the arguments of batch files': (): boolean => works(keepsPercentSigns),
   signals: isPosix,
   'symbolic links': (): boolean => works(canLink),
+  'taskkill /t': (): boolean => works(canKillTree),
   'Unix sockets': isPosix,
 } as const
 

@@ -9,6 +9,7 @@ import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { until } from '../../support/until.ts'
+import { needs } from '../../support/features.ts'
 
 const concord = fileURLToPath(new URL('../../../dist/runtime/cli/concord.js', import.meta.url))
 const cwd = mkdtempSync(join(tmpdir(), 'concord-windows-'))
@@ -74,8 +75,9 @@ test('a printed command runs in cmd.exe as it stands', async () => {
 
 const WORDS = [
   ['run', '', 'two words', 'Müller', 'a=b,c;d', '(x)', 'C:\\dir\\', 'C:\\my dir\\', '^', 'a^b', '!WORD!'],
-  ['"', 'say "hi"', '\\"', '{"a":"b c"}', 'a&b', 'a|b', '<a>', '"&echo ran&"', '100%', '%WORD%', '%%', '%1'],
+  ['"', 'say "hi"', '\\"', '{"a":"b c"}', 'a&b', 'a|b', '<a>', '"&echo ran&"'],
 ].flat()
+const WITH_PERCENT = ['100%', '%WORD%', '%%', '%1']
 
 test('a batch file on the path gets its arguments as they are, and gives its exit code', async () => {
   const { ended, output } = lock('batch', 'show', ...WORDS)
@@ -83,8 +85,18 @@ test('a batch file on the path gets its arguments as they are, and gives its exi
   assert.equal(output().trim(), JSON.stringify(WORDS))
 })
 
+test(
+  'a batch file gets percent signs as they are',
+  needs('percent signs in the arguments of batch files'),
+  async () => {
+    const { ended, output } = lock('percent', 'show', ...WORDS, ...WITH_PERCENT)
+    assert.equal(await ended, 7, output())
+    assert.equal(output().trim(), JSON.stringify([...WORDS, ...WITH_PERCENT]))
+  },
+)
+
 test('a program gets a line break, which is refused for a batch file', async () => {
-  const words = [...WORDS, 'a\nb']
+  const words = [...WORDS, ...WITH_PERCENT, 'a\nb']
   const program = lock('program', process.execPath, join(tools, 'show.cjs'), ...words)
   assert.equal(await program.ended, 7, program.output())
   assert.equal(program.output().trim(), JSON.stringify(words))
@@ -107,7 +119,7 @@ function isRunning(pid: number): boolean {
   }
 }
 
-test('a job and its child end when concord is killed', async () => {
+test('a job and its child end when concord is killed', needs('taskkill /t'), async () => {
   const { child, ended } = lock('killed', 'job', 'pids')
   const file = join(cwd, 'pids')
   const text = await until(
