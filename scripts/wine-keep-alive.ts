@@ -5,7 +5,7 @@ import { Socket } from 'node:net'
 
 const setKeepAlive = Reflect.get(Socket.prototype, 'setKeepAlive')
 
-Socket.prototype.setKeepAlive = function (this: Socket, ...args: Parameters<typeof setKeepAlive>): Socket {
-  const set = (): Socket => setKeepAlive.apply(this, args)
+Socket.prototype.setKeepAlive = function (this: Socket, ...args: unknown[]): Socket {
+  const set = (): Socket => Reflect.apply(setKeepAlive, this, args) as Socket
   return this.pending ? this.once('connect', set) : set()
 }

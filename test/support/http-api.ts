@@ -7,6 +7,7 @@ import { Ajv2020 } from 'ajv/dist/2020.js'
 import { type Concord, type Config, open } from '../../runtime/index.ts'
 import { definePlugin, type Route } from '../../core/plugin.ts'
 import type { HttpOptions } from '../../plugins/http/options.ts'
+import { atEnd } from './node.ts'
 
 export interface Answer {
   readonly status: number
@@ -52,7 +53,7 @@ export async function api(t: TestContext, options: HttpOptions = {}, config: Con
     ...rest,
     plugins: { http: { port: 0, ...options }, ...plugins },
   })
-  t.after(() => db.close())
+  atEnd(t, () => db.close())
   return apiOf(db)
 }
 

@@ -9,6 +9,7 @@ import { stopSystemClock } from '../../support/clock.ts'
 import { until } from '../../support/until.ts'
 import { fileNode, memoryNode, temporary } from '../../support/node.ts'
 import { rejection } from '../../support/outcome.ts'
+import { inShell } from '../../../core/base/hints.ts'
 
 /** Counts in its slice, and keeps a note in its space. */
 const counter = (version = 1) =>
@@ -70,7 +71,7 @@ test('a node without a slice that the state contains refuses to start, and names
   assert.equal((without as ConcordError).code, 'SLICE_MISSING')
   assert.match(without.message, /needs the plugin "counter".*Turn the plugin on, /)
   assert.ok(
-    without.message.includes(`"npx concord-kv plugin retire counter --data ${join(dir, 'data')}"`),
+    without.message.includes(`"npx concord-kv plugin retire counter --data ${inShell(join(dir, 'data'))}"`),
     without.message,
   )
   const older = await rejection(fileNode(t, dir, withPlugin(counter(1))))

@@ -4,6 +4,7 @@ import type { TestContext } from 'node:test'
 import { type Concord, type Config, open } from '../../../runtime/index.ts'
 import type { PrometheusOptions } from '../../../plugins/prometheus/options.ts'
 import { type Metric, read } from './page.ts'
+import { atEnd } from '../../support/node.ts'
 
 export interface Scraped {
   readonly db: Concord
@@ -23,6 +24,6 @@ export async function scraped(
     ...rest,
     plugins: { prometheus: { listen: false, ...options }, ...plugins },
   })
-  t.after(() => db.close())
+  atEnd(t, () => db.close())
   return { db, scrape: async (names) => read(await db.plugin('prometheus').text({ names })) }
 }

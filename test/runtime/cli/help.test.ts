@@ -107,14 +107,25 @@ test('after an unknown outcome the advice is to ask the same node', () => {
   )
 })
 
+const IS_WINDOWS = process.platform === 'win32'
+/** Commands for a POSIX shell, as they are printed on this system. */
+const here = (text: string): string =>
+  IS_WINDOWS
+    ? text.replaceAll("'", '"').replaceAll('"\\""', "'").replace(/^mv /, 'move ').replace(' && ', ', then: ')
+    : text
+
+function assertSuggests(sentence: string, expected: string): void {
+  assert.ok(sentence.includes(here(expected)), sentence)
+}
+
 test('suggested commands run as they are printed: with the key, and quoted for a shell', () => {
   const again = againOf({ data: '/srv/my data' })
   const late = new ConcordError('TIMEOUT', 'too late', { outcome: 'unknown', retryable: false })
   const after = (verb: string): string => sentenceOf(late, { verb, key: "it's", again })
-  assert.match(after('put'), /Try: npx concord-kv get 'it'\\''s' --data '\/srv\/my data' to see/)
-  assert.match(after('touch'), /Try: npx concord-kv ttl 'it'\\''s' --data/)
+  assertSuggests(after('put'), "Try: npx concord-kv get 'it'\\''s' --data '/srv/my data' to see")
+  assertSuggests(after('touch'), "Try: npx concord-kv ttl 'it'\\''s' --data")
   const old = new ConcordError('SNAPSHOT_TOO_OLD', 'no', { details: { cursor: 'a b' } })
-  assert.match(sentenceOf(old, { verb: 'list', again }), /npx concord-kv list --after 'a b' --data '/)
+  assertSuggests(sentenceOf(old, { verb: 'list', again }), "npx concord-kv list --after 'a b' --data '")
 })
 
 test('every command that a message names exists', () => {
@@ -170,7 +181,11 @@ test('`option: true` becomes a flag only if the verb has that flag', () => {
 test('the advice for diverged data can be run as it is printed', () => {
   const error = new ConcordError('DIVERGED', 'no')
   const where = { verb: 'start', dir: '/srv/my data', again: ' --config c.json' }
-  const command = "mv '/srv/my data' '/srv/my data.diverged' && npx concord-kv start"
+  const command = here("mv '/srv/my data' '/srv/my data.diverged' && npx concord-kv start")
   assert.ok(sentenceOf(error, where).endsWith(`Try: ${command} --config c.json`))
-  assert.ok(sentenceOf(error, { ...where, verb: 'fsck' }).endsWith(`Try: ${command} --data '/srv/my data'`))
+  assert.ok(
+    sentenceOf(error, { ...where, verb: 'fsck' }).endsWith(
+      `Try: ${command} --data ${here("'/srv/my data'")}`,
+    ),
+  )
 })

@@ -166,10 +166,13 @@ describe('functions that the client evaluates itself', () => {
     const { client } = await listening(t)
     const clients = [await client(), await client()]
     const count = (db: (typeof clients)[0]) =>
-      db.txn(async (tx) => {
-        const found = (await tx.get<number>('n')) ?? 0
-        tx.put('n', found + 1)
-      })
+      db.txn(
+        async (tx) => {
+          const found = (await tx.get<number>('n')) ?? 0
+          tx.put('n', found + 1)
+        },
+        { timeoutMs: 60_000 },
+      )
     await Promise.all(clients.flatMap((db) => Array.from({ length: 20 }, () => count(db))))
     assert.equal(await clients[0]!.get('n'), 40)
   })

@@ -20,6 +20,7 @@ import { until } from '../../support/until.ts'
 import { rejection } from '../../support/outcome.ts'
 import { withWrapping, wraps } from '../../support/wrapping-plugin.ts'
 import { openParty } from './parties.ts'
+import { needs } from '../../support/features.ts'
 
 async function setUp(t: TestContext, base: Config = {}) {
   const dir = join(await temporary(t), 'data')
@@ -235,17 +236,21 @@ test('a party without a plugin that every member needs is refused while the owne
   assert.deepEqual([owner.isOwner, await wraps(owner)], [true, true])
 })
 
-test('a takeover does not replace deleted data by an empty store', async (t) => {
-  const { party, dir } = await setUp(t)
-  const { log, lines } = recordedLog()
-  const [owner, other] = [await party(), await party({ log })]
-  await rm(dir, { recursive: true, maxRetries: 10 })
-  await owner.close()
-  await until('the takeover has failed', () => lines.length > 0)
-  const error = (await rejection(other.put('key', 1, { timeoutMs: 20 }))) as ConcordError
-  assert.deepEqual([error.code, error.outcome], ['CANNOT_CONNECT', 'not-applied'])
-  assert.match(error.message, /was deleted or moved/)
-})
+test(
+  'a takeover does not replace deleted data by an empty store',
+  needs('deletion and renaming of open directories'),
+  async (t) => {
+    const { party, dir } = await setUp(t)
+    const { log, lines } = recordedLog()
+    const [owner, other] = [await party(), await party({ log })]
+    await rm(dir, { recursive: true, maxRetries: 10 })
+    await owner.close()
+    await until('the takeover has failed', () => lines.length > 0)
+    const error = (await rejection(other.put('key', 1, { timeoutMs: 20 }))) as ConcordError
+    assert.deepEqual([error.code, error.outcome], ['CANNOT_CONNECT', 'not-applied'])
+    assert.match(error.message, /was deleted or moved/)
+  },
+)
 
 test('open() follows shared in a config file, and refuses what only an owner has', async (t) => {
   const { dir, closedAtEnd } = await setUp(t)
