@@ -2,7 +2,16 @@
 
 import { spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
-import { closeSync, existsSync, mkdirSync, openSync, readSync, rmSync, writeFileSync } from 'node:fs'
+import {
+  closeSync,
+  existsSync,
+  mkdirSync,
+  openSync,
+  readFileSync,
+  readSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs'
 import { dirname, join, relative } from 'node:path'
 import { forwardingDll } from './forwarding-dll.ts'
 
@@ -47,8 +56,8 @@ export class Wine {
       WINEDLLOVERRIDES: 'mscoree=;mshtml=;winemenubuilder.exe=;winedbg.exe=',
       // The encoding of file names.
       LC_ALL: 'C.UTF-8',
-      // Debian's Wine keeps the socket of its server here.
-      TMPDIR: folder,
+      // Debian's Wine 10 aborts if it is set.
+      TMPDIR: undefined,
     }
   }
 
@@ -88,6 +97,10 @@ export class Wine {
   /** Ends all processes of this prefix, and no others. */
   stop(): void {
     for (const option of ['--kill', '--wait']) spawnSync(this.#server, [option], { env: this.#env })
+    // Debian's Wine names in this file the folder that it has made in /tmp for the socket of its server.
+    const note = join(this.#folder, 'prefix/wineserver')
+    const [name] = (existsSync(note) && /wine-\w{6}/.exec(readFileSync(note, 'utf8'))) || []
+    if (name !== undefined) rmSync(join('/tmp', name), { recursive: true, force: true })
   }
 
   /** The path by which Windows programs reach a file below `drive`. */
