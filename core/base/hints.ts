@@ -114,11 +114,16 @@ export function numberHint(found: unknown, unit: 'seconds' | 'milliseconds' | un
 
 /**
  * Quotes a word of a suggested command, unless a shell would read it as it is. On Windows it uses double quotes, the only ones
- * that both cmd.exe and PowerShell know; within them, the first still expands `%NAME%` and the second `$NAME`.
+ * that both cmd.exe and PowerShell know. Within them cmd.exe still expands `%NAME%`. PowerShell would run `$(…)`, so what it
+ * interprets is escaped for it: the word may be a key from outside, and cmd.exe then only gets a wrong word.
  */
 export function inShell(word: string): string {
-  if (process.platform === 'win32')
-    return /^[\w./+:-]+$/.test(word) ? word : `"${word.replace(/(\\*)("|$)/g, '$1$1$2$2')}"`
+  if (process.platform === 'win32') {
+    if (/^[\w./+:-]+$/.test(word)) return word
+    // PowerShell also ends a text at a typographic quote. The `$` of a share such as `\\host\c$\data` means nothing to it.
+    const inert = word.replace(/[`\u201c-\u201e]|\$(?![\\/]|$)/g, '`$&')
+    return `"${inert.replace(/(\\*)("|$)/g, '$1$1$2$2')}"`
+  }
   return /^[\w./+:,-][\w./~+:,-]*$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`
 }
 
