@@ -11,6 +11,7 @@ import { type Call, type CallRules, OPTIONS, checkCall } from '../../core/store/
 import { INVOKE, INVOKE_METHOD, INVOKE_PLUGIN } from '../../core/store/internal.ts'
 import type { StoreOperation } from '../../core/store/operation.ts'
 import { type PluginMethod, StoreMethods, addPluginMethod } from '../../core/store/store-methods.ts'
+import { NO_GUARD } from '../../core/store/write/guard.ts'
 import { DeferredStore } from '../waiting/deferred-store.ts'
 import type { NodeHello } from '../protocol/messages.ts'
 import type { EndpointClient } from './client.ts'
@@ -120,7 +121,9 @@ class LazyStore extends StoreMethods {
     const direct = this.#direct
     if (direct !== undefined) return direct.with(given)
     const changed = copyOptions(given)
-    const { timeoutMs, signal } = this.#startup.check(this.#defaults, changed, OPTIONS.with).options
+    // `withoutGuards` passes no option, but a mark for the store that takes the calls.
+    const checked = (changed?.guard as unknown) === NO_GUARD ? {} : changed
+    const { timeoutMs, signal } = this.#startup.check(this.#defaults, checked, OPTIONS.with).options
     return new LazyStore(this.#startup, { timeoutMs, signal }, (hello) =>
       this.#remoteFor(hello).with(changed),
     )

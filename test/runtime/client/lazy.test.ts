@@ -102,6 +102,19 @@ test('methods and operations of plugins can be called before the first connectio
   assert.deepEqual([flags.isStale, await node.locks.list()], [true, []])
 })
 
+test('calls with a reserve can be made before the first connection', async (t) => {
+  const { dir, db } = await early(t)
+  const calls = Promise.all([
+    db.limit('login', { limit: 300, window: 60, reserve: 20 }),
+    db.limits.add({ key: 'mail', ttl: 60, reserve: 20 }),
+  ])
+  const [[{ used }, { count }]] = await Promise.all([
+    calls,
+    fileNode(t, dir, { plugins: { coordination: true } }),
+  ])
+  assert.deepEqual([used, count], [1, 1])
+})
+
 test('waiting calls report the plugins and options that the node lacks', async (t) => {
   const { dir, db } = await early(t, { use: [desk] })
   const refused = Promise.all([
