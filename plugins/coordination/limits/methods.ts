@@ -32,6 +32,9 @@ const OF_LIMIT: ReadonlySet<string> = new Set([
 ])
 const OF_ADD: ReadonlySet<string> = new Set([...OF_CALL, 'key', 'by', 'ttl'])
 
+/** Of a key with its limit and caller. They are remembered before the store has checked them, and may come from outside. */
+const MAX_REMEMBERED_LENGTH = 1024
+
 /** By the signal of a node or client. */
 const reserves = new WeakMap<AbortSignal, Reserves>()
 /** The `callerKey` of each store; null if it has a guard. */
@@ -114,6 +117,7 @@ function admit(
     return call.take(0)
   if (!reserves.has(signal)) reserves.set(signal, new Reserves(clock))
   const variant = `${call.variant} ${caller} ${'token' in options ? `:${token}` : ''}`
+  if (key.length + variant.length > MAX_REMEMBERED_LENGTH) return call.take(0)
   const hasSignal = options.signal !== undefined
   return reserves.get(signal)!.admit({ ...call, variant, reserve, store, timeoutMs, hasSignal })
 }

@@ -105,12 +105,7 @@ export const limitOperations = {
       const holdMs = algorithm === 'fixed-window' ? 0 : Math.ceil(hold * 1000)
       const command: Take =
         holdMs > 0 ? [...plain, blockMs, holdMs] : blockMs > 0 ? [...plain, blockMs] : plain
-      return refusals.take(
-        call,
-        command,
-        () => access({ key: name }),
-        () => limits.take(call, command, whenFull),
-      )
+      return refusals.take(call, command, () => limits.take(call, command, whenFull))
     },
   }),
 

@@ -2,14 +2,14 @@
  * Answers a call that is over its limit by a linearizable read. A refusal changes nothing, so a flood of them needs no command.
  *
  * The node reads first only if its own copy of the counter is full or blocked. If the read admits the call after all, or the
- * call begins a block, the command decides.
+ * call begins a block, the command decides. Core has authorized the caller by a linearizable read before, as for every operation.
  */
-import type { Access, Context, OperationCall } from '../../../core/plugin.ts'
+import type { Context, OperationCall } from '../../../core/plugin.ts'
 import { type Stored, counterName } from './records.ts'
 import { type Take, mayRefuse, refusalOf } from './slice.ts'
 import type { LimitResult } from './types.ts'
 
-type Call = Pick<OperationCall, 'space' | 'requestId' | 'guard' | 'token' | 'actor' | 'calledAt'>
+type Call = Pick<OperationCall, 'space' | 'requestId' | 'guard'>
 type Propose = () => Promise<LimitResult>
 
 export class Refusals {
@@ -23,8 +23,7 @@ export class Refusals {
     this.#ctx = ctx
   }
 
-  /** @param access what the caller needs, for a check after the read. */
-  take(call: Call, command: Take, access: () => readonly Access[], propose: Propose): Promise<LimitResult> {
+  take(call: Call, command: Take, propose: Propose): Promise<LimitResult> {
     const key = command[1]
     const name = counterName(key, command[0], command[3])
     // Only a command checks a guard, and finds the first result of a request id.
@@ -42,7 +41,7 @@ export class Refusals {
       }
       const proposeNow = (): void => end(propose)
       this.#reading.set(key, waiting.add(proposeNow))
-      this.#read(call, name, command, access).then(
+      read(call, name, command).then(
         (refusal) => end(refusal === undefined ? propose : () => refusal),
         (error: Error) => end(() => Promise.reject(error)),
       )
@@ -66,25 +65,12 @@ export class Refusals {
   #proposeWaiting(key: string): void {
     for (const proposeNow of this.#reading.get(key) ?? []) proposeNow()
   }
-
-  /** Undefined if the command has to decide. */
-  async #read(
-    call: Call,
-    name: string,
-    command: Take,
-    access: () => readonly Access[],
-  ): Promise<LimitResult | undefined> {
-    const entry = await call.space.getEntry<Stored>(name, LINEARIZABLE)
-    const refusal = entry && refusalOf(entry.value, Math.round(entry.ttl! * 1000), command)
-    const hasCaller = call.token !== undefined || call.actor !== undefined
-    if (refusal === undefined || !hasCaller || this.#ctx.space.local.storeRevision() === call.calledAt)
-      return refusal
-    // The node has applied changes since it admitted the caller, which may have revoked its token.
-    return this.#ctx.authorize('limits.take', access(), call.token).then(
-      () => refusal,
-      () => undefined,
-    )
-  }
 }
 
 const LINEARIZABLE = { consistency: 'leader' } as const
+
+/** Undefined if the command has to decide. */
+async function read(call: Call, name: string, command: Take): Promise<LimitResult | undefined> {
+  const entry = await call.space.getEntry<Stored>(name, LINEARIZABLE)
+  return entry && refusalOf(entry.value, Math.round(entry.ttl! * 1000), command)
+}

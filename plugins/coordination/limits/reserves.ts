@@ -144,8 +144,11 @@ export class Reserves {
     }
     const answer = { result, askedMs, answeredMs: this.#clock.monotonicMs() }
     const isFixed = call.holdMs === undefined
-    const permits = extra + (isFixed && isSameWindow(held.last, answer, call.cost + extra) ? held.left : 0)
-    const untilMs = askedMs + shortened(isFixed ? Math.min(MAX_HOLD_MS, result.resetMs) : holdOf(call))
+    const kept = (isFixed ? isSameWindow : isStillHeld)(held, answer, call.cost + extra) ? held.left : 0
+    const permits = extra + kept
+    const ownUntilMs = askedMs + shortened(isFixed ? Math.min(MAX_HOLD_MS, result.resetMs) : holdOf(call))
+    // The store does not count the earlier permits for any longer, so all end with them.
+    const untilMs = isFixed || kept === 0 ? ownUntilMs : Math.min(ownUntilMs, held.last!.untilMs)
     held.left = permits - claimed
     return (held.last = { ...answer, permits, untilMs })
   }
@@ -184,17 +187,22 @@ function resultOf({ result, answeredMs }: Grant, left: number, nowMs: number): L
   return { ok: true, remaining: result.remaining + left, resetMs, used: result.used - left }
 }
 
-/** Whether the counter still has the units of the earlier result. A window that began later, as after a reset, ends later. */
-function isSameWindow(
-  earlier: Grant | undefined,
-  later: Omit<Grant, 'permits' | 'untilMs'>,
-  taken: number,
-): boolean {
+type Answer = Omit<Grant, 'permits' | 'untilMs'>
+
+/** Whether permits that were too few for a call may still be handed out, and the counter has enough units to include them. */
+const isStillHeld = ({ last, left }: Held, later: Answer, taken: number): boolean =>
+  last !== undefined && later.answeredMs < last.untilMs && later.result.used >= left + taken
+
+/** Whether the counter still has the units of the last result. After a reset, or a count that was set, it has another end. */
+function isSameWindow({ last: earlier }: Held, later: Answer, taken: number): boolean {
   if (earlier === undefined || later.result.used < earlier.result.used + taken) return false
   const { askedMs, answeredMs, result } = earlier
   if (later.answeredMs >= askedMs + shortened(result.resetMs)) return false
   const toleranceMs = TOLERANCE.ms + (later.answeredMs - askedMs) * TOLERANCE.share
-  return later.askedMs + later.result.resetMs <= answeredMs + result.resetMs + toleranceMs
+  return (
+    later.askedMs + later.result.resetMs <= answeredMs + result.resetMs + toleranceMs &&
+    later.answeredMs + later.result.resetMs >= askedMs + result.resetMs - toleranceMs
+  )
 }
 
 const shortened = (durationMs: number): number => durationMs * (1 - TOLERANCE.share) - TOLERANCE.ms

@@ -51,17 +51,26 @@ test('a member that lags refuses neither after a reset nor for a revoked token',
   const grants = [{ prefix: 'limits/', permissions: ['write' as const] }]
   const { token } = await cluster.settle(leader.tokens.create({ name: 'app', grants }))
   const narrow = follower.db.with({ token })
-  const unseenBy = async (change: () => Promise<unknown>) => {
+  const callAfter = async (change: () => Promise<unknown>, db: Store = narrow) => {
     await cluster.advance(300)
     cluster.partition([follower.name])
     await cluster.settle(change())
+    const call = db.limit('k', rate)
+    call.catch(() => undefined)
+    await cluster.advance(1)
     cluster.heal()
+    return cluster.settle(call)
   }
   assert.equal(await cluster.settle(admitted(narrow, 'k', rate, 3)), 1)
-  await unseenBy(() => leader.resetLimit('k'))
-  assert.equal(await cluster.settle(admitted(narrow, 'k', rate, 3)), 1)
-  await unseenBy(() => leader.tokens.revoke({ id: token }))
-  await assert.rejects(cluster.settle(narrow.limit('k', rate)), { code: 'UNAUTHORIZED' })
+  // A call with a token catches up while it is authorized, so only one without depends on the read of the counter.
+  for (const db of [narrow, follower.db]) {
+    assert.equal((await callAfter(() => leader.resetLimit('k'), db)).ok, true)
+    assert.equal(await cluster.settle(admitted(db, 'k', rate, 2)), 0)
+  }
+  await assert.rejects(
+    callAfter(() => leader.tokens.revoke({ id: token })),
+    { code: 'UNAUTHORIZED' },
+  )
 })
 
 test('a full counter keeps the order of calls, and still checks guards and begins blocks', async (t) => {
@@ -168,6 +177,23 @@ test('a reset and a block reach a reserve within a second, and its permits outla
   await cluster.settle(leader.limit('k', { limit: 1000, window: 600, cost: 1000, blockFor: 60 }))
   await cluster.advance(1000)
   assert.equal(await calls(3), 0)
+})
+
+test('permits that are too few for one call serve the next ones', async (t) => {
+  const { cluster, leader } = await clusterOf(t)
+  const rate = { limit: 100_000, window: 600, algorithm: 'sliding-window', reserve: 20 } as const
+  assert.equal(await cluster.settle(admitted(leader, 'k', { ...rate, cost: 11 }, 20)), 20)
+  const { used } = await cluster.settle(leader.limit('k', { ...rate, cost: 0 }))
+  assert.ok(used >= 220 && used < 240, String(used))
+})
+
+test('a count that is set for a shorter time, as a block, ends the permits of a reserve', async (t) => {
+  const { cluster, leader, follower } = await clusterOf(t)
+  const add = () => cluster.settle(follower.db.limits.add({ key: 'k', ttl: 600, reserve: 20, limit: 1000 }))
+  for (let call = 0; call < 40; call++) await add()
+  await cluster.settle(leader.limits.count({ key: 'k', mode: 'set', by: 1001, ttl: 60 }))
+  await cluster.advance(1000)
+  assert.equal((await add()).count, 1002)
 })
 
 test('a reserve serves only its own caller, no guarded call, and refuses bad sizes', async (t) => {
