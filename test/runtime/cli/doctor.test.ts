@@ -1,0 +1,75 @@
+// `concord doctor` with a healthy node, and its checks of the project's own files.
+
+import assert from 'node:assert/strict'
+import { readdirSync } from 'node:fs'
+import { writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { put } from '../config/project.ts'
+import { fileNode, temporary } from '../../support/node.ts'
+import { type CliTest, runAll } from '../../support/cli/command.ts'
+import { diagnosis } from './diagnosis.ts'
+
+const cliTests: CliTest[] = []
+const cliTest = (name: string, body: CliTest['body']): void => void cliTests.push({ name, body })
+
+cliTest('with a healthy node no check fails, and no file is left behind', async (t, inDirectory) => {
+  const cwd = await temporary(t)
+  await writeFile(join(cwd, 'concord.config.mjs'), 'export default {}')
+  await fileNode(t, cwd)
+  const run = inDirectory(cwd)
+  const before = readdirSync(join(cwd, 'data')).sort()
+  const found = await diagnosis(run, 0)
+  const names = ['node.js', 'config', 'node', 'quorum', 'clocks', 'versions', 'disk space', 'fsync']
+  assert.deepEqual(Object.keys(found), names)
+  for (const name of names.slice(0, 6)) assert.equal(found[name]!.result, 'ok', name)
+  assert.match(found['node']!.found, /^n1: ready, leader of term \d+$/)
+  assert.match(found['quorum']!.found, /^1 of 1 voters answer$/)
+  assert.deepEqual(readdirSync(join(cwd, 'data')).sort(), before)
+  assert.match(
+    (await run(['doctor', '-o', 'table'])).stdout,
+    /^RESULT +CHECK +FOUND +EXPECTED\nok +node\.js /,
+  )
+})
+
+cliTest('the ignored variables of a .env file are named, without their values', async (t, inDirectory) => {
+  const cwd = await temporary(t)
+  const lines = [
+    '# CONCORD_YES=1',
+    'PORT=1',
+    'export CONCORD_CLUSTER_SECRET="hidden"',
+    'CONCORD_LOG_LEVEL=info',
+  ]
+  await writeFile(join(cwd, '.env'), lines.join('\r\n'))
+  const run = inDirectory(cwd)
+  const env = { CONCORD_LOG_LEVEL: 'warn' }
+  const hint = `${join(cwd, '.env')} is not read, so these have no effect: CONCORD_CLUSTER_SECRET. Export them first: set -a; . ./.env; set +a\n`
+  assert.equal((await run(['config', 'print'], { env })).stderr, hint)
+  assert.ok((await run(['get', 'a'], { env })).stderr.startsWith(hint))
+  const exported = { ...env, CONCORD_CLUSTER_SECRET: 'hidden' }
+  assert.equal((await run(['config', 'print'], { env: exported })).stderr, '')
+})
+
+cliTest('doctor and config validate name all missing packages in one command', async (t, inDirectory) => {
+  const cwd = await temporary(t)
+  const config = `
+    const packages = ({ more }) => [{ name: 'absent-a', version: '^2.1' }, { name: more ?? 'absent-b', optional: true }]
+    const options = { json: { type: 'object', properties: { more: { type: 'string' } } } }
+    const acme = { name: 'acme', version: '1.0.0', apiVersion: 1, options, packages, setup() {} }
+    export default { use: [acme], plugins: { acme: true }, env: { production: { plugins: { acme: { more: 'absent-c' } } } } }`
+  put(cwd, {
+    'concord.config.mjs': config,
+    'pnpm-lock.yaml': '',
+    'node_modules/concord-kv/package.json': '{}',
+  })
+  const run = inDirectory(cwd)
+  assert.partialDeepStrictEqual((await diagnosis(run, 9))['packages'], {
+    result: 'failed',
+    found: 'plugin "acme" needs absent-a; (optional) plugin "acme" needs absent-b',
+    next: 'pnpm add absent-a@2 absent-b',
+  })
+  const { code, stderr } = await run(['config', 'validate'])
+  assert.equal(code, 0)
+  assert.match(stderr, /^ {2}pnpm add absent-a@2 absent-b absent-c$/m)
+})
+
+runAll('doctor', cliTests)
