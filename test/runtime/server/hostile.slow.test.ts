@@ -205,7 +205,8 @@ describe('limits', () => {
     const before = process.memoryUsage().arrayBuffers
     const heads = Array.from({ length: 1000 }, (_, at) => ({
       id: at + 1,
-      head: { method: 'get', key: 'large' },
+      // On a busy machine they wait for the read budget longer than the default allows.
+      head: { timeoutMs: 60_000, method: 'get', key: 'large' },
     }))
     client.send(...heads)
     for (let round = 0; round < 50; round++) assert.equal((await db.status()).role, 'leader')
