@@ -30,6 +30,8 @@ export {
   aboutAt,
   bytesAt,
   countKeys,
+  deferSorting,
+  sortDeferred,
   dueAt,
   expiresAt,
   find,

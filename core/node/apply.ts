@@ -4,12 +4,13 @@
  *
  * An entry is applied in the turn in which it is committed, unless it restores a backup. A restore of a million keys
  * takes seconds, so it runs a few milliseconds at a time. Until it is done, later entries wait in a backlog, and reads
- * get the state from before it. The replay of a long log after a restart passes through the backlog, too.
+ * get the state from before it. The replay of a long log after a restart passes through the backlog, too;
+ * its keys are sorted, and a snapshot is taken, only afterwards, while the node serves calls.
  */
 import { assert } from '../base/assert.ts'
 import { TimeSlice } from '../base/time.ts'
 import { isPooled } from '../codec/slabs.ts'
-import { apply, compactedRevision, kindsIn, tracesIn } from '../machine/index.ts'
+import { apply, compactedRevision, deferSorting, kindsIn, sortDeferred, tracesIn } from '../machine/index.ts'
 import type { CommittedEntry, Recorder, Restored, SliceHistory } from '../machine/index.ts'
 import type { Entry, SnapshotMeta } from '../raft/index.ts'
 import type { TelemetryEvent, TelemetryEvents } from '../telemetry.ts'
@@ -99,7 +100,9 @@ export class Applier {
     const isReplay = entry.index <= this.#recoveredIndex
     if (isReplay) this.#replayedBytes += entry.data.length
     const isBusy = this.isBusy
-    if (isBusy || (isReplay && this.#replayedBytes > DIRECT_REPLAY_BYTES)) {
+    const isLongReplay = isReplay && this.#replayedBytes > DIRECT_REPLAY_BYTES
+    if (isLongReplay && !this.#node.snapshots.awaitsReplay) this.#deferWork()
+    if (isBusy || isLongReplay) {
       this.#backlog.push({ entry, atMs: currentAtMs })
       if (!isReplay) this.#backlogBytes += entry.data.length
       if (!isBusy) this.#scheduleSlice()
@@ -152,10 +155,31 @@ export class Applier {
       if (failures.length > 0) snapshots.sliceFailed(index)
     }
     this.replay.advance(node.machine)
+    if (snapshots.awaitsReplay && this.replay.isOver) this.#resumeWork()
     node.proposals.settle(index, entry.term, results)
     if (wantsChanges && changes.length > 0) events.applied(entry, node.machine.revision, changes, replay)
     if (restored !== undefined && 'restored' in restored.result)
       events.restored?.({ ...restored.result, index, replay })
+  }
+
+  /** Puts off what the first call after a start does not need. */
+  #deferWork(): void {
+    this.#node.snapshots.awaitsReplay = true
+    deferSorting(this.#node.machine.users)
+  }
+
+  #resumeWork(): void {
+    const node = this.#node
+    node.snapshots.awaitsReplay = false
+    this.#sortLater()
+  }
+
+  /** Uses a timer, which does not keep the process alive. */
+  #sortLater(): void {
+    const node = this.#node
+    node.ports.clock.after(1, () => {
+      if (node.refusal === undefined && sortDeferred(node.machine.users)) this.#sortLater()
+    })
   }
 
   /** A restart would bring the deleted values back from the last snapshot, so a compaction of the history makes one due. */
@@ -209,6 +233,7 @@ export class Applier {
     this.#compactedRevision = compactedRevision(installed.machine)
     node.ports.changeLog?.installed(installed.machine, meta)
     node.snapshots.installed(meta.index)
+    node.snapshots.awaitsReplay = false
     node.sliceFailures.installed(meta.index)
     node.proposals.skipTo(meta.index)
     node.events.installed(installed)

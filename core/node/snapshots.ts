@@ -117,6 +117,8 @@ export class Snapshots {
   #wantedIndex = 0
   /** The state is in doubt: no snapshot is taken. */
   inDoubt = false
+  /** A long log is being replayed: a snapshot that becomes due begins afterwards. */
+  awaitsReplay = false
 
   constructor(ports: SnapshotPorts, logBytes: number, node: SnapshottingNode) {
     this.#store = ports.snapshots
@@ -216,7 +218,7 @@ export class Snapshots {
 
   get mayBegin(): boolean {
     if (this.#running !== undefined || this.#stopping || this.inDoubt || this.#isBehind) return false
-    if (this.#node.machine.hashWithParts !== undefined) return false
+    if (this.awaitsReplay || this.#node.machine.hashWithParts !== undefined) return false
     return this.#clock.monotonicMs() >= this.#notBeforeMs
   }
 

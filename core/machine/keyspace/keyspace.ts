@@ -23,6 +23,7 @@ import {
   keysFrom,
   merge,
 } from './order.ts'
+import { addToPile, countPiled, createPiles, dropPile, isPiled, relieve, sortFrom } from './piles.ts'
 import type { RecordView } from '../commands/result.ts'
 import type { Table } from './table.ts'
 import { addSlot, createTable, dropSlot, findSlot } from './table.ts'
@@ -123,6 +124,7 @@ export function findRecord(space: Keyspace, key: string): RecordView | undefined
 /** Up to `max` keys in order, from `bound` on or, if not `inclusive`, after it. */
 export function keysInOrder(space: Keyspace, bound: string, inclusive: boolean, max: number): string[] {
   mergeOrder(space)
+  sortFrom(space.order, bound, max + 1, existsIn(space))
   return keysFrom(space.order, bound, inclusive, max)
 }
 
@@ -131,7 +133,8 @@ export function countKeys(space: Keyspace, prefix: string): number {
   mergeOrder(space)
   if (prefix === '') return space.count
   const { from, to } = beginningWith(prefix)
-  return countBetween(space.order, from, to)
+  const piled = countPiled(space.order, from, to, existsIn(space))
+  return piled + countBetween(space.order, from, to)
 }
 
 export interface ScanOptions {
@@ -200,7 +203,7 @@ export function insert(
   deadline: number,
 ): number {
   const slot = add(space, key, value, revision, revision, 1, deadline)
-  if (keyAdded(space.order, key)) mergeOrder(space)
+  reorder(space, key, true)
   return slot
 }
 
@@ -240,7 +243,7 @@ export function remove(space: Keyspace, slot: number): void {
   values.dropValue(space.columns, slot)
   columns.freeRow(space.columns, slot)
   space.count--
-  if (keyRemoved(space.order, key)) mergeOrder(space)
+  reorder(space, key, false)
 }
 
 /** Loads a saved record, whose key must follow all others of its space. */
@@ -260,7 +263,7 @@ export function restore(
 /** Adds an absent key with the record that it had before: undoes its change or removal. */
 export function reinsert(space: Keyspace, about: Omit<RecordView, 'value'>, value: Encoded): void {
   add(space, about.key, value, about.revision, about.createRevision, about.version, about.expiresAt)
-  if (keyAdded(space.order, about.key)) mergeOrder(space)
+  reorder(space, about.key, true)
 }
 
 function add(
@@ -289,7 +292,33 @@ function hash(space: Keyspace, slot: number, sign: 1 | -1): void {
   space.hashB = (space.hashB + sign * columns.foldRow(space.columns, slot, laneB)) | 0
 }
 
-/** Applies the pending changes to the order of the keys, which must be done before it is read. */
-export function mergeOrder(space: Keyspace): void {
-  merge(space.order, (key) => find(space, key) >= 0)
+// ------------------------------------------------------------------------------------------- the order
+
+/** Tells the order that a key was added or removed. */
+function reorder(space: Keyspace, key: string, isAdded: boolean): void {
+  const { order } = space
+  if (isPiled(order, key)) {
+    if (addToPile(order, key, isAdded)) relieve(order, key, existsIn(space))
+  } else if (isAdded ? keyAdded(order, key) : keyRemoved(order, key)) {
+    mergeOrder(space)
+  }
 }
+
+export const existsIn =
+  (space: Keyspace) =>
+  (key: string): boolean =>
+    find(space, key) >= 0
+
+/** Applies the pending changes to the order of the keys, which must be done before it is read. Piles stay. */
+export function mergeOrder(space: Keyspace): void {
+  merge(space.order, existsIn(space))
+}
+
+/** From now on, added and removed keys are sorted only by the readers that reach them, and by `sortDeferred`. */
+export function deferSorting(space: Keyspace): void {
+  mergeOrder(space)
+  space.order.piles ??= createPiles()
+}
+
+/** Does a few milliseconds of what `deferSorting` has put off. Returns false if nothing was left. */
+export const sortDeferred = (space: Keyspace): boolean => dropPile(space.order, existsIn(space))

@@ -2,9 +2,10 @@
  * The keys of a space in the order of their UTF-8 bytes: a list of sorted chunks. Only added and removed keys change
  * it, and not immediately: they wait in `pending` until there are enough of them, or until a caller reads in order,
  * and are then sorted and merged together. The sizes of `pending` and of the chunks are limited, so the duration of a
- * merge does not depend on the number of keys.
+ * merge does not depend on the number of keys. During the replay of a long log, the changes go to piles.ts instead.
  */
 import { compareKeys } from '../../codec/index.ts'
+import type { Piles } from './piles.ts'
 
 const PENDING_KEYS = 2048
 const CHUNK_KEYS = 512
@@ -20,6 +21,8 @@ export interface Order {
   pending: string[]
   /** Whether `pending` may contain removed keys. If not, all its keys exist, and are in it once. */
   hasRemovals: boolean
+  /** Undefined unless a replay has left changes unsorted. No key is both on a pile and in `pending`. */
+  piles: Piles | undefined
   /** Some key contains a unit of U+D800 or above: only then does the order of bytes differ from that of units. */
   wide: boolean
   /** The sum of `heapBytesOf` all keys, including pending changes. */
@@ -30,6 +33,7 @@ export const createOrder = (): Order => ({
   chunks: [],
   pending: [],
   hasRemovals: false,
+  piles: undefined,
   wide: false,
   heapBytes: 0,
 })
@@ -54,7 +58,8 @@ export function appendKey(order: Order, key: string): void {
   else last.push(key)
 }
 
-function countIn(order: Order, key: string): void {
+/** Accounts for a new key, before it is compared with others. */
+export function countIn(order: Order, key: string): void {
   const isTwoByte = TWO_BYTE.test(key)
   if (isTwoByte && !order.wide && WIDE.test(key)) order.wide = true
   order.heapBytes += stringBytes(key, isTwoByte)
@@ -77,9 +82,13 @@ export function isBefore(order: Order, a: string, b: string): boolean {
 export function merge(order: Order, exists: (key: string) => boolean): void {
   const keys = order.pending
   if (keys.length === 0) return
-  const has = order.hasRemovals ? exists : always
+  mergeKeys(order, keys, order.hasRemovals ? exists : undefined)
   order.pending = []
   order.hasRemovals = false
+}
+
+/** Applies changes of these keys to the chunks. Without `has`, all of them exist. */
+export function mergeKeys(order: Order, keys: string[], has: (key: string) => boolean = always): void {
   sortKeys(order, keys)
   const { chunks } = order
   let from = 0

@@ -150,3 +150,35 @@ test('on a slow disk, close gives up its snapshot instead of waiting for its fsy
   assert.equal((await db.status()).snapshotIndex, 0)
   assert.equal(await usedBy(db), 5000 / 50)
 })
+
+test('a start replays its log before it takes a snapshot, and lists its keys at once', async (t) => {
+  const dir = await temporary(t)
+  // Without time to close, the log is left as after a kill.
+  const first = await fileNode(t, dir, { timeoutMs: 60_000, shutdownMs: 0 })
+  const keyOf = (n: number): string => `k/${(n * 7919) % 30_000}`
+  for (let from = 0; from < 30_000; from += 500)
+    await first.putMany(
+      Array.from({ length: 500 }, (_, at) => ({ key: keyOf(from + at), value: 'v'.repeat(100) })),
+    )
+  await first.deleteMany(['k/1', 'k/10'])
+  const { appliedIndex, snapshotIndex } = await first.status()
+  await first.close()
+  assert.equal(snapshotIndex, 0)
+
+  const second = await fileNode(t, dir, {
+    timeoutMs: 60_000,
+    snapshot: { logBytes: 1024 * 1024, keepBytes: 0 },
+  })
+  const keys: string[] = []
+  for await (const { key } of second.entries({ prefix: 'k/1' })) keys.push(key)
+  const all = Array.from({ length: 30_000 }, (_, n) => keyOf(n))
+  assert.deepEqual(
+    keys,
+    all
+      .filter((key) => key.startsWith('k/1'))
+      .sort()
+      .slice(2),
+  )
+  const taken = await until('a snapshot is taken', async () => (await second.status()).snapshotIndex)
+  assert.ok(taken >= appliedIndex, `the snapshot is at ${taken}, and the log ended at ${appliedIndex}`)
+})

@@ -1,0 +1,72 @@
+// The order of the keys while a replay defers their sorting: every reader gets what it would from sorted keys.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { compareKeys, encodedOf } from '../../../core/codec/index.ts'
+import * as keyspace from '../../../core/machine/keyspace/keyspace.ts'
+import { startOfLast } from '../../../core/machine/keyspace/last-keys.ts'
+import { seededIntegers } from '../../support/seeds.ts'
+
+const VALUE = encodedOf(1)
+const PREFIXES = ['a/', 'b/', '\uffff/', '\u{1f600}/']
+
+const sortedCount = (space: keyspace.Keyspace): number =>
+  space.order.chunks.reduce((sum, chunk) => sum + chunk.length, 0)
+
+test('a reader sorts only the keys near those that it reads', () => {
+  const space = keyspace.createKeyspace(2)
+  keyspace.deferSorting(space)
+  for (let n = 0; n < 60_000; n++) keyspace.insert(space, `k/${(n * 7919) % 60_000}`, VALUE, 1, 0)
+  assert.equal(sortedCount(space), 0)
+  assert.deepEqual(keyspace.keysInOrder(space, 'k/3', true, 3), ['k/3', 'k/30', 'k/300'])
+  assert.equal(keyspace.countKeys(space, 'k/'), 60_000)
+  assert.equal(startOfLast(space, {}, 2), 'k/9998')
+  assert.ok(sortedCount(space) < 20_000, `${sortedCount(space)} keys are sorted`)
+  while (keyspace.sortDeferred(space));
+  assert.equal(sortedCount(space), 60_000)
+})
+
+test('listings, counts and last keys are right while keys come and go, and piles are dropped', () => {
+  const chance = seededIntegers(3)
+  const space = keyspace.createKeyspace(2)
+  const present = new Set<string>()
+  const anyKey = (): string => `${PREFIXES[chance(PREFIXES.length)]}${chance(30_000)}`
+  const change = (count: number): void => {
+    for (let n = 0; n < count; n++) {
+      const key = anyKey()
+      if (present.delete(key)) {
+        keyspace.remove(space, keyspace.find(space, key))
+      } else {
+        present.add(key)
+        keyspace.insert(space, key, VALUE, 1, 0)
+      }
+    }
+  }
+  change(1000)
+  keyspace.deferSorting(space)
+  for (let round = 0; round < 12; round++) {
+    change(round === 0 ? 20_000 : 1500)
+    if (round > 2) keyspace.sortDeferred(space)
+    const all = [...present].sort(compareKeys)
+    const [bound, max, prefix] = [anyKey(), 1 + chance(4000), anyKey().slice(0, 3)]
+    const readers = [
+      () => {
+        const expected = all.filter((key) => compareKeys(key, bound) > 0).slice(0, max)
+        assert.deepEqual(keyspace.keysInOrder(space, bound, false, max), expected)
+      },
+      () =>
+        assert.equal(keyspace.countKeys(space, prefix), all.filter((key) => key.startsWith(prefix)).length),
+      () => {
+        const before = all.filter((key) => compareKeys(key, bound) <= 0)
+        assert.equal(
+          startOfLast(space, { to: bound }, max),
+          before.length > max ? before.at(-max) : undefined,
+        )
+      },
+      () => assert.equal(startOfLast(space, {}, max), all.at(-max)),
+    ]
+    for (const at of readers.keys()) readers[(at + round) % readers.length]!()
+  }
+  while (keyspace.sortDeferred(space));
+  assert.deepEqual(keyspace.keysInOrder(space, '', true, Infinity), [...present].sort(compareKeys))
+})
