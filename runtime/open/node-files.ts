@@ -36,6 +36,7 @@ export async function filesOf(
     mayBlock,
     // A member must send its heartbeats while its disk is slow. Without `cluster`, a node has no peers as long as it runs.
     writesDirectly: ownsEventLoop === true && config.cluster === undefined,
+    dropsCoveredData: config.cluster === undefined,
   })
   return {
     warning: host === undefined ? await modeWarning(opened.dir) : undefined,

@@ -24,6 +24,7 @@ import { ignoredDotenv } from '../dotenv.ts'
 import { missingPackages, textOf } from '../missing-packages.ts'
 import { SAME_SIGNAL_MS, SIGNALS, watchNpm } from '../npm.ts'
 import { facts } from '../text.ts'
+import { holdYoungGeneration } from '../young-generation.ts'
 import { type DedicatedNode, openDedicated } from '../../shared/dedicated.ts'
 import { systemPorts } from '../../system/system-ports.ts'
 
@@ -52,6 +53,7 @@ export async function start(cli: Cli, act: StartAct): Promise<number> {
     place = { dir: filesIn(config)?.dir, isOnPostgres: postgresIn(config) !== undefined }
     const memory = memoryWarning(config, memoryOfProcess()) ?? []
     const warned = { ...config, warnings: [ignored ?? [], config.warnings, memory].flat() }
+    const allowGrowth = holdYoungGeneration()
     const node = await openOrStandBy(warned, { acceptLoss: act.acceptLoss }, (standby) => {
       opening.resolve(standby)
       note('another process runs the shared node; this one takes over when it ends')
@@ -66,6 +68,7 @@ export async function start(cli: Cli, act: StartAct): Promise<number> {
       (problem) => problem !== undefined && process.stderr.write(`${problem}\n`),
     )
     const closed = await Promise.race([node.closed, whenReady(node)])
+    allowGrowth()
     if (closed === undefined) {
       await announce(cli, node, config.plugins).catch((error: unknown) => printNotOpen(error))
     }

@@ -151,14 +151,16 @@ function createNode(
 /** How the calls of slices in the recovered entries have ended before the restart. */
 async function readSliceHistory(
   { id, clock, storage, act }: LogParts,
-  { entries, cleanStop }: Recovery,
+  { entries, snapshot, cleanStop }: Recovery,
   raft: Raft,
 ): Promise<RecordedHistory> {
   const history = new RecordedHistory(id)
   // Only the sole voter commits all that it appends. Another member may stop before it learns of a commit.
   const { voters, outgoing } = status(raft).membership
   const hasAppliedAll = cleanStop && [...voters, ...outgoing].every((voter) => voter === id)
-  await inSteps(history.read(entries, hasAppliedAll, storage.identity.failure?.message), clock)
+  // The others are not applied again, and may have been recovered without their data.
+  const replayed = entries.filter(({ index }) => index > snapshot.index)
+  await inSteps(history.read(replayed, hasAppliedAll, storage.identity.failure?.message), clock)
   if (act.acceptLoss === true) history.acceptLoss()
   return history
 }

@@ -81,6 +81,8 @@ export interface FileStorageOptions {
   readonly mayBlock?: boolean | undefined
   /** Small writes may block the event loop while the disk is fast: see `DirectWrites`. Default false. */
   readonly writesDirectly?: boolean | undefined
+  /** For a node without followers: see `Expected.dropsCoveredData`. Default false. */
+  readonly dropsCoveredData?: boolean | undefined
 }
 
 export interface FileStorage {
@@ -227,6 +229,7 @@ class OpenStorage implements FileStorage {
       owner,
       runId: this.runId,
       hasLog,
+      dropsCoveredData: options.dropsCoveredData,
       closedBy: run?.closed === true ? run.id : null,
       unreadableSnapshots: () => this.snapshots.unreadable,
       recovered: () => this.#beginRun(fsync),

@@ -58,6 +58,8 @@ export interface LogOptions {
   readonly owner: () => { readonly clusterId: string; readonly incarnation: string }
   readonly runId: string
   readonly hasLog: boolean
+  /** See `Expected.dropsCoveredData`. */
+  readonly dropsCoveredData?: boolean | undefined
   /** The run that closed the log cleanly, if the last one did. */
   readonly closedBy: string | null
   /** Snapshots that exist but cannot be read: errors name them if the log does not cover their contents. */
@@ -122,8 +124,8 @@ export class FileLog implements LogStore {
   ): Promise<RecoveredLog> {
     assert(this.#current === undefined, 'a log is recovered once, before any other call')
     return this.#guarded('recover', async () => {
-      const { disk, owner, hasLog, closedBy, unreadableSnapshots } = this.#options
-      const expected = { ...owner(), snapshotIndex, hasLog, closedBy }
+      const { disk, owner, hasLog, closedBy, dropsCoveredData, unreadableSnapshots } = this.#options
+      const expected = { ...owner(), snapshotIndex, hasLog, closedBy, dropsCoveredData }
       const log = await readLogForRecovery(disk, this.#dir, expected, unreadableSnapshots())
       const { image } = log
       if (!isBehind(image, snapshotIndex, snapshotTerm)) await check?.(image.entries)

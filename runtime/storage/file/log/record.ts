@@ -211,6 +211,8 @@ export class BatchReader {
   chain = 0
   /** The last complete batch, if it was a mark. */
   mark: Mark | undefined
+  /** The highest index of the entries that were read, also in an incomplete batch. */
+  maxIndex = 0
 
   constructor(salt: number, start: number, sink: BatchSink) {
     this.#salt = salt
@@ -244,7 +246,9 @@ export class BatchReader {
       return true
     }
     const span = { start: position, end: position + recordBytes(header.payloadBytes) }
-    this.#pending.push(readPayload(header.kind, reader, span))
+    const record = readPayload(header.kind, reader, span)
+    if (record.kind === 'entry') this.maxIndex = Math.max(this.maxIndex, record.entry.index)
+    this.#pending.push(record)
     reader.finish()
     this.#chain = nextChain(this.#chain, buffer.readUInt32LE(at))
     return true

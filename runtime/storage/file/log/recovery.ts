@@ -88,6 +88,8 @@ export interface Expected {
   readonly clusterId: string
   readonly incarnation: string
   readonly snapshotIndex: Index
+  /** The data of entries that the snapshot covers is checked and not kept: only its length is valid afterwards. */
+  readonly dropsCoveredData?: boolean | undefined
   /** A log was created in this directory before. */
   readonly hasLog: boolean
   /** The run that closed the log cleanly, according to the identity: the log must then have no incomplete batch. */
@@ -117,6 +119,7 @@ export async function readLog(disk: Disk, dir: string, expected: Expected): Prom
   const all = await listSegments(disk, dir)
   for (const segment of all) checkOwner(segment, expected)
   const { live, leftovers } = liveSegments(all, expected.snapshotIndex)
+  const keptFrom = expected.dropsCoveredData === true ? expected.snapshotIndex + 1 : 0
   const image = new LogImage(live[0]?.header.firstIndex ?? 1)
   const positions = new EntryPositions()
   const segments: { file: SegmentFile; maxIndex: Index; bytes: number }[] = []
@@ -129,7 +132,7 @@ export async function readLog(disk: Disk, dir: string, expected: Expected): Prom
     try {
       if (i > 0) checkStart(segment, image.next)
       image.maxIndex = segment.header.firstIndex - 1
-      const scan = await scanSegment(file, segment, sinkFor(segment, image, positions))
+      const scan = await scanSegment(file, segment, sinkFor(segment, image, positions), keptFrom)
       segments.push({ file: segment, maxIndex: image.maxIndex, bytes: scan.end })
       last = { end: scan.end, chain: scan.chain, durable: scan.durable }
       const following = live[i + 1]

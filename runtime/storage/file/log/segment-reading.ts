@@ -54,15 +54,17 @@ export interface Tail {
   readonly lastIndex: Index | undefined
 }
 
-/** A part of a file in memory, which moves forward. Each part has its own buffer, because entries keep views of it. */
+/** A part of a file in memory, which moves forward. Each part has its own buffer while entries keep views of it. */
 class Window {
   readonly #file: DiskFile
   readonly #end: number
+  readonly #isKept: () => boolean
   buffer: Buffer = Buffer.alloc(0)
   start = 0
 
-  constructor(file: DiskFile, end: number) {
+  constructor(file: DiskFile, end: number, isKept: () => boolean) {
     this.#file = file
+    this.#isKept = isKept
     this.#end = end
   }
 
@@ -72,7 +74,8 @@ class Window {
 
   async load(position: number, bytes: number): Promise<void> {
     const wanted = Math.min(Math.max(bytes, READ_BYTES), this.#end - position)
-    const buffer = Buffer.allocUnsafeSlow(wanted)
+    const mayReuse = this.buffer.length === wanted && !this.#isKept()
+    const buffer = mayReuse ? this.buffer : Buffer.allocUnsafeSlow(wanted)
     const read = await this.#file.read(buffer, position)
     this.buffer = read === wanted ? buffer : buffer.subarray(0, read)
     this.start = position
@@ -82,15 +85,18 @@ class Window {
 /**
  * Passes complete batches to the sink up to the first invalid record. Rejects only for damage that no crash can
  * cause.
+ *
+ * @param keptFrom the sink does not use the data of entries before this index, which may be overwritten.
  */
 export async function scanSegment(
   file: DiskFile,
   { path, header }: SegmentFile,
   sink: BatchSink,
+  keptFrom: Index = 0,
 ): Promise<SegmentScan> {
   const { salt, capacity } = header
   const reader = new BatchReader(salt, SEGMENT_HEADER_BYTES, sink)
-  const window = new Window(file, capacity)
+  const window = new Window(file, capacity, () => reader.maxIndex >= keptFrom)
   const stop = (stopAt: number, problem: string): SegmentScan => {
     const { end, chain, durable, mark } = reader
     return { end, chain, durable, mark, stopAt, problem }
