@@ -10,6 +10,8 @@ export type Timer = unknown
 
 /** Time and timers. */
 export interface Clock {
+  /** For how long the event loop has worked so far, instead of waiting for events. Absent on a simulated clock. */
+  busyMs?(): number
   /** Milliseconds, fractional, from an arbitrary origin; never goes back, and stops while the machine is suspended. */
   monotonicMs(): number
   /** Milliseconds since 1970 UTC; may jump in either direction. */
@@ -108,6 +110,13 @@ export class Backoff {
   reset(): void {
     this.#delayMs = this.#firstMs
   }
+}
+
+/** The time until the clock reads a multiple of `periodMs`. Timers that wait for it share the wake-ups of an idle process. */
+export function untilBeat(clock: Pick<Clock, 'monotonicMs'>, periodMs: number): number {
+  const leftMs = periodMs - (clock.monotonicMs() % periodMs)
+  // A timer may fire up to a millisecond early.
+  return Math.ceil(leftMs < 1 ? leftMs + periodMs : leftMs)
 }
 
 /** Options of `sleep` and `withDeadline`. */

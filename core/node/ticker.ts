@@ -4,18 +4,25 @@
  *
  * While a caller waits for the node, the next tick keeps the process alive: it may produce the answer. It
  * does so until it has fired, since another call may follow at once.
+ *
+ * A node without work rests: it sleeps until its next deadline, but no longer than a stall lasts, so that it misses none.
  */
+import { untilBeat } from '../base/time.ts'
 import type { Clock, Timer } from '../ports.ts'
 
-/** The longest time between two ticks: it bounds how late a deadline of a call is noticed. */
+/** The longest time between two ticks, unless the node rests: it bounds how late a deadline of a call is noticed. */
 const TICK_MS = 50
 const MIN_TICK_MS = 1
 /** Delays above this are reported. */
 const STALL_MS = 200
+/** A node does not rest if its event loop has worked for longer since the last tick: that work would be taken for a stall. */
+const BUSY_MS = 10
 
 interface TickerOwner {
   /** Monotonic time at which Raft needs its next tick. */
   deadlineMs(): number
+  /** Monotonic time until which the node needs no tick, not even for `deadlineMs`. Absent or past: it does not rest. */
+  restsUntilMs?(): number
   /** Whether a call waits for this node. */
   isAwaited(): boolean
   tick(): void
@@ -29,6 +36,11 @@ export class Ticker {
   #timer: Timer | undefined
   #dueMs = Infinity
   #keepsAlive = false
+  #isResting = false
+  /** The node has rested since the last tick. */
+  #hasRested = false
+  /** `Clock.busyMs` at the last tick, and how much it had grown since the one before. */
+  #busy = { totalMs: 0, lastMs: 0 }
   #running = false
   /** A late tick is pending: it runs after the input that has accumulated. */
   #isDeferred = false
@@ -46,17 +58,16 @@ export class Ticker {
 
   start(): void {
     this.#running = true
+    this.#busy = { totalMs: this.#clock.busyMs?.() ?? 0, lastMs: Infinity }
     this.#arm(Infinity)
   }
 
   /** Raft's deadline may have come nearer, or a caller has begun to wait. */
   reschedule(): void {
     if (!this.#running || this.#isDeferred) return
-    const isSooner = this.#owner.deadlineMs() < this.#dueMs - MIN_TICK_MS
-    if (isSooner || (!this.#keepsAlive && this.#owner.isAwaited())) {
-      this.#cancel()
-      this.#arm(this.#dueMs)
-    }
+    const neededMs = this.#isResting ? this.#restsUntilMs() : this.#owner.deadlineMs()
+    const isSooner = neededMs < this.#dueMs - MIN_TICK_MS
+    if (isSooner || (!this.#keepsAlive && this.#owner.isAwaited())) this.#arm(this.#dueMs)
   }
 
   stop(): void {
@@ -70,22 +81,35 @@ export class Ticker {
     this.#cancel()
     const now = this.#clock.monotonicMs()
     const soonestMs = now + MIN_TICK_MS
-    this.#dueMs = Math.min(latestMs, now + TICK_MS, Math.max(soonestMs, this.#owner.deadlineMs()))
+    const usualMs = Math.min(now + TICK_MS, Math.max(soonestMs, this.#owner.deadlineMs()))
+    const restMs = Math.min(now + untilBeat(this.#clock, STALL_MS), this.#restsUntilMs())
+    this.#dueMs = Math.min(latestMs, Math.max(usualMs, restMs))
+    this.#isResting = this.#dueMs > usualMs
+    this.#hasRested ||= this.#isResting
     const delayMs = Math.max(MIN_TICK_MS, this.#dueMs - now)
     this.#keepsAlive = this.#owner.isAwaited()
     this.#timer = this.#clock.after(delayMs, () => this.#fire(), { keepAlive: this.#keepsAlive })
   }
 
+  #restsUntilMs(): number {
+    return this.#busy.lastMs > BUSY_MS ? -Infinity : (this.#owner.restsUntilMs?.() ?? -Infinity)
+  }
+
   #fire(): void {
     const lateMs = this.#clock.monotonicMs() - this.#dueMs
-    if (lateMs > STALL_MS) {
-      this.#count++
-      this.#worstMs = Math.max(this.#worstMs, lateMs)
-      // Armed before the owner is notified: a listener may throw, and the ticks go on.
-      this.#deferTick()
-      return this.#owner.stall(lateMs)
-    }
-    this.#tick()
+    const totalMs = this.#clock.busyMs?.() ?? 0
+    this.#busy = { totalMs, lastMs: totalMs - this.#busy.totalMs }
+    // A stall may have begun long before the tick of a resting node was due.
+    const mayHaveStalled = this.#hasRested && lateMs > TICK_MS
+    this.#isResting = this.#hasRested = false
+    if (lateMs <= STALL_MS && !mayHaveStalled) return this.#tick()
+    // Armed before the owner is notified: a listener may throw, and the ticks go on.
+    this.#deferTick()
+    const stallMs = Math.max(lateMs, mayHaveStalled ? this.#busy.lastMs : 0)
+    if (stallMs <= STALL_MS) return
+    this.#count++
+    this.#worstMs = Math.max(this.#worstMs, stallMs)
+    this.#owner.stall(stallMs)
   }
 
   /**

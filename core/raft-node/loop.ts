@@ -6,10 +6,11 @@
  */
 import { holdSlab } from '../codec/slabs.ts'
 import { ConcordError } from '../errors.ts'
-import { tracesInAll } from '../machine/index.ts'
+import { nextDue, tracesInAll } from '../machine/index.ts'
 import {
   contactMs,
   hasReady,
+  nextDeadline,
   propose,
   releasedIndex,
   setAbstaining,
@@ -262,6 +263,18 @@ export function tick(node: RaftNode): void {
   } catch (error) {
     node.fail(causeOfEnd(error))
   }
+}
+
+/**
+ * Until when a node without calls needs no tick: a follower until its election timeout, a single node until a key is due.
+ * A leader of others sends heartbeats, and managed members watch each other at every tick.
+ */
+export function restsUntilMs(node: RaftNode): number {
+  if (!node.isIdle || !node.leader.isReady || node.managed !== undefined) return -Infinity
+  if (!node.leader.isHere) return nextDeadline(node.raft)
+  const { voters, learners, outgoing } = node.membership
+  if (voters.length + learners.length + outgoing.length > 1) return -Infinity
+  return node.nowMs() + nextDue(node.machine) - node.clusterTimeNow()
 }
 
 function noLeaderError(node: RaftNode, what: string): ConcordError {

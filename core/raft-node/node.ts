@@ -122,6 +122,7 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
     this.memberQueries = new MemberQueries(this, this.peerQueries, start)
     this.ticker = new Ticker(clock, {
       deadlineMs: () => nextDeadline(this.raft),
+      restsUntilMs: () => loop.restsUntilMs(this),
       isAwaited: () => !this.isIdle,
       tick: () => loop.tick(this),
       stall: (durationMs) => events.stall(durationMs),

@@ -30,6 +30,7 @@ export const outside = AsyncLocalStorage.snapshot()
 const { setTimeout, clearTimeout, setImmediate } = timers
 const monotonicMs = performance.now.bind(performance)
 const wallMs = Date.now
+const { nodeTiming } = performance
 
 /** Node.js runs a longer timer at once. The longest timeout of a call exceeds this as soon as a margin is added. */
 const MAX_DELAY_MS = 2 ** 31 - 1
@@ -44,6 +45,7 @@ function afterMicrotasks(run: () => void): void {
 const clock: Clock = {
   monotonicMs: () => monotonicMs(),
   wallMs: () => wallMs(),
+  busyMs: () => monotonicMs() - nodeTiming.idleTime,
   // An embedded node must not keep its process alive, except while the application waits for it.
   after: (delayMs, run, { keepAlive = false } = {}) => {
     const timer = outside(setTimeout, run, Math.min(delayMs, MAX_DELAY_MS))

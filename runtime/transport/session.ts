@@ -6,7 +6,7 @@
  * and peer.ts do. Everything that waits here is limited in bytes.
  */
 import { atEndOfTick } from '../../core/base/deferred.ts'
-import { withDeadline } from '../../core/base/time.ts'
+import { untilBeat, withDeadline } from '../../core/base/time.ts'
 import { MalformedError, Reader } from '../../core/codec/bytes.ts'
 import { AbortError, ConcordError } from '../../core/errors.ts'
 import type { Deadline, Caller, Hello, Timer } from '../../core/ports.ts'
@@ -55,6 +55,8 @@ export class PeerSession implements PeerSessionFacts {
   /** Called once, when all its calls have ended. */
   closed: (closing: Closing) => void = () => {}
   rttMs: number | null = null
+  /** A ping has arrived since the last check. */
+  #wasPinged = false
   dropped = 0
   readonly #context: TransportContext
   readonly #wire: FramedSocket
@@ -254,6 +256,7 @@ export class PeerSession implements PeerSessionFacts {
         this.#calls.answered(reader)
         return this.#endIfIdle()
       case KIND.ping:
+        this.#wasPinged = true
         this.#reply(
           this.#context.frames.frame(KIND.pong, (writer) => writer.varint(reader.varint())),
           true,
@@ -341,8 +344,11 @@ export class PeerSession implements PeerSessionFacts {
     // Only after the second check: this process may have been paused itself, and still has to read what was
     // sent in the meantime (H08).
     else if (this.#silent++ > 0) return this.close('timeout')
-    this.#ping(now)
-    this.#timer = clock.after(settings.pingMs, () => this.#checkLiveness())
+    // A pong is a sign of life, too; and only the side that has dialled reports the round trip.
+    if (this.dialled || !this.#wasPinged) this.#ping(now)
+    this.#wasPinged = false
+    const delayMs = this.#silent > 0 ? settings.pingMs : untilBeat(clock, settings.pingMs)
+    this.#timer = clock.after(delayMs, () => this.#checkLiveness())
   }
 
   #ping(now: number): void {

@@ -164,6 +164,7 @@ export function stopSystemClock(t: TestContext): ManualClock {
   const stopped: Omit<Clock, 'soon'> = {
     monotonicMs: () => startMs + manual.nowMs,
     wallMs: () => startWallMs + manual.nowMs,
+    busyMs: () => 0,
     after: (delayMs, run) => manual.after(delayMs, run),
     // The test before may still have a real timer to cancel.
     cancel: (timer) => (timer instanceof PendingTimer ? manual.cancel(timer) : real.cancel(timer)),

@@ -2,6 +2,7 @@
  * Stores how much of the log is committed, every half second while that changes. Raft itself forgets it at a restart. With
  * the record, a member that was killed still refuses a leader that lacks those entries (core/raft/committed-conflict.ts).
  */
+import { untilBeat } from '../../base/time.ts'
 import type { Clock, CommitStore, Timer } from '../../ports.ts'
 import type { CommitRecord } from '../../raft/index.ts'
 
@@ -31,7 +32,8 @@ export class CommitRecorder {
   start(): void {
     if (this.#isStopped) return
     void this.flush().then(() => {
-      if (!this.#isStopped) this.#timer = this.#parts.clock.after(EVERY_MS, () => this.start())
+      if (!this.#isStopped)
+        this.#timer = this.#parts.clock.after(untilBeat(this.#parts.clock, EVERY_MS), () => this.start())
     })
   }
 

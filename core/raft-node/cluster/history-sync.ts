@@ -3,6 +3,7 @@
  * second while there is something new, and when a member has joined or left. Any node sends it to a member
  * that has started. What is lost is sent again.
  */
+import { untilBeat } from '../../base/time.ts'
 import type { Clock, Timer } from '../../ports.ts'
 import type { EntryId, NodeId } from '../../raft/index.ts'
 import { encodeHistory } from '../peers/history-message.ts'
@@ -38,7 +39,7 @@ export class HistorySync {
 
   start(): void {
     if (this.#stopped) return
-    this.#timer = this.#parts.clock.after(EVERY_MS, () => {
+    this.#timer = this.#parts.clock.after(untilBeat(this.#parts.clock, EVERY_MS), () => {
       this.sendDue()
       this.start()
     })

@@ -4,7 +4,10 @@
  *
  * Once a second the watchdog compares the directory with what the node holds, by asynchronous calls, one at a time. Loss of
  * data is final: the storage fails. Files that hold no data are created again.
+ *
+ * While nothing is written, it looks less often, and mostly only at the directory and at the last segment.
  */
+import { untilBeat } from '../../../core/base/time.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import type { Clock, Timer } from '../../../core/ports.ts'
 import { type Disk, type DiskFile, type FileState, errorCode, nodeDisk, statFile } from './disk.ts'
@@ -12,6 +15,8 @@ import type { SystemLock } from './lock/lock.ts'
 import type { OpenSegment } from './log/open-segment.ts'
 
 const INTERVAL_MS = 1000
+/** While nothing is written: the intervals between two comparisons of the stamp, and between two complete checks. */
+const IDLE_INTERVALS = { stamp: 3, complete: 30 } as const
 /** A repair waits this long: new files would make an `rm -r` fail that is still in progress. */
 const REPAIR_DELAY_MS = 250
 /** Maximum number of files in one check; the next check continues with the rest. */
@@ -54,6 +59,8 @@ export class Watchdog {
   readonly #options: WatchdogOptions
   readonly #sizes = new WeakMap<DataFile, number>()
   #nextFile = 0
+  /** The end of the log and the stamp before the last complete check, if that found nothing wrong; and the intervals since. */
+  #idle: { readonly end: number | undefined; readonly stamp: string; intervals: number } | undefined
   #sample: { readonly segment: OpenSegment; readonly offset: number; readonly bytes: Buffer } | undefined
   #parts: readonly Repairable[] = []
   /** Parts that the last check found damaged. */
@@ -172,7 +179,8 @@ export class Watchdog {
 
   #schedule(): void {
     if (!this.#isRunning || this.#loss !== undefined) return
-    this.#timer = this.#options.clock.after(this.#due.size > 0 ? REPAIR_DELAY_MS : INTERVAL_MS, () => {
+    const { clock } = this.#options
+    this.#timer = clock.after(this.#due.size > 0 ? REPAIR_DELAY_MS : untilBeat(clock, INTERVAL_MS), () => {
       // An error such as EMFILE proves no loss, and one of the disk also fails the next write.
       this.#checking = this.#check()
         .catch(() => this.#due.clear())
@@ -181,6 +189,12 @@ export class Watchdog {
   }
 
   async #check(): Promise<void> {
+    const end = this.#options.segment()?.end
+    const idle = this.#idle?.end === end ? this.#idle : undefined
+    if (idle !== undefined && ++idle.intervals % IDLE_INTERVALS.stamp !== 0) return
+    const stamp = await this.#stamp()
+    if (idle?.stamp === stamp && idle.intervals < IDLE_INTERVALS.complete) return
+    this.#idle = undefined
     await this.#checkData()
     for (const part of this.#parts) {
       const isDue = this.#due.delete(part)
@@ -188,6 +202,14 @@ export class Watchdog {
       if (isDue) await this.#repair(part)
       else this.#due.add(part)
     }
+    if (this.#due.size === 0 && this.#failing.size === 0) this.#idle = { end, stamp, intervals: 0 }
+  }
+
+  /** Changes with the last segment, and when a file of the directory itself comes or goes. */
+  async #stamp(): Promise<string> {
+    const segment = this.#options.segment()
+    const found = await Promise.all([statFile(this.#options.dir), segment && statFile(segment.path)])
+    return found.flatMap((file) => [file?.id, file?.modifiedNs]).join()
   }
 
   async #checkData(): Promise<void> {

@@ -52,7 +52,8 @@ test('H63: suspending the machine while a node runs ends no TTL early after a re
   const node = await withTtl(HOUR)
   await node.clock.advance(60_000)
   node.clock.wallOffsetMs += 8 * HOUR * 1000
-  await node.clock.advance(100)
+  // One tick of a node that rests.
+  await node.clock.advance(200)
   isNear(await ttlOf(await restarted(node, 0)), HOUR - 60)
 })
 

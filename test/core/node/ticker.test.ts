@@ -83,3 +83,29 @@ test('a call that begins during a tick does not start a second series of ticks',
   ticker.stop()
   assert.equal(clock.pending, 0)
 })
+
+test('an idle single node ticks five times a second, and expires a key when it is due', async (t) => {
+  const { clock, db, raftNode } = await heldNode()
+  const put = outcome(db.put('a', 1, { ttl: 10.1 }))
+  await clock.advance(1000)
+  const after = t.mock.method(clock, 'after')
+  await clock.advance(9000)
+  assert.equal(after.mock.callCount(), 9 * 5)
+  await clock.advance(99)
+  assert.equal(raftNode.machine.revision, put.value!.revision)
+  await clock.advance(2)
+  assert.equal(raftNode.machine.revision, put.value!.revision + 1)
+})
+
+test('a stall is reported in full if it begins long before the tick of an idle node', async () => {
+  const { clock, raftNode } = await heldNode()
+  let busyMs = 0
+  Object.assign(clock, { busyMs: () => busyMs })
+  await clock.advance(1000)
+  assert.deepEqual(clock.delaysMs, [200])
+  clock.nowMs += 300
+  busyMs += 300
+  await clock.advance(0)
+  assert.deepEqual(raftNode.status().stalls, { count: 1, worstMs: 300 })
+  assert.deepEqual(clock.delaysMs, [50], 'a node does not rest in a busy process')
+})

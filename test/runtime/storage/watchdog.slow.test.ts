@@ -70,7 +70,7 @@ async function watched(t: TestContext) {
   // Exactly one check: a further one could still be running when the test changes the files.
   await clock.advance(1000)
   await until('the files were checked', () => seen.checks > 0)
-  return { root, dir, storage, append, seen, runUntil }
+  return { root, dir, storage, append, seen, runUntil, clock }
 }
 
 type Watched = Awaited<ReturnType<typeof watched>>
@@ -121,6 +121,21 @@ suite('the storage of a running node', MOVES_DIRECTORY, () => {
       )
     })
   }
+
+  test('skips its checks while idle, and makes one a second after a write', async (t) => {
+    const { dir, append, seen, clock } = await watched(t)
+    const nextSecond = async (): Promise<void> => {
+      await until('the next check is planned', () => clock.pending > 0)
+      await clock.advance(1000)
+    }
+    for (let n = 0; n < 10; n++) await nextSecond()
+    await until('the next check is planned', () => clock.pending > 0)
+    assert.equal(seen.checks, 1)
+    fs.rmSync(pathsOf(dir, /\.snap$/)[0]!)
+    await append()
+    await nextSecond()
+    assert.match((await until('the log has failed', () => seen.failure)).message, /\.snap was deleted/)
+  })
 
   test('creates no file in a successor before the next check', async (t) => {
     const { dir, storage, append } = await watched(t)

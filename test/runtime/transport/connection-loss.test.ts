@@ -139,7 +139,8 @@ test('H08: a node that was itself paused does not consider its peers dead', asyn
   let looks: (() => void)[] = []
   const clock: Clock = {
     ...world.clock,
-    monotonicMs: () => world.clock.monotonicMs() + stoodStillMs,
+    // Always a multiple of the period, so that the checks are recognized by their delay.
+    monotonicMs: () => stoodStillMs,
     after: (delayMs, run, options) => {
       if (delayMs !== PING_MS) return world.clock.after(delayMs, run, options)
       looks.push(run)
@@ -167,7 +168,7 @@ test('H08: a node that was itself paused does not consider its peers dead', asyn
         b.transport.call(a.id, request, { deadlineMs: clock.monotonicMs() + 60_000 }),
       ]),
     )
-  stoodStillMs = 300_000
+  stoodStillMs = 25 * PING_MS
   lookAround()
   await talk()
   lookAround()

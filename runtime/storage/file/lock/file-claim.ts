@@ -13,7 +13,7 @@ import fs from 'node:fs'
 import { join } from 'node:path'
 
 import { retryWhileBusy } from '../../../../core/base/busy-files.ts'
-import { sleep } from '../../../../core/base/time.ts'
+import { sleep, untilBeat } from '../../../../core/base/time.ts'
 import type { Timer } from '../../../../core/ports.ts'
 import { systemPorts } from '../../../system/system-ports.ts'
 import { type Disk, errorCode, isOutOfDescriptors, nodeDisk, statFile } from '../disk.ts'
@@ -199,7 +199,7 @@ export class FileClaim {
 
   #answerLater(): void {
     if (this.#state !== 'held') return
-    this.#timer = clock.after(ANSWER_EVERY_MS, () => {
+    this.#timer = clock.after(untilBeat(clock, ANSWER_EVERY_MS), () => {
       this.#answering = this.renew().then(() => this.#answerLater())
     })
   }
