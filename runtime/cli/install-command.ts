@@ -4,11 +4,11 @@
  * released.
  */
 import { existsSync, readFileSync } from 'node:fs'
-import { findPackageJSON } from 'node:module'
 import { dirname, join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { inShell } from '../../core/base/hints.ts'
 import { addCommand, type PackageManager, packageManagerOf } from '../config/packages/package-manager.ts'
+import { packageRoot } from './package-root.ts'
 
 const NAME = 'concord-kv'
 
@@ -28,9 +28,7 @@ export const installOwnCopyCommand = (from: string = import.meta.url): string =>
   addCommand('npm', ownCopy('npm', from))
 
 function ownCopy(manager: PackageManager, from: string): string[] {
-  // On Windows the path comes with the prefix \\?\, which package managers do not understand.
-  const manifest = findPackageJSON(from)!.replace(/^\\\\\?\\(?=[A-Za-z]:)/, '')
-  const source = sourceOf(dirname(manifest))
+  const source = sourceOf(packageRoot(from))
   if (manager !== 'npm') return [inShell(source === NAME ? NAME : `${NAME}@${source}`)]
   return [...(source.startsWith('git+') ? ['--allow-git=root'] : []), inShell(source)]
 }

@@ -1,11 +1,11 @@
 /** `concord config`: validate, print, explain, schema. None of them needs a running node. */
 import { readFile } from 'node:fs/promises'
-import { findPackageJSON } from 'node:module'
-import { dirname, join } from 'node:path'
+import { join } from 'node:path'
 import { type ResolvedConfig, explain, optionPaths, printable } from '../../config/index.ts'
 import { warningsOfUsualModes } from '../../config/validate/modes.ts'
 import { lacksOnlyVariables } from '../../config/validate/problems.ts'
 import { ConcordError } from '../../../core/errors.ts'
+import { packageRoot } from '../package-root.ts'
 import { readCertificates } from '../../transport/certificates.ts'
 import type { Cli } from '../cli.ts'
 import { CliError, COMMAND, EXIT } from '../failure.ts'
@@ -114,6 +114,5 @@ export async function explainOption(cli: Cli, path: string): Promise<void> {
 const plain = <T>(document: T): T => JSON.parse(JSON.stringify(document)) as T
 
 export async function schema(cli: Cli): Promise<void> {
-  const manifest = findPackageJSON(import.meta.url)
-  cli.write(await readFile(join(dirname(manifest!), 'config.schema.json')))
+  cli.write(await readFile(join(packageRoot(), 'config.schema.json')))
 }

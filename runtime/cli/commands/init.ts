@@ -1,7 +1,6 @@
 /** `concord init`: a config to start from. Never overwrites a file. */
 import { constants, existsSync } from 'node:fs'
 import { copyFile, mkdir, readFile, writeFile } from 'node:fs/promises'
-import { findPackageJSON } from 'node:module'
 import { basename, dirname, join } from 'node:path'
 import { didYouMean } from '../../../core/base/hints.ts'
 import { builtins } from '../../../plugins/index.ts'
@@ -11,6 +10,7 @@ import { specifiersOf, unmetPackages } from '../../config/packages/unmet.ts'
 import type { Cli } from '../cli.ts'
 import { CliError } from '../failure.ts'
 import { installCommand } from '../install-command.ts'
+import { packageRoot } from '../package-root.ts'
 
 /** The plugins that keep files in the data directory, and do not start without one. */
 const WITH_FILES = ['audit-log', 'backup']
@@ -119,7 +119,7 @@ type Template = keyof typeof FILES
  * Writes into the directory `deploy`, so that an application's own config stays the only one beside it.
  */
 async function writeTemplate(cli: Cli, template: Template): Promise<void> {
-  const from = join(dirname(findPackageJSON(import.meta.url)!), 'docs/deploy')
+  const from = join(packageRoot(), 'docs/deploy')
   const to = join(process.cwd(), 'deploy')
   const created = FILES[template].map((name) => join(to, name))
   const found = created.find((path) => existsSync(path))
