@@ -7,6 +7,8 @@ export const SAME_SIGNAL_MS = 500
 
 /** How often a process that npm started checks whether npm is still running. */
 const POLL_MS = 250
+/** Without npm, the timer only keeps the process alive. */
+const KEEP_ALIVE_MS = 3_600_000
 
 /**
  * Calls `onExit` when the npm that started this process has exited; keeps the process alive. npm forwards a signal to
@@ -22,11 +24,12 @@ export function watchNpm(onExit: () => void): () => void {
   const isGone = (): boolean =>
     process.ppid !== parent || (shellOfNpm !== undefined && parentOf(shellOfNpm) !== grandparent)
   let isReported = false
+  const intervalMs = isStartedByNpm ? POLL_MS : KEEP_ALIVE_MS
   const timer = setInterval(() => {
     if (!isStartedByNpm || isReported || !isGone()) return
     isReported = true
     onExit()
-  }, POLL_MS)
+  }, intervalMs)
   return () => clearInterval(timer)
 }
 
