@@ -32,13 +32,13 @@ export function versionOfServer(command: string): string | undefined {
   return error === undefined ? (/\d+(?:\.\d+)+/.exec(stdout)?.[0] ?? 'unknown') : undefined
 }
 
-/** Resolves when the server has printed `ready`. Rejects with its last output if it ends before, or takes too long. */
+/** Resolves with the pid when the server has printed `ready`. Rejects with its last output if it ends before, or takes too long. */
 export function startServer(
   stack: AsyncDisposableStack,
   command: string,
   args: readonly string[],
   ready: RegExp,
-): Promise<void> {
+): Promise<number> {
   // etcd also takes settings from variables.
   const child = spawn(command, args, {
     env: { PATH: process.env['PATH'] },
@@ -53,7 +53,7 @@ export function startServer(
       output = output.slice(-OUTPUT_CHARACTERS) + text
       if (!ready.test(output)) return
       clearTimeout(timer)
-      resolve()
+      resolve(child.pid!)
     }
     for (const stream of [child.stdout, child.stderr]) stream.setEncoding('utf8').on('data', read)
     child.on('error', reject)

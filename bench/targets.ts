@@ -93,6 +93,16 @@ export const TARGETS: readonly Target[] = [
   ),
   cost('P27', "a plugin's operation that does nothing", 'a durable put', 'an empty operation / a put', 0.25),
   cost('P28', 'a process that opens a store in memory', 'an empty process', 'open() / an empty process', 6),
+  single('S1', 'get by socket', 'latency', 1.5),
+  single('S2', 'durable put by socket', 'latency', 1.5),
+  single('S2', 'durable put by socket', 'wake-ups', 1.2),
+  single('S3', 'refused limit', 'latency', 3.2),
+  single('S4', 'limit of a hot key with reserve 20', 'CPU time', 0.8),
+  single('S5', 'idle node', 'wake-ups', 1.5),
+  single('S6', 'start from the log', 'time', 3),
+  single('S6', 'start from a snapshot', 'time', 2.5),
+  single('S7', 'start from a snapshot', 'memory per key', 1.6),
+  single('S8', 'putMany of 500 in the process', 'CPU time', 1.5),
   target('C1', 'mirror.get', 'Map', 'mirror.get / Map.get', atLeast(0.5)),
   target('C2', 'uncontended lock', 'commands', 'commands per uncontended lock', atMost(2)),
   target('C2', 'release, 1000 waiters', 'wakeups', 'wakeups per release, 1000 waiters', atMost(1)),
@@ -139,6 +149,11 @@ function cost(number: string, what: string, against: string, ratio: string, most
   return target(number, `CPU time of ${what}`, against, `CPU time: ${ratio}`, atMost(most))
 }
 
+/** A figure of the suite `single`. */
+function single(number: string, what: string, figure: string, most: number): Target {
+  return target(number, `${what}: ${figure}`, 'Redis', `${what}: ${figure} / Redis`, atMost(most))
+}
+
 function busyHost(number: string, where: string, most: number): Target {
   const ratio = `busy host: put, ${where}, fsync / Redis`
   return target(number, `busy host: latency of a put, ${where}`, 'Redis', ratio, atMost(most))
@@ -149,7 +164,7 @@ function client(number: string, call: string, callers: number, least: number): T
   return target(
     number,
     what,
-    'ioredis',
+    callers === 1 ? 'plain ioredis' : 'ioredis',
     `by socket: ${call} 100 B, ${callers} callers, fsync / Redis`,
     atLeast(least),
   )

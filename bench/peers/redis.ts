@@ -6,6 +6,7 @@ import { temporaryDirectory } from '../stores.ts'
 import { importIfPresent, type Peer, skipped } from './peer.ts'
 
 export interface RedisServer {
+  readonly pid: number
   /**
    * A connection that is closed with the stack. `pipelined`: the commands of one pass of the event loop are sent
    * together, which is faster for many callers, and slower for one.
@@ -15,15 +16,20 @@ export interface RedisServer {
   cpuMicros(): Promise<number>
 }
 
-/** Undefined, with the reason on stderr, when the server or its client is not installed. */
+/**
+ * Undefined, with the reason on stderr, when the server or its client is not installed.
+ *
+ * @param options `hasLog: false` writes nothing until `SAVE`. `dir` has the files of an earlier server.
+ */
 export async function startRedis(
   stack: AsyncDisposableStack,
   transport: 'tcp' | 'socket',
+  options: { readonly hasLog?: boolean; readonly dir?: string } = {},
 ): Promise<RedisServer | undefined> {
   if (versionOfServer('redis-server') === undefined) return skipped('Redis', 'redis-server is not installed')
   const ioredis = await importIfPresent('Redis', () => import('ioredis'))
   if (ioredis === undefined) return undefined
-  const { dir } = stack.use(await temporaryDirectory())
+  const dir = options.dir ?? stack.use(await temporaryDirectory()).dir
   const [host, path] = ['127.0.0.1', join(dir, 'redis.sock')]
   const port = transport === 'tcp' ? (await freePorts(1))[0]! : 0
   const settings = {
@@ -32,11 +38,11 @@ export async function startRedis(
     unixsocket: path,
     dir,
     save: '',
-    appendonly: 'yes',
+    appendonly: options.hasLog === false ? 'no' : 'yes',
     appendfsync: 'always',
   }
   const args = Object.entries(settings).flatMap(([name, value]) => [`--${name}`, String(value)])
-  await startServer(stack, 'redis-server', args, /ready to accept connections/i)
+  const pid = await startServer(stack, 'redis-server', args, /ready to accept connections/i)
   const connect: RedisServer['connect'] = async ({ pipelined }) => {
     const client = new ioredis.Redis({
       ...(transport === 'tcp' ? { host, port } : { path }),
@@ -53,7 +59,7 @@ export async function startRedis(
     const seconds = (await admin.info('cpu')).matchAll(/^used_cpu_(?:sys|user):([\d.]+)/gm)
     return [...seconds].reduce((sum, [, each]) => sum + Number(each) * 1e6, 0)
   }
-  return { connect, cpuMicros }
+  return { pid, connect, cpuMicros }
 }
 
 export const redisPeer = (client: Redis, name = 'Redis'): Peer => ({

@@ -48,6 +48,9 @@ export const ON_POSTGRES: Rows = [
   ['on PostgreSQL: get, 64 callers', 'on PostgreSQL: get 100 B, 64 callers, fsync'],
 ]
 
+/** Of the suite `setups`. */
+export const SETUPS = ['one process', 'a client by the socket', 'the leader of three', 'PostgreSQL'] as const
+
 /** The rows of the suite `scenarios`. */
 export const scenariosIn = ({ measured }: SuiteResult): Rows =>
   measured

@@ -17,6 +17,7 @@ import {
   PEERS,
   rounded,
   scenariosIn,
+  SETUPS,
   THROUGHPUT,
 } from './comparisons.ts'
 import { cellsOf, type Pages, PERFORMANCE, readPages, ROOT, withQuotes } from './quotes.ts'
@@ -33,6 +34,8 @@ const SUITE_SECTIONS: Readonly<Record<string, (suite: SuiteResult) => string>> =
   peers: (suite) => comparisonTable(comparisonsOf(suite, THROUGHPUT)),
   client: (suite) => comparisonTable(comparisonsOf(suite, BY_SOCKET)),
   scenarios: (suite) => comparisonTable(comparisonsOf(suite, scenariosIn(suite))),
+  single: singleTable,
+  setups: setupsTable,
   growth: sizeTables,
   mirrors: sizeTables,
   postgres: (suite) => `${comparisonTable(comparisonsOf(suite, ON_POSTGRES))}\n\n${sizeTables(suite)}`,
@@ -168,6 +171,21 @@ function resultTable(run: Run, before: string): string {
     },
   )
   return markdown(['', 'result', 'measured'], rows)
+}
+
+/** Wake-ups are shown only for idling. */
+function singleTable({ ratios, facts = {} }: SuiteResult): string {
+  const rows = ratios
+    .filter(({ of }) => !of.endsWith('wake-ups'))
+    .map(({ of, against, ratio }) => [of, rounded(facts[of]!), rounded(facts[against]!), plain(ratio)])
+  return markdown(['', 'Concord', 'Redis', 'ratio'], rows)
+}
+
+function setupsTable({ measured }: SuiteResult): string {
+  const rateOf = (name: string, callers: number): string =>
+    rounded(measured.find(({ id }) => id === `${name}: put, ${callers} callers`)!.operationsPerSecond.median)
+  const rows = SETUPS.map((name) => [name, rateOf(name, 1), rateOf(name, 256)])
+  return markdown(['durable puts per second', '1 caller', '256 callers'], rows)
 }
 
 /** The figures whose ids begin with a size and its unit, such as `200 mirrors:`. A table for each unit, a column for each size. */

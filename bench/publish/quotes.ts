@@ -15,14 +15,14 @@ export type Pages = ReadonlyMap<string, string>
 type Cell = readonly [row: string, column: string]
 
 const FIGURES: Readonly<Record<string, Cell>> = {
-  'put-1': ['durable put, 1 caller', 'Concord'],
-  'put-256': ['durable put, 256 callers', 'Concord'],
-  'socket-1': ['by socket: put, 1 caller', 'Concord'],
-  'socket-256': ['by socket: put, 256 callers', 'Concord'],
-  'voters-1': ['three nodes: put, 1 caller', 'Concord'],
-  'voters-256': ['three nodes: put, 256 callers', 'Concord'],
-  'postgres-1': ['on PostgreSQL: put, 1 caller', 'Concord'],
-  'postgres-64': ['on PostgreSQL: put, 64 callers', 'Concord'],
+  'put-1': ['one process', '1 caller'],
+  'put-256': ['one process', '256 callers'],
+  'socket-1': ['a client by the socket', '1 caller'],
+  'socket-256': ['a client by the socket', '256 callers'],
+  'voters-1': ['the leader of three', '1 caller'],
+  'voters-256': ['the leader of three', '256 callers'],
+  'postgres-1': ['PostgreSQL', '1 caller'],
+  'postgres-256': ['PostgreSQL', '256 callers'],
   'memory-1m': ['process, MiB', '1,000,000'],
   'memory-10m': ['process, MiB', '10,000,000'],
   'restart-1m': ['restart with 1,000,000 keys, in s', 'result'],

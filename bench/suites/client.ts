@@ -1,6 +1,6 @@
 /**
  * `connect()` beside ioredis, both by Unix socket to a server in a process of its own, with every write on disk.
- * Also the CPU time of a call on both sides.
+ * ioredis pipelines the calls of many callers, and not those of one, which it would slow down. Also the CPU time of a call on both sides.
  */
 import { connect } from '../../runtime/index.ts'
 import { startCluster } from '../cluster/index.ts'
@@ -31,9 +31,9 @@ export const clientSuite: Suite = async ({ plan, quick }, say) => {
   const server = await startRedis(stack, 'socket')
   if (server !== undefined) {
     const subject = await PeerSubject.fill(redisPeer(await server.connect({ pipelined: true })), records)
-    const unpipelined = redisPeer(await server.connect({ pipelined: false }), 'Redis, not pipelined')
+    const unpipelined = redisPeer(await server.connect({ pipelined: false }))
     forMany.push({ subject, server })
-    forOne.push({ subject, server }, { subject: subject.through(unpipelined), server })
+    forOne.push({ subject: subject.through(unpipelined), server })
   }
   const results: SuiteResult[] = []
   for (const callers of [256, 1]) {

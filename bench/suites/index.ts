@@ -28,6 +28,14 @@ export const SUITES: Readonly<Record<string, ListedSuite>> = {
     load: async () => (await import('./busy.ts')).busySuite,
   },
   client: { about: 'connect() beside ioredis', load: async () => (await import('./client.ts')).clientSuite },
+  single: {
+    about: 'one call at a time, a start with 1,000,000 keys, and idling, beside Redis; builds dist/',
+    load: async () => (await import('./single.ts')).singleSuite,
+  },
+  setups: {
+    about: 'puts in one process, by socket, in a cluster and on PostgreSQL, in turns',
+    load: async () => (await import('./setups.ts')).setupsSuite,
+  },
   scenarios: {
     about: "sessions, flags, a cache, rate limits and locks, beside Redis; a plugin's empty operation",
     load: async () => (await import('./scenarios.ts')).scenariosSuite,

@@ -1,7 +1,7 @@
 /** The measured figures that pages repeat are those of performance.md, and publishing a run renews those of its suites. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { BY_SOCKET, ON_POSTGRES, THROUGHPUT } from '../../../bench/publish/comparisons.ts'
+import { BY_SOCKET, ON_POSTGRES, SETUPS, THROUGHPUT } from '../../../bench/publish/comparisons.ts'
 import { withRun } from '../../../bench/publish/publish.ts'
 import { type Pages, PERFORMANCE, readPages, withQuotes } from '../../../bench/publish/quotes.ts'
 import type { Run } from '../../../bench/report.ts'
@@ -72,6 +72,10 @@ const run: Run = {
       ON_POSTGRES.map(([, id]) => id),
       200,
     ),
+    setups: suiteOf(
+      SETUPS.flatMap((name) => [1, 256].map((callers) => `${name}: put, ${callers} callers`)),
+      500,
+    ),
     growth: { ...empty, facts: sizes },
     recovery: { ...empty, ratios: [restart] },
     busy: empty,
@@ -97,14 +101,14 @@ test('every page repeats the figures of performance.md', () => {
 test('publishing a run renews the repeated figures and the targets', () => {
   const published = withRun(pages, run)
   assert.deepEqual(quotesIn(published.get('docs/choosing.md')!), {
-    'put-1': '100',
-    'put-256': '101',
-    'socket-1': '109',
-    'socket-256': '110',
-    'voters-1': '106',
-    'voters-256': '107',
-    'postgres-1': '200',
-    'postgres-64': '201',
+    'put-1': '500',
+    'put-256': '501',
+    'socket-1': '502',
+    'socket-256': '503',
+    'voters-1': '504',
+    'voters-256': '505',
+    'postgres-1': '506',
+    'postgres-256': '507',
     'memory-1m': '301',
     'memory-10m': '3,020',
     'restart-1m': '1.5',

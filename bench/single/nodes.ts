@@ -1,0 +1,63 @@
+/** Nodes as operators run them: `concord start` of `dist/`, in a process of its own. */
+import { spawn } from 'node:child_process'
+import { writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { fileURLToPath } from 'node:url'
+import { type Config, connect, type Store } from '../../runtime/index.ts'
+import { expect } from '../measure.ts'
+import { freePorts, killWith } from '../servers.ts'
+import { temporaryDirectory } from '../stores.ts'
+
+const COMMAND = fileURLToPath(new URL('../../dist/runtime/cli/concord.js', import.meta.url))
+const TIMEOUT_MS = 120_000
+const POLL_MS = 20
+
+export interface Started {
+  /** A client by the socket; of the leader, in a cluster. */
+  readonly db: Store
+  readonly pids: readonly number[]
+}
+
+/**
+ * Resolves when the node has answered a read. It is killed with the stack.
+ *
+ * @param home keeps the config and the data. Default: a new directory.
+ */
+export async function startNode(
+  stack: AsyncDisposableStack,
+  config: Config = {},
+  home?: string,
+): Promise<Started> {
+  const cwd = home ?? stack.use(await temporaryDirectory()).dir
+  const dir = join(cwd, 'data')
+  const whole = { log: { level: 'silent' }, timeoutMs: TIMEOUT_MS, ...config, storage: { dir } }
+  await writeFile(join(cwd, 'concord.config.json'), JSON.stringify(whole))
+  const child = spawn(process.execPath, [COMMAND, 'start'], { cwd, stdio: 'ignore' })
+  killWith(stack, child)
+  const deadlineMs = performance.now() + TIMEOUT_MS
+  for (;;) {
+    try {
+      const db = stack.use(await connect(dir))
+      await db.get('none')
+      return { db, pids: [child.pid!] }
+    } catch (error) {
+      if (child.exitCode !== null || performance.now() > deadlineMs) throw error
+      await sleep(POLL_MS)
+    }
+  }
+}
+
+export async function startThree(stack: AsyncDisposableStack): Promise<Started> {
+  const members = Object.fromEntries(
+    (await freePorts(3)).map((port, at) => [`n${at + 1}`, `127.0.0.1:${port}`]),
+  )
+  const nodes = await Promise.all(
+    Object.entries(members).map(([id, listen]) =>
+      startNode(stack, { node: { id }, cluster: { name: 'bench', members, listen } }),
+    ),
+  )
+  const roles = await Promise.all(nodes.map(async ({ db }) => (await db.status()).role))
+  expect(roles.includes('leader'), 'the roles of three members', roles)
+  return { db: nodes[roles.indexOf('leader')]!.db, pids: nodes.flatMap(({ pids }) => pids) }
+}

@@ -1,0 +1,29 @@
+/** What processes have used so far, by /proc of Linux. */
+import { readdirSync, readFileSync } from 'node:fs'
+
+export interface Used {
+  /** Of all threads. */
+  readonly cpuMicros: number
+  /** Voluntary context switches of all threads. */
+  readonly wakeups: number
+}
+
+export function usedBy(pids: readonly number[]): Used {
+  let [cpuMicros, wakeups] = [0, 0]
+  for (const task of pids.flatMap((pid) =>
+    readdirSync(`/proc/${pid}/task`).map((id) => `/proc/${pid}/task/${id}`),
+  )) {
+    try {
+      cpuMicros += Number.parseInt(readFileSync(`${task}/schedstat`, 'latin1')) / 1000
+      wakeups += numberIn(`${task}/status`, 'voluntary_ctxt_switches')
+    } catch {
+      // The thread has just ended.
+    }
+  }
+  return { cpuMicros, wakeups }
+}
+
+export const residentBytes = (pid: number): number => numberIn(`/proc/${pid}/status`, 'VmRSS') * 1024
+
+const numberIn = (file: string, field: string): number =>
+  Number.parseInt(readFileSync(file, 'latin1').split(`\n${field}:`)[1]!)
