@@ -42,8 +42,11 @@ cliTest('the ignored variables of a .env file are named, without their values', 
   await writeFile(join(cwd, '.env'), lines.join('\r\n'))
   const run = inDirectory(cwd)
   const env = { CONCORD_LOG_LEVEL: 'warn' }
-  const hint = `${join(cwd, '.env')} is not read, so these have no effect: CONCORD_CLUSTER_SECRET. Export them first: set -a; . ./.env; set +a\n`
-  assert.equal((await run(['config', 'print'], { env })).stderr, hint)
+  const hint = (await run(['config', 'print'], { env })).stderr
+  const [finding, remedy] = hint.split('CONCORD_CLUSTER_SECRET. ')
+  assert.equal(finding, `${join(cwd, '.env')} is not read, so these have no effect: `)
+  if (process.platform === 'win32') assert.match(remedy!, /^Set them first, .* node --env-file=\.env .*\n$/)
+  else assert.equal(remedy, 'Export them first: set -a; . ./.env; set +a\n')
   assert.ok((await run(['get', 'a'], { env })).stderr.startsWith(hint))
   const exported = { ...env, CONCORD_CLUSTER_SECRET: 'hidden' }
   assert.equal((await run(['config', 'print'], { env: exported })).stderr, '')

@@ -5,7 +5,7 @@ import { once } from 'node:events'
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { type Concord, type Config, type Store, open } from '../../../runtime/index.ts'
+import { type Config, type Store, open } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { atEnd, fileNode, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
@@ -20,12 +20,6 @@ async function countCalls(db: Pick<Store, 'limit'>, calls: number): Promise<void
 }
 
 const usedBy = async (db: Pick<Store, 'limit'>): Promise<number> => (await db.limit('user-0', RATE)).used - 1
-
-/** The entries of commands that a start has replayed, or would. */
-async function entriesAfterSnapshot(db: Pick<Concord, 'status'>): Promise<number> {
-  const { appliedIndex, snapshotIndex } = await db.status()
-  return appliedIndex - snapshotIndex
-}
 
 test('many small commands make a snapshot due long before snapshot.logBytes', async (t) => {
   const db = await fileNode(t, await temporary(t), LIMITS)
@@ -81,9 +75,11 @@ test('the successor of a shared node starts from the snapshot that the owner too
   const successor = await open(config)
   atEnd(t, () => successor.close())
   await countCalls(successor, 5000)
+  const { appliedIndex } = await successor.status()
   owner.stdin.end()
   await once(owner, 'exit')
-  assert.equal(await entriesAfterSnapshot(successor), 1, 'the first entry of the new term')
+  // A node may add entries of its own after the snapshot.
+  assert.ok((await successor.status()).snapshotIndex >= appliedIndex, 'the snapshot has all calls')
   assert.equal(await usedBy(successor), 5000 / 50)
 })
 
