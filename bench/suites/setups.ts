@@ -2,7 +2,7 @@
 import { connect, type Store } from '../../runtime/index.ts'
 import { openCluster, startCluster } from '../cluster/index.ts'
 import { interleave } from '../measure.ts'
-import { PeerSubject, storeAsPeer } from '../peers/peer.ts'
+import { type Peer, PeerSubject, storeAsPeer } from '../peers/peer.ts'
 import { openNode, startServer } from '../postgres/server.ts'
 import { SETUPS } from '../publish/comparisons.ts'
 import { openStore } from '../stores.ts'
@@ -23,8 +23,10 @@ export const setupsSuite: Suite = async ({ plan, quick }, say) => {
   }
   const records = strings(VALUE_BYTES, quick ? QUICK_KEYS : KEYS)
   const subjects: PeerSubject[] = []
-  for (const name of SETUPS)
-    subjects.push(await PeerSubject.fill({ ...storeAsPeer(stores[name]), name }, records))
+  for (const name of SETUPS) {
+    const peer: Peer = Object.assign(storeAsPeer(stores[name]), { name })
+    subjects.push(await PeerSubject.fill(peer, records))
+  }
   const conditions = { durable: 'fsync', valueBytes: VALUE_BYTES } as const
   const cases = [1, 256].flatMap((callers) =>
     subjects.map((subject) => subject.put({ id: `put, ${callers} callers`, callers, conditions })),

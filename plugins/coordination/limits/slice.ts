@@ -82,7 +82,7 @@ export function refusalOf(stored: Stored, ttlMs: number, command: Take): LimitRe
   // A read rounds the TTL up, and the command may round it down.
   const found = readRecord(
     stored,
-    Math.min(ttlMs, stored[0] < 0 ? Math.max(-stored[0], stored[1]!) : stored[0]),
+    Math.min(ttlMs, stored[0] < 0 ? Math.max(-stored[0], stored[1]) : stored[0]),
   )
   let isChange = false
   const result = decide(BY_KIND.get(command[0])!, found, command, () => (isChange = true))

@@ -73,7 +73,12 @@ export async function readHolder(path: string, disk: Disk = nodeDisk): Promise<H
   try {
     const file = await disk.open(path, 'read')
     const bytes = Buffer.alloc(MAX_BYTES)
-    const length = await file.read(bytes, 0).finally(() => file.close())
+    let length: number
+    try {
+      length = await file.read(bytes, 0)
+    } finally {
+      await file.close()
+    }
     const holder = JSON.parse(bytes.toString('utf8', 0, length)) as Partial<Holder> | null
     return typeof holder?.pid === 'number' ? (holder as Holder) : null
   } catch (error) {
