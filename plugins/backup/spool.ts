@@ -3,7 +3,7 @@
  * thereby read as fast as the local disk allows, however slow the place is; and a restore reads a complete file
  * before it changes anything.
  */
-import { createWriteStream } from 'node:fs'
+import { createWriteStream, rmSync } from 'node:fs'
 import fs, { mkdtemp, readdir, rename, rm, stat } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -63,7 +63,7 @@ export class Spool {
     await this.#removing
     await this.#verify?.()
     await makeDirectory(this.dir, fs)
-    const dir = await mkdtemp(join(this.dir, PREFIX))
+    const dir = await this.#newDirectory()
     try {
       const file = join(dir, FILE)
       await pipeline(content, createWriteStream(file, { mode: 0o600 }), { signal }).catch((error: Error) => {
@@ -71,21 +71,41 @@ export class Spool {
       })
       return await use(file)
     } finally {
-      await retryWhileBusy(() => rm(dir, { recursive: true, force: true }))
+      await removeDirectory(dir)
     }
   }
 
   /** Moves the file of a running `with`, so that it outlasts that call. */
   async keep(file: string): Promise<SpooledFile> {
     const { size } = await stat(file)
-    const dir = await mkdtemp(join(this.dir, PREFIX))
+    const dir = await this.#newDirectory()
     const path = join(dir, FILE)
     await retryWhileBusy(() => rename(file, path))
-    return {
-      path,
-      sizeBytes: size,
-      remove: () => retryWhileBusy(() => rm(dir, { recursive: true, force: true })),
-    }
+    return { path, sizeBytes: size, remove: () => removeDirectory(dir) }
+  }
+
+  async #newDirectory(): Promise<string> {
+    const dir = await mkdtemp(join(this.dir, PREFIX))
+    if (this.dir !== tmpdir()) return dir
+    if (temporaries.size === 0) process.on('exit', removeTemporaries)
+    temporaries.add(dir)
+    return dir
+  }
+}
+
+/** In the system's temporary directory, where no later start removes what an exit or a simulated crash leaves. */
+const temporaries = new Set<string>()
+
+async function removeDirectory(dir: string): Promise<void> {
+  await retryWhileBusy(() => rm(dir, { recursive: true, force: true }))
+  if (temporaries.delete(dir) && temporaries.size === 0) process.off('exit', removeTemporaries)
+}
+
+function removeTemporaries(): void {
+  for (const dir of temporaries) {
+    try {
+      rmSync(dir, { recursive: true, force: true })
+    } catch {} // an exit must not fail for it
   }
 }
 

@@ -33,7 +33,8 @@ export class ApplicationProcess {
       ['--expose-gc', '--no-flush-bytecode', ...(isShort ? WITHOUT_WARM_UP : []), SCRIPT, entry],
       {
         stdio: ['ignore', log, log, 'ipc'],
-        env: childEnvironment(records),
+        // A killed node on PostgreSQL leaves the directory of its socket.
+        env: { ...childEnvironment(records), TMPDIR: join(records, '..') },
       },
     )
     closeSync(log)
