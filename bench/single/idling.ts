@@ -1,4 +1,4 @@
-/** What a server costs each second while nobody calls it. */
+/** The CPU time and wake-ups per second of a node, and of Redis, while no client makes a call. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { startRedis } from '../peers/redis.ts'
 import { merge, type Suite } from '../suite.ts'

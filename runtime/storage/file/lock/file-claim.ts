@@ -109,10 +109,10 @@ export class FileClaim {
   /**
    * Whom the holder file names. The claim is lost for good once that is another process.
    *
-   * The file may name nobody: it is missing, empty on a full volume, that of another user, or no descriptor is free. The claim
+   * This process may read no pid: the file is missing, empty on a full volume or another user's, or no descriptor is free. The claim
    * is then lost if the file has changed while the lease had run out: a successor deletes it when it closes the directory.
    */
-  async read(disk: Disk = nodeDisk): Promise<'own' | 'other' | 'nobody'> {
+  async read(disk: Disk = nodeDisk): Promise<'own' | 'other' | 'missing'> {
     const holder = await readHolder(this.#holderPath, disk).catch((error: unknown) => {
       if (isOutOfDescriptors(error)) return null
       throw error
@@ -121,7 +121,7 @@ export class FileClaim {
     if (this.isFresh) this.#stamp = stamp
     if (holder == null ? stamp !== this.#stamp : !this.#isOwn(holder)) this.#state = 'lost'
     if (this.#state === 'lost') return 'other'
-    return stamp === undefined ? 'nobody' : 'own'
+    return stamp === undefined ? 'missing' : 'own'
   }
 
   /** Creates the holder file again if it was deleted. False if another process has taken the directory. */
