@@ -20,6 +20,7 @@ import { configSchema } from '../runtime/config/schema.ts'
 import type { AnyDefinition } from '../core/host/definition.ts'
 import { builtins } from '../plugins/index.ts'
 import { errorsPage } from './errors-page.ts'
+import { cell, withBlock } from './marked-block.ts'
 import { METHOD_SOURCES, methodsPage } from './methods-page.ts'
 
 type Json = Record<string, unknown>
@@ -33,7 +34,7 @@ export async function generate(): Promise<ReadonlyMap<string, string>> {
   return new Map([
     ['runtime/config/types.ts', await types()],
     ['config.schema.json', `${JSON.stringify(editorSchema(plugins), null, 2)}\n`],
-    ['docs/config.md', referencePage(readFileSync(`${root}docs/config.md`, 'utf8'), plugins)],
+    ['docs/config.md', withBlock(readFileSync(`${root}docs/config.md`, 'utf8'), 'options', tables(plugins))],
     ['docs/errors.md', errorsPage(readFileSync(`${root}core/errors.ts`, 'utf8'))],
     ['docs/methods.md', methodsPage(METHOD_SOURCES.map((file) => readFileSync(root + file, 'utf8')))],
   ])
@@ -212,16 +213,6 @@ const part = (schema: Schema): Schema => mapSchemas(schema, withoutRequired)
 
 // --------------------------------------------------------------------------------------------- the page
 
-const start = '<!-- options: made by `npm run schema` -->'
-const end = '<!-- /options -->'
-
-function referencePage(page: string, plugins: ReadonlyMap<string, Schema>): string {
-  const from = page.indexOf(start)
-  const to = page.indexOf(end)
-  if (from < 0 || to < from) throw new Error(`docs/config.md needs the lines ${start} and ${end}`)
-  return `${page.slice(0, from + start.length)}\n\n${tables(plugins)}\n${page.slice(to)}`
-}
-
 function tables(plugins: ReadonlyMap<string, Schema>): string {
   const parts: string[] = []
   const single: Option[] = []
@@ -251,8 +242,6 @@ function table(options: readonly Option[]): string {
   })
   return `| option | type | default | bounds | variable | |\n|---|---|---|---|---|---|\n${rows.join('\n')}\n`
 }
-
-const cell = (text: string) => text.replaceAll('|', '\\|')
 
 function typeWords(schema: Schema): string {
   const unit = schema['x-unit'] === undefined ? '' : `, ${schema['x-unit']}`
