@@ -22,6 +22,8 @@ import { builtins } from '../plugins/index.ts'
 import { errorsPage } from './errors-page.ts'
 import { cell, withBlock } from './marked-block.ts'
 import { METHOD_SOURCES, methodsPage } from './methods-page.ts'
+import { routesTables } from './routes-table.ts'
+import { verbsTables } from './verbs-table.ts'
 
 type Json = Record<string, unknown>
 
@@ -35,6 +37,8 @@ export async function generate(): Promise<ReadonlyMap<string, string>> {
     ['runtime/config/types.ts', await types()],
     ['config.schema.json', `${JSON.stringify(editorSchema(plugins), null, 2)}\n`],
     ['docs/config.md', withBlock(readFileSync(`${root}docs/config.md`, 'utf8'), 'options', tables(plugins))],
+    ['docs/cli.md', withBlock(readFileSync(`${root}docs/cli.md`, 'utf8'), 'verbs', await verbsTables())],
+    ['docs/http.md', withBlock(readFileSync(`${root}docs/http.md`, 'utf8'), 'routes', await routesTables())],
     ['docs/errors.md', errorsPage(readFileSync(`${root}core/errors.ts`, 'utf8'))],
     ['docs/methods.md', methodsPage(METHOD_SOURCES.map((file) => readFileSync(root + file, 'utf8')))],
   ])

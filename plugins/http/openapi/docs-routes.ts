@@ -105,7 +105,7 @@ export function docsRoutes(document: (root: string) => string, withPage: boolean
     {
       ...common,
       path: '/openapi.json',
-      summary: 'This document',
+      summary: 'The OpenAPI document of the API',
       responses: json,
       examples: [{ summary: 'The document' }],
       handle: spec('../..'),
@@ -114,7 +114,7 @@ export function docsRoutes(document: (root: string) => string, withPage: boolean
       ...common,
       path: '/openapi.json',
       atRoot: true,
-      summary: 'This document',
+      summary: 'The same as /api/v1/openapi.json',
       responses: json,
       handle: spec('.'),
     },

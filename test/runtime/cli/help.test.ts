@@ -31,7 +31,7 @@ const source = (path: string): string => readFileSync(new URL(`../../../${path}`
 const page = source('docs/cli.md')
 /** What stands in the table of verbs, by verb. */
 const rows = page
-  .slice(page.indexOf('\n## Verbs\n'), page.indexOf('\n## Values\n'))
+  .slice(page.indexOf('\n## Verbs\n'), page.indexOf('\n## Exit codes\n'))
   .split('\n')
   .filter((line) => line.startsWith('| `'))
 

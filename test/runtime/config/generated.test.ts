@@ -16,7 +16,7 @@ import { lines, failure } from './project.ts'
 
 const root = new URL('../../../', import.meta.url)
 
-test('types, config.schema.json and docs/config.md are current: npm run schema', async () => {
+test('the generated types, schema and pages are current: npm run schema', async () => {
   for (const [file, text] of await generate()) {
     assert.equal(readFileSync(new URL(file, root), 'utf8'), text, `${file} is not current: npm run schema`)
   }

@@ -1,0 +1,36 @@
+// The tables of verbs in docs/cli.md, from the help of the `concord` command and of the built-in plugins.
+
+import type { Command } from 'commander'
+import { Cli } from '../runtime/cli/cli.ts'
+import { addPluginVerb, verbsOfPlugins } from '../runtime/cli/plugin-verbs.ts'
+import { createProgram } from '../runtime/cli/program.ts'
+import { cell } from './marked-block.ts'
+
+/** One table for each group of the help, and one for each plugin. */
+export async function verbsTables(): Promise<string> {
+  const { command: program } = createProgram()
+  for (const verb of await verbsOfPlugins(new Cli({}), 'built in')) {
+    addPluginVerb(program, verb, () => Promise.resolve(), `The plugin \`${verb.plugin}\`:`)
+  }
+  const groups = Map.groupBy(program.createHelp().visibleCommands(program), (verb) => verb.helpGroup())
+  const tables = [...groups].map(([heading, verbs]) => {
+    const rows = verbs.flatMap((verb) => rowsOf(verb, verb.name()))
+    return `### ${heading.replace(/:$/, '')}\n\n| verb | what it does | flags |\n|---|---|---|\n${rows.join('\n')}`
+  })
+  return tables.join('\n\n')
+}
+
+/** The row of a verb, or the rows of a family such as `member`. */
+function rowsOf(verb: Command, name: string): string[] {
+  if (verb.commands.length > 0) {
+    return verb.commands.flatMap((inner) => rowsOf(inner, `${name} ${inner.name()}`))
+  }
+  const usage = verb.usage().replace('[options]', '').replaceAll(/[<>]/g, '').replaceAll('...', '…')
+  const line = `${name} ${usage.trim().toUpperCase()}`.trim()
+  const flags = verb.options.map(({ long }) => `\`${long}\``).join(', ')
+  return [`| \`${line}\` | ${cell(sentence(verb.description()))} | ${flags} |`]
+}
+
+/** Plugins write their summaries in lower case, and without a full stop. */
+const sentence = (text: string): string =>
+  `${text.charAt(0).toUpperCase()}${text.slice(1).replace(/\.$/, '')}.`
