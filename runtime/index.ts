@@ -38,6 +38,17 @@ import type { Remote } from './client/remote-store.ts'
  * @throws `CORRUPTED`, `IDENTITY_MISMATCH`, `DIVERGED` - the files are damaged, belong to another node, or were set aside
  *   because their state differs from that of the cluster. They were not changed.
  * @throws `STORAGE_FAILED`, `STORAGE_FULL` - no permission, no directory, no space, or an error of the disk.
+ *
+ * @example
+ * ```ts
+ * import { join } from 'node:path'
+ * import { open } from 'concord-kv'
+ *
+ * const dir = join(import.meta.dirname, 'data')
+ * const db = await open({ storage: { dir }, plugins: { coordination: true } })
+ * await db.put('greeting', 'hello')
+ * await db.close()
+ * ```
  */
 export async function open<IsShared extends Flag = undefined, IsThread extends Flag = Flag>(
   config?: ConfigWith<IsShared, IsThread>,
@@ -79,6 +90,15 @@ async function openByConfig(config: Parameters<typeof configToOpen>[0], act: Sta
  *   the error that says most. `NOT_READY`: without a leader the token cannot be checked. `UNSUPPORTED`: the config of the
  *   node lacks auth.
  * @throws the errors of loading a config, if the directory has one and no data.
+ *
+ * @example
+ * ```ts
+ * import { connect } from 'concord-kv'
+ *
+ * const db = await connect('./data', { lazy: true })
+ * console.log(await db.get('greeting'))
+ * await db.close()
+ * ```
  */
 export async function connect(target: string | readonly string[], options?: ConnectOptions): Promise<Remote> {
   try {

@@ -21,7 +21,7 @@ import type { AnyDefinition } from '../core/host/definition.ts'
 import { builtins } from '../plugins/index.ts'
 import { errorsPage } from './errors-page.ts'
 import { cell, withBlock } from './marked-block.ts'
-import { METHOD_SOURCES, methodsPage } from './methods-page.ts'
+import { methodsPage } from './methods/page.ts'
 import { routesTables } from './routes-table.ts'
 import { verbsTables } from './verbs-table.ts'
 
@@ -40,7 +40,7 @@ export async function generate(): Promise<ReadonlyMap<string, string>> {
     ['docs/cli.md', withBlock(readFileSync(`${root}docs/cli.md`, 'utf8'), 'verbs', await verbsTables())],
     ['docs/http.md', withBlock(readFileSync(`${root}docs/http.md`, 'utf8'), 'routes', await routesTables())],
     ['docs/errors.md', errorsPage(readFileSync(`${root}core/errors.ts`, 'utf8'))],
-    ['docs/methods.md', methodsPage(METHOD_SOURCES.map((file) => readFileSync(root + file, 'utf8')))],
+    ['docs/methods.md', await methodsPage((file) => readFileSync(root + file, 'utf8'))],
   ])
 }
 

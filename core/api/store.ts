@@ -86,16 +86,38 @@ export interface Store extends StoreOperations {
    * @param value a JSON value, or Date, Uint8Array, Map, Set, bigint; at most `limits.valueBytes`
    *   (1 MiB) encoded, and 64 levels deep.
    * @returns the store's revision of this change.
+   *
+   * @example
+   * ```ts
+   * await db.put('users/ada', { name: 'Ada', since: new Date() })
+   * await db.put('codes/ada', '493 201', { ttl: 600 }) // expires in ten minutes
+   * ```
    */
   put(key: Key, value: Value, options?: PutOptions): Promise<PutResult>
 
-  /** The value of `key`, a fresh copy; `undefined` when the key is absent or has expired. */
+  /**
+   * The value of `key`, a fresh copy; `undefined` when the key is absent or has expired.
+   *
+   * @example
+   * ```ts
+   * const user = await db.get<{ name: string }>('users/ada')
+   * console.log(user?.name ?? 'no such user')
+   * ```
+   */
   get<T = unknown>(key: Key, options?: ReadOptions): Promise<T | undefined>
 
   /** The key with its revisions and time to live; `undefined` when it is absent or has expired. */
   getEntry<T = unknown>(key: Key, options?: ReadOptions): Promise<Entry<T> | undefined>
 
-  /** Removes `key`. Removing an absent key changes nothing and is not an error. */
+  /**
+   * Removes `key`. Removing an absent key changes nothing and is not an error.
+   *
+   * @example
+   * ```ts
+   * const { deleted } = await db.delete('users/ada')
+   * if (!deleted) console.log('no such user')
+   * ```
+   */
   delete(key: Key, options?: WriteOptions): Promise<DeleteResult>
 
   /** Sets the time to live of a key, in seconds from now. An absent or expired key is not revived. */
@@ -109,6 +131,12 @@ export interface Store extends StoreOperations {
    * `condition`. A condition that does not hold is a result, not an error: look at its `ok`, since the result itself is
    * always truthy. `expected` and `condition` are evaluated here on a linearizable read, and the write is
    * committed only if the revision is unchanged.
+   *
+   * @example
+   * ```ts
+   * const { ok } = await db.putIf('names/ada', 'user-7', { ifAbsent: true })
+   * if (!ok) console.log('the name is taken')
+   * ```
    */
   putIf<T = unknown>(key: Key, value: Value, options: PutIfOptions<T>): Promise<ConditionalResult<T>>
 
@@ -121,6 +149,12 @@ export interface Store extends StoreOperations {
    *
    * The sum has the type of the current value. For a key that holds a bigint it is a bigint, which the type of the result
    * reflects only when `by` is a bigint, too.
+   *
+   * @example
+   * ```ts
+   * const visits = await db.increment('visits/home', { by: 1 })
+   * if (visits.ok) console.log(visits.value)
+   * ```
    */
   increment(key: Key, options?: IncrementOptions<number>): Promise<IncrementResult<number>>
   increment(key: Key, options?: IncrementOptions): Promise<IncrementResult>
@@ -149,6 +183,17 @@ export interface Store extends StoreOperations {
    * that waits for anything other than `tx` delays the others by at most 250 ms.
    *
    * @throws `CONFLICT` - other calls were changing `details.key` until the deadline. Nothing was written; may be retried.
+   *
+   * @example
+   * ```ts
+   * const isPaid = await db.txn(async (tx) => {
+   *   const balance = (await tx.get<number>('balance/ada')) ?? 0
+   *   if (balance < 30) return false
+   *   tx.put('balance/ada', balance - 30)
+   *   tx.put('orders/17', 'paid')
+   *   return true
+   * })
+   * ```
    */
   txn<R>(run: (tx: Transaction) => R | Promise<R>, options?: GuardedOptions): Promise<R>
   txn(request: TxnRequest, options?: WriteOptions): Promise<TxnResult>
@@ -157,6 +202,11 @@ export interface Store extends StoreOperations {
    * All keys in one consistent view, in the order of their bytes. Old versions are kept for all
    * iterators up to `limits.iteratorBytes`; beyond that the oldest iterator rejects with `SNAPSHOT_TOO_OLD`, and
    * `details.cursor` is the key to continue `after`, in a later view. `revision` of the iterator is that of its view.
+   *
+   * @example
+   * ```ts
+   * for await (const { key, value } of db.entries({ prefix: 'users/' })) console.log(key, value)
+   * ```
    */
   entries<T = unknown>(options?: EntriesOptions): Entries<T>
 

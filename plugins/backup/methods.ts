@@ -93,7 +93,16 @@ interface AtPath {
 }
 
 export interface BackupMethods {
-  /** Creates a backup: a consistent snapshot of all keys of users and plugins, while writes continue. */
+  /**
+   * Creates a backup: a consistent snapshot of all keys of users and plugins, while writes continue.
+   *
+   * @example
+   * ```ts
+   * const { name } = await db.backup.create()
+   * const { isValid, problem } = await db.backup.verify({ name })
+   * if (!isValid) console.error(problem)
+   * ```
+   */
   create(options?: AtPath & CallOptions): Promise<BackupInfo>
   /** All backups, the newest first. */
   list(options?: AtPath & CallOptions): Promise<readonly BackupInfo[]>
@@ -109,7 +118,7 @@ export interface BackupMethods {
   /**
    * Uploads a backup file in parts. `at` is the offset of `bytes` in the file; send the next part when this call has
    * resolved. After the last part the backup is listed, if the file is valid. Over HTTP an upload is a single
-   * request.
+   * request. With `isTemporary` in the first part, the file serves one `restore`, and is not kept.
    */
   upload(options: {
     readonly name: string

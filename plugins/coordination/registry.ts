@@ -74,12 +74,24 @@ export interface RegistryMethods {
    *
    * @param service 1 to 512 bytes of UTF-8, without `/`.
    * @throws `INVALID_ARGUMENT`, `INVALID_OPTION`, `INVALID_TTL`, and the errors of `put`. Nothing is renewed then.
+   *
+   * @example
+   * ```ts
+   * const registration = await db.register('api', { address: 'http://10.0.0.7:3000' })
+   * process.once('SIGTERM', () => void registration.close())
+   * ```
    */
   register(service: string, options: RegisterOptions): Promise<Registration>
   /**
    * A mirror of the instances of a service, by id. Needs the permission `read` on `services/NAME/`.
    *
    * @throws `INVALID_ARGUMENT`, and the errors of `mirror`.
+   *
+   * @example
+   * ```ts
+   * const instances = await db.services('api')
+   * console.log([...instances.values()].map(({ address }) => address))
+   * ```
    */
   services<Meta = unknown>(service: string, options?: ServicesOptions): Promise<Mirror<ServiceInstance<Meta>>>
 }

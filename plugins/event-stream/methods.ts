@@ -45,9 +45,9 @@ export interface WatchOptions extends CallOptions {
    * compiled steps, and needs the package `re2js` on the node. A `RegExp` is accepted only in the node's own process.
    */
   readonly regex?: string | RegExp | undefined
-  /** Selects the same keys as `glob`. Prefer that: in queries, `pattern` is a regular expression. */
+  /** Selects the same keys as `glob`. Prefer that: in queries, `pattern` is a regular expression. At most 2048 characters. */
   readonly pattern?: string | undefined
-  /** Only changes of these types; default all. */
+  /** Only changes of these types; default all. A copy of the keys needs `expire` as well as `delete`. */
   readonly types?: readonly Change['type'][] | undefined
   /**
    * 1 to 32 selections in one stream, instead of the options above. Each change lists the selections that it matches.
@@ -57,6 +57,7 @@ export interface WatchOptions extends CallOptions {
   /**
    * Leaves out changes whose `requestId` starts with this text. A program that writes to the keys it watches can use
    * a common prefix for its request ids (`put(key, value, { requestId: 'me/1' })`), and watch `except: 'me/'`.
+   * At most 2048 characters.
    */
   readonly except?: string | undefined
   /** Starts after this revision: the `revision` of the last batch that you processed. Default: starts now. */
@@ -71,7 +72,8 @@ export interface WatchOptions extends CallOptions {
   /**
    * Starts with a snapshot of the current keys, followed by all later changes, without gaps or repetitions. With
    * `after`: only if the changes after that revision are no longer kept. If the reader falls behind the kept changes,
-   * the watch continues with another snapshot. Default false.
+   * the watch continues with another snapshot. Its keys arrive as changes of the type `put`, to which `types` applies.
+   * Default false.
    */
   readonly snapshot?: boolean | undefined
   /** Adds the value before each change. Default false. */
@@ -178,8 +180,8 @@ export interface WatchMethod {
   /**
    * Delivers committed changes in order, each exactly once, from all kinds of writes and expiries. It starts with the
    * changes after the call, although it uses no memory before the first `next`. The first batch has the revision at
-   * which the watch begins. The watch ends only when the caller leaves the loop. It can be resumed `after` the last
-   * batch, even after a restart and on another node.
+   * which the watch begins. The watch goes on until the caller leaves the loop, or the loop throws. It can be resumed
+   * `after` the last batch, even after a restart and on another node.
    *
    * @throws `COMPACTED` - the changes after that revision are no longer kept, or a batch was larger than
    *   `maxBatchBytes`: watch with `snapshot: true`, or read the keys again and continue after `details.oldest`.
@@ -188,6 +190,13 @@ export interface WatchMethod {
    *   `OVERLOADED` - the caller has reached `watchesPerCaller`; `details.count` has the number. `SNAPSHOT_TOO_OLD` -
    *   the reader was too slow for three snapshots in a row. `PLUGIN_FAILED` - a `regex` is text, and `re2js` is not
    *   installed. `INVALID_ARGUMENT`, `FORBIDDEN`, `STOPPED`, `AbortError`.
+   *
+   * @example
+   * ```ts
+   * for await (const { changes } of db.watch({ prefix: 'orders/' })) {
+   *   for (const { type, key, value } of changes) console.log(type, key, value)
+   * }
+   * ```
    */
   <T = unknown>(options?: WatchOptions): Watch<T>
 }

@@ -84,6 +84,12 @@ export interface QueryMethods {
   /**
    * Streams any number of matching entries from a consistent snapshot, in key order by default. An invalid call
    * rejects at the first entry.
+   *
+   * @example
+   * ```ts
+   * const adults = db.query({ prefix: 'users/', where: { path: 'age', gte: 18 }, limit: 50 })
+   * for await (const { key, value } of adults) console.log(key, value)
+   * ```
    */
   query<T = unknown>(query: Query<T> & WithoutValues & QueryOptions): Found<undefined>
   query<T = unknown>(query?: Query<T> & QueryOptions): Found<T>

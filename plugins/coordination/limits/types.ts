@@ -150,6 +150,12 @@ export interface LimitMethods {
    * @param key 1 to 512 bytes of UTF-8.
    * @throws `INVALID_ARGUMENT` - the key or an option is invalid. `MEMORY_FULL` - a new counter has no room, and `whenFull` is `error`.
    *   `SLICE_MISSING`, `NOT_READY` - at the store's first call with `blockFor`, a member is too old for it, or does not answer.
+   *
+   * @example
+   * ```ts
+   * const { ok, resetMs } = await db.limit('login/ada', { limit: 5, window: 60, blockFor: 900 })
+   * if (!ok) console.log(`try again in ${Math.ceil(resetMs / 1000)} s`)
+   * ```
    */
   limit(key: string, options: LimitOptions): Promise<LimitResult>
   /** Forgets all counters of a key. Resolves with whether it had one. */

@@ -3,7 +3,7 @@ import type { CallOptions, Guard, Revision, Value } from '../../../core/plugin.t
 
 /** Options of `db.lock`. */
 export interface LockOptions extends CallOptions {
-  /** Seconds for which the lock outlives its last renewal, 0.1 to 86,400. Default 10. */
+  /** Seconds for which the lock outlives its last renewal, 0.1 to 86,400. Default 10, which outlasts a Raft election. */
   readonly ttl?: number | undefined
   /** How long to wait for other holders, in ms, up to 2^31-1; 0 takes the lock only if it is free. Default: without a limit. */
   readonly waitMs?: number | undefined
@@ -12,7 +12,7 @@ export interface LockOptions extends CallOptions {
    * own number hold the lock, and none beside a holder with 1.
    */
   readonly permits?: number | undefined
-  /** Describes the caller in `db.locks.list()`; at most 4 KiB encoded. */
+  /** Describes the caller in `db.locks.list()`; at most 4 KiB encoded. Plugins that encrypt values do not see it. */
   readonly value?: Value | undefined
   /** Ends the waiting, with an `AbortError`. Has no effect once the lock is held. */
   readonly signal?: AbortSignal | undefined
@@ -48,16 +48,39 @@ export interface Lock extends HeldLock, AsyncDisposable {
 export interface LockMethod {
   /**
    * Waits for the lock `name` (1 to 512 bytes) in the order of arrival, runs the function while the lock is renewed, and
-   * releases it. Resolves or rejects as the function does. Locks are not reentrant.
+   * releases it. Resolves or rejects as the function does. Locks are not reentrant. A token needs grants on `locks/NAME/`.
    *
-   * @throws `LOCK_HELD` - `waitMs` has passed. `LOCK_LOST` - the function has returned, but the lock was lost before.
-   *   `OVERLOADED` - `waitersPerLock` callers wait already. `NO_LEADER`, `TIMEOUT` and the other errors of a write: the
-   *   function was not called.
+   * @throws `LOCK_HELD` - `waitMs` has passed. `LOCK_LOST` - the function has returned, but the lock was lost before; an
+   *   error of the function takes precedence. `OVERLOADED` - `plugins.coordination.waitersPerLock` (10,000) callers wait
+   *   already. `INVALID_ARGUMENT` - the name is invalid. `NO_LEADER`, `TIMEOUT` and the other errors of a write: the function
+   *   was not called. `waitMs` does not cover an outage.
+   *
+   * @example
+   * ```ts
+   * await db.lock('report', { waitMs: 5000 }, async ({ guard }) => {
+   *   await db.put('report', 'done', { guard }) // refused if the lock was lost
+   * })
+   * ```
    */
   <R>(name: string, options: LockOptions | undefined, run: (lock: HeldLock) => R): Promise<Awaited<R>>
-  /** The same with default options. */
+  /**
+   * Without options, it waits for the lock without a time limit, and runs the function under a TTL of 10 s.
+   *
+   * @example
+   * ```ts
+   * await db.lock('prices', ({ signal }) => fetch('https://example.org/refresh', { signal }))
+   * ```
+   */
   <R>(name: string, run: (lock: HeldLock) => R): Promise<Awaited<R>>
-  /** Resolves with the lock once it is held; the caller releases it. */
+  /**
+   * Without a function, it resolves with the lock once that is held. The caller releases it; it does not keep the process alive.
+   *
+   * @example
+   * ```ts
+   * await using lock = await db.lock('exports', { permits: 2 })
+   * await db.put('exports/last', new Date(), { guard: lock.guard })
+   * ```
+   */
   (name: string, options?: LockOptions): Promise<Lock>
 }
 
@@ -162,6 +185,17 @@ export interface ElectionMethods {
    * candidate is queued, or the first attempt has failed for a reason that may pass.
    *
    * @throws `INVALID_ARGUMENT`, `INVALID_OPTION`, `INVALID_TTL`, `UNAUTHORIZED`, `FORBIDDEN`, `AbortError`.
+   *
+   * @example
+   * ```ts
+   * const candidacy = await db.elect('poller', {
+   *   onLeader({ signal }) {
+   *     const timer = setInterval(() => console.log('polling'), 1000)
+   *     signal.addEventListener('abort', () => clearInterval(timer))
+   *   },
+   * })
+   * process.once('SIGTERM', () => void candidacy.close())
+   * ```
    */
   elect(name: string, options?: ElectOptions): Promise<Candidacy>
   /**

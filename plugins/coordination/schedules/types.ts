@@ -3,22 +3,28 @@ import type { CallOptions, Guard } from '../../../core/plugin.ts'
 
 /** Options of `db.schedule`. */
 export interface ScheduleOptions extends CallOptions {
-  /** The IANA time zone of the cron expression, such as `Europe/Berlin`. Default `UTC`. */
+  /** The IANA time zone of the cron expression, such as `Europe/Berlin`; abbreviations such as `BST` are refused. Default `UTC`. */
   readonly timeZone?: string | undefined
   /** If planned times have passed while no process was up, run the latest of them at once. Default false. The others count as `missed`. */
   readonly catchUp?: boolean | undefined
   /**
-   * How many planned times may wait while a run is in progress or the store is unavailable, 1 to 1000. Beyond that the
-   * oldest are skipped. Default 100.
+   * How many planned times may wait while a run is in progress or the store is unavailable, and as many retries; 1 to
+   * 1000. Beyond that the oldest are skipped. Default 100.
    */
   readonly backlog?: number | undefined
-  /** Seconds after its last renewal at which a run counts as lost, and the next may start; 0.1 to 86,400. Default 10. */
+  /**
+   * Seconds after its last renewal at which a run counts as lost, and the next may start; 0.1 to 86,400. Default 10. It does not
+   * limit how long a job takes.
+   */
   readonly ttl?: number | undefined
   /** How often a run that has failed, is lost or was interrupted starts again, in any process; 0 to 100. Default 0. */
   readonly retries?: number | undefined
   /** The pause before the first retry, in ms; 0 to 3,600,000. It doubles for each further one, up to five minutes. Default 1000. */
   readonly retryDelayMs?: number | undefined
-  /** Gets the errors of the job, and the first of a series of failures to use the store. Default: they are logged. */
+  /**
+   * Gets the errors of the job, the loss of a run, and the first of a series of failures to use the store. Default: they are
+   * logged.
+   */
   readonly onError?: ((error: unknown) => void) | undefined
   /** Ends the schedule in this process, like `close`. */
   readonly signal?: AbortSignal | undefined
@@ -129,6 +135,16 @@ export interface ScheduleMethods {
    * @param cron five fields, or six with seconds first, such as `0 3 * * *`; or `@hourly`, `@daily` and the like.
    * @throws `INVALID_OPTION`, `INVALID_TTL`, `UNAUTHORIZED`, `FORBIDDEN`, `AbortError`. `INVALID_ARGUMENT` - also if a
    *   key of the schedule holds a value of the application.
+   *
+   * @example
+   * ```ts
+   * await db.schedule(
+   *   'report',
+   *   '0 3 * * *',
+   *   ({ plannedAt, guard }) => db.put('reports/last', plannedAt, { guard }),
+   *   { timeZone: 'Europe/Berlin', retries: 2 },
+   * )
+   * ```
    */
   schedule(
     name: string,

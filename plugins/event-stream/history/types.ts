@@ -89,6 +89,12 @@ export interface HistoryMethod {
    * values; it is not checked.
    *
    * @throws `OVERLOADED` - 4096 calls of `history` and `revert` are in progress on the node. Otherwise like `db.get`.
+   *
+   * @example
+   * ```ts
+   * const { changes } = await db.history({ key: 'config/pool-size', limit: 10 })
+   * for (const { time, actor, value } of changes) console.log(new Date(time), actor, value)
+   * ```
    */
   <T = unknown>(options: HistoryOptions): Promise<History<T>>
 }
@@ -102,6 +108,13 @@ export interface RevertMethod {
    * @throws `COMPACTED` - the node has dropped that revision's value. `INVALID_ARGUMENT` - the revision did not change
    *   the key, or removed it. `NOT_READY` - the node is still fetching that revision from another member.
    *   Otherwise like `db.history` and `db.putIf`.
+   *
+   * @example
+   * ```ts
+   * const key = 'config/pool-size'
+   * const { changes, current } = await db.history({ key })
+   * if (changes[1]) await db.revert({ key, revision: changes[1].revision, ifRevision: current })
+   * ```
    */
   <T = unknown>(options: RevertOptions): Promise<ConditionalResult<T>>
 }

@@ -119,6 +119,13 @@ export interface MirrorMethod {
    *
    * @throws `INVALID_OPTION`. `BATCH_TOO_LARGE` - more than `maxKeys` or `maxBytes`. `TIMEOUT`, `NO_LEADER`, `UNAUTHORIZED`,
    *   `FORBIDDEN`, `OVERLOADED`, `STOPPED`, `AbortError` - as for `watch`.
+   *
+   * @example
+   * ```ts
+   * const flags = await db.mirror<boolean>({ prefix: 'flags/', stripPrefix: true })
+   * flags.on('change', ({ changes }) => console.log(changes))
+   * if (flags.get('new-checkout')) console.log('the new checkout is on')
+   * ```
    */
   <T = unknown>(options: MirrorOptions<T>): Promise<Mirror<T>>
 }

@@ -6,7 +6,7 @@ import { isSamePath, namesIn, type Path } from '../values.ts'
 export interface NewIndex {
   /** Unique name; 1 to 100 characters. */
   readonly name: string
-  /** Indexes only keys that start with this; default all. */
+  /** Indexes only keys that start with this; default all. A query uses the index if its own `prefix` starts with this one. */
   readonly prefix?: string | undefined
   /** The indexed field of the values. */
   readonly path?: Path | undefined
@@ -14,7 +14,7 @@ export interface NewIndex {
   readonly paths?: readonly Path[] | undefined
   /**
    * No two keys may have the same value in this index. Missing fields, null, arrays and objects are not checked.
-   * Default false.
+   * One command can exchange the values of two keys. Default false.
    */
   readonly unique?: boolean | undefined
   /**

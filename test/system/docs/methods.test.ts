@@ -1,17 +1,87 @@
 /** Checks docs/methods.md against the declarations. */
 import assert from 'node:assert/strict'
-import { readFileSync } from 'node:fs'
+import { globSync, readFileSync } from 'node:fs'
 import { test } from 'node:test'
-import { METHOD_SOURCES, methodsPage } from '../../../scripts/methods-page.ts'
+import { fileURLToPath } from 'node:url'
+import { builtins } from '../../../plugins/index.ts'
+import { open } from '../../../runtime/index.ts'
+import { methodsPage } from '../../../scripts/methods/page.ts'
 
-const read = (file: string) => readFileSync(new URL(`../../../${file}`, import.meta.url), 'utf8')
-const sources = METHOD_SOURCES.map(read)
+const root = fileURLToPath(new URL('../../../', import.meta.url))
+const read = (file: string) => readFileSync(root + file, 'utf8')
+const sources = ['core/api/store.ts', 'core/api/types.ts', 'runtime/open/embedded-node.ts'].map(read)
 const [store, types] = sources as [string, string]
 const page = read('docs/methods.md')
 const headings = [...page.matchAll(/^#+ (.+)$/gm)].map(([, heading]) => heading!)
+const sectionOf = (heading: string) => page.split(`\n### ${heading}\n`)[1]?.split('\n##')[0] ?? ''
 
-test('the reference of methods is current: npm run schema', () => {
-  assert.equal(page, methodsPage(sources))
+test('the reference of methods is current: npm run schema', async () => {
+  assert.equal(page, await methodsPage(read))
+})
+
+/** The paths of the functions of an object and its prototypes, and of those in its groups, such as `db.locks`. */
+function methodsOf(path: string, object: object): string[] {
+  const names = new Set<string>()
+  for (let at = object; at !== Object.prototype && at !== null; at = Object.getPrototypeOf(at) as object)
+    for (const name of Object.getOwnPropertyNames(at)) if (name !== 'constructor') names.add(name)
+  return [...names].flatMap((name) => {
+    const member: unknown = Reflect.get(object, name)
+    if (typeof member === 'function') return [`${path}.${name}`]
+    const isGroup =
+      path === 'db' && typeof member === 'object' && member !== null && !(member instanceof Promise)
+    return isGroup ? methodsOf(`db.${name}`, member) : []
+  })
+}
+
+test('every method of a store with the built-in plugins, and of its handles, has a section', async (t) => {
+  // A store also has the methods of the built-in plugins that are off: they reject with the name of their plugin.
+  const db = await open({ storage: 'memory', log: { level: 'silent' }, plugins: { coordination: true } })
+  t.after(() => db.close())
+  const handles = {
+    lock: await db.lock('a'),
+    candidacy: await db.elect('b'),
+    leaderObserver: await db.observeLeader('b'),
+    schedule: await db.schedule('c', '@daily', () => undefined),
+    registration: await db.register('d', { address: 'here' }),
+    mirror: await db.mirror({ prefix: 'e' }),
+  }
+  const methods = Object.entries({ db, ...handles }).flatMap(([name, object]) => methodsOf(name, object))
+  const declared = Object.values(builtins).flatMap((plugin) => Object.keys(plugin.operations ?? {}))
+  for (const name of ['lock', 'mirror', 'cluster.members', ...declared])
+    assert.ok(methods.includes(`db.${name}`), name)
+  // A mirror inherits the reads of a Map. Only `db.register` calls `start`, which the type of a registration lacks.
+  const unlisted = [...methodsOf('mirror', new Map()), 'registration.start']
+  assert.deepEqual(
+    methods.filter((method) => !headings.includes(method) && !unlisted.includes(method)),
+    [],
+  )
+})
+
+test('the method of a plugin names that plugin', () => {
+  for (const [plugin, { operations = {}, methods }] of Object.entries(builtins)) {
+    for (const name of [...Object.keys(operations), ...(methods?.names ?? [])])
+      assert.ok(sectionOf(`db.${name}`).includes(`Needs the plugin \`${plugin}\`.`), name)
+  }
+})
+
+test('no two headings have the same anchor', () => {
+  const anchors = headings.map((heading) => heading.toLowerCase().replaceAll(/[^\w -]/g, ''))
+  assert.deepEqual(
+    anchors.filter((anchor, at) => anchors.indexOf(anchor) !== at),
+    [],
+  )
+})
+
+// pages.slow.test.ts compiles the examples.
+test('the main methods have an example, on the page and in the published declarations', () => {
+  const declarations = globSync('dist/**/*.d.cts', { cwd: root }).map(read).join('')
+  const published = declarations.replaceAll(/^ *\* ?/gm, '')
+  const main =
+    'get put delete entries increment txn lock elect watch mirror schedule limit register query history backup.create'
+  for (const method of ['open', 'connect', ...main.split(' ').map((name) => `db.${name}`)]) {
+    const [example] = /^```ts\n[^]*?^```/m.exec(sectionOf(method)) ?? []
+    assert.ok(example !== undefined && published.includes(`@example\n${example}`), method)
+  }
 })
 
 for (const [name, receiver] of [
@@ -39,13 +109,11 @@ test('every type that the page names is described once', () => {
   const exported = [...types.matchAll(/^export (?:interface|type) (\w+)/gm)].map(([, name]) => name!)
   const named = exported.filter((name) => name !== 'Transaction' && new RegExp(`\\b${name}\\b`).test(page))
   assert.ok(named.length > 20)
-  assert.deepEqual(
-    headings.filter((heading) => exported.includes(heading)),
-    named,
-  )
+  assert.deepEqual(headings.filter((heading) => exported.includes(heading)).toSorted(), named.toSorted())
 })
 
-test('a method without a docstring is refused', () => {
+test('a method without a docstring is refused', async () => {
   const undocumented = store.replace(/^ {2}\/\*\*.*\n(?= {2}touch\()/m, '')
-  assert.throws(() => methodsPage(sources.with(0, undocumented)), /db\.touch has no docstring/)
+  const changed = (file: string) => (file === 'core/api/store.ts' ? undocumented : read(file))
+  await assert.rejects(methodsPage(changed), /db\.touch has no docstring/)
 })

@@ -38,6 +38,19 @@ function blocksOf(page: string): Block[] {
   })
 }
 
+/** The `@example` of each docstring, as a module. One that opens no store gets a `db`. */
+function examplesOfMethods(): { file: string; text: string }[] {
+  const sections = markdownOf('docs/methods.md').split(/^### /m)
+  return sections.flatMap((section) =>
+    [...section.matchAll(/^```ts\n([^]*?)^```$/gm)].map(([, code = ''], at) => ({
+      file: join('docs/methods', `${section.slice(0, section.indexOf('\n'))}-${at + 1}.ts`),
+      text: code.includes('const db =')
+        ? code
+        : `${code}export declare const db: import('concord-kv').Store\n`,
+    })),
+  )
+}
+
 const pages = [
   'README.md',
   'docs/adapters.md',
@@ -95,8 +108,10 @@ describe('the pages for users', () => {
   after(() => at[Symbol.dispose]())
 
   // All files at once, because the compiler reads everything that the entries import each time.
-  test('every block compiles', () => {
-    assert.deepEqual(at.typecheck(blocks.map(({ folder, file }) => join(folder, file))), [])
+  test('every block compiles, and so does every example of a docstring', () => {
+    const examples = examplesOfMethods().map(({ file, text }) => at.write(file, text))
+    assert.ok(examples.length >= 18)
+    assert.deepEqual(at.typecheck([...blocks.map(({ folder, file }) => join(folder, file)), ...examples]), [])
   })
 
   for (const page of pages) {

@@ -1,0 +1,141 @@
+// Decides which methods the reference has, and in which sections.
+
+import type { AnyDefinition } from '../../core/host/definition.ts'
+import { builtins } from '../../plugins/index.ts'
+import { type Declaration, type Source, type Sources, ownMembers } from './declarations.ts'
+import { type Method, addedMethods, functionOf, isMethod, methodOf, operationOf } from './methods.ts'
+import type { Operations } from './operations.ts'
+
+export interface Section {
+  readonly title: string
+  readonly introduction: string
+  readonly methods: readonly Method[]
+  /** The interface that the section describes, if it is one. */
+  readonly type?: string
+  /** A sentence for each of its methods, which says what the method needs. */
+  readonly needs?: string
+}
+
+const ENTRY = 'runtime/index.ts'
+
+/** The interfaces of the core, and the expression on which a user calls them. */
+const INTERFACES = [
+  // The store's own docstring names an interface that only authors of plugins need.
+  {
+    type: 'Store',
+    title: 'The store',
+    receiver: 'db',
+    text: 'Every value that the store returns is a copy.',
+  },
+  {
+    type: 'Concord',
+    title: 'The node',
+    receiver: 'db',
+    note: '`open` returns it, unless the config has `shared` or `thread`.',
+  },
+  {
+    type: 'Shared',
+    title: 'A shared node',
+    receiver: 'shared',
+    note: 'See [`shared`](shared.md) and [`thread`](thread.md).',
+  },
+  {
+    type: 'Remote',
+    title: 'A client',
+    receiver: 'client',
+    note: '`connect` returns it: see [Clients](clients.md).',
+  },
+  { type: 'Transaction', title: 'In a transaction', receiver: 'tx' },
+  {
+    type: 'LocalReads',
+    title: 'Local reads',
+    receiver: 'db.local',
+    note: 'Only on a node that runs on the calling thread: not with `connect()`, `shared` or `thread`.',
+  },
+  { type: 'Cluster', title: 'The cluster', receiver: 'db.cluster' },
+]
+
+/** The built-in plugins that have methods: their pages, and the interface of `db.plugin(name)` if applications use that. */
+const PLUGINS: readonly { name: string; pages: string; service?: string }[] = [
+  {
+    name: 'event-stream',
+    pages: '[watches](watch.md), [mirrors](guides/feature-flags.md) and [the history](history.md)',
+    service: 'EventStream',
+  },
+  {
+    name: 'coordination',
+    pages:
+      '[locks](guides/locks.md), [elections](guides/leader-election.md), [schedules](guides/schedules.md), [rate limits](guides/rate-limits.md) and [service discovery](guides/service-discovery.md)',
+  },
+  { name: 'query', pages: '[queries](query.md)', service: 'QueryService' },
+  { name: 'auth', pages: '[tokens and roles](auth.md)', service: 'AuthService' },
+  { name: 'backup', pages: '[backups](backup.md)' },
+  { name: 'audit-log', pages: '[the audit log](audit.md)' },
+  { name: 'compression', pages: '[compression](compression.md)', service: 'CompressionService' },
+  { name: 'console', pages: '[the console](console.md)', service: 'ConsoleService' },
+  { name: 'http', pages: '[the HTTP API](http.md)', service: 'HttpService' },
+  { name: 'prometheus', pages: '[metrics](metrics.md)', service: 'PrometheusService' },
+  { name: 'otel', pages: '[tracing](tracing.md)', service: 'OtelService' },
+]
+
+/** The files in which plugins add to the interfaces of the core. */
+export const pluginEntries = (sources: Sources): Source[] =>
+  PLUGINS.map(({ name }) => sources(`plugins/${name}/index.ts`))
+
+export async function sectionsOf(sources: Sources): Promise<Section[]> {
+  const entry = sources(ENTRY)
+  const opening = {
+    title: 'Opening a store',
+    introduction:
+      "`import { open, connect } from 'concord-kv'`. [Config](config.md) has the options of `open`.",
+    methods: [functionOf(entry, 'open'), functionOf(entry, 'connect')],
+  }
+  const core = INTERFACES.map(({ type, title, receiver, text, note = '' }) => {
+    const declaration = interfaceIn(entry, type)
+    const introduction = text ?? `${declaration.docstring} ${note}`
+    return { type, title, introduction, methods: membersAsMethods(receiver, declaration) }
+  })
+  const plugins = PLUGINS.map(async ({ name, pages, service }) => ({
+    title: `Plugin ${name}`,
+    introduction: `The manual describes ${pages}.`,
+    needs: `Needs the plugin \`${name}\`.`,
+    methods: [
+      ...storeMethods(sources(`plugins/${name}/index.ts`), await operationsOf(name)),
+      ...(service === undefined ? [] : membersAsMethods(`db.plugin('${name}')`, interfaceIn(entry, service))),
+    ],
+  }))
+  return [opening, ...core, ...(await Promise.all(plugins))]
+}
+
+function interfaceIn(source: Source, name: string): Declaration {
+  const declaration = source.find(name)
+  if (declaration?.node.type !== 'TSInterfaceDeclaration') throw new Error(`found no interface ${name}`)
+  return declaration
+}
+
+/** Fields get a heading too, except those that have a section of their own. */
+function membersAsMethods(receiver: string, declaration: Declaration): Method[] {
+  return ownMembers(declaration)
+    .filter(
+      (member) =>
+        isMethod(member) || !INTERFACES.some((one) => one.receiver === `${receiver}.${member.name}`),
+    )
+    .map(({ name, source, nodes }) => methodOf(`${receiver}.${name}`, source, nodes))
+}
+
+async function operationsOf(name: string): Promise<Operations> {
+  const module = (await builtins[name]!()) as Record<string, AnyDefinition | undefined>
+  return Object.values(module).find((one) => one?.name === name)?.operations ?? {}
+}
+
+function storeMethods(source: Source, operations: Operations): Method[] {
+  const typed = source.additionsTo('StoreOperations').flatMap((one) => addedMethods('db', one, operations))
+  const untyped = Object.entries(operations)
+    .filter(([name]) => !typed.some(({ path }) => path === `db.${name}`))
+    .map(([name, { summary }]) => {
+      const text = `The plugin calls this itself, to ${summary}. It is not part of the types.`
+      return operationOf(`db.${name}`, source, text, 'Promise<unknown>', operations)
+    })
+  // `db.lock` comes before the group `db.locks`.
+  return [...typed, ...untyped].toSorted((a, b) => a.path.split('.').length - b.path.split('.').length)
+}
