@@ -60,11 +60,13 @@ export function limit(
     const hold = holdMs === undefined ? undefined : { hold: holdMs / 1000 }
     return limits.take({ ...plain, key, cost: cost + extra, blockFor: undefined, ...hold })
   }
-  const variant = `${algorithm} ${window} ${options.limit}`
+  // With `whenFull: 'allow'`, the store may have granted permits without counting them.
+  const variant = `${algorithm} ${window} ${options.limit} ${options.whenFull}`
   return admit(ctx, options, OF_LIMIT, {
     key,
     variant,
     cost,
+    windowMs: Math.round(window * 1000),
     holdMs,
     take,
     roomOf: ({ remaining }) => remaining,
@@ -85,7 +87,8 @@ export async function add(ctx: MethodContext, options: LimitAddOptions): Promise
   }
   // Beyond the limit all calls are refused, so the share may grow again.
   const roomOf = ({ used }: LimitResult): number => Math.abs((most ?? Infinity) - used)
-  const call = { key: options.key, variant: 'count', cost: by, holdMs: undefined, take, roomOf }
+  const windowMs = Math.round((options.ttl ?? 0) * 1000)
+  const call = { key: options.key, variant: 'count', cost: by, windowMs, holdMs: undefined, take, roomOf }
   const { ok, used, resetMs } = await admit(ctx, options, OF_ADD, call)
   return { ok, count: used, resetMs }
 }
@@ -100,13 +103,14 @@ export async function resetLimit(
 }
 
 function admit(
-  { store, signal, clock }: MethodContext,
+  { store, signal, clock, onRestart }: MethodContext,
   options: CallOptions & { readonly reserve?: number | undefined; readonly token?: unknown },
   known: ReadonlySet<string>,
-  call: Pick<ReservingCall, 'key' | 'variant' | 'cost' | 'holdMs' | 'take' | 'roomOf'>,
+  call: Pick<ReservingCall, 'key' | 'variant' | 'cost' | 'windowMs' | 'holdMs' | 'take' | 'roomOf'>,
 ): LimitResult | Promise<LimitResult> {
   const { reserve = 1, timeoutMs, token } = options
   const { key, cost } = call
+  if (cost < 0) reserves.get(signal)?.noteRefund(key)
   const fits = Number.isSafeInteger(cost) && cost > 0 && cost < reserve && typeof key === 'string'
   const caller = fits && !needsCommand(options, known) ? callerOf(store) : null
   if (
@@ -115,7 +119,11 @@ function admit(
     (token !== undefined && typeof token !== 'string')
   )
     return call.take(0)
-  if (!reserves.has(signal)) reserves.set(signal, new Reserves(clock))
+  if (!reserves.has(signal)) {
+    reserves.set(signal, new Reserves(clock))
+    // The store may have lost the writes that counted the permits.
+    onRestart(() => reserves.set(signal, new Reserves(clock)))
+  }
   const variant = `${call.variant} ${caller} ${'token' in options ? `:${token}` : ''}`
   if (key.length + variant.length > MAX_REMEMBERED_LENGTH) return call.take(0)
   const hasSignal = options.signal !== undefined

@@ -23,10 +23,12 @@ const CANNOT_HOLD: readonly string[] = ['INVALID_ARGUMENT', 'SLICE_MISSING', 'NO
 /** One call, and the way to its counter in the store. */
 export interface ReservingCall {
   readonly key: string
-  /** Equal for calls that may use each other's permits: the caller, the counter and its limit. */
+  /** Equal for calls that may use each other's permits: the caller, the counter, its limit and `whenFull`. */
   readonly variant: string
   readonly cost: number
   readonly reserve: number
+  /** How long a new counter lasts. */
+  readonly windowMs: number
   /** How long the store counts held permits beyond their taking. Undefined for a fixed window, which counts them until its end. */
   readonly holdMs: number | undefined
   /** Calls wait for each other's write only if they have the same store and timeout, and no signal. */
@@ -43,6 +45,8 @@ export interface ReservingCall {
 interface Flight {
   readonly call: ReservingCall
   readonly askedMs: number
+  /** The wall clock minus the monotonic one, at `askedMs`. */
+  readonly wallOffsetMs: number
   readonly extra: number
   /** The part of `extra` that waiting calls get. */
   claimed: number
@@ -57,6 +61,8 @@ interface Grant {
   /** The permits for other calls, and until when they may be handed out. */
   readonly permits: number
   readonly untilMs: number
+  /** As in the flight that `untilMs` was computed from. */
+  readonly wallOffsetMs: number
 }
 
 /** What a process knows of one counter. */
@@ -64,6 +70,10 @@ interface Held {
   last: Grant | undefined
   /** Of the permits of `last`. */
   left: number
+  /** The permits that writes in progress bring, and that no call has claimed. With `left`, they stay below `reserve`. */
+  coming: number
+  /** Whether this process has given units of the key back, which explains a count that has fallen. */
+  hasRefunds: boolean
   /** Units that calls have asked for since the last write began: the next write takes twice as many. */
   demand: number
   flight: Flight | undefined
@@ -88,25 +98,34 @@ export class Reserves {
     this.#old.delete(key)
   }
 
+  /** Notes that this process gives units of a key back. */
+  noteRefund(key: string): void {
+    for (const generation of [this.#young, this.#old])
+      for (const held of generation.get(key)?.values() ?? []) held.hasRefunds = true
+  }
+
   admit(call: ReservingCall): LimitResult | Promise<LimitResult> {
     const held = this.#heldFor(call)
     const nowMs = this.#clock.monotonicMs()
+    const wallMs = this.#clock.wallMs()
     const { cost } = call
     const { last, flight, demand } = held
     held.demand += cost
-    const isHot = last !== undefined && nowMs < last.untilMs
+    const isHot = last !== undefined && withSleep(nowMs, wallMs, last) < last.untilMs
     if (isHot && held.left >= cost) return resultOf(last, (held.left -= cost), nowMs)
     if (
       flight !== undefined &&
       flight.claimed + cost <= flight.extra &&
-      nowMs < flight.askedMs + holdOf(call)
+      withSleep(nowMs, wallMs, flight) < flight.askedMs + holdOf(call)
     )
-      return mayJoin(call, flight.call) ? join(call, flight, nowMs) : call.take(0)
+      return mayJoin(call, flight.call)
+        ? join(call, held, flight, withSleep(nowMs, wallMs, flight))
+        : call.take(0)
     const room =
       isHot && nowMs >= this.#pausedUntilMs ? Math.floor(call.roomOf(last.result) * SHARE_OF_ROOM) : 0
-    const extra = Math.max(0, Math.min(call.reserve - held.left, 2 * demand, room) - cost)
+    const extra = Math.max(0, Math.min(call.reserve - held.left - held.coming, 2 * demand, room) - cost)
     if (flight === undefined) held.demand = cost
-    return this.#write(held, { call, askedMs: nowMs, extra, claimed: 0 })
+    return this.#write(held, { call, askedMs: nowMs, wallOffsetMs: wallMs - nowMs, extra, claimed: 0 })
   }
 
   async #write(held: Held, flight: Flight): Promise<LimitResult> {
@@ -117,6 +136,7 @@ export class Reserves {
       return grant === undefined ? result : resultOf(grant, grant.permits, grant.answeredMs)
     }
     held.flight = flight
+    held.coming += extra
     const grant = await (flight.done = this.#takeWithExtra(held, flight))
     // The call's own units may still fit.
     return grant === undefined ? call.take(0) : resultOf(grant, grant.permits, grant.answeredMs)
@@ -132,25 +152,33 @@ export class Reserves {
       this.#pausedUntilMs = this.#clock.monotonicMs() + PAUSE_MS
       return undefined
     } finally {
+      held.coming -= extra - flight.claimed
       if (held.flight === flight) held.flight = undefined
     }
   }
 
   /** Undefined for a refusal, which may be a block, and so ends the permits that are held. */
-  #record(held: Held, { call, askedMs, extra, claimed }: Flight, result: LimitResult): Grant | undefined {
+  #record(held: Held, flight: Flight, result: LimitResult): Grant | undefined {
+    const { call, askedMs, extra, claimed } = flight
     if (!result.ok) {
       held.left = 0
       return (held.last = undefined)
     }
     const answer = { result, askedMs, answeredMs: this.#clock.monotonicMs() }
     const isFixed = call.holdMs === undefined
-    const kept = (isFixed ? isSameWindow : isStillHeld)(held, answer, call.cost + extra) ? held.left : 0
+    const taken = call.cost + extra
+    const isKept = isFixed
+      ? isSameWindow(held, answer, taken, call.windowMs)
+      : isStillHeld(held, answer, taken, this.#clock.wallMs())
+    const kept = isKept ? held.left : 0
     const permits = extra + kept
     const ownUntilMs = askedMs + shortened(isFixed ? Math.min(MAX_HOLD_MS, result.resetMs) : holdOf(call))
     // The store does not count the earlier permits for any longer, so all end with them.
-    const untilMs = isFixed || kept === 0 ? ownUntilMs : Math.min(ownUntilMs, held.last!.untilMs)
+    const earlier = isFixed || kept === 0 ? undefined : held.last
+    const untilMs = Math.min(ownUntilMs, earlier?.untilMs ?? Infinity)
+    const { wallOffsetMs } = earlier ?? flight
     held.left = permits - claimed
-    return (held.last = { ...answer, permits, untilMs })
+    return (held.last = { ...answer, permits, untilMs, wallOffsetMs })
   }
 
   /** Counters that no call has used for a generation are forgotten, with their permits. */
@@ -160,6 +188,8 @@ export class Reserves {
     const held = this.#old.get(key)?.get(variant) ?? {
       last: undefined,
       left: 0,
+      coming: 0,
+      hasRefunds: false,
       demand: 0,
       flight: undefined,
     }
@@ -174,8 +204,9 @@ export class Reserves {
 }
 
 /** The call shares the fate of the write. It is admitted as of `calledMs`, or as of that write if it took effect later. */
-async function join(call: ReservingCall, flight: Flight, calledMs: number): Promise<LimitResult> {
+async function join(call: ReservingCall, held: Held, flight: Flight, calledMs: number): Promise<LimitResult> {
   const claimed = (flight.claimed += call.cost)
+  held.coming -= call.cost
   const grant = await flight.done
   if (grant === undefined || calledMs >= grant.untilMs) return call.take(0)
   return resultOf(grant, grant.permits - claimed, calledMs)
@@ -187,23 +218,37 @@ function resultOf({ result, answeredMs }: Grant, left: number, nowMs: number): L
   return { ok: true, remaining: result.remaining + left, resetMs, used: result.used - left }
 }
 
-type Answer = Omit<Grant, 'permits' | 'untilMs'>
+type Answer = Omit<Grant, 'permits' | 'untilMs' | 'wallOffsetMs'>
 
 /** Whether permits that were too few for a call may still be handed out, and the counter has enough units to include them. */
-const isStillHeld = ({ last, left }: Held, later: Answer, taken: number): boolean =>
-  last !== undefined && later.answeredMs < last.untilMs && later.result.used >= left + taken
+const isStillHeld = ({ last, left }: Held, later: Answer, taken: number, wallMs: number): boolean =>
+  last !== undefined &&
+  withSleep(later.answeredMs, wallMs, last) < last.untilMs &&
+  later.result.used >= left + taken
 
-/** Whether the counter still has the units of the last result. After a reset, or a count that was set, it has another end. */
-function isSameWindow({ last: earlier }: Held, later: Answer, taken: number): boolean {
-  if (earlier === undefined || later.result.used < earlier.result.used + taken) return false
-  const { askedMs, answeredMs, result } = earlier
+/**
+ * Whether the counter still includes the permits that are held. After a reset, or a count that was set, it has another end.
+ * After a restore or lost writes, it has the same end and a lower count.
+ */
+function isSameWindow(held: Held, later: Answer, taken: number, windowMs: number): boolean {
+  if (held.last === undefined) return false
+  const { askedMs, answeredMs, untilMs, result } = held.last
+  if (later.result.used < (held.hasRefunds ? held.left : result.used) + taken) return false
   if (later.answeredMs >= askedMs + shortened(result.resetMs)) return false
   const toleranceMs = TOLERANCE.ms + (later.answeredMs - askedMs) * TOLERANCE.share
+  // A reset in the first moments of a window hardly moves its end. A counter that outlasts `windowMs` has no known beginning.
+  const mayHaveBegunSince =
+    result.resetMs <= windowMs && later.answeredMs + later.result.resetMs - windowMs >= askedMs - toleranceMs
+  if (mayHaveBegunSince && later.answeredMs >= untilMs) return false
   return (
     later.askedMs + later.result.resetMs <= answeredMs + result.resetMs + toleranceMs &&
     later.answeredMs + later.result.resetMs >= askedMs + result.resetMs - toleranceMs
   )
 }
+
+/** The monotonic clock stops while the machine is suspended. The wall clock shows for how long, since a write began. */
+const withSleep = (nowMs: number, wallMs: number, since: Flight | Grant): number =>
+  Math.max(nowMs, wallMs - since.wallOffsetMs)
 
 const shortened = (durationMs: number): number => durationMs * (1 - TOLERANCE.share) - TOLERANCE.ms
 

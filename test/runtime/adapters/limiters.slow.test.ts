@@ -9,6 +9,7 @@ import { rateLimitStore as expressStore } from '../../../runtime/adapters/expres
 import { rateLimitStore } from '../../../runtime/adapters/fastify-rate-limit.ts'
 import { rateLimiter } from '../../../runtime/adapters/rate-limiter-flexible.ts'
 import type { Store } from '../../../runtime/index.ts'
+import { stopSystemClock } from '../../support/clock.ts'
 import { fileNode, memoryNode, temporary } from '../../support/node.ts'
 import { otherProcess } from './other-process.ts'
 
@@ -61,6 +62,7 @@ test('two processes under a narrow token admit exactly the limit of a burst', as
 })
 
 test('with a reserve, each limiter admits exactly its limit, and writes for few of the requests', async (t) => {
+  stopSystemClock(t)
   const db = await memoryNode(t, { plugins: { coordination: true } })
   const [max, reserve] = [500, 20]
   const limiter = rateLimiter(flexible, db, { points: max, duration: 3600, reserve })

@@ -152,3 +152,30 @@ test('a schedule does not start a planned time again whose run the database has 
   await until('a later time has started', () => started.at(-1)! > restartedMs)
   assert.deepEqual(started, [...new Set(started)])
 })
+
+test('a process hands out no permit of a reserve whose write the database has lost', async (t) => {
+  const store = await replicatedStore(t, 'reserve', { plugins: { coordination: true } })
+  const [db, other] = [await store.join(), await store.join()]
+  const rate = { limit: 1000, window: 3600, reserve: 20 }
+  const usedAt = async (each: Concord): Promise<number> => (await each.limit('k', { ...rate, cost: 0 })).used
+  await other.limit('k', { ...rate, cost: 100 })
+  await store.beginLoss()
+  let admitted = 100
+  await until('the process holds permits', async () => {
+    await db.limit('k', rate)
+    admitted++
+    return (await usedAt(other)) > admitted
+  })
+  const restarted = Promise.all([restartOf(db), restartOf(other)])
+  await store.standby.promote()
+  store.moveAddress()
+  await restarted
+  assert.equal(await usedAt(db), 100)
+  // The count is now higher than the lost one, so it does not show the loss.
+  await other.limit('k', { ...rate, cost: 899 })
+  const later = [await db.limit('k', rate), await db.limit('k', rate)]
+  assert.deepEqual(
+    later.map(({ ok }) => ok),
+    [true, false],
+  )
+})

@@ -178,6 +178,20 @@ for (const route of routesToServer()) {
       assert.equal(results.filter(({ ok }) => ok).length, 20)
     })
 
+    test('coordination: reserves of all processes admit no more than the limit', async () => {
+      for (const algorithm of ['fixed-window', 'sliding-window', 'token-bucket'] as const) {
+        const rate = { limit: 200, window: 365 * 86_400, algorithm, reserve: 10 }
+        const counts = await times(3, async (n) => {
+          let count = 0
+          while (count <= 200 && (await [a, b, c][n]!.limit('reserved', rate)).ok) count++
+          return count
+        })
+        const sum = counts.reduce((all, count) => all + count)
+        assert.ok(sum > 0 && sum <= 200, `${algorithm}: ${sum}`)
+        assert.equal((await a.limit('reserved', { ...rate, cost: 0 })).used, 200)
+      }
+    })
+
     test('coordination: a block holds in all processes, until one of them resets its prefix', async () => {
       const options = { limit: 1, window: 3600, blockFor: 7200 }
       await a.limit('blocked/ada', options)
