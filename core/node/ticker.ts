@@ -17,6 +17,8 @@ const MIN_TICK_MS = 1
 const STALL_MS = 200
 /** A node does not rest if its event loop has worked for longer since the last tick: that work would be taken for a stall. */
 const BUSY_MS = 10
+/** Nor if it has worked for a larger share of that time: a tick may follow the last one after a millisecond. */
+const BUSY_SHARE = BUSY_MS / TICK_MS
 
 interface TickerOwner {
   /** Monotonic time at which Raft needs its next tick. */
@@ -39,8 +41,10 @@ export class Ticker {
   #isResting = false
   /** The node has rested since the last tick. */
   #hasRested = false
-  /** `Clock.busyMs` at the last tick, and how much it had grown since the one before. */
-  #busy = { totalMs: 0, lastMs: 0 }
+  /** The time of the last tick, and `Clock.busyMs` at that time. */
+  #last = { atMs: 0, busyMs: 0 }
+  /** The event loop was busy before the last tick, or there has been none yet. */
+  #wasBusy = true
   #running = false
   /** A late tick is pending: it runs after the input that has accumulated. */
   #isDeferred = false
@@ -58,7 +62,7 @@ export class Ticker {
 
   start(): void {
     this.#running = true
-    this.#busy = { totalMs: this.#clock.busyMs?.() ?? 0, lastMs: Infinity }
+    this.#last = { atMs: this.#clock.monotonicMs(), busyMs: this.#clock.busyMs?.() ?? 0 }
     this.#arm(Infinity)
   }
 
@@ -92,20 +96,23 @@ export class Ticker {
   }
 
   #restsUntilMs(): number {
-    return this.#busy.lastMs > BUSY_MS ? -Infinity : (this.#owner.restsUntilMs?.() ?? -Infinity)
+    return this.#wasBusy ? -Infinity : (this.#owner.restsUntilMs?.() ?? -Infinity)
   }
 
   #fire(): void {
-    const lateMs = this.#clock.monotonicMs() - this.#dueMs
-    const totalMs = this.#clock.busyMs?.() ?? 0
-    this.#busy = { totalMs, lastMs: totalMs - this.#busy.totalMs }
+    const atMs = this.#clock.monotonicMs()
+    const busyMs = this.#clock.busyMs?.() ?? 0
+    const lateMs = atMs - this.#dueMs
+    const workedMs = busyMs - this.#last.busyMs
+    this.#wasBusy = workedMs > Math.min(BUSY_MS, (atMs - this.#last.atMs) * BUSY_SHARE)
+    this.#last = { atMs, busyMs }
     // A stall may have begun long before the tick of a resting node was due.
     const mayHaveStalled = this.#hasRested && lateMs > TICK_MS
     this.#isResting = this.#hasRested = false
     if (lateMs <= STALL_MS && !mayHaveStalled) return this.#tick()
     // Armed before the owner is notified: a listener may throw, and the ticks go on.
     this.#deferTick()
-    const stallMs = Math.max(lateMs, mayHaveStalled ? this.#busy.lastMs : 0)
+    const stallMs = Math.max(lateMs, mayHaveStalled ? workedMs : 0)
     if (stallMs <= STALL_MS) return
     this.#count++
     this.#worstMs = Math.max(this.#worstMs, stallMs)

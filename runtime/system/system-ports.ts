@@ -45,7 +45,8 @@ function afterMicrotasks(run: () => void): void {
 const clock: Clock = {
   monotonicMs: () => monotonicMs(),
   wallMs: () => wallMs(),
-  busyMs: () => monotonicMs() - nodeTiming.idleTime,
+  // Deno has no `idleTime`, and Bun a constant one. All their time counts as work, so their nodes do not rest.
+  busyMs: () => monotonicMs() - ((nodeTiming.idleTime as number | undefined) ?? 0),
   // An embedded node must not keep its process alive, except while the application waits for it.
   after: (delayMs, run, { keepAlive = false } = {}) => {
     const timer = outside(setTimeout, run, Math.min(delayMs, MAX_DELAY_MS))

@@ -1,7 +1,9 @@
 /** A node keeps its process alive while a caller waits for it, and no longer. */
 import assert from 'node:assert/strict'
+import { performance } from 'node:perf_hooks'
 import { test } from 'node:test'
 import { Ticker } from '../../../core/node/ticker.ts'
+import { systemPorts } from '../../../runtime/system/system-ports.ts'
 import { HeldClock } from '../../support/clock.ts'
 import { heldNode } from '../../support/held/node.ts'
 import { outcome } from '../../support/outcome.ts'
@@ -108,4 +110,32 @@ test('a stall is reported in full if it begins long before the tick of an idle n
   await clock.advance(0)
   assert.deepEqual(raftNode.status().stalls, { count: 1, worstMs: 300 })
   assert.deepEqual(clock.delaysMs, [50], 'a node does not rest in a busy process')
+})
+
+test('a tick that follows another at once does not let a node rest in a busy process', async () => {
+  const clock = new HeldClock()
+  Object.assign(clock, { busyMs: () => clock.nowMs })
+  // The first tick comes just before a deadline of Raft, as when a timer fires early.
+  const deadlineMs = clock.nowMs + 51
+  const ticker = new Ticker(clock, {
+    deadlineMs: () => (clock.nowMs < deadlineMs ? deadlineMs : Infinity),
+    restsUntilMs: () => Infinity,
+    isAwaited: () => false,
+    tick: () => undefined,
+    stall: () => undefined,
+  })
+  ticker.start()
+  await clock.advance(51)
+  // Short tasks, then one of 100 ms.
+  await clock.advance(140)
+  clock.nowMs += 100
+  await clock.advance(0)
+  assert.deepEqual(ticker.stalls, { count: 0, worstMs: 0 })
+  ticker.stop()
+})
+
+test('all time counts as work on a runtime that does not measure idle time, like Deno', (t) => {
+  t.mock.getter(performance.nodeTiming, 'idleTime', () => undefined)
+  const { clock } = systemPorts
+  assert.ok(clock.monotonicMs() <= clock.busyMs!())
 })
