@@ -2,8 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { MalformedError } from '../../../core/codec/bytes.ts'
+import { MalformedError, Reader, Writer } from '../../../core/codec/bytes.ts'
 import { decodeValue } from '../../../core/codec/index.ts'
+import { readCommonHead, writeCommonHead } from '../../../runtime/protocol/common-heads.ts'
 import { EncodedValue, readMessage } from '../../../runtime/protocol/frames.ts'
 import { encode } from '../../core/codec/help.ts'
 import { bytesOf } from '../../support/endpoint.ts'
@@ -58,11 +59,65 @@ describe('a common head', () => {
   const headIn = (envelope: Uint8Array): unknown =>
     readMessage(bytesOf({ head: new EncodedValue(envelope), values: ['next'] }).subarray(LENGTH_BYTES)).head
 
+  function assertSameBytes(whole: object): void {
+    const { timeoutMs, ...head } = whole as { readonly timeoutMs?: number }
+    assert.deepEqual(bytesOf({ head, timeoutMs }), bytesOf({ head: new EncodedValue(encode(whole)) }))
+    assert.deepEqual(headIn(encode(whole)), whole)
+  }
+
+  const shapes = [
+    { timeoutMs: 1, method: 'get', key: 'k' },
+    { timeoutMs: 1, method: 'put', key: 'k', value: 0 },
+    { timeoutMs: 1, method: 'operation', name: 'limit', effect: 'write' },
+    { revision: 1 },
+    { result: 0 },
+  ]
+
   test('has the bytes of any other envelope', () => {
-    for (const whole of heads) {
-      const { timeoutMs, ...head } = whole as { readonly timeoutMs?: number }
-      assert.deepEqual(bytesOf({ head, timeoutMs }), bytesOf({ head: new EncodedValue(encode(whole)) }))
-      assert.deepEqual(headIn(encode(whole)), whole)
+    for (const whole of heads) assertSameBytes(whole)
+  })
+
+  test('does not pass through the general codec', () => {
+    for (const whole of shapes) {
+      const { timeoutMs, ...head } = whole
+      assert.ok(writeCommonHead(new Writer(), head, timeoutMs))
+      assert.deepEqual(readCommonHead(new Reader(encode(whole).subarray(1))), whole)
+    }
+  })
+
+  test('has the same bytes with any scalar in any field', () => {
+    const integers = [0, 6, 7, 8, 14, 31, 32, 53, 64].flatMap((bits) => [2 ** bits - 1, 2 ** bits])
+    const numbers = [...integers, 0.1, Number.MIN_VALUE, Number.MAX_VALUE, Infinity, NaN].flatMap((n) => [
+      n,
+      -n,
+    ])
+    const texts = ['\0', '0', 'key', 'get', '\xff', '\u0100', '\ud800', 'a\udfff', '\ufeffa', '\u{1f600}']
+    const others = [true, false, null, undefined, 0n, -(2n ** 70n), new Date(0), {}]
+    for (const shape of shapes) {
+      for (const name of Object.keys(shape)) {
+        for (const field of name === 'timeoutMs' ? numbers : [...numbers, ...texts, ...others])
+          assertSameBytes({ ...shape, [name]: field })
+      }
+    }
+  })
+
+  test('has the same bytes wherever a length needs one more', () => {
+    for (const units of [...Array(140).keys(), 1023, 1024, 1025]) {
+      for (const unit of ['x', '€', '\ud800']) {
+        assertSameBytes({ timeoutMs: 1, method: unit.repeat(units), key: 'k' })
+        assertSameBytes({ result: unit.repeat(units) })
+      }
+    }
+  })
+
+  test('has the same bytes with a field less, a field more, or another order', () => {
+    for (const shape of shapes) {
+      assertSameBytes({ ...shape, more: 1 })
+      for (const [name, field] of Object.entries(shape)) {
+        const rest = Object.fromEntries(Object.entries(shape).filter(([other]) => other !== name))
+        assertSameBytes(rest)
+        if (name !== 'timeoutMs') assertSameBytes({ ...rest, [name]: field })
+      }
     }
   })
 

@@ -178,3 +178,18 @@ test('a start replays its log before it takes a snapshot, and lists its keys at 
   const taken = await until('a snapshot is taken', async () => (await second.status()).snapshotIndex)
   assert.ok(taken >= appliedIndex, `the snapshot is at ${taken}, and the log ended at ${appliedIndex}`)
 })
+
+test('a start keeps the data of the first entry after its snapshot, in a log that begins before it', async (t) => {
+  const dir = await temporary(t)
+  const config = { timeoutMs: 60_000, shutdownMs: 0 }
+  // The log is read in parts of 256 KiB, so each of these entries needs a part of its own.
+  const valueOf = (key: string): string => key.repeat(200_000)
+  const first = await fileNode(t, dir, config)
+  for (const key of 'ab') await first.put(key, valueOf(key))
+  await first.snapshot()
+  for (const key of 'cde') await first.put(key, valueOf(key))
+  await first.close()
+
+  const second = await fileNode(t, dir, config)
+  for (const key of 'abcde') assert.ok((await second.get(key)) === valueOf(key), `the value of ${key}`)
+})
