@@ -26,6 +26,14 @@ test('a reader sorts only the keys near those that it reads', () => {
   assert.equal(sortedCount(space), 60_000)
 })
 
+test('a count omits the removed keys of piles that it does not sort', () => {
+  const space = keyspace.createKeyspace(2)
+  keyspace.deferSorting(space)
+  for (let n = 0; n < 20_000; n++) keyspace.insert(space, `k/${n}`, VALUE, 1, 0)
+  for (let n = 0; n < 20_000; n += 100) keyspace.remove(space, keyspace.find(space, `k/${n}`))
+  assert.equal(keyspace.countKeys(space, 'k/'), 19_800)
+})
+
 test('listings, counts and last keys are right while keys come and go, and piles are dropped', () => {
   const chance = seededIntegers(3)
   const space = keyspace.createKeyspace(2)

@@ -186,7 +186,7 @@ test('a start keeps the data of the first entry after its snapshot, in a log tha
   const valueOf = (key: string): string => key.repeat(200_000)
   const first = await fileNode(t, dir, config)
   for (const key of 'ab') await first.put(key, valueOf(key))
-  await first.snapshot()
+  await first.cluster.snapshot()
   for (const key of 'cde') await first.put(key, valueOf(key))
   await first.close()
 
