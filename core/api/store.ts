@@ -180,7 +180,10 @@ export interface Store extends StoreOperations {
    * An unknown outcome is never rerun.
    *
    * Functions that read the same keys take turns, those of this node and its clients together, and seldom run twice. One
-   * that waits for anything other than `tx` delays the others by at most 250 ms.
+   * that waits for anything other than `tx` delays the others by at most 250 ms, and may then have to run again. A function
+   * runs about once more for each other node whose callers change the same keys. `putIf` and `deleteIf` with `expected` or
+   * `condition` wait in the same queue. A function that only reads skips it, once a function with the same source text has
+   * completed and while none has written.
    *
    * @throws `CONFLICT` - other calls were changing `details.key` until the deadline. Nothing was written; may be retried.
    *

@@ -27,7 +27,7 @@ const FORMS = { zlib: ZLIB, gzip: GZIP, zstd: ZSTD, brotli: BROTLI } as const
 /** Enough for 16 MiB; with the default, a few bytes could cause an allocation of 128 MiB. */
 const ZSTD_WINDOW_LOG = 24
 
-/** The algorithms that every node can decompress. */
+/** The algorithms that every node can decompress: `zlib`, `gzip`, `zstd` and `brotli`. */
 export type Compression = keyof typeof FORMS
 
 export const isCompression = (found: unknown): found is Compression =>

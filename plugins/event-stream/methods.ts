@@ -57,14 +57,15 @@ export interface WatchOptions extends CallOptions {
   /**
    * Leaves out changes whose `requestId` starts with this text. A program that writes to the keys it watches can use
    * a common prefix for its request ids (`put(key, value, { requestId: 'me/1' })`), and watch `except: 'me/'`.
-   * At most 2048 characters.
+   * Choose a new prefix at each start, so that no id is used twice. At most 2048 characters.
    */
   readonly except?: string | undefined
   /** Starts after this revision: the `revision` of the last batch that you processed. Default: starts now. */
   readonly after?: Revision | undefined
   /**
    * The `mark` of the batch whose revision is `after`. The watch fails with `REVISION_UNKNOWN` if the store has reached that
-   * revision in another history. Nodes of earlier versions do not check it. Default: no such check.
+   * revision in another history. Nodes of earlier versions do not check it, and nothing is checked if neither history has
+   * kept the last change up to that revision. Default: no such check.
    */
   readonly afterMark?: string | undefined
   /** Adds a `mark` to each batch from which the watch can be resumed. Default false. */

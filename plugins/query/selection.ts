@@ -25,12 +25,12 @@ export interface Selection<T = unknown> {
   readonly suffix?: string
   /** The key contains this. */
   readonly contains?: string
-  /** The whole key matches this: `user:*:name`. `*` stands for any characters, every other character for itself. */
+  /** The whole key matches this: `user:*:name`. `*` stands for any characters, including `/`; every other character for itself. */
   readonly glob?: string
   /**
    * This regular expression matches anywhere in the key. Text has the RE2 syntax, at most 500 characters and 600 compiled
    * steps, runs in linear time and needs the package `re2js`. A `RegExp` is accepted only in the node's own process, and
-   * runs unchanged.
+   * runs unchanged. `^.{1,255}$` has 513 steps.
    */
   readonly regex?: string | RegExp
   /** Selects the same keys as `regex`. Prefer that: in a watch, `pattern` is a glob. */

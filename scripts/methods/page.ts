@@ -18,9 +18,9 @@ const INTRODUCTION = `# The store's methods
 <!-- Generated from docstrings by \`npm run schema\`. -->
 
 \`db\` is what \`open()\`, \`connect()\` or \`db.with()\` returns. [The store's API](api.md) explains the main calls.
-A duration whose name ends in \`Ms\` is in milliseconds; the others, such as \`ttl\`, \`window\` and \`blockFor\`, are in seconds.
+A duration is in seconds, as \`ttl\`, \`window\` and \`blockFor\` are, unless its name has a unit, as \`timeoutMs\` has.
 Most methods take a [Key](#key), and [ReadOptions](#readoptions), [WriteOptions](#writeoptions) or [CallOptions](#calloptions).
-Turn a plugin on in the config of the node: \`plugins: { coordination: true }\`. \`db.plugin(name)\` exists only on [the node](#the-node).
+Turn a plugin on in the config of the node: \`plugins: { coordination: true }\`. \`db.plugin(name)\` works only on the thread that runs [the node](#the-node).
 `
 
 /** So many signatures have these that the methods do not link to them. */

@@ -36,7 +36,8 @@ export interface LimitOptions extends WriteOptions {
   /**
    * The most units that this process takes with one write, 1 to 1,000,000; default 1. Later calls get them without a round trip,
    * for up to a second. No more than `limit` are ever admitted, but units that a process has taken and not used are missing.
-   * A call with a `requestId` or a guard uses no reserve.
+   * A call with a `requestId` or a guard uses no reserve. With `shared`, upgrade all processes before the first reserve of a
+   * sliding window or a token bucket: afterwards a version without these can neither open the store nor take over.
    */
   readonly reserve?: number | undefined
 }

@@ -131,6 +131,10 @@ export interface ScheduleMethods {
    * name, the newest open schedule's job runs. Resolves once the schedule is recorded, or the first attempt
    * has failed for a reason that may pass. Needs the permissions `read`, `write` and `delete` on `schedules/NAME/`.
    *
+   * An expression with only past times logs a warning. The schedule closes after its last planned run and retry, and when the
+   * `signal` or `guard` of its store ends. If the answer to a claim is lost, the process finds its claim in the store, and the time
+   * runs once; if it stays cut off while eight more runs are lost, the time counts as lost.
+   *
    * @param name 1 to 512 bytes of UTF-8.
    * @param cron five fields, or six with seconds first, such as `0 3 * * *`; or `@hourly`, `@daily` and the like.
    * @throws `INVALID_OPTION`, `INVALID_TTL`, `UNAUTHORIZED`, `FORBIDDEN`, `AbortError`. `INVALID_ARGUMENT` - also if a

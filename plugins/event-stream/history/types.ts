@@ -78,7 +78,10 @@ export interface RevertOptions extends WriteOptions {
    * Default: the revision that the key has when the call begins.
    */
   readonly ifRevision?: Revision | undefined
-  /** Seconds to live, more than 0. Default: the `ttl` of that change, counted from now; none for `earliest`. */
+  /**
+   * Seconds to live, more than 0. Default: the `ttl` of that change, counted from now; none for `earliest`, unless that is still
+   * the current value.
+   */
   readonly ttl?: number | undefined
 }
 
