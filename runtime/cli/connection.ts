@@ -89,6 +89,12 @@ async function nodeOfConfig(cli: Cli): Promise<LocalNode> {
   )
 }
 
+/** Whether a node runs on `--data`, or else on `./data`, that has read no config file. */
+export async function runsWithoutConfigFile(cli: Cli): Promise<boolean> {
+  const endpoint = await readEndpointFile(resolve(cli.data ?? 'data'))
+  return endpoint?.config === null && !(await isLeftOver(endpoint))
+}
+
 /** The selected node and the plugin's options there, for plugin verbs that work on files. */
 export async function localNode(
   cli: Cli,

@@ -8,3 +8,4 @@ export { loadConfig, resolveConfig, type LoadOptions, type ResolveOptions } from
 export { withOperatorLog, type ResolvedConfig } from './resolve.ts'
 export { describeStore, filesIn, postgresIn, storageKindOf } from './storage.ts'
 export type { PostgresConfig } from './storage.ts'
+export { unsafeSettings } from './unsafe-settings.ts'

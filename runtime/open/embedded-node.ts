@@ -7,7 +7,7 @@ import { IN_DOUBT } from './accept-loss.ts'
 import { type CallRules, OPTIONS, checkCall } from '../../core/store/call-options.ts'
 import { Listeners } from '../../core/base/listeners.ts'
 import { describe } from '../../core/base/arguments.ts'
-import { type ResolvedConfig, describeStore, filesIn, postgresIn } from '../config/index.ts'
+import { type ResolvedConfig, describeStore, filesIn, postgresIn, unsafeSettings } from '../config/index.ts'
 import { CallEvents } from '../../core/store/call-events.ts'
 import { AccessMonitor } from '../../core/store/access-monitor.ts'
 import { Admission } from '../../core/store/admission.ts'
@@ -471,22 +471,4 @@ function storageStatus(config: ResolvedConfig): Status['storage'] {
   return files === undefined
     ? { kind: 'memory', dir: null, fsync: 'never' }
     : { kind: 'file', dir: files.dir, fsync: files.fsync }
-}
-
-function unsafeSettings(config: ResolvedConfig): string[] {
-  const { storage, cluster } = config
-  const fsync = filesIn(config)?.fsync ?? 'always'
-  const unsafe: string[] = []
-  if (storage === 'memory') unsafe.push('storage: "memory": all data is lost when the process ends')
-  else if (fsync !== 'always') {
-    unsafe.push(
-      `storage.fsync: "${fsync}": acknowledged writes survive a crash of the process, not of the machine`,
-    )
-  }
-  if (cluster !== undefined && cluster.secret === undefined && cluster.tls === undefined) {
-    unsafe.push(
-      'cluster: neither secret nor tls: connections between members are neither authenticated nor encrypted',
-    )
-  }
-  return unsafe
 }

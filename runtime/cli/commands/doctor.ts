@@ -14,12 +14,13 @@ import { listenAddress } from '../../open/node-peers.ts'
 import { systemPorts } from '../../system/system-ports.ts'
 import { readCertificates } from '../../transport/certificates.ts'
 import { portProblem } from '../../transport/probe.ts'
-import type { MemberStatus, Status } from '../../../core/api/types.ts'
+import type { MemberStatus } from '../../../core/api/types.ts'
 import type { CheckResult } from '../../../core/plugin.ts'
 import type { Cli } from '../cli.ts'
+import { type Advice, type Running, adviceFor } from './doctor-advice.ts'
 import { WITH_TOKEN, checkPlugins, checkValuePlugins } from './doctor-plugins.ts'
 import { CliError, COMMAND } from '../failure.ts'
-import { configOfNode, dataDirectory, withNode } from '../connection.ts'
+import { configOfNode, dataDirectory, loadConfig, runsWithoutConfigFile, withNode } from '../connection.ts'
 import { missingPackages } from '../missing-packages.ts'
 import type { Column } from '../text.ts'
 
@@ -31,7 +32,8 @@ const CERTIFICATE_DAYS = 30
 const SKEW_MS = 1000
 const SPARE_SEGMENTS = 4
 
-interface Check extends Omit<CheckResult, 'next'> {
+interface Check extends Omit<CheckResult, 'result' | 'next'> {
+  readonly result: CheckResult['result'] | Advice['result']
   /** What to do; null when nothing is to be done. */
   readonly next: string | null
 }
@@ -66,7 +68,7 @@ export async function doctor(cli: Cli): Promise<void> {
 async function checksOf(cli: Cli): Promise<Check[]> {
   let config: ResolvedConfig
   try {
-    config = await configOfNode(cli)
+    config = await configToCheck(cli)
   } catch (error) {
     const next = `${COMMAND} config validate${cli.again}`
     return [checkResult('config', 'failed', messageOf(error), 'a config that loads', next)]
@@ -75,6 +77,7 @@ async function checksOf(cli: Cli): Promise<Check[]> {
   const files = filesIn(config)
   const running = config.storage === 'memory' ? undefined : await nodeStatus(cli)
   const isRunning = running !== undefined && !isAbsent(running)
+  const dir = files === undefined ? undefined : await dataDirectory(cli)
   return [
     checkConfig(cli, config),
     ...checkPackages(config, isRunning),
@@ -84,11 +87,27 @@ async function checksOf(cli: Cli): Promise<Check[]> {
     ...checkNode(cli, running),
     ...(running === undefined || isAbsent(running) ? await checkPort(config) : []),
     ...(running === undefined || running instanceof Error ? [] : checkMembers(running, config)),
-    ...(files === undefined
-      ? []
-      : await checkDisk(cli, await dataDirectory(cli), files.segmentBytes, config)),
+    ...(files === undefined ? [] : await checkDisk(cli, dir!, files.segmentBytes, config)),
     ...(await checkPlugins(cli, config, isRunning)).map(asCheck),
+    ...(
+      await adviceFor({
+        running: running instanceof Error ? undefined : running,
+        config: isRunning || config.file === undefined ? undefined : config,
+        dir: cli.endpoints === undefined ? dir : undefined,
+      })
+    ).map(asCheck),
   ]
+}
+
+/** Mode `production` demands a config file, but a node that got its options from `open({ … })` needs none. */
+async function configToCheck(cli: Cli): Promise<ResolvedConfig> {
+  try {
+    return await configOfNode(cli)
+  } catch (error) {
+    const isMissing = ConcordError.is(error) && error.code === 'CONFIG_NOT_FOUND' && cli.config === undefined
+    if (isMissing && (await runsWithoutConfigFile(cli))) return loadConfig(cli, 'development')
+    throw error
+  }
 }
 
 function checkResult(
@@ -101,7 +120,7 @@ function checkResult(
   return { check, result, found, expected, next: result === 'ok' ? null : next }
 }
 
-const asCheck = ({ check, result, found, expected, next }: CheckResult): Check =>
+const asCheck = ({ check, result, found, expected, next }: CheckResult | Advice): Check =>
   checkResult(check, result, found, expected, next)
 
 const by = (isOk: boolean, otherwise: 'warning' | 'failed'): Check['result'] => (isOk ? 'ok' : otherwise)
@@ -142,13 +161,6 @@ async function checkCertificates(cli: Cli, { cluster, node }: ResolvedConfig): P
 }
 
 // -------------------------------------------------------------------------------- the node, the others
-
-interface Running {
-  readonly status: Status
-  readonly members: readonly MemberStatus[]
-  /** How long the members took to answer. */
-  readonly tookMs: number
-}
 
 async function nodeStatus(cli: Cli): Promise<Running | ConcordError> {
   try {

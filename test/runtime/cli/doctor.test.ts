@@ -20,7 +20,9 @@ cliTest('with a healthy node no check fails, and no file is left behind', async 
   const before = readdirSync(join(cwd, 'data')).sort()
   const found = await diagnosis(run, 0)
   const names = ['node.js', 'config', 'node', 'quorum', 'clocks', 'versions', 'disk space', 'fsync']
-  assert.deepEqual(Object.keys(found), names)
+  // Whether doctor knows the file system depends on the machine.
+  const reported = Object.keys(found).filter((name) => name !== 'volume')
+  assert.deepEqual(reported, [...names, 'memory quota', 'backups', 'metrics'])
   for (const name of names.slice(0, 6)) assert.equal(found[name]!.result, 'ok', name)
   assert.match(found['node']!.found, /^n1: ready, leader of term \d+$/)
   assert.match(found['quorum']!.found, /^1 of 1 voters answer$/)

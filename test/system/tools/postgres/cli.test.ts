@@ -89,6 +89,9 @@ test('verbs reach a process of this machine by the config, also after another on
   const checks = await doctor(asAdmin)
   for (const name of ['node', 'processes', 'database', 'store', 'connections', 'backup destination'])
     assert.equal(checks[name]?.result, 'ok', name)
+  for (const name of ['memory quota', 'metrics']) assert.equal(checks[name]?.result, 'advice', name)
+  for (const name of ['volume', 'voters', 'backups', 'backup volume'])
+    assert.equal(checks[name], undefined, name)
 
   first.child.kill('SIGKILL')
   await first.ended
