@@ -37,7 +37,7 @@ interface BackupReport {
   readonly next?: string
 }
 
-/** As in the alert `ConcordBackupStale`. */
+/** As in the alert for a stale backup: a day, and time to make one. */
 const BACKUP_HOURS = 26
 const HOUR_MS = 3_600_000
 const MiB = 1024 * 1024
