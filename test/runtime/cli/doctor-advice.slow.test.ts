@@ -75,8 +75,14 @@ cliTest(
     const named = new Set(items.flatMap(([, , cell]) => cell!.match(/(?<=`)\w[^`]*(?=`)/g) ?? []))
     // The next test has `volume`, which doctor reports only for a file system that it knows.
     const reported = new Set(['volume', ...Object.keys(stopped), ...Object.keys(running)])
-    assert.deepEqual([...named.difference(reported)], [])
-    assert.deepEqual([...new Set(['volume', 'settings', ...all]).difference(named)], [])
+    assert.deepEqual(
+      [...named].filter((name) => !reported.has(name)),
+      [],
+    )
+    assert.deepEqual(
+      ['volume', 'settings', ...all].filter((name) => !named.has(name)),
+      [],
+    )
   },
 )
 
