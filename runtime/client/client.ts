@@ -358,7 +358,14 @@ export class EndpointClient implements Links {
   /** Dials again, or rejects the waiting calls. The next call then tries again, so a refused token is not sent over and over. */
   async #failed(error: unknown): Promise<void> {
     const { standby } = this.#dialer
-    this.#refused = error
+    // A shared node that ends during the handshake is no reason for a later failure: its successor is awaited.
+    const isOwnerGone =
+      standby !== undefined &&
+      this.#handshaking !== undefined &&
+      ConcordError.is(error) &&
+      error.code === 'CANNOT_CONNECT' &&
+      error.retryable
+    this.#refused = isOwnerGone ? undefined : error
     this.#handshaking = undefined
     const isDue = standby?.beforeRetry(error, this.#closing.signal).then(
       () => true,
@@ -387,7 +394,8 @@ export class EndpointClient implements Links {
    */
   #tooLate(): ConcordError {
     const isOutdated = this.isLazy && this.#handshaking !== undefined
-    return ConcordError.is(this.#refused) && !isOutdated ? this.#refused : doesNotAnswer()
+    if (ConcordError.is(this.#refused) && !isOutdated) return this.#refused
+    return this.awaitsTakeover ? noOwner() : doesNotAnswer()
   }
 
   /**
@@ -471,5 +479,10 @@ const mayPass = (error: unknown): boolean =>
   ConcordError.is(error) && (error.retryable || error.code === 'STOPPED')
 
 const doesNotAnswer = (): ConcordError => cannotConnect(new Error('the node does not answer'))
+
+function noOwner(): ConcordError {
+  const text = 'the shared node has not answered in time: a takeover is in progress, or its owner is blocked'
+  return new ConcordError('CANNOT_CONNECT', text, { retryable: true })
+}
 
 const closed = (): ConcordError => new ConcordError('STOPPED', 'this client has been closed')

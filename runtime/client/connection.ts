@@ -19,7 +19,15 @@ import {
   pageBytes,
   readMessage,
 } from '../protocol/frames.ts'
-import { type ClientRequest, type Link, type Reply, late, lostConnection, nodesShareOf } from './request.ts'
+import {
+  type ClientRequest,
+  type Link,
+  type Reply,
+  late,
+  lostConnection,
+  lostOwner,
+  nodesShareOf,
+} from './request.ts'
 import {
   type ClusterNotice,
   type NodeHello,
@@ -119,6 +127,8 @@ export class Connection implements Link {
   #error: Error | undefined
   /** Set when the node has announced that it closes. */
   #closing: Error | undefined
+  /** The node is shared: it runs in one of the application's processes. */
+  #isToOwner = false
 
   constructor(
     socket: Socket,
@@ -136,8 +146,8 @@ export class Connection implements Link {
     // The socket keeps the process alive only while calls are in flight.
     socket.unref()
     socket.on('data', (chunk) => this.#take(chunk))
-    socket.on('error', (error) => this.#end(error))
-    socket.on('close', () => this.#end(new Error('the node closed the connection')))
+    socket.on('error', (error) => this.#dropped(error))
+    socket.on('close', () => this.#dropped(new Error('the node closed the connection')))
   }
 
   /** No request can be sent any more. */
@@ -169,6 +179,7 @@ export class Connection implements Link {
   }
 
   async handshake(standby?: Candidacy): Promise<void> {
+    this.#isToOwner = standby !== undefined
     const head: StandbyHello = {
       protocols: [PROTOCOL],
       version: VERSION,
@@ -454,7 +465,12 @@ export class Connection implements Link {
     this.#refuseUnsent(cause)
   }
 
-  #end(error: Error): void {
+  /** The other side has ended the connection. An owner that closes its store announces that first. */
+  #dropped(error: Error): void {
+    this.#end(error, this.#isToOwner && this.#closing === undefined ? lostOwner : lostConnection)
+  }
+
+  #end(error: Error, errorOfCall: typeof lostOwner = lostConnection): void {
     if (this.#error !== undefined) return
     this.#error = error
     this.#keepalive?.end()
@@ -466,7 +482,7 @@ export class Connection implements Link {
     this.#handshake.promise.catch(() => undefined)
     for (const { id } of this.#pending.all()) {
       const pending = this.#settle(id)
-      pending?.resolve(lateRejection(lostConnection(pending.request, error)))
+      pending?.resolve(lateRejection(errorOfCall(pending.request, error)))
     }
     this.#refuseUnsent(error)
   }

@@ -74,13 +74,20 @@ export interface Links {
 export const nodesShareOf = (leftMs: number): number =>
   Math.max(1, leftMs * HEAD_START, leftMs - MAX_HEAD_START_MS)
 
+const LOST_TEXT = 'the connection to the node was lost'
+const MAY_BE_APPLIED = 'the operation may have been applied. With a requestId, a retry is applied only once'
+
 export const lostConnection = (request: ClientRequest, cause: Error, known?: 'not-applied'): ConcordError =>
+  unanswered(request, 'CONNECTION_LOST', LOST_TEXT, MAY_BE_APPLIED, { known, cause })
+
+/** Like `lostConnection`, for a shared node that has dropped the connection without announcing its end. */
+export const lostOwner = (request: ClientRequest, cause: Error): ConcordError =>
   unanswered(
     request,
     'CONNECTION_LOST',
-    'the connection to the node was lost',
-    'the operation may have been applied. With a requestId, a retry is applied only once',
-    { known, cause },
+    LOST_TEXT,
+    `${MAY_BE_APPLIED}. The process that ran the shared node has probably crashed, or ended without db.close(). Test runners end their workers that way: see docs/testing.md`,
+    { known: undefined, cause },
   )
 
 export const late = (request: ClientRequest, known?: 'not-applied'): ConcordError =>

@@ -107,6 +107,19 @@ test('after SIGKILL of the owner, writes with a requestId apply once, and a mirr
   )
 })
 
+test('a write that is lost with the owner names the missing close() as its likely cause', async (t) => {
+  const config: Config = { ...QUIET, storage: { dir: await temporary(t) } }
+  const owner = await startWorker(t, config)
+  const db = await party(t, config)
+  // The write is sent before this process can notice the kill.
+  owner.process.kill('SIGKILL')
+  await assert.rejects(db.put('k', 1), {
+    code: 'CONNECTION_LOST',
+    outcome: 'unknown',
+    message: /may have been applied.* shared node has probably crashed, or ended without db\.close\(\)/,
+  })
+})
+
 test('a shared member of a cluster changes its owner while it leads, without a failed write', async (t) => {
   const ports = await freePorts(2)
   const members = { a: `127.0.0.1:${ports[0]}`, b: `127.0.0.1:${ports[1]}` }

@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { rm, writeFile } from 'node:fs/promises'
+import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { pino } from 'pino'
@@ -15,6 +16,11 @@ import {
   defineConfig,
   open,
 } from '../../../runtime/index.ts'
+import { builtins } from '../../../plugins/index.ts'
+import { resolveConfig } from '../../../runtime/config/index.ts'
+import { Participant } from '../../../runtime/shared/participant.ts'
+import { systemPorts } from '../../../runtime/system/system-ports.ts'
+import { listenAsNode } from '../../support/endpoint.ts'
 import { atEnd, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 import { rejection } from '../../support/outcome.ts'
@@ -251,6 +257,25 @@ test(
     assert.match(error.message, /was deleted or moved/)
   },
 )
+
+test('a call that reaches its deadline in a takeover says so, and not that a handshake failed', async (t) => {
+  let handshakes = 0
+  const ending = createServer((socket) => (handshakes++, socket.destroy()))
+  const dir = await listenAsNode(t, ending)
+  const config = await resolveConfig(
+    { storage: { dir }, shared: true, log: { level: 'silent' } },
+    { builtins },
+  )
+  const participant = new Participant(config, { ...systemPorts, act: {}, isClientOnly: true })
+  atEnd(t, () => participant.close())
+  participant.client.hello(60_000).catch(() => undefined)
+  await until('two handshakes have failed', () => handshakes >= 2)
+  await assert.rejects(participant.client.hello(20), {
+    code: 'CANNOT_CONNECT',
+    outcome: 'not-applied',
+    message: /a takeover is in progress/,
+  })
+})
 
 test('open() follows shared in a config file, and refuses what only an owner has', async (t) => {
   const { dir, closedAtEnd } = await setUp(t)
