@@ -4,13 +4,14 @@ import { existsSync, globSync, readFileSync } from 'node:fs'
 import { posix } from 'node:path'
 import { test } from 'node:test'
 import { fileURLToPath } from 'node:url'
+import { sectionsOf } from '../../../scripts/index-pages.ts'
 
 const root = fileURLToPath(new URL('../../../', import.meta.url))
 const read = (file: string) => readFileSync(root + file, 'utf8')
 const find = (pattern: string) => globSync(pattern, { cwd: root }).map((path) => path.replaceAll('\\', '/'))
 const prose = (page: string) => read(page).replaceAll(/^```[^]*?^```$/gm, '')
 
-const pages = [...find('*.md'), ...find('docs/**/*.md')]
+const pages = [...find('*.md'), ...find('docs/**/*.md'), 'docs/llms.txt']
 
 const links = pages.flatMap((page) =>
   [...prose(page).matchAll(/\]\((?!https?:)([^)#\s]*)(?:#([^)\s]+))?\)/g)].map(([text, path, anchor]) => ({
@@ -59,12 +60,23 @@ test('every source path that a page cites exists', () => {
   )
 })
 
-test('the index links to every page', () => {
-  const linked = new Set(links.filter(({ page }) => page === 'docs/index.md').map(({ target }) => target))
+test('the index describes every page, and README and llms.txt link to the same', () => {
+  const listed = sectionsOf(read('docs/index.md')).flatMap((section) =>
+    section.pages.map(({ path }) => posix.join('docs', path)),
+  )
   assert.deepEqual(
-    find('docs/{.,internals}/*.md').filter((page) => !linked.has(page)),
+    find('docs/{.,guides,internals}/*.md').filter((page) => !listed.includes(page)),
     ['docs/index.md'],
   )
+  for (const derived of ['README.md', 'docs/llms.txt']) {
+    const linked = new Set(links.filter(({ page }) => page === derived).map(({ target }) => target))
+    assert.deepEqual(
+      listed.filter((page) => !linked.has(page)),
+      [],
+      `${derived} is not current: npm run schema`,
+    )
+    assert.ok(isPacked(derived))
+  }
 })
 
 test('the package contains what its pages link to', () => {

@@ -21,6 +21,7 @@ import { fileURLToPath } from 'node:url'
 import { variants } from '../../support/repeats.ts'
 import { testMainUses } from './main-uses.ts'
 import * as shell from './shell.ts'
+import { testUnitTests } from './unit-tests.ts'
 
 const { INSTALL, root } = shell
 const fixtures = fileURLToPath(new URL('fixtures', import.meta.url))
@@ -71,7 +72,7 @@ before(() => {
   // prettier-ignore
   ok('npm', [
     ...INSTALL, tarball, ...COMPILERS.map(({ spec }) => spec), 'typescript-5.6@npm:typescript@5.6',
-    '@types/node@24', 'vitest@5', 'esbuild', 'zod@4', `node@${OLDEST_NODE}`,
+    '@types/node@24', 'vitest@5', 'jest@30', 'esbuild', 'zod@4', `node@${OLDEST_NODE}`,
   ])
   served = join(temp, 'served')
   cpSync(fixtures, served, { recursive: true })
@@ -433,6 +434,7 @@ describe('use', () => {
   })
 
   testMainUses(() => served)
+  testUnitTests(() => project)
 
   // The banner is what every bundle of CommonJS packages as an ES module needs: they call require().
   const banner = `import { createRequire as r } from 'node:module'; const require = r(import.meta.url);`

@@ -1,0 +1,38 @@
+// Runs the unit tests of docs/testing.md under vitest and jest: six copies of its test file, in three workers.
+
+import assert from 'node:assert/strict'
+import { spawnSync } from 'node:child_process'
+import { existsSync, mkdtempSync, readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { environment, root } from './shell.ts'
+
+const page = readFileSync(join(root, 'docs/testing.md'), 'utf8')
+const block = (heading: string): string => page.split(`\`\`\`${heading}\n`)[1]!.split('```')[0]!
+
+/** Declares the tests. `application` returns the folder of a project that has the package, vitest and jest. */
+export function testUnitTests(application: () => string): void {
+  for (const runner of ['vitest', 'jest']) {
+    test(`the unit tests of docs/testing.md pass under ${runner}, in several workers`, () => {
+      const cwd = mkdtempSync(join(application(), `${runner}-`))
+      writeFileSync(join(cwd, 'package.json'), '{ "type": "module" }')
+      writeFileSync(join(cwd, 'store.js'), block('js store.js'))
+      for (let copy = 1; copy <= 6; copy++)
+        writeFileSync(join(cwd, `visits-${copy}.test.js`), block('js visits.test.js'))
+      const command = block('sh')
+        .split('\n')
+        .find((line) => line.includes(`npx ${runner}`))!
+        .replace('npx ', '../node_modules/.bin/')
+      const { status, stdout, stderr } = spawnSync(`${command} --maxWorkers=3 --testTimeout=120000`, {
+        cwd,
+        shell: true,
+        encoding: 'utf8',
+        // jest keeps its cache in the temporary directory.
+        env: { ...environment(), TMPDIR: application() },
+      })
+      assert.equal(status, 0, stdout + stderr)
+      assert.match(stdout + stderr, /Tests:? +6 passed/)
+      assert.ok(!existsSync(join(cwd, 'data')))
+    })
+  }
+}
