@@ -358,13 +358,8 @@ export class EndpointClient implements Links {
   /** Dials again, or rejects the waiting calls. The next call then tries again, so a refused token is not sent over and over. */
   async #failed(error: unknown): Promise<void> {
     const { standby } = this.#dialer
-    // A shared node that ends during the handshake is no reason for a later failure: its successor is awaited.
-    const isOwnerGone =
-      standby !== undefined &&
-      this.#handshaking !== undefined &&
-      ConcordError.is(error) &&
-      error.code === 'CANNOT_CONNECT' &&
-      error.retryable
+    // Forget the error if a shared node has ended during the handshake: calls now wait for its successor.
+    const isOwnerGone = standby !== undefined && this.#handshaking !== undefined && isBrokenOff(error)
     this.#refused = isOwnerGone ? undefined : error
     this.#handshaking = undefined
     const isDue = standby?.beforeRetry(error, this.#closing.signal).then(
@@ -477,6 +472,10 @@ export class EndpointClient implements Links {
 /** A node that is closing may be followed by another one. */
 const mayPass = (error: unknown): boolean =>
   ConcordError.is(error) && (error.retryable || error.code === 'STOPPED')
+
+/** Whether a handshake has failed because its connection ended. A refusal by the node has no `cause`. */
+const isBrokenOff = (error: unknown): boolean =>
+  ConcordError.is(error) && error.code === 'CANNOT_CONNECT' && error.retryable && error.cause !== undefined
 
 const doesNotAnswer = (): ConcordError => cannotConnect(new Error('the node does not answer'))
 
