@@ -18,10 +18,11 @@ declare module 'express-session' {
 
 const { PORT = '3000', REPORT_CRON = '* * * * *', TIMEOUT_MS = '5000', SESSION_SECRET } = process.env
 if (SESSION_SECRET === undefined) throw new Error('SESSION_SECRET is not set')
+const timeoutMs = Number(TIMEOUT_MS)
 
 const db = await open({
   shared: true,
-  timeoutMs: Number(TIMEOUT_MS),
+  timeoutMs,
   storage: { dir: './data' },
   plugins: { coordination: true },
 })
@@ -97,10 +98,13 @@ process.once('SIGINT', () => void stop())
 console.log(`worker ${process.pid} listens on port ${(server.address() as AddressInfo).port}`)
 process.send?.('ready')
 
-/** The store closes last: requests and the job still use it. kill_timeout must cover these times. */
+/** The store closes last: requests and the job still use it. kill_timeout must cover these times: 10 s and 30 s by default. */
 async function stop(): Promise<void> {
   stopping.abort()
-  await Promise.all([drain(server, 10_000), reporting.close({ interrupt: false, timeoutMs: 30_000 })])
+  await Promise.all([
+    drain(server, 2 * timeoutMs), // a request may wait for two takeovers
+    reporting.close({ interrupt: false, timeoutMs: 6 * timeoutMs }),
+  ])
   await db.close()
   // Returns a connection that pm2 has already sent to this worker. After a plain exit its client would wait for ever.
   if (cluster.worker !== undefined) await once(cluster.worker.disconnect(), 'disconnect')

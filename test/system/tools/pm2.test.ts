@@ -12,7 +12,7 @@ import { type Store, connect } from 'concord-kv'
 import { atEnd } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 import { rounds } from '../../support/repeats.ts'
-import { type Pm2, deployBundle, installPm2 } from './pm2.ts'
+import { type Pm2, bundleReleases, deployBundle, installPm2 } from './pm2.ts'
 
 const WORKERS = 4
 /** One login follows each reload, and the sixth is the first above the rate limit. */
@@ -192,13 +192,14 @@ async function missingReports(db: Store): Promise<string[]> {
     .map((time) => new Date(time).toISOString())
 }
 
-test('an Express application under pm2', { timeout: 540_000 }, async (t) => {
+test('an Express application under pm2', { timeout: 1_500_000 }, async (t) => {
   const pm2 = await installPm2(t, {
     PORT: '0',
     REPORT_CRON: `*/${REPORT_MS / 1000} * * * * *`,
     SESSION_SECRET: 'only for this test',
     TIMEOUT_MS: String(TIMEOUT_MS),
   })
+  bundleReleases(pm2.dir)
   const site = new Site(pm2)
   await site.start()
   let kills = 0

@@ -14,11 +14,14 @@ import { INSTALL, environment, ok, root } from '../packaging/shell.ts'
 
 const PM2 = 'pm2@7.0.4'
 
-/** The config of the example, without what only costs CPU time: metrics, source maps, and calls of `git` and `ps`. */
+/**
+ * The config of the example, without what only costs CPU time: metrics, source maps, and calls of `git` and `ps`. Its limits
+ * are raised like `TIMEOUT_MS`.
+ */
 const CONFIG = `
 const [app] = require('./ecosystem.config.cjs').apps
 const savings = { pmx: false, disable_source_map_support: true, vizion: false, treekill: false }
-module.exports = { apps: [{ ...app, ...savings }] }
+module.exports = { apps: [{ ...app, ...savings, listen_timeout: 400_000, kill_timeout: 400_000 }] }
 `
 
 export interface Pm2 {
@@ -119,13 +122,15 @@ function withMorePlugins(source: string): string {
   }, source)
 }
 
+/** Call it before any request: it blocks this process for longer than a server keeps an idle connection. */
+export function bundleReleases(dir: string): void {
+  const source = readFileSync(join(root, 'docs/examples/pm2/app.ts'), 'utf8')
+  bundle(source, dir, join(dir, 'example.js'))
+  bundle(withMorePlugins(source), dir, join(dir, 'more-plugins.js'))
+}
+
 /** Replaces the application by a bundle, for workers that start from now on: that takes half the CPU time. */
 export function deployBundle(dir: string, release: Release): void {
-  const outfile = join(dir, `${release}.js`)
-  if (!existsSync(outfile)) {
-    const source = readFileSync(join(root, 'docs/examples/pm2/app.ts'), 'utf8')
-    bundle(release === 'example' ? source : withMorePlugins(source), dir, outfile)
-  }
   writeFileSync(join(dir, 'app.ts'), `import './${release}.js'\n`)
 }
 

@@ -45,6 +45,7 @@ test('a process that closes leaves the next one nothing to replay', async (t) =>
   assert.equal(snapshotIndex, 0)
   await first.close()
   const second = await join(t, 'closing')
-  assert.equal((await second.status()).snapshotIndex, appliedIndex)
+  // The first process may have added a periodic entry before it closed.
+  assert.ok((await second.status()).snapshotIndex >= appliedIndex)
   assert.equal((await second.limit('user-0', RATE)).used, 5000 / 50 + 1)
 })
