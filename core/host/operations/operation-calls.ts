@@ -50,6 +50,7 @@ export interface Registered {
  */
 export const BESIDE_INPUT: ReadonlySet<string> = new Set([...OPTIONS.read, 'requestId'])
 const WITH_REQUEST_ID: ReadonlySet<string> = new Set([...OPTIONS.with, 'requestId'])
+const NO_FIELDS = {}
 
 /** A call of an operation, as it was made. */
 interface Called {
@@ -266,7 +267,7 @@ export class OperationCalls implements PluginCalls {
       store.rules,
       given,
       toleratedFields(operation),
-      operation.input ?? {},
+      operation.input ?? NO_FIELDS,
     )
     const allowed = operation.requestId === true ? WITH_REQUEST_ID : OPTIONS.with
     // The deadline counts from `nowMs`, as does the timeout that the calls of `run` get.
@@ -278,8 +279,8 @@ export class OperationCalls implements PluginCalls {
     if (isReported && operation.target !== undefined) record.target = targetIn(operation.target, fields)
     let input: object
     try {
-      if (store.caller !== 'application') refuseLocalFields(name, operation.input ?? {}, fields)
-      input = checkInput(name, operation.input ?? {}, fields)
+      if (store.caller !== 'application') refuseLocalFields(name, operation.input ?? NO_FIELDS, fields)
+      input = checkInput(name, operation.input ?? NO_FIELDS, fields)
     } catch (error) {
       record.actor = store.actorOf(name, options)
       throw error

@@ -25,17 +25,40 @@ export function checkInput(
     throw new ConcordError('INVALID_ARGUMENT', text, { details: { field: abridge(name) } })
   }
   const input: Record<string, unknown> = {}
-  for (const name of Object.keys(fields)) {
-    const field = fields[name]!
+  for (const { name, field, fallback, isNeeded } of listOf(fields)) {
     let found = given[name]
     // `null` is a value; only undefined omits a field.
-    if (found === undefined && 'default' in field) found = field.default
-    if (found === undefined && !isRequired(field)) continue
+    if (found === undefined) found = fallback
+    if (found === undefined && !isNeeded) continue
     const expected = expectedOf(field, found)
     if (expected === undefined) input[name] = Array.isArray(found) ? [...found] : found
     else throw invalidArgument(name, found, expected + hintFor(field, found), { prefix: operation })
   }
   return input
+}
+
+interface ListedField {
+  readonly name: string
+  readonly field: Field
+  readonly fallback: unknown
+  readonly isNeeded: boolean
+}
+
+const lists = new WeakMap<Fields, readonly ListedField[]>()
+
+/** Lists the fields once, in objects of one shape: the declarations have many shapes, which V8 reads slowly. */
+function listOf(fields: Fields): readonly ListedField[] {
+  let list = lists.get(fields)
+  if (list === undefined) {
+    list = Object.entries(fields).map(([name, field]) => ({
+      name,
+      field,
+      fallback: 'default' in field ? field.default : undefined,
+      isNeeded: isRequired(field),
+    }))
+    lists.set(fields, list)
+  }
+  return list
 }
 
 /** For a call that is not the application's own. @throws `INVALID_ARGUMENT` - it has a field with `isLocal`. */

@@ -13,8 +13,15 @@ import type { Slice } from './slice.ts'
 /** Appended to the settings of a slice whose code runs only for its commands. It is white space, like `EVERY_MEMBER_MARK`. */
 export const ONLY_COMMANDS_MARK = ' '
 
+/** By the name of a slice. Every command looks its space up, and a new string would have to be hashed each time. */
+const usedSpaces = new Map<string, string>()
+
 /** The space whose existence says that a slice has been used. No plugin can have this name. */
-export const usedSpaceOf = (slice: string): string => `$used/${slice}`
+export function usedSpaceOf(slice: string): string {
+  let name = usedSpaces.get(slice)
+  if (name === undefined) usedSpaces.set(slice, (name = `$used/${slice}`))
+  return name
+}
 
 /**
  * Declares that the slice `name` runs only for commands while it has this version and these settings, although they lack the
