@@ -24,12 +24,12 @@ export function isForbidden(error: unknown): boolean {
  */
 export async function describeOwner(
   path: string,
-  look: (path: string) => Promise<Owner>,
+  ownerOf: (path: string) => Promise<Owner>,
   self: number | undefined,
 ): Promise<string> {
   if (self === undefined) return path
   for (let at = path; ; at = dirname(at)) {
-    const owner = await look(at).catch(() => undefined)
+    const owner = await ownerOf(at).catch(() => undefined)
     if (owner !== undefined) {
       const mode = (owner.mode & 0o777).toString(8).padStart(3, '0')
       return `${at} belongs to user ${owner.uid}, mode ${mode}; this process is user ${self}`

@@ -86,8 +86,13 @@ export class TimeSlice {
   }
 }
 
-/** Delays between attempts, which double up to a maximum. Has no timer and no jitter of its own. */
+/** Delays between attempts, which double up to a maximum. Has no timer. */
 export class Backoff {
+  /** A random time from half of `delayMs` to all of it, so that processes which have failed together do not retry together. */
+  static jitter(delayMs: number, entropy: { random(): number }): number {
+    return delayMs * (0.5 + entropy.random() / 2)
+  }
+
   readonly #firstMs: number
   readonly #maxMs: number
   #delayMs: number

@@ -33,7 +33,7 @@ import { Node } from '../node/node.ts'
 import type { LeaderView, NodeLimits, NodeListener, NodePorts, NodeStart } from '../node/node-state.ts'
 import { type ServingNode, serve } from './peers/rpc-handlers.ts'
 import type { ReadPoint } from '../node/read-waiters.ts'
-import { Reader } from './read.ts'
+import { RaftReader } from './read.ts'
 import type { ReplayProgress } from '../node/replay.ts'
 import type { DueKey } from '../node/expiry.ts'
 import type {
@@ -61,7 +61,7 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
   readonly forwarding: Forwarding
   readonly leaderLag: LeaderLag
   readonly applier: Applier
-  readonly reader: Reader
+  readonly reader: RaftReader
   readonly expiry: Expiry
   readonly snapshots: Snapshots
   readonly installs: Installs
@@ -108,7 +108,7 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
     this.leaderLag = new LeaderLag(ports, this.pacing)
     const hasNoContactYet = (): boolean => this.contactMs() === Infinity
     this.applier = new Applier(this, start, this.isTailInDoubt ? hasNoContactYet : undefined)
-    this.reader = new Reader(this)
+    this.reader = new RaftReader(this)
     this.expiry = new Expiry(
       this,
       { term: () => this.leader.ownTerm, dueTime: () => this.clusterTimeNow() },

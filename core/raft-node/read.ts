@@ -22,7 +22,7 @@ const LEADER_TIMEOUT_MS = 1000
 /** Pause after a request for the first read point has failed. */
 const FIRST_POINT_PAUSE_MS = 20
 
-export class Reader {
+export class RaftReader {
   readonly #node: RaftNode
   readonly #waiters = new ReadWaiters()
   readonly #confirmedEvent: TelemetryEvent<TelemetryEvents['read.confirmed']>

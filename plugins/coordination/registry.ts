@@ -279,7 +279,7 @@ class LiveRegistration implements Registration {
       const count = this.#failureLines.add()
       if (count > 0)
         this.#log.warn({ err: error, count }, 'an instance could not be registered; trying again')
-      const delayMs = this.#backoff.next() * (0.5 + entropy.random() / 2)
+      const delayMs = Backoff.jitter(this.#backoff.next(), entropy)
       this.#retryTimer = clock.after(delayMs, () => void this.#registerAgain())
     }
   }

@@ -43,9 +43,9 @@ const GROWTH = 8
 /** Up to this number, candidates are sorted in about a millisecond. */
 const MAX_SORTED = 4096
 
-type Reader = Pick<OperationCall, 'scan' | 'mayRead'>
+type ScanningCall = Pick<OperationCall, 'scan' | 'mayRead'>
 
-export function accessPathOf(call: Reader, plan: Plan, all: PluginIndexes): AccessPath {
+export function accessPathOf(call: ScanningCall, plan: Plan, all: PluginIndexes): AccessPath {
   const { bounds, where, sorting, limit = 0 } = plan
   const { prefix } = bounds
   const indexes = new Statistics(all, call, prefix)
@@ -80,7 +80,7 @@ function isScanCheaper(indexes: Statistics, index: IndexRange, limit: number): b
 }
 
 function pathThrough(
-  call: Reader,
+  call: ScanningCall,
   { bounds, after, isForWrite }: Plan,
   part: { readonly index?: IndexRange | undefined; readonly last?: number },
 ): AccessPath {
@@ -97,7 +97,7 @@ function pathThrough(
   }
 }
 
-function firstCandidates(call: Reader, plan: Plan, index: IndexRange, max: number): AccessPath {
+function firstCandidates(call: ScanningCall, plan: Plan, index: IndexRange, max: number): AccessPath {
   const some = { max, isFromEnd: plan.sorting!.isDescending, tiesByKey: true }
   return {
     ...pathThrough(call, plan, { index: { ...index, some } }),
@@ -106,7 +106,12 @@ function firstCandidates(call: Reader, plan: Plan, index: IndexRange, max: numbe
 }
 
 /** For the descending order of the keys. */
-const lastKeys = (call: Reader, plan: Plan, index: IndexRange | undefined, max: number): AccessPath => ({
+const lastKeys = (
+  call: ScanningCall,
+  plan: Plan,
+  index: IndexRange | undefined,
+  max: number,
+): AccessPath => ({
   ...pathThrough(call, plan, { index, last: max }),
   wider: () => lastKeys(call, plan, index, max * GROWTH),
 })

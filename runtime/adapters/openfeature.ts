@@ -177,7 +177,7 @@ class ConcordProvider {
         this.#noteFailure(error)
       }
       const longestMs = codeOf(this.#failure) === 'BATCH_TOO_LARGE' ? TOO_LARGE_PAUSE_MS : backoff.next()
-      const pauseMs = longestMs * (0.5 + entropy.random() / 2)
+      const pauseMs = Backoff.jitter(longestMs, entropy)
       await sleep(clock, pauseMs, { signal, keepAlive: false }).catch(() => undefined)
     }
   }

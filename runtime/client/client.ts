@@ -263,7 +263,7 @@ export class EndpointClient implements Links {
   pause(longestMs: number, signal: AbortSignal | undefined, failed?: Link): Promise<void> {
     const endsAtTakeover = this.awaitsTakeover && failed !== undefined
     if (endsAtTakeover && this.#open !== undefined && this.#open !== failed) return Promise.resolve()
-    const delayMs = longestMs * (0.5 + this.#entropy.random() / 2)
+    const delayMs = Backoff.jitter(longestMs, this.#entropy)
     return new Promise((resolve) => {
       const signals = signal === undefined ? [this.#closing.signal] : [this.#closing.signal, signal]
       const end = (): void => {
@@ -375,7 +375,7 @@ export class EndpointClient implements Links {
     if (!mayWait) return this.#waiting.rejectAll(error)
     if (this.#waiting.size === 0 && this.#onFirst === undefined) return
     const longestMs = this.#waiting.size > 0 ? REDIAL_MS : this.#idlePauses.next()
-    this.#redial = this.clock.after(longestMs * (0.5 + this.#entropy.random() / 2), () => this.#dial())
+    this.#redial = this.clock.after(Backoff.jitter(longestMs, this.#entropy), () => this.#dial())
   }
 
   /** A standby must not wait for the next call: an idle node still votes, expires keys and serves its ports. */

@@ -11,7 +11,7 @@ import { lateRejection } from '../../core/base/late-rejection.ts'
 import type { Clock, Timer } from '../../core/ports.ts'
 import { VERSION } from '../../core/base/version.ts'
 import {
-  FrameReader,
+  ClientFrameReader,
   HELLO_BYTES,
   KIND,
   type Message,
@@ -101,7 +101,7 @@ export class Connection implements Link {
   readonly #onClosing: ConnectionOptions['onClosing']
   readonly #onCluster: ConnectionOptions['onCluster']
   readonly #keepalive: Keepalive | undefined
-  readonly #reader = new FrameReader(HELLO_BYTES)
+  readonly #reader = new ClientFrameReader(HELLO_BYTES)
   readonly #encoder = new MessageEncoder()
   readonly #outbox: Outbox
   readonly #pending = new RequestTable<Pending>()

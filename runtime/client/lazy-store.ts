@@ -81,7 +81,7 @@ class Startup {
   }
 }
 
-class LazyStore extends StoreMethods {
+class LazyClientStore extends StoreMethods {
   readonly #startup: Startup
   /** Only the deadline and the signal are used here. */
   readonly #defaults: StoreDefaults
@@ -89,7 +89,7 @@ class LazyStore extends StoreMethods {
   readonly #later: DeferredStore
   #remote: RemoteStore | undefined
   /** The stores that methods get before the first connection, by the name of the method. */
-  #forMethods: Map<string, LazyStore> | undefined
+  #forMethods: Map<string, LazyClientStore> | undefined
 
   /** @param derive makes the store that takes the calls. What it throws, such as an unknown option, is the error of each call. */
   constructor(startup: Startup, defaults: StoreDefaults, derive: (hello: NodeHello) => RemoteStore) {
@@ -124,7 +124,7 @@ class LazyStore extends StoreMethods {
     // `withoutGuards` passes no option, but a mark for the store that takes the calls.
     const checked = (changed?.guard as unknown) === NO_GUARD ? {} : changed
     const { timeoutMs, signal } = this.#startup.check(this.#defaults, checked, OPTIONS.with).options
-    return new LazyStore(this.#startup, { timeoutMs, signal }, (hello) =>
+    return new LazyClientStore(this.#startup, { timeoutMs, signal }, (hello) =>
       this.#remoteFor(hello).with(changed),
     )
   }
@@ -149,13 +149,13 @@ class LazyStore extends StoreMethods {
   }
 
   /** This store, except that its calls fail if the node turns out to lack the plugin. */
-  #forMethod(name: string, plugin: string): LazyStore {
+  #forMethod(name: string, plugin: string): LazyClientStore {
     const derive = (hello: NodeHello): RemoteStore => {
       checkOffered(name, plugin, hello)
       return this.#remoteFor(hello)
     }
     const stores = (this.#forMethods ??= new Map())
-    if (!stores.has(name)) stores.set(name, new LazyStore(this.#startup, this.#defaults, derive))
+    if (!stores.has(name)) stores.set(name, new LazyClientStore(this.#startup, this.#defaults, derive))
     return stores.get(name)!
   }
 
@@ -166,7 +166,7 @@ class LazyStore extends StoreMethods {
   }
 }
 
-export class LazyClient extends LazyStore implements Remote {
+export class LazyClient extends LazyClientStore implements Remote {
   readonly #startup: Startup
 
   /** Begins to dial. @throws `PLUGIN_INVALID` - for a plugin of `use`. */

@@ -7,7 +7,7 @@ import type { NodeChangeLog } from '../../core/changes/change-log.ts'
 import type { Hooks } from '../../core/hooks/hooks.ts'
 import { ConcordError } from '../../core/errors.ts'
 import type { HostPorts } from '../../core/host/context.ts'
-import { LazyStore } from '../../core/host/lazy-store.ts'
+import { PluginStore } from '../../core/host/plugin-store.ts'
 import { pluginIndexes } from '../../core/host/state/plugin-indexes.ts'
 import { PluginState } from '../../core/host/state/space.ts'
 import { StateOfCluster } from '../../core/host/restore/whole-state.ts'
@@ -73,8 +73,8 @@ export function hostPortsOf(
   return {
     node: description,
     clock,
-    store: () => new LazyStore((): Kv => running()[CONTROL].forPlugins),
-    applicationStore: new LazyStore(running),
+    store: () => new PluginStore((): Kv => running()[CONTROL].forPlugins),
+    applicationStore: new PluginStore(running),
     space: stateOf,
     stateFor: (plugin, authority) => stateOf(plugin).onBehalfOf(authority),
     authorize: async (operation, access, token) => {

@@ -176,7 +176,7 @@ export async function peersOf(
     clusterId: () => identity.clusterId,
     hasLeader: () => peering.hasLeader,
     addresses: peering.addresses,
-    onRound: otherClusters && (() => void otherClusters.look()),
+    onRound: otherClusters && (() => void otherClusters.askListed()),
   })
   return {
     peering,

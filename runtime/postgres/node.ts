@@ -29,7 +29,7 @@ import { TERM } from './entries.ts'
 import { LogTable, type Position } from './log-table.ts'
 import { SeenHistory } from './lost-history.ts'
 import { Processes, needsRaft } from './processes.ts'
-import { Reader } from './reader.ts'
+import { PostgresReader } from './reader.ts'
 import { type Polling, Rounds } from './rounds.ts'
 import type { StoreRow } from './schema.ts'
 import { ROW_BYTE_US, type SharedSnapshots } from './shared-snapshots.ts'
@@ -71,7 +71,7 @@ export class PostgresNode extends Node implements ManagedLog {
   readonly availability: Availability
   readonly rounds: Rounds
   readonly applier: Applier
-  readonly reader: Reader
+  readonly reader: PostgresReader
   readonly expiry: Expiry
   readonly snapshots: Snapshots
   readonly sharedSnapshots: SharedSnapshots
@@ -110,7 +110,7 @@ export class PostgresNode extends Node implements ManagedLog {
     const seen = new SeenHistory(database, store.id, start)
     this.rounds = new Rounds(this, new LogTable(database, store), seen, start.position, parts.polling)
     this.applier = new Applier(this, start)
-    this.reader = new Reader(this)
+    this.reader = new PostgresReader(this)
     this.expiry = new Expiry(
       this,
       {

@@ -11,7 +11,7 @@ import type { NodeFigures } from '../../core/node/figures.ts'
 import type { TelemetryEvent, TelemetryEvents } from '../../core/telemetry.ts'
 import type { PostgresNode } from './node.ts'
 
-export class Reader {
+export class PostgresReader {
   readonly #node: PostgresNode
   readonly #waiters = new ReadWaiters()
   readonly #confirmedEvent: TelemetryEvent<TelemetryEvents['read.confirmed']>

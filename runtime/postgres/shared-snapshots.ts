@@ -281,7 +281,7 @@ export class SharedSnapshots {
   async #attempt(isWanted: () => boolean): Promise<void> {
     await this.#endLease()
     // The rounds report an outage.
-    const isBeingTaken = await this.#look().catch((error: unknown) => {
+    const isBeingTaken = await this.#readOverview().catch((error: unknown) => {
       if (isWanted()) throw error
     })
     if (isBeingTaken === true && this.#endedLeaseId !== undefined) {
@@ -307,7 +307,7 @@ export class SharedSnapshots {
     }
     // `Snapshots` counts from its own snapshot by itself, and exactly.
     this.#countedFrom = Math.max(this.#countedFrom, writer.index)
-    await this.#look()
+    await this.#readOverview()
   }
 
   async #endLease(): Promise<void> {
@@ -321,7 +321,7 @@ export class SharedSnapshots {
   }
 
   /** Resolves with whether a process is taking a snapshot. */
-  async #look(): Promise<boolean> {
+  async #readOverview(): Promise<boolean> {
     this.#lookedMs = this.#parts.clock.monotonicMs()
     const { newest, baseIndex, isBeingTaken } = await this.#table.overview({ background: true })
     // After a failover it may be an older one than before, or none.

@@ -163,7 +163,7 @@ function readEnvelope(reader: Reader, isHead: boolean): unknown {
 }
 
 /** Splits incoming data into frames. Holds at most one incomplete frame, and what has arrived with it. */
-export class FrameReader {
+export class ClientFrameReader {
   /** Raised once the other side is known. */
   maxBytes: number
   readonly #held = new ChunkBuffer()

@@ -14,7 +14,14 @@ import { stoppedError } from '../../core/node/state-errors.ts'
 import type { Timer } from '../../core/ports.ts'
 import { ReadMemory } from '../../core/store/read-memory.ts'
 import { MessageEncoder } from '../protocol/encoder.ts'
-import { FrameReader, HELLO_BYTES, KIND, type Message, PROTOCOL, readMessage } from '../protocol/frames.ts'
+import {
+  ClientFrameReader,
+  HELLO_BYTES,
+  KIND,
+  type Message,
+  PROTOCOL,
+  readMessage,
+} from '../protocol/frames.ts'
 import { type ClusterNotice, type RestartNotice, failureOf } from '../protocol/messages.ts'
 import { RequestTable } from '../protocol/request-table.ts'
 import type { Candidacy, ClosingNotice, StandbyHello } from '../protocol/standby.ts'
@@ -37,7 +44,7 @@ const GAVE_UP = new Error('the client has canceled the request, or has disconnec
 export class ClientSession {
   readonly #socket: Socket
   readonly #options: ClientSessionOptions
-  readonly #reader = new FrameReader(HELLO_BYTES)
+  readonly #reader = new ClientFrameReader(HELLO_BYTES)
   readonly #encoder = new MessageEncoder()
   readonly #answers: Answers
   readonly #iterators: Iterators

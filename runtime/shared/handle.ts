@@ -116,7 +116,7 @@ export interface HandleParts {
 const directStores = new WeakMap<OpenNode, WeakMap<SharedStore, Kv | undefined>>()
 
 /** What a handle has in common with the stores that `with` derives from it. */
-class Usage {
+class SharedHandleState {
   readonly parts: HandleParts
   /** Replaces the client when the handle is closed, and refuses all calls. */
   closedClient: EndpointClient | undefined
@@ -176,17 +176,17 @@ class Usage {
 }
 
 class SharedStore extends StoreMethods {
-  readonly #usage: Usage
+  readonly #common: SharedHandleState
   readonly #access: NodeAccess
   readonly #defaults: StoreDefaults
   #remote:
     | { readonly hello: NodeHello; readonly client: EndpointClient; readonly store: RemoteStore }
     | undefined
 
-  constructor(usage: Usage, defaults: StoreDefaults) {
+  constructor(common: SharedHandleState, defaults: StoreDefaults) {
     super()
-    this.#usage = usage
-    this.#access = usage.parts.access
+    this.#common = common
+    this.#access = common.parts.access
     this.#defaults = defaults
     // Defines the methods of the node's plugins.
     if (this.#access.node === undefined) this.#remoteStore()
@@ -195,7 +195,7 @@ class SharedStore extends StoreMethods {
   /** Renewed after a takeover, because the new node may have other plugins and limits. */
   #remoteStore(): RemoteStore {
     const { hello } = this.#access
-    const { client } = this.#usage
+    const { client } = this.#common
     if (this.#remote?.hello !== hello || this.#remote.client !== client)
       this.#remote = { hello, client, store: new RemoteStore(client, hello, this.#defaults) }
     return this.#remote.store
@@ -204,7 +204,7 @@ class SharedStore extends StoreMethods {
   /** Undefined unless the node runs in this thread. Hooks see the same kind of caller in every process. */
   #directStore(): Kv | undefined {
     const { node } = this.#access
-    const { closedClient, clientWrites } = this.#usage
+    const { closedClient, clientWrites } = this.#common
     if (node === undefined || closedClient !== undefined || clientWrites > 0) return undefined
     const { forClients } = node[CONTROL]
     if (this.#defaults === NO_DEFAULTS) return forClients
@@ -219,8 +219,8 @@ class SharedStore extends StoreMethods {
   }
 
   override with(defaults: StoreDefaults): Store {
-    const rules = rulesOf(this.#usage.client, this.#access.hello)
-    return new SharedStore(this.#usage, checkDefaults(rules, this.#defaults, defaults))
+    const rules = rulesOf(this.#common.client, this.#access.hello)
+    return new SharedStore(this.#common, checkDefaults(rules, this.#defaults, defaults))
   }
 
   override get<T = unknown>(key: Key, options?: ReadOptions): Promise<T | undefined> {
@@ -252,7 +252,7 @@ class SharedStore extends StoreMethods {
     // The function of a transaction may run for long, and has no place in the order of writes.
     const isWrite = operation.effect !== 'read' && typeof first !== 'function'
     const call = (direct ?? this.#remoteStore())[INVOKE](operation, first, second, third)
-    return this.#usage.trackCall(direct ? this.#counted(call) : call, isWrite && direct === undefined)
+    return this.#common.trackCall(direct ? this.#counted(call) : call, isWrite && direct === undefined)
   }
 
   override [INVOKE_PLUGIN](name: string, method: PluginMethod, given: unknown): unknown {
@@ -263,19 +263,19 @@ class SharedStore extends StoreMethods {
       offered?.isStream === false && !isLongRead && !hasCode(given) ? this.#directStore() : undefined
     const input = offered?.isResumable === true ? this.#fromCurrentRevision(given) : given
     const result = (direct ?? this.#remoteStore())[INVOKE_PLUGIN](name, method, input)
-    if (result instanceof OperationStream) return this.#usage.trackStream(result)
+    if (result instanceof OperationStream) return this.#common.trackStream(result)
     if (isLongRead) return result
     const call = result as Promise<unknown>
     const isClientWrite = direct === undefined && offered?.effect === 'write'
-    return this.#usage.trackCall(direct ? this.#counted(call) : call, isClientWrite)
+    return this.#common.trackCall(direct ? this.#counted(call) : call, isClientWrite)
   }
 
   [CALLER_KEY](): string {
-    return callerKeyOf(this.#usage, this.#defaults)
+    return callerKeyOf(this.#common, this.#defaults)
   }
 
   override [INVOKE_METHOD](name: string, given: readonly unknown[]): Promise<unknown> | undefined {
-    return this.#usage.parts.methods.call(name, this, given)
+    return this.#common.parts.methods.call(name, this, given)
   }
 
   /** A stream begins at its call. Direct writes that follow could otherwise overtake the request that opens it. */
@@ -288,16 +288,16 @@ class SharedStore extends StoreMethods {
 }
 
 export class SharedHandle extends SharedStore implements Shared {
-  readonly #usage: Usage
+  readonly #common: SharedHandleState
   readonly #closed = Promise.withResolvers<Closed>()
   readonly #listeners: Listeners<HandleEvents>
   readonly #stopListening: () => void
   #closing: Promise<void> | undefined
 
   constructor(parts: HandleParts) {
-    const usage = new Usage(parts)
-    super(usage, NO_DEFAULTS)
-    this.#usage = usage
+    const common = new SharedHandleState(parts)
+    super(common, NO_DEFAULTS)
+    this.#common = common
     this.#listeners = nodeListeners(parts.access.log)
     const stopOwner = parts.access.onOwner((node) => this.#listeners.emitLater('owner', node))
     const stopRestarts = parts.access.owned?.on('restart', (event) => {
@@ -310,13 +310,13 @@ export class SharedHandle extends SharedStore implements Shared {
     }
     void parts.access.ended?.then((closed) => {
       if (closed.reason === 'closed') return
-      usage.abort(closed.error)
+      common.abort(closed.error)
       this.#closed.resolve(closed)
     })
   }
 
   get isOwner(): boolean {
-    return this.#usage.parts.access.owned !== undefined && this.#usage.closedClient === undefined
+    return this.#common.parts.access.owned !== undefined && this.#common.closedClient === undefined
   }
 
   get closed(): Promise<Closed> {
@@ -325,15 +325,15 @@ export class SharedHandle extends SharedStore implements Shared {
 
   /** For programs whose types do not show that the config has `shared` or `thread`. */
   get local(): Concord['local'] {
-    return refusedLocal(this.#usage.parts.access.option)
+    return refusedLocal(this.#common.parts.access.option)
   }
 
   plugin(): never {
-    throw refusedPlugin(this.#usage.parts.access.option)
+    throw refusedPlugin(this.#common.parts.access.option)
   }
 
   async ready(options?: CallOptions): Promise<void> {
-    const { client, parts } = this.#usage
+    const { client, parts } = this.#common
     const { deadlineMs, signal } = checkCall(rulesOf(client, parts.access.hello), {}, options, OPTIONS.call)
     await sendWithFailover(client, {
       head: { method: 'ready' },
@@ -346,12 +346,12 @@ export class SharedHandle extends SharedStore implements Shared {
 
   on<E extends keyof HandleEvents>(event: E, fn: (event: HandleEvents[E]) => void): () => void {
     if ((event !== 'owner' && event !== 'restart') || typeof fn !== 'function') {
-      const text = `db.on: found ${describe(event)} and ${describe(fn)}, expected "owner" or "restart", and a function. With ${this.#usage.parts.access.option}: true, only the owner has the events of the node: db.on('owner', (node) => node.on(event, fn))`
+      const text = `db.on: found ${describe(event)} and ${describe(fn)}, expected "owner" or "restart", and a function. With ${this.#common.parts.access.option}: true, only the owner has the events of the node: db.on('owner', (node) => node.on(event, fn))`
       throw new ConcordError('INVALID_ARGUMENT', text)
     }
     if (this.#closing !== undefined) return () => undefined
     // A copy for each registration, so that each can be removed alone.
-    const missed = event === 'owner' ? this.#usage.parts.access.owned : undefined
+    const missed = event === 'owner' ? this.#common.parts.access.owned : undefined
     return this.#listeners.add(event, (payload) => fn(payload), missed as HandleEvents[E] | undefined)
   }
 
@@ -362,12 +362,12 @@ export class SharedHandle extends SharedStore implements Shared {
   async #close(): Promise<void> {
     this.#stopListening()
     this.#listeners.clear()
-    const { access, release } = this.#usage.parts
+    const { access, release } = this.#common.parts
     let ofNode: Closed | undefined
     const follow = ({ closed }: OwnedNode): void => void closed.then((why) => (ofNode = why))
     if (access.owned !== undefined) follow(access.owned)
     const stopFollowing = access.onOwner(follow)
-    await release(this.#usage.finish())
+    await release(this.#common.finish())
     stopFollowing()
     const keptVote = ofNode?.keptVote
     this.#closed.resolve({ reason: 'closed', ...(keptVote !== undefined && { keptVote }) })

@@ -5,7 +5,7 @@
 import { stat } from 'node:fs/promises'
 import type { Socket } from 'node:net'
 import { join } from 'node:path'
-import { sleep, withDeadline } from '../../core/base/time.ts'
+import { Backoff, sleep, withDeadline } from '../../core/base/time.ts'
 import { ConcordError, messageOf } from '../../core/errors.ts'
 import type { Log } from '../../core/host/context-types.ts'
 import { CONTROL } from '../../core/store/internal.ts'
@@ -166,7 +166,7 @@ export class Ownership {
     const nowMs = clock.monotonicMs()
     const waitedMs = nowMs - (this.#search.sinceMs ??= nowMs)
     const pauseMs = Math.min(MAX_POLL_MS, Math.max(MIN_POLL_MS, waitedMs / 10))
-    await sleep(clock, pauseMs * (0.5 + entropy.random() / 2), { signal, keepAlive: false })
+    await sleep(clock, Backoff.jitter(pauseMs, entropy), { signal, keepAlive: false })
   }
 
   /** Makes the next attempt to connect fail with the error that another thread has got from `onRefusal`. */

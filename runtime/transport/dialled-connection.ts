@@ -241,7 +241,7 @@ export class DialledConnection {
 
   #dialLater(): void {
     const { clock, entropy } = this.#context
-    const delayMs = this.#backoff.next() * (0.5 + 0.5 * entropy.random())
+    const delayMs = Backoff.jitter(this.#backoff.next(), entropy)
     clock.cancel(this.#pause)
     this.#pause = clock.after(delayMs, () => this.dial())
   }

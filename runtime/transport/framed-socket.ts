@@ -12,7 +12,7 @@ import { atEndOfTick } from '../../core/base/deferred.ts'
 import { MalformedError } from '../../core/codec/bytes.ts'
 import { holdSlab, type Release } from '../../core/codec/slabs.ts'
 import type { Clock } from '../../core/ports.ts'
-import { type Frame, FrameReader, MAGIC } from './frames.ts'
+import { type Frame, PeerFrameReader, MAGIC } from './frames.ts'
 
 /** Most bytes in one write: its callback shows that so much has been sent. */
 const WRITE_BYTES = 256 * 1024
@@ -41,7 +41,7 @@ export interface Ticket {
 export class FramedSocket {
   readonly #socket: Socket
   readonly #clock: Clock
-  readonly #reader: FrameReader
+  readonly #reader: PeerFrameReader
   #owner: FramedSocketOwner | undefined
   /** The frame that is being sent, the urgent ones, and the others. */
   #current: Ticket | undefined
@@ -61,7 +61,7 @@ export class FramedSocket {
   constructor(socket: Socket, clock: Clock, checksums: boolean) {
     this.#socket = socket
     this.#clock = clock
-    this.#reader = new FrameReader(checksums)
+    this.#reader = new PeerFrameReader(checksums)
     this.heardAtMs = clock.monotonicMs()
     socket.unref()
     socket.setNoDelay(true)

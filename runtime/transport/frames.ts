@@ -95,7 +95,7 @@ function checksum([head, ...rest]: readonly Uint8Array[], length: number): numbe
 export const frameBytesFor = (bytes: number): number => bytes + HEADER_BYTES
 
 /** Splits incoming data into frames. Holds at most one incomplete frame, and what has arrived with it. */
-export class FrameReader {
+export class PeerFrameReader {
   /** Maximum size of a frame without its header; raised once the other side is known. */
   maxPayloadBytes = HANDSHAKE_BYTES
   readonly #checksums: boolean

@@ -12,7 +12,7 @@ import { Reader, Writer } from '../../core/codec/bytes.ts'
 import { commandsOf } from '../../core/host/verbs/operation-verb.ts'
 import { definePlugin, fromJson, readJson } from '../../core/plugin.ts'
 import { auth } from '../../plugins/auth/index.ts'
-import { FrameReader, KIND, type Message, readMessage } from '../../runtime/protocol/frames.ts'
+import { ClientFrameReader, KIND, type Message, readMessage } from '../../runtime/protocol/frames.ts'
 import {
   errorOf,
   failureOf,
@@ -87,7 +87,7 @@ function seenOf({ kind, head, values }: Message, earlier: Message): object {
 async function recordedNode(t: TestContext, asked: Message[]): Promise<string> {
   const answers = exchanges.flatMap(({ answered }) => answered)
   const server = createServer((socket) => {
-    const reader = new FrameReader(2 ** 24)
+    const reader = new ClientFrameReader(2 ** 24)
     socket.on('error', () => undefined)
     socket.on('data', (chunk) => {
       reader.push(chunk)

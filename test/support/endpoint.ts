@@ -7,7 +7,7 @@ import { Writer } from '../../core/codec/bytes.ts'
 import { type Config, type ConnectOptions, type Remote, connect, open } from '../../runtime/index.ts'
 import { type Endpoint, openEndpoint } from '../../runtime/server/socket-server.ts'
 import {
-  FrameReader,
+  ClientFrameReader,
   KIND,
   type Message,
   PROTOCOL,
@@ -129,7 +129,7 @@ export class RawClient {
 
   constructor(t: TestContext, path: string) {
     this.socket = connectSocket(path)
-    const reader = new FrameReader(2 ** 30)
+    const reader = new ClientFrameReader(2 ** 30)
     this.socket.on('data', (chunk) => {
       reader.push(chunk)
       for (let frame = reader.next(); frame !== undefined; frame = reader.next()) {
@@ -187,7 +187,7 @@ export async function fakeNode(
   more: object = {},
 ): Promise<string> {
   const server = createServer((socket) => {
-    const reader = new FrameReader(2 ** 20)
+    const reader = new ClientFrameReader(2 ** 20)
     socket.on('error', () => undefined)
     socket.on('data', (chunk) => {
       reader.push(chunk)

@@ -28,11 +28,11 @@ export interface Budget {
   readonly limitBytes: number
   heldBytes: number
   /** Oldest first. */
-  readonly readers: Set<Reader>
+  readonly readers: Set<ViewReader>
 }
 
 /** Views that are read together, and are dropped together. */
-export interface Reader {
+export interface ViewReader {
   readonly budget: Budget
   readonly views: Set<CowView>
   /** How often records were requested. */
@@ -57,7 +57,7 @@ export interface CowView {
   /** Revision of the store when the view was opened. */
   readonly revision: number
   readonly prefix: string
-  readonly reader: Reader
+  readonly reader: ViewReader
   /** All open views of its space, including itself. */
   readonly siblings: Set<CowView>
   /** All keys up to this one have been read; if `inclusive`, the key itself has not. */
@@ -80,7 +80,7 @@ export const createBudget = (limitBytes: number): Budget => ({
   readers: new Set(),
 })
 
-export const createReader = (budget: Budget): Reader => ({
+export const createReader = (budget: Budget): ViewReader => ({
   budget,
   views: new Set(),
   reads: 0,
@@ -90,7 +90,7 @@ export const createReader = (budget: Budget): Reader => ({
 
 /** Opens a view of all keys of a space from `bound` on or, if not `inclusive`, after it. */
 export function openCowView(
-  reader: Reader,
+  reader: ViewReader,
   siblings: Set<CowView>,
   revision: number,
   prefix: string,
@@ -125,7 +125,7 @@ export function closeCowView(view: CowView): void {
 }
 
 /** Frees the memory of a reader, which gets an error when it continues. */
-export function dropReader(reader: Reader, why: Loss): void {
+export function dropReader(reader: ViewReader, why: Loss): void {
   reader.lost = why
   for (const view of reader.views) closeCowView(view)
 }

@@ -53,7 +53,7 @@ let found: Buffer
 let from = 0
 let to = 0
 
-function look(columns: Columns, slot: number): void {
+function locateValue(columns: Columns, slot: number): void {
   const cell = cellAt(columns, slot)
   if (cell === LARGE) {
     found = largeAt(columns, slot)
@@ -88,24 +88,24 @@ export function loadValue(columns: Columns, slot: number): number {
 
 /** The decoded value: a copy for the reader. Throws `MalformedError` when its bytes are invalid. */
 export function openAt(columns: Columns, slot: number): unknown {
-  look(columns, slot)
+  locateValue(columns, slot)
   return openEncoded(found, from, to)
 }
 
 export function valueAt(columns: Columns, slot: number): Stored {
-  look(columns, slot)
+  locateValue(columns, slot)
   return storedAt(found, from, to)
 }
 
 /** The envelope in place: valid until the space changes. */
 export function encodedAt(columns: Columns, slot: number): Encoded {
-  look(columns, slot)
+  locateValue(columns, slot)
   return new Encoded(found, from, to)
 }
 
 /** Size of the envelope. */
 export function bytesAt(columns: Columns, slot: number): number {
-  look(columns, slot)
+  locateValue(columns, slot)
   return to - from
 }
 
@@ -141,13 +141,13 @@ export const rawAt = (columns: Columns, slot: number): RawRecord => ({
 /** Large bytes are shared: they are never modified. */
 function envelopeAt(columns: Columns, slot: number): Packed {
   if (cellAt(columns, slot) === LARGE) return new Packed(largeAt(columns, slot))
-  look(columns, slot)
+  locateValue(columns, slot)
   return pack(found, from, to)
 }
 
 /** Appends the envelope. */
 export function writeAt(writer: Writer, columns: Columns, slot: number): void {
-  look(columns, slot)
+  locateValue(columns, slot)
   writer.reserve(to - from)
   if (to - from > LOOP_BYTES) {
     found.copy(writer.buffer, writer.length, from, to)

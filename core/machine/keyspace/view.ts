@@ -11,7 +11,7 @@ import type { Keyspace } from './keyspace.ts'
 import { bytesAt, createKeyspace, find, keysInOrder, recordAt } from './keyspace.ts'
 import type { Machine } from '../machine.ts'
 import { USERS } from '../machine.ts'
-import type { Budget, CowView, Reader } from './cow-view.ts'
+import type { Budget, CowView, ViewReader } from './cow-view.ts'
 import {
   closeCowView,
   createBudget,
@@ -66,7 +66,7 @@ export class View {
     machine: Machine,
     space: Keyspace,
     { prefix = '', from = prefix, after }: Pick<ViewOptions, 'prefix' | 'from' | 'after'>,
-    reader: Reader,
+    reader: ViewReader,
   ) {
     this.revision = machine.revision
     this.clusterTime = machine.clusterTime
@@ -235,7 +235,7 @@ export class View {
     this.#cow.inclusive = false
   }
 
-  #lost({ lost, budget: { limitBytes } }: Reader): ConcordError {
+  #lost({ lost, budget: { limitBytes } }: ViewReader): ConcordError {
     if (lost === 'closed') return new ConcordError('STOPPED', 'this node has closed')
     if (typeof lost === 'object') {
       const text = `nothing was read for ${lost.idleMs} ms, and keys have changed since; continue after details.cursor`

@@ -26,7 +26,7 @@ import { Failed, RESTORE_POSITION, type SliceFailure, type SliceHistory } from '
 import { observeChanges } from '../slices/slice-observer.ts'
 import { runConfigure } from '../slices/slice.ts'
 import { RECORDS } from '../snapshot/format.ts'
-import { FrameReader, type SavedRecord, readRecord } from '../snapshot/frames.ts'
+import { SnapshotFrameReader, type SavedRecord, readRecord } from '../snapshot/frames.ts'
 import { snapshotLoader } from '../snapshot/loader.ts'
 import { snapshotSource } from '../snapshot/source.ts'
 import { type Run, deleteKey, expireKey, nextRevision, putKey } from '../write.ts'
@@ -268,7 +268,7 @@ class Restore {
 
   *#frames(readPart: PartReader): Generator<Reader> {
     const { staged, parts } = this.#plan
-    const frames = new FrameReader()
+    const frames = new SnapshotFrameReader()
     for (let part = 0; part < parts; part++) {
       const bytes = readPart(part)
       if (!isBytes(bytes)) throw new Stopped(refusal('INVALID_ARGUMENT', { field: `${staged}${part}` }))

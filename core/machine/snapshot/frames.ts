@@ -8,7 +8,7 @@ const PART_BYTES = 128 * 1024
 const KEPT_BYTES = 1024 * 1024
 
 /** Reads frames in place; only a frame that is split between pieces is copied. */
-export class FrameReader {
+export class SnapshotFrameReader {
   /** The beginning of an incomplete frame. */
   #part = Buffer.allocUnsafeSlow(PART_BYTES)
   #partBytes = 0

@@ -11,7 +11,7 @@ import { isBefore } from '../keyspace/order.ts'
 import { GROUP, preloadPlaces } from '../keyspace/preload.ts'
 import type { Slice } from '../slices/slice.ts'
 import { END, FORMAT, HEAD, MAGIC, RECORDS } from './format.ts'
-import { FrameReader, readRecord, readTime, type SavedRecord } from './frames.ts'
+import { SnapshotFrameReader, readRecord, readTime, type SavedRecord } from './frames.ts'
 import { UnsupportedByThisNode } from '../unsupported.ts'
 
 /**
@@ -23,7 +23,7 @@ import { UnsupportedByThisNode } from '../unsupported.ts'
  */
 export class SnapshotLoader {
   readonly #machine: Machine
-  readonly #frames = new FrameReader()
+  readonly #frames = new SnapshotFrameReader()
   #stage: 'head' | 'facts' | 'records' | 'done' = 'head'
   #space = -1
   #last = ''

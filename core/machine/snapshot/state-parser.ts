@@ -4,7 +4,7 @@ import { openEncoded } from '../../codec/index.ts'
 import { ConcordError } from '../../errors.ts'
 import { FACTS } from '../machine.ts'
 import { END, FORMAT, HEAD, MAGIC, RECORDS } from './format.ts'
-import { FrameReader, readRecord } from './frames.ts'
+import { SnapshotFrameReader, readRecord } from './frames.ts'
 
 /** A key of a user or a plugin, or one of core's own facts. */
 export interface StateRecord {
@@ -22,7 +22,7 @@ export interface StateRecord {
 
 /** Parses the records of a state that arrives in pieces, in order. Throws `MalformedError`, and `UNSUPPORTED` for a newer format. */
 export class StateParser {
-  readonly #frames = new FrameReader()
+  readonly #frames = new SnapshotFrameReader()
 
   /** Whether the last record is incomplete. */
   get isCut(): boolean {

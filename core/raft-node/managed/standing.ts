@@ -3,7 +3,7 @@ import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import type { NodeId } from '../../raft/index.ts'
 import type { ConsensusView } from '../log-status.ts'
 import { decodeMessage, encodeMessage } from '../peers/value-message.ts'
-import type { Reader } from '../read.ts'
+import type { RaftReader } from '../read.ts'
 
 /** Between two questions, and the time for an answer. */
 export const ASK_MS = 1000
@@ -14,7 +14,7 @@ type Standing = boolean | 'removing' | null
 export interface WatchedNode {
   readonly leads: boolean
   readonly consensus: Pick<ConsensusView, 'membership' | 'isSettled'>
-  readonly reader: Pick<Reader, 'pointForPeer'>
+  readonly reader: Pick<RaftReader, 'pointForPeer'>
   readPoint: ReplicatedLog['readPoint']
   status(): { readonly leader: NodeId | null }
   nowMs(): number

@@ -19,7 +19,7 @@ import {
 } from './peer-answers.ts'
 import { decodeCall, type PeerCall } from './peer-calls.ts'
 import type { Machine } from '../../machine/index.ts'
-import type { Reader } from '../read.ts'
+import type { RaftReader } from '../read.ts'
 import type { ClusterChanges } from '../cluster/cluster-changes.ts'
 import type { ManagedMembers } from '../managed/managed-members.ts'
 import type { MemberQueries } from '../../node/agreement/member-queries.ts'
@@ -44,7 +44,7 @@ export interface ServingNode {
   readonly pacing: Pick<Pacing, 'ownLag'>
   readonly machine: Pick<Machine, 'appliedIndex'>
   clusterTimeNow(): number
-  readonly reader: Pick<Reader, 'pointForPeer' | 'expireHere'>
+  readonly reader: Pick<RaftReader, 'pointForPeer' | 'expireHere'>
   readonly changes: Pick<ClusterChanges, 'operateHere'>
   /** Absent unless a plugin manages the members. */
   readonly managed?: Pick<ManagedMembers, 'judge' | 'answerPresenceRequest'> | undefined

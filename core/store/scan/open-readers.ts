@@ -4,7 +4,7 @@ import {
   type Budget,
   type Keyspace,
   type Machine,
-  type Reader,
+  type ViewReader,
   type View,
   addUse,
   dropReader,
@@ -27,7 +27,7 @@ export class OpenReaders {
   readonly #machine: () => Machine
   readonly #limits: MemoryLimits
   /** Readers of a replaced state, with the number of reads at the last check. */
-  readonly #past = new Map<Reader, number>()
+  readonly #past = new Map<ViewReader, number>()
   #timer: Timer | undefined
 
   constructor(clock: Clock, budget: Budget, machine: () => Machine, limits: MemoryLimits) {

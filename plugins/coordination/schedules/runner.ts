@@ -214,7 +214,7 @@ export class Runner implements OpenSchedule {
         continue
       }
       try {
-        await this.#look()
+        await this.#updateRecord()
         isFailing = false
         backoff.reset()
       } catch (error) {
@@ -240,7 +240,7 @@ export class Runner implements OpenSchedule {
     const isDue = (this.#plannedMs() ?? Infinity) <= this.#ctx.clock.wallMs()
     if (this.#ended === undefined && !this.#mayHaveClaimed && !isDue) return this.#logMissed()
     // Its own signal replaces that of the store, which may have aborted.
-    await this.#look(withoutGuards(this.#store).with({ signal: new AbortController().signal })).catch(
+    await this.#updateRecord(withoutGuards(this.#store).with({ signal: new AbortController().signal })).catch(
       (err: unknown) => {
         const fields = { err, schedule: this.#request.name }
         this.#ctx.log.debug(fields, 'the closed schedule could not update its record')
@@ -307,7 +307,7 @@ export class Runner implements OpenSchedule {
   }
 
   /** Reads the record, changes it if it is still the same, and starts the run that it has claimed. */
-  async #look(store = this.#store): Promise<void> {
+  async #updateRecord(store = this.#store): Promise<void> {
     const { name, plan, ttl } = this.#request
     const { clock, log, signal, onRestart } = this.#ctx
     // In this order: if a run begins or ends in between, the record is outdated, and a write that relies on it fails.

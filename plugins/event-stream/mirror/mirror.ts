@@ -262,7 +262,7 @@ class LiveMirror<T> implements Mirror<T> {
         if (!signal.aborted && lines.add() > 0)
           this.#log.warn({ err: error }, 'the watch of a mirror has ended, and is opened again')
       }
-      await sleep(clock, backoff.next() * (0.5 + entropy.random() / 2), { signal })
+      await sleep(clock, Backoff.jitter(backoff.next(), entropy), { signal })
     }
   }
 

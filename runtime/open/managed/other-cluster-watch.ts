@@ -103,7 +103,7 @@ export class OtherClusterWatch implements OtherClusters {
     // Look after the first answer, and again with the whole list, which may come too late. Discovery reports a failure of DNS.
     const looks = [false, true].map(async (whole) => {
       await lookUp({ whole }).catch(() => undefined)
-      await this.look()
+      await this.askListed()
     })
     void Promise.all(looks).then(looked)
   }
@@ -119,7 +119,7 @@ export class OtherClusterWatch implements OtherClusters {
   }
 
   /** Asks the listed addresses that are not those of connected members. Never rejects. */
-  async look(): Promise<void> {
+  async askListed(): Promise<void> {
     const { clusterId, listed, reached } = this.#parts
     if (this.#stopped || clusterId() === '') return
     const ours = reached()

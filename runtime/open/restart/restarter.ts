@@ -4,7 +4,7 @@
  */
 import type { Closed } from '../../../core/api/types.ts'
 import type { Listeners } from '../../../core/base/listeners.ts'
-import { sleep } from '../../../core/base/time.ts'
+import { Backoff, sleep } from '../../../core/base/time.ts'
 import { ConcordError, type ErrorCode, messageOf } from '../../../core/errors.ts'
 import type { MethodRunner } from '../../../core/host/client-methods.ts'
 import type { Log } from '../../../core/host/context-types.ts'
@@ -218,7 +218,7 @@ export class Restarter {
     while (this.result === undefined) {
       try {
         // With jitter, because all processes of a store may have failed together.
-        const pauseMs = this.#policy.pause.next() * (0.5 + entropy.random() / 2)
+        const pauseMs = Backoff.jitter(this.#policy.pause.next(), entropy)
         await sleep(clock, pauseMs, { signal, keepAlive: false })
         const node = await this.#open(config, {}, after)
         if (isRejoining(after)) await this.#untilCaughtUp(node)

@@ -59,11 +59,11 @@ export async function openNode(
   system: Partial<OpenPorts> = {},
 ): Promise<NodeHandle> {
   if (restartReasons(config).length === 0) return openResolved(config, system, act)
-  return new RestartingHandle(new Usage(await Restarter.open(config, act, system)))
+  return new RestartingHandle(new RestartingHandleState(await Restarter.open(config, act, system)))
 }
 
 /** What a handle has in common with the stores that `with` derives from it. */
-class Usage {
+class RestartingHandleState {
   readonly restarter: Restarter
   readonly methods: MethodRunner
   readonly waiting: WaitingCalls
@@ -122,16 +122,16 @@ const isStopped = (error: unknown): error is ConcordError =>
   ConcordError.is(error) && error.code === 'STOPPED'
 
 class RestartingStore extends StoreMethods {
-  readonly #usage: Usage
+  readonly #common: RestartingHandleState
   readonly #restarter: Restarter
   readonly #defaults: StoreDefaults
   #local: LocalReads | undefined
   #deferred: DeferredStore | undefined
 
-  constructor(usage: Usage, defaults: StoreDefaults) {
+  constructor(common: RestartingHandleState, defaults: StoreDefaults) {
     super()
-    this.#usage = usage
-    this.#restarter = usage.restarter
+    this.#common = common
+    this.#restarter = common.restarter
     this.#defaults = defaults
   }
 
@@ -139,7 +139,7 @@ class RestartingStore extends StoreMethods {
   get #store(): Kv {
     const { node } = this.#restarter
     if (this.#defaults === NO_DEFAULTS) return node
-    const { stores } = this.#usage
+    const { stores } = this.#common
     let store = stores.get(this)
     if (store === undefined) stores.set(this, (store = node.with(this.#defaults)))
     return store
@@ -157,14 +157,14 @@ class RestartingStore extends StoreMethods {
       knowsTimeout: true,
       check: (options, allowed) =>
         checkCall(this.#restarter.node[CONTROL].rules, defaults, options as object | undefined, allowed),
-      wait: (deadline, held, run) => this.#usage.waiting.add(deadline, held, run),
+      wait: (deadline, held, run) => this.#common.waiting.add(deadline, held, run),
       store: () => this,
     }))
   }
 
   override with(defaults: StoreDefaults): Store {
     const { rules } = this.#restarter.node[CONTROL]
-    return new RestartingStore(this.#usage, checkDefaults(rules, this.#defaults, defaults))
+    return new RestartingStore(this.#common, checkDefaults(rules, this.#defaults, defaults))
   }
 
   get local(): LocalReads {
@@ -172,7 +172,7 @@ class RestartingStore extends StoreMethods {
       try {
         return this.#store.local[method](key)
       } catch (error) {
-        return this.#usage.rethrow(error)
+        return this.#common.rethrow(error)
       }
     }
     return (this.#local ??= { get: read('get'), getEntry: read('getEntry') } as LocalReads)
@@ -194,12 +194,12 @@ class RestartingStore extends StoreMethods {
       options?.consistency ?? this.#defaults.consistency ?? this.#restarter.config.reads.consistency
     const isSettled =
       consistency === 'eventual' && options?.minRevision === undefined && this.#restarter.result === undefined
-    return isSettled ? result : result.catch(this.#usage.rethrow)
+    return isSettled ? result : result.catch(this.#common.rethrow)
   }
 
   override put(key: Key, value: Value, options?: PutOptions): Promise<PutResult> {
     if (this.#mustWait) return this.#later.invoke(put, [key, value, options]) as never
-    return this.#store.put(key, value, options).catch(this.#usage.rethrow)
+    return this.#store.put(key, value, options).catch(this.#common.rethrow)
   }
 
   override [INVOKE](
@@ -209,13 +209,13 @@ class RestartingStore extends StoreMethods {
     third?: unknown,
   ): Promise<unknown> {
     if (this.#mustWait) return this.#later.invoke(operation, [first, second, third])
-    return this.#store[INVOKE](operation, first, second, third).catch(this.#usage.rethrow)
+    return this.#store[INVOKE](operation, first, second, third).catch(this.#common.rethrow)
   }
 
   override entries<T = unknown>(options?: EntriesOptions): Entries<T> {
     const copy = copyOptions(options)
     const open = (): Entries<T> => (this.#mustWait ? this.#later : this.#store).entries<T>(copy)
-    return relayedEntries(open, this.#usage.rethrow)
+    return relayedEntries(open, this.#common.rethrow)
   }
 
   /** A stream ends with its node, and with that node's reason: it must not continue in another history. A rejoin keeps the history. */
@@ -236,11 +236,11 @@ class RestartingStore extends StoreMethods {
   #invokePlugin(name: string, method: PluginMethod, given: unknown): unknown {
     if (this.#mustWait) return this.#later.invokePlugin(name, method, given)
     const result = this.#store[INVOKE_PLUGIN](name, method, given)
-    return result instanceof Promise ? result.catch(this.#usage.rethrow) : result
+    return result instanceof Promise ? result.catch(this.#common.rethrow) : result
   }
 
   override [INVOKE_METHOD](name: string, given: readonly unknown[]): Promise<unknown> | undefined {
-    return this.#usage.methods.call(name, this, given)
+    return this.#common.methods.call(name, this, given)
   }
 
   [READ_HOOKS](): ReadHooks {
@@ -248,29 +248,29 @@ class RestartingStore extends StoreMethods {
   }
 
   [CALLER_KEY](): string {
-    return callerKeyOf(this.#usage, this.#defaults)
+    return callerKeyOf(this.#common, this.#defaults)
   }
 }
 
 class RestartingHandle extends RestartingStore implements NodeHandle {
-  readonly #usage: Usage
+  readonly #common: RestartingHandleState
   readonly #services = new Map<unknown, object>()
 
-  constructor(usage: Usage) {
-    super(usage, NO_DEFAULTS)
-    this.#usage = usage
+  constructor(common: RestartingHandleState) {
+    super(common, NO_DEFAULTS)
+    this.#common = common
   }
 
   get closed(): Promise<Closed> {
-    return this.#usage.restarter.closed
+    return this.#common.restarter.closed
   }
 
   get [CONTROL](): NodeControl {
-    return this.#usage.restarter.node[CONTROL]
+    return this.#common.restarter.node[CONTROL]
   }
 
   async ready(options?: CallOptions): Promise<void> {
-    const { restarter, waiting, rethrow } = this.#usage
+    const { restarter, waiting, rethrow } = this.#common
     const copy = copyOptions(options)
     const call = checkCall(this[CONTROL].rules, NO_DEFAULTS, copy, OPTIONS.call)
     if (restarter.obstacle === undefined) {
@@ -288,20 +288,20 @@ class RestartingHandle extends RestartingStore implements NodeHandle {
 
   /** The service of a plugin of the application keeps its identity: that plugin knows of each `setup`. */
   plugin<R extends PluginName | Plugin>(ref: R): ServiceOf<R> {
-    const { restarter } = this.#usage
+    const { restarter } = this.#common
     const service = restarter.node.plugin(ref)
     const name = typeof ref === 'string' ? ref : ref.name
     if (typeof service !== 'object' || service === null || restarter.config.use.includes(name)) return service
-    if (!this.#services.has(name)) this.#services.set(name, followService(this.#usage, name))
+    if (!this.#services.has(name)) this.#services.set(name, followService(this.#common, name))
     return this.#services.get(name) as ServiceOf<R>
   }
 
   on<E extends keyof ConcordEvents>(event: E, fn: (event: ConcordEvents[E]) => void): () => void {
-    return this.#usage.restarter.on(event, fn)
+    return this.#common.restarter.on(event, fn)
   }
 
   close(): Promise<void> {
-    return this.#usage.restarter.close(this.#usage.methods)
+    return this.#common.restarter.close(this.#common.methods)
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -310,7 +310,7 @@ class RestartingHandle extends RestartingStore implements NodeHandle {
 }
 
 /** The service of the current node, also for a caller that keeps it, or one of its functions. */
-function followService({ restarter, rethrow }: Usage, name: string): object {
+function followService({ restarter, rethrow }: RestartingHandleState, name: string): object {
   const service = (): Record<PropertyKey, unknown> => restarter.node.plugin(name as never)
   const functions = new Map<PropertyKey, unknown>()
   const read = (key: PropertyKey): unknown => {

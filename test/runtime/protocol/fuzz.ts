@@ -13,7 +13,7 @@ import { MalformedError } from '../../../core/codec/bytes.ts'
 import { definePlugin } from '../../../core/plugin.ts'
 import { openClient } from '../../../runtime/client/open-client.ts'
 import { AbortError, ConcordError, open, type Store } from '../../../runtime/index.ts'
-import { FrameReader, KIND, type Message, readMessage } from '../../../runtime/protocol/frames.ts'
+import { ClientFrameReader, KIND, type Message, readMessage } from '../../../runtime/protocol/frames.ts'
 import { damagedBytes, damagedValue } from '../../support/damage.ts'
 import { bytesOf } from '../../support/endpoint.ts'
 import { pick, type RandomInteger, seededIntegers } from '../../support/seeds.ts'
@@ -123,7 +123,7 @@ class Wire {
   }
 
   #forward(direction: Direction, to: () => Socket): (chunk: Buffer) => void {
-    const reader = new FrameReader(2 ** 30)
+    const reader = new ClientFrameReader(2 ** 30)
     return (chunk) => {
       reader.push(Buffer.from(chunk))
       for (let body = reader.next(); body !== undefined; body = reader.next()) {

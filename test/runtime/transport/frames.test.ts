@@ -7,7 +7,13 @@ import { test } from 'node:test'
 import fc from 'fast-check'
 
 import { MalformedError } from '../../../core/codec/bytes.ts'
-import { FrameReader, FrameWriter, HANDSHAKE_BYTES, KIND, MAGIC } from '../../../runtime/transport/frames.ts'
+import {
+  PeerFrameReader,
+  FrameWriter,
+  HANDSHAKE_BYTES,
+  KIND,
+  MAGIC,
+} from '../../../runtime/transport/frames.ts'
 
 const written = (frames: FrameWriter, ...payloads: readonly Uint8Array[]): Buffer =>
   Buffer.concat([
@@ -15,7 +21,7 @@ const written = (frames: FrameWriter, ...payloads: readonly Uint8Array[]): Buffe
     ...payloads.flatMap((payload) => frames.frame(KIND.call, (writer) => writer.bytes(payload)).pieces),
   ])
 
-function readAll(reader: FrameReader, stream: Buffer, cuts: readonly number[]): Buffer[] {
+function readAll(reader: PeerFrameReader, stream: Buffer, cuts: readonly number[]): Buffer[] {
   const found: Buffer[] = []
   const ends = [...cuts.map((cut) => cut % (stream.length + 1)), stream.length].sort((a, b) => a - b)
   let from = 0
@@ -36,7 +42,7 @@ for (const checksums of [true, false]) {
     fc.assert(
       fc.property(fc.array(payload), fc.array(fc.nat(), { maxLength: 20 }), (payloads, cuts) => {
         const stream = written(new FrameWriter(checksums), ...payloads)
-        const found = readAll(new FrameReader(checksums), stream, cuts)
+        const found = readAll(new PeerFrameReader(checksums), stream, cuts)
         assert.deepEqual(
           found.map((each) => [...each]),
           payloads.map((each) => [...each]),
@@ -56,7 +62,7 @@ test('large data is sent without a copy', () => {
   })
   assert.ok(pieces.includes(data))
   assert.equal(bytes, 9 + 1 + data.length + 1)
-  const reader = new FrameReader(true)
+  const reader = new PeerFrameReader(true)
   reader.maxPayloadBytes = 1_000_000
   assert.deepEqual(readAll(reader, Buffer.concat([MAGIC, ...pieces]), [10, 50_000])[0]!.subarray(1, -1), data)
 })
@@ -66,7 +72,7 @@ test('without TLS, a change of any single bit is detected', () => {
   for (let bit = MAGIC.length * 8; bit < sound.length * 8; bit++) {
     const stream = Buffer.from(sound)
     stream[bit >> 3]! ^= 1 << (bit & 7)
-    const reader = new FrameReader(true)
+    const reader = new PeerFrameReader(true)
     try {
       // With an increased length the reader waits for more. A damaged frame is never accepted.
       assert.deepEqual(readAll(reader, stream, []), [])
@@ -80,7 +86,7 @@ test('H94: a length above the limit is refused when the header arrives, before t
   for (const length of [HANDSHAKE_BYTES + 1, 0x7fffffff, 0xffffffff]) {
     const header = Buffer.alloc(9)
     header.writeUInt32LE(length, 0)
-    const reader = new FrameReader(true)
+    const reader = new PeerFrameReader(true)
     reader.push(Buffer.concat([MAGIC, header]))
     assert.throws(() => reader.next(), /expected a frame of at most 4096 bytes/)
   }
@@ -94,7 +100,7 @@ test('another protocol is refused at the first bytes, and the error names it', (
     [Buffer.from('CNCDLOG\n'), /does not speak the protocol/],
   ]
   for (const [bytes, expected] of otherProtocols) {
-    const reader = new FrameReader(true)
+    const reader = new PeerFrameReader(true)
     reader.push(bytes)
     assert.throws(() => reader.next(), expected)
   }
@@ -108,5 +114,7 @@ test('a frame that failed to be written leaves no bytes in the next one', () => 
       throw new Error('no')
     })
   assert.throws(failing, /no/)
-  assert.deepEqual(readAll(new FrameReader(true), written(frames, Buffer.from('x')), []), [Buffer.from('x')])
+  assert.deepEqual(readAll(new PeerFrameReader(true), written(frames, Buffer.from('x')), []), [
+    Buffer.from('x'),
+  ])
 })

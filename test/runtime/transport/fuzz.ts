@@ -16,7 +16,13 @@ import {
   writeAnnouncement,
 } from '../../../runtime/discovery/announcement.ts'
 import type { Message } from '../../../core/raft/message.ts'
-import { FrameReader, FrameWriter, HANDSHAKE_BYTES, KIND, MAGIC } from '../../../runtime/transport/frames.ts'
+import {
+  PeerFrameReader,
+  FrameWriter,
+  HANDSHAKE_BYTES,
+  KIND,
+  MAGIC,
+} from '../../../runtime/transport/frames.ts'
 import {
   type HelloMessage,
   NoCommonVersion,
@@ -159,7 +165,7 @@ function checkFrames(payload: Buffer, below: Below): boolean {
     const end = Math.min(stream.length, MAGIC.length + 9 + length)
     stream.writeUInt32LE(crc32(stream.subarray(MAGIC.length + 8, end), length), MAGIC.length + 4)
   }
-  const reader = new FrameReader(true)
+  const reader = new PeerFrameReader(true)
   return refuses(() => {
     for (let at = 0; at < stream.length;) {
       const end = at + 1 + below(below(10) === 0 ? 3 : 400)

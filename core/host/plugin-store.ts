@@ -11,7 +11,7 @@ import { INVOKE, INVOKE_METHOD, INVOKE_PLUGIN, READ_HOOKS } from '../store/inter
 import type { ReadHooks } from '../store/read-hooks-of.ts'
 
 /** Each call uses the store that exists when it is made; `find` throws while there is none. */
-export class LazyStore extends StoreMethods {
+export class PluginStore extends StoreMethods {
   readonly #find: () => Kv
 
   constructor(find: () => Kv) {
@@ -47,7 +47,7 @@ export class LazyStore extends StoreMethods {
   /** Based on the actual store as soon as the node runs. */
   override with(defaults: StoreDefaults): Store {
     const copied = copyOptions(defaults)
-    return this.#found()?.with(copied) ?? new LazyStore(() => this.#find().with(copied))
+    return this.#found()?.with(copied) ?? new PluginStore(() => this.#find().with(copied))
   }
 
   override entries<T = unknown>(options?: EntriesOptions): Entries<T> {
