@@ -19,7 +19,7 @@ const LEVELS: readonly string[] = ['leader', 'strong', 'eventual'] satisfies Con
 const MAX_INPUT_BYTES = 64 * 1024 * 1024
 
 /** The flags that select the node or the config, and the caller's token, for a suggested next command. */
-export function again({ data, endpoint, cacert, config, env, tokenFile }: GlobalFlags): string {
+export function targetFlagsOf({ data, endpoint, cacert, config, env, tokenFile }: GlobalFlags): string {
   const at = { data, endpoint: endpoint?.join(','), cacert, config, env, 'token-file': tokenFile }
   const given = Object.entries(at)
   return given.map(([flag, value]) => (value === undefined ? '' : ` --${flag} ${inShell(value)}`)).join('')
@@ -112,9 +112,9 @@ export class Cli {
     this.color = hasColor(process.stdout)
   }
 
-  /** See `again`. */
-  get again(): string {
-    return again(this.#flags)
+  /** See `targetFlagsOf`. */
+  get targetFlags(): string {
+    return targetFlagsOf(this.#flags)
   }
 
   /** See `environmentOf`. */

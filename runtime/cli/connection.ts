@@ -66,7 +66,7 @@ export async function dataDirectory(cli: Cli): Promise<string> {
   throw new CliError(
     'USAGE',
     `this verb works on a data directory, but the store is in PostgreSQL (${describeStore(node.postgres)})`,
-    `${COMMAND} doctor${cli.again}, which checks the database`,
+    `${COMMAND} doctor${cli.targetFlags}, which checks the database`,
   )
 }
 
@@ -133,7 +133,7 @@ export async function configOfNode(
 
 /** For verbs that run a node: with a directory on the command line, the user does not expect changes in the database. */
 export function refuseDataWithPostgres(cli: Cli, config: ResolvedConfig): void {
-  if (!cli.again.includes(' --data ') || postgresIn(config) === undefined) return
+  if (!cli.targetFlags.includes(' --data ') || postgresIn(config) === undefined) return
   throw new ConcordError(
     'CONFIG_INVALID',
     '--data names a directory, but the config has storage.postgres: leave out the flag, or name another config',

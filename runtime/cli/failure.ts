@@ -156,70 +156,72 @@ export interface Where {
   /** The node's store is in PostgreSQL: advice about directories does not apply. */
   readonly isOnPostgres?: boolean | undefined
   /** The flags that selected the node or the config, for the next command. */
-  readonly again?: string | undefined
+  readonly targetFlags?: string | undefined
   /** The config was loaded, so `config validate` would find nothing. */
   readonly isLoaded?: boolean | undefined
 }
 
-const members = (again: string): string =>
-  `${COMMAND} members${again} shows whether it happened; it is safe to run the same command again`
+const members = (targetFlags: string): string =>
+  `${COMMAND} members${targetFlags} shows whether it happened; it is safe to run the same command again`
 const WITH_ID = 'run the same command again with the same --request-id: it applies once'
 const WITHOUT_ID = 'to see whether it happened; next time --request-id ID makes a retry safe'
-const oneKey = (again: string, hasId: boolean, key: string): string =>
-  hasId ? WITH_ID : `${COMMAND} get ${key}${again} ${WITHOUT_ID}`
+const oneKey = (targetFlags: string, hasId: boolean, key: string): string =>
+  hasId ? WITH_ID : `${COMMAND} get ${key}${targetFlags} ${WITHOUT_ID}`
 
 /**
  * The verbs that write, and what to do when the outcome of a write is unknown. The suggested command names the same
  * node: a user who looks at another one does not find the write there, and writes twice.
  */
-const AFTER_UNKNOWN: Readonly<Record<string, (again: string, hasId: boolean, key: string) => string>> = {
-  put: oneKey,
-  del: oneKey,
-  txn: (again, hasId) => (hasId ? WITH_ID : `${COMMAND} list${again} ${WITHOUT_ID}`),
-  touch: (again, _, key) =>
-    `${COMMAND} ttl ${key}${again} shows whether it happened; the same command again resets it`,
-  import: () => 'run the same command again with --overwrite: it imports the whole file again',
-  'plugin retire': () => 'run the same command again: a plugin that is already retired stays retired',
-  'member add': members,
-  'member remove': members,
-  'member promote': members,
-  'member demote': members,
-  'leader transfer': (again) =>
-    `${COMMAND} leader show${again} shows the leader; it is safe to run the same command again`,
-}
+const AFTER_UNKNOWN: Readonly<Record<string, (targetFlags: string, hasId: boolean, key: string) => string>> =
+  {
+    put: oneKey,
+    del: oneKey,
+    txn: (targetFlags, hasId) => (hasId ? WITH_ID : `${COMMAND} list${targetFlags} ${WITHOUT_ID}`),
+    touch: (targetFlags, _, key) =>
+      `${COMMAND} ttl ${key}${targetFlags} shows whether it happened; the same command again resets it`,
+    import: () => 'run the same command again with --overwrite: it imports the whole file again',
+    'plugin retire': () => 'run the same command again: a plugin that is already retired stays retired',
+    'member add': members,
+    'member remove': members,
+    'member promote': members,
+    'member demote': members,
+    'leader transfer': (targetFlags) =>
+      `${COMMAND} leader show${targetFlags} shows the leader; it is safe to run the same command again`,
+  }
 
 /** A verb of a plugin may write too, but only the plugin knows what to do after an unknown outcome. */
 const isWriting = (verb: string | undefined): boolean =>
   verb === undefined || Object.hasOwn(AFTER_UNKNOWN, verb)
 const OF_NODE: ReadonlySet<string | undefined> = new Set(['start', 'fsck', 'recover'])
 
-const stateOf = (again: string): string =>
-  `run the same command again; ${COMMAND} status${again} shows the state of the node`
+const stateOf = (targetFlags: string): string =>
+  `run the same command again; ${COMMAND} status${targetFlags} shows the state of the node`
 
 /**
  * Without a leader a node cannot authorize callers: over HTTP it reports its state at /readyz only.
  */
 const WITHOUT_LEADER = `run the same command again; GET /readyz?verbose=true on that node says what it waits for, and so does ${COMMAND} status on its machine, in the directory of its config`
-const isElsewhere = (again: string): boolean => again.includes(' --endpoint ')
-const pluginsOf = (again: string): string =>
-  `${COMMAND} ${isElsewhere(again) ? 'status' : 'plugin list'}${again}`
+const isElsewhere = (targetFlags: string): boolean => targetFlags.includes(' --endpoint ')
+const pluginsOf = (targetFlags: string): string =>
+  `${COMMAND} ${isElsewhere(targetFlags) ? 'status' : 'plugin list'}${targetFlags}`
 
-/** The next step by error code. `again` has the flags that selected the node or the config. */
-const NEXT: Readonly<Record<string, string | ((again: string) => string)>> = {
-  CONFIG_INVALID: (again) => `${COMMAND} config validate${again}`,
+/** The next step by error code. `targetFlags` has the flags that selected the node or the config. */
+const NEXT: Readonly<Record<string, string | ((targetFlags: string) => string)>> = {
+  CONFIG_INVALID: (targetFlags) => `${COMMAND} config validate${targetFlags}`,
   CONFIG_NOT_FOUND: `${COMMAND} init`,
-  CONFIG_NOT_LOADED: (again) => `${COMMAND} config validate${again}`,
+  CONFIG_NOT_LOADED: (targetFlags) => `${COMMAND} config validate${targetFlags}`,
   IDENTITY_MISMATCH:
     'use the node.id and the cluster section that belong to the directory, or another directory',
-  CHANGE_REFUSED: (again) =>
-    `${COMMAND} members${again}, and run the same command again when the reason above no longer applies`,
+  CHANGE_REFUSED: (targetFlags) =>
+    `${COMMAND} members${targetFlags}, and run the same command again when the reason above no longer applies`,
   NO_LEADER: stateOf,
-  NOT_READY: (again) => (isElsewhere(again) ? WITHOUT_LEADER : stateOf(again)),
+  NOT_READY: (targetFlags) => (isElsewhere(targetFlags) ? WITHOUT_LEADER : stateOf(targetFlags)),
   OVERLOADED: 'run the same command again a little later',
   PLUGIN_NOT_ENABLED: pluginsOf,
   PLUGIN_UNKNOWN: pluginsOf,
-  STOPPED: (again) => (isElsewhere(again) ? stateOf(again) : `${COMMAND} start${again}`),
-  MEMORY_FULL: (again) => `${COMMAND} status${again} shows the use and the quota`,
+  STOPPED: (targetFlags) =>
+    isElsewhere(targetFlags) ? stateOf(targetFlags) : `${COMMAND} start${targetFlags}`,
+  MEMORY_FULL: (targetFlags) => `${COMMAND} status${targetFlags} shows the use and the quota`,
   STORAGE_FULL: 'free space on the volume, then run the same command again',
   UNAUTHORIZED: '--token-file FILE, or the variable CONCORD_TOKEN',
 }
@@ -237,7 +239,8 @@ const OF_DATABASE: ReadonlySet<string> = new Set([
 function nextOfNode(code: string, where: Where): string | undefined {
   const { verb, dir = 'DIR', isLoaded = false } = where
   const word = inShell(dir)
-  if (where.isOnPostgres === true && OF_DATABASE.has(code)) return `${COMMAND} doctor${where.again ?? ''}`
+  if (where.isOnPostgres === true && OF_DATABASE.has(code))
+    return `${COMMAND} doctor${where.targetFlags ?? ''}`
   switch (code) {
     case 'CONFIG_INVALID':
       return isLoaded ? undefined : nextOf(code, where)
@@ -255,20 +258,20 @@ function nextOfNode(code: string, where: Where): string | undefined {
 }
 
 /** Keeps the data that was set aside, and starts the node on an empty directory. */
-function startEmptyCommand(dir: string, { verb, again = '' }: Where): string {
-  const same = verb === 'start' ? again : ` --data ${inShell(dir)}`
+function startEmptyCommand(dir: string, { verb, targetFlags = '' }: Where): string {
+  const same = verb === 'start' ? targetFlags : ` --data ${inShell(dir)}`
   const move = process.platform === 'win32' ? 'move' : 'mv'
   return inTurn(`${move} ${inShell(dir)} ${inShell(`${dir}.diverged`)}`, `${COMMAND} start${same}`)
 }
 
-function nextOf(code: string, { again = '' }: Where): string | undefined {
+function nextOf(code: string, { targetFlags = '' }: Where): string | undefined {
   const next = NEXT[code]
-  return typeof next === 'function' ? next(again) : next
+  return typeof next === 'function' ? next(targetFlags) : next
 }
 
 /** The message says how to create the first token; the flags here say for which node. */
-const firstToken = ({ again = '' }: Where): string | undefined =>
-  again.includes(' --data ') ? `${COMMAND} token create --bootstrap${again}` : undefined
+const firstToken = ({ targetFlags = '' }: Where): string | undefined =>
+  targetFlags.includes(' --data ') ? `${COMMAND} token create --bootstrap${targetFlags}` : undefined
 
 /** A node that belongs to no cluster yet has nothing else to report. */
 const WHEN_FOUNDED =
@@ -291,7 +294,7 @@ function nextStep(error: unknown, where: Where): string | undefined {
   if (error instanceof CliError) return error.next
   if (!ConcordError.is(error)) return undefined
   const { code, outcome, retryable, details } = error
-  const { verb, again = '' } = where
+  const { verb, targetFlags = '' } = where
   // The message about lost files says what to do; another directory would hide the loss behind an empty store.
   if (code === 'STORAGE_FAILED' && details?.['action'] === 'check' && OF_NODE.has(verb)) return undefined
   if (OF_NODE.has(verb)) return lacksName(error) ? WITH_NAME : nextOfNode(code, where)
@@ -299,7 +302,7 @@ function nextStep(error: unknown, where: Where): string | undefined {
   if (outcome === 'unknown' && code !== 'INTERNAL' && isWriting(verb)) {
     return verb === undefined
       ? undefined
-      : AFTER_UNKNOWN[verb]!(again, retryable, inShell(where.key ?? 'KEY'))
+      : AFTER_UNKNOWN[verb]!(targetFlags, retryable, inShell(where.key ?? 'KEY'))
   }
   // The message itself says what to do.
   if (code === 'CANNOT_CONNECT') return undefined
@@ -311,8 +314,8 @@ function nextStep(error: unknown, where: Where): string | undefined {
   if (code === 'SNAPSHOT_TOO_OLD' && verb === 'list') {
     const cursor = details?.['cursor']
     return typeof cursor === 'string'
-      ? `${COMMAND} list --after ${inShell(cursor)}${again}, to continue after that key`
-      : `${COMMAND} list${again}, to start from the beginning`
+      ? `${COMMAND} list --after ${inShell(cursor)}${targetFlags}, to continue after that key`
+      : `${COMMAND} list${targetFlags}, to start from the beginning`
   }
   return nextOf(code, where) ?? (retryable ? 'run the same command again' : undefined)
 }

@@ -6,7 +6,7 @@ import { type Command, CommanderError } from 'commander'
 import { escapeText } from '../../core/base/control-characters.ts'
 import { closestTo, optionElsewhere } from '../../core/base/hints.ts'
 import { ConcordError } from '../../core/errors.ts'
-import { again, Cli, endWithReader, type GlobalFlags } from './cli.ts'
+import { targetFlagsOf, Cli, endWithReader, type GlobalFlags } from './cli.ts'
 import {
   CliError,
   COMMAND,
@@ -239,7 +239,7 @@ function fail(error: unknown, program: Program): number {
     verb: program.verb(),
     key: program.key(),
     flags: program.flags(),
-    again: again(program.command.opts<GlobalFlags>()),
+    targetFlags: targetFlagsOf(program.command.opts<GlobalFlags>()),
   }
   const [code = '', ...rest] = sentenceOf(error, where).split(':')
   process.stderr.write(`${red(code, hasColor(process.stderr))}:${rest.join(':')}\n`)

@@ -70,7 +70,7 @@ export async function bench(cli: Cli, given: string | undefined, flags: BenchFla
     cli.show(result, () => describe(result))
     if (load.errors.size === 0) return
     const failed = [...load.errors].map(([code, count]) => `${count} × ${code}`).join(', ')
-    throw new CliError('CHECK_FAILED', `calls failed: ${failed}`, `${COMMAND} doctor${cli.again}`)
+    throw new CliError('CHECK_FAILED', `calls failed: ${failed}`, `${COMMAND} doctor${cli.targetFlags}`)
   })
 }
 

@@ -78,7 +78,7 @@ function failed(cli: Cli, problems: readonly Problem[], config: ResolvedConfig |
   return new CliError(
     problems.every(({ error }) => error.code === first.code) ? first.code : 'CHECK_FAILED',
     problems.map(({ text }) => text).join('\n'),
-    key === undefined ? undefined : `${COMMAND} config explain ${key}${cli.again}`,
+    key === undefined ? undefined : `${COMMAND} config explain ${key}${cli.targetFlags}`,
     EXIT.checkFailed,
   )
 }

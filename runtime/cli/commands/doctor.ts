@@ -70,7 +70,7 @@ async function checksOf(cli: Cli): Promise<Check[]> {
   try {
     config = await configToCheck(cli)
   } catch (error) {
-    const next = `${COMMAND} config validate${cli.again}`
+    const next = `${COMMAND} config validate${cli.targetFlags}`
     return [checkResult('config', 'failed', messageOf(error), 'a config that loads', next)]
   }
   if (config.storage !== 'memory') cli.mustBeHere()
@@ -129,7 +129,7 @@ const by = (isOk: boolean, otherwise: 'warning' | 'failed'): Check['result'] => 
 
 function checkConfig(cli: Cli, { file, warnings }: ResolvedConfig): Check {
   const found = warnings.length === 0 ? (file ?? 'none, and defaults') : warnings.join('; ')
-  const next = `${COMMAND} config validate${cli.again}`
+  const next = `${COMMAND} config validate${cli.targetFlags}`
   return checkResult('config', by(warnings.length === 0, 'warning'), found, 'no warnings', next)
 }
 
@@ -153,7 +153,7 @@ async function checkCertificates(cli: Cli, { cluster, node }: ResolvedConfig): P
     if (notNow !== undefined) return [checkResult('certificate', 'failed', notNow, expected, next)]
     return [checkResult('certificate', by(days >= CERTIFICATE_DAYS, 'warning'), ends, expected, next)]
   } catch (error) {
-    const why = `${COMMAND} config validate${cli.again}`
+    const why = `${COMMAND} config validate${cli.targetFlags}`
     return [
       checkResult('certificate', 'failed', messageOf(error), 'files of cluster.tls that peers accept', why),
     ]
@@ -185,9 +185,9 @@ function checkNode(cli: Cli, running: Running | ConcordError | undefined): Check
   if (running === undefined) return [checkResult('node', 'ok', "not asked: storage is 'memory'", expected)]
   if (running instanceof Error) {
     if (isAbsent(running)) {
-      return [checkResult('node', 'warning', running.message, expected, `${COMMAND} start${cli.again}`)]
+      return [checkResult('node', 'warning', running.message, expected, `${COMMAND} start${cli.targetFlags}`)]
     }
-    const next = running.code === 'UNAUTHORIZED' ? WITH_TOKEN : `${COMMAND} status${cli.again}`
+    const next = running.code === 'UNAUTHORIZED' ? WITH_TOKEN : `${COMMAND} status${cli.targetFlags}`
     return [checkResult('node', 'failed', running.message, expected, next)]
   }
   const { ready, role, term, node, unsafe, lastError, waitsFor, storage, leader } = running.status
@@ -196,7 +196,13 @@ function checkNode(cli: Cli, running: Running | ConcordError | undefined): Check
   const standing = typeof waitsFor === 'string' ? `waits for ${waitsFor}` : part
   const state = `${node.name}: ${ready ? 'ready' : 'not ready'}, ${standing}`
   const checks = [
-    checkResult('node', by(ready, 'failed'), state, expected, `${COMMAND} status --cluster${cli.again}`),
+    checkResult(
+      'node',
+      by(ready, 'failed'),
+      state,
+      expected,
+      `${COMMAND} status --cluster${cli.targetFlags}`,
+    ),
   ]
   for (const found of unsafe) {
     checks.push(
@@ -211,7 +217,7 @@ function checkNode(cli: Cli, running: Running | ConcordError | undefined): Check
   }
   if (lastError !== null) {
     const found = `${new Date(lastError.at).toISOString()} ${lastError.code}: ${lastError.message}`
-    checks.push(checkResult('last failure', 'warning', found, 'none', `${COMMAND} status${cli.again}`))
+    checks.push(checkResult('last failure', 'warning', found, 'none', `${COMMAND} status${cli.targetFlags}`))
   }
   return checks
 }
@@ -344,7 +350,7 @@ async function checkDisk(
         'failed',
         messageOf(error),
         'a writable directory',
-        `${COMMAND} start${cli.again}, which reports the reason`,
+        `${COMMAND} start${cli.targetFlags}, which reports the reason`,
       ),
     ]
   }

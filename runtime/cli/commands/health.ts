@@ -32,7 +32,12 @@ export async function health(cli: Cli, { live }: { readonly live?: boolean }): P
     cli.show(found, () => describe(found, status))
     if (problem === undefined) return
     const why = `node ${found.node} answers, and the cluster does not serve: ${problem.message}`
-    throw new CliError(problem.code, why, `${COMMAND} status --cluster${cli.again}`, exitCodeOf(problem))
+    throw new CliError(
+      problem.code,
+      why,
+      `${COMMAND} status --cluster${cli.targetFlags}`,
+      exitCodeOf(problem),
+    )
   })
 }
 

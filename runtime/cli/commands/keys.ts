@@ -328,7 +328,7 @@ const absent = (cli: Cli, key: string): CliError =>
   new CliError(
     'NOT_FOUND',
     `the key ${inCell(key)} does not exist`,
-    `${COMMAND} list${cli.again}, to see the keys`,
+    `${COMMAND} list${cli.targetFlags}, to see the keys`,
   )
 
 /**

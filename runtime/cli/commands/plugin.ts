@@ -34,7 +34,7 @@ const COLUMNS: readonly Column<Listed>[] = [
 export async function list(cli: Cli): Promise<void> {
   cli.mustBeHere(
     'this verb lists the plugins of the config',
-    `${COMMAND} status${cli.again}, which lists the plugins of the node`,
+    `${COMMAND} status${cli.targetFlags}, which lists the plugins of the node`,
   )
   const { known, use, definitions } = await loadConfig(cli)
   const rows = known.map((name): Listed => {

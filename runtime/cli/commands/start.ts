@@ -75,7 +75,9 @@ export async function start(cli: Cli, act: StartAct): Promise<number> {
     return await exit(cli, note, await node.closed, place)
   } catch (error) {
     if (!isLoaded && ignored !== undefined) cli.hint(ignored)
-    process.stderr.write(`${sentenceOf(error, { verb: 'start', ...place, again: cli.again, isLoaded })}\n`)
+    process.stderr.write(
+      `${sentenceOf(error, { verb: 'start', ...place, targetFlags: cli.targetFlags, isLoaded })}\n`,
+    )
     return nodeExitCodeOf(error)
   } finally {
     unwatch()
@@ -215,7 +217,7 @@ const isUsual = ({ data, config, mode }: Cli, dir: string): boolean =>
 /** A plugin that has left a timer behind must not keep a stopped node's process alive. */
 async function exit(cli: Cli, note: Note, { error }: Closed, place: Place): Promise<number> {
   if (error !== undefined)
-    process.stderr.write(`${sentenceOf(error, { verb: 'start', ...place, again: cli.again })}\n`)
+    process.stderr.write(`${sentenceOf(error, { verb: 'start', ...place, targetFlags: cli.targetFlags })}\n`)
   else note('the node has stopped')
   await Promise.all([flushed(process.stdout), flushed(process.stderr)])
   process.exit(error === undefined ? EXIT.ok : nodeExitCodeOf(error))

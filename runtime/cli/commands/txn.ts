@@ -21,7 +21,7 @@ export async function txn(cli: Cli, { file, requestId, guard }: TxnFlags): Promi
     const next =
       process.platform === 'win32'
         ? `-f FILE, or on stdin, a text such as ${EXAMPLE}`
-        : `-f FILE, or on stdin: echo '${EXAMPLE}' | ${COMMAND} txn${cli.again}`
+        : `-f FILE, or on stdin: echo '${EXAMPLE}' | ${COMMAND} txn${cli.targetFlags}`
     throw new CliError('USAGE', 'no transaction was given', next)
   }
   const isStdin = file === undefined || file === '-'
@@ -35,7 +35,7 @@ export async function txn(cli: Cli, { file, requestId, guard }: TxnFlags): Promi
     throw new CliError(
       'CONDITION_FAILED',
       'a compare did not hold, so the operations of `failure` ran',
-      `${COMMAND} list${cli.again}, to see the current revisions of the keys`,
+      `${COMMAND} list${cli.targetFlags}, to see the current revisions of the keys`,
     )
   }
 }

@@ -120,7 +120,7 @@ const ofCluster = (cli: Cli, why: string): CliError =>
   new CliError(
     'USAGE',
     `no node runs here, and ${why}: a change of one stopped member would contradict the others. Nothing was changed`,
-    `start the members (${COMMAND} start${cli.again}), on empty directories if the cluster is lost, and run the same command again`,
+    `start the members (${COMMAND} start${cli.targetFlags}), on empty directories if the cluster is lost, and run the same command again`,
   )
 
 /** Files that root creates in the directory would keep its node from starting. */

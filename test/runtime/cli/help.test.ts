@@ -6,7 +6,7 @@ import { test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { join } from 'node:path'
 import type { Command } from 'commander'
-import { again as againOf } from '../../../runtime/cli/cli.ts'
+import { targetFlagsOf } from '../../../runtime/cli/cli.ts'
 import { sentenceOf } from '../../../runtime/cli/failure.ts'
 import { createProgram } from '../../../runtime/cli/program.ts'
 import { ConcordError } from '../../../core/errors.ts'
@@ -90,19 +90,22 @@ test('after an unknown outcome the advice has only options that the verb has', (
 })
 
 test('after an unknown outcome the advice is to ask the same node', () => {
-  const again = againOf({ endpoint: ['https://n1:4000'], cacert: 'ca.pem', tokenFile: 'token' })
-  assert.equal(again, ' --endpoint https://n1:4000 --cacert ca.pem --token-file token')
+  const targetFlags = targetFlagsOf({ endpoint: ['https://n1:4000'], cacert: 'ca.pem', tokenFile: 'token' })
+  assert.equal(targetFlags, ' --endpoint https://n1:4000 --cacert ca.pem --token-file token')
   const error = new ConcordError('TIMEOUT', 'too late', { outcome: 'unknown', retryable: false })
   for (const { name } of verbs()) {
-    const [, advised] = /(npx concord-kv [^;]*)/.exec(sentenceOf(error, { verb: name, again })) ?? []
-    assert.ok(advised?.includes(again) ?? true, `${name}: ${advised}`)
+    const [, advised] = /(npx concord-kv [^;]*)/.exec(sentenceOf(error, { verb: name, targetFlags })) ?? []
+    assert.ok(advised?.includes(targetFlags) ?? true, `${name}: ${advised}`)
   }
   for (const code of ['STOPPED', 'PLUGIN_UNKNOWN', 'PLUGIN_NOT_ENABLED', 'SNAPSHOT_TOO_OLD'] as const) {
-    assert.ok(sentenceOf(new ConcordError(code, 'no'), { verb: 'list', again }).includes(again), code)
+    assert.ok(
+      sentenceOf(new ConcordError(code, 'no'), { verb: 'list', targetFlags }).includes(targetFlags),
+      code,
+    )
   }
   // A node that is not ready refuses other verbs, too.
   assert.doesNotMatch(
-    sentenceOf(new ConcordError('NOT_READY', 'no'), { verb: 'status', again }),
+    sentenceOf(new ConcordError('NOT_READY', 'no'), { verb: 'status', targetFlags }),
     /status --endpoint/,
   )
 })
@@ -119,13 +122,13 @@ function assertSuggests(sentence: string, expected: string): void {
 }
 
 test('suggested commands run as they are printed: with the key, and quoted for a shell', () => {
-  const again = againOf({ data: '/srv/my data' })
+  const targetFlags = targetFlagsOf({ data: '/srv/my data' })
   const late = new ConcordError('TIMEOUT', 'too late', { outcome: 'unknown', retryable: false })
-  const after = (verb: string): string => sentenceOf(late, { verb, key: "it's", again })
+  const after = (verb: string): string => sentenceOf(late, { verb, key: "it's", targetFlags })
   assertSuggests(after('put'), "Try: npx concord-kv get 'it'\\''s' --data '/srv/my data' to see")
   assertSuggests(after('touch'), "Try: npx concord-kv ttl 'it'\\''s' --data")
   const old = new ConcordError('SNAPSHOT_TOO_OLD', 'no', { details: { cursor: 'a b' } })
-  assertSuggests(sentenceOf(old, { verb: 'list', again }), "npx concord-kv list --after 'a b' --data '")
+  assertSuggests(sentenceOf(old, { verb: 'list', targetFlags }), "npx concord-kv list --after 'a b' --data '")
 })
 
 test('every command that a message names exists', () => {
@@ -180,7 +183,7 @@ test('`option: true` becomes a flag only if the verb has that flag', () => {
 
 test('the advice for diverged data can be run as it is printed', () => {
   const error = new ConcordError('DIVERGED', 'no')
-  const where = { verb: 'start', dir: '/srv/my data', again: ' --config c.json' }
+  const where = { verb: 'start', dir: '/srv/my data', targetFlags: ' --config c.json' }
   const command = here("mv '/srv/my data' '/srv/my data.diverged' && npx concord-kv start")
   assert.ok(sentenceOf(error, where).endsWith(`Try: ${command} --config c.json`))
   assert.ok(
