@@ -1,4 +1,5 @@
 /** The environment of a run, which is reported with its results. */
+import { spawnSync } from 'node:child_process'
 import { readFile, statfs } from 'node:fs/promises'
 import { cpus, loadavg, release, tmpdir, totalmem } from 'node:os'
 import { VERSION } from '../core/base/version.ts'
@@ -7,6 +8,8 @@ import { versionOfServer } from './servers.ts'
 
 export interface Environment {
   readonly concord: string
+  /** Ends in `-dirty` if tracked files differ from it. Absent outside of a clone. */
+  readonly commit?: string | undefined
   readonly node: string
   readonly v8: string
   readonly platform: string
@@ -40,10 +43,17 @@ const FILESYSTEMS: Readonly<Record<number, string>> = {
   0x794c7630: 'overlayfs',
 }
 
+function currentCommit(): string | undefined {
+  const args = ['describe', '--always', '--dirty', '--abbrev=8', '--exclude=*']
+  const { status, stdout } = spawnSync('git', args, { cwd: import.meta.dirname, encoding: 'utf8' })
+  return status === 0 ? stdout.trim() : undefined
+}
+
 export async function environment(): Promise<Environment> {
   const { type } = await statfs(tmpdir())
   return {
     concord: VERSION,
+    commit: currentCommit(),
     node: process.version,
     v8: process.versions.v8,
     platform: `${process.platform} ${process.arch} ${release()}`,

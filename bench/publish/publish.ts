@@ -106,11 +106,12 @@ const dateOf = ({ startedAt }: Run): string => startedAt.slice(0, 10)
 const hasAll = ({ suites }: Run, names: readonly string[]): boolean => names.every((name) => name in suites)
 
 function describeRun(run: Run): string {
-  const { cpu, cores, memoryGiB, filesystem, node, versions, loadAverage } = run.environment
+  const { commit, cpu, cores, memoryGiB, filesystem, node, versions, loadAverage } = run.environment
   const used = Object.entries(versions).filter(([, version]) => /\d/.test(version))
   const suites = Object.keys(run.suites).map((name) => `\`${name}\``)
   return (
     `${hasAll(run, Object.keys(SUITES)) ? 'The whole run' : `A later run of ${suites.join(', ')}`}: ` +
+    (commit === undefined ? '' : `commit ${commit}, `) +
     `${dateOf(run)}, ${run.settings.plan.rounds} rounds; ${cpu}, ${cores} cores, ${memoryGiB} GiB, ${filesystem}, ` +
     `load average ${loadAverage[0]} at its start; Node.js ${node}, ${used.map((each) => each.join(' ')).join(', ')}.`
   )
