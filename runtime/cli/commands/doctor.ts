@@ -145,7 +145,7 @@ function checkPackages(config: ResolvedConfig, isRunning: boolean): Check[] {
 async function checkCertificates(cli: Cli, { cluster, node }: ResolvedConfig): Promise<Check[]> {
   if (cluster?.tls === undefined) return []
   const expected = `${CERTIFICATE_DAYS} days or more until it expires`
-  const next = `put a new certificate into ${cluster.tls.cert}, and restart the node`
+  const next = `put a new certificate into ${cluster.tls.cert}; a running node reads it within seconds`
   try {
     const { notNow, endsAtMs } = await readCertificates(cluster.tls, node.id)
     const days = Math.floor((endsAtMs - systemPorts.clock.wallMs()) / DAY_MS)
