@@ -60,7 +60,7 @@ test("start.md installs the package by README's commands, which the tests of pac
 
 test('the files of start.md compile, and its commands print what it shows', async (t) => {
   const at = project()
-  atEnd(t, () => at[Symbol.dispose]())
+  atEnd(t, async () => at[Symbol.dispose]())
   const files = blocks.filter(({ language }) => language === 'ts')
   for (const { name, text } of files) at.write(name, text)
   assert.deepEqual(at.typecheck(files.map(({ name }) => name)), [])
