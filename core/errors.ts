@@ -105,7 +105,7 @@ export const ERROR_CODES = {
   SNAPSHOT_TOO_OLD: later,
   /** The changes after the revision were deleted, or a restore has replaced the keys. Read the current state, and continue from its revision. */
   COMPACTED: never,
-  /** The store has never reached the revision: it is another store, or its data was replaced. */
+  /** The store has never reached the revision, or has lost it: it is another store, or its data was replaced. */
   REVISION_UNKNOWN: never,
 
   // Files and identity
@@ -129,7 +129,7 @@ export const ERROR_CODES = {
   CONFIG_NOT_FOUND: never,
   /** The config file cannot be read, parsed or run, exports no object, has an unsupported name, or is one of two. */
   CONFIG_NOT_LOADED: never,
-  /** The config has invalid options. The message and `details.problems` list all of them. */
+  /** The config has invalid options. The message names them, and `details.problems`, if present, lists all. */
   CONFIG_INVALID: never,
   /** Another process listens on the port. */
   ADDRESS_IN_USE: later,

@@ -65,7 +65,7 @@ export const raft = {
   ),
   leaseExpired: counter(
     'concord_raft_lease_expired_total',
-    'Leader leases of this node that expired before they were renewed; until the next lease every read needs a quorum.',
+    'Leader leases of this node that expired before they were renewed; until the next lease consistent reads need a quorum.',
   ),
 } as const
 
