@@ -146,7 +146,7 @@ export interface LimitPage {
 export interface LimitMethods {
   /**
    * Counts a call against a limit that all nodes share, with at most one command. A failure of the store rejects like a write; it is
-   * never `ok: false`.
+   * never `ok: false`, unless `whenFull` is `refuse`.
    *
    * @param key 1 to 512 bytes of UTF-8.
    * @throws `INVALID_ARGUMENT` - the key or an option is invalid. `MEMORY_FULL` - a new counter has no room, and `whenFull` is `error`.
