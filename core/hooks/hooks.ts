@@ -81,7 +81,7 @@ export type AppliedTap = (batch: AppliedBatch) => void
 
 /** The hooks for one plugin. All taps but `write` are synchronous. */
 export interface PluginHooks {
-  /** Throw to refuse the call; return nothing. Runs before everything else, on every call. */
+  /** Throw to refuse the call; return nothing. Runs before the other hooks, on every call that needs a permission. */
   readonly authorize: HookHandle<AuthorizeTap>
   /**
    * Throw to refuse the call, return `{ writes }` with other values or TTLs to rewrite, return nothing to

@@ -8,7 +8,10 @@ export interface AuditOptions {
   readonly rotateBytes?: number | undefined
   /** Number of days for which entries are kept. Default 90. */
   readonly retentionDays?: number | undefined
-  /** Fraction of the reads that is logged: 0 none, 1 all, 0.01 one in a hundred. Default 0. */
+  /**
+   * Fraction of the reads that is logged: 0.01 is one in a hundred. Refused reads and downloads of backups are always logged.
+   * Default 0.
+   */
   readonly reads?: number | undefined
   /** Writes keys, and the users of manual entries, in plain text instead of as pseudonyms. Default false. */
   readonly plainKeys?: boolean | undefined
@@ -78,7 +81,8 @@ export const options = optionsSchema<AuditOptions, AuditConfig>({
     },
     reads: {
       type: 'number',
-      description: 'Fraction of the reads that is logged: 0 none, 1 all, 0.01 one in a hundred.',
+      description:
+        'Fraction of the reads that is logged: 0.01 is one in a hundred. Refused reads and downloads of backups are always logged.',
       minimum: 0,
       maximum: 1,
       default: 0,

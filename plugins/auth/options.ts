@@ -4,7 +4,7 @@ import { optionsSchema } from '../../core/plugin.ts'
 export interface AuthOptions {
   /** Whether calls of the application itself need a token (`token`) or not (`trusted`). Default `token`. */
   readonly embedded?: 'token' | 'trusted' | undefined
-  /** After this many ms without contact to a leader, or to PostgreSQL, the node refuses all tokens. Default 1000. */
+  /** After this many ms without contact to a leader, or to PostgreSQL, the node refuses all tokens, except for its status and members. Default 1000. */
   readonly staleMs?: number | undefined
   /** Accepts tokens however long the node has had no leader, even tokens revoked in the meantime. Default false. */
   readonly staleReads?: boolean | undefined
@@ -35,7 +35,7 @@ export const options = optionsSchema<AuthOptions, AuthConfig>({
     staleMs: {
       type: 'integer',
       description:
-        'After this time without contact to a leader, or to PostgreSQL, the node refuses all tokens.',
+        'After this time without contact to a leader, or to PostgreSQL, the node refuses all tokens, except for its status and members.',
       minimum: 100,
       maximum: 3_600_000,
       default: 1000,

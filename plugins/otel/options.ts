@@ -7,8 +7,8 @@ export type Exporter = 'none' | 'stdout' | 'otlp' | 'otlp-grpc' | 'zipkin'
 export interface OtelOptions {
   /**
    * How spans are exported; `otlp` is OTLP over HTTP. `none` registers nothing and uses the tracer provider of the
-   * application, which always takes precedence over this option. Default: `OTEL_TRACES_EXPORTER`, else `otlp` if a variable
-   * names an endpoint, else `none`.
+   * application, which takes precedence over this option if it is registered before `open()`.
+   * Default: `OTEL_TRACES_EXPORTER`, else `otlp` if a variable names an endpoint, else `none`.
    */
   readonly exporter?: Exporter | undefined
   /** URL of the receiver. Default: `OTEL_EXPORTER_OTLP_ENDPOINT`, else the exporter's default URL on this machine. */
@@ -51,7 +51,7 @@ export const options = optionsSchema<OtelOptions, OtelConfig>({
     exporter: {
       enum: ['none', 'stdout', 'otlp', 'otlp-grpc', 'zipkin'],
       description:
-        'How spans are exported; `otlp` is OTLP over HTTP. `none` uses the tracer provider of the application, which always takes precedence over this option. Default: `OTEL_TRACES_EXPORTER`, else `otlp` if a variable names an endpoint, else `none`.',
+        'How spans are exported; `otlp` is OTLP over HTTP. `none` uses the tracer provider of the application, which takes precedence over this option if it is registered before `open()`. Default: `OTEL_TRACES_EXPORTER`, else `otlp` if a variable names an endpoint, else `none`.',
     },
     endpoint: {
       type: 'string',

@@ -336,7 +336,7 @@ const cluster = {
     listen: {
       ...address,
       description:
-        'Address on which this node listens for peers. Its own entry in `members` replaces the default if that is a loopback address, and `advertise` is absent. With the plugin `autopilot`, `secret` or `tls`, and without `members`, the default is all interfaces, with the port in `discovery.dns`.',
+        'Address on which this node listens for peers. Its own entry in `members` replaces the default if that is a loopback address, and `advertise` is absent. With the plugin `autopilot` and either `secret` or `tls`, and without `members`, the default is all interfaces, with the port in `discovery.dns`.',
       default: DEFAULT_LISTEN,
       'x-env': 'CONCORD_CLUSTER_LISTEN',
     },

@@ -163,7 +163,7 @@ export interface ClusterOptions {
   readonly secret?: string | string[] | undefined
   readonly tls?: PeerTlsOptions | undefined
   /**
-   * Address on which this node listens for peers. Its own entry in `members` replaces the default if that is a loopback address, and `advertise` is absent. With the plugin `autopilot`, `secret` or `tls`, and without `members`, the default is all interfaces, with the port in `discovery.dns`. (default "127.0.0.1:4100"; host:port, an IPv6 host in brackets)
+   * Address on which this node listens for peers. Its own entry in `members` replaces the default if that is a loopback address, and `advertise` is absent. With the plugin `autopilot` and either `secret` or `tls`, and without `members`, the default is all interfaces, with the port in `discovery.dns`. (default "127.0.0.1:4100"; host:port, an IPv6 host in brackets)
    */
   readonly listen?: string | undefined
   /**
@@ -474,7 +474,7 @@ export interface ClusterConfig {
   readonly secret?: string | string[] | undefined
   readonly tls?: PeerTlsConfig | undefined
   /**
-   * Address on which this node listens for peers. Its own entry in `members` replaces the default if that is a loopback address, and `advertise` is absent. With the plugin `autopilot`, `secret` or `tls`, and without `members`, the default is all interfaces, with the port in `discovery.dns`. (default "127.0.0.1:4100"; host:port, an IPv6 host in brackets)
+   * Address on which this node listens for peers. Its own entry in `members` replaces the default if that is a loopback address, and `advertise` is absent. With the plugin `autopilot` and either `secret` or `tls`, and without `members`, the default is all interfaces, with the port in `discovery.dns`. (default "127.0.0.1:4100"; host:port, an IPv6 host in brackets)
    */
   readonly listen: string
   /**
