@@ -15,7 +15,8 @@ export const looksSecret = (name: string) => secretName.test(name)
 /** A printable copy: secrets hidden, functions and instances named. `path` is the path of `value`. */
 export function redact(value: unknown, secrets: ReadonlySet<string>, path: readonly string[] = []): unknown {
   const isText = typeof value === 'string' || typeof value === 'number' || typeof value === 'bigint'
-  if (secrets.has(path.join('.'))) return value === undefined ? undefined : HIDDEN
+  const isInSecret = path.some((_, at) => secrets.has(path.slice(0, at + 1).join('.')))
+  if (isInSecret) return value === undefined ? undefined : HIDDEN
   if (isText && looksSecret(path.at(-1) ?? '') && typeof value === 'string') return HIDDEN
   if (typeof value === 'string') return value.replace(/(:\/\/)[^/@\s]+@/g, `$1${HIDDEN}@`)
   if (typeof value === 'bigint') return `${value}n`

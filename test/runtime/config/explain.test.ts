@@ -112,4 +112,13 @@ describe('secrets', () => {
     })
     assert.equal(explain(config, 'plugins.acme.pin').value, '[secret]')
   })
+
+  test('stay hidden when one field of a secret map is explained', async () => {
+    const config = await resolveConfig({
+      plugins: { otel: { headers: { authorization: 'Bearer hunter2' } } },
+    })
+    const explained = explain(config, 'plugins.otel.headers.authorization')
+    assert.equal(explained.value, '[secret]')
+    assert.doesNotMatch(JSON.stringify(explained), /hunter2/)
+  })
 })
