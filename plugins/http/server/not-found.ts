@@ -37,10 +37,13 @@ export const OWNERS: Readonly<Record<string, string>> = {
   explain: 'query',
   history: 'event-stream',
   indexes: 'query',
+  limits: 'coordination',
+  locks: 'coordination',
   query: 'query',
   'query-page': 'query',
   revert: 'event-stream',
   roles: 'auth',
+  schedules: 'coordination',
   tokens: 'auth',
   watch: 'event-stream',
 }
