@@ -68,7 +68,7 @@ const ticketRoute = ({ tickets }: WatchOwner): Route => ({
   permission: 'token',
   summary: 'Create a ticket with which a browser opens a watch',
   description:
-    'For `GET /api/v1/watch?ticket=…`: an `EventSource` cannot send a token. The ticket must open its first stream within 30 s, and can then reopen that stream for as long as the token is valid.',
+    'For `GET /api/v1/watch?ticket=…`: an `EventSource` cannot send a token. The ticket must open its first stream within 30 s, and can then reopen that stream within three days of its last use, while the token is valid.',
   responses: {
     200: {
       description: 'The ticket. `expiresIn`: seconds within which it must open its first stream.',
