@@ -16,8 +16,8 @@ import type { Remote } from './client/remote-store.ts'
  * directory, its `env` section for NODE_ENV, and `CONCORD_*`. With one it uses exactly that object.
  *
  * Resolves when the node has recovered its data and its plugins are set up. It installs no signal handlers and never ends
- * the process: after a fatal error the node stops, and every call rejects with `STOPPED`. If PostgreSQL has lost
- * writes, the node starts again behind the same `db`: see the event `restart`.
+ * the process: after a fatal error the node stops, and every call rejects with `STOPPED`; with `shared`, a process
+ * takes over instead. If PostgreSQL has lost writes, the node starts again behind the same `db`: see the event `restart`.
  *
  * With `shared: true`, any number of processes may open the directory: one runs the node, and another takes over when that one
  * ends. With `thread: true`, the node runs on a worker thread, where a busy application does not delay it. With either
@@ -32,7 +32,8 @@ import type { Remote } from './client/remote-store.ts'
  * @throws `SLICE_MISSING`, `UNSUPPORTED` - the data needs a plugin or a version of Concord that this process lacks.
  *   `UNSUPPORTED` also for `thread` in a bundle.
  * @throws `PLUGIN_NOT_ENABLED` - with `shared`, the node lacks a plugin of this config, and cannot be taken over for it.
- * @throws `INVALID_OPTION` - every user can write to the data directory, or `act` has an unknown option.
+ * @throws `INVALID_OPTION` - `act` has an unknown option, or every user can write to the data directory. That is not
+ *   refused on Windows, or on a volume without file modes.
  * @throws `DIRECTORY_LOCKED` - another process, or this one, uses the directory: see `shared` and `connect(dir)`. With
  *   `shared`, this or `CANNOT_CONNECT` means that the process which has the directory has not answered for 30 s.
  * @throws `CORRUPTED`, `IDENTITY_MISMATCH`, `DIVERGED` - the files are damaged, belong to another node, or were set aside
@@ -77,10 +78,11 @@ async function openByConfig(config: Parameters<typeof configToOpen>[0], act: Sta
  * one), or to nodes with `plugins.http` by one URL or several (`http://127.0.0.1:4000`), which are tried in order. After a
  * connection is lost, the next call connects again, to the next endpoint that responds. With several URLs a read, a write
  * with a `requestId`, and any call that certainly had no effect are retried there within their own deadline, and eventual
- * reads of keys are spread over all nodes. A list may also have directories, as absolute paths or starting with `./` or `../`.
+ * reads of keys are spread over the nodes that are up to date. A list may also have directories, as absolute paths or
+ * starting with `./` or `../`.
  *
- * With `lazy: true` it resolves without a node, and rejects only for an invalid target, option or config. The other errors
- * below then reject its calls, which wait for a node within their deadlines.
+ * With `lazy: true` it resolves without a node, and rejects only for an invalid target, option or config, or a directory
+ * that this process may not access. The other errors below then reject its calls, which wait for a node within their deadlines.
  *
  * @throws `CANNOT_CONNECT` - the directory or its data does not exist, no node runs there, it does not respond, or this
  *   process may not access it; the message says which. `retryable` if a node may still be starting.

@@ -3,16 +3,19 @@
  * process (`connect`), or with other defaults (`db.with`). `store/kv.ts` implements it on the replicated
  * log, `runtime/client/remote-store.ts` over a connection.
  *
- * Methods that return promises never throw synchronously; `with`, `plugin` and `local`, which return none, throw.
+ * Methods that return promises never throw synchronously; `with`, `plugin`, `on` and `local`, which return none, throw.
  * In addition to the errors named at each method, any call may reject with:
  *
  * - `INVALID_KEY`, `INVALID_VALUE`, `INVALID_TTL`, `INVALID_OPTION`, `VALUE_TOO_LARGE`,
  *   `BATCH_TOO_LARGE`: the call is invalid. Nothing was sent.
  * - `NO_LEADER`, `NOT_READY`, `OVERLOADED`, `STORAGE_FULL`: temporarily impossible. Nothing was applied; may be retried.
  * - `MEMORY_FULL`: the write would exceed the memory quota of `details.member`. Nothing was applied; may be retried after deletes.
- * - `CONFLICT`: other calls were changing `details.key` until the deadline. Nothing was applied; may be retried. Only for
- *   transaction functions, and for `putIf` and `deleteIf` with `expected` or `condition`.
+ * - `CONFLICT`: other calls were changing `details.key` until the deadline. Nothing was applied; may be retried. This applies to
+ *   transaction functions, and to `putIf` and `deleteIf` with `expected` or `condition`. Some methods of plugins use the
+ *   code for conflicts of their own.
  * - `GUARD_FAILED`: the `guard` of the write does not hold. Nothing was applied.
+ * - `UNAUTHORIZED`, `FORBIDDEN`: with auth, the token is missing or invalid, or lacks a permission.
+ * - `PLUGIN_NOT_ENABLED`: the method needs a plugin that is off.
  * - `TIMEOUT`, `LEADERSHIP_LOST`, `CONNECTION_LOST`: check `outcome`. `unknown`: the call may have
  *   taken effect, or may still do so; retry only with the same `requestId`.
  * - `STOPPED`: this node has stopped; `cause` says why.
@@ -64,7 +67,7 @@ export interface StoreDefaults {
   readonly consistency?: Consistency | undefined
   /** How long each call waits, in ms, 1 to 2^31-1. */
   readonly timeoutMs?: number | undefined
-  /** Aborts every call. */
+  /** Aborts every call that has no `signal` of its own. */
   readonly signal?: AbortSignal | undefined
   /** The caller's token, when auth is on. */
   readonly token?: string | undefined
@@ -78,9 +81,9 @@ export interface StoreDefaults {
 /** The store. Every value that it returns is a copy. Methods of plugins are in `StoreOperations`. */
 export interface Store extends StoreOperations {
   /**
-   * Sets `key` to `value`. When the promise resolves, a quorum has fsynced the write, this node has
-   * applied it, and every later linearizable read sees it. Without `ttl` the key does not expire, even
-   * if it did before.
+   * Sets `key` to `value`. When the promise resolves, the write is committed, the node that served the call has
+   * applied it, and every later linearizable read sees it. With files and the default `storage.fsync`, a quorum has
+   * fsynced it. Without `ttl` the key does not expire, even if it did before.
    *
    * @param key 1 to 1024 bytes of UTF-8.
    * @param value a JSON value, or Date, Uint8Array, Map, Set, bigint; at most `limits.valueBytes`

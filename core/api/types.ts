@@ -7,7 +7,9 @@
 /** 1 to 1024 bytes of UTF-8, well-formed. Keys sort by their bytes. */
 export type Key = string
 
-/** Number of a change in the whole store; never decreases. 0 means "absent" in conditions. */
+/**
+ * Number of a change in the whole store; it never decreases, unless the store loses writes. 0 means "absent" in conditions.
+ */
 export type Revision = number
 
 /**
@@ -28,11 +30,11 @@ type Plain = string | number | bigint | boolean
 type AnyObject = { readonly [key: string]: any }
 type NoFunction = AnyObject & { readonly call?: never }
 
-/** Options of every call of the store. Plugins add theirs to this interface. */
+/** Options that most calls of the store take. Plugins add theirs to this interface. */
 export interface CallOptions {
   /**
-   * How long to wait, in ms, 1 to 2^31-1. Default 5000. After that the call rejects with `TIMEOUT`, `NO_LEADER` or
-   * `CONFLICT`.
+   * How long to wait, in ms, 1 to 2^31-1. After that the call rejects with `TIMEOUT`, `NO_LEADER` or `CONFLICT`.
+   * Default: the config's `timeoutMs`, which is 5000; 24 hours for the calls of `db.backup`.
    */
   readonly timeoutMs?: number | undefined
   /** Aborts the call: it rejects with `AbortError`, whose `cause` is the signal's reason. */
@@ -41,7 +43,7 @@ export interface CallOptions {
   readonly token?: string | undefined
 }
 
-/** Options of every read. */
+/** Options of the reads of keys. */
 export interface ReadOptions extends CallOptions {
   /** Consistency of the read. Default: the config's `reads.consistency`, which is `leader`. */
   readonly consistency?: Consistency | undefined
@@ -78,7 +80,10 @@ export interface GuardedOptions extends CallOptions {
 
 /** Options of a write that is one command. */
 export interface WriteOptions extends GuardedOptions {
-  /** 1 to 128 characters. A retry with the same id is applied only once, for `requests.keepMs` (10 minutes). */
+  /**
+   * 1 to 128 characters. A retry with the same id is applied only once, for `requests.keepMs` (10 minutes). Another write
+   * with that id rejects with `REQUEST_ID_REUSED`.
+   */
   readonly requestId?: string | undefined
 }
 

@@ -41,7 +41,10 @@ export interface BackupReport {
 export interface RestoreRequest {
   /** Name of a backup, as in the result of `list`. */
   readonly name: string
-  /** Restores only keys that start with this prefix. Default: all keys, including those of plugins. */
+  /**
+   * Restores only keys that start with this prefix. Default: all keys, including those of plugins; tokens and roles
+   * only with `withAuth`.
+   */
   readonly prefix?: string | undefined
   /**
    * Also replaces tokens and roles. Refused together with `prefix`, and if the backup has no permanent token with the

@@ -42,7 +42,8 @@ export interface WatchOptions extends CallOptions {
   readonly glob?: string | undefined
   /**
    * Only keys in which this regular expression matches anywhere. Text has the RE2 syntax, at most 500 characters and 600
-   * compiled steps, and needs the package `re2js` on the node. A `RegExp` is accepted only in the node's own process.
+   * compiled steps, and needs the package `re2js` on the node. A `RegExp` is accepted only in the node's own process,
+   * and not with `shared` or `thread`.
    */
   readonly regex?: string | RegExp | undefined
   /** Selects the same keys as `glob`. Prefer that: in queries, `pattern` is a regular expression. At most 2048 characters. */
@@ -91,7 +92,7 @@ export interface WatchOptions extends CallOptions {
    * 256 MiB together before compression.
    */
   readonly maxBatchBytes?: number | undefined
-  /** Consistency of the snapshot. */
+  /** Consistency of the first snapshot. Default: that of the store. */
   readonly consistency?: Consistency | undefined
 }
 
@@ -129,7 +130,10 @@ export interface WatchedChange<T = unknown> {
   readonly selections?: readonly string[] | undefined
 }
 
-/** All selected changes of one revision. A batch is never split, and is the same on every node. */
+/**
+ * All selected changes of one revision. They are never split, and are the same on every node. A snapshot comes in several
+ * batches, and each node sends empty ones at its own times.
+ */
 export interface WatchBatch<T = unknown> {
   /**
    * Position from which to resume with `after`. It increases from batch to batch, except within a snapshot, whose
@@ -164,7 +168,7 @@ export interface WatchBatch<T = unknown> {
    */
   readonly leaderlessMs?: number | undefined
   /**
-   * Only through `connect`: for how many ms the watch has been without a node. An empty batch reports it after 2 s,
+   * Only with `connect`, `shared` or `thread`: for how many ms the watch has been without a node. An empty batch reports it after 2 s,
    * and then as each heartbeat, with the `revision` and `clusterTime` of the batch before it. 0 in the first batch after
    * such a report: the watch has a node again.
    */
@@ -179,18 +183,19 @@ export type Watch<T = unknown> = AsyncIterableIterator<WatchBatch<T>, undefined,
 /** `db.watch`. */
 export interface WatchMethod {
   /**
-   * Delivers committed changes in order, each exactly once, from all kinds of writes and expiries. It starts with the
-   * changes after the call, although it uses no memory before the first `next`. The first batch has the revision at
-   * which the watch begins. The watch goes on until the caller leaves the loop, or the loop throws. It can be resumed
-   * `after` the last batch, even after a restart and on another node.
+   * Delivers committed changes in order, each exactly once, from all kinds of writes and expiries, but not those of a
+   * restore. By default it starts with the changes after the call, even if the loop begins later. The first batch has the
+   * revision at which the watch begins, and no changes; later batches may be empty, too. The watch goes on until the
+   * caller leaves the loop, or the loop throws. It can be resumed `after` the last batch, even after a restart and on another node.
    *
-   * @throws `COMPACTED` - the changes after that revision are no longer kept, or a batch was larger than
-   *   `maxBatchBytes`: watch with `snapshot: true`, or read the keys again and continue after `details.oldest`.
-   *   `REVISION_UNKNOWN` - the store has never had that revision: it is another cluster, or it has lost its data. With
-   *   `details.reason: 'other-history'` it has lost that revision, and has reached it again with other writes.
-   *   `OVERLOADED` - the caller has reached `watchesPerCaller`; `details.count` has the number. `SNAPSHOT_TOO_OLD` -
-   *   the reader was too slow for three snapshots in a row. `PLUGIN_FAILED` - a `regex` is text, and `re2js` is not
-   *   installed. `INVALID_ARGUMENT`, `FORBIDDEN`, `STOPPED`, `AbortError`.
+   * @throws `COMPACTED` - the changes that come next are no longer kept, a backup was restored, or a batch was
+   *   larger than `maxBatchBytes`. Watch with `snapshot: true`, or read the keys again and continue after `details.oldest`.
+   * @throws `REVISION_UNKNOWN` - the store has never had the revision `after`: it is another cluster, or it has lost its data.
+   *   With `details.reason: 'other-history'` it has lost that revision, and has reached it again with other writes.
+   * @throws `OVERLOADED` - the caller has `watchesPerCaller` (10,000) watches on the node; `details.count` has the number.
+   * @throws `SNAPSHOT_TOO_OLD` - the reader was too slow for three snapshots in a row.
+   * @throws `PLUGIN_FAILED` - a `regex` is text, and `re2js` is not installed.
+   * @throws `INVALID_ARGUMENT` - an option is invalid. Like the other errors, it comes from the loop, not from the call.
    *
    * @example
    * ```ts

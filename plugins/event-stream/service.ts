@@ -26,7 +26,7 @@ export interface EventStream {
    * logged at level `error`, and the next batch follows all the same.
    */
   subscribe(fn: (batch: WatchBatch) => unknown, options?: WatchOptions): Subscription
-  /** Like `db.watch`. */
+  /** Without a function, it is like `db.watch`. */
   subscribe(options?: WatchOptions): Watch
   /**
    * Sends a value to all watchers of this key, on every node, without storing it: a `put` and a `delete` in one

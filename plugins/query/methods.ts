@@ -50,7 +50,7 @@ export interface DeleteSelection<T = unknown> extends Selection<T> {
   /**
    * Confirms that the selection may contain all keys. Without it, a selection is refused if its only conditions are
    * `where` and a `glob` or `regex` that matches every key, and if its `pattern` matches every key or looks like a glob.
-   * It is refused if the keys are selected only by `prefix`, `suffix`, `contains` or `range`.
+   * `all: true` itself is refused if the keys are selected only by `prefix`, `suffix`, `contains` or `range`.
    */
   readonly all?: boolean
   /** Only reports what would be deleted. Default false. */

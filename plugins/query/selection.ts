@@ -29,8 +29,8 @@ export interface Selection<T = unknown> {
   readonly glob?: string
   /**
    * This regular expression matches anywhere in the key. Text has the RE2 syntax, at most 500 characters and 600 compiled
-   * steps, runs in linear time and needs the package `re2js`. A `RegExp` is accepted only in the node's own process, and
-   * runs unchanged. `^.{1,255}$` has 513 steps.
+   * steps, runs in linear time and needs the package `re2js`. A `RegExp` is accepted only in the node's own process,
+   * not with `shared` or `thread`, and runs unchanged. `^.{1,255}$` has 513 steps.
    */
   readonly regex?: string | RegExp
   /** Selects the same keys as `regex`. Prefer that: in a watch, `pattern` is a glob. */
@@ -38,7 +38,8 @@ export interface Selection<T = unknown> {
   /** The first and the last key, both included, in the order of their UTF-8 bytes. These keys need not exist. */
   readonly range?: readonly [from: string, to: string]
   /**
-   * A condition on the value: as data, or, only in the node's own process, as a function that returns true or false.
+   * A condition on the value: as data, or as a function that returns true or false. A function is accepted only in the
+   * node's own process, and not with `shared` or `thread`.
    */
   readonly where?: Filter | ((value: T, entry: Entry<T>) => boolean)
 }

@@ -63,11 +63,11 @@ export interface Shared extends Store, AsyncDisposable {
    */
   ready(options?: CallOptions): Promise<void>
   /**
-   * Calls `fn` whenever this process begins to run the node, and at once if it does already. Errors of `fn` are logged.
-   * Returns a function that removes the listener.
+   * For `owner`, calls `fn` whenever this process begins to run the node, and at once if it does already. Errors of `fn`
+   * are logged. Returns a function that removes the listener.
    */
   on(event: 'owner', fn: (node: OwnedNode) => void): () => void
-  /** Calls `fn` when the node of this process has failed, and starts again: see `ConcordEvents`. */
+  /** For `restart`, calls `fn` when the node of this process has failed, and starts again: see `ConcordEvents`. */
   on(event: 'restart', fn: (event: ConcordEvents['restart']) => void): () => void
   /** Resolves when this handle has been closed, or when a node that is not shared has failed; never rejects. */
   readonly closed: Promise<Closed>

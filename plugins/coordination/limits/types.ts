@@ -35,7 +35,7 @@ export interface LimitOptions extends WriteOptions {
   readonly whenFull?: LimitWhenFull | undefined
   /**
    * The most units that this process takes with one write, 1 to 1,000,000; default 1. Later calls get them without a round trip,
-   * for up to a second. No more than `limit` are ever admitted, but units that a process has taken and not used are missing.
+   * for up to a second. A reserve admits no more than `limit`, but units that a process has taken and not used still count.
    * A call with a `requestId` or a guard uses no reserve. With `shared`, upgrade all processes before the first reserve of a
    * sliding window or a token bucket: afterwards a version without these can neither open the store nor take over.
    */
@@ -145,12 +145,14 @@ export interface LimitPage {
 /** What the plugin `coordination` adds to the store for rate limits. The caller needs `write` for the key `limits/KEY`. */
 export interface LimitMethods {
   /**
-   * Counts a call against a limit that all nodes share, with at most one command. A failure of the store rejects like a write; it is
-   * never `ok: false`, unless `whenFull` is `refuse`.
+   * Counts a call against a limit that all nodes share: `limit` units in `window` seconds. A call over the limit resolves
+   * with `ok: false`. A failure of the store rejects like a write instead, unless `whenFull` says otherwise. Needs the permission
+   * `write` on `limits/KEY`.
    *
    * @param key 1 to 512 bytes of UTF-8.
-   * @throws `INVALID_ARGUMENT` - the key or an option is invalid. `MEMORY_FULL` - a new counter has no room, and `whenFull` is `error`.
-   *   `SLICE_MISSING`, `NOT_READY` - at the store's first call with `blockFor`, a member is too old for it, or does not answer.
+   * @throws `INVALID_ARGUMENT` - the key or an option is invalid.
+   * @throws `MEMORY_FULL` - a new counter has no room, and `whenFull` is `error`.
+   * @throws `SLICE_MISSING`, `NOT_READY` - at the store's first call with `blockFor`, a member is too old for it, or does not answer.
    *
    * @example
    * ```ts

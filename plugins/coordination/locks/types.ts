@@ -30,7 +30,7 @@ export interface HeldLock {
   readonly guard: Guard
   /**
    * Aborts with `LOCK_LOST` when no renewal was confirmed for 90 % of the TTL, when a renewal is refused, when the
-   * holder's key is removed, and when the store closes.
+   * holder's key is removed, when the node starts again, and when the store closes.
    */
   readonly signal: AbortSignal
 }
@@ -48,12 +48,16 @@ export interface Lock extends HeldLock, AsyncDisposable {
 export interface LockMethod {
   /**
    * Waits for the lock `name` (1 to 512 bytes) in the order of arrival, runs the function while the lock is renewed, and
-   * releases it. Resolves or rejects as the function does. Locks are not reentrant. A token needs grants on `locks/NAME/`.
+   * releases it. Resolves or rejects as the function does. Locks are not reentrant. Needs the permissions `read`, `write`
+   * and `delete` on `locks/NAME/`.
    *
-   * @throws `LOCK_HELD` - `waitMs` has passed. `LOCK_LOST` - the function has returned, but the lock was lost before; an
-   *   error of the function takes precedence. `OVERLOADED` - `plugins.coordination.waitersPerLock` (10,000) callers wait
-   *   already. `INVALID_ARGUMENT` - the name is invalid. `NO_LEADER`, `TIMEOUT` and the other errors of a write: the function
-   *   was not called. `waitMs` does not cover an outage.
+   * @throws `LOCK_HELD` - `waitMs` has passed.
+   * @throws `LOCK_LOST` - the function has returned, but the lock was lost before; an error of the function takes
+   *   precedence. Also if the lock was lost three times in a row before the function could start.
+   * @throws `OVERLOADED` - `plugins.coordination.waitersPerLock` (10,000) callers wait already.
+   * @throws `INVALID_ARGUMENT`, `INVALID_TTL`, `INVALID_OPTION`, `VALUE_TOO_LARGE` - the name or an option is invalid.
+   * @throws `NO_LEADER`, `TIMEOUT` and the other errors of a write: the function was not called. `waitMs` limits the wait for
+   *   other holders; `timeoutMs` limits that for the cluster.
    *
    * @example
    * ```ts

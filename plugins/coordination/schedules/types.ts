@@ -127,18 +127,21 @@ export interface ScheduleInfo {
 export interface ScheduleMethods {
   /**
    * Runs `job` once for each planned time, in one of the processes that have called this with the same `name`. Runs do not
-   * overlap, and a run that does not end `ok` is repeated only with `retries`. If one process calls it several times with a
+   * overlap, unless a job goes on after its run was lost: use its `signal` and `guard`. A run that does not end `ok` is
+   * repeated only with `retries`. If one process calls it several times with a
    * name, the newest open schedule's job runs. Resolves once the schedule is recorded, or the first attempt
    * has failed for a reason that may pass. Needs the permissions `read`, `write` and `delete` on `schedules/NAME/`.
    *
    * An expression with only past times logs a warning. The schedule closes after its last planned run and retry, and when the
-   * `signal` or `guard` of its store ends. If the answer to a claim is lost, the process finds its claim in the store, and the time
-   * runs once; if it stays cut off while eight more runs are lost, the time counts as lost.
+   * `signal` or `guard` of its store ends. If a process is cut off just as it takes a planned time, it runs that time
+   * once it is back, unless eight more runs were lost meanwhile: then the time counts as lost.
    *
    * @param name 1 to 512 bytes of UTF-8.
    * @param cron five fields, or six with seconds first, such as `0 3 * * *`; or `@hourly`, `@daily` and the like.
-   * @throws `INVALID_OPTION`, `INVALID_TTL`, `UNAUTHORIZED`, `FORBIDDEN`, `AbortError`. `INVALID_ARGUMENT` - also if a
-   *   key of the schedule holds a value of the application.
+   *   Times are in UTC unless `timeZone` is set.
+   * @throws `INVALID_ARGUMENT` - `name`, `cron` or `job` is invalid, or a key of the schedule holds a value of the application.
+   * @throws `INVALID_OPTION`, `INVALID_TTL` - an option is invalid, such as an unknown `timeZone`. Errors of the job go to
+   *   `onError`.
    *
    * @example
    * ```ts

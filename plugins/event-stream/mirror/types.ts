@@ -39,11 +39,13 @@ export interface MirrorOptions<T = unknown> extends CallOptions {
   readonly localExpiry?: boolean | undefined
   /** How often an idle node confirms that the mirror is current, in ms; 100 to 60,000, default 1000. */
   readonly heartbeatMs?: number | undefined
-  /** Most keys; default 100,000. With more, the mirror fails with `BATCH_TOO_LARGE`. */
+  /** The most keys, 1 to 8,000,000; default 100,000. With more, the mirror fails with `BATCH_TOO_LARGE`. */
   readonly maxKeys?: number | undefined
   /** Like `maxKeys`, for the estimated memory of keys and values, in bytes; default 64 MiB. */
   readonly maxBytes?: number | undefined
-  /** Consistency of the first read of the keys. With `eventual` a mirror also opens on a node without a leader. */
+  /**
+   * Consistency of the first read of the keys; default: that of the store. With `eventual` a mirror also opens on a node without a leader.
+   */
   readonly consistency?: Consistency | undefined
   /** Time limit for loading the keys, in ms. Default: that of the store for the first answer, and 60,000 for all keys. */
   readonly timeoutMs?: number | undefined
@@ -115,10 +117,13 @@ export interface Mirror<T = unknown> extends ReadonlyMap<Key, T>, AsyncDisposabl
 export interface MirrorMethod {
   /**
    * Loads the keys with a prefix into this process, and keeps them current through outages, restarts and restores. `T` is
-   * the output of `schema`; without one it is not checked.
+   * the output of `schema`; without one it is not checked. Resolves when the keys are loaded. A later failure ends the
+   * mirror: see its `error`.
    *
-   * @throws `INVALID_OPTION`. `BATCH_TOO_LARGE` - more than `maxKeys` or `maxBytes`. `TIMEOUT`, `NO_LEADER`, `UNAUTHORIZED`,
-   *   `FORBIDDEN`, `OVERLOADED`, `STOPPED`, `AbortError` - as for `watch`.
+   * @throws `INVALID_OPTION` - `prefix` is missing, or an option is invalid.
+   * @throws `BATCH_TOO_LARGE` - the keys exceed `maxKeys` (100,000) or `maxBytes` (64 MiB).
+   * @throws `TIMEOUT`, `NO_LEADER` - the keys were not loaded in time: see `timeoutMs` and `consistency`.
+   * @throws `OVERLOADED` - as for `watch`; a mirror counts as one watch.
    *
    * @example
    * ```ts

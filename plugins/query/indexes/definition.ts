@@ -18,7 +18,7 @@ export interface NewIndex {
    */
   readonly unique?: boolean | undefined
   /**
-   * The field is a list, and each of its items is indexed: see the operator `has`. Only with `path`. Default false.
+   * The field is a list, and each of its items is indexed: see the operator `has`. Only with one path. Default false.
    */
   readonly multi?: boolean | undefined
 }
