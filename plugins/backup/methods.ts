@@ -97,7 +97,8 @@ interface AtPath {
 
 export interface BackupMethods {
   /**
-   * Creates a backup: a consistent snapshot of all keys of users and plugins, while writes continue.
+   * Creates a backup: a consistent snapshot of all keys of users and plugins, while writes continue. The keys that
+   * the plugins `audit-log` and `backup` keep for themselves are left out.
    *
    * @example
    * ```ts
