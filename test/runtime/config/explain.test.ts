@@ -114,10 +114,12 @@ describe('secrets', () => {
   })
 
   test('stay hidden when one field of a secret map is explained', async () => {
-    const config = await resolveConfig({
-      plugins: { otel: { headers: { authorization: 'Bearer hunter2' } } },
-    })
-    const explained = explain(config, 'plugins.otel.headers.authorization')
+    const headers = { type: 'object', additionalProperties: { type: 'string' }, 'x-secret': true } as const
+    const options = optionsSchema<object>({ type: 'object', properties: { headers } })
+    const acme = definePlugin({ name: 'acme', version: '1.0.0', apiVersion: 1, options, setup() {} })
+    const plugins = { acme: { headers: { authorization: 'Bearer hunter2' } } }
+    const config = await resolveConfig({ use: [acme], plugins } as never)
+    const explained = explain(config, 'plugins.acme.headers.authorization')
     assert.equal(explained.value, '[secret]')
     assert.doesNotMatch(JSON.stringify(explained), /hunter2/)
   })
