@@ -167,7 +167,7 @@ function checkBackups(running: Running): Advice[] {
   // The backups of a database contain the store.
   if (status.storage.kind === 'postgres') return []
   if (report === undefined) {
-    const found = `the plugin backup is off on ${status.node.name}`
+    const found = `${status.node.name} runs without the plugin backup`
     return [{ ...about, result: 'advice', found, next: 'turn plugins.backup on, with a schedule' }]
   }
   // A node looks for earlier backups when it has become ready.
@@ -204,7 +204,7 @@ async function checkBackupVolume(status: Status, dir: string | undefined): Promi
         result: adviceUnless(isApart),
         found: `${isApart ? 'not ' : ''}that of the data: ${place}`,
         expected: 'another volume than that of the data',
-        next: 'set plugins.backup.s3, or a dir on another disk, unless you copy the backups elsewhere',
+        next: 'set plugins.backup.s3, or plugins.backup.dir to a directory on another disk, unless you copy the backups elsewhere',
       },
     ]
   } catch {
@@ -217,9 +217,9 @@ function checkMetrics({ plugins, node }: Status): Advice {
   return {
     check: 'metrics',
     result: adviceUnless(isOn),
-    found: `the plugin prometheus is ${isOn ? 'on' : 'off'} on ${node.name}`,
+    found: `${node.name} runs ${isOn ? 'with' : 'without'} the plugin prometheus`,
     expected: 'metrics for the alerts',
-    next: 'turn plugins.prometheus on and load the alerts of docs/monitoring.md, unless you watch the node in another way',
+    next: 'turn plugins.prometheus on and load the alerts (docs/monitoring.md in the package concord-kv), unless you watch the node in another way',
   }
 }
 
@@ -232,7 +232,7 @@ function checkHttp(running: Running): Advice[] {
     result: adviceUnless(hasAuth),
     found: `the plugin http is on, and auth is ${hasAuth ? 'on' : 'off'}`,
     expected: 'clients of the HTTP API need a token',
-    next: 'turn plugins.auth on, unless every program that reaches the HTTP API may read and write all keys',
+    next: 'turn plugins.auth on, unless every program that reaches the HTTP API may read and write all keys. The calls of the application then need a token, too',
   }
   // Without a URL the API is in a server of the application. That server, or a proxy before loopback, may have TLS.
   const url = URL.parse(ownState(running)?.urls?.['http'] ?? '')
