@@ -53,6 +53,9 @@ import type { PluginMethod } from '../../core/store/store-methods.ts'
 import type { CoreConfig } from './types.ts'
 import { checkVariables, validateCore, validatePartial, validatePlugin } from './validate/validate.ts'
 
+/** The beginning of the warning for a config without a file. */
+export const NO_FILE = 'no concord.config.* found'
+
 export interface ResolvedConfig extends Omit<CoreConfig, 'storage'>, WithStorage {
   /** Options by name of every plugin that is on, validated and with defaults; false for one that is off. */
   readonly plugins: { readonly [name: string]: Readonly<Record<string, unknown>> | false }
@@ -305,8 +308,7 @@ function problemsOfOtherModes({ parts, names, known }: Gathered, mode: string | 
 function warningsAround({ noConfig, cwd, mode, env = {} }: Raw, gathered: Gathered): string[] {
   const { parts, known, names, definitions, options } = gathered
   const warnings: string[] = []
-  if (noConfig)
-    warnings.push(`no concord.config.* found from ${cwd}: this is a single node with default options`)
+  if (noConfig) warnings.push(`${NO_FILE} from ${cwd}: this is a single node with default options`)
   warnings.push(...warningsOfMode(mode, [...parts.modes.keys()]))
   const written = [parts.base, ...parts.modes.values()]
   for (const name of known.used) {

@@ -192,23 +192,31 @@ async function checkBackupVolume(status: Status, dir: string | undefined): Promi
     const data = await realpath(dir)
     // A node in another container has other paths than this command.
     if ((await realpath(status.storage.dir)) !== data) return []
-    const { dev } = await stat(place).catch(async (error: unknown) => {
-      // The default directory is created by the first backup.
-      if ((await realpath(dirname(place))) !== data) throw error
-      return stat(data)
-    })
-    const isApart = dev !== (await stat(data)).dev
+    const existing = await nearestExisting(place)
+    const isApart = (await stat(existing)).dev !== (await stat(data)).dev
+    const kind = FILE_SYSTEMS.get((await statfs(existing)).type >>> 0)?.[1]
+    const isFleeting = isApart && process.platform === 'linux' && (kind === 'memory' || kind === 'container')
     return [
       {
         check: 'backup volume',
-        result: adviceUnless(isApart),
-        found: `${isApart ? 'not ' : ''}that of the data: ${place}`,
-        expected: 'another volume than that of the data',
+        result: adviceUnless(isApart && !isFleeting),
+        found: `${isFleeting ? VOLUMES[kind] : `${isApart ? 'not ' : ''}that of the data`}: ${place}`,
+        expected: 'a lasting volume other than that of the data',
         next: 'set plugins.backup.s3, or plugins.backup.dir to a directory on another disk, unless you copy the backups elsewhere',
       },
     ]
   } catch {
     return []
+  }
+}
+
+/** The first backup creates its directory, on the volume of this one. */
+async function nearestExisting(path: string): Promise<string> {
+  try {
+    return await realpath(path)
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code !== 'ENOENT' || dirname(path) === path) throw error
+    return nearestExisting(dirname(path))
   }
 }
 

@@ -35,21 +35,33 @@ export function checkValuePlugins(members: readonly MemberStatus[]): CheckResult
   return [{ ...about, result: 'warning', found: problems.join('; '), next }]
 }
 
-/** @param isRunning the checks then run on the node, whose user and environment may differ from those of the command. */
+/** The built-in plugins that have checks. */
+const WITH_CHECKS = ['backup']
+
+/**
+ * @param isRunning the checks then run on the node, whose user and environment may differ from those of the command.
+ * @param pluginsOfNode may have plugins that `config` lacks, if an application has passed its options to `open`.
+ */
 export async function checkPlugins(
   cli: Cli,
   config: ResolvedConfig,
   isRunning: boolean,
+  pluginsOfNode: readonly string[],
 ): Promise<CheckResult[]> {
   const plugins = Object.values(config.definitions).filter(({ checks }) => checks !== undefined)
   const found = await Promise.all(plugins.map((plugin) => checkPlugin(cli, config, plugin, isRunning)))
+  const others = WITH_CHECKS.filter((name) => pluginsOfNode.includes(name) && !(name in config.definitions))
+  const ofOthers = await Promise.all(others.map((name) => checkPlugin(cli, config, { name }, true)))
+  // Only the plugins of the config decide the exit code.
+  for (const check of ofOthers.flat())
+    found.push([check.result === 'failed' ? Object.assign({}, check, { result: 'warning' as const }) : check])
   return found.flat()
 }
 
 async function checkPlugin(
   cli: Cli,
   config: ResolvedConfig,
-  plugin: AnyDefinition,
+  plugin: Pick<AnyDefinition, 'name' | 'checks'>,
   isRunning: boolean,
 ): Promise<CheckResult[]> {
   const { name } = plugin
@@ -58,8 +70,9 @@ async function checkPlugin(
   const ended = new AbortController()
   const { signal } = ended
   const here = async (): Promise<readonly CheckResult[]> => {
+    if (plugin.checks === undefined) return []
     const node = { id: config.node.id, dataDir: filesIn(config)?.dir }
-    return plugin.checks!({
+    return plugin.checks({
       service: undefined,
       options: config.plugins[name] as object,
       node,

@@ -10,6 +10,7 @@ import { volumeSpace } from '../../../core/base/volume-space.ts'
 import { type ResolvedConfig, filesIn, postgresIn } from '../../config/index.ts'
 import { ConcordError, messageOf } from '../../../core/errors.ts'
 import { LOST_MAJORITY } from '../../../core/node/waiters.ts'
+import { NO_FILE } from '../../config/resolve.ts'
 import { listenAddress } from '../../open/node-peers.ts'
 import { systemPorts } from '../../system/system-ports.ts'
 import { readCertificates } from '../../transport/certificates.ts'
@@ -77,21 +78,22 @@ async function checksOf(cli: Cli): Promise<Check[]> {
   const files = filesIn(config)
   const running = config.storage === 'memory' ? undefined : await nodeStatus(cli)
   const isRunning = running !== undefined && !isAbsent(running)
+  const answered = running instanceof Error ? undefined : running
   const dir = files === undefined ? undefined : await dataDirectory(cli)
   return [
-    checkConfig(cli, config),
+    await checkConfig(cli, config),
     ...checkPackages(config, isRunning),
     ...(await checkCertificates(cli, config)),
     // Before the node, which is not ready if the database fails.
     ...(await checkPostgres(config, running)).map(asCheck),
-    ...checkNode(cli, running),
+    ...checkNode(cli, config, running),
     ...(running === undefined || isAbsent(running) ? await checkPort(config) : []),
-    ...(running === undefined || running instanceof Error ? [] : checkMembers(running, config)),
+    ...(answered === undefined ? [] : checkMembers(answered, config)),
     ...(files === undefined ? [] : await checkDisk(cli, dir!, files.segmentBytes, config)),
-    ...(await checkPlugins(cli, config, isRunning)).map(asCheck),
+    ...(await checkPlugins(cli, config, isRunning, answered?.status.plugins ?? [])).map(asCheck),
     ...(
       await adviceFor({
-        running: running instanceof Error ? undefined : running,
+        running: answered,
         config: isRunning || config.file === undefined ? undefined : config,
         dir: cli.endpoints === undefined ? dir : undefined,
       })
@@ -127,8 +129,12 @@ const by = (isOk: boolean, otherwise: 'warning' | 'failed'): Check['result'] => 
 
 // ------------------------------------------------------------------------------------------ the config
 
-function checkConfig(cli: Cli, { file, warnings }: ResolvedConfig): Check {
-  const found = warnings.length === 0 ? (file ?? 'none, and defaults') : warnings.join('; ')
+async function checkConfig(cli: Cli, { file, warnings: all }: ResolvedConfig): Promise<Check> {
+  // Such a node may have got any options from `open`.
+  const needsNoFile = file === undefined && (await runsWithoutConfigFile(cli))
+  const warnings = needsNoFile ? all.filter((text) => !text.startsWith(NO_FILE)) : all
+  const none = needsNoFile ? 'none, and the running node has read none' : 'none, and defaults'
+  const found = warnings.length === 0 ? (file ?? none) : warnings.join('; ')
   const next = `${COMMAND} config validate${cli.targetFlags}`
   return checkResult('config', by(warnings.length === 0, 'warning'), found, 'no warnings', next)
 }
@@ -180,12 +186,14 @@ async function nodeStatus(cli: Cli): Promise<Running | ConcordError> {
 const isAbsent = (running: Running | ConcordError): boolean =>
   running instanceof Error && running.code === 'CANNOT_CONNECT'
 
-function checkNode(cli: Cli, running: Running | ConcordError | undefined): Check[] {
+function checkNode(cli: Cli, { file }: ResolvedConfig, running: Running | ConcordError | undefined): Check[] {
   const expected = 'a node that is ready'
   if (running === undefined) return [checkResult('node', 'ok', "not asked: storage is 'memory'", expected)]
   if (running instanceof Error) {
     if (isAbsent(running)) {
-      return [checkResult('node', 'warning', running.message, expected, `${COMMAND} start${cli.targetFlags}`)]
+      const start = `${COMMAND} start${cli.targetFlags}`
+      const next = file === undefined ? `${start}; or start your application, if that opens the store` : start
+      return [checkResult('node', 'warning', running.message, expected, next)]
     }
     const next = running.code === 'UNAUTHORIZED' ? WITH_TOKEN : `${COMMAND} status${cli.targetFlags}`
     return [checkResult('node', 'failed', running.message, expected, next)]

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
-import { mkdir, mkdtemp, rm, statfs, symlink, writeFile } from 'node:fs/promises'
+import { mkdtemp, rm, statfs, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { TestContext } from 'node:test'
 import { createAuthority } from '../../support/certificates.ts'
@@ -17,6 +17,7 @@ const cliTest = (name: string, body: CliTest['body']): void => void cliTests.pus
 
 const LONG = { timeoutMs: 60_000 }
 const TMPFS = 0x01021994
+const OVERLAYFS = 0x794c7630
 const QUOTA = { memoryBytes: 32 * 1024 * 1024 }
 
 type Checks = Readonly<Record<string, Check>>
@@ -90,16 +91,29 @@ cliTest(
   'a data directory in memory gets advice, and backups on another volume get none',
   async (t, inDirectory) => {
     const [cwd, memory] = [await temporary(t), await inMemory(t)]
-    if (memory === undefined || (await statfs(cwd)).type === TMPFS) return
+    if (memory === undefined || [TMPFS, OVERLAYFS].includes((await statfs(cwd)).type)) return
     await symlink(memory, join(cwd, 'data'))
-    await mkdir(join(cwd, 'kept'))
-    await fileNode(t, cwd, { plugins: { backup: { dir: join(cwd, 'kept') } } })
+    await fileNode(t, cwd, { plugins: { backup: { dir: join(cwd, 'not/yet/there') } } })
     const found = await doctor(inDirectory(cwd))
     assert.equal(found['volume']!.result, 'advice')
     assert.match(found['volume']!.found, /^tmpfs, in memory: /)
     assert.equal(found['backup volume']!.result, 'ok')
   },
 )
+
+cliTest('the backup destination of open() is checked, without a config file', async (t, inDirectory) => {
+  const [cwd, memory] = [await temporary(t), await inMemory(t)]
+  const dir = join(memory ?? cwd, 'backups')
+  await fileNode(t, cwd, { plugins: { backup: { dir } } })
+  const found = await doctor(inDirectory(cwd), '--env', 'production')
+  assert.equal(found['config']!.result, 'ok')
+  assert.equal(found['backup destination']!.result, 'ok')
+  assert.equal(found['backup volume']!.result, 'advice')
+
+  await rm(dir, { recursive: true, force: true })
+  await writeFile(dir, 'not a directory')
+  assert.equal((await doctor(inDirectory(cwd)))['backup destination']!.result, 'warning')
+})
 
 cliTest('the options of open() count, in production and under a narrow token', async (t, inDirectory) => {
   const cwd = await temporary(t)
