@@ -14,11 +14,12 @@ const tested = (
   name: string,
   edit: readonly [string, string, string],
   pattern: RegExp,
+  file = 'schedule-deploys.slow.test.ts',
 ): Mutant => ({
   id,
   name,
   edits: mutant(id, name, edit).edits,
-  test: { file: 'test/plugins/coordination/schedule-deploys.slow.test.ts', pattern },
+  test: { file: `test/plugins/coordination/${file}`, pattern },
 })
 
 export const scheduleMutants: readonly Mutant[] = [
@@ -50,11 +51,13 @@ export const scheduleMutants: readonly Mutant[] = [
   if (dead && dead.outcome === 'running') record = { ...record, waiting: [dead.plannedMs, ...record.waiting] }
   if (own.ended !== undefined) record =`,
   ]),
-  mutant('J07', 'drops a planned time if the answer to its claim is lost', [
-    'step.ts',
-    '[unused.plannedMs, ...record.waiting]',
-    'record.waiting',
-  ]),
+  tested(
+    'J07',
+    'drops a planned time if the answer to its claim is lost',
+    ['step.ts', '[unused.plannedMs, ...record.waiting]', 'record.waiting'],
+    /a claim whose answer is lost starts once/,
+    'schedule.slow.test.ts',
+  ),
   tested(
     'J08',
     'does not repeat a run that is lost or has failed',
