@@ -68,6 +68,7 @@ export const scheduleMutants: readonly Mutant[] = [
     'J09',
     'does not count the planned times without a process',
     ['step.ts', 'missedCount + missed.length - takenBack', 'missedCount'],
-    /with 0 retries .* seed 1$/,
+    /a time is not missed if a process that was slower/,
+    'schedule-runs.slow.test.ts',
   ),
 ]
