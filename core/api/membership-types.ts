@@ -14,6 +14,11 @@ export interface ManagedMember {
   /** Since its last answer to this leader, at most since this node began to lead or the member joined, in ms. 0 for this node. */
   readonly silentMs: number
   /**
+   * Since it last asked this leader whether it is still a member, in ms; undefined if it has not. It asks each second, even while its
+   * disk stalls. A member that is removed within 3 s of that takes it for an operator's act, and stops instead of joining again.
+   */
+  readonly askedMs?: number | undefined
+  /**
    * Since it could first take a vote after its last known start, in ms; 0 until it has answered this leader. For a member without
    * the plugin, or of an earlier version: since its first answer to this leader.
    */
@@ -77,7 +82,7 @@ export interface MembershipControl {
    */
   transferLeadership(id: string, options?: MembershipCallOptions): Promise<void>
   /**
-   * Calls `fn` soon after anything in the view has changed, except `silentMs` and `readyMs`. Its errors are reported. Returns a function that
+   * Calls `fn` soon after anything in the view has changed, except `silentMs`, `askedMs` and `readyMs`. Its errors are reported. Returns a function that
    * removes `fn`.
    */
   onChange(fn: () => void): () => void

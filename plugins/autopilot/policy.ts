@@ -265,11 +265,13 @@ const isDispensable = (learner: ManagedMember): boolean =>
 function removalStep(members: Members, timing: Timing): Step | undefined {
   const isCrowded = members.length > CROWDED_MEMBERS
   const removeAfterMs = Math.max(MIN_REMOVAL_MS, isCrowded ? 0 : timing.removeAfterMs)
+  // A learner whose disk stalls does not answer, but it runs and asks.
+  const hasAsked = ({ askedMs = Infinity }: ManagedMember): boolean => askedMs < removeAfterMs
   const remove = members.filter(
     (member) =>
       !isVoter(member) &&
       isLost(member, timing) &&
-      (isDispensable(member) || member.missedMs >= removeAfterMs),
+      (isDispensable(member) || (member.missedMs >= removeAfterMs && !hasAsked(member))),
   )
   if (remove.length === 0) return undefined
   const reason = isCrowded

@@ -21,7 +21,7 @@ const GRACE_MS = 60_000
 /** A member that answers for this long while this node cannot dial it runs, and uses its own connection. */
 const ONE_WAY_MS = 1000
 /** The fields of a view that change all the time. */
-const DURATIONS: ReadonlySet<string> = new Set(['silentMs', 'readyMs'])
+const DURATIONS: ReadonlySet<string> = new Set(['silentMs', 'askedMs', 'readyMs'])
 
 const refused = (reason: string, message: string, retryable = true): ConcordError =>
   new ConcordError('CHANGE_REFUSED', message, { details: { reason }, retryable })
@@ -73,6 +73,7 @@ export class ManagedMembers implements ManagedMembership {
         role: voters.has(id) ? 'voter' : 'learner',
         isSelf,
         silentMs: peer === undefined ? 0 : Math.max(0, nowMs - peer.heardAtMs),
+        askedMs: this.#presences.askedMsOf(id),
         readyMs: this.#presences.readyMsOf(id),
         isCaughtUp: isSelf
           ? this.isConfirmed
@@ -219,6 +220,11 @@ export class ManagedMembers implements ManagedMembership {
   peerLost(id: NodeId): void {
     this.#seenRunning.delete(id)
     this.#presences.mayRestart(id)
+  }
+
+  /** The member has asked this leader whether it is still a member. */
+  noteQuestion(id: NodeId): void {
+    this.#presences.noteQuestion(id)
   }
 
   endAdmissions(): void {

@@ -18,6 +18,8 @@ interface Row {
   presence: Presence | null | undefined
   /** See `ManagedMember.readyMs`; on this node's monotonic clock. */
   readyAtMs?: number
+  /** See `ManagedMember.askedMs`. */
+  askedAtMs?: number
   nextAskMs: number
 }
 
@@ -46,6 +48,17 @@ export class PresenceTable {
     if (id === this.#node.id) return this.#own.readyMs
     const readyAtMs = this.presenceOf(id) === undefined ? undefined : this.#rows.get(id)?.readyAtMs
     return readyAtMs === undefined ? 0 : this.#node.nowMs() - readyAtMs
+  }
+
+  /** See `ManagedMember.askedMs`. */
+  askedMsOf(id: NodeId): number | undefined {
+    const askedAtMs = this.#node.leader.ownTerm === this.#term ? this.#rows.get(id)?.askedAtMs : undefined
+    return askedAtMs === undefined ? undefined : this.#node.nowMs() - askedAtMs
+  }
+
+  noteQuestion(id: NodeId): void {
+    this.#dropEarlierTerm()
+    this.#rowOf(id).askedAtMs = this.#node.nowMs()
   }
 
   /** Counts the member as new until its next presence: after a restart it answers Raft before it tells that. */

@@ -15,6 +15,7 @@ export interface WatchedNode {
   readonly leads: boolean
   readonly consensus: Pick<ConsensusView, 'membership' | 'isSettled'>
   readonly reader: Pick<RaftReader, 'pointForPeer'>
+  readonly managed: { noteQuestion(id: NodeId): void } | undefined
   readPoint: ReplicatedLog['readPoint']
   status(): { readonly leader: NodeId | null }
   nowMs(): number
@@ -40,7 +41,10 @@ export async function answerStanding(
     if (node.leads) {
       // This node may be a former leader that was paused together with the other. Unlike a read, this does not wait for its disk.
       await node.reader.pointForPeer('leader', deadline)
-      if (isListed()) return true
+      if (isListed()) {
+        node.managed?.noteQuestion(from)
+        return true
+      }
       if (!node.consensus.isSettled) return 'removing'
     }
     await node.readPoint(isListed() ? 'leader' : 'strong', 0, deadline)

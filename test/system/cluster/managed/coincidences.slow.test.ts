@@ -87,6 +87,27 @@ test('a node that is removed before it has learned of its admission joins later'
   assert.equal(await db.get('kept', PATIENT), 1)
 })
 
+test('a learner whose disk stalls for longer than removeAfterMs serves again afterwards', async (t) => {
+  const cluster = await clusterFor(t, {
+    nodes: 4,
+    config: { plugins: { autopilot: { promoteAfterMs: 0, removeAfterMs: 3000 } } },
+  })
+  const leader = await cluster.leader()
+  const learners = async (): Promise<string[]> =>
+    (await leader.db.cluster.members()).flatMap(({ name, role }) => (role === 'learner' ? name : []))
+  await cluster.until(async () => (await learners()).length === 1)
+  const { db, name } = cluster.node((await learners())[0]!)
+  // It cannot answer a new leader before the term is on its disk, but it can ask whether it is still a member.
+  cluster.slowDisk(name, 8000)
+  const successor = cluster.nodes.find((node) => node.name !== name && node.name !== leader.name)!
+  await leader.db.cluster.transferLeadership(successor.name)
+  await leader.db.put('kept', 1)
+  await cluster.advance(7000)
+  cluster.slowDisk(name, 0)
+  await cluster.advance(10_000)
+  assert.equal(await db.get('kept', PATIENT), 1)
+})
+
 test('a member that an operator has demoted restarts with its disk, and gets no vote', async (t) => {
   const cluster = await clusterFor(t, {})
   const leader = await cluster.leader()
