@@ -85,10 +85,15 @@ app.get('/tickets/events', async (request, response) => {
 })
 
 // Every worker has the schedule, and one of them runs the job for each planned time.
-const reporting = await db.schedule('report', REPORT_CRON, async ({ plannedAt, guard }) => {
-  const tickets = (await db.get<number>('tickets')) ?? 0
-  await db.put(`reports/${plannedAt.toISOString()}`, { tickets }, { guard, ttl: 86_400 })
-})
+const reporting = await db.schedule(
+  'report',
+  REPORT_CRON,
+  async ({ plannedAt, guard }) => {
+    const tickets = (await db.get<number>('tickets')) ?? 0
+    await db.put(`reports/${plannedAt.toISOString()}`, { tickets }, { guard, ttl: 86_400 })
+  },
+  { ttl: 5 + timeoutMs / 1000 }, // a run cannot be renewed during a takeover
+)
 
 const server = app.listen(Number(PORT), '127.0.0.1')
 await once(server, 'listening')

@@ -264,13 +264,14 @@ test('an Express application under pm2', { timeout: 1_500_000 }, async (t) => {
       )
       await checkTickets()
       await checkFlag('dark')
+      // Before the counts, because the log says why a run was lost.
+      assert.doesNotMatch(pm2.log('error'), /Error|"level":(?:50|60|"error"|"fatal")/)
       assert.deepEqual(await site.withStore(missingReports), [])
       await site.withStore(async (db) => {
         assert.equal(await db.get('long-job'), 'done')
         const { counts } = (await db.schedules.list())[0]!
         assert.partialDeepStrictEqual(counts, { failed: 0, interrupted: 0, lost: 0 })
       })
-      assert.doesNotMatch(pm2.log('error'), /Error|"level":(?:50|60|"error"|"fatal")/)
       const takeovers = site.workersThat('runs the node').length - 1
       assert.ok(takeovers >= RELOADS)
       inner.diagnostic(`${visits + logins + site.tickets.length} requests, ${takeovers} takeovers`)
@@ -315,10 +316,12 @@ test('an Express application under pm2', { timeout: 1_500_000 }, async (t) => {
         for await (const entry of db.entries<{ tickets: number }>({ prefix: 'reports/' })) found.push(entry)
         return found
       }
-      await until(
-        'a report has all tickets',
-        async () => (await reports()).at(-1)?.value.tickets === site.tickets.length,
-      )
+      const hasAllTickets = async (): Promise<boolean> => {
+        await sleep(PAUSE_MS)
+        return (await reports()).at(-1)?.value.tickets === site.tickets.length
+      }
+      // The run of a killed worker holds the schedule for its TTL, which is a little above `TIMEOUT_MS`.
+      await until('a report has all tickets', hasAllTickets, 3 * TIMEOUT_MS)
       for (const { key, revision, createRevision } of await reports())
         assert.equal(revision, createRevision, key)
       const missing = await missingReports(db)
