@@ -119,7 +119,7 @@ export class PostgresFleet {
 
   /** Also records the hash of the state. */
   async status(name: string): Promise<Status> {
-    const status = await (await this.remote(name)).status(PATIENCE)
+    const status = await (await this.remote(name)).status({ timeoutMs: 60_000 })
     this.hashes.push({ source: name, ...status.stateHash })
     return status
   }

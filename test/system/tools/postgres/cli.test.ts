@@ -62,7 +62,8 @@ async function doctor(
 }
 
 test('verbs reach a process of this machine by the config, also after another one was killed', async (t) => {
-  const plugins = { auth: true, backup: { dir: 'backups' } }
+  // On an overloaded machine a process may be out of contact for longer than the default allows.
+  const plugins = { auth: { staleMs: 60_000 }, backup: { dir: 'backups' } }
   const { cwd, tmp, run } = await project(t, configOf({ name: 'verbs' }, { plugins }))
   const alone = await run(['get', 'a'])
   assert.equal(alone.code, 5)

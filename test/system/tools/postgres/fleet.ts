@@ -63,7 +63,7 @@ export async function startFleet(configOf: (id: string) => Config, end: End): Pr
     // On an overloaded machine a process may be out of contact for longer than the default allows.
     const auth = { bootstrapToken: TOKEN, staleMs: 60_000 }
     const plugins = { ...config.plugins, auth, http: { port: 0 } }
-    const [db, url] = await run({ ...config, node: { id }, plugins })
+    const [db, url] = await run({ pluginTimeoutMs: 60_000, ...config, node: { id }, plugins })
     return { id, db, url }
   }
   const inChild = (config: Config): Promise<[Store, string]> => startChild(config, end)

@@ -43,13 +43,15 @@ test('a connection is opened without tracing, and outside of the request that ne
   const postgres = { ...storage.postgres, pollMs: 10_000 }
   const db = await open({ storage: { postgres }, log: { level: 'silent' }, timeoutMs: 60_000 })
   atEnd(t, () => db.close())
-  await server.resetConnections()
+  // Its own socket is opened at once. The subscription must precede the reset: a heartbeat reconnects, too.
+  const reset = server.resetConnections()
 
   const seen: unknown[] = []
   const onSocket = (): void =>
     void seen.push([SUPPRESSED, REQUEST].map((key) => context.active().getValue(key)))
   subscribe('net.client.socket', onSocket)
   atEnd(t, async () => void unsubscribe('net.client.socket', onSocket))
+  await reset
   await context.with(context.active().setValue(REQUEST, 1), async () => {
     await until('it has reconnected', async () => (await db.cluster.members()) && seen.length > 0)
     await db.cluster.snapshot()

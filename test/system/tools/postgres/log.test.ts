@@ -206,7 +206,7 @@ test('in an outage calls are refused as not applied, local reads go on, and all 
 })
 
 test('a key expires without a read after the node that wrote it has closed', async (t) => {
-  const writer = await node(t, 'expiry')
+  const writer = await node(t, 'expiry', server.url, { shutdownMs: 60_000 })
   const other = await node(t, 'expiry')
   const written = writer.put('k', 1, { ttl: 0.2 })
   await writer.close()

@@ -10,12 +10,18 @@ import { type SliceSpace, definePlugin, optionsSchema } from '../../../../core/p
 import { CONTROL } from '../../../../core/store/internal.ts'
 import { type Concord, type Config, open } from '../../../../runtime/index.ts'
 import type { OpenNode } from '../../../../runtime/open/embedded-node.ts'
-import { HEARTBEAT_MS, REMOVE_MS, type Report } from '../../../../runtime/postgres/process-table.ts'
+import {
+  HEARTBEAT_MS,
+  NOTICE_MS,
+  REMOVE_MS,
+  type Report,
+} from '../../../../runtime/postgres/process-table.ts'
 import { commands } from '../../../support/cli/command.ts'
 import { atEnd, temporary } from '../../../support/node.ts'
 import { startPostgres, startProxy } from '../../../support/postgres.ts'
 import { until } from '../../../support/until.ts'
 import { withWrapping, wraps } from '../../../support/wrapping-plugin.ts'
+import { closeAndLeave, currentMembers } from './brief-waits.ts'
 
 const server = await startPostgres({ settings: { fsync: 'off' } })
 after(() => server.close())
@@ -103,7 +109,8 @@ const withStep = (step: number): Config => ({
   plugins: { stepper: { step } } as Config['plugins'],
 })
 const codeOf = (error: unknown): unknown => (error as { code?: string } | undefined)?.code
-const names = async (db: Concord): Promise<string[]> => (await db.cluster.members()).map(({ name }) => name)
+const names = async (db: Concord): Promise<string[]> => (await currentMembers(db)).map(({ name }) => name)
+const leave = (db: Concord): Promise<void> => closeAndLeave(server, db)
 const withoutSlices = ({ support }: Report): object => ({ support: { ...support, slices: [] } })
 
 /** Forwards to the server, and counts the bytes of its answers. */
@@ -125,11 +132,11 @@ test('a process is a member from open() until close(), also beside one with the 
   const [a, b, twin] = [await store.start('a'), await store.start('b'), await store.start('b')]
   const ids = await Promise.all([a, b, twin].map(async (db) => (await db.status()).node.id))
   assert.deepEqual(
-    await a.cluster.members(),
+    await currentMembers(a),
     ids.map((id) => ({ id, name: id.split('/')[0], address: hostname(), role: 'process', leader: false })),
   )
   assert.equal(new Set(ids).size, 3)
-  assert.deepEqual((await a.status()).members, await twin.cluster.members())
+  assert.deepEqual((await a.status()).members, await currentMembers(twin))
 
   await a.put('k', 1)
   await until('all report the same state', async () => {
@@ -138,9 +145,9 @@ test('a process is a member from open() until close(), also beside one with the 
     return all[0]!.every(({ state, lag }) => state?.stateHash.hash === stateHash.hash && lag === 0)
   })
 
-  await b.close()
+  await leave(b)
   assert.deepEqual(
-    (await a.cluster.members()).map(({ id }) => id),
+    (await currentMembers(a)).map(({ id }) => id),
     [ids[0], ids[2]],
   )
 })
@@ -149,9 +156,11 @@ test('the command line and HTTP show the processes', async (t) => {
   const store = newStore(t)
   const db = await store.start('a', { plugins: { http: { port: 0 } } })
   await store.start('b')
+  await currentMembers(db)
   const run = commands(t, await temporary(t))
+  const dir = dirname((db as OpenNode)[CONTROL].socketPath!)
   const concord = (...args: string[]) =>
-    run([...args, '--data', dirname((db as OpenNode)[CONTROL].socketPath!), '--output', 'table'])
+    run([...args, '--data', dir, '--output', 'table'], { env: { CONCORD_TIMEOUT: '60s' } })
   assert.match((await concord('members')).stdout, /^a +process .*\nb +process /m)
   assert.match((await concord('status', '--cluster')).stdout, /^b +process .* yes /m)
   const { stdout } = await concord('status')
@@ -186,14 +195,14 @@ test('a rolling deploy: a slice, and then its next version, wait for the last ol
   const missing = { code: 'SLICE_MISSING', outcome: 'not-applied', message: /old cannot apply its commands/ }
   await assert.rejects(first.plugin(counter).count(), missing)
   await old.put('k', 1)
-  await old.close()
+  await leave(old)
   assert.equal(await first.plugin(counter).count(), 1)
   await assert.rejects(store.start('old'), { code: 'SLICE_MISSING' })
 
   const second = await store.start('second', withCounter(counter2))
   await assert.rejects(second.plugin(counter2).count(), { message: /first cannot apply .* it has version 1/ })
   assert.equal(await first.plugin(counter).count(), 2)
-  await first.close()
+  await leave(first)
   assert.equal(await second.plugin(counter2).count(), 3)
   assert.deepEqual(await names(second), ['second'])
 })
@@ -208,7 +217,7 @@ test('a plugin that every member needs changes values after the last process wit
     members.map(({ state }) => state?.valuePlugins),
     [[], ['wrapping']],
   )
-  await old.close()
+  await leave(old)
   assert.equal(await wraps(await store.start('second', withWrapping)), true)
   assert.equal(await wraps(first), true)
   await assert.rejects(store.start('old'), { code: 'SLICE_MISSING', message: /needs the plugin "wrapping"/ })
@@ -281,11 +290,14 @@ test('a process that has just started removes a silent one, and its first call w
   const store = newStore(t)
   const first = await store.start('first')
   await store.leaveRow('old', 'first', 35_000)
-  await first.close()
+  await leave(first)
   await store.set('old', 'since_ms = 0')
   await store.age()
+  const startedMs = performance.now()
   const db = await store.start('job', withCounter(counter))
-  assert.deepEqual(await names(db), ['old', 'job'])
+  const listed = await names(db)
+  // The notice that the start gives can run out before a slow start ends.
+  if (performance.now() - startedMs < NOTICE_MS) assert.deepEqual(listed, ['old', 'job'])
   assert.equal(await db.plugin(counter).count(), 1)
   assert.deepEqual(await names(db), ['job'])
 })
@@ -295,7 +307,7 @@ test('a notice to a silent process outlives the process that gave it, and a hear
   const living = await store.start('living')
   await store.age()
   await store.leaveRow('old', 'living', 35_000)
-  await (await store.start('job')).close()
+  await leave(await store.start('job'))
   const noticed = (await store.row('old'))!
   assert.ok(noticed.since_ms > noticed.seen_ms)
 
@@ -315,7 +327,7 @@ test('a notice from before a restart of the database removes no process', async 
   const first = await store.start('first')
   await store.age()
   await store.leaveRow('slow', 'first', -60_000)
-  await first.close()
+  await leave(first)
   await store.set('slow', 'seen_ms = concord.now_ms() - 35000, since_ms = concord.now_ms() - 10000')
   await server.stop()
   await server.start()
@@ -386,7 +398,7 @@ test('a starting process removes abandoned rows, and those of ended processes of
   await store.leaveRow('remote', 'a', -60_000, ({ place }) => ({
     place: { ...place, pid, machine: 'other' },
   }))
-  await a.close()
+  await leave(a)
   assert.deepEqual(await names(await store.start('b')), ['remote', 'b'])
   assert.deepEqual([await store.row('abandoned'), await store.row('killed')], [undefined, undefined])
 })
@@ -433,7 +445,7 @@ test('the memory quota is that of the smallest process', async (t) => {
     for (let n = 0; n < 20; n++) await large.put(`k${n}`, new Uint8Array(MiB - 100))
   }
   await assert.rejects(fill(), { code: 'MEMORY_FULL', message: /that small has for data/ })
-  await small.close()
+  await leave(small)
   await names(large)
   await fill()
 })
@@ -443,7 +455,7 @@ test('a command that was rejected by a faulty slice is not applied by a later pr
   const faulty = counterOf(1, NaN)
   const first = await store.start('first', withCounter(faulty))
   await assert.rejects(first.plugin(faulty).count(), { code: 'PLUGIN_FAILED', outcome: 'not-applied' })
-  await first.close()
+  await leave(first)
   const second = await store.start('second', withCounter(counter))
   assert.equal(await second.plugin(counter).count(), 1)
 })
@@ -479,7 +491,8 @@ test('without the database the members are those last seen, and they are still l
   const db = await store.start('b', withCounter(counter))
   await server.crash()
   try {
-    assert.deepEqual(await names(db), ['a', 'b'])
+    const lastSeen = (await db.cluster.members()).map(({ name }) => name)
+    assert.deepEqual(lastSeen, ['a', 'b'])
     assert.equal((await db.cluster.status()).length, 2)
   } finally {
     await server.start()

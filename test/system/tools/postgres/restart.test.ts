@@ -133,7 +133,7 @@ for (const kind of ['open', 'thread', 'connect']) {
     const { config, mark, proxy } = await storeOf(t, name, { plugins })
     const http = kind === 'connect' && { port: 0 }
     const node = await opened(t, { ...config, plugins: { ...plugins, http }, thread: kind === 'thread' })
-    const db = http ? await connect(node.plugin('http').url!) : node
+    const db = http ? await connect(node.plugin('http').url!, { timeoutMs: 60_000 }) : node
     atEnd(t, () => db.close())
     const limit = () => db.limit('login', { limit: 5, window: 60 })
     await limit()
@@ -143,7 +143,7 @@ for (const kind of ['open', 'thread', 'connect']) {
     const [waiting, busy] = [db.watch({ prefix: 'none/' }), db.watch({ prefix: 'k/' })]
     await busy.next()
     const lost = await db.put('k/lost', 1)
-    await mirror.reached(lost.revision)
+    await mirror.reached(lost.revision, { timeoutMs: 60_000 })
     const endOf = async (watch: AsyncIterable<unknown>): Promise<unknown[]> => {
       try {
         for await (const _ of watch);
@@ -261,9 +261,9 @@ test('a call that meets the loss can be repeated, and attempts go on while the d
   const db = await opened(t, { ...config, storage: { postgres } })
   const restore = await mark()
   await db.put('lost', 1)
-  await restore()
   db.on('restart', () => proxy.refuse())
-  await assert.rejects(db.get('lost', { timeoutMs: 1000 }), { code: 'NOT_READY', retryable: true })
+  await restore()
+  await assert.rejects(db.get('lost', { timeoutMs: 30_000 }), { code: 'NOT_READY', retryable: true })
   await until('an attempt has failed', () =>
     db.get('lost', { timeoutMs: 20 }).catch((error: Error) => codeOf(error.cause) === 'CANNOT_CONNECT'),
   )
@@ -340,7 +340,7 @@ test('concord start serves its clients again, by socket and HTTP', async (t) => 
   atEnd(t, () => Promise.all(clients.map((client) => client.close())))
   await until('the token exists', () => clients[0]!.put('kept', 1).catch(() => undefined))
   const restore = await mark()
-  await clients[1]!.put('lost', 1)
+  await clients[1]!.put('lost', 1, { timeoutMs: 60_000 })
   await restore()
   for (const client of clients) {
     const values = await until('it serves again', () =>

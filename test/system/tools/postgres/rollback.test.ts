@@ -5,6 +5,7 @@ import { type Concord, type ConcordError, open } from '../../../../runtime/index
 import { atEnd } from '../../../support/node.ts'
 import { startPostgres } from '../../../support/postgres.ts'
 import { until } from '../../../support/until.ts'
+import { closeAndLeave } from './brief-waits.ts'
 
 const server = await startPostgres({ settings: { fsync: 'off' } })
 after(() => server.close())
@@ -41,9 +42,10 @@ test('no request fails while a plugin is turned on, rolled back, and turned on a
     const loads = [load(), load()].map((running) => running.catch((error) => failures.push(error)))
     await until('it serves', () => requests >= 4 || failures.length > 0)
     async function stop(): Promise<void> {
+      if (stopping.signal.aborted) return
       stopping.abort()
       await Promise.all(loads)
-      await db.close()
+      await closeAndLeave(server, db)
     }
     atEnd(t, stop)
     return { db, stop }
@@ -58,7 +60,7 @@ test('no request fails while a plugin is turned on, rolled back, and turned on a
   }
   await deploy(true)
   // A process that starts when all others have the plugin activates its slice.
-  await (await start(t, 'deploys', true)).close()
+  await closeAndLeave(server, await start(t, 'deploys', true))
   await deploy(false)
   await fleet[0]!.db.cluster.snapshot()
   await deploy(true)
@@ -86,7 +88,7 @@ test('a process without the plugin that starts during its first use either preve
     )
     if (!(other instanceof Error)) {
       await other.put('k', 1)
-      await other.close()
+      await closeAndLeave(server, other)
       assert.equal((await db.limit('k', LIMIT)).used, 1)
     }
     await db.close()

@@ -79,7 +79,7 @@ for (const [route, target] of Object.entries(ROUTES)) {
     const proxy = await startProxy(target)
     atEnd(t, () => proxy.close())
     // A store of its own: the others do not have the plugin.
-    const storage = { postgres: { url: proxy.url, name: 'locks', timeoutMs: 5000 } }
+    const storage = { postgres: { url: proxy.url, name: 'locks', timeoutMs: 20_000 } }
     const db = await open({
       storage,
       log: { level: 'silent' },
@@ -87,9 +87,9 @@ for (const [route, target] of Object.entries(ROUTES)) {
       plugins: { coordination: true },
     })
     atEnd(t, () => db.close())
-    const lock = await db.lock(route)
+    const lock = await db.lock(route, { ttl: 40 })
     // A call that ends before the timeout of the connection shows that the timeout has not replaced it.
-    const soon = { timeoutMs: 4900 }
+    const soon = { timeoutMs: 19_900 }
     proxy.silence()
     await db.put('k', route, soon)
     proxy.silence()

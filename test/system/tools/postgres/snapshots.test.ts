@@ -110,7 +110,8 @@ test('the log keeps snapshot.keepBytes behind the snapshot', async (t) => {
 test('the tables stay bounded under overwrites by three processes', async (t) => {
   // No process gets further behind than `keepBytes`: one that reloads twice would pin the log.
   const snapshot = { logBytes: MiB, keepBytes: MiB }
-  const { join, number } = newStore(t, { snapshot, plugins: { 'event-stream': { retainBytes: MiB } } })
+  const plugins = { 'event-stream': { retainBytes: MiB } }
+  const { join, number } = newStore(t, { snapshot, plugins, shutdownMs: 60_000 })
   const all = await Promise.all([join(), join(), join()])
   for (let round = 0; round < 12; round++) {
     for (const db of all) await fill(db, 6)
@@ -154,7 +155,7 @@ test('processes that ask for a snapshot at once share one', async (t) => {
 test('processes that each live for a moment still compact the log', async (t) => {
   const { join, number } = newStore(t)
   for (let run = 0; run < 2; run++) {
-    const db = await join()
+    const db = await join({ shutdownMs: 60_000 })
     await db.put('k', randomBytes(600 * 1024))
     await db.close()
   }

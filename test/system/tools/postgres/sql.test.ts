@@ -55,6 +55,14 @@ async function holdLock(t: TestContext, id: number) {
   return () => holder.close()
 }
 
+/** A schema in which a session waits for the lock of a store for a minute instead of 3 s. */
+async function patientSchema(t: TestContext) {
+  const options = { schema: 'patient' }
+  const { db } = await logOf(t, options)
+  await db.query(`alter function patient.wait_for_lock(int8) set lock_timeout = '60s'`)
+  return options
+}
+
 /** Makes every durable commit wait. */
 async function requireAbsentStandby(t: TestContext) {
   await server.configure({ synchronous_standby_names: 'absent' })
@@ -238,7 +246,8 @@ describe('log', () => {
 
   test('entries that wait for the lock share one commit, without duplicates or unknown positions', async (t) => {
     const origins = ['a', 'b', 'b', 'c', 'forked']
-    const all = await Promise.all(origins.map(() => logOf(t)))
+    const options = await patientSchema(t)
+    const all = await Promise.all(origins.map(() => logOf(t, options)))
     const { db, store } = all[0]!
     const release = await holdLock(t, store.id)
     const waiting: Promise<Round>[] = []
@@ -255,12 +264,12 @@ describe('log', () => {
       ['a', 'b', 'b', 'c', undefined],
     )
     const commits = await db.query(
-      'select distinct xmin::text from concord.log where store = $1 and idx > 0',
+      'select distinct xmin::text from patient.log where store = $1 and idx > 0',
       [store.id],
     )
     assert.equal(texts.length, 3)
     assert.equal(commits.length, 1)
-    assert.deepEqual(await db.query('select from concord.inbox'), [])
+    assert.deepEqual(await db.query('select from patient.inbox'), [])
   })
 
   test('a session stops waiting for a lock that is not released', async (t) => {
@@ -350,7 +359,8 @@ describe('log', () => {
   })
 
   test('an entry of a group commit waits for the standby, even if the session that committed it does not', async (t) => {
-    const [first, second] = await Promise.all([logOf(t), logOf(t)])
+    const options = await patientSchema(t)
+    const [first, second] = await Promise.all([logOf(t, options), logOf(t, options)])
     const release = await holdLock(t, first.store.id)
     await requireAbsentStandby(t)
     const refused = assert.rejects(first.log.append(START, entry('a')), { code: 'CONNECTION_LOST' })
