@@ -37,8 +37,9 @@ export function testMainUses(application: () => string): void {
   for (const thread of [false, true]) {
     test(`the audit log records a put, with thread: ${thread}`, () => {
       const source = `import { open } from 'concord-kv'
-        const plugins = { 'audit-log': { plainKeys: true } }
-        const db = await open({ storage: { dir: 'audited-${thread}' }, thread: ${thread}, plugins })
+        const plugins = { 'audit-log': { plainKeys: true, deadlineMs: 60_000 } }
+        const storage = { dir: 'audited-${thread}' }
+        const db = await open({ storage, thread: ${thread}, timeoutMs: 60_000, plugins })
         await db.put('greeting', 'hello')
         const [{ key }] = await Array.fromAsync(db.audit.query({ operation: 'put' }))
         console.log(key, await db.get(key))
@@ -56,10 +57,12 @@ export function testMainUses(application: () => string): void {
     let output = ''
     for (const stream of [dev.stdout, dev.stderr])
       stream.on('data', (chunk: Buffer) => (output += chunk.toString()))
-    const [ready] = await until('the cluster is ready', () => {
+    const readyLine = (): RegExpExecArray | null => {
       assert.equal(dev.exitCode, null, output)
       return /\{"event":"ready".*\n/.exec(output)
-    })
+    }
+    // Four processes have to start.
+    const [ready] = await until('the cluster is ready', readyLine, 180_000)
     const { nodes } = JSON.parse(ready) as { nodes: { data: string; console: string }[] }
     ok(concord, ['put', 'greeting', 'hello', '--data', nodes[0]!.data], cwd)
     assert.match(ok(concord, ['get', 'greeting', '--data', nodes[2]!.data], cwd), /hello/)

@@ -247,7 +247,8 @@ test("under Yarn Plug'n'Play the audit log and a backup are written", () => {
   writeFileSync(
     join(app, 'app.mjs'),
     `import { open } from 'concord-kv'
-    const db = await open({ storage: { dir: 'data' }, plugins: { 'audit-log': { plainKeys: true }, backup: true } })
+    const plugins = { 'audit-log': { plainKeys: true, deadlineMs: 60_000 }, backup: true }
+    const db = await open({ storage: { dir: 'data' }, timeoutMs: 60_000, plugins })
     await db.put('audited', 1)
     const { isValid } = await db.backup.verify({ name: (await db.backup.create()).name })
     const [{ key }] = await Array.fromAsync(db.audit.query({ operation: 'put' }))

@@ -23,6 +23,9 @@ export function environment(): NodeJS.ProcessEnv {
     NO_COLOR: '1',
     NEXT_TELEMETRY_DISABLED: '1',
     npm_config_update_notifier: 'false',
+    // On a busy machine a call can take longer than the default of 5 s. `open(config)` reads neither.
+    CONCORD_TIMEOUT: '60s',
+    CONCORD_TIMEOUT_MS: '60000',
   }
   const path = (process.env['PATH'] ?? '').split(delimiter).filter((entry) => !entry.startsWith(root))
   env['PATH'] = [dirname(process.execPath), ...path].join(delimiter)

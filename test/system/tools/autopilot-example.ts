@@ -7,6 +7,7 @@ import { mkdirSync } from 'node:fs'
 import { connect } from 'node:net'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
+import { setTimeout as sleep } from 'node:timers/promises'
 import S3rver from 's3rver'
 import { until } from '../../support/until.ts'
 import { GATEWAY, addressOf, createNetwork, inPod } from '../chaos/deploys/network.ts'
@@ -39,6 +40,11 @@ const bucket = variables['CONCORD_BACKUP_S3_BUCKET']
 const ofPlatform = bucket === undefined ? {} : await startBucket(bucket)
 /** Gives a pod an empty /var/lib/app. Only with Compose does /var/backups outlive it. */
 const VOLUMES = 'mount --bind "$0" /var/lib; mount --bind "$1" /var/backups; shift; exec "$@"'
+/** On a busy machine a call can outlast its default of 5 s, and a handover its 20 s. */
+const LIMITS = { CONCORD_TIMEOUT_MS: '60000', CONCORD_AUTOPILOT_LEAVE_MS: '60000' }
+/** For three processes to start, find each other and restore the backup. */
+const READY_MS = 180_000
+const PROBE_PAUSE_MS = 200
 const running = new Set<string>()
 const publish = () =>
   dns.records.set(
@@ -62,17 +68,19 @@ async function start(serial: number) {
   const { PATH, NODE_COMPILE_CACHE } = process.env
   const child = spawn('unshare', inPod(place, own, command), {
     cwd: EXAMPLE,
-    env: { PATH, NODE_COMPILE_CACHE, NODE_ENV: 'production', ...variables, ...ofPlatform },
+    env: { PATH, NODE_COMPILE_CACHE, NODE_ENV: 'production', ...variables, ...ofPlatform, ...LIMITS },
     stdio: ['ignore', 2, 2],
   })
   const exited = once(child, 'exit')
   running.add(place.address)
   publish()
   const url = `http://${place.address}:3000`
-  await until(`${place.name} is ready`, async () => {
+  const isReady = async (): Promise<boolean> => {
+    await sleep(PROBE_PAUSE_MS)
     assert.equal(child.exitCode, null)
     return (await fetch(`${url}/readyz`).catch(() => undefined))?.ok === true
-  })
+  }
+  await until(`${place.name} is ready`, isReady, READY_MS)
   const stop = async (): Promise<void> => {
     // A connection that is in use at SIGTERM must not stay alive: the store would never close.
     const busy = connect(3000, place.address)

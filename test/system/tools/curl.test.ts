@@ -41,6 +41,7 @@ async function nodeOf(t: TestContext, cwd: string, env: Readonly<Record<string, 
   const node = await startNode(t, cwd, [], {
     CONCORD_PLUGINS_HTTP: 'true',
     CONCORD_HTTP_LISTEN_PORT: '0',
+    CONCORD_TIMEOUT_MS: '60000',
     ...env,
   })
   const [, port] = / https?:\/\/127\.0\.0\.1:(\d+) /.exec(await node.ready) ?? []
@@ -90,7 +91,7 @@ describe('the lines with curl', () => {
 })
 
 /** The rest of a time to live is another one at each run. */
-const withoutFractions = (text: string): string => text.replaceAll(/"ttl":\d+\.\d+/g, '"ttl":…')
+const withoutFractions = (text: string): string => text.replaceAll(/"ttl":\d+(?:\.\d+)?/g, '"ttl":…')
 
 /** The page does this with `concord put`, as soon as the first token exists. */
 async function greet(at: string): Promise<void> {

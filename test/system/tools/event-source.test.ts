@@ -9,6 +9,7 @@ import type { AddressInfo } from 'node:net'
 import { test, type TestContext } from 'node:test'
 import { type Concord, type Config, open } from '../../../runtime/index.ts'
 import { atEnd, temporary } from '../../support/node.ts'
+import { freePorts } from '../../support/ports.ts'
 import { until } from '../../support/until.ts'
 import { browse, type Page } from './browser.ts'
 
@@ -42,13 +43,15 @@ async function world(
 ): Promise<World> {
   const dir = await temporary(t)
   const { origin, show } = await serve(t)
-  const start = (port: number): Promise<Concord> =>
+  const port = (await freePorts(1))[0]!
+  const start = (): Promise<Concord> =>
     open({
       storage: { dir: `${dir}/data` },
       log: { level: 'silent' },
+      timeoutMs: 60_000,
       plugins: { http: { port, corsOrigins: [origin] }, 'event-stream': true, ...plugins },
     })
-  let db = await start(0)
+  let db = await start()
   atEnd(t, () => db.close())
   const url = db.plugin('http').url!
   show(html(url))
@@ -57,7 +60,7 @@ async function world(
   await until('the page is loaded', () => page.evaluate<boolean>('document.readyState === "complete"'))
   const restart = async (): Promise<Concord> => {
     await db.close()
-    return (db = await start(Number(new URL(url).port)))
+    return (db = await start())
   }
   return { page, url, db, restart }
 }

@@ -22,6 +22,7 @@ test('five thousand idle connections leave capacity for other calls', async (t) 
     CONCORD_PLUGINS_HTTP: 'true',
     CONCORD_HTTP_LISTEN_PORT: '0',
     CONCORD_HTTP_CONNECTIONS: String(COUNT + 100),
+    CONCORD_TIMEOUT_MS: '60000',
   })
   const [, url, port] = /(http:\/\/127\.0\.0\.1:(\d+)) /.exec(await node.ready) ?? []
   const call = async (): Promise<void> => {

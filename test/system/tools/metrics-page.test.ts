@@ -66,6 +66,9 @@ interface Exemplars {
   readonly exemplars: readonly { readonly labels: Readonly<Record<string, string>> }[]
 }
 
+/** The latest samples, also if a later scrape has timed out and marked their series as stale. */
+const latest = (selector: string): string => `last_over_time(${selector}[1h])`
+
 /** The address of the page for a client without OpenMetrics. */
 async function withoutOpenMetrics(t: TestContext, url: string): Promise<string> {
   const proxy = createServer((_, response) => {
@@ -101,7 +104,7 @@ test('Prometheus reads the same metrics from the text format and from OpenMetric
 
   const said = async (job: string): Promise<Set<string>> => {
     const samples = await prometheus.query(
-      `{job="${job}", __name__=~"concord_(request|api|txn|batch|keys).*"}`,
+      latest(`{job="${job}", __name__=~"concord_(request|api|txn|batch|keys).*"}`),
     )
     return new Set(
       samples.map(({ labels, value }) => {
@@ -121,7 +124,7 @@ test('Prometheus reads the same metrics from the text format and from OpenMetric
   )
   assert.equal(openmetrics.size, text.size)
   const [put] = await prometheus.query(
-    'concord_request_duration_seconds_count{job="openmetrics", operation="put", outcome="ok"}',
+    latest('concord_request_duration_seconds_count{job="openmetrics", operation="put", outcome="ok"}'),
   )
   assert.equal(put!.value, 20)
 
@@ -136,8 +139,7 @@ test('Prometheus reads the same metrics from the text format and from OpenMetric
     return kept.length > 0 && kept.every((trace) => traces.has(trace))
   })
 
-  const slow = await prometheus.query(
-    'histogram_quantile(0.99, concord_request_duration_seconds_bucket{operation="put", outcome="ok"}) > 0',
-  )
+  const buckets = latest('concord_request_duration_seconds_bucket{operation="put", outcome="ok"}')
+  const slow = await prometheus.query(`histogram_quantile(0.99, ${buckets}) > 0`)
   assert.equal(slow.length, 2)
 })

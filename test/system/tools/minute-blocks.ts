@@ -13,7 +13,8 @@ export type Scrape = ReadonlyMap<string, string>
 
 export async function scrape(targets: readonly string[]): Promise<Scrape> {
   const pages = targets.map(async (target) => {
-    const response = await fetch(`http://${target}/metrics`)
+    // A node that stalls for 5 s closes an idle connection, even if a request is already on its way.
+    const response = await fetch(`http://${target}/metrics`, { headers: { connection: 'close' } })
     return [target, await response.text()] as const
   })
   return new Map(await Promise.all(pages))

@@ -21,6 +21,8 @@ export interface MonitoredNode {
 }
 
 const NAMES = ['n1', 'n2', 'n3']
+/** On a busy machine a call can take longer than the default of 5 s. */
+const TIMEOUT_MS = 60_000
 
 export async function monitoredCluster(t: TestContext): Promise<readonly MonitoredNode[]> {
   const cwd = await temporary(t)
@@ -31,6 +33,7 @@ export async function monitoredCluster(t: TestContext): Promise<readonly Monitor
   const { metrics, ...members } = await addresses([...NAMES, 'metrics'])
   const port = metrics!.split(':')[1]!
   const config = {
+    timeoutMs: TIMEOUT_MS,
     cluster: { name: 'app', members, tls: { ca: 'tls/ca.pem' } },
     plugins: {
       prometheus: { port: Number(port) },
@@ -40,7 +43,7 @@ export async function monitoredCluster(t: TestContext): Promise<readonly Monitor
       coordination: true,
       // Only a place outside the data directory gets a last backup, and the metrics about it.
       backup: { dir: 'backups', schedule: '0 0 1 1 *' },
-      'audit-log': true,
+      'audit-log': { deadlineMs: TIMEOUT_MS },
     },
   }
   await writeFile(join(cwd, 'concord.config.json'), JSON.stringify(config))
@@ -57,7 +60,7 @@ export async function monitoredCluster(t: TestContext): Promise<readonly Monitor
   await Promise.all(processes.map(({ ready }) => ready))
   return Promise.all(
     NAMES.map(async (name, at) => {
-      const db = await connect(join(cwd, name))
+      const db = await connect(join(cwd, name), { timeoutMs: TIMEOUT_MS })
       atEnd(t, () => db.close())
       const target = `127.0.0.${at + 1}:${port}`
       return { name, target, process: processes[at]!, db, cwd, env: environments[at]! }

@@ -7,6 +7,7 @@ import { cp, readFile, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { test, type TestContext } from 'node:test'
 import { fileURLToPath } from 'node:url'
+import { isDeepStrictEqual } from 'node:util'
 import { temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 import { type MonitoredNode, monitoredCluster } from './monitored-cluster.ts'
@@ -44,7 +45,8 @@ async function configFor(t: TestContext, name: string, edit: (text: string) => s
   const dir = await temporary(t)
   await cp(join(deploy, 'prometheus'), dir, { recursive: true })
   const file = join(dir, name)
-  const text = (await readFile(file, 'utf8')).replaceAll('15s', '500ms')
+  // The interval is also the time limit of a scrape.
+  const text = (await readFile(file, 'utf8')).replaceAll('15s', '2s')
   const changed = edit(text)
   assert.notEqual(changed, text)
   await writeFile(file, changed)
@@ -75,7 +77,7 @@ const titlesOf = (queries: readonly Query[]): string[] => queries.map(({ title }
 /** Returns 1 or 0 where the expression of an alert would return nothing. */
 const asBooleans = (expression: string): string => expression.replaceAll(/ (==|<|>=?) (?=-?\d)/g, ' $1 bool ')
 
-test('three nodes with Prometheus', { timeout: 240_000 }, async (t) => {
+test('three nodes with Prometheus', { timeout: 900_000 }, async (t) => {
   const nodes = await monitoredCluster(t)
   const targets = nodes.map(({ target }) => target)
   const config = await configFor(t, 'prometheus.yml', (text) =>
@@ -94,6 +96,7 @@ test('three nodes with Prometheus', { timeout: 240_000 }, async (t) => {
   const { name: backup } = await nodes[0]!.db.backup.create()
   await nodes[0]!.db.backup.verify({ name: backup })
   const failing = await nodes[0]!.db.schedule('report', '* * * * * *', () => assert.fail('no paper'), {
+    ttl: 600,
     onError: () => void failing.close(),
   })
   await until('all nodes export the failed run', async () => {
@@ -199,7 +202,8 @@ test('three nodes with Prometheus', { timeout: 240_000 }, async (t) => {
     )
     const other = await startPrometheus(inner, file)
     await until('all targets are up', async () => (await other.query('up == 1')).length === 2)
-    const found = await other.query('concord_build_info')
+    // A later scrape that times out marks the series as stale.
+    const found = await other.query('last_over_time(concord_build_info[1h])')
     assert.deepEqual(
       found.map(({ labels }) => `${labels['namespace']} ${labels['instance']} ${labels['node_id']}`).sort(),
       ['shop concord-0 n1', 'shop concord-1 n2'],
@@ -229,8 +233,13 @@ test('three nodes with Prometheus', { timeout: 240_000 }, async (t) => {
     }
     await until('no alert is raised', async () => (await raised()).length === 0)
     nodes[2]!.process.child.kill('SIGKILL')
-    await until('alerts are raised', async () => (await raised()).length > 1)
-    assert.deepEqual(await raised(), ['ConcordFaultToleranceLost', 'ConcordNodeDown'])
+    // Further alerts are pending during an election, or after a scrape that has timed out.
+    const expected = ['ConcordFaultToleranceLost', 'ConcordNodeDown']
+    let found: string[] = []
+    await until(`only ${expected.join(' and ')} are raised`, async () => {
+      found = await raised()
+      return isDeepStrictEqual(found, expected)
+    }).catch((error: Error) => assert.fail(`${error.message}; found: ${found.join(', ')}`))
   })
 })
 

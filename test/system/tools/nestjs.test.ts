@@ -23,8 +23,20 @@ interface Instance {
   output(): string
 }
 
+/** Edits of the copy. On a busy machine a takeover can outlast a call, a drain and the TTL of a run. */
+const LONGER_LIMITS = [
+  ['src/concord.module.ts', 'shared: true,', 'shared: true, timeoutMs: 60_000,'],
+  ['src/main.ts', 'drain(server, 10_000)', 'drain(server, 60_000)'],
+  ['src/report.service.ts', 'timeZone:', 'ttl: 120, timeZone:'],
+] as const
+
 function compile(dir: string): void {
   cpSync(example, dir, { recursive: true })
+  for (const [file, from, to] of LONGER_LIMITS) {
+    const text = readFileSync(join(dir, file), 'utf8')
+    assert.ok(text.includes(from), `${file} lacks ${from}`)
+    writeFileSync(join(dir, file), text.replace(from, to))
+  }
   writeFileSync(join(dir, 'package.json'), JSON.stringify({ private: true, type: 'module' }))
   mkdirSync(join(dir, 'node_modules'))
   symlinkSync(root, join(dir, 'node_modules/concord-kv'))
@@ -62,7 +74,7 @@ test('the guide shows the files of the example as they are', () => {
   for (const [, file, text] of blocks) assert.equal(text, readFileSync(join(example, file!), 'utf8'), file)
 })
 
-test('two processes of the NestJS application', async (t) => {
+test('two processes of the NestJS application', { timeout: 600_000 }, async (t) => {
   const dir = await temporary(t)
   compile(dir)
   // The first process runs the node.

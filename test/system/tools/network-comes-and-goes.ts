@@ -42,6 +42,7 @@ const dir = mkdtempSync(join(tmpdir(), 'concord-network-'))
 const config: Config = {
   storage: { dir },
   log: { level: 'silent' },
+  timeoutMs: 60_000,
   cluster: {
     name: 'test',
     expect: 1,

@@ -10,15 +10,18 @@ import { api } from '../../support/http-api.ts'
 import { until } from '../../support/until.ts'
 import { nginx } from './nginx.ts'
 
+/** On a busy machine a call can take longer than the default of 5 s. */
+const PATIENT = { timeoutMs: 60_000 }
+
 const put = (url: string, body: string, headers = {}): Promise<Response> =>
   fetch(url, { method: 'PUT', body, headers: { 'content-type': 'application/json', ...headers } })
 
 test('with the documented config everything works: connect, large bodies, streams', async (t) => {
-  const { db, url } = await api(t, {}, { plugins: { 'event-stream': true } })
+  const { db, url } = await api(t, {}, { ...PATIENT, plugins: { 'event-stream': true } })
   const page = readFileSync(new URL('../../../docs/http.md', import.meta.url), 'utf8')
   const [, documented] = /```nginx\n([^]*?)```/.exec(page)!
   const at = await nginx(t, url, documented!.replace('http://127.0.0.1:4000', 'NODE'))
-  const remote = await connect(at)
+  const remote = await connect(at, PATIENT)
   atEnd(t, () => remote.close())
   await remote.put('a', 1)
   assert.equal(await db.get('a'), 1)
@@ -51,7 +54,7 @@ test('with the documented config everything works: connect, large bodies, stream
 
 describe('below a path that nginx removes and does not mention', () => {
   test('links, the documentation page and its document have the right URLs', async (t) => {
-    const { db, url } = await api(t)
+    const { db, url } = await api(t, {}, PATIENT)
     await db.putMany(Array.from({ length: 5 }, (_, k) => ({ key: `k${k}`, value: 'x'.repeat(100_000) })))
     const root = `${await nginx(t, url, 'location /store/ { proxy_pass NODE/; }')}/store`
     const found: string[] = []
@@ -74,7 +77,7 @@ describe('below a path that nginx removes and does not mention', () => {
 })
 
 test('with compression nginx makes entity tags weak: reads still work with them, and the error of a write says what to send', async (t) => {
-  const { db, url } = await api(t)
+  const { db, url } = await api(t, {}, PATIENT)
   await db.put('k', 'x'.repeat(1000))
   const gzip = 'gzip on; gzip_types application/json; gzip_proxied any; location / { proxy_pass NODE; }'
   const at = `${await nginx(t, url, gzip)}/api/v1/kv/k`
@@ -89,7 +92,7 @@ test('with compression nginx makes entity tags weak: reads still work with them,
 })
 
 test('with a cache for everything no stale value is returned, and none in another representation', async (t) => {
-  const { db, url } = await api(t)
+  const { db, url } = await api(t, {}, PATIENT)
   const cache = 'location / { proxy_pass NODE; proxy_cache values; proxy_cache_valid any 10m; }'
   const at = `${await nginx(t, url, cache)}/api/v1/kv/k`
   for (const value of ['one', 'two']) {

@@ -3,25 +3,16 @@ import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdir, writeFile } from 'node:fs/promises'
-import { type AddressInfo, createServer } from 'node:net'
 import { join } from 'node:path'
 import type { TestContext } from 'node:test'
 import { atEnd, temporary } from '../../support/node.ts'
+import { freePorts } from '../../support/ports.ts'
 import { until } from '../../support/until.ts'
-
-async function freePort(): Promise<number> {
-  const server = createServer().listen(0, '127.0.0.1')
-  await once(server, 'listening')
-  const { port } = server.address() as AddressInfo
-  server.close()
-  await once(server, 'close')
-  return port
-}
 
 /** An nginx with this in its `server` block, in which `NODE` stands for the URL of the node. */
 export async function nginx(t: TestContext, node: string, locations: string): Promise<string> {
   const dir = await temporary(t)
-  const port = await freePort()
+  const [port] = await freePorts(1)
   await mkdir(join(dir, 'logs'))
   const kinds = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi']
   const text = `daemon off; master_process off; pid ${dir}/pid; error_log stderr error;

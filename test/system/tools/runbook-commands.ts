@@ -41,7 +41,8 @@ export async function failedCommands(t: TestContext, node: MonitoredNode, backup
   const concord = join(dir, 'concord')
   await writeFile(concord, `#!/bin/sh\nexec '${process.execPath}' '${bin}' "$@"\n`)
   await chmod(concord, 0o755)
-  const env = cleanEnvironment({ ...node.env, PATH: `${dir}${delimiter}${process.env['PATH']}` })
+  const PATH = `${dir}${delimiter}${process.env['PATH']}`
+  const env = cleanEnvironment({ ...node.env, PATH, CONCORD_TIMEOUT: '60s' })
   const failed: string[] = []
   for (const command of commands()) {
     if (LEFT_OUT.has(command)) continue
@@ -50,7 +51,7 @@ export async function failedCommands(t: TestContext, node: MonitoredNode, backup
       .replace('schedules run NAME', 'schedules run sweep')
       .replace(/\bNAME\b/, backup)
     const said = await new Promise<string | undefined>((resolve) => {
-      execFile('/bin/sh', ['-c', line], { cwd: node.cwd, env, timeout: 30_000 }, (error, stdout, stderr) =>
+      execFile('/bin/sh', ['-c', line], { cwd: node.cwd, env, timeout: 120_000 }, (error, stdout, stderr) =>
         resolve(error === null ? undefined : `${command}: ${error.code}\n${stdout}${stderr}`),
       )
     })

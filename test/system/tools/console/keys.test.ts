@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import type { Locator, Page } from 'playwright-core'
 import { definePlugin } from '../../../../core/plugin.ts'
 import { until } from '../../../support/until.ts'
-import { ADMIN, consoleCluster } from './nodes.ts'
+import { ADMIN, AUDIT_LOG, consoleCluster } from './nodes.ts'
 import { checkAppearance, consoleBrowser, MANY_SUBTESTS, press, shows, typeInto } from './page.ts'
 import { belowPath } from '../nginx.ts'
 
@@ -49,7 +49,7 @@ const forgetful = definePlugin({
 
 test('the Keys view', MANY_SUBTESTS, async (t) => {
   const [{ db, url, token }, open] = await Promise.all([
-    consoleCluster(t, { use: [forgetful], plugins: { 'audit-log': true, forgetful: true } as never }),
+    consoleCluster(t, { use: [forgetful], plugins: { 'audit-log': AUDIT_LOG, forgetful: true } as never }),
     consoleBrowser(t),
   ])
   const proxied = await belowPath(t, url)

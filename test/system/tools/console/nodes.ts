@@ -16,6 +16,9 @@ export const ADMIN = `sk_concord_${'console-test-'.repeat(3)}`
 const NAMES = ['n1', 'n2', 'n3']
 const TIMEOUT_MS = 60_000
 
+/** Options of the audit log. By default it treats a disk that stalls for 5 s as failed. */
+export const AUDIT_LOG = { deadlineMs: TIMEOUT_MS }
+
 const withConsole = (config: Config, port?: number): Config => ({
   timeoutMs: TIMEOUT_MS,
   ...config,

@@ -13,7 +13,7 @@ const PHONE = { width: 390, height: 800 }
 const MAX_TAB_STOPS = 400
 
 /** Options of a test whose subtests share a browser: its time limit covers all of them together. */
-export const MANY_SUBTESTS = { timeout: 600_000 }
+export const MANY_SUBTESTS = { timeout: 1_200_000 }
 
 export interface Visit extends BrowserContextOptions {
   /** URL of the node, or the path of a proxy, without `/console`. */

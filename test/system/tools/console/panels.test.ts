@@ -10,7 +10,7 @@ import type { Locator, Page } from 'playwright-core'
 import type { ScheduledRun } from '../../../../plugins/coordination/schedules/types.ts'
 import { memoryNode, temporary } from '../../../support/node.ts'
 import { until } from '../../../support/until.ts'
-import { ADMIN, consoleCluster } from './nodes.ts'
+import { ADMIN, AUDIT_LOG, consoleCluster } from './nodes.ts'
 import { checkAppearance, consoleBrowser, MANY_SUBTESTS, press, shows, signIn, typeInto } from './page.ts'
 import { belowPath } from '../nginx.ts'
 
@@ -27,7 +27,7 @@ const goTo = (page: Page, name: string): Promise<void> =>
 
 test('the console behind nginx', MANY_SUBTESTS, async (suite) => {
   const dir = await temporary(suite)
-  const plugins = { coordination: true, backup: { dir }, 'audit-log': true }
+  const plugins = { coordination: true, backup: { dir }, 'audit-log': AUDIT_LOG }
   const [cluster, open] = await Promise.all([consoleCluster(suite, { plugins }), consoleBrowser(suite)])
   const { db, nodes } = cluster
   const url = await belowPath(suite, cluster.url)
@@ -112,7 +112,7 @@ test('the console behind nginx', MANY_SUBTESTS, async (suite) => {
     const [yearly, broken, working] = await Promise.all([
       other.schedule('new-year', '0 0 1 1 *', () => {}, { timeZone: 'Europe/Berlin' }),
       other.schedule(MARKUP, '* * * * * *', fail, { ttl: 600, onError() {} }),
-      other.schedule('report', '* * * * * *', () => {}),
+      other.schedule('report', '* * * * * *', () => {}, { ttl: 600 }),
     ])
     t.after(() => Promise.all([yearly, broken, working].map((schedule) => schedule.close())))
     const row = (name: string): Locator => rows(page).filter({ hasText: name })
