@@ -1,10 +1,10 @@
 /**
  * Slows down callers that write faster than snapshots are taken, so that the log does not reach the size at which writes
- * are refused (H76).
+ * are refused (H76), or faster than the change log is written, which would lose the history and end all watches.
  *
  * A command is applied as usual, and only its answer is delayed. So writes keep their order, a small one never waits behind
  * a large one, and a delay cannot leave an outcome unknown. The delay is proportional to the size of the command, and grows
- * exponentially with the lag of the snapshots: it reaches the rate that they allow, whatever the disk and the number of
+ * exponentially with the larger of the two lags: it reaches the rate that they allow, whatever the disk and the number of
  * callers, and needs no report of progress from the process that takes the snapshot.
  */
 import { addAbortListener, removeAbortListener } from '../base/abort-listeners.ts'
@@ -38,10 +38,14 @@ export class Pacing {
     this.#node = node
   }
 
-  /** The lag of this node's snapshots, from 0 to 1; 0 if waiting for them does not help. */
+  /** The lag of this node's snapshots or change log, from 0 to 1. Snapshots count only if waiting for them helps. */
   get ownLag(): number {
     const { snapshots, memory } = this.#node
-    return snapshots.isAdvancing ? snapshots.lag(memory.spareBytes) : 0
+    return Math.max(snapshots.isAdvancing ? snapshots.lag(memory.spareBytes) : 0, this.#changeLogLag)
+  }
+
+  get #changeLogLag(): number {
+    return this.#node.ports.changeLog?.backlog ?? 0
   }
 
   /** The leader refuses forwarded commands by its own log, so its lag slows down the callers of this node, too. */
@@ -50,10 +54,11 @@ export class Pacing {
     this.#leaderLagUntilMs = this.#node.nowMs() + LEADER_LAG_MS
   }
 
-  /** Returns the answer to a command of `bytes` that has just been queued, delayed if snapshots lag. Errors are not delayed. */
+  /** Returns the answer to a command of `bytes` that has just been queued, delayed if there is a lag. Errors are not delayed. */
   pace<R>(answer: Promise<R>, bytes: number, deadline: Deadline): Promise<R> {
     const { snapshots, memory, proposals } = this.#node
-    const expectedLag = Math.max(snapshots.lag(memory.spareBytes, proposals.queuedBytes), this.#leaderLag)
+    const snapshotLag = snapshots.lag(memory.spareBytes, proposals.queuedBytes)
+    const expectedLag = Math.max(snapshotLag, this.#changeLogLag, this.#leaderLag)
     return delayMsOf(bytes, expectedLag) < MIN_DELAY_MS ? answer : this.#delay(answer, bytes, deadline)
   }
 

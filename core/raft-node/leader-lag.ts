@@ -1,5 +1,5 @@
 /**
- * A follower that forwards much data asks the leader how far its snapshots lag, to slow down its own callers
+ * A follower that forwards much data asks the leader how far its snapshots or its change log lag, to slow down its own callers
  * (core/node/pacing.ts). A leader of an earlier version refuses the call, which counts as no lag.
  */
 import type { NodePorts } from '../node/node-state.ts'
