@@ -144,7 +144,7 @@ function handleReady(node: RaftNode, ready: Ready, currentAtMs: number): void {
 /**
  * Each file operation of the change log needs a pass of the event loop, so turns without a pause can record changes faster
  * than they are written, until the history is lost. The pause is bounded, because it also delays heartbeats. If the disk itself is
- * too slow, pacing.ts slows down the callers.
+ * too slow, core/node/pacing.ts slows down the callers.
  */
 function waitForChangeLog({ ports, turns }: RaftNode): void {
   const backlog = ports.changeLog?.backlog ?? 0
