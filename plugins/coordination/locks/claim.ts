@@ -49,9 +49,10 @@ function wakeupsOf({ signal, clock }: ClaimContext): Wakeups {
   return wakeupsByHandle.get(signal)!
 }
 
-/** The answer may have been lost while there was time left: the same id finds the ticket again. */
+/** The write or its answer was lost while there was time left. If the ticket exists, the same id finds it again. */
 const isInterrupted = (error: unknown): boolean =>
-  ConcordError.is(error) && error.outcome === 'unknown' && error.code !== 'TIMEOUT'
+  ConcordError.is(error) &&
+  (error.code === 'LEADERSHIP_LOST' || (error.outcome === 'unknown' && error.code !== 'TIMEOUT'))
 
 type State =
   /** Until the queue has answered, and after it has refused the ticket. */

@@ -217,6 +217,16 @@ describe('under faults', () => {
     assert.ok(cluster.now - diedMs > 2900 && cluster.now - diedMs < 3500, `${cluster.now - diedMs} ms`)
   })
 
+  test('a caller joins the queue again if a new leader has overwritten its ticket', async (t) => {
+    const { cluster, leader } = await coordinated(t)
+    cluster.partition([leader.name])
+    const caller = track(leader.db.lock('job', { timeoutMs: 30_000 }, () => 'granted'))
+    await cluster.advance(5000)
+    cluster.heal()
+    await cluster.advance(5000)
+    assert.deepEqual(caller, { value: 'granted', isDone: true })
+  })
+
   test('a paused holder is replaced, and learns of the loss before its function can succeed', async (t) => {
     const { cluster, a, b } = await coordinated(t)
     const proceed = Promise.withResolvers<void>()
