@@ -362,6 +362,8 @@ for (const [event, { before, happen, deletes }] of Object.entries(EVENTS)) {
     for (const route of Object.keys(ROUTES)) await add(route, (attempt) => subject.request(route, attempt))
     assertApplied(first)
     await happen(subject, backup)
+    const tokenUse = async () => (await subject.db.tokens.list())[0]!.usedAt
+    const usedAt = await tokenUse()
     const { revision } = await subject.db.status()
     const retried = await results(attempts)
     for (const name of Object.keys(first).filter((one) => deletes?.test(one))) {
@@ -369,7 +371,9 @@ for (const [event, { before, happen, deletes }] of Object.entries(EVENTS)) {
       retried[name] = first[name]
     }
     assert.deepEqual(retried, first)
-    assert.equal((await subject.db.status()).revision, revision)
+    const writes = (await subject.db.status()).revision - revision
+    // `auth` records the use of the token by a write of its own, 15 s after a start and then once a minute.
+    assert.ok(writes <= ((await tokenUse()) === usedAt ? 0 : 1), `${writes} writes`)
   })
 }
 
