@@ -73,25 +73,32 @@ export interface IdentityStore {
   readonly failure?: Failure | undefined
   /** The longest lease that it may have promised, in ms: see `RaftConfig.promisedMs`. */
   readonly promisedMs?: number | undefined
-  /** Resolves when the change is durable. One call at a time. Rejects with `STORAGE_FAILED`, and then the node stops. */
-  update(change: {
-    readonly clusterId?: string
-    readonly founding?: Founding | null
-    readonly clusterName?: string
-    readonly lossTerm?: Term
-    readonly lossRun?: string
-    readonly history?: readonly MemberRecord[]
-    /** The reason why no node may start on this data again. */
-    readonly quarantine?: string
-    /** With `quarantine`: the data is intact, but the cluster has another history. */
-    readonly hasOtherHistory?: boolean
-    /** The node was removed while it was away: the next start is that of a new incarnation. */
-    readonly mustRejoin?: boolean
-    /** With `mustRejoin`: the cluster has ended, so the new incarnation may found or join another. */
-    readonly hasEnded?: boolean
-    readonly endedClusterId?: string | undefined
-    readonly endTerm?: Term
-    readonly failure?: Failure
-    readonly promisedMs?: number
-  }): Promise<void>
+  /**
+   * Resolves when the change is durable. One call at a time. Rejects with `STORAGE_FAILED`, and then the node stops.
+   *
+   * With `mayDefer`, a full volume is no failure: the call resolves, and the change is written when there is space. Use it
+   * for a change that a restart may lose.
+   */
+  update(change: IdentityChange, options?: { readonly mayDefer?: boolean }): Promise<void>
+}
+
+export interface IdentityChange {
+  readonly clusterId?: string
+  readonly founding?: Founding | null
+  readonly clusterName?: string
+  readonly lossTerm?: Term
+  readonly lossRun?: string
+  readonly history?: readonly MemberRecord[]
+  /** The reason why no node may start on this data again. */
+  readonly quarantine?: string
+  /** With `quarantine`: the data is intact, but the cluster has another history. */
+  readonly hasOtherHistory?: boolean
+  /** The node was removed while it was away: the next start is that of a new incarnation. */
+  readonly mustRejoin?: boolean
+  /** With `mustRejoin`: the cluster has ended, so the new incarnation may found or join another. */
+  readonly hasEnded?: boolean
+  readonly endedClusterId?: string | undefined
+  readonly endTerm?: Term
+  readonly failure?: Failure
+  readonly promisedMs?: number
 }

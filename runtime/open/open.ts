@@ -443,7 +443,7 @@ function recordClusterName(identity: IdentityStore, name: string, node: OpenNode
   if (identity.clusterName !== undefined) return
   node.on('ready', () => {
     identity
-      .update({ clusterName: name })
+      .update({ clusterName: name }, { mayDefer: true })
       .catch((error: Error) => node[CONTROL].stop({ reason: 'failed', error }))
   })
 }

@@ -27,6 +27,6 @@ export function forgetPromise(
   const { promisedMs, leaseMs, driftMs } = waits
   if (promisedMs === leaseMs) return
   clock.after(promisedMs + driftMs, () => {
-    if (!isStopped()) identity.update({ promisedMs: leaseMs }).catch(failed)
+    if (!isStopped()) identity.update({ promisedMs: leaseMs }, { mayDefer: true }).catch(failed)
   })
 }

@@ -224,6 +224,7 @@ export class EndWatch {
         `the folder before-rejoin keeps the data of cluster ${endedClusterId}, which this cluster is not known to continue`,
       )
     }
-    if (!this.#stopping.signal.aborted) await identity.update({ endedClusterId: undefined })
+    if (!this.#stopping.signal.aborted)
+      await identity.update({ endedClusterId: undefined }, { mayDefer: true })
   }
 }

@@ -13,6 +13,7 @@ import type {
   IdentityStore,
   LogStore,
   SnapshotStore,
+  Timer,
 } from '../../../core/ports.ts'
 import { bootId } from '../../system/boot.ts'
 import { modeWarning, identify, prepareDirectory, checkNotForeign, sweepDirectory } from './directory.ts'
@@ -40,6 +41,8 @@ export type { FsyncMode, Repairable, RepairListener }
 
 const DEFAULT_SEGMENT_BYTES = 64 * 1024 * 1024
 const DEFAULT_INTERVAL_MS = 100
+/** How often a deferred change of the identity is tried again. */
+const DEFERRED_RETRY_MS = 5000
 
 /** The disk and the machine, which tests can replace. */
 export interface StorageHost {
@@ -88,7 +91,7 @@ export interface FileStorageOptions {
 export interface FileStorage {
   /** The real path of the directory. Links are resolved once: a deployment may remove or change them later. */
   readonly dir: string
-  /** The identity as it is on disk. */
+  /** The identity as it is on disk, with the changes that a full volume has deferred. */
   readonly identity: IdentityStore
   /** Ids of this run, fsynced when `log.recover` resolves, and of the previous one. */
   readonly runId: string
@@ -105,7 +108,7 @@ export interface FileStorage {
   readonly changes: ChangeStore
   /** Uses no space until something is written. */
   readonly commits: CommitStore
-  /** This node has caught up with a leader, or an operator has accepted the loss. */
+  /** This node has caught up with a leader, or an operator has accepted the loss. A full volume defers the write. */
   settle(): Promise<void>
   /** Deletes the data of the previous incarnation, once the cluster has admitted this one. A failure leaves the node running. */
   deleteFormerData(): Promise<void>
@@ -177,6 +180,9 @@ class OpenStorage implements FileStorage {
   #identityStamp = ''
   /** Writes of the identity, one after another. */
   #writing: Promise<void> = Promise.resolve()
+  /** The next attempt to write a change for which the volume had no space. */
+  #deferred: Timer | undefined
+  #isClosing = false
   #deleting: Promise<void> | undefined
 
   constructor(
@@ -236,7 +242,7 @@ class OpenStorage implements FileStorage {
     })
   }
 
-  /** Always returns the identity as it is on disk. */
+  /** Always returns the current identity. */
   #liveIdentity(): IdentityStore {
     const now = (): Identity => this.#content.identity
     return {
@@ -273,7 +279,8 @@ class OpenStorage implements FileStorage {
       get promisedMs() {
         return now().promisedMs
       },
-      update: (change) => this.#replace(({ identity }) => ({ identity: { ...identity, ...change } })),
+      update: (change, options) =>
+        this.#replace(({ identity }) => ({ identity: { ...identity, ...change } }), options),
     }
   }
 
@@ -301,7 +308,7 @@ class OpenStorage implements FileStorage {
 
   settle(): Promise<void> {
     assert(this.#content.run?.id === this.runId, 'a node settles after its recovery')
-    return this.#replace(() => ({ dirtyRelaxed: false }))
+    return this.#replace(() => ({ dirtyRelaxed: false }), { mayDefer: true })
   }
 
   deleteFormerData(): Promise<void> {
@@ -310,17 +317,30 @@ class OpenStorage implements FileStorage {
     return (this.#deleting ??= this.verify().then(() => deleteFormerData(this.#host.disk, this.dir, name)))
   }
 
-  #replace(change: (content: IdentityFile) => Partial<IdentityFile>): Promise<void> {
+  /** Every write has the whole content, so it includes the changes that were deferred. */
+  #replace(
+    change: (content: IdentityFile) => Partial<IdentityFile>,
+    { mayDefer = false } = {},
+  ): Promise<void> {
+    const { clock, dir } = this.#options
     this.#writing = this.#writing.then(async () => {
       const content = { ...this.#content, ...change(this.#content) }
+      clock.cancel(this.#deferred)
       try {
         await this.#write(content)
       } catch (error) {
-        throw this.log.fail(storageFailed('write', identityPath(this.#options.dir), error))
+        if (!mayDefer || !isDiskFull(error))
+          throw this.log.fail(storageFailed('write', identityPath(dir), error))
+        this.#deferred = clock.after(DEFERRED_RETRY_MS, this.#writeDeferred)
       }
       this.#content = content
     })
     return this.#writing
+  }
+
+  readonly #writeDeferred = (): void => {
+    // The log reports a failure.
+    if (!this.#isClosing) this.#replace(() => ({}), { mayDefer: true }).catch(() => undefined)
   }
 
   /** A node must be able to start on a full volume: the ballast is released for the identity if necessary. */
@@ -373,6 +393,7 @@ class OpenStorage implements FileStorage {
   }
 
   async close(clean: boolean): Promise<void> {
+    this.#isClosing = true
     this.#disk.end()
     this.#urgentDisk.end()
     // Before the closing mark, which must not go into a segment that was overwritten.
@@ -386,6 +407,7 @@ class OpenStorage implements FileStorage {
     } finally {
       // Wait for pending writes of the identity: after the release, another process may use the directory.
       await this.#writing.catch(() => undefined)
+      this.#options.clock.cancel(this.#deferred)
       await this.#deleting?.catch(() => undefined)
       await this.#threads?.release()
       await this.#lock.release()

@@ -1,0 +1,84 @@
+// H37: another program takes every byte that becomes free, also that of the ballast. A node that has to record something in
+// its identity keeps running, and records it when there is space again.
+
+import assert from 'node:assert/strict'
+import { test, type TestContext } from 'node:test'
+
+import { readIdentity } from '../../../runtime/storage/file/identity-files.ts'
+import { Computer, DIRECTORY } from '../../../runtime/testing/computer.ts'
+import type { CrashDisk } from '../../../runtime/testing/disk.ts'
+import { testCluster, type TestClusterOptions } from '../../../runtime/testing/index.ts'
+
+/** A cluster, and the current disk of each of its nodes. */
+async function clusterWithDisks(context: TestContext, options: TestClusterOptions) {
+  const { mock } = context.mock.method(Computer.prototype, 'open')
+  const cluster = await testCluster(options)
+  context.after(() => cluster.close())
+  const diskOf = (name: string): CrashDisk =>
+    mock.calls.map((call) => call.this as Computer).find((computer) => computer.name === name)!.disk
+  const onDisk = async (name: string) => (await cluster.settle(readIdentity(diskOf(name).copy(), DIRECTORY)))!
+  return { cluster, diskOf, onDisk }
+}
+
+/** Takes all free space before each write, while `isActive` holds. Returns a function that frees the space. */
+function keepFull(disk: CrashDisk, isActive = () => true): () => void {
+  const files: string[] = []
+  disk.totalBytes = 16 * 1024 * 1024
+  disk.faults.write = () => {
+    if (!isActive()) return undefined
+    files.push(`/other-${files.length}`)
+    disk.fillUp(files.at(-1)!)
+    return undefined
+  }
+  return () => {
+    disk.faults = {}
+    for (const file of files) disk.remove(file)
+  }
+}
+
+test('a member that learns the name of its cluster on a full volume keeps running', async (context) => {
+  const { cluster, diskOf, onDisk } = await clusterWithDisks(context, { nodes: 3 })
+  const leader = await cluster.leader()
+  const { db } = await cluster.start('n4')
+  const disk = diskOf('n4')
+  const hasJoined = () => /"clusterId": "[^"]/.test(disk.contents(`${DIRECTORY}/identity`).toString())
+  const free = keepFull(disk, hasJoined)
+  await leader.db.cluster.addMember('n4:4100')
+  await db.ready()
+  await cluster.advance(20_000)
+  assert.equal(cluster.node('n4').isUp, true)
+  assert.equal((await onDisk('n4')).identity.clusterName, undefined)
+
+  free()
+  await cluster.until(async () => (await onDisk('n4')).identity.clusterName !== undefined)
+  await cluster.until(() => db.put('a', 1).then(Boolean, () => false))
+})
+
+test('a member that catches up after a power loss on a full volume keeps running', async (context) => {
+  const config = { storage: { fsync: 'never' } } as const
+  const { cluster, diskOf, onDisk } = await clusterWithDisks(context, { config })
+  await cluster.node('n3').db.put('a', 1)
+  cluster.crash('n3', { power: true })
+  const { db } = await cluster.start('n3')
+  const free = keepFull(diskOf('n3'))
+  await cluster.advance(20_000)
+  assert.equal(await db.get('a'), 1)
+  assert.equal((await onDisk('n3')).dirtyRelaxed, true)
+
+  free()
+  await cluster.until(async () => !(await onDisk('n3')).dirtyRelaxed)
+})
+
+test('a member whose lease was shortened keeps running on a full volume', async (context) => {
+  const { cluster, diskOf, onDisk } = await clusterWithDisks(context, {})
+  const { promisedMs } = (await onDisk('n3')).identity
+  await cluster.stop('n3')
+  const { db } = await cluster.start('n3', {}, { raft: { leaseMs: 100 } })
+  const free = keepFull(diskOf('n3'))
+  await cluster.advance(20_000)
+  assert.equal(await db.get('a'), undefined)
+  assert.equal((await onDisk('n3')).identity.promisedMs, promisedMs)
+
+  free()
+  await cluster.until(async () => (await onDisk('n3')).identity.promisedMs === 100)
+})
