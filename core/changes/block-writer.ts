@@ -10,8 +10,8 @@ import { storedBlock } from './restores.ts'
 /** Memory for recently written or read blocks, all of which are in the store. */
 const RECENT_BYTES = 8 * 1024 * 1024
 /**
- * Memory for blocks that wait to be written: a few seconds of full load. Callers are slowed down before it is
- * used up (core/node/pacing.ts).
+ * Memory for blocks that wait to be written: a few seconds of full load. Callers on this node, and all callers
+ * if it leads, are slowed down before it is used up (core/node/pacing.ts).
  */
 const WAITING_BYTES = 128 * 1024 * 1024
 

@@ -313,8 +313,8 @@ export class TestCluster implements AsyncDisposable {
   }
 
   /**
-   * Ends the process at once, as SIGKILL does. With `power`, cuts the power of its computer, which loses everything that was
-   * not fsynced. Has no effect on a node that is down.
+   * Ends the process at once, as SIGKILL does. With `power`, cuts the power of its computer, which may lose any part of what
+   * was not fsynced. Has no effect on a node that is down.
    *
    * @throws `INVALID_ARGUMENT` - there is no node of that name.
    */

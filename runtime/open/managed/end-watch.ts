@@ -224,7 +224,7 @@ export class EndWatch {
         `the folder before-rejoin keeps the data of cluster ${endedClusterId}, which this cluster is not known to continue`,
       )
     }
-    if (!this.#stopping.signal.aborted)
-      await identity.update({ endedClusterId: undefined }, { mayDefer: true })
+    // Never deferred: while the field is set, `setAside` deletes this incarnation's data instead of keeping it.
+    if (!this.#stopping.signal.aborted) await identity.update({ endedClusterId: undefined })
   }
 }
