@@ -268,6 +268,11 @@ const bans: readonly Ban[] = [
     words: [/\binstanceof (?:Uint8Array|Buffer|AbortSignal)\b/],
   },
   {
+    name: "jest's jsdom has no structuredClone, and node:events refuses its signals",
+    holds: (file) => file !== 'runtime/thread/messages.ts',
+    words: [/\bstructuredClone\(/, /\bsetMaxListeners\(/],
+  },
+  {
     name: "a FileHandle cannot flush under Yarn Plug'n'Play: pass its fd to the functions of node:fs",
     holds: () => true,
     words: [/\bawait \w+\.(?:sync|datasync)\(\)/, /\.createWriteStream\(/],

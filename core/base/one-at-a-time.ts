@@ -1,3 +1,5 @@
+import { deserialize, serialize } from 'node:v8'
+
 /**
  * Runs jobs with the same key one after the other, in the order of their calls. For calls that would each repeat the work of
  * the others, such as deletions of the same keys: the later ones then find little to do.
@@ -29,7 +31,7 @@ export class OneAtATime {
 
   /**
    * For a read: all calls that wait for the turn share one run of `job`, which therefore begins after each of them. Each gets a
-   * copy of the result, by `structuredClone`.
+   * structured clone of the result.
    */
   async share<R>(key: string, job: () => Promise<R>): Promise<R> {
     const start = (): Promise<R> => {
@@ -37,6 +39,6 @@ export class OneAtATime {
       return job()
     }
     if (!this.#shared.has(key)) this.#shared.set(key, this.run(key, undefined, start))
-    return structuredClone((await this.#shared.get(key)) as R)
+    return deserialize(serialize(await this.#shared.get(key))) as R
   }
 }

@@ -2,7 +2,6 @@
  * The `methods` of plugins: functions that run in the caller's process, on a node and in a client. Unlike operations they
  * may take callbacks and return live objects, and they reach the node only through the store that they were called on.
  */
-import { setMaxListeners } from 'node:events'
 import type { Store } from '../api/store.ts'
 import { isThenable } from '../base/guards.ts'
 import { withDeadline } from '../base/time.ts'
@@ -58,7 +57,6 @@ export class MethodRunner {
   /** @throws `PLUGIN_INVALID` - two plugins have a method of the same name. */
   constructor(sources: readonly MethodSource[], ports: MethodPorts) {
     this.#ports = ports
-    setMaxListeners(0, this.#closing.signal)
     for (const source of sources) {
       const { plugin } = source
       for (const name of source.names) {

@@ -45,7 +45,10 @@ export class Roles {
 export async function listRoles(space: PluginSpace): Promise<Role[]> {
   await space.get(EPOCH) // a linearizable read: this node has now applied everything acknowledged earlier
   // Copies, because a caller that changed these objects would change the permissions of tokens.
-  const found = structuredClone([...PREDEFINED.values()])
+  const found: Role[] = Array.from(PREDEFINED.values(), ({ name, grants }) => ({
+    name,
+    grants: grants.map(({ prefix, permissions }) => ({ prefix, permissions: [...permissions] })),
+  }))
   for await (const { key, value } of space.scan<RoleRecord>({ prefix: ROLES })) {
     found.push({ name: key.slice(ROLES.length), grants: value.grants })
   }

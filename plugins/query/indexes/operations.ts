@@ -100,7 +100,7 @@ const infoOf = ({ name: of, prefix, paths, unique, multi, isReady }: SliceIndex)
   name: of,
   prefix,
   // A copy: these belong to the index.
-  paths: structuredClone(paths),
+  paths: paths.map((path) => path.slice()),
   unique,
   multi,
   isReady,

@@ -72,7 +72,7 @@ before(() => {
   // prettier-ignore
   ok('npm', [
     ...INSTALL, tarball, ...COMPILERS.map(({ spec }) => spec), 'typescript-5.6@npm:typescript@5.6',
-    '@types/node@24', 'vitest@5', 'jest@30', 'esbuild', 'zod@4', `node@${OLDEST_NODE}`,
+    '@types/node@24', 'vitest@5', 'jest@30', 'jest-environment-jsdom@30', 'esbuild', 'zod@4', `node@${OLDEST_NODE}`,
   ])
   served = join(temp, 'served')
   cpSync(fixtures, served, { recursive: true })
