@@ -27,12 +27,19 @@ export async function main(argv: readonly string[]): Promise<number> {
   process.stdout.on('error', endWithReader)
   const program = createProgram()
   try {
-    const line = inOwnSpelling(argv)
+    const line = withHelpFlag(inOwnSpelling(argv))
     if (asksForPlugins(program, line)) await addVerbsForHelp(program, line)
     return await parse(program, line.length === 0 ? ['help'] : line)
   } catch (error) {
     return fail(error, program)
   }
+}
+
+/** `help backup restore` as `backup restore --help`: commander's verb `help` reads only one word. */
+function withHelpFlag(argv: readonly string[]): readonly string[] {
+  const [first, ...words] = argv
+  const namesTwo = first === 'help' && words.length === 2 && !words.some((word) => word.startsWith('-'))
+  return namesTwo ? [...words, '--help'] : argv
 }
 
 async function parse(program: Program, argv: readonly string[]): Promise<number> {

@@ -139,7 +139,11 @@ async function* restoreStopped(
 ): AsyncGenerator<object, RestoreReport, undefined> {
   const { signal } = call
   // Before the start, which would create the data directory.
-  const { problem } = await (await catalogueOf(call, place)).verify(file, signal)
+  const { problem } = await (await catalogueOf(call, place)).verify(file, signal).catch((error: unknown) => {
+    if (ConcordError.is(error) && error.details?.['keyId'] !== undefined)
+      call.hint('Without a config file, set CONCORD_BACKUP_KEY_FILE or CONCORD_BACKUP_KEY')
+    throw error
+  })
   if (problem !== null) throw new ConcordError('CORRUPTED', `the backup is damaged: ${problem}`)
   const { service, store } = await call.start({ isDryRun: request.dryRun })
   const { dataDir } = (await call.local()).node

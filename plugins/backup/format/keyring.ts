@@ -52,7 +52,7 @@ export class Keyring {
       const secret = await this.#secretOf(key, scryptSalt)
       if (keyIdOf(secret) === keyId) return new FileCipher(secret, salt)
     }
-    const text = `the backup is encrypted with the key ${keyId}, which is neither plugins.backup.key nor in plugins.backup.oldKeys`
+    const text = `the backup is encrypted with the key ${keyId}, which is not in plugins.backup.key, keyFile or oldKeys`
     throw new ConcordError('INVALID_ARGUMENT', text, { details: { keyId } })
   }
 

@@ -52,10 +52,8 @@ export async function doctor(cli: Cli): Promise<void> {
     ...(await checksOf(cli)),
   ]
   cli.rows(checks, COLUMNS)
-  const toDo = checks.filter(({ result }) => result !== 'ok')
-  // The table may cut off the text of an unsafe setting, which says what to change.
   if (cli.output === 'table')
-    for (const { check, found, next } of toDo) cli.hint(`${check}: ${check === 'safety' ? found : next}`)
+    for (const check of checks) if (check.result !== 'ok') for (const line of hintsFor(check)) cli.hint(line)
   const failed = checks.filter(({ result }) => result === 'failed')
   if (failed.length === 0) return
   const names = failed.map(({ check }) => check).join(', ')
@@ -64,6 +62,12 @@ export async function doctor(cli: Cli): Promise<void> {
     `${failed.length} of ${checks.length} checks failed: ${names}`,
     failed[0]!.next!,
   )
+}
+
+/** What to do, and the whole finding, which the table may have cut off. That of `safety` says what to change. */
+function hintsFor({ check, found, next }: Check): string[] {
+  if (check === 'safety') return [`${check}: ${found}`]
+  return [`${check}: ${next}`, ...(next?.includes(found) === true ? [] : [`  found: ${found}`])]
 }
 
 async function checksOf(cli: Cli): Promise<Check[]> {
@@ -193,7 +197,8 @@ function checkNode(cli: Cli, { file }: ResolvedConfig, running: Running | Concor
     if (isAbsent(running)) {
       const start = `${COMMAND} start${cli.targetFlags}`
       const next = file === undefined ? `${start}; or start your application, if that opens the store` : start
-      return [checkResult('node', 'warning', running.message, expected, next)]
+      const found = `the checks of a running node were skipped: ${running.message}`
+      return [checkResult('node', 'warning', found, expected, next)]
     }
     const next = running.code === 'UNAUTHORIZED' ? WITH_TOKEN : `${COMMAND} status${cli.targetFlags}`
     return [checkResult('node', 'failed', running.message, expected, next)]

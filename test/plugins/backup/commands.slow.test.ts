@@ -130,6 +130,9 @@ suite('the command line of backups', () => {
     assert.match(mistyped.stderr, /^No backups here: .*mistyped.backups does not exist/)
     assert.equal((await run('verify', name)).code, 0)
     assert.match((await command(['backup', 'verify', file])).stderr, /is encrypted with the key/)
+    const withoutKey = await command(['backup', 'restore', file, '-f', '--data', 'new'])
+    assert.match(withoutKey.stderr, /set CONCORD_BACKUP_KEY_FILE.*is encrypted with the key/s)
+    assert.match((await command(['help', 'backup', 'restore'])).stdout, /--keep-ttl/)
 
     await writeFile(join(dir, 'cut.backup'), (await readFile(join(dir, file))).subarray(0, -9))
     assert.equal((await run('verify', 'cut.backup')).code, 9)

@@ -61,6 +61,7 @@ cliTest(
     const stopped = await doctor(run)
     assert.deepEqual(advised(stopped), ['settings'])
     assert.match(stopped['settings']!.found, /^storage\.fsync: "never"/)
+    assert.match(stopped['node']!.found, /^the checks of a running node were skipped: /)
     assert.equal(stopped['volume'], undefined, 'the directory does not exist yet')
 
     await (await fileNode(t, cwd, config)).ready(LONG)
@@ -68,7 +69,10 @@ cliTest(
     const all = ['memory quota', 'voters', 'backups', 'backup volume', 'metrics', 'tokens', 'tls']
     assert.deepEqual(advised(running), all)
     assert.equal(running['voters']!.found, '1, of which none may fail')
-    assert.match((await run(['doctor', '-o', 'table'])).stderr, /^backups: set plugins\.backup\.schedule/m)
+    assert.match(
+      (await run(['doctor', '-o', 'table'])).stderr,
+      /^backups: set plugins\.backup\.schedule.*\n {2}found: no schedule; the last that n1 knows of: none$/m,
+    )
 
     const page = readFileSync(new URL('../../../docs/production.md', import.meta.url), 'utf8')
     const items = [...page.matchAll(/^\| (.+) \|(.*)\|$/gm)].slice(1)
