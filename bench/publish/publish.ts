@@ -198,7 +198,16 @@ function sizeTables({ measured, facts = {} }: SuiteResult): string {
     ...Object.entries(facts),
   ].flatMap(([id, value]) => {
     const [, size, unit, what] = /^([\d,]+) (\w+): (.*)$/.exec(id) ?? []
-    return what === undefined ? [] : [{ size: size!, unit: unit!, what: what.replace(', fsync', ''), value }]
+    return what === undefined
+      ? []
+      : [
+          {
+            size: size!,
+            unit: unit!,
+            what: what.replace(', fsync', '').replace(' 1 callers', ' 1 caller'),
+            value,
+          },
+        ]
   })
   const tables = [...Map.groupBy(figures, ({ unit }) => unit)].map(([unit, some]) => {
     const sizes = [...new Set(some.map(({ size }) => size))]
