@@ -125,7 +125,7 @@ const FIELDS: Readonly<Record<TxnOperation['op'], readonly string[]>> = {
 
 function checkOperation(operation: TxnOperation): Op<unknown> {
   const key = checkKey(operation.key)
-  if (Object.hasOwn(FIELDS, operation.op))
+  if (typeof operation.op === 'string' && Object.hasOwn(FIELDS, operation.op))
     checkFields(operation, FIELDS[operation.op], operation.op, NO_DETAILS)
   switch (operation.op) {
     case 'get':

@@ -337,3 +337,13 @@ test('tx.increment rejects for a key that holds null, as for any other value tha
   const code = await db.txn((tx) => tx.increment('n').catch((error: { code: string }) => error.code))
   assert.deepEqual([code, await db.get('n')], ['INVALID_VALUE', null])
 })
+
+test('an unknown op of a transaction is refused by its name, also one that cannot be converted to text', async (t) => {
+  const db = await memoryNode(t)
+  for (const op of ['drop', ['get'], { toString: 0 }]) {
+    await assert.rejects(db.txn({ compare: [], success: [{ op: op as 'get', key: 'a' }] }), {
+      code: 'INVALID_ARGUMENT',
+      message: /^txn\.success\[0\]: op: found .*, expected get, put, delete, touch or increment$/,
+    })
+  }
+})
