@@ -27,19 +27,20 @@ export async function main(argv: readonly string[]): Promise<number> {
   process.stdout.on('error', endWithReader)
   const program = createProgram()
   try {
-    const line = withHelpFlag(inOwnSpelling(argv))
+    const line = inOwnSpelling(argv)
     if (asksForPlugins(program, line)) await addVerbsForHelp(program, line)
-    return await parse(program, line.length === 0 ? ['help'] : line)
+    return await parse(program, line.length === 0 ? ['help'] : withHelpFlag(program, line))
   } catch (error) {
     return fail(error, program)
   }
 }
 
 /** `help backup restore` as `backup restore --help`: commander's verb `help` reads only one word. */
-function withHelpFlag(argv: readonly string[]): readonly string[] {
-  const [first, ...words] = argv
-  const namesTwo = first === 'help' && words.length === 2 && !words.some((word) => word.startsWith('-'))
-  return namesTwo ? [...words, '--help'] : argv
+function withHelpFlag({ command }: Program, argv: readonly string[]): readonly string[] {
+  const [first, family, verb] = argv
+  const verbs = command.commands.find((each) => each.name() === family)?.commands ?? []
+  const isKnown = first === 'help' && argv.length === 3 && verbs.some((each) => each.name() === verb)
+  return isKnown ? [...argv.slice(1), '--help'] : argv
 }
 
 async function parse(program: Program, argv: readonly string[]): Promise<number> {

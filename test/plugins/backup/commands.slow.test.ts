@@ -133,6 +133,7 @@ suite('the command line of backups', () => {
     const withoutKey = await command(['backup', 'restore', file, '-f', '--data', 'new'])
     assert.match(withoutKey.stderr, /set CONCORD_BACKUP_KEY_FILE.*is encrypted with the key/s)
     assert.match((await command(['help', 'backup', 'restore'])).stdout, /--keep-ttl/)
+    assert.equal((await command(['help', 'cluster', 'status'])).code, 2)
 
     await writeFile(join(dir, 'cut.backup'), (await readFile(join(dir, file))).subarray(0, -9))
     assert.equal((await run('verify', 'cut.backup')).code, 9)
