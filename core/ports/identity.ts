@@ -76,8 +76,8 @@ export interface IdentityStore {
   /**
    * Resolves when the change is durable. One call at a time. Rejects with `STORAGE_FAILED`, and then the node stops.
    *
-   * With `mayDefer`, a full volume is no failure: the call resolves, and the change is written when there is space. Use it
-   * for a change that a restart may lose.
+   * With `mayDefer`, the call also resolves if the volume is full, and the node writes the change when there is space. Use it
+   * only for a change that is safe to lose in a restart.
    */
   update(change: IdentityChange, options?: { readonly mayDefer?: boolean }): Promise<void>
 }

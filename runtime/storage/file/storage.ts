@@ -339,7 +339,7 @@ class OpenStorage implements FileStorage {
   }
 
   readonly #writeDeferred = (): void => {
-    // The log reports a failure.
+    // `#replace` has passed any error to `log.fail`, which stops the node.
     if (!this.#isClosing) this.#replace(() => ({}), { mayDefer: true }).catch(() => undefined)
   }
 
