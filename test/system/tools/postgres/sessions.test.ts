@@ -17,11 +17,11 @@ after(() => Promise.all([pooler.close(), server.close()]))
 
 const ROUTES = { directly: server, 'through PgBouncer': pooler }
 
-async function node(t: TestContext, url: string, timeoutMs: number): Promise<Concord> {
+async function node(t: TestContext, url: string, timeoutMs: number, name = 'default'): Promise<Concord> {
   const config = {
     log: { level: 'silent' },
     timeoutMs: 60_000,
-    storage: { postgres: { url, timeoutMs } },
+    storage: { postgres: { url, timeoutMs, name } },
   } as const
   // On a loaded machine a start may miss a short timeout.
   const db = await until('the store opens', () => open(config).catch(() => undefined))
@@ -186,8 +186,9 @@ test('a login with SET role waits for a lock on one connection, and ends the ses
 test('a process ends the transaction of one that is frozen', async (t) => {
   const proxy = await startProxy(server)
   atEnd(t, () => proxy.close())
-  const frozen = await node(t, proxy.url, 600_000)
-  const writer = await node(t, server.url, 60_000)
+  // A store of its own: the server needs longer to send this log than a process with a short timeout waits.
+  const frozen = await node(t, proxy.url, 600_000, 'large')
+  const writer = await node(t, server.url, 60_000, 'large')
   proxy.refuse()
   // More than the buffers of the sockets hold.
   for (let count = 0; count < 6; count++) await writer.put('large', randomBytes(1_000_000))
