@@ -8,7 +8,7 @@ import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { type Concord, ConcordError, open } from '../../../../runtime/index.ts'
 import { Stream } from '../../../../runtime/testing/prng.ts'
-import { type PooledPair, UNEXPECTED_ERROR, startPooledPair } from '../../../support/postgres.ts'
+import { type PooledPair, UNEXPECTED_ERROR, startPooledPair, startProxy } from '../../../support/postgres.ts'
 import { until } from '../../../support/until.ts'
 
 /** The steps in which the standby may be behind, and those before them. */
@@ -126,13 +126,15 @@ async function runLife(
       boundaries.push({ step, statement: text })
     return beforeStatement(step, text)
   }
-  const start = async (): Promise<Concord> => {
+  // Holds back the polls of one process, which therefore stays behind however long the steps take.
+  const laggardGate = await startProxy(pair.gate)
+  const mayPoll = Promise.withResolvers<void>()
+  const start = async (url = pair.gate.url): Promise<Concord> => {
     const db = await open({
       log: { level: 'silent' },
       timeoutMs: 60_000,
       snapshot: { keepBytes: 0 },
-      // With rare polls, a process falls behind until it reads.
-      storage: { postgres: { url: pair.gate.url, schema, pollMs: 10_000, timeoutMs: 60_000 } },
+      storage: { postgres: { url, schema, pollMs: 10_000, timeoutMs: 60_000 } },
       plugins: { 'event-stream': true },
     })
     processes.push(db)
@@ -167,7 +169,8 @@ async function runLife(
     step = undefined
     await write(writer)
     await snapshot(writer)
-    const laggard = await start()
+    const laggard = await start(laggardGate.url)
+    laggardGate.beforeStatement = (text) => (text.includes('read_log') ? mayPoll.promise : undefined)
     step = 'write'
     for (let count = 0; count < 3; count++) await write(writer)
     step = 'snapshot'
@@ -177,6 +180,7 @@ async function runLife(
     step = 'history'
     await checkHistory(newcomer)
     step = 'reload'
+    mayPoll.resolve()
     await checkValues(laggard)
     step = 'close'
     await newcomer.close()
@@ -192,7 +196,9 @@ async function runLife(
     return boundaries
   } finally {
     pair.gate.beforeStatement = undefined
+    mayPoll.resolve()
     await Promise.all(processes.map((db) => db.close()))
+    await laggardGate.close()
   }
 }
 

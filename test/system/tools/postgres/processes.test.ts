@@ -162,6 +162,9 @@ test('the command line and HTTP show the processes', async (t) => {
   const concord = (...args: string[]) =>
     run([...args, '--data', dir, '--output', 'table'], { env: { CONCORD_TIMEOUT: '60s' } })
   assert.match((await concord('members')).stdout, /^a +process .*\nb +process /m)
+  await until('a has the report of b', async () =>
+    (await db.cluster.status()).every(({ reachable }) => reachable),
+  )
   assert.match((await concord('status', '--cluster')).stdout, /^b +process .* yes /m)
   const { stdout } = await concord('status')
   assert.match(stdout, /^cluster +\S+, 2 processes\nstate +ready\nrevision /m)
@@ -305,7 +308,6 @@ test('a process that has just started removes a silent one, and its first call w
 test('a notice to a silent process outlives the process that gave it, and a heartbeat withdraws it', async (t) => {
   const store = newStore(t)
   const living = await store.start('living')
-  await store.age()
   await store.leaveRow('old', 'living', 35_000)
   await leave(await store.start('job'))
   const noticed = (await store.row('old'))!
@@ -318,6 +320,8 @@ test('a notice to a silent process outlives the process that gave it, and a hear
     const { since_ms, seen_ms } = (await store.row('living'))!
     return since_ms <= seen_ms
   })
+  // No sooner: in an older store, any heartbeat would remove the row 2.5 s after the notice.
+  await store.age()
   await store.set('old', expiredNotice)
   assert.deepEqual(await names(await store.start('next')), ['living', 'next'])
 })
@@ -355,7 +359,8 @@ test('a process that has seen an outage gives the silent ones 20 s to return', a
 test('what an idle process receives does not grow with the number of processes', async (t) => {
   const store = newStore(t)
   const relay = await countingRelay(t)
-  const db = await store.start('a', {}, { url: relay.url, pollMs: 10_000 })
+  // With a shorter timeout, a slow statement would add the bytes of a second connection.
+  const db = await store.start('a', {}, { url: relay.url, pollMs: 10_000, timeoutMs: 600_000 })
   /** Lists the members until that has included a heartbeat, and returns the largest answer. */
   const largestAnswer = async (): Promise<number> => {
     const { seen_ms: before } = (await store.row('a'))!

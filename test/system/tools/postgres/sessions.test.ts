@@ -47,6 +47,19 @@ const sessions = (condition: string): Promise<{ pid: number; began: string }[]> 
 const waiting = (): ReturnType<typeof sessions> => sessions(`wait_event_type = 'Lock'`)
 const sending = (): ReturnType<typeof sessions> => sessions(`wait_event = 'ClientWrite'`)
 
+/** `Database.end` gives the server a second, which a loaded machine may exceed. This makes it a minute. */
+function givePatienceToEnd(t: TestContext): void {
+  const { clock } = systemPorts
+  const setTimer = clock.after.bind(clock)
+  const end = t.mock.method(Database.prototype, 'end', function (this: Database) {
+    end.mock.restore()
+    t.mock.method(clock, 'after', (...[ms, ...rest]: Parameters<typeof setTimer>) =>
+      setTimer(ms === 1000 ? 60_000 : ms, ...rest),
+    )
+    return this.end()
+  })
+}
+
 for (const [route, target] of Object.entries(ROUTES)) {
   // The log is locked inside a function, and the other table before its statement begins.
   for (const table of ['log', 'processes'])
@@ -71,6 +84,7 @@ for (const [route, target] of Object.entries(ROUTES)) {
     const db = await node(t, target.url, 600_000)
     await lockTable(t, 'log')
     await until('a round waits', async () => (await waiting()).length > 0)
+    givePatienceToEnd(t)
     await db.close()
     await until('no session waits', async () => (await waiting()).length === 0)
   })
@@ -137,7 +151,8 @@ test('a statement at which the server works keeps its connection, and the server
   const clock = new ManualClock()
   const db = await Database.create({ url: proxy.url, schema: 'concord', timeoutMs: 10_000 }, clock)
   atEnd(t, () => db.close())
-  await node(t, server.url, 60_000)
+  // It only creates the tables. Its heartbeat would wait for the lock, too.
+  await (await node(t, server.url, 60_000)).close()
   const release = await lockTable(t, 'stores')
   const slow = db.query('select from concord.stores')
   await until('the statement waits', async () => (await waiting()).length > 0)
@@ -195,9 +210,12 @@ test('a process ends the transaction of one that is frozen', async (t) => {
   proxy.beforeStatement = (text) => void (text.includes('read_log') && proxy.freeze())
   proxy.restore()
   await until('the server cannot send', async () => (await sending()).length > 0)
+  // A frozen process cannot end its own session by a second connection.
+  proxy.blackhole()
   await node(t, server.url, 300)
   await until('the transaction has ended', async () => (await sending()).length === 0)
   proxy.beforeStatement = undefined
+  proxy.restore()
   proxy.reset()
   await writer.put('large', 'last')
   assert.equal(await frozen.get('large'), 'last')
@@ -219,12 +237,12 @@ test('the idle session of a connection that the network has lost is ended', asyn
   atEnd(t, () => proxy.close())
   const db = await node(t, `${proxy.url}?application_name=lost`, 300)
   const own = (): ReturnType<typeof sessions> => sessions(`application_name = 'lost'`)
-  const [first] = await own()
+  const first = await until('it has a session', async () => (await own())[0])
   proxy.blackhole()
   await assert.rejects(db.get('k', { timeoutMs: 50 }))
   proxy.restore()
   await db.get('k')
-  await until('the session has ended', async () => (await own()).every(({ pid }) => pid !== first!.pid))
+  await until('the session has ended', async () => (await own()).every(({ pid }) => pid !== first.pid))
 })
 
 test('commits that wait for a standby are not ended, and their number is bounded', async (t) => {
