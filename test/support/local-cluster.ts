@@ -3,12 +3,15 @@ import { cpSync, existsSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import type { TestContext } from 'node:test'
 import { pino } from 'pino'
-import { type Concord, type Config, open } from '../../runtime/index.ts'
+import { type Concord, type Config, ConcordError, open } from '../../runtime/index.ts'
 import { atEnd, temporary } from './node.ts'
 import { freePorts } from './ports.ts'
+import { until } from './until.ts'
 
 /** No call times out before the test that makes it. */
 export const LONG_TIMEOUT = { timeoutMs: 30_000 }
+/** For a test that a pause of one election timeout would fail: that deposes a leader, and ends a transfer of leadership. */
+export const STEADY_LEADER = { raft: { electionTimeoutMs: 4000 } }
 export const SECRET = 'a secret of some length'
 
 type Cluster = NonNullable<Config['cluster']>
@@ -88,6 +91,18 @@ function copyDirectory(from: string, to: string): void {
       rmSync(to, { recursive: true, force: true })
     }
   }
+}
+
+/** Arranges that a member leads. A transfer ends after one election timeout, whatever the timeout of its call is. */
+export async function makeLeader(node: Pick<Concord, 'cluster'>, name: string): Promise<void> {
+  await until(`${name} leads`, () =>
+    node.cluster.transferLeadership(name, LONG_TIMEOUT).then(
+      () => true,
+      (error: unknown) => {
+        if (!ConcordError.is(error) || error.details?.['reason'] !== 'timedOut') throw error
+      },
+    ),
+  )
 }
 
 /** The members of each role, by name. */

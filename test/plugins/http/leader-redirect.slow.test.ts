@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { describe, test, type TestContext } from 'node:test'
 import type { Concord, Store } from '../../../runtime/index.ts'
 import { reachableAt } from '../../../plugins/http/routes/leader-redirect.ts'
-import { LONG_TIMEOUT, localCluster } from '../../support/local-cluster.ts'
+import { LONG_TIMEOUT, localCluster, makeLeader, STEADY_LEADER } from '../../support/local-cluster.ts'
 import { until } from '../../support/until.ts'
 import { type Api, apiOf } from '../../support/http-api.ts'
 
@@ -17,7 +17,10 @@ const isLeader = async (db: Store): Promise<boolean> => (await db.status()).role
 
 /** Two nodes with the HTTP API. */
 async function pair(t: TestContext): Promise<Pair> {
-  const { startAll } = await localCluster(t, ['n1', 'n2'], { plugins: { http: { port: 0 } } })
+  const { startAll } = await localCluster(t, ['n1', 'n2'], {
+    ...STEADY_LEADER,
+    plugins: { http: { port: 0 } },
+  })
   const [one, other] = (await startAll()) as [Concord, Concord]
   await until('a node leads', async () => (await isLeader(one)) || (await isLeader(other)))
   return (await isLeader(one))
@@ -90,12 +93,12 @@ describe('forward=never', () => {
   })
 
   test('is 503 with the name of the leader when its URL is not known', async (t) => {
-    const { start } = await localCluster(t, ['n1', 'n2'])
+    const { start } = await localCluster(t, ['n1', 'n2'], STEADY_LEADER)
     const starting = start('n1', { plugins: { http: { port: 0 } } })
     const leader = await start('n2', { plugins: { http: { listen: false } } })
     const { call, db } = apiOf(await starting)
     await leader.ready(LONG_TIMEOUT)
-    if (!(await isLeader(leader))) await leader.cluster.transferLeadership('n2', LONG_TIMEOUT)
+    if (!(await isLeader(leader))) await makeLeader(leader, 'n2')
     await until(
       'the node knows the leader',
       async () => (await db.status()).leader === (await leader.status()).node.id,
@@ -111,10 +114,9 @@ describe('forward=never', () => {
   test('reveals the advertised leader URL only with a token', async (t) => {
     const advertise = 'https://example.com/concord/n1'
     const plugins = { http: { port: 0, advertise }, auth: true } as const
-    const [one, other] = (await (await localCluster(t, ['n1', 'n2'], { plugins })).startAll()) as [
-      Concord,
-      Concord,
-    ]
+    const [one, other] = (await (
+      await localCluster(t, ['n1', 'n2'], { ...STEADY_LEADER, plugins })
+    ).startAll()) as [Concord, Concord]
     const { token } = await one.plugin('auth').bootstrap()
     const { call } = apiOf((await isLeader(one.with({ token }))) ? other : one)
     const path = '/api/v1/kv/a?forward=never'

@@ -459,7 +459,7 @@ cliTest('exit codes for errors of the node: 4, 5, 7, 8, 10', async (t) => {
     /^CANNOT_CONNECT: .*nowhere does not exist\. Start a node there/,
   )
   assert.match(
-    await failure(['get', 'k', '--min-revision', '1000000', '--timeout', '700ms'], 7),
+    await failure(['get', 'k', '--min-revision', '1000000', '--timeout', '3s'], 7),
     /^TIMEOUT: .*Try: run the same command again/,
   )
   for (const id of ['a', 'b', 'a']) await json(['put', 'k', '1', '--request-id', id])
@@ -467,11 +467,11 @@ cliTest('exit codes for errors of the node: 4, 5, 7, 8, 10', async (t) => {
   assert.match(await failure(['put', 'k', '2', '--request-id', 'a'], 2), /^REQUEST_ID_REUSED/)
   const silent = await fakeNode(t, () => undefined)
   assert.match(
-    await failure(['put', 'k', '1', '--data', silent, '--timeout', '700ms'], 8),
+    await failure(['put', 'k', '1', '--data', silent, '--timeout', '3s'], 8),
     /^TIMEOUT: .*may still take effect\. Try: npx concord-kv get k --data \S+ to see .*--request-id/,
   )
   assert.match(
-    await failure(['put', 'k', '1', '--data', silent, '--timeout', '700ms', '--request-id', 'd'], 8),
+    await failure(['put', 'k', '1', '--data', silent, '--timeout', '3s', '--request-id', 'd'], 8),
     /Try: run the same command again with the same --request-id/,
   )
   // A suspended node does not even greet.

@@ -4,7 +4,14 @@ import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 
 import { open } from '../../../runtime/index.ts'
-import { LONG_TIMEOUT, SECRET, addresses, localCluster, rolesOf } from '../../support/local-cluster.ts'
+import {
+  LONG_TIMEOUT,
+  SECRET,
+  addresses,
+  localCluster,
+  rolesOf,
+  makeLeader,
+} from '../../support/local-cluster.ts'
 import { atEnd } from '../../support/node.ts'
 import { openParty } from './parties.ts'
 
@@ -32,7 +39,7 @@ async function pair(t: TestContext) {
 
 test('an owner with a successor keeps the vote, and processes that close together hand it over', async (t) => {
   const { party, owner, b, logOfB } = await pair(t)
-  await b.cluster.transferLeadership('b', LONG_TIMEOUT)
+  await makeLeader(b, 'b')
   const second = await party()
   await owner.close()
   await second.put('a', 1, LONG_TIMEOUT)

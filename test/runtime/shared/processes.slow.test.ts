@@ -5,25 +5,16 @@ import cluster, { type Worker } from 'node:cluster'
 import { once } from 'node:events'
 import { existsSync } from 'node:fs'
 import { writeFile } from 'node:fs/promises'
-import { type AddressInfo, createServer } from 'node:net'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { type Config, type Shared, connect, open } from '../../../runtime/index.ts'
 import { atEnd, temporary } from '../../support/node.ts'
+import { freePorts } from '../../support/ports.ts'
 import { until } from '../../support/until.ts'
 import { launch } from '../../support/cli/command.ts'
 import { openParty } from './parties.ts'
 
 const QUIET: Config = { log: { level: 'silent' }, timeoutMs: 60_000 }
-
-/** A shared node needs fixed ports. */
-async function freePorts(count: number): Promise<number[]> {
-  const servers = Array.from({ length: count }, () => createServer().listen(0, '127.0.0.1'))
-  await Promise.all(servers.map((server) => once(server, 'listening')))
-  const ports = servers.map((server) => (server.address() as AddressInfo).port)
-  await Promise.all(servers.map((server) => once(server.close(), 'close')))
-  return ports
-}
 
 type Reporting = Worker & { readonly reports: unknown[] }
 

@@ -16,15 +16,19 @@ import { until } from '../../support/until.ts'
 /**
  * Notes the size of each write to a segment in the file `writes`. The disk thread loads no such module, so these are the writes
  * on an event loop. The file `fault` makes them slow, or fail.
+ *
+ * The monotonic clock runs at a tenth of its speed: on a loaded machine, two hops between threads take longer than a fast write may.
  */
 const SPY = `
 import fs from 'node:fs'
+const now = performance.now.bind(performance)
+performance.now = () => now() / 10
 const { writeSync } = fs
 fs.writeSync = (...call) => {
   if (call.length < 5 || typeof call[4] !== 'number') return writeSync(...call)
   fs.appendFileSync('writes', call[3] + '\\n')
   const fault = fs.existsSync('fault') && fs.readFileSync('fault', 'utf8')
-  if (fault === 'slow') Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 300)
+  if (fault === 'slow') Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 3000)
   if (fault === 'EIO') throw Object.assign(new Error('EIO: i/o error, write'), { code: 'EIO' })
   return writeSync(...call)
 }

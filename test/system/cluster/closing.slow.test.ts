@@ -5,7 +5,7 @@ import { suite, test } from 'node:test'
 
 import { ConcordError, type Store, connect } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
-import { LONG_TIMEOUT, localCluster } from '../../support/local-cluster.ts'
+import { LONG_TIMEOUT, localCluster, makeLeader } from '../../support/local-cluster.ts'
 import { atEnd } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 
@@ -95,7 +95,7 @@ suite('a leader that closes', () => {
   test('fails no write of a follower, on real sockets', async (t) => {
     const cluster = await localCluster(t, ['a', 'b', 'c', 'd'], { storage: 'memory', shutdownMs: 10_000 })
     const nodes = await cluster.startAll()
-    await nodes[1]!.cluster.transferLeadership('a', LONG_TIMEOUT)
+    await makeLeader(nodes[1]!, 'a')
     const writes = steadyWrites(nodes.slice(1), 3)
     await until('writes are under way', () => writes.seen.applied > 30)
     await nodes[0]!.close()

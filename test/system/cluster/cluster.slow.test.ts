@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Closed } from '../../../runtime/index.ts'
 import { until } from '../../support/until.ts'
-import { LONG_TIMEOUT, localCluster } from '../../support/local-cluster.ts'
+import { LONG_TIMEOUT, localCluster, makeLeader, STEADY_LEADER } from '../../support/local-cluster.ts'
 
 const NAMES = ['n1', 'n2', 'n3']
 
@@ -68,7 +68,7 @@ test(
 )
 
 test('leadership is transferred on request, from any node', { timeout: 60_000 }, async (t) => {
-  const { startAll } = await localCluster(t, NAMES)
+  const { startAll } = await localCluster(t, NAMES, STEADY_LEADER)
   const nodes = await startAll()
   const { leader } = await nodes[0]!.status()
   const heir = NAMES.find((name) => !leader!.startsWith(`${name}/`))!
@@ -85,7 +85,7 @@ test('H57, H58: a removed member stops with that reason; others go on', { timeou
   const { startAll } = await localCluster(t, NAMES)
   const nodes = await startAll()
   // n3 is the leader: it transfers leadership before it leaves.
-  await nodes[0]!.cluster.transferLeadership('n3', LONG_TIMEOUT)
+  await makeLeader(nodes[0]!, 'n3')
   await nodes[0]!.cluster.removeMember('n3', LONG_TIMEOUT)
   // The work of a node does not keep a process alive, so the test has to poll.
   let closed: Closed | undefined

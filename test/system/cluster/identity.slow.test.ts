@@ -11,7 +11,7 @@ import type { Concord } from '../../../runtime/index.ts'
 import { decodeIdentity, encodeIdentity } from '../../../runtime/storage/file/identity.ts'
 import { identityPath } from '../../../runtime/storage/file/layout.ts'
 import { until } from '../../support/until.ts'
-import { LONG_TIMEOUT, rolesOf, localCluster } from '../../support/local-cluster.ts'
+import { LONG_TIMEOUT, rolesOf, localCluster, makeLeader } from '../../support/local-cluster.ts'
 
 const NAMES = ['n1', 'n2', 'n3']
 
@@ -72,7 +72,7 @@ test(
     const three = Object.fromEntries(NAMES.map((name) => [name, members[name]!]))
     const nodes = await Promise.all(NAMES.map((name) => start(name, { cluster: { members: three } })))
     await Promise.all(nodes.map((node) => node.ready(LONG_TIMEOUT)))
-    await nodes[0]!.cluster.transferLeadership('n1', LONG_TIMEOUT)
+    await makeLeader(nodes[0]!, 'n1')
     await nodes[0]!.put('a', 1, LONG_TIMEOUT)
     const real = await idOf(nodes[2]!)
     const elsewhere = members['elsewhere']!
@@ -178,7 +178,7 @@ test(
   async (t) => {
     const { startAll, start, copy, wipe, logOf } = await localCluster(t, NAMES)
     const nodes = await startAll()
-    await nodes[0]!.cluster.transferLeadership('n1', LONG_TIMEOUT)
+    await makeLeader(nodes[0]!, 'n1')
     await nodes[2]!.close()
     copy('n3', 'an hour ago')
     const later = await start('n3')
@@ -212,7 +212,7 @@ test(
   async (t) => {
     const { startAll, start, copy, wipe, logOf } = await localCluster(t, NAMES)
     const [first, second, third] = (await startAll()) as [Concord, Concord, Concord]
-    await first.cluster.transferLeadership('n1', LONG_TIMEOUT)
+    await makeLeader(first, 'n1')
     // As a backup of the volume does it, while the node runs.
     copy('n3', 'an hour ago')
     for (let i = 0; i < 5; i++) await third.put('a', i, LONG_TIMEOUT)
@@ -245,7 +245,7 @@ test(
   async (t) => {
     const { startAll, start, copy, wipe, logOf } = await localCluster(t, NAMES)
     const nodes = await startAll()
-    await nodes[0]!.cluster.transferLeadership('n1', LONG_TIMEOUT)
+    await makeLeader(nodes[0]!, 'n1')
     copy('n3', 'an hour ago')
     for (let i = 0; i < 5; i++) await nodes[2]!.put('a', i, LONG_TIMEOUT)
     for (const node of nodes.toReversed()) await node.close()
@@ -271,7 +271,7 @@ for (const acceptLoss of [false, true]) {
       const storage = (name: string) => ({ storage: { dir: join(dir, name), fsync: 'never' as const } })
       const { dir, startAll, start, copy, wipe, logOf } = await localCluster(t, NAMES)
       const nodes = await startAll()
-      await nodes[0]!.cluster.transferLeadership('n1', LONG_TIMEOUT)
+      await makeLeader(nodes[0]!, 'n1')
       await nodes[2]!.close()
       const third = await start('n3', storage('n3'))
       // The first write after a clean stop waits for the disk in every mode.
@@ -279,7 +279,7 @@ for (const acceptLoss of [false, true]) {
       copy('n3', 'on the disk')
       for (let i = 0; i < 5; i++) await third.put('a', i, LONG_TIMEOUT)
       await third.close()
-      await nodes[0]!.cluster.transferLeadership('n2', LONG_TIMEOUT)
+      await makeLeader(nodes[0]!, 'n2')
       wipe('n3')
       copy('on the disk', 'n3')
       startedBeforeThisBoot(join(dir, 'n3'))
@@ -304,7 +304,7 @@ test(
     const { dir, startAll, start, copy, wipe, logOf } = await localCluster(t, NAMES)
     const relaxed = { storage: { dir: join(dir, 'n3'), fsync: 'never' as const } }
     const nodes = await startAll()
-    await nodes[0]!.cluster.transferLeadership('n1', LONG_TIMEOUT)
+    await makeLeader(nodes[0]!, 'n1')
     await nodes[2]!.close()
     const third = await start('n3', relaxed)
     await third.put('a', 0, LONG_TIMEOUT)

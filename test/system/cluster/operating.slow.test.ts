@@ -37,7 +37,7 @@ test(
     assert.deepEqual(await follower.cluster.addMember(n4!, LONG_TIMEOUT), { member }, 'a retry is safe')
 
     const { nobody, other } = await addresses(['nobody', 'other'])
-    await assert.rejects(follower.cluster.addMember(nobody!, { timeoutMs: 2000 }), { outcome: 'not-applied' })
+    await assert.rejects(follower.cluster.addMember(nobody!, LONG_TIMEOUT), { outcome: 'not-applied' })
     const alone = { members: { other: other! }, listen: other! }
     const elsewhere = await start('other', { storage: { dir: join(dir, 'other') }, cluster: alone })
     await elsewhere.ready(LONG_TIMEOUT)
@@ -56,8 +56,10 @@ test('any node shows the state of all members, and which do not respond', { time
   const { startAll, dir } = await localCluster(t, NAMES)
   const nodes = await startAll()
   await nodes[0]!.put('a', 1, LONG_TIMEOUT)
-  await until('no member lags', async () => (await nodes[1]!.cluster.status()).every(({ lag }) => lag === 0))
-  const all = await nodes[1]!.cluster.status()
+  const all = await until('no member lags', async () => {
+    const found = await nodes[1]!.cluster.status(LONG_TIMEOUT)
+    return found.every(({ lag }) => lag === 0) && found
+  })
   assert.deepEqual(
     all.map(({ name, reachable }) => `${name} ${reachable}`).sort(),
     NAMES.map((name) => `${name} true`),

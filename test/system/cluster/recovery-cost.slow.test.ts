@@ -105,11 +105,10 @@ test('the entries of writes made one at a time leave the disk, long before they 
   const segments = async (): Promise<string[]> =>
     (await readdir(join(dir, 'log'))).filter((name) => name.startsWith('segment-')).sort()
   const large = (await segments()).at(-1)!
-  await until('the large segment is deleted', async () => {
+  while ((await segments()).includes(large)) {
     for (let put = 0; put < 1000; put++) await db.put('small', put)
-    return !(await segments()).includes(large)
-  })
-  assert.ok((await db.status()).appliedIndex < 80_000)
+    assert.ok((await db.status()).appliedIndex < 80_000, 'the large segment is not deleted')
+  }
 })
 
 test('a member catches up although its leader takes several snapshots in each election timeout', async (t) => {

@@ -5,7 +5,7 @@ import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { TestContext } from 'node:test'
 import { commands, launch, type Running } from '../../support/cli/command.ts'
-import { addresses } from '../../support/local-cluster.ts'
+import { addresses, STEADY_LEADER } from '../../support/local-cluster.ts'
 import { atEnd, temporary } from '../../support/node.ts'
 import { connect, type Remote } from '../../../runtime/index.ts'
 
@@ -33,6 +33,7 @@ export async function monitoredCluster(t: TestContext): Promise<readonly Monitor
   const { metrics, ...members } = await addresses([...NAMES, 'metrics'])
   const port = metrics!.split(':')[1]!
   const config = {
+    ...STEADY_LEADER,
     timeoutMs: TIMEOUT_MS,
     cluster: { name: 'app', members, tls: { ca: 'tls/ca.pem' } },
     plugins: {

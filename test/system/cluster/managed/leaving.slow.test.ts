@@ -11,7 +11,7 @@ import type { Concord } from '../../../../runtime/index.ts'
 import type { OpenNode } from '../../../../runtime/open/embedded-node.ts'
 import { memoryPlace } from '../../../plugins/backup/memory-place.ts'
 import { commands, startNode } from '../../../support/cli/command.ts'
-import { LONG_TIMEOUT, SECRET, localCluster, rolesOf } from '../../../support/local-cluster.ts'
+import { LONG_TIMEOUT, SECRET, localCluster, rolesOf, makeLeader } from '../../../support/local-cluster.ts'
 import { until } from '../../../support/until.ts'
 
 const plugins = { autopilot: true, http: { port: 0 } }
@@ -97,7 +97,7 @@ test('`concord start` hands its vote over on SIGTERM', async (t) => {
   const b = await cluster.start('b')
   const a = await startNode(t, dir, ['--data', 'a'])
   await b.ready(LONG_TIMEOUT)
-  await b.cluster.transferLeadership('a', LONG_TIMEOUT)
+  await makeLeader(b, 'a')
   a.child.kill('SIGTERM')
   const { code, stderr } = await a.ended
   assert.equal(code, 0, stderr)

@@ -6,7 +6,7 @@ import { test } from 'node:test'
 import express from 'express'
 import type { Locator, Page } from 'playwright-core'
 import { open as openStore } from '../../../../runtime/index.ts'
-import { LONG_TIMEOUT, localCluster } from '../../../support/local-cluster.ts'
+import { LONG_TIMEOUT, localCluster, makeLeader, STEADY_LEADER } from '../../../support/local-cluster.ts'
 import { atEnd, temporary } from '../../../support/node.ts'
 import { freePorts } from '../../../support/ports.ts'
 import { startPostgres, startProxy } from '../../../support/postgres.ts'
@@ -139,7 +139,7 @@ test('the frame and the Cluster view', MANY_SUBTESTS, async (suite) => {
   )
 
   await suite.test('shows the zones, and the step by which the autopilot has replaced a voter', async (t) => {
-    const cluster = await localCluster(t, ['n1', 'n2', 'n3'])
+    const cluster = await localCluster(t, ['n1', 'n2', 'n3'], STEADY_LEADER)
     const [spare] = await freePorts(1)
     const plugins = { autopilot: true, console: true, http: { port: 0 } }
     const start = (id: string, zone: string, more = {}) =>
@@ -149,7 +149,7 @@ test('the frame and the Cluster view', MANY_SUBTESTS, async (suite) => {
     const address = `127.0.0.1:${spare}`
     const added = await start('n4', 'c', { listen: address, advertise: address })
     await added.ready(LONG_TIMEOUT)
-    await added.cluster.transferLeadership('n1', LONG_TIMEOUT)
+    await makeLeader(added, 'n1')
     const page = await open(t, { url: added.plugin('http').url! })
     await shows(row(page, 'n4'), `${address} in c learner`)
     await stores[2]!.close()

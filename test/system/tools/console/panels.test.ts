@@ -68,7 +68,7 @@ test('the console behind nginx', MANY_SUBTESTS, async (suite) => {
     await press(button(locks, 'Release…').first())
     await shows(dialog, 'Release billing/run?')
     await page.keyboard.press('Escape')
-    await dialog.waitFor({ state: 'detached' })
+    await page.locator('dialog').waitFor({ state: 'detached' })
     assert.equal((await db.locks.list({ name: 'billing/run' }))[0]!.holders[0]!.token, first.token)
     await press(button(locks, 'Release…').first())
     await press(button(dialog, 'Release'))
@@ -383,7 +383,7 @@ test('the console behind nginx', MANY_SUBTESTS, async (suite) => {
   const secretOn = (tab: Page): Promise<string> => tab.getByRole('dialog').locator('.secret').innerText()
   const done = async (tab: Page): Promise<void> => {
     await press(button(tab, 'Done'))
-    await tab.getByRole('dialog').waitFor({ state: 'detached' })
+    await tab.locator('dialog').waitFor({ state: 'detached' })
   }
   /** The buttons of a row do nothing until the previous action has ended. */
   const ask = (tab: Page, name: string, action: string): Promise<void> =>
