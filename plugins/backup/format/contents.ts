@@ -42,26 +42,39 @@ export async function* usersKeys(
 
 function* recordsIn(parser: StateParser, chunk: Uint8Array): Generator<StateRecord, void, undefined> {
   try {
-    for (const record of parser.records(chunk)) yield reportingDamage(record)
+    for (const record of parser.records(chunk)) yield new BackupRecord(record)
   } catch (error) {
     throw ConcordError.is(error) && error.code === 'UNSUPPORTED' ? error : damaged((error as Error).message)
   }
 }
 
-/** A value is decoded only when it is read, so that is when its damage is found. */
-const reportingDamage = (record: StateRecord): StateRecord => ({
-  space: record.space,
-  key: record.key,
-  bytes: record.bytes,
-  expiresAt: record.expiresAt,
-  get value() {
+/**
+ * A value is decoded only when it is read, so that is when its damage is found. It is a class because a getter in an object
+ * literal is allocated for each record, in the heap's old generation.
+ */
+class BackupRecord implements StateRecord {
+  readonly space: StateRecord['space']
+  readonly key: string
+  readonly bytes: number
+  readonly expiresAt: number | undefined
+  readonly #record: StateRecord
+
+  constructor(record: StateRecord) {
+    this.space = record.space
+    this.key = record.key
+    this.bytes = record.bytes
+    this.expiresAt = record.expiresAt
+    this.#record = record
+  }
+
+  get value(): unknown {
     try {
-      return record.value
+      return this.#record.value
     } catch (error) {
       throw damaged((error as Error).message)
     }
-  },
-})
+  }
+}
 
 /** A key of the store. `value` is absent if a `read` tap refuses it. */
 interface CurrentKey {
