@@ -97,7 +97,7 @@ function copyDirectory(from: string, to: string): void {
 export async function makeLeader(node: Pick<Concord, 'cluster'>, name: string): Promise<void> {
   await until(`${name} leads`, () =>
     node.cluster.transferLeadership(name, LONG_TIMEOUT).then(
-      () => true,
+      ({ leader }) => leader?.startsWith(`${name}/`),
       (error: unknown) => {
         if (!ConcordError.is(error) || error.details?.['reason'] !== 'timedOut') throw error
       },

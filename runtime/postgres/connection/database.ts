@@ -64,7 +64,7 @@ const MAX_PREPARED = 256
 /** While this many abandoned sessions still run a statement, no new connection is used. */
 const MAX_ABANDONED = 3
 /** `end` waits no longer for the server. */
-const END_MS = 1000
+export const END_MS = 1000
 /** The share of `timeoutMs` after which the server gives up a wait for a lock: its error arrives before the client gives up. */
 const LOCK_TIMEOUT_SHARE = 0.8
 /** The server is silent while it receives a statement: the timeout grows as if this were the speed of the network. */

@@ -17,7 +17,8 @@ import { until } from '../../support/until.ts'
  * Notes the size of each write to a segment in the file `writes`. The disk thread loads no such module, so these are the writes
  * on an event loop. The file `fault` makes them slow, or fail.
  *
- * The monotonic clock runs at a tenth of its speed: on a loaded machine, two hops between threads take longer than a fast write may.
+ * The node's clock runs at a tenth of its speed, so that writes by the disk thread count as fast on a loaded machine, too.
+ * A slow write of 3 s appears to take 300 ms.
  */
 const SPY = `
 import fs from 'node:fs'

@@ -320,7 +320,7 @@ test('a notice to a silent process outlives the process that gave it, and a hear
     const { since_ms, seen_ms } = (await store.row('living'))!
     return since_ms <= seen_ms
   })
-  // No sooner: in an older store, any heartbeat would remove the row 2.5 s after the notice.
+  // Only now: once the store is aged, any heartbeat removes the row of `old` 2.5 s after its notice.
   await store.age()
   await store.set('old', expiredNotice)
   assert.deepEqual(await names(await store.start('next')), ['living', 'next'])

@@ -5,7 +5,7 @@ import { type TestContext, after, test } from 'node:test'
 import pg from 'pg'
 import { type Concord, open } from '../../../../runtime/index.ts'
 import { systemPorts } from '../../../../runtime/system/system-ports.ts'
-import { Database } from '../../../../runtime/postgres/connection/database.ts'
+import { Database, END_MS } from '../../../../runtime/postgres/connection/database.ts'
 import { ManualClock } from '../../../support/clock.ts'
 import { atEnd } from '../../../support/node.ts'
 import { startPgBouncer, startPostgres, startProxy } from '../../../support/postgres.ts'
@@ -54,7 +54,7 @@ function givePatienceToEnd(t: TestContext): void {
   const end = t.mock.method(Database.prototype, 'end', function (this: Database) {
     end.mock.restore()
     t.mock.method(clock, 'after', (...[ms, ...rest]: Parameters<typeof setTimer>) =>
-      setTimer(ms === 1000 ? 60_000 : ms, ...rest),
+      setTimer(ms === END_MS ? 60_000 : ms, ...rest),
     )
     return this.end()
   })
