@@ -49,8 +49,8 @@ function* recordsIn(parser: StateParser, chunk: Uint8Array): Generator<StateReco
 }
 
 /**
- * A value is decoded only when it is read, so that is when its damage is found. It is a class because a getter in an object
- * literal is allocated for each record, in the heap's old generation.
+ * A value is decoded only when it is read, so that is when its damage is found. It is a class because an object literal
+ * would allocate a getter for each record, which doubles the memory that reading a backup takes.
  */
 class BackupRecord implements StateRecord {
   readonly space: StateRecord['space']
