@@ -10,7 +10,7 @@ import { until } from './until.ts'
 
 /** No call times out before the test that makes it. */
 export const LONG_TIMEOUT = { timeoutMs: 30_000 }
-/** For a test that a pause of one election timeout would fail: that deposes a leader, and ends a transfer of leadership. */
+/** A long election timeout, so that a pause of a loaded machine starts no election and aborts no transfer of leadership. */
 export const STEADY_LEADER = { raft: { electionTimeoutMs: 4000 } }
 export const SECRET = 'a secret of some length'
 
@@ -93,7 +93,7 @@ function copyDirectory(from: string, to: string): void {
   }
 }
 
-/** Arranges that a member leads. A transfer ends after one election timeout, whatever the timeout of its call is. */
+/** Transfers leadership until the named member leads. The leader aborts a transfer after one election timeout. */
 export async function makeLeader(node: Pick<Concord, 'cluster'>, name: string): Promise<void> {
   await until(`${name} leads`, () =>
     node.cluster.transferLeadership(name, LONG_TIMEOUT).then(

@@ -36,8 +36,8 @@ test(
     assert.deepEqual(await rolesOf(follower), { voters: NAMES, learners: ['n4'] })
     assert.deepEqual(await follower.cluster.addMember(n4!, LONG_TIMEOUT), { member }, 'a retry is safe')
 
-    const { nobody, other } = await addresses(['nobody', 'other'])
-    await assert.rejects(follower.cluster.addMember(nobody!, LONG_TIMEOUT), { outcome: 'not-applied' })
+    const { unused, other } = await addresses(['unused', 'other'])
+    await assert.rejects(follower.cluster.addMember(unused!, LONG_TIMEOUT), { outcome: 'not-applied' })
     const alone = { members: { other: other! }, listen: other! }
     const elsewhere = await start('other', { storage: { dir: join(dir, 'other') }, cluster: alone })
     await elsewhere.ready(LONG_TIMEOUT)

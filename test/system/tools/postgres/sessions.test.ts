@@ -48,7 +48,7 @@ const waiting = (): ReturnType<typeof sessions> => sessions(`wait_event_type = '
 const sending = (): ReturnType<typeof sessions> => sessions(`wait_event = 'ClientWrite'`)
 
 /** `Database.end` gives the server a second, which a loaded machine may exceed. This makes it a minute. */
-function givePatienceToEnd(t: TestContext): void {
+function extendEndTimeout(t: TestContext): void {
   const { clock } = systemPorts
   const setTimer = clock.after.bind(clock)
   const end = t.mock.method(Database.prototype, 'end', function (this: Database) {
@@ -84,7 +84,7 @@ for (const [route, target] of Object.entries(ROUTES)) {
     const db = await node(t, target.url, 600_000)
     await lockTable(t, 'log')
     await until('a round waits', async () => (await waiting()).length > 0)
-    givePatienceToEnd(t)
+    extendEndTimeout(t)
     await db.close()
     await until('no session waits', async () => (await waiting()).length === 0)
   })
@@ -151,7 +151,7 @@ test('a statement at which the server works keeps its connection, and the server
   const clock = new ManualClock()
   const db = await Database.create({ url: proxy.url, schema: 'concord', timeoutMs: 10_000 }, clock)
   atEnd(t, () => db.close())
-  // It only creates the tables. Its heartbeat would wait for the lock, too.
+  // This node only creates the tables. If it stayed open, its heartbeat would wait for the lock, too.
   await (await node(t, server.url, 60_000)).close()
   const release = await lockTable(t, 'stores')
   const slow = db.query('select from concord.stores')
