@@ -3,6 +3,7 @@
  * command. The node's iterator is closed when the reading ends, for whatever reason. Its pages come over the
  * connection on which it was opened; when that is lost, the error tells the caller where to continue.
  */
+import { addAbortListener, removeAbortListener } from '../../core/base/abort-listeners.ts'
 import { ConcordError } from '../../core/errors.ts'
 import type { OfView } from '../../core/host/operations/operation-stream.ts'
 import type { Call } from '../../core/store/call-options.ts'
@@ -43,7 +44,10 @@ export function remoteRecords(
   first: Reply,
   call: Call,
 ): AsyncGenerator<unknown, void, undefined> & OfView {
+  const { iterator } = first.head as Page
+  const beginReading = closeIfUnread({ calls, link: first.from, iterator }, call.signal)
   async function* read(): AsyncGenerator<unknown, void, undefined> {
+    beginReading()
     for await (const { records, values, viewRevision } of pages(calls, first, call)) {
       source.viewRevision = viewRevision
       for (const record of records) yield valueIfAny(values, record)
@@ -116,6 +120,17 @@ export function closeIterator({ calls: { client, rules }, link, iterator }: Open
   const deadlineMs = client.nowMs() + rules.timeoutMs
   // The result is not needed: when the connection is lost, the iterator is closed, too.
   link.send({ head, values: [], isWrite: false, deadlineMs }).catch(() => undefined)
+}
+
+/**
+ * Closes the iterator if the signal aborts before the returned function is called. A generator that is to read it cannot do
+ * that: until its first `next` it runs no code, not even a `finally`.
+ */
+export function closeIfUnread(open: OpenIterator, signal: AbortSignal | undefined): () => void {
+  const close = (): void => closeIterator(open)
+  if (signal?.aborted === true) close()
+  else addAbortListener(signal, close)
+  return () => removeAbortListener(signal, close)
 }
 
 function withCursor(error: unknown, cursor: Key | undefined): unknown {

@@ -279,7 +279,8 @@ export class RemoteStore extends StoreMethods implements Remote {
       }
       const first = await this.#calls.send({ ...sending, call: { ...call, signal } })
       // Records may arrive at any time.
-      return { source: async () => this.#records(first, { ...call, signal, deadlineMs: Infinity }) }
+      const records = this.#records(first, { ...call, signal, deadlineMs: Infinity })
+      return { source: async () => records }
     })
     return stream
   }

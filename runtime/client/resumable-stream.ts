@@ -16,7 +16,7 @@ import { restoredBetween } from './cluster-binding.ts'
 import { SILENCE_MS } from './keepalive.ts'
 import { Outage } from './outage.ts'
 import type { RemoteCalls, Sending } from './remote-calls.ts'
-import { closeIterator, pages } from './remote-pages.ts'
+import { closeIfUnread, closeIterator, pages } from './remote-pages.ts'
 import type { Link, Reply } from './request.ts'
 import {
   HEARTBEAT_MS,
@@ -91,10 +91,12 @@ export class ResumableStream {
   async open(): Promise<AsyncGenerator<unknown, void, undefined>> {
     const first = await this.#opened(this.#call)
     this.#link = first.from
-    return this.#records(first)
+    const open = { calls: this.#calls, link: first.from, iterator: pageIn(first.head).iterator }
+    return this.#records(first, closeIfUnread(open, this.#call.signal))
   }
 
-  async *#records(first: Reply): AsyncGenerator<unknown, void, undefined> {
+  async *#records(first: Reply, beginReading: () => void): AsyncGenerator<unknown, void, undefined> {
+    beginReading()
     let reply: Reply | undefined = first
     for (;;) {
       try {

@@ -325,6 +325,8 @@ export class ClientSession {
   #done(request: InFlight): void {
     const { abort, memory, bytes, queue, isCounted, head } = request
     this.#inFlight.remove(request)
+    // The request may have opened an iterator after the connection had ended.
+    if (this.#isOver) this.#iterators.closeAll()
     this.#iterators.answered(memory)
     const spare = this.#options.spareAborts
     if (

@@ -101,25 +101,41 @@ export async function runCommand(
   const records = begun === undefined ? result : ofCall(result, begun)
   // Progress belongs to one action, whose caller must learn the outcome: a restore may end that caller's own token.
   const stream = command.progress === undefined ? whileAuthorized(records) : records
-  return streamOf(plugin, command.name, stream, begun)
+  return streamOf(plugin, command.name, stream, begun, call.signal)
 }
 
-async function* streamOf(
+/** Ends the call together with the stream, also if that is closed before its first record is requested. */
+function streamOf(
   plugin: string,
   command: string,
   stream: AsyncIterable<unknown>,
   begun: BegunCall | undefined,
-) {
-  let error: unknown
-  let last: unknown
-  try {
-    for await (last of stream) yield last
-  } catch (thrown) {
-    error = thrown
-    throw commandFailed(plugin, command, thrown)
-  } finally {
-    begun?.ended({ error, revision: revisionIn(last) })
+  signal: AbortSignal,
+): AsyncIterable<unknown> {
+  let hasBegun = false
+  async function* read(): AsyncGenerator<unknown, void, undefined> {
+    hasBegun = true
+    let error: unknown
+    let last: unknown
+    try {
+      for await (last of stream) yield last
+    } catch (thrown) {
+      error = thrown
+      throw commandFailed(plugin, command, thrown)
+    } finally {
+      begun?.ended({ error, revision: revisionIn(last) })
+    }
   }
+  const records = read()
+  const close = async (): Promise<IteratorResult<unknown>> => {
+    const done = records.return()
+    if (hasBegun) return done
+    hasBegun = true
+    begun?.ended({ error: new AbortError(signal.reason, 'unknown') })
+    await stream[Symbol.asyncIterator]().return?.()
+    return done
+  }
+  return { [Symbol.asyncIterator]: () => ({ next: () => records.next(), return: close }) }
 }
 
 /** A generator runs in the async context of the reader that requests a record; this one runs in that of its call. */

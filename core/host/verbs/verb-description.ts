@@ -2,6 +2,7 @@
  * Verbs for a command line that lacks the code of their plugin. The node describes them as data, and calls the functions
  * that format their results.
  */
+import { derivedStream } from '../../base/derived-stream.ts'
 import { isAsyncIterable } from '../../base/guards.ts'
 import type { AnyDefinition } from '../definition.ts'
 import { commandFailed } from '../operations/command-run.ts'
@@ -97,7 +98,7 @@ export function formatResult(
     }
   }
   if (!isAsyncIterable(result)) return formatted(result, false)
-  return (async function* () {
-    for await (const record of result) yield formatted(record, true)
-  })()
+  return derivedStream(result, async function* (records) {
+    for await (const record of records) yield formatted(record, true)
+  })
 }

@@ -41,12 +41,20 @@ async function useEverything(db: Store): Promise<void> {
 for (const kind of ['a node', 'a client']) {
   test(`calls that end normally are reported as OK, through ${kind}`, async (t) => {
     const reported = new Set<string>()
+    const ofClient = new Set<number>()
     const listening = definePlugin({
       name: 'listening',
       version: '1.0.0',
       apiVersion: 1,
       setup(ctx) {
-        ctx.telemetry.on('call.finished', ({ operation, code }) => void reported.add(`${operation} ${code}`))
+        ctx.telemetry.on(
+          'call.started',
+          ({ call, caller }) => void (caller === 'client' && ofClient.add(call)),
+        )
+        ctx.telemetry.on('call.finished', ({ call, operation, code }) => {
+          ofClient.delete(call)
+          reported.add(`${operation} ${code}`)
+        })
       },
     })
     const dir = await temporary(t)
@@ -56,6 +64,8 @@ for (const kind of ['a node', 'a client']) {
     await useEverything(db)
     await until('a wait has ended', () => [...reported].some((one) => one.startsWith('locks.wait')))
     await db.close()
+    // A client does not wait for the node when it closes a stream.
+    await until('the calls of the client have ended on the node', () => ofClient.size === 0)
     await node.close()
     assert.deepEqual(
       [...reported].filter((one) => !one.endsWith(' OK')),
