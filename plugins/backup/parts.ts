@@ -65,6 +65,8 @@ export class PartUploads {
         `${MAX_UPLOADS} backups are being uploaded to this node; wait for one`,
       )
     const content = new PassThrough({ highWaterMark: 1 })
+    // `#cancel` may come before the reader listens. The reader gets the error when it begins.
+    content.on('error', () => undefined)
     const received = this.#receive(name, content, isTemporary).finally(() => {
       const upload = this.#uploads.get(name)
       if (upload?.content !== content) return

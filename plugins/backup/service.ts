@@ -232,11 +232,13 @@ export class Backups {
     const name = nameOf(createdMs)
     const report = progress && ((bytes: number) => progress(bytes, reading.share))
     const file = backupFile(header, reading, { level, cipher, progress: report })
-    const sizeBytes = await this.spool.with(file, signal, async (path) => {
+    const store = async (path: string): Promise<number> => {
       const { size } = await stat(path)
       await writer.write(name, path, signal)
       return size
-    })
+    }
+    // The spool may fail before it reads anything.
+    const sizeBytes = await this.spool.with(file, signal, store).finally(() => reading.close())
     return {
       name,
       sizeBytes,

@@ -1,0 +1,55 @@
+// A backup, a dry run or an upload that ends early leaves nothing open on its node.
+import assert from 'node:assert/strict'
+import { rm, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { SnapshotSource } from '../../../core/machine/snapshot/source.ts'
+import { definePlugin } from '../../../core/plugin.ts'
+import { fileNode, memoryNode, temporary } from '../../support/node.ts'
+import { memoryPlace } from './memory-place.ts'
+
+test('a backup that cannot create its temporary file releases its view of the state', async (t) => {
+  const dir = await temporary(t)
+  const db = await fileNode(t, dir, { plugins: { backup: { place: memoryPlace } } })
+  await db.backup.create()
+  const spool = join(dir, 'data', 'backup')
+  await rm(spool, { recursive: true })
+  await writeFile(spool, '')
+  const close = t.mock.method(SnapshotSource.prototype, 'close')
+  await assert.rejects(db.backup.create(), /EEXIST|ENOTDIR/)
+  assert.equal(close.mock.callCount(), 1)
+})
+
+test('a dry run that finds its backup damaged ends its listing of the current keys', async (t) => {
+  const open = new Set<number>()
+  let listings = 0
+  const counting = definePlugin({
+    name: 'counting',
+    version: '1.0.0',
+    apiVersion: 1,
+    setup({ telemetry }) {
+      telemetry.on('call.started', ({ operation, call }) => {
+        if (operation === 'entries') listings = open.add(call).size
+      })
+      telemetry.on('call.finished', ({ call }) => void open.delete(call))
+    },
+  })
+  const place = memoryPlace()
+  const db = await memoryNode(t, {
+    use: [counting],
+    plugins: { counting: true, backup: { place: () => place } },
+  })
+  await db.put('a', 1)
+  const { name } = await db.backup.create()
+  await db.putMany(['b', 'c'].map((key) => ({ key, value: 1 })))
+  place.files.set(name, place.files.get(name)!.subarray(0, -1))
+  await assert.rejects(db.backup.restore({ name, dryRun: true }), { code: 'CORRUPTED' })
+  assert.deepEqual([listings, open.size], [1, 0])
+})
+
+const PART = { name: 'copy.backup', at: 0, bytes: new Uint8Array(10) }
+
+test('an upload that begins again before its first part was read fails the earlier call', async (t) => {
+  const db = await memoryNode(t, { plugins: { backup: { place: memoryPlace } } })
+  await Promise.all([assert.rejects(db.backup.upload(PART), /was not finished/), db.backup.upload(PART)])
+})
