@@ -101,41 +101,57 @@ export async function runCommand(
   const records = begun === undefined ? result : ofCall(result, begun)
   // Progress belongs to one action, whose caller must learn the outcome: a restore may end that caller's own token.
   const stream = command.progress === undefined ? whileAuthorized(records) : records
-  return streamOf(plugin, command.name, stream, begun, call.signal)
+  return streamOf(plugin, command, stream, begun, call.signal)
 }
 
-/** Ends the call together with the stream, also if that is closed before its first record is requested. */
+/**
+ * Ends the call together with the stream. Not a generator, whose `return` would do nothing before the first record is
+ * requested, and would wait for a record that may never come.
+ */
 function streamOf(
   plugin: string,
-  command: string,
+  command: PluginCommand,
   stream: AsyncIterable<unknown>,
   begun: BegunCall | undefined,
   signal: AbortSignal,
 ): AsyncIterable<unknown> {
-  let hasBegun = false
-  async function* read(): AsyncGenerator<unknown, void, undefined> {
-    hasBegun = true
-    let error: unknown
-    let last: unknown
+  const records = stream[Symbol.asyncIterator]()
+  let isRead = false
+  let isClosed = false
+  let last: unknown
+  let unfinished = begun
+  const end = (error: unknown): void => {
+    unfinished?.ended({ error, revision: revisionIn(last) })
+    unfinished = undefined
+  }
+  const lacksResult = (): boolean =>
+    command.progress !== undefined && (last === undefined || command.progress(last as never) !== undefined)
+  const take = async (ask: () => Promise<IteratorResult<unknown>>): Promise<IteratorResult<unknown>> => {
     try {
-      for await (last of stream) yield last
-    } catch (thrown) {
-      error = thrown
-      throw commandFailed(plugin, command, thrown)
-    } finally {
-      begun?.ended({ error, revision: revisionIn(last) })
+      const result = await ask()
+      if (result.done !== true) last = result.value
+      // The call is not a success if the reader has left before the command began, or before the result of its action.
+      else end(isClosed && (!isRead || lacksResult()) ? new AbortError(signal.reason, 'unknown') : undefined)
+      return result
+    } catch (error) {
+      end(error)
+      throw commandFailed(plugin, command.name, error)
     }
   }
-  const records = read()
-  const close = async (): Promise<IteratorResult<unknown>> => {
-    const done = records.return()
-    if (hasBegun) return done
-    hasBegun = true
-    begun?.ended({ error: new AbortError(signal.reason, 'unknown') })
-    await stream[Symbol.asyncIterator]().return?.()
-    return done
+  const iterator: AsyncIterator<unknown> = {
+    next() {
+      isRead = true
+      return take(() => records.next())
+    },
+    return() {
+      isClosed = true
+      return take(async () => {
+        await records.return?.()
+        return { done: true, value: undefined }
+      })
+    },
   }
-  return { [Symbol.asyncIterator]: () => ({ next: () => records.next(), return: close }) }
+  return { [Symbol.asyncIterator]: () => iterator }
 }
 
 /** A generator runs in the async context of the reader that requests a record; this one runs in that of its call. */

@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { join } from 'node:path'
-import { test } from 'node:test'
-import { definePlugin } from '../../../core/plugin.ts'
+import { describe, test, type TestContext } from 'node:test'
+import { type CommandCall, definePlugin, type PluginCommand } from '../../../core/plugin.ts'
 import { RUN_COMMAND } from '../../../core/store/internal.ts'
 import type { RemoteStore } from '../../../runtime/client/remote-store.ts'
 import type { Store } from '../../../runtime/index.ts'
@@ -58,44 +58,80 @@ for (const [name, open] of Object.entries(streams)) {
   }
 }
 
-for (const format of [undefined, 'json'] as const)
-  test(`a command that returns a stream after its client has disconnected ends, format ${format}`, async (t) => {
-    const codes: string[] = []
-    let isRunning = false
-    let isClosed = false
-    const records = {
-      next: async () => ({ done: false, value: 1 }),
-      return: async () => ({ done: (isClosed = true), value: undefined }),
-    }
-    const late = definePlugin({
-      name: 'late',
-      version: '1.0.0',
-      apiVersion: 1,
-      setup: ({ telemetry }) =>
-        void telemetry.on(
-          'call.finished',
-          ({ operation, code }) => void (operation === 'late.list' && codes.push(code)),
-        ),
-      commands: [
-        {
-          name: 'late list',
-          summary: 'Lists records when its caller is gone.',
-          async run({ signal }) {
-            isRunning = true
-            await once(signal, 'abort')
-            return { [Symbol.asyncIterator]: () => records }
-          },
-        },
-      ],
-    })
-    const dir = await temporary(t)
-    await fileNode(t, dir, { use: [late], plugins: { late: true } })
-    const db = (await clientOf(t, join(dir, 'data'))) as RemoteStore
-    const call = { arguments: {}, options: {}, signal: new AbortController().signal }
-    const refused = assert.rejects(db[RUN_COMMAND]('late list', call, format), { code: 'CONNECTION_LOST' })
-    await until('the command runs', () => isRunning)
-    await db.close()
-    await refused
-    await until('the node has closed the stream', () => isClosed)
-    assert.deepEqual(codes, ['ABORT_ERR'])
+/** Runs the command through a client, reads its records, and disconnects when `isDue`. Returns the code of its call. */
+async function codeAfterDisconnect(
+  t: TestContext,
+  format: 'json' | undefined,
+  command: Omit<PluginCommand, 'name' | 'summary'>,
+  isDue: () => boolean,
+): Promise<string> {
+  const codes: string[] = []
+  const plugin = definePlugin({
+    name: 'some',
+    version: '1.0.0',
+    apiVersion: 1,
+    setup({ telemetry }) {
+      telemetry.on(
+        'call.finished',
+        ({ operation, code }) => void (operation === 'some.verb' && codes.push(code)),
+      )
+    },
+    commands: [{ name: 'some verb', summary: 'Returns a stream.', ...command }],
   })
+  const dir = await temporary(t)
+  await fileNode(t, dir, { use: [plugin], plugins: { 'event-stream': true, some: true } })
+  const db = (await clientOf(t, join(dir, 'data'))) as RemoteStore
+  const call = { arguments: {}, options: {}, signal: new AbortController().signal }
+  const lost = assert.rejects(
+    async () => {
+      for await (const _ of (await db[RUN_COMMAND]('some verb', call, format)) as AsyncIterable<unknown>);
+    },
+    { code: 'CONNECTION_LOST' },
+  )
+  await until('the command has come far enough', isDue)
+  await db.close()
+  await lost
+  return await until('the call has ended', () => codes.join())
+}
+
+for (const format of [undefined, 'json'] as const) {
+  describe(`when the client of a command disconnects, ${format === undefined ? 'without' : 'with'} a format`, () => {
+    test('a stream that the command returns later is closed', async (t) => {
+      let isRunning = false
+      const records = { next: t.mock.fn(), return: t.mock.fn(async () => ({ done: true })) }
+      const run = async ({ signal }: CommandCall) => {
+        isRunning = true
+        await once(signal, 'abort')
+        return { [Symbol.asyncIterator]: () => records }
+      }
+      assert.equal(await codeAfterDisconnect(t, format, { run }, () => isRunning), 'ABORT_ERR')
+      assert.deepEqual([records.next.mock.callCount(), records.return.mock.callCount()], [0, 1])
+    })
+
+    test('a stream that waits for a record is closed without one', async (t) => {
+      const records = {
+        next: t.mock.fn(() => new Promise(() => {})),
+        return: t.mock.fn(async () => ({ done: true })),
+      }
+      const run = () => ({ [Symbol.asyncIterator]: () => records })
+      assert.equal(
+        await codeAfterDisconnect(t, format, { run }, () => records.next.mock.callCount() > 0),
+        'OK',
+      )
+      assert.equal(records.return.mock.callCount(), 1)
+    })
+
+    test('an action that has only reported progress is not reported as done', async (t) => {
+      let isRunning = false
+      async function* run({ signal }: CommandCall) {
+        isRunning = true
+        await once(signal, 'abort')
+        for (;;) yield 'working'
+      }
+      assert.equal(
+        await codeAfterDisconnect(t, format, { run, progress: String }, () => isRunning),
+        'ABORT_ERR',
+      )
+    })
+  })
+}
