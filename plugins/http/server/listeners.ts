@@ -119,6 +119,8 @@ export class Listeners {
 async function listening(server: HttpServer, place: ListenOptions): Promise<void> {
   server.listen(place)
   await once(server, 'listening')
+  // A failed `accept` loses one connection. Without a listener it would end the process.
+  server.on('error', () => undefined)
 }
 
 const REASON: Readonly<Record<number, string>> = {

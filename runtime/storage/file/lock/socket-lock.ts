@@ -116,7 +116,8 @@ async function replaceSocket(path: string): Promise<Server | null | undefined> {
 function listen(path: string): Promise<Server | null | undefined> {
   return new Promise((resolve, reject) => {
     const server = createServer((socket) => socket.destroy())
-    server.once('error', (error) => {
+    // It stays, because a failed `accept` is emitted, too.
+    server.on('error', (error) => {
       if (isOutOfDescriptors(error)) reject(error)
       else resolve(errorCode(error) === 'EADDRINUSE' ? undefined : null)
     })
