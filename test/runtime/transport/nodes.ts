@@ -21,6 +21,7 @@ import type { NodeId } from '../../../core/raft/types.ts'
 import { tcpTransport } from '../../../runtime/transport/tcp.ts'
 import type { TcpOptions } from '../../../runtime/transport/options.ts'
 import { systemPorts } from '../../../runtime/system/system-ports.ts'
+import { resetSocket } from '../../support/reset-socket.ts'
 import { until } from '../../support/until.ts'
 
 export const SECRET = 'a secret that is long enough for a test'
@@ -225,7 +226,7 @@ export async function proxyTo(t: TestContext, address: string): Promise<Proxy> {
     sockets,
     watch: () => {},
     cut: () => {
-      for (const socket of sockets) socket.resetAndDestroy()
+      for (const socket of sockets) resetSocket(socket)
     },
     stop: async () => {
       await new Promise((resolve) => (server.close(resolve), proxy.cut()))

@@ -4,6 +4,7 @@
  */
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
+import { resetSocket } from '../reset-socket.ts'
 import { urlOf } from './login.ts'
 
 interface Target {
@@ -56,7 +57,7 @@ export class PostgresProxy implements AsyncDisposable {
 
   /** Resets all open connections. */
   reset(): void {
-    for (const { sockets } of this.#connections) sockets.forEach(reset)
+    for (const { sockets } of this.#connections) sockets.forEach(resetSocket)
     this.#connections.clear()
   }
 
@@ -109,7 +110,7 @@ export class PostgresProxy implements AsyncDisposable {
   #accept(client: Socket): void {
     this.accepted++
     client.on('error', () => undefined)
-    if (this.#fault === 'refuse') return reset(client)
+    if (this.#fault === 'refuse') return resetSocket(client)
     const server = connect({ host: '127.0.0.1', port: this.#target.port, noDelay: true })
     server.on('error', () => undefined)
     const connection: Connection = { sockets: [client, server], dropsRequests: false, dropsReplies: false }
@@ -132,17 +133,11 @@ export class PostgresProxy implements AsyncDisposable {
       from.once('close', (hasFailed) => {
         if (to.destroyed) this.#connections.delete(connection)
         else if (isDropped()) to.resume()
-        else if (hasFailed) reset(to)
+        else if (hasFailed) resetSocket(to)
         else to.resume().end()
       })
     }
     forward(client, server, () => (connection.dropsRequests ||= this.#fault === 'both'))
     forward(server, client, () => (connection.dropsReplies ||= this.#fault !== undefined))
   }
-}
-
-/** Node.js 22 leaks the descriptor of a socket that is reset while it connects or ends. */
-function reset(socket: Socket): void {
-  if (socket.connecting || socket.writableEnded) socket.destroy()
-  else if (!socket.destroyed) socket.resetAndDestroy()
 }
