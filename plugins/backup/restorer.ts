@@ -173,7 +173,7 @@ export class Restorer {
       usersKeys(header, state, tokens === undefined ? undefined : keep),
       current,
       { prefix, dueMs, readHooks, pause },
-    ).finally(() => current.return())
+    )
     return tokens === undefined
       ? difference
       : { ...difference, endedTokens: await tokens.judgeRestore(saved) }

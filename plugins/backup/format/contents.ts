@@ -134,31 +134,35 @@ export async function differenceOf(
 ): Promise<Difference> {
   const difference = { restored: 0, expired: 0, added: 0, changed: 0, removed: 0 }
   const entries = standing[Symbol.asyncIterator]()
-  let { value: entry } = await entries.next()
-  let count = 0
-  for await (const record of saved) {
-    if (++count % STEP_RECORDS === 0) await pause()
-    if (!record.key.startsWith(prefix)) continue
-    if (record.expiresAt !== undefined && record.expiresAt <= dueMs) {
-      difference.expired++
-      continue
+  try {
+    let { value: entry } = await entries.next()
+    let count = 0
+    for await (const record of saved) {
+      if (++count % STEP_RECORDS === 0) await pause()
+      if (!record.key.startsWith(prefix)) continue
+      if (record.expiresAt !== undefined && record.expiresAt <= dueMs) {
+        difference.expired++
+        continue
+      }
+      difference.restored++
+      while (entry !== undefined && isBefore(entry.key, record.key)) {
+        difference.removed++
+        ;({ value: entry } = await entries.next())
+      }
+      if (entry === undefined || entry.key !== record.key) difference.added++
+      else {
+        if (!readsAs(entry, record, readHooks)) difference.changed++
+        ;({ value: entry } = await entries.next())
+      }
     }
-    difference.restored++
-    while (entry !== undefined && isBefore(entry.key, record.key)) {
+    while (entry !== undefined) {
       difference.removed++
       ;({ value: entry } = await entries.next())
     }
-    if (entry === undefined || entry.key !== record.key) difference.added++
-    else {
-      if (!readsAs(entry, record, readHooks)) difference.changed++
-      ;({ value: entry } = await entries.next())
-    }
+    return difference
+  } finally {
+    await entries.return?.()
   }
-  while (entry !== undefined) {
-    difference.removed++
-    ;({ value: entry } = await entries.next())
-  }
-  return difference
 }
 
 /** Whether a read would return the same after the restore. It would not if a tap refuses either value. */

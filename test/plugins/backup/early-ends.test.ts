@@ -35,10 +35,8 @@ test('a dry run that finds its backup damaged ends its listing of the current ke
     },
   })
   const place = memoryPlace()
-  const db = await memoryNode(t, {
-    use: [counting],
-    plugins: { counting: true, backup: { place: () => place } },
-  })
+  const plugins = { counting: true, backup: { place: () => place } }
+  const db = await memoryNode(t, { use: [counting], plugins })
   await db.put('a', 1)
   const { name } = await db.backup.create()
   await db.putMany(['b', 'c'].map((key) => ({ key, value: 1 })))

@@ -34,11 +34,8 @@ for (const [name, open] of Object.entries(streams)) {
         },
       })
       const dir = await temporary(t)
-      await fileNode(t, dir, {
-        use: [counting],
-        timeoutMs: 60_000,
-        plugins: { 'event-stream': true, query: true, counting: true },
-      })
+      const plugins = { 'event-stream': true, query: true, counting: true }
+      await fileNode(t, dir, { use: [counting], timeoutMs: 60_000, plugins })
       const db = await clientOf(t, join(dir, 'data'))
       for (let delay = 0; delay < MICROTASKS; delay++) {
         const abort = new AbortController()
@@ -46,8 +43,8 @@ for (const [name, open] of Object.entries(streams)) {
         const reading = stream.next().catch(() => undefined)
         // Its answer arrives together with the one that opens the stream.
         await db.get('key')
-        for (let i = 0; i < delay; i++) await undefined
-        if (ending === 'return') void stream.return()
+        for (let i = 0; i < delay; i++) await Promise.resolve()
+        if (ending === 'return') void stream.return!()
         else abort.abort()
         await reading
       }
@@ -79,7 +76,8 @@ async function codeAfterDisconnect(
     commands: [{ name: 'some verb', summary: 'Returns a stream.', ...command }],
   })
   const dir = await temporary(t)
-  await fileNode(t, dir, { use: [plugin], plugins: { 'event-stream': true, some: true } })
+  const plugins = { 'event-stream': true, some: true }
+  await fileNode(t, dir, { use: [plugin], plugins })
   const db = (await clientOf(t, join(dir, 'data'))) as RemoteStore
   const call = { arguments: {}, options: {}, signal: new AbortController().signal }
   const lost = assert.rejects(
