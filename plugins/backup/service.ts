@@ -237,7 +237,7 @@ export class Backups {
       await writer.write(name, path, signal)
       return size
     }
-    // The spool may fail before it reads anything.
+    // The spool may fail before it reads anything, and then nothing else closes `reading`.
     const sizeBytes = await this.spool.with(file, signal, store).finally(() => reading.close())
     return {
       name,

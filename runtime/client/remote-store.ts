@@ -278,7 +278,7 @@ export class RemoteStore extends StoreMethods implements Remote {
         return { source: async () => records }
       }
       const first = await this.#calls.send({ ...sending, call: { ...call, signal } })
-      // Records may arrive at any time.
+      // Created now, so that an end before the first read closes the node's iterator. Records may arrive at any time.
       const records = this.#records(first, { ...call, signal, deadlineMs: Infinity })
       return { source: async () => records }
     })

@@ -325,7 +325,7 @@ export class ClientSession {
   #done(request: InFlight): void {
     const { abort, memory, bytes, queue, isCounted, head } = request
     this.#inFlight.remove(request)
-    // The request may have opened an iterator after the connection had ended.
+    // The request may have opened an iterator after the connection had ended, which nothing else would close.
     if (this.#isOver) this.#iterators.closeAll()
     this.#iterators.answered(memory)
     const spare = this.#options.spareAborts

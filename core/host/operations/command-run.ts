@@ -115,38 +115,41 @@ function streamOf(
   begun: BegunCall | undefined,
   signal: AbortSignal,
 ): AsyncIterable<unknown> {
-  const records = stream[Symbol.asyncIterator]()
-  let isRead = false
+  let records: AsyncIterator<unknown> | undefined
+  let isStarted = false
   let isClosed = false
   let last: unknown
-  let unfinished = begun
+  let openCall = begun
   const end = (error: unknown): void => {
-    unfinished?.ended({ error, revision: revisionIn(last) })
-    unfinished = undefined
+    openCall?.ended({ error, revision: revisionIn(last) })
+    openCall = undefined
   }
+  const aborted = (): AbortError => new AbortError(signal.reason, 'unknown')
   const lacksResult = (): boolean =>
     command.progress !== undefined && (last === undefined || command.progress(last as never) !== undefined)
-  const take = async (ask: () => Promise<IteratorResult<unknown>>): Promise<IteratorResult<unknown>> => {
+  const take = async (
+    ask: (source: AsyncIterator<unknown>) => Promise<IteratorResult<unknown>>,
+  ): Promise<IteratorResult<unknown>> => {
     try {
-      const result = await ask()
+      const result = await ask((records ??= stream[Symbol.asyncIterator]()))
       if (result.done !== true) last = result.value
-      // The call is not a success if the reader has left before the command began, or before the result of its action.
-      else end(isClosed && (!isRead || lacksResult()) ? new AbortError(signal.reason, 'unknown') : undefined)
+      // The call is no success if its reader has left before it requested a record, or before the result of an action.
+      else end(isClosed && (!isStarted || lacksResult()) ? aborted() : undefined)
       return result
     } catch (error) {
-      end(error)
+      end(signal.aborted && error === signal.reason && !ConcordError.is(error) ? aborted() : error)
       throw commandFailed(plugin, command.name, error)
     }
   }
   const iterator: AsyncIterator<unknown> = {
     next() {
-      isRead = true
-      return take(() => records.next())
+      isStarted = true
+      return take((source) => source.next())
     },
     return() {
       isClosed = true
-      return take(async () => {
-        await records.return?.()
+      return take(async (source) => {
+        await source.return?.()
         return { done: true, value: undefined }
       })
     },

@@ -114,7 +114,7 @@ export interface PluginCommand<Service = unknown> {
   text?(result: never): string
   /**
    * For long work whose stream reports progress: returns the line that a terminal shows for a record, or undefined for the
-   * last one, which is the result.
+   * last one, which is the result. A call whose reader leaves before the result is reported as aborted.
    */
   progress?(record: never): string | undefined
   /** The exit code of the command for this result. Default 0. */

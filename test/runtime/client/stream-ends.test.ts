@@ -119,6 +119,19 @@ for (const format of [undefined, 'json'] as const) {
       assert.equal(records.return.mock.callCount(), 1)
     })
 
+    test('a stream that throws the reason of its signal is reported as aborted', async (t) => {
+      let isRunning = false
+      async function* run({ signal }: CommandCall) {
+        isRunning = true
+        await once(signal, 'abort')
+        yield signal.throwIfAborted()
+      }
+      assert.equal(
+        await codeAfterDisconnect(t, format, { run, progress: String }, () => isRunning),
+        'ABORT_ERR',
+      )
+    })
+
     test('an action that has only reported progress is not reported as done', async (t) => {
       let isRunning = false
       async function* run({ signal }: CommandCall) {

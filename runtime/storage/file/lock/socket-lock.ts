@@ -116,7 +116,7 @@ async function replaceSocket(path: string): Promise<Server | null | undefined> {
 function listen(path: string): Promise<Server | null | undefined> {
   return new Promise((resolve, reject) => {
     const server = createServer((socket) => socket.destroy())
-    // It stays, because a failed `accept` is emitted, too.
+    // Not `once`: a failed `accept` also emits `error`, which ends the process if nothing listens.
     server.on('error', (error) => {
       if (isOutOfDescriptors(error)) reject(error)
       else resolve(errorCode(error) === 'EADDRINUSE' ? undefined : null)
