@@ -239,7 +239,10 @@ export class Workload {
     this.#count('revocations')
   }
 
-  /** Every fourth backup is restored below a prefix of its own, which also makes all watches start again. */
+  /**
+   * Every fourth backup is restored below a prefix of its own, which also makes all watches start again. If a fault
+   * prevents that, the next backup is restored.
+   */
   async #backUp(round: number): Promise<void> {
     const db = this.#db.with({ timeoutMs: 60_000 })
     const key = `restored/${this.#plan.name}/${round}`
@@ -248,7 +251,7 @@ export class Workload {
     const { isValid } = await db.backup.verify({ name })
     if (!isValid) return this.#plan.violation(`the new backup ${name} is damaged`)
     this.#count('backups')
-    if (round % 4 === 1) {
+    if (4 * (this.counts['restores'] ?? 0) < this.counts['backups']!) {
       await db.put(key, 'after the backup')
       await db.backup.restore({ name, prefix: key })
       const found = await db.get(key, { consistency: 'strong' })
