@@ -30,8 +30,8 @@ const CALM_MS = 8000
 const PAUSE_MS = 2500
 /** Starting, or the last checks, never take this long unless something hangs. */
 const STEP_MS = 300_000
-/** A run that lacks something in `REQUIRED` has faults for this long after its planned end; they may be what prevents it. */
-const EXTRA_FAULTS_MS = 150_000
+/** How long the first random fault waits at most for the first restore. */
+const FIRST_RESTORE_MS = 180_000
 /** The wall clock of each process is off by up to this much: several periods of the schedule. */
 const SKEW_MS = 3000
 /** How long the planned times that still wait at the end may take to start. */
@@ -119,10 +119,12 @@ async function play(fleet: Fleet, { seed, seconds, from, isOnPostgres, tell }: C
   const faults = from === undefined ? randomFaults(fleet, new Stream(seed, 'faults')) : upgrade(fleet, first)
   const isOver = (): boolean =>
     fleet.violations.length > 0 || performance.now() > endMs + (fleet.missing.length === 0 ? 0 : STEP_MS)
-  const hasEnoughFaults = (): boolean => isOver() || performance.now() > endMs + EXTRA_FAULTS_MS
+  // On a busy machine with many keys, a backup and its restore take longer than the time between two faults.
+  const faultsFromMs = performance.now() + (from === undefined ? FIRST_RESTORE_MS : 0)
+  while (fleet.missing.includes('restores') && performance.now() < faultsFromMs && !isOver()) await pause(200)
   for (const [what, fault] of faults) {
     await pause(CALM_MS)
-    if (from === undefined ? hasEnoughFaults() : fleet.violations.length > 0) break
+    if (from === undefined ? isOver() : fleet.violations.length > 0) break
     tell(what)
     await fault()
     fleet.own.faults++
