@@ -133,7 +133,7 @@ function streamOf(
     try {
       const result = await ask((records ??= stream[Symbol.asyncIterator]()))
       if (result.done !== true) last = result.value
-      // The call is no success if its reader has left before it requested a record, or before the result of an action.
+      // Reports the call as aborted if the client closed the stream unread, or got progress but no result.
       else end(isClosed && (!isStarted || lacksResult()) ? aborted() : undefined)
       return result
     } catch (error) {
