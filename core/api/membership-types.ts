@@ -18,6 +18,7 @@ export interface ManagedMember {
    * disk stalls. A member that is removed within 3 s of that takes it for an operator's act, and stops instead of joining again.
    */
   readonly askedMs?: number | undefined
+  // COMPAT(wire, e996b295): members of that build do not report it.
   /**
    * Since it could first take a vote after its last known start, in ms; 0 until it has answered this leader. For a member without
    * the plugin, or of an earlier version: since its first answer to this leader.

@@ -345,6 +345,7 @@ export interface MemberState {
   readonly urls?: Readonly<Record<string, string>> | undefined
   /** Data that its plugins report to all members, by plugin. Absent if none does. */
   readonly reports?: Readonly<Record<string, object>> | undefined
+  // COMPAT(wire, 1d2f6fa6): members of that build report none.
   /** How much data it can hold. Absent for a member of a version without a quota. */
   readonly memory?: MemoryLimits | undefined
 }
@@ -405,6 +406,7 @@ export interface Status {
   readonly term: number
   /** The leader's id, as in `Member`; null when none is known. */
   readonly leader: string | null
+  // COMPAT(wire, e996b295): nodes of that build do not send it.
   /**
    * The first of these that applies: `stopped`; `leaving` its cluster; `no-leader`, or no contact with PostgreSQL; `catching-up` with
    * what was committed before it started; `awaiting-state`, that is the backup of a new cluster or the token of `bootstrapToken`;

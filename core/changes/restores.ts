@@ -4,6 +4,7 @@
  *
  * Earlier versions skip the mark without noticing it. So on disk, between members and in PostgreSQL, its block claims
  * to begin after the restore: for those versions the restore is missing, and all of their readers end there.
+ * COMPAT(data, a02cb9ec)
  */
 import { restoreMarkIn } from '../machine/index.ts'
 import type { ChangeBlock } from '../ports.ts'

@@ -81,7 +81,10 @@ export class Writer {
   busy = false
   /** A message stops growing when it is longer than this: memory is limited to about this size plus the last part. */
   limit = Infinity
-  /** Whether all readers of the messages can tell a `Buffer` from another `Uint8Array`; earlier versions cannot. */
+  /**
+   * Whether all readers of the messages can tell a `Buffer` from another `Uint8Array`; earlier versions cannot.
+   * COMPAT(wire, b806cff)
+   */
   keepsBuffers = false
   /** Set when a `Buffer` was encoded; cleared by the caller that wants to know. */
   metBuffer = false

@@ -20,7 +20,7 @@ export const RECORD = { put: 0, touch: 1, delete: 2, expire: 3, entry: 4, data: 
 export const CHANGE_FLAG = { deadline: 8, previous: 16, inData: 32 } as const
 /** Flags of a caller: which of its fields are known. */
 export const CALLER_FLAG = { actor: 8, requestId: 16, trace: 32 } as const
-/** The first byte of a `RestoreMark`. Earlier versions take it for data to which no change refers. */
+/** The first byte of a `RestoreMark`. Earlier versions take it for data to which no change refers. COMPAT(data, a02cb9ec) */
 export const RESTORE_MARK = RECORD.data | 8
 
 /** Stands for the changes of a restore, which are not recorded one by one. Only as the first record of a block. */

@@ -4,7 +4,7 @@
  * is applied: a member with too much data still starts, reads and deletes.
  *
  * The quotas come from the members' status reports, not from the log: a member that restarts with more memory needs
- * no write to say so, and members of earlier versions, which report none, can take part.
+ * no write to say so, and members of earlier versions, which report none, can take part. COMPAT(wire, 1d2f6fa6)
  */
 import { ConcordError } from '../errors.ts'
 import {

@@ -15,15 +15,18 @@ export interface Hello extends NodeDescriptor {
   readonly last: EntryId
   /**
    * The node may have lost acknowledged entries in a power failure. It does not vote until it has them again, or an operator
-   * has accepted the loss. Undefined: an earlier version, which does not report it.
+   * has accepted the loss. Undefined: an earlier version, which does not report it. COMPAT(wire, b806cff)
    */
   readonly mayHaveLost?: boolean | undefined
   /**
    * The run in which an operator accepted the loss: entries acknowledged in that run are not part of it. Empty while the log
-   * is in doubt. Undefined: an earlier version, which does not report it.
+   * is in doubt. Undefined: an earlier version, which does not report it. COMPAT(wire, b806cff)
    */
   readonly lossRun?: string | undefined
-  /** The node accepts `termStarts` in the messages of a leader. Undefined: an earlier version, which does not. */
+  /**
+   * The node accepts `termStarts` in the messages of a leader. Undefined: an earlier version, which does not.
+   * COMPAT(wire, a02cb9ec)
+   */
   readonly readsTermStarts?: boolean | undefined
 }
 

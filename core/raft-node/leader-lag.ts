@@ -1,6 +1,6 @@
 /**
  * A follower that forwards much data asks the leader how far its snapshots or its change log lag, to slow down its own callers
- * (core/node/pacing.ts). A leader of an earlier version refuses the call, which counts as no lag.
+ * (core/node/pacing.ts). A leader of an earlier version refuses the call, which counts as no lag. COMPAT(wire, a02cb9ec)
  */
 import type { NodePorts } from '../node/node-state.ts'
 import type { Pacing } from '../node/pacing.ts'

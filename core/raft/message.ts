@@ -88,7 +88,7 @@ export interface AppendEntries {
   readonly clusterTime: number
   /**
    * The starts of the latest terms in the leader's log, the last of which is its own: the same in all messages of a term.
-   * Absent if the leader is of an earlier version.
+   * Absent if the leader is of an earlier version. COMPAT(wire, a02cb9ec)
    */
   readonly termStarts?: readonly TermStart[] | undefined
 }

@@ -106,7 +106,7 @@ export const ownNames: ReadonlySet<string> = new Set([
   ...Object.getOwnPropertyNames(Methods.prototype),
   ...Object.getOwnPropertyNames(Object.prototype),
   ...'entries with local ready plugin on closed close isOwner'.split(' '),
-  // Internal members in earlier versions, whose clients could not call an operation of such a name.
+  // Internal members in earlier versions, whose clients could not call an operation of such a name. COMPAT(wire, a02cb9ec)
   ...`appliedRevision attach attachSocket authorizeCall batch beginOther callsUnderWay clusterId describeVerbs emitEvent
     emitLeader forClients forPlugins group invoke invokeMethod invokePlugin keyLocks pluginMetrics refusalOfClients runCommand
     socketPath stateReplaced stop`.split(/\s+/),

@@ -93,6 +93,7 @@ export class EndMarks implements EndKeeper {
     const marks = newestOf(await this.#list(), clusterId)
     if (marks.some((mark) => mark.term < term)) {
       // Tell the nodes with older logs: the last voter has gone on without this plugin, or with an earlier version.
+      // COMPAT(wire, e996b295)
       await this.#add('resumed', marks[0]!, marks, signal)
       throw new Error('the cluster has run again since its last orderly stop')
     }

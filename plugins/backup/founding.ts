@@ -261,7 +261,7 @@ function checkArchived(archived: readonly KeptFile[], readable: readonly KeptFil
   if (newer !== undefined) throw new Error(`${newer.name}: ${newer.unreadable}`)
 }
 
-/** By id, because a member of an earlier version does not name the cluster in its backups. */
+/** By id, because a member of an earlier version does not name the cluster in its backups. COMPAT(data, a02cb9ec) */
 function ofCluster(all: readonly Candidate[], name: string | undefined): Candidate[] {
   const ids = new Set(
     all.flatMap(({ header }) => (header.clusterName === name ? (header.cluster ?? []) : [])),

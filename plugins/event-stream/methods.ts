@@ -63,6 +63,7 @@ export interface WatchOptions extends CallOptions {
   readonly except?: string | undefined
   /** Starts after this revision: the `revision` of the last batch that you processed. Default: starts now. */
   readonly after?: Revision | undefined
+  // COMPAT(wire, e996b295): nodes of that build ignore it.
   /**
    * The `mark` of the batch whose revision is `after`. The watch fails with `REVISION_UNKNOWN` if the store has reached that
    * revision in another history. Nodes of earlier versions do not check it, and nothing is checked if neither history has
@@ -106,11 +107,13 @@ export interface WatchedChange<T = unknown> {
   readonly value?: T
   /** The value before the change, if requested; absent if the key did not exist. */
   readonly previous?: T
+  // COMPAT(wire, 1d2f6fa6): nodes of that build do not send it.
   /**
    * Revision of this change; in a snapshot, that of the key's last change. After a `put` or `touch` it is the value for
    * `ifRevision`. Absent from nodes of earlier versions.
    */
   readonly revision: Revision
+  // COMPAT(wire, 1d2f6fa6): nodes of that build do not send it.
   /**
    * Seconds that the key had left to live at the `clusterTime` of its batch: it expires at `clusterTime + ttl * 1000`.
    * Null: it does not expire. Absent if the key was deleted or has expired, and from nodes of earlier versions.
@@ -140,6 +143,7 @@ export interface WatchBatch<T = unknown> {
    * parts share one revision.
    */
   readonly revision: Revision
+  // COMPAT(wire, e996b295): nodes of that build do not send it.
   /**
    * With the option `marks`: identifies the history up to `revision`. Store both, and pass it as `afterMark`. Opaque text of at
    * most 100 characters. Absent in a snapshot before its end, and from nodes of earlier versions.

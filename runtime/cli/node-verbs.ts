@@ -13,7 +13,10 @@ import type { Cli } from './cli.ts'
 import { loadConfig, withNode } from './connection.ts'
 import { CliError } from './failure.ts'
 
-/** None for a node of a version that does not describe its verbs. Rejects with the errors of connecting. */
+/**
+ * None for a node of a version that does not describe its verbs. Rejects with the errors of connecting.
+ * COMPAT(wire, 1d2f6fa6)
+ */
 export const describedVerbs = (cli: Cli): Promise<readonly VerbDescription[]> =>
   withNode(cli, (node) =>
     node[DESCRIBE_VERBS]().catch((error: unknown) => {
@@ -74,7 +77,7 @@ export async function runDescribed(
   const answer = await node[RUN_COMMAND](name, call, cli.output === 'table' ? 'table' : 'json')
   let last: FormattedResult | undefined
   const valueOf = (formatted: unknown): unknown => {
-    // After a failover, a node of an older version may have answered.
+    // After a failover, a node of an older version may have answered. COMPAT(wire, 1d2f6fa6)
     if (!Object.hasOwn(Object(formatted) as object, 'value')) {
       const text = `"${name}" was run by a node whose version cannot format its result; give --config, or update the node`
       throw new ConcordError('UNSUPPORTED', text, { outcome: 'unknown' })

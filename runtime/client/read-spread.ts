@@ -231,7 +231,7 @@ function attemptDeadline(clock: Clock, { deadlineMs, signal }: Deadline): Deadli
   return { deadlineMs: nowMs + Math.min(ATTEMPT_MS, (deadlineMs - nowMs) * ATTEMPT_SHARE), signal }
 }
 
-/** Undefined for a node of a version without this request. */
+/** Undefined for a node of a version without this request. COMPAT(wire, 1d2f6fa6) */
 async function progressOf(link: Link, deadlineMs: number): Promise<NodeProgress | undefined> {
   try {
     const { head } = await link.send({ head: { method: 'progress' }, values: [], isWrite: false, deadlineMs })

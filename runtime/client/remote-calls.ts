@@ -174,7 +174,7 @@ function areSeveral(guard: Call['guard'], inputGuard: unknown): boolean {
 
 /** Undefined if there are none. */
 function optionsToSend({ options, guard }: Call, isWrite: boolean): RequestHead['options'] {
-  // Reads ignore the guard of their store, and earlier versions refuse the option even if it is undefined.
+  // Reads ignore the guard of their store, and earlier versions refuse the option even if it is undefined. COMPAT(wire, 1d2f6fa6)
   const isGuardUnused = options.guard === undefined || (guard !== undefined && !isWrite)
   let sent: Record<string, unknown> | undefined
   for (const name of Object.keys(options)) {

@@ -114,7 +114,10 @@ function checkedAtCall(
   return { ...source, load }
 }
 
-/** A node of an earlier version lists no methods. Its operations show whether it has the plugin, which is all that methods need. */
+/**
+ * A node of an earlier version lists no methods. Its operations show whether it has the plugin, which is all that
+ * methods need. COMPAT(wire, 1d2f6fa6)
+ */
 export function checkOffered(
   name: string,
   plugin: string,

@@ -47,7 +47,7 @@ const pageIn = (head: unknown): Page => (head as { readonly page: Page }).page
 
 /**
  * Makes a watch ask for marks, by which the next node checks that it has the same history. Their options go into the head of the
- * request: nodes of earlier versions ignore them there, but would refuse them in the input.
+ * request: nodes of earlier versions ignore them there, but would refuse them in the input. COMPAT(wire, e996b295)
  */
 function withMarks(sending: Sending): Sending {
   if (sending.fields?.['name'] !== 'watch') return sending
@@ -279,7 +279,7 @@ export class CallRevision {
     const { signal } = this.#opened
     const { head, from } = await calls.send({ ...sending, fields: probe, call: { ...call, signal } })
     const { iterator, revision } = pageIn(head)
-    // A node of the previous version does not support probes, and has opened the stream.
+    // A node of the previous version does not support probes, and has opened the stream. COMPAT(wire, b806cff)
     closeIterator({ calls, link: from, iterator })
     return revision
   }

@@ -10,7 +10,7 @@ import { lockDirectory, type DirectoryLock } from '../storage/file/lock/lock.ts'
 const FACTS = 'dev.json'
 /**
  * Locked while the nodes run. It has this name because an earlier version accepts a directory only if all
- * names in it are of the form below.
+ * names in it are of the form below. COMPAT(data, b806cff)
  */
 const LOCK = { ...DATA_LOCK, kernel: 'n0.log' }
 const OWN = /^(?:dev\.json|\.gitignore|lock|lock\.sock|\.lock\.challenge|n\d|n\d\.log)$/

@@ -71,6 +71,7 @@ export function sessionsOf(parts: SessionsParts): Sessions {
         [...host.operations.values()].map(({ name, plugin, operation }) => {
           const { effect, stream, requestId, resumable } = operation
           // Clients of earlier versions would refuse an undefined option of a plugin that is off, such as `token`.
+          // COMPAT(wire, 1d2f6fa6)
           const tolerated = toleratedFields(operation)?.concat(Object.keys(config.offPlugins.options))
           const marks = {
             isStream: stream === true,

@@ -438,6 +438,7 @@ function checkClusterName({ clusterName }: IdentityStore, config: ResolvedConfig
 
 /**
  * Records the name once a leader is known, which proves it right. Also for data of a version that did not record one.
+ * COMPAT(data, b806cff)
  */
 function recordClusterName(identity: IdentityStore, name: string, node: OpenNode): void {
   if (identity.clusterName !== undefined) return

@@ -49,7 +49,7 @@ async function registerStore(db: Database, name: string): Promise<void> {
   try {
     await call()
   } catch (error) {
-    // In schemas of earlier versions the procedure calls `md5()`, which a server in FIPS mode refuses.
+    // In schemas of earlier versions the procedure calls `md5()`, which a server in FIPS mode refuses. COMPAT(data, a02cb9ec)
     if ((error as ConcordError).code !== 'STORAGE_FAILED' || (await hasMd5(db))) throw error
     if (await replaceFunctions(db)) await call()
     else if ((await readStore(db, name)) === undefined) {

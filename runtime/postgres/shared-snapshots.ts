@@ -66,7 +66,10 @@ export class SharedSnapshots {
   #leaseId: string | undefined
   /** Id of the last snapshot whose lease this process has ended. A failover can bring that lease back. */
   #endedLeaseId: string | undefined
-  /** The log has been deleted without a snapshot, as earlier versions could do in a failover. No process can start then. */
+  /**
+   * The log has been deleted without a snapshot, as earlier versions could do in a failover. No process can start then.
+   * COMPAT(data, a02cb9ec)
+   */
   #isSnapshotMissing = false
   #lookedMs = -Infinity
   #loadedMs = -Infinity

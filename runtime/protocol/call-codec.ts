@@ -66,7 +66,7 @@ function encodeParam(kind: ParamKind, values: unknown[], given: unknown): unknow
       const out = (operations: readonly TxnOperation[]): unknown[] =>
         operations.map((one) => operationOut(values, one))
       return {
-        // Nodes of earlier versions require it.
+        // Nodes of earlier versions require it. COMPAT(wire, b806cff)
         compare: compare === undefined ? [] : compare,
         success: success && out(success),
         ...(failure === undefined ? {} : { failure: out(failure) }),

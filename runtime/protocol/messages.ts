@@ -14,13 +14,16 @@ export interface ClientHello {
   readonly protocols: readonly number[]
   /** The version of its package. */
   readonly version: string
-  /** It can tell a `Buffer` from another `Uint8Array`. Absent: it is of a version that cannot. */
+  /** It can tell a `Buffer` from another `Uint8Array`. Absent: it is of a version that cannot. COMPAT(wire, b806cff) */
   readonly buffers?: boolean | undefined
-  /** It decodes records (frames.ts), in pages up to the node's `recordBytes`. Absent: it is of a version that does not. */
+  /**
+   * It decodes records (frames.ts), in pages up to the node's `recordBytes`. Absent: it is of a version that does not.
+   * COMPAT(wire, 1d2f6fa6)
+   */
   readonly records?: boolean | undefined
 }
 
-/** The cluster of a node. Nodes of earlier versions send only `clusterId`. */
+/** The cluster of a node. Nodes of earlier versions send only `clusterId`. COMPAT(wire, e996b295) */
 export interface NodeCluster {
   /** Absent until it belongs to a cluster. */
   readonly clusterId?: string | undefined
@@ -42,9 +45,12 @@ export interface NodeHello extends NodeCluster {
   readonly protocol: number
   readonly version: string
   readonly frameBytes: number
-  /** The largest record of a stream. Absent on nodes of versions that neither send nor decode records (frames.ts). */
+  /**
+   * The largest record of a stream. Absent on nodes of versions that neither send nor decode records (frames.ts).
+   * COMPAT(wire, 1d2f6fa6)
+   */
   readonly recordBytes?: number | undefined
-  /** The largest value, when the client connected. Absent on nodes of earlier versions. */
+  /** The largest value, when the client connected. Absent on nodes of earlier versions. COMPAT(wire, 1d2f6fa6) */
   readonly valueBytes?: number | undefined
   /** Most keys in one call. */
   readonly batch: number
@@ -55,26 +61,36 @@ export interface NodeHello extends NodeCluster {
   readonly callOptions: Readonly<Record<string, string>>
   /**
    * The operations that plugins add to the store on that node, by name. Absent on nodes of versions without
-   * them.
+   * them. COMPAT(wire, b806cff)
    */
   readonly operations?: Readonly<Record<string, OfferedOperation>> | undefined
-  /** The `methods` of the plugins that are on there: method -> plugin. Absent on nodes of versions without them. */
+  /**
+   * The `methods` of the plugins that are on there: method -> plugin. Absent on nodes of versions without them.
+   * COMPAT(wire, 1d2f6fa6)
+   */
   readonly methods?: Readonly<Record<string, string>> | undefined
   /** Plugins that are off on that node, for the error about an option of theirs. */
   readonly offPlugins?: OffPlugins | undefined
   /**
    * Transactions of clients use the locks of that node (`ClientTransaction`); absent on nodes of versions without this.
+   * COMPAT(wire, b806cff)
    */
   readonly turns?: boolean | undefined
-  /** The node checks all guards of a write. Absent on nodes of versions that would check only one. */
+  /** The node checks all guards of a write. Absent on nodes of versions that would check only one. COMPAT(wire, a02cb9ec) */
   readonly combinesGuards?: boolean | undefined
-  /** The largest credit that a request `next` can have. Absent on nodes of versions that do not push pages. */
+  /**
+   * The largest credit that a request `next` can have. Absent on nodes of versions that do not push pages.
+   * COMPAT(wire, a02cb9ec)
+   */
   readonly creditBytes?: number | undefined
   /** As in `ClientHello`. */
   readonly buffers?: boolean | undefined
 }
 
-/** The answer to the request `progress`: how current the node's state is. Nodes of earlier versions refuse the request. */
+/**
+ * The answer to the request `progress`: how current the node's state is. Nodes of earlier versions refuse the request.
+ * COMPAT(wire, 1d2f6fa6)
+ */
 export interface NodeProgress {
   /** Revision of the store, as applied on this node. */
   readonly revision: Revision
@@ -100,11 +116,11 @@ export interface OfferedOperation {
   readonly isStream: boolean
   /** It takes a `requestId`. */
   readonly isGuarded: boolean
-  /** It refuses undefined fields in its input. Absent on nodes of versions that do not report this. */
+  /** It refuses undefined fields in its input. Absent on nodes of versions that do not report this. COMPAT(wire, b806cff) */
   readonly isStrict?: boolean | undefined
   /** Fields that may be undefined even so. Absent: none. */
   readonly tolerated?: readonly string[] | undefined
-  /** A stream that clients resume by themselves. Absent on nodes of versions that do not report this. */
+  /** A stream that clients resume by themselves. Absent on nodes of versions that do not report this. COMPAT(wire, b806cff) */
   readonly isResumable?: boolean | undefined
   /** The waiting calls that its calls pass. Absent: none. */
   readonly passes?: 'all' | 'reads' | undefined
@@ -112,7 +128,10 @@ export interface OfferedOperation {
   readonly timeoutMs?: number | undefined
 }
 
-/** The trace in which the client makes a call, as W3C headers have it. Earlier versions neither send nor read these fields. */
+/**
+ * The trace in which the client makes a call, as W3C headers have it. Earlier versions neither send nor read these
+ * fields. COMPAT(wire, b806cff)
+ */
 export interface TraceFields {
   readonly traceparent?: string | undefined
   readonly tracestate?: string | undefined
@@ -149,7 +168,7 @@ export interface Page {
    * its call.
    */
   readonly revision?: Revision | undefined
-  /** For a stream from one consistent view: its revision. Absent on nodes of earlier versions. */
+  /** For a stream from one consistent view: its revision. Absent on nodes of earlier versions. COMPAT(wire, 1d2f6fa6) */
   readonly viewRevision?: Revision | undefined
 }
 
@@ -231,7 +250,7 @@ function replaced(record: object, field: string, replace: (found: unknown) => un
 
 // ------------------------------------------------------------------------------------------------ errors
 
-/** Codes that clients of earlier versions do not know, and the codes that they get instead. */
+/** Codes that clients of earlier versions do not know, and the codes that they get instead. COMPAT(wire, 1d2f6fa6) */
 const EARLIER_CODES: { readonly [Code in ErrorCode]?: ErrorCode } = {
   CONFLICT: 'TIMEOUT',
   COMPACTED: 'SNAPSHOT_TOO_OLD',
@@ -278,7 +297,10 @@ export function failureOf(error: unknown): Failure {
   return { ...codes, message, outcome, retryable, details, cause: why }
 }
 
-/** The head of an answer with id 0, which earlier clients take for a sign of life: the node has failed, and another follows. */
+/**
+ * The head of an answer with id 0, which earlier clients take for a sign of life: the node has failed, and another
+ * follows. COMPAT(wire, a02cb9ec)
+ */
 export interface RestartNotice {
   /** The error with which resumable streams end. */
   readonly restart: Failure

@@ -4,7 +4,7 @@
  * Windows. `endpoint` in the data directory says which, while the node runs.
  *
  * Clients of earlier versions look into `endpoint.json`. That file stays, and is only written when the path is another one: tools
- * that watch a project restart its application when a `.json` file changes.
+ * that watch a project restart its application when a `.json` file changes. COMPAT(wire, b806cff)
  *
  * Code that writes or removes files here holds the directory's lock: what is found was left by a process that is gone.
  */
@@ -32,7 +32,7 @@ export interface EndpointFile {
   readonly format: typeof FORMAT
   /** The path of the socket, or the name of the pipe. */
   readonly path: string
-  /** The node's data directory. Missing in `endpoint.json`, and so in the file of an earlier version. */
+  /** The node's data directory. Missing in `endpoint.json`, and so in the file of an earlier version. COMPAT(wire, 1d2f6fa6) */
   readonly dir?: string
   readonly pid: number
   readonly version: string
@@ -43,7 +43,7 @@ export interface EndpointFile {
 
 /** The endpoint file of the running node. */
 const currentPath = (dir: string): string => join(dir, 'endpoint')
-/** For clients of earlier versions, or of a node of an earlier version. */
+/** For clients of earlier versions, or of a node of an earlier version. COMPAT(wire, b806cff) */
 export const endpointFilePath = (dir: string): string => join(dir, 'endpoint.json')
 
 /** The paths to try, in order; the next when the file system has no sockets. */
@@ -103,7 +103,7 @@ const write = (path: string, content: EndpointFile): Promise<void> =>
 /** The endpoint file of the node that runs, or was killed; undefined when there is none, or none that can be read. */
 export async function readEndpointFile(dir: string): Promise<EndpointFile | undefined> {
   const older = await read(endpointFilePath(dir))
-  // A node of an earlier version has started since.
+  // A node of an earlier version has started since. COMPAT(wire, b806cff)
   if (older !== undefined && older.pid !== NO_PID) return older
   return read(currentPath(dir))
 }

@@ -104,7 +104,7 @@ export class StreamPosition {
   /**
    * The input for the next attempt to open the stream.
    *
-   * @param hasHeartbeats false: for a node of a version without heartbeats, which refuses the field.
+   * @param hasHeartbeats false: for a node of a version without heartbeats, which refuses the field. COMPAT(wire, b806cff)
    */
   input(hasHeartbeats = true): StreamInput {
     const { heartbeatMs = HEARTBEAT_MS, after: first, afterMark: firstMark, ...rest } = this.#input

@@ -2,7 +2,7 @@
  * The locks of one client's transactions on its node. Transaction functions run in the client. For the keys
  * that they read, they use the same locks as the node's own transactions and those of other clients. Each
  * request names the transaction it belongs to, and the client reports when that has ended. A client that
- * does not, because it is of an earlier version, holds no locks and waits for none.
+ * does not, because it is of an earlier version, holds no locks and waits for none. COMPAT(wire, b806cff)
  */
 import { conflict } from '../../core/store/txn/optimistic.ts'
 import type { KeyLocks, LockOwner } from '../../core/store/txn/key-locks.ts'

@@ -176,7 +176,8 @@ function isTxnWrite({ request }: RequestHead): boolean {
 
 /**
  * An operation of a plugin: the input is one value, and the options of the call are in the head, as are the fields of the input that
- * nodes of earlier versions would refuse (`newerInput`). A stream that the client only probes is opened and closed again: the answer has the revision at which it would begin.
+ * nodes of earlier versions would refuse (`newerInput`). A stream that the client only probes is opened and closed
+ * again: the answer has the revision at which it would begin. COMPAT(wire, e996b295)
  */
 async function runOperation({
   node,

@@ -103,7 +103,7 @@ export class Succession {
     const required = this.#options.required()
     const rankOf = ({ standby = {}, standby: { sinceMs, plugins } = {} }: Standby): number[] => [
       Number(sinceMs !== undefined),
-      // A standby of an earlier version names no plugins, and may have the required ones.
+      // A standby of an earlier version names no plugins, and may have the required ones. COMPAT(wire, a02cb9ec)
       Number(plugins === undefined || unmetPlugins(plugins, required).length === 0),
       // A dedicated process of such a version keeps its precedence.
       plugins === undefined && sinceMs === Infinity ? Infinity : Object.keys(plugins ?? {}).length,
@@ -138,7 +138,10 @@ export class Succession {
   }
 }
 
-/** Undefined if the process lacks the plugin, or has an earlier version of its slice or of Concord. */
+/**
+ * Undefined if the process lacks the plugin, or has a lower version of its slice, or an earlier version of Concord.
+ * COMPAT(wire, e996b295)
+ */
 function digestIn(candidacy: Candidacy | undefined, plugin: string, own: SettingsOfNode): string | undefined {
   const wanted = candidacy?.settings?.[plugin]
   return (wanted?.version ?? 0) >= own.version ? wanted?.digest : undefined

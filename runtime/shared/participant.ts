@@ -38,7 +38,10 @@ export const JOIN_MS = 30_000
 const CLOSING_POLL_MS = 20
 /** How often a process that lacks a plugin of the node asks whether the data needs that plugin by now. */
 const FIT_POLL_MS = 1000
-/** A node of an earlier version closes only for a process with more plugins. Other settings count as this one, which cannot exist. */
+/**
+ * A node of an earlier version closes only for a process with more plugins. Other settings count as this one, which
+ * cannot exist. COMPAT(wire, e996b295)
+ */
 const OTHER_SETTINGS = '$settings'
 
 export interface ParticipantOptions extends Omit<

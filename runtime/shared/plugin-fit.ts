@@ -31,7 +31,7 @@ export function settingsOf({ definitions, plugins }: ResolvedConfig): Record<str
 
 /**
  * The plugins whose settings a node of an earlier version may lack. It does not compare settings, so they are those with settings
- * whose options differ.
+ * whose options differ. COMPAT(wire, e996b295)
  */
 export const doubtedPlugins = (
   settings: Readonly<Record<string, WantedSettings>>,
@@ -63,7 +63,10 @@ export function unfitForData(
   return new ConcordError('SLICE_MISSING', text, { details: { plugin: name, dir } })
 }
 
-/** The error for a process that would refuse all calls after a takeover. A node of an earlier version has tokens if it checks them. */
+/**
+ * The error for a process that would refuse all calls after a takeover. A node of an earlier version has tokens if it
+ * checks them. COMPAT(wire, e996b295)
+ */
 export function unfitForTokens(
   { tokenPlugin: name, plugins }: ResolvedConfig,
   profile: NodeProfile,

@@ -12,7 +12,7 @@ import { addAbortListener, removeAbortListener } from '../../core/base/abort-lis
 export const STATUS = { answered: 0, failed: 1, busy: 2 } as const
 /**
  * An answer with this number is the notice of a side that closes, and has the number of the last call that it has received. No
- * call has this number, so earlier versions ignore the notice.
+ * call has this number, so earlier versions ignore the notice. COMPAT(wire, a02cb9ec)
  */
 export const CLOSING_NOTICE = 0
 

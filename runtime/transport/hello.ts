@@ -109,7 +109,7 @@ export function readHelloMessage(reader: Reader): HelloMessage {
   }
   const [to, nonce, echo] = [reader.utf8(), reader.utf8(), reader.utf8()]
   const maxPayloadBytes = reader.varint()
-  // Earlier builds of this version end here, or after one of these fields.
+  // Earlier builds of this version end here, or after one of these fields. COMPAT(wire, a02cb9ec)
   const mayHaveLost = reader.remaining === 0 ? {} : { mayHaveLost: reader.u8() === 1 }
   const lossRun = reader.remaining === 0 ? {} : { lossRun: reader.utf8() }
   const readsTermStarts = reader.remaining === 0 ? {} : { readsTermStarts: reader.u8() === 1 }
@@ -161,7 +161,10 @@ export function readRefusal(reader: Reader): Refusal {
   return { reason, message, ...(detail && { detail }) }
 }
 
-/** Earlier builds send only the text, which test/golden/refusals.test.ts pins. A node that dials itself is never one of them. */
+/**
+ * Earlier builds send only the text, which test/golden/refusals.test.ts pins. A node that dials itself is never one of
+ * them. COMPAT(wire, e996b295)
+ */
 function detailOfEarlierBuild(reason: RefusalReason, message: string): RefusalDetail | undefined {
   if (reason === 'WRONG_CLUSTER' && message.startsWith(OTHER_CLUSTER)) return 'otherClusterId'
   const hasSameName = /^(?:expected )?([^/]+)\/\S+(?: was meant, and this is|, found) \1\//.test(message)

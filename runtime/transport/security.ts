@@ -93,12 +93,14 @@ interface Offer {
 /**
  * A listener must choose its key by the identity alone. The plain identity, which is the only one of earlier builds, stands for
  * its first secret. A tagged identity names its key, so two nodes connect if their lists have any secret in common.
+ * COMPAT(wire, e996b295)
  */
 function withSecrets(secrets: readonly string[], clusterName: string): Secured {
   const keys = secrets.map((secret) => presharedKey(secret, clusterName))
   const untagged = keys.map((psk): Offer => ({ psk, identity: `concord/1 ${clusterName}` }))
   const tagged = keys.map((psk): Offer => ({ psk, identity: `${TAGGED} ${tagOf(psk)}` }))
-  // Begin with what usually works: a node with one secret may run beside earlier builds, which log a tagged offer as an error.
+  // Begin with what usually works: a node with one secret may run beside earlier builds, which log a tagged offer as an
+  // error. COMPAT(wire, e996b295)
   const offers = keys.length === 1 ? [...untagged, ...tagged] : [...tagged, ...untagged]
   const common = { ...ONLY_13, ciphers: PSK_SUITE }
   /** Connections whose failure is an ordinary step of a rotation. If all offers fail, the dialler reports that. */

@@ -23,7 +23,7 @@ export class RestoredSlices {
   readonly #askAllMembers: AskAllMembers
   readonly #prefix: string | undefined
   readonly #saved: SavedSlices
-  /** Slices that are not active here, or only in an older version. */
+  /** Slices that are not active here, or only in a lower version. */
   readonly #missing = new Map<string, number>()
 
   /** `spaces` and `prefix` are those of `RestoreOptions`. */
@@ -43,7 +43,7 @@ export class RestoredSlices {
   /**
    * Passes the chunks on, after checking by the first ones that the cluster supports the data of their slices.
    *
-   * @throws `UNSUPPORTED`, `SLICE_MISSING` - a member has a plugin in an older version, or lacks one that the values need.
+   * @throws `UNSUPPORTED`, `SLICE_MISSING` - a member has a plugin in a lower version, or lacks one that the values need.
    */
   async *checked(state: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array, void, undefined> {
     const first: Uint8Array[] = []

@@ -190,7 +190,7 @@ export class StateOfCluster implements WholeState {
       const { observers, leftOut } = slices
       const needed =
         observers.length === 0 ? applyVersion : Math.max(applyVersion, RESTORED_OBSERVERS_VERSION)
-      // From here on older versions cannot take part in the cluster, so this comes last.
+      // From here on nodes that lack this apply version cannot take part in the cluster, so this comes last.
       await this.#askAllMembers(signal, (deadline) => log.raiseApplyVersion(needed, deadline))
       const plan = {
         staged,
@@ -285,7 +285,10 @@ export class StateOfCluster implements WholeState {
   }
 }
 
-/** A restore must not bring a compacted history back. Backups of earlier versions have its space like any other. */
+/**
+ * A restore must not bring a compacted history back. Backups of earlier versions have its space like any other.
+ * COMPAT(data, a02cb9ec)
+ */
 const restorable = (spaces: readonly (readonly [name: string, id: number])[]): Record<string, number> =>
   Object.fromEntries(spaces.filter(([name]) => isPluginSpace(name)))
 

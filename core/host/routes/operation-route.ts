@@ -83,7 +83,7 @@ export function operationRoute(plugin: string, name: string, operation: Operatio
   // Without fields in the query, unknown parameters are ignored. Strict operations refuse them: `?dryRun=true` besides a
   // body must not be ignored silently.
   const ignoresUnknown = inQuery.length === 0 && toleratedFields(operation) === undefined
-  // A guard is only offered where nodes of earlier versions refuse it, instead of ignoring it.
+  // A guard is only offered where nodes of earlier versions refuse it, instead of ignoring it. COMPAT(wire, 1d2f6fa6)
   const guardInBody = acceptsGuard(operation) && inBody.length > 0 && { guard: GUARD_IN_BODY }
   const guardInQuery = acceptsGuard(operation) &&
     inBody.length === 0 &&

@@ -196,7 +196,7 @@ export interface Slice<Command, Result, Settings = unknown, Options = Settings> 
    * earlier settings stay in effect on every member.
    *
    * To add this function or to change the shape of its result, raise `version`. While `meta.version` is lower,
-   * `meta.settings` may be those of the earlier version, or undefined if it had none.
+   * `meta.settings` may be those of that lower version, or undefined if it had none.
    */
   settings?(options: Options): Settings
   /**

@@ -220,8 +220,8 @@ export function encodeHashes(writer: Writer, { index, voters, hashes }: HashTabl
 }
 
 /**
- * `header.space` contains the records. Propose it only when `applyVersion` is at least 2, or 3 with `revision`: older
- * nodes do not support it.
+ * `header.space` contains the records. Propose it only when `applyVersion` is at least 2, or 3 with `revision`: only
+ * then do all nodes support it.
  */
 export function encodeRestore(writer: Writer, header: Header, plan: RestorePlan): void {
   writeHeader(writer, KIND.restore, 0, header)

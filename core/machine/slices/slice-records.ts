@@ -4,7 +4,7 @@
  *
  * A record changes no state. It is encoded as a `hashes` command with index 0, which versions without records apply
  * and ignore, so writing one needs no agreement of the members. Its first pair is the member and `FROM THROUGH`; each
- * further one is `INDEX POSITION STEP PLUGIN` and the key of an expiry.
+ * further one is `INDEX POSITION STEP PLUGIN` and the key of an expiry. COMPAT(data, 1d2f6fa6)
  */
 import { MalformedError, type Writer } from '../../codec/bytes.ts'
 import type { Entry } from '../../raft/types.ts'
@@ -55,7 +55,10 @@ export class RecordedHistory implements SliceHistory {
   #firstRecorded = Infinity
   /** All entries up to this index were applied, and the records have all their failures. */
   #appliedThrough = 0
-  /** The same for a log without records: versions that write none stop at a failure, and append no later commands. */
+  /**
+   * The same for a log without records: versions that write none stop at a failure, and append no later commands.
+   * COMPAT(data, 1d2f6fa6)
+   */
   #followedThrough = 0
   #isLossAccepted = false
 

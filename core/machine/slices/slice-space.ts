@@ -152,7 +152,10 @@ function ttlMsAt(space: Keyspace, slot: number, clusterTime: number): number | n
   return deadline === 0 ? null : deadline - clusterTime
 }
 
-/** Earlier versions ignore a TTL, and would diverge. They refuse a plugin whose slice has an `applyVersion`. */
+/**
+ * Earlier versions ignore a TTL, and would diverge. They refuse a plugin whose slice has an `applyVersion`.
+ * COMPAT(data, 1d2f6fa6)
+ */
 const hasTtls = ({ slices }: Machine, { slice }: SliceRun): boolean =>
   (slices.get(slice)?.applyVersion ?? 0) >= SLICE_TTL_VERSION
 
@@ -170,7 +173,7 @@ export function ttlMsOf(
 ): number {
   if (options === undefined) return 0
   if (!hasTtls(machine, sliceRun)) {
-    // Any other third argument is ignored, as on members of earlier versions.
+    // Any other third argument is ignored, as on members of earlier versions. COMPAT(data, 1d2f6fa6)
     if (options?.ttlMs === undefined) return 0
     throw undeclaredTtl()
   }

@@ -1,6 +1,6 @@
 /**
  * Slices: deterministic commands of plugins over their own space. The code is local; its name and version are
- * replicated. A node that lacks the code, or has an older version, stops instead of continuing without it, unless the slice
+ * replicated. A node that lacks the code, or has a lower version, stops instead of continuing without it, unless the slice
  * is unused (unused-slices.ts).
  *
  * A command in which the slice throws is undone and refused (slice-failure.ts). So is one from which it returns before

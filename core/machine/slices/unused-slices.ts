@@ -5,6 +5,7 @@
  * The state shows both conditions, in ways that earlier versions of Concord carry along unchanged: a mark in the text of the
  * settings, and an empty space that is created before the first command (core/node/agreement/slice-agreement.ts). Safety does
  * not depend on that space, which those versions do not create: a node stops at any command whose code it lacks.
+ * COMPAT(data, a02cb9ec)
  */
 import { assert } from '../../base/assert.ts'
 import type { ActiveSlice, Machine } from '../machine.ts'
@@ -25,7 +26,8 @@ export function usedSpaceOf(slice: string): string {
 
 /**
  * Declares that the slice `name` runs only for commands while it has this version and these settings, although they lack the
- * mark: earlier versions of Concord have written them. To be passed to a machine among its slices, whether or not it has the code.
+ * mark: earlier versions of Concord have written them. To be passed to a machine among its slices, whether or not it
+ * has the code. COMPAT(data, a02cb9ec)
  */
 export const unmarkedSlice = (name: string, version: number, unmarkedSettings: string): Slice => ({
   name,

@@ -136,7 +136,7 @@ function isSince(runs: MemberRecord['runs'], run: string, first: string): boolea
 /**
  * Whether a log that ends with `last` cannot have the committed `entry`. Terms never fall along a log, and an entry of a
  * later term comes from a leader that had all that was committed; unless an operator has accepted a loss: then what
- * was committed before counts no more. Earlier versions do not always know the term: 0 proves nothing.
+ * was committed before counts no more. Earlier versions do not always know the term: 0 proves nothing. COMPAT(wire, b806cff)
  */
 export function lacks(last: EntryId, entry: EntryId): boolean {
   if (last.term === 0 && last.index > 0) return false

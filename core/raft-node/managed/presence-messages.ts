@@ -14,7 +14,7 @@ export interface Presence {
   readonly run: number
   /** Rises within a run whenever `isLeaving` changes. */
   readonly sequence: number
-  /** Since a leader has confirmed it in this run, in ms; 0 before. Earlier versions omit it. */
+  /** Since a leader has confirmed it in this run, in ms; 0 before. Earlier versions omit it. COMPAT(wire, e996b295) */
   readonly readyMs?: number
   readonly zone: string | null
   readonly isLeaving: boolean

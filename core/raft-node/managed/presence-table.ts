@@ -14,7 +14,10 @@ const REFRESH_MS = 5000
 const RETRY_MS = 100
 
 interface Row {
-  /** Undefined: not known yet. Null: the member lacks the plugin, or is of an earlier version, and never announces that it leaves. */
+  /**
+   * Undefined: not known yet. Null: the member lacks the plugin, or is of an earlier version, and never announces that
+   * it leaves. COMPAT(wire, a02cb9ec)
+   */
   presence: Presence | null | undefined
   /** See `ManagedMember.readyMs`; on this node's monotonic clock. */
   readyAtMs?: number

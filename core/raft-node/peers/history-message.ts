@@ -1,6 +1,6 @@
 /**
  * The message with which a member sends its history of the members (cluster/member-history.ts) to another. Earlier versions refuse
- * it, and nothing depends on the answer.
+ * it, and nothing depends on the answer. COMPAT(wire, b806cff)
  */
 import { MalformedError } from '../../codec/bytes.ts'
 import type { MemberRecord } from '../../ports.ts'

@@ -76,7 +76,7 @@ export interface PeeringParts {
   readonly address: string
   /**
    * Acknowledged writes may be lost in a power failure of one machine: a peer of an earlier version, which does not say
-   * whether that has happened, is not refused as an old copy when it returns with a shorter log.
+   * whether that has happened, is not refused as an old copy when it returns with a shorter log. COMPAT(wire, b806cff)
    */
   readonly mayLoseTail: boolean
   /** A member is replaced by a node of its name at another address when it has been silent for so long. */

@@ -1,7 +1,7 @@
 /**
  * Decides whether a `Buffer` in a value is stored as a `Buffer`, which members of earlier versions cannot read. The first
  * write with one asks all members. Only a member's answer that it lacks support turns a `Buffer` into a `Uint8Array`; if a
- * member's support is unknown, the write is refused.
+ * member's support is unknown, the write is refused. COMPAT(wire, b806cff)
  */
 import type { Writer } from '../../codec/bytes.ts'
 import { ConcordError } from '../../errors.ts'

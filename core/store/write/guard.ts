@@ -1,6 +1,7 @@
 /**
  * The guards of a write, before it is proposed; `apply` decides whether they hold. Members of earlier versions cannot decode
  * guards, so the first write of a cluster with one raises its apply version, and so does the first with several.
+ * COMPAT(wire, a02cb9ec)
  */
 import type { Access } from '../../api/hook-events.ts'
 import type { Store } from '../../api/store.ts'

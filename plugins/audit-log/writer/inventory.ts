@@ -42,6 +42,7 @@ const FORK_BYTES = 1024 * 1024
 /**
  * Whether an entry near the end of the file follows the entry with this hash. Earlier versions locked no directory: a second
  * start of the node appended its entries, and the running node continued from its own last one in a new file.
+ * COMPAT(data, 1d2f6fa6)
  */
 function forksAt(file: LogFile, hash: string): boolean {
   try {

@@ -143,7 +143,7 @@ export const fileCommands: readonly PluginCommand[] = [
   },
 ]
 
-/** Command lines of versions that do not support verbs of this kind call this. */
+/** Command lines of versions that do not support verbs of this kind call this. COMPAT(wire, b806cff) */
 function rejectAtNode(): never {
   throw new ConcordError('UNSUPPORTED', 'this verb needs the command line of the version that the node has')
 }

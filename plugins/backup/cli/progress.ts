@@ -10,7 +10,7 @@ const BAR = 20
 
 /**
  * One number only, since command lines of earlier versions take any other record for the result: the bytes, and as
- * its fraction the share that is done.
+ * its fraction the share that is done. COMPAT(wire, b806cff)
  */
 interface Report {
   readonly bytes: number

@@ -21,7 +21,10 @@ import {
 } from './local-backups.ts'
 import { progress, withProgress } from './progress.ts'
 
-/** A flag of `backup create` that only this command line sends. Earlier nodes ignore it, and keep the backup too. */
+/**
+ * A flag of `backup create` that only this command line sends. Earlier nodes ignore it, and keep the backup too.
+ * COMPAT(wire, 1d2f6fa6)
+ */
 export const FOR_DOWNLOAD = 'for-download'
 
 type Options = Call['options']
@@ -124,7 +127,8 @@ async function* restoreRunning(
   try {
     yield* upload(true)
   } catch (error) {
-    // Repeat the upload without `isTemporary`, which an earlier version refuses. Any other invalid input is refused again.
+    // Repeat the upload without `isTemporary`, which an earlier version refuses. Any other invalid input is refused
+    // again. COMPAT(wire, 1d2f6fa6)
     if (!ConcordError.is(error) || !['INVALID_ARGUMENT', 'INVALID_OPTION'].includes(error.code)) throw error
     yield* upload(undefined)
     call.hint(`The node runs an earlier version: the file stays among its backups, as ${name}`)

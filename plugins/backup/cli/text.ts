@@ -30,7 +30,7 @@ const backupText = ({
     ...(keys === null ? [] : [`  Entries: ${keys}`]),
     `  Size: ${sizeText(sizeBytes)}`,
     ...(node === null ? [] : [`  Node: ${node}`, `  Version: ${version}`]),
-    // Nodes of earlier versions do not send it.
+    // Nodes of earlier versions do not send it. COMPAT(wire, 1d2f6fa6)
     ...(typeof cluster === 'string' ? [`  Cluster: ${cluster}`] : []),
     ...(isEncrypted ? ['  Encrypted'] : []),
     ...(problem === null ? [] : [`  ✗ ${problem}`]),

@@ -11,7 +11,7 @@ const FORMAT_WITH_SCRYPT = 3
 /** The `applyVersion` of the cluster from which on values may contain a `Buffer`. */
 const APPLY_VERSION_WITH_BUFFERS = 4
 
-/** The oldest format that can represent the backup, so that earlier versions can read it if possible. */
+/** The oldest format that can represent the backup, so that earlier versions can read it if possible. COMPAT(data, 1d2f6fa6) */
 export function formatFor(
   applyVersion: number,
   encryption: Encryption | undefined,
@@ -48,8 +48,10 @@ export interface Header {
   readonly version: string
   /** When the backup was started, in ms since 1970 UTC. */
   readonly createdMs: number
+  // COMPAT(data, b806cff): backups of that build lack it.
   /** Id of the cluster; not secret. Absent in backups of older versions. */
   readonly cluster?: string | undefined
+  // COMPAT(data, a02cb9ec): backups of that build lack it.
   /** `cluster.name` of the config; null without a `cluster` section. Absent in backups of older versions. */
   readonly clusterName?: string | null | undefined
   /** Ids of the clusters that this one continues, because it restored their backup at founding. */

@@ -112,7 +112,7 @@ export async function withKey(
       `${keyFile} contains ${found.length} characters, expected at least ${MIN_KEY_LENGTH}`,
     )
   // Earlier versions removed one newline only, kept the byte order mark, and replaced all bytes that are not UTF-8 by
-  // the same character.
+  // the same character. COMPAT(data, b806cff)
   const before = [text, bytes.toString()]
     .map((one) => one.replace(/\r?\n$/, ''))
     .filter((one) => one !== found)

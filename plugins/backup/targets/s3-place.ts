@@ -40,7 +40,10 @@ class S3Place implements BackupPlace {
   readonly #bucket: string
   readonly #requests: S3Requests
   readonly #folder: string
-  /** Earlier versions put the prefix before the name as it was typed; MinIO then dropped leading slashes. */
+  /**
+   * Earlier versions put the prefix before the name as it was typed; MinIO then dropped leading slashes.
+   * COMPAT(data, 1d2f6fa6)
+   */
   readonly #earlierPrefixes: readonly string[]
   /** Keys of the objects under those prefixes by file name, as of the last listing. */
   #earlierKeys = new Map<string, string>()

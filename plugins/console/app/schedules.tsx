@@ -36,7 +36,7 @@ interface Schedule {
   readonly nextMs: number | null
   readonly last: Run | null
   readonly lastMissedMs?: number | null
-  /** Absent if the node is of a version that cannot run, pause or resume a schedule. */
+  /** Absent if the node is of a version that cannot run, pause or resume a schedule. COMPAT(wire, e996b295) */
   readonly isPaused?: boolean
   readonly waiting: number
   readonly counts: Readonly<Record<string, number>>

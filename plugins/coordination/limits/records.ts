@@ -1,4 +1,7 @@
-/** The names and values of counters in the plugin's space. Earlier versions read them too, as long as none has a block. */
+/**
+ * The names and values of counters in the plugin's space. Earlier versions read them too, as long as none has a block.
+ * COMPAT(data, a02cb9ec)
+ */
 import { ALGORITHMS, type Counter } from './algorithms.ts'
 import type { LimitAlgorithm, LimitCounter } from './types.ts'
 

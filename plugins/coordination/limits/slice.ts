@@ -51,7 +51,7 @@ export const slice: Slice<LimitCommand, LimitAnswer> = {
     const known = command as LimitCommand
     if (known[0] === 'reset') return reset(space, known[1])
     if (known[0] === 'count') return count(space, known, clusterTime)
-    // Converted like the name of a property, as members of earlier versions do.
+    // Converted like the name of a property, as members of earlier versions do. COMPAT(data, a02cb9ec)
     const kind: unknown = known[0]
     const algorithm = BY_KIND.get(String(kind))
     return algorithm === undefined ? undefined : take(space, algorithm, known, clusterTime)

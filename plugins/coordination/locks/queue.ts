@@ -24,6 +24,7 @@ export interface Ticket {
   readonly value?: unknown
 }
 
+// COMPAT(wire, a02cb9ec): only nodes of that build answer `mismatch`.
 /** `mismatch` comes only from a node of an earlier version: the first ticket has another number of permits. */
 export type TicketState = 'held' | 'waiting' | 'mismatch' | 'lost'
 
@@ -56,6 +57,7 @@ export class Queue<T extends Ticket = Ticket> {
     return this.#tickets
   }
 
+  // COMPAT(wire, a02cb9ec): nodes of that build admit fewer holders.
   /**
    * How many of the first tickets hold the lock. A ticket holds if all before it hold, and they are fewer than its own permits;
    * a holder with one permit stays alone. Earlier versions admit only a part of these: those with the permits of the first.

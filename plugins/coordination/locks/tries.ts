@@ -5,6 +5,7 @@
  *
  * No command can count the tickets of a lock, and a new one would keep earlier versions from reading the log.
  */
+// COMPAT(data, a02cb9ec): a try uses only the commands of that build.
 import {
   ConcordError,
   type Entry,

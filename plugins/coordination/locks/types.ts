@@ -108,6 +108,7 @@ export interface LockCaller<T = unknown> {
   readonly ttl: number | null
   /** Its option `value`. */
   readonly value?: T | undefined
+  // COMPAT(wire, a02cb9ec): callers and nodes of that build do not send it.
   /** Absent for a caller of `POST /locks/acquire`, and if the caller or its node has a version that lacks it. */
   readonly process?: LockProcess | undefined
 }

@@ -15,7 +15,7 @@ import { nameOf, type Queue, queueFor, type Ticket, type TicketState } from './q
 
 export const TICKETS_PER_STREAM = 256
 export const HEARTBEAT_MS = 5000
-/** A node of an earlier version refuses `untilLost` until it is upgraded. */
+/** A node of an earlier version refuses `untilLost` until it is upgraded. COMPAT(wire, a02cb9ec) */
 const RETRY_REFUSED_MS = 30_000
 
 export interface Subscriber extends Pick<Ticket, 'key' | 'token'> {

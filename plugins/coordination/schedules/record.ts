@@ -2,6 +2,7 @@
  * What the store has of a schedule: its record at `schedules/NAME/state`, and during a run the key `schedules/NAME/run`, which
  * has a TTL and is the run's guard. A planned time enters `waiting` once, which `noted` ensures, and leaves it once, in the
  * transaction that creates the run's key. Processes of earlier versions keep the optional fields, but do not read them.
+ * COMPAT(data, e996b295)
  */
 import { ConcordError, type Entry, type Key, type Revision } from '../../../core/plugin.ts'
 import type { TicketKind } from '../locks/table.ts'
@@ -33,7 +34,10 @@ export const nameOf = (key: Key): string | undefined =>
 /** The times from one to the other, both included. */
 export type Span = readonly [fromMs: number, toMs: number]
 
-/** Earlier versions know no outcome `interrupted`, so such a run is stored and counted as a kind of `failed`. */
+/**
+ * Earlier versions know no outcome `interrupted`, so such a run is stored and counted as a kind of `failed`.
+ * COMPAT(data, e996b295)
+ */
 type StoredOutcome = Exclude<RunOutcome, 'interrupted'>
 
 export interface StoredRun extends RunInfo {

@@ -81,6 +81,7 @@ export const revert = operation({
       if (ifRevision !== undefined || !ConcordError.is(error) || error.code !== 'REQUEST_ID_REUSED')
         throw error
       // A member of an earlier version identifies the first attempt by its write, whose condition the history reveals.
+      // COMPAT(wire, a02cb9ec)
       const replaced = await replacedByRequest(call, key, current)
       if (replaced === undefined) throw error
       return write(replaced)

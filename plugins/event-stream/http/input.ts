@@ -98,6 +98,7 @@ export function selectedBy(options: WatchOptions): string {
     previous = false,
   } = options
   // Only if present, so that a ticket reopens its stream at members of versions without these options, too.
+  // COMPAT(wire, 1d2f6fa6)
   const added = glob === undefined && regex === undefined ? [] : [glob, regex]
   const listed = key === undefined && keys === undefined ? [] : [{ key, keys }]
   return JSON.stringify([prefix, pattern, types, selections, except, previous, ...added, ...listed])

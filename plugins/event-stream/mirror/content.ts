@@ -137,6 +137,6 @@ export class MirrorContent<T> {
   }
 }
 
-/** Nodes of earlier versions send no `ttl`: their keys stay until they report the expiry. */
+/** Nodes of earlier versions send no `ttl`: their keys stay until they report the expiry. COMPAT(wire, 1d2f6fa6) */
 const deadlineOf = ({ ttl }: WatchedChange, clusterTime: number): number =>
   typeof ttl === 'number' ? clusterTime + ttl * 1000 : Infinity

@@ -85,7 +85,7 @@ async function checkPlugin(
       const call = { arguments: {}, options: {}, signal }
       return (await withNode(cli, (node) => node[RUN_COMMAND](checksVerb(name), call))) as CheckResult[]
     } catch (error) {
-      // The node runs an earlier version, or was started before the config had the plugin.
+      // The node runs an earlier version, or was started before the config had the plugin. COMPAT(wire, 1d2f6fa6)
       if (ConcordError.is(error) && error.code === 'PLUGIN_NOT_ENABLED') return here()
       throw error
     }

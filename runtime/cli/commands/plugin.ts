@@ -106,7 +106,7 @@ export async function retire(cli: Cli, name: string): Promise<void> {
   await withNode(cli, async (node) => {
     const done = await node.cluster.retire(name)
     const { retired, revision, pending } = done
-    // A node of an earlier version takes no snapshot by itself, and does not know whether it needs one.
+    // A node of an earlier version takes no snapshot by itself, and does not know whether it needs one. COMPAT(wire, 1d2f6fa6)
     await takeSnapshot(cli, node)
     cli.show({ plugin: name, ...done }, () =>
       retired ? `retired ${name} at revision ${revision}` : `${name} had no slice in the state`,

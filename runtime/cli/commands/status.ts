@@ -40,7 +40,7 @@ async function statusOf(node: Store, { consistency, isConsistencyTyped }: Cli): 
     return await node.status({ consistency })
   } catch (error) {
     if (!ConcordError.is(error) || error.details?.['option'] !== 'consistency') throw error
-    // A node of an earlier version lacks the option; a read of no keys has the same effect.
+    // A node of an earlier version lacks the option; a read of no keys has the same effect. COMPAT(wire, 1d2f6fa6)
     await node.getMany([], { consistency })
     return node.status()
   }
@@ -103,7 +103,7 @@ function describe(found: Status): string {
     ['plugins', plugins.length === 0 ? 'none' : plugins.join(', ')],
     ['stalls', stalls.count === 0 ? 'none' : `${stalls.count}, the worst ${Math.round(stalls.worstMs)} ms`],
   ]
-  // Nodes of older versions have none of these.
+  // Nodes of older versions have none of these. COMPAT(wire, 1d2f6fa6)
   if (found.memory !== undefined)
     pairs.splice(
       pairs.findIndex(([name]) => name === 'log'),

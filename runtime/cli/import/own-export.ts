@@ -46,7 +46,10 @@ async function* linesIn(bytes: AsyncIterable<Uint8Array>, source: string): Async
   }
 }
 
-/** Earlier versions export every bigint in decimal. Here, outside of any application, reading one may take its time. */
+/**
+ * Earlier versions export every bigint in decimal. Here, outside of any application, reading one may take its time.
+ * COMPAT(data, a02cb9ec)
+ */
 const LONG_DECIMAL = /(?<=\{"\$bigint":")-?\d{1000}\d*(?="\})/g
 const asWrittenNow = (digits: string): string => bigintText(BigInt(digits))
 

@@ -11,7 +11,10 @@ export interface Position {
   /** Revisions of another cluster mean nothing in this one. */
   readonly clusterId: string | undefined
   readonly revision: number
-  /** Identifies the history up to the revision. Absent if the node or the command line was of an earlier version. */
+  /**
+   * Identifies the history up to the revision. Absent if the node or the command line was of an earlier version.
+   * COMPAT(data, e996b295)
+   */
   readonly mark?: string | undefined
 }
 

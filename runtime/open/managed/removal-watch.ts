@@ -102,7 +102,7 @@ export class RemovalWatch {
     const question = encodeMessage('standing', identity.clusterId)
     try {
       const answer = await call(to, question, { deadlineMs: askedAtMs + ASK_MS })
-      // A leader of an earlier version refuses the question. It removes members only for an operator.
+      // A leader of an earlier version refuses the question. It removes members only for an operator. COMPAT(wire, a02cb9ec)
       const standing = !isOfKind('standing', answer) || decodeMessage('standing', answer)
       // A node that returns during its removal has been away, and must stay unconfirmed.
       const isPresent = standing === true || (standing === 'removing' && wasConfirmed)

@@ -17,7 +17,7 @@ interface Internals {
   readonly _connect?: (callback: (error?: Error | null) => void) => void
   readonly _pulseQueryQueue?: () => void
   readonly _queryQueue?: unknown[]
-  /** The name of `_queryQueue` in older versions. */
+  /** The name of `_queryQueue` before `pg` renamed it. */
   readonly queryQueue?: unknown[]
   readonly _queryable?: boolean
   readonly _ending?: boolean

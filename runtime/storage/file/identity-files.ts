@@ -1,7 +1,7 @@
 /**
  * The identity of a node is stored in two files. Tools that watch a project restart its application when a `.json` file
  * changes, and every start of a node changes the identity. Changes are therefore written to `identity`. `identity.json`, the
- * only file that earlier versions know, changes only if such a version could do harm with the old one.
+ * only file that earlier versions know, changes only if such a version could do harm with the old one. COMPAT(data, b806cff)
  *
  * `identity` contains the checksum of the `identity.json` that it belongs to. If an earlier version has run since, it has
  * written another `identity.json`, which then counts.
@@ -17,7 +17,7 @@ const MAX_BYTES = 16 * 1024 * 1024
 
 /**
  * Prefix of the run id in `identity.json`. Members refuse a node that starts from an old copy of its data, which they detect
- * by run ids. The prefix prevents an earlier version from continuing a run that has successors.
+ * by run ids. The prefix prevents an earlier version from continuing a run that has successors. COMPAT(data, b806cff)
  */
 const MARK = '~'
 
@@ -50,7 +50,7 @@ export async function writeIdentity(disk: Disk, dir: string, content: IdentityFi
 
 /**
  * Whether an earlier version that starts with the existing `identity.json` behaves correctly with regard to
- * `content`.
+ * `content`. COMPAT(data, b806cff)
  */
 function suffices(base: IdentityFile, content: IdentityFile): boolean {
   const { promisedMs = 0 } = content.identity

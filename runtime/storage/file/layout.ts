@@ -6,6 +6,7 @@
  *   committed                              how much of the log a member knows as committed: see commit-file.ts
  *   .lock                                  locked by the process that has the directory open; empty
  *   lock, lock.sock                        names that process; a second lock, and the only one of earlier versions
+ *                                          COMPAT(data, b806cff)
  *   .lock.challenge                        asks that process whether it still runs: see lock/file-claim.ts
  *   log/segment-0000000000000001.log       the log
  *   log/spare-0000000000000001.zeros       space allocated in advance
@@ -55,7 +56,7 @@ export interface LockFiles {
   readonly keySuffix: string
 }
 
-/** `.lock` is hidden, because earlier versions take other unknown names for files of another program. */
+/** `.lock` is hidden, because earlier versions take other unknown names for files of another program. COMPAT(data, b806cff) */
 export const DATA_LOCK: LockFiles = {
   kernel: '.lock',
   holder: 'lock',

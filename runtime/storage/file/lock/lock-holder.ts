@@ -17,7 +17,7 @@ export interface Holder {
   readonly pid: number
   /** Clock ticks from boot to the start of the process: distinguishes processes with the same pid. */
   readonly startTime: string
-  /** Absent in files of earlier versions, like the fields below. */
+  /** Absent in files of earlier versions, like the fields below. COMPAT(data, b806cff) */
   readonly host?: string
   /** On Linux: the namespace of `pid`. */
   readonly pidNamespace?: string
@@ -97,6 +97,7 @@ export function judgeHolder(holder: Holder | null, own: OwnHolder): 'gone' | 'ru
   const { claim, pid, hasKernelLock } = holder
   const hasSockets = process.platform === 'linux'
   // An earlier version answers no challenge. Without the kernel's lock or sockets, only its pid can show that it runs.
+  // COMPAT(data, e996b295)
   if (claim === undefined)
     return hasSockets || hasKernelLock === true || pid === own.pid || !isRunning(pid) ? 'gone' : 'running'
   const isSameMount =

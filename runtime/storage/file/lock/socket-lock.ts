@@ -1,6 +1,6 @@
 /**
  * A second lock beside the kernel's, which a process loses when it reads the locked file, as a backup of its own directory does.
- * It is also the only lock of earlier versions, so that they and this one exclude each other.
+ * It is also the only lock of earlier versions, so that they and this one exclude each other. COMPAT(data, b806cff)
  *
  * On Linux: an abstract socket named after the directory's device and inode, and a socket in the directory, which is also
  * visible to processes in other network namespaces. Other systems have neither, and rely on file-claim.ts.
@@ -16,7 +16,10 @@ import { type LockFiles, temporary } from '../layout.ts'
 const NOT_LISTENING: readonly unknown[] = ['ECONNREFUSED', 'ENOENT']
 
 export interface SocketLock {
-  /** False if the socket in the directory was deleted, or replaced by a node of an earlier version that started at the same time. */
+  /**
+   * False if the socket in the directory was deleted, or replaced by a node of an earlier version that started at the
+   * same time. COMPAT(data, b806cff)
+   */
   isHeld(): Promise<boolean>
   /** Creates that socket again if necessary. False if another process listens there. */
   retake(): Promise<boolean>

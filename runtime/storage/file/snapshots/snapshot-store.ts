@@ -159,7 +159,7 @@ export class FileSnapshots implements SnapshotStore {
 
   /**
    * A node may take a snapshot while it receives one at the same index. The second gets the temporary name of a later term,
-   * because earlier versions delete only temporary files with names of this form.
+   * because earlier versions delete only temporary files with names of this form. COMPAT(data, a02cb9ec)
    */
   #reserveTemporary({ index, term }: EntryId): string {
     const temp = temporary(join(this.#dir, snapshotName({ index, term })))
