@@ -312,7 +312,7 @@ interface Text {
   readonly comments: readonly Comment[]
 }
 
-/** By the text of a file. Four checks read the comments, and parsing takes most of their time. */
+/** By the text of a file. Five checks read the comments, and parsing takes most of their time. */
 const parsedComments = new Map<string, readonly Comment[]>()
 
 function commentsOf(file: string, source: string): readonly Comment[] {
@@ -450,6 +450,36 @@ const foreignNames =
     /\s+/,
   )
 
+/** The released builds, oldest first. A mark names one of them; RELEASING.md says when to add one. */
+const builds = ['b806cff', '1d2f6fa6', 'a02cb9ec', 'e996b295', 'e3792eb9']
+const MARK = new RegExp(`^COMPAT\\((?:wire|data), (?:${builds.join('|')})\\)$`)
+const EARLIER_BUILD = /\b(?:earlier|older)[\s*]+(?:version|build|node|client)s?\b/i
+const HOW_TO_MARK =
+  'write COMPAT(wire, BUILD) for peers and clients, or COMPAT(data, BUILD) for what is stored; ' +
+  `BUILD is the newest that needs the fallback, of ${builds.join(', ')}`
+
+/** Malformed marks, and comments on an earlier build that have none. Comments on successive lines count as one. */
+function unmarkedFallbacks(file: string, source: string): string[] {
+  const joined: { start: number; end: number; value: string }[] = []
+  for (const { start, end, value } of commentsOf(file, source)) {
+    const last = joined.at(-1)
+    if (last === undefined || !/^\r?\n *$/.test(source.slice(last.end, start)))
+      joined.push({ start, end, value })
+    else Object.assign(last, { end, value: `${last.value} ${value}` })
+  }
+  return joined.flatMap(({ start, value }) => {
+    const marks = value.match(/\bCOMPAT\b(?:\([^)]*\))?/g) ?? []
+    const words = marks.length === 0 ? EARLIER_BUILD.exec(value)?.[0].replace(/[\s*]+/, ' ') : undefined
+    const problems =
+      words === undefined
+        ? marks
+            .filter((mark) => !MARK.test(mark))
+            .map((mark) => `has the unknown mark ${mark}: ${HOW_TO_MARK}`)
+        : [`says "${words}" without a mark: ${HOW_TO_MARK}. If it means no build of Concord, use other words`]
+    return problems.map((problem) => `${file}:${lineOf(source, start)} ${problem}`)
+  })
+}
+
 // ------------------------------------------------------------------------------------------------ the tests
 
 const files = found('{core,plugins,runtime}/**/*.{ts,tsx}')
@@ -481,6 +511,11 @@ describe('architecture', () => {
   test('every identifier that a comment cites exists', () => {
     const known = new Set([...foreignNames, ...files.flatMap((file) => wordsIn(file, read(file)))])
     const wrong = files.flatMap((file) => missingIdentifiers(file, read(file), known))
+    assert.deepEqual(wrong, [], `\n${wrong.join('\n')}\n`)
+  })
+
+  test('every fallback names the build that it serves', () => {
+    const wrong = files.flatMap((file) => unmarkedFallbacks(file, read(file)))
     assert.deepEqual(wrong, [], `\n${wrong.join('\n')}\n`)
   })
 
@@ -606,6 +641,24 @@ describe('architecture', () => {
       assert.deepEqual(missingIdentifiers('core/a.ts', source, new Set(wordsIn('core/a.ts', source))), [
         'core/a.ts:2 cites putBack, which is not in the code',
       ])
+    })
+
+    test('a fallback without a mark, or with an unknown one', () => {
+      const source = [
+        '/**\n * Absent on nodes of earlier\n * versions.\n */',
+        '// Older clients omit it. COMPAT(wire, a02cb9ec)',
+        '// COMPAT(data, b806cff): files of that build lack it.\n/** Absent in earlier versions. */',
+        '// COMPAT(disk, b806cff) COMPAT(wire, 1234567) COMPAT',
+      ].join('\nf()\n')
+      assert.deepEqual(
+        unmarkedFallbacks('core/a.ts', source).map((line) => line.split(': write ')[0]),
+        [
+          'core/a.ts:1 says "earlier versions" without a mark',
+          'core/a.ts:11 has the unknown mark COMPAT(disk, b806cff)',
+          'core/a.ts:11 has the unknown mark COMPAT(wire, 1234567)',
+          'core/a.ts:11 has the unknown mark COMPAT',
+        ],
+      )
     })
 
     const good: readonly (readonly [file: string, source: string])[] = [
