@@ -6,6 +6,7 @@
  * the hooks that it taps in `setup`; in the state machine, through its `slice`; and outside, through the service that it
  * returns, its `commands`, and its `methods` in the caller's process. The guide is docs/plugins.md.
  */
+// Every export here is public for ever. A helper that only built-in plugins need stays in core/base/, which they may import.
 import './base/supported-node.cts'
 import { checkDefinition } from './host/definition.ts'
 import type { CallRequest } from './api/hook-events.ts'

@@ -134,10 +134,11 @@ const rules: readonly Rule[] = [
     allows: ({ target }) => !inRuntime(target) && !inPlugins(target),
   },
   {
-    name: 'plugins/ import of core only core/plugin.ts, nothing of runtime/, and of other plugins only types',
+    name: 'plugins/ import of core only core/plugin.ts and core/base/, nothing of runtime/, and of other plugins only types',
     holds: inPlugins,
     allows: ({ target, typeOnly }, file) => {
-      if (inCore(target)) return target === 'core/plugin.ts'
+      // By the order of the parts, core/base/ can import only core/errors.ts, so it gives no access to a node.
+      if (inCore(target)) return target === 'core/plugin.ts' || under('core/base')(target)
       if (inRuntime(target)) return false
       return (
         !inPlugins(target) || folderOf(target) === folderOf(file) || typeOnly || file === 'plugins/index.ts'
@@ -606,6 +607,7 @@ describe('architecture', () => {
       ['core/api/a.ts', `import { x } from '../base/time.ts'`, /types only/],
       ['core/node/a.ts', `import type { Kv } from '../store/kv.ts'`, /the order in core/],
       ['core/base/a.ts', `type C = import('../ports.ts').Clock`, /the order in core/],
+      ['core/base/a.ts', `export * from '../node/node.ts'`, /the order in core/],
       ['core/host/a.ts', `import { x } from '../unlisted/a.ts'`, /the order in core/],
       ['core/host/a.ts', `if (plugin === 'auth') f()`, /by a plugin's name/],
       ['core/telemetry.ts', `publish('backup.done')`, /by a plugin's name/],
@@ -691,6 +693,7 @@ describe('architecture', () => {
         'plugins/http/a.ts',
         `import type { Auth } from '../auth/index.ts'\nimport { definePlugin } from '../../core/plugin.ts'`,
       ],
+      ['plugins/backup/a.ts', `import { retryWhileBusy } from '../../core/base/busy-files.ts'`],
       ['plugins/index.ts', `export const table = { http: () => import('./http/index.ts') }`],
     ]
     for (const [file, source] of good) {
