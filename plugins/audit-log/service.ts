@@ -1,12 +1,7 @@
 /** The audit log of one node, on which the operations of `db.audit` work. */
 import { stat } from 'node:fs/promises'
-import {
-  toJson,
-  type ConcordError,
-  type Context,
-  type TelemetryEvents,
-  OneAtATime,
-} from '../../core/plugin.ts'
+import { OneAtATime } from '../../core/base/one-at-a-time.ts'
+import { toJson, type ConcordError, type Context, type TelemetryEvents } from '../../core/plugin.ts'
 import { Anchors } from './chain/anchors.ts'
 import type { Head } from './chain/chain.ts'
 import { Digest } from './chain/digest.ts'

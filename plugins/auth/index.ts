@@ -2,13 +2,8 @@
  * Access control. Tokens are replicated as hashes. They are checked when a call arrives, on every interface, and
  * again when its result is decided. A node that has lost contact to the leader refuses all tokens.
  */
-import {
-  type Context,
-  definePlugin,
-  OneAtATime,
-  type Permission,
-  type PluginSpace,
-} from '../../core/plugin.ts'
+import { OneAtATime } from '../../core/base/one-at-a-time.ts'
+import { type Context, definePlugin, type Permission, type PluginSpace } from '../../core/plugin.ts'
 import { type Caller, Changes } from './changes.ts'
 import { commands } from './commands.ts'
 import { createConfigToken, Tokens } from './tokens.ts'

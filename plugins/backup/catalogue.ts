@@ -1,5 +1,6 @@
 /** Lists the backups in a storage place, from their first and last lines, and verifies them. */
-import { type Clock, ConcordError, abridge, quote, isDesktopFile } from '../../core/plugin.ts'
+import { isDesktopFile } from '../../core/base/desktop-files.ts'
+import { type Clock, ConcordError, abridge, quote } from '../../core/plugin.ts'
 import { usersKeys } from './format/contents.ts'
 import { type Header, LINE_BYTES_MAX, headerOf, problemOf, trailerOf } from './format/header.ts'
 import type { Keyring } from './format/keyring.ts'

@@ -4,6 +4,7 @@
  */
 import { createReadStream } from 'node:fs'
 import { stat } from 'node:fs/promises'
+import { OneAtATime } from '../../core/base/one-at-a-time.ts'
 import {
   ConcordError,
   type Context,
@@ -11,7 +12,6 @@ import {
   type StateRecord,
   type Store,
   readHooksOf,
-  OneAtATime,
 } from '../../core/plugin.ts'
 import { type Difference, currentKeys, differenceOf, usersKeys } from './format/contents.ts'
 import { type Header, minApplyVersion } from './format/header.ts'

@@ -1,6 +1,7 @@
 /** The backups of one cluster in one storage place, and the service that offers them to the application. */
 import { createReadStream } from 'node:fs'
 import { stat } from 'node:fs/promises'
+import { OneAtATime } from '../../core/base/one-at-a-time.ts'
 import {
   ConcordError,
   type Context,
@@ -8,7 +9,6 @@ import {
   type Store,
   VERSION,
   quote,
-  OneAtATime,
 } from '../../core/plugin.ts'
 import { type Caller, isCancelled } from './caller.ts'
 import { Catalogue, type Listed, headerIn, mustFind, nameOf } from './catalogue.ts'

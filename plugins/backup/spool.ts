@@ -8,7 +8,9 @@ import fs, { mkdtemp, readdir, rename, rm, stat } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
-import { ConcordError, makeDirectory, isDesktopFile, retryWhileBusy } from '../../core/plugin.ts'
+import { retryWhileBusy } from '../../core/base/busy-files.ts'
+import { isDesktopFile } from '../../core/base/desktop-files.ts'
+import { ConcordError, makeDirectory } from '../../core/plugin.ts'
 
 const PREFIX = 'backup-'
 /** What `mkdtemp` makes of the prefix. */

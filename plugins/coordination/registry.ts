@@ -2,6 +2,7 @@
  * Service discovery. An instance is the key `services/NAME/ID` with a TTL, which its process renews; the list of a service
  * is a mirror of these keys. The id is random, so only one process ever writes a key, and its writes need no guard.
  */
+import { addAbortListener, removeAbortListener } from '../../core/base/abort-listeners.ts'
 import {
   AbortError,
   Backoff,
@@ -16,8 +17,6 @@ import {
   type Timer,
   untraced,
   withoutGuards,
-  addAbortListener,
-  removeAbortListener,
 } from '../../core/plugin.ts'
 import type { Mirror, MirrorOptions, StandardSchema } from '../event-stream/index.ts'
 import { checkName, checkTtl } from './input.ts'

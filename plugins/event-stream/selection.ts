@@ -1,9 +1,9 @@
 /** Decides which changes a watch delivers, and which of its selections each change matches. */
+import { SELECTOR_LIMITS } from '../../core/base/key-patterns.ts'
 import {
   compileGlob,
   compileRegex,
   describe,
-  SELECTOR_LIMITS,
   type Access,
   type Change,
   type Key,

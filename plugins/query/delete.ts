@@ -2,11 +2,11 @@
  * Deletes the keys of a selection. The keys are selected with a linearizable read, and each batch is one command that
  * deletes all of its keys if none of them has changed since. If some have changed, another command deletes the others.
  */
+import { SELECTOR_LIMITS } from '../../core/base/key-patterns.ts'
 import {
   ConcordError,
   DryRun,
   invalidArgument,
-  SELECTOR_LIMITS,
   type Key,
   type OperationCall,
   type Revision,

@@ -1,7 +1,7 @@
 /** The operations of the plugin. methods.ts has the types of their methods. */
 import { inspect } from 'node:util'
+import { OneAtATime } from '../../core/base/one-at-a-time.ts'
 import {
-  OneAtATime,
   operation,
   type Access,
   type Entry,

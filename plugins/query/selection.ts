@@ -1,5 +1,6 @@
 /** Validates a selection, and converts it to a range of keys and a test for records. */
 import { isPromise, isRegExp } from 'node:util/types'
+import { SELECTOR_LIMITS } from '../../core/base/key-patterns.ts'
 import {
   compareKeys,
   compileGlob,
@@ -7,7 +8,6 @@ import {
   ConcordError,
   describe,
   invalidArgument,
-  SELECTOR_LIMITS,
   type Entry,
   type Key,
   type ScannedRecord,

@@ -2,7 +2,8 @@
  * `concord audit search | tail | export | verify`. On the machine of the node, these commands read the log files
  * directly, whether or not the node is running. From elsewhere, they call the node.
  */
-import { type CommandOption, escapeLine, type PluginCommand } from '../../../core/plugin.ts'
+import { escapeLine } from '../../../core/base/control-characters.ts'
+import type { CommandOption, PluginCommand } from '../../../core/plugin.ts'
 import type { AuditEntry, AuditReport } from '../methods.ts'
 import { filter } from '../operations.ts'
 import { tail } from '../reader/follow.ts'

@@ -5,7 +5,8 @@ import fs, { open, readdir, rename, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { promisify } from 'node:util'
-import { ConcordError, makeDirectory, retryWhileBusy } from '../../../core/plugin.ts'
+import { retryWhileBusy } from '../../../core/base/busy-files.ts'
+import { ConcordError, makeDirectory } from '../../../core/plugin.ts'
 import type { BackupPlace, KeptFile } from './place.ts'
 
 /** Not just `.part`, which browsers append to a download. */

@@ -1,12 +1,6 @@
 /** Waits for a lock, and turns each way of not getting it into its own error. */
-import {
-  AbortError,
-  ConcordError,
-  type Clock,
-  type Timer,
-  addAbortListener,
-  removeAbortListener,
-} from '../../../core/plugin.ts'
+import { addAbortListener, removeAbortListener } from '../../../core/base/abort-listeners.ts'
+import { AbortError, ConcordError, type Clock, type Timer } from '../../../core/plugin.ts'
 import { isRepeatable } from '../renewal.ts'
 import { Claim, type ClaimContext } from './claim.ts'
 import { type LockRequest, MAX_WAIT_MS } from './input.ts'

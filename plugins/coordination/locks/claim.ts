@@ -1,4 +1,5 @@
 /** One ticket in the caller's process, from joining the queue of a lock until it is released or lost. */
+import { addAbortListener, removeAbortListener } from '../../../core/base/abort-listeners.ts'
 import {
   Backoff,
   callerKey,
@@ -9,8 +10,6 @@ import {
   type MethodContext,
   type Revision,
   type Timer,
-  addAbortListener,
-  removeAbortListener,
 } from '../../../core/plugin.ts'
 import { isRepeatable, Renewal, stamp } from '../renewal.ts'
 import { KEY_GONE, lockLost } from './errors.ts'

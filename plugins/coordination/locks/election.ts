@@ -1,4 +1,5 @@
 /** `db.elect`: a candidate holds the lock of the election's name for as long as it can, and queues again after a loss. */
+import { addAbortListener, removeAbortListener } from '../../../core/base/abort-listeners.ts'
 import {
   AbortError,
   Backoff,
@@ -6,8 +7,6 @@ import {
   untraced,
   withDeadline,
   type MethodContext,
-  addAbortListener,
-  removeAbortListener,
 } from '../../../core/plugin.ts'
 import { isRepeatable } from '../renewal.ts'
 import { acquire, keepAlive } from './acquire.ts'

@@ -1,12 +1,11 @@
 /** `db.leader` and `db.observeLeader`: who holds the lock of an election. */
+import { addAbortListener, removeAbortListener } from '../../../core/base/abort-listeners.ts'
 import {
   AbortError,
   type CallOptions,
   ConcordError,
   type MethodContext,
   sleep,
-  addAbortListener,
-  removeAbortListener,
 } from '../../../core/plugin.ts'
 import { checkName } from '../input.ts'
 import { isRepeatable } from '../renewal.ts'

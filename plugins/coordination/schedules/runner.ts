@@ -2,6 +2,7 @@
  * One schedule in its process. It looks at the record when a planned time has come, when its own run has ended, while the run
  * of another lasts, and when the record has work for it. It needs only calls of the store, so it works with nodes of any version.
  */
+import { addAbortListener, removeAbortListener } from '../../../core/base/abort-listeners.ts'
 import {
   AbortError,
   Backoff,
@@ -16,8 +17,6 @@ import {
   untraced,
   withDeadline,
   withoutGuards,
-  addAbortListener,
-  removeAbortListener,
 } from '../../../core/plugin.ts'
 import { isRepeatable, type Stamp, stamp } from '../renewal.ts'
 import { startable, waitOf } from './attempts.ts'

@@ -1,5 +1,6 @@
 /** What `concord history`, `concord revert` and `concord compact-history` print in a terminal. */
-import { type CompactedHistory, type ConditionalResult, escapeLine, toJson } from '../../../core/plugin.ts'
+import { escapeLine } from '../../../core/base/control-characters.ts'
+import { type CompactedHistory, type ConditionalResult, toJson } from '../../../core/plugin.ts'
 import type { History } from './types.ts'
 
 /** Longer values are cut; `-o json` has them whole. */

@@ -1,6 +1,6 @@
 /** Responds to a request for a watch: with events, lines of JSON, or a long poll. */
+import { escapeLine } from '../../../core/base/control-characters.ts'
 import {
-  escapeLine,
   answer,
   ConcordError,
   derivedStream,

@@ -1,4 +1,5 @@
 /** `db.mirror`: follows a watch, applies its batches to the content, and keeps track of time, staleness and expiry. */
+import { addAbortListener, removeAbortListener } from '../../../core/base/abort-listeners.ts'
 import {
   AbortError,
   Backoff,
@@ -16,8 +17,6 @@ import {
   untraced,
   withDeadline,
   isFromReadTap,
-  addAbortListener,
-  removeAbortListener,
 } from '../../../core/plugin.ts'
 import type { Watch, WatchBatch } from '../methods.ts'
 import { MirrorContent, newUpdate, type Update } from './content.ts'
