@@ -7,6 +7,8 @@ import { open } from '../../../../runtime/index.ts'
 import { assertHistory, assertSchedulesGoOn, assertSeats } from '../../../golden/autopilot-checks.ts'
 import { configWith } from '../../../golden/autopilot-workload.ts'
 import { LONG_TEXT } from '../../../golden/plugins-workload.ts'
+import { assertPermitsCount, assertRetryWaitsForResume } from '../../../golden/reserves-checks.ts'
+import { PARTS } from '../../../golden/reserves-workload.ts'
 import { atEnd } from '../../../support/node.ts'
 import { type PostgresServer, startPostgres } from '../../../support/postgres.ts'
 
@@ -111,5 +113,26 @@ test('a store of e996b295 has its schedules, the settings of its slice and its c
   await assertSeats(db, 15)
   await assertHistory(db, 9)
   await assertSchedulesGoOn(db, 1_798_450_580_000)
+  await db.cluster.snapshot()
+})
+
+test('a store of e3792eb9 has its reserved permits, and its paused schedules with their retries', async (t) => {
+  const server = await serverWith(t, 'postgres-reserves.sql.gz')
+  // Cluster time continues from the last entry by the wall clock, and the buckets would refill.
+  await server.query(
+    'update concord.log set wall_ms = concord.now_ms() where idx = (select max(idx) from concord.log)',
+  )
+  const db = await open({
+    log: { level: 'silent' },
+    storage: { postgres: { url: server.url } },
+    plugins: { coordination: true },
+  })
+  atEnd(t, () => db.close())
+  await db.ready()
+
+  for (const part of PARTS) {
+    await assertPermitsCount(db, part)
+    await assertRetryWaitsForResume(db, part)
+  }
   await db.cluster.snapshot()
 })
