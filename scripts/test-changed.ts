@@ -1,6 +1,6 @@
 // Runs the tests for the files that differ from a commit, by default HEAD (test-selection.ts says which):
 //   npm run test:changed            npm run test:changed -- main
-//   npm run test:watch              then, the tests for each file that is saved
+//   npm run test:changed -- --watch then, the tests for each file that is saved
 // With `--slow` it runs the slow and tool tests for those files instead, as `.ci/run --changed` does.
 
 import { execFileSync, spawn } from 'node:child_process'

@@ -1,11 +1,11 @@
-// Fills the compile cache (NODE_COMPILE_CACHE) with the tests and what they import. A process that finds all its files there
-// does not load the program that strips types, which costs each of several hundred processes over 0.1 s of CPU time.
+// Fills the compile cache (NODE_COMPILE_CACHE) with the files that stdin names, one on a line, and with what they import. A
+// process that finds all its files there does not load the program that strips types, which costs it over 0.1 s of CPU time.
 
-import { globSync } from 'node:fs'
-import { pathToFileURL } from 'node:url'
+import { text } from 'node:stream/consumers'
 
-for (const file of globSync(`${import.meta.dirname}/../test/**/*.ts`)) {
+for (const file of (await text(process.stdin)).split('\n')) {
   // An import of a missing name fails after all modules are compiled, and before any of them runs.
-  const source = `import ${JSON.stringify(pathToFileURL(file))}; import { missing } from 'node:os'`
+  const url = new URL(`../${file}`, import.meta.url)
+  const source = `import ${JSON.stringify(url)}; import { missing } from 'node:os'`
   await import(`data:text/javascript,${encodeURIComponent(source)}`).catch(() => undefined)
 }

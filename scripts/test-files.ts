@@ -1,56 +1,56 @@
 /**
  * Which test files run where. `npm run test:tools` runs those of `test/system/tools`, which need more than Node.js and npm,
  * `npm run test:packaging` those of `test/system/packaging`, and `npm run test:windows` those of `test/system/windows`. Of the
- * others, `npm run test:slow` runs the files named `*.slow.test.ts`, and `npm test` the rest.
- * A test compares these lists with the existing files.
+ * others, `npm test -- --slow` runs the files named `*.slow.test.ts`, `npm test -- --static` the checks of `STATIC`, and
+ * `npm test` the rest. A test compares these lists with the existing files.
  */
 import { globSync } from 'node:fs'
 import { sep } from 'node:path'
 
+/** Tests that read the source, the manual or generated files, and run no node. */
+const STATIC = /^test\/(?:[^/]+|system\/docs\/[^/]+|runtime\/config\/generated\.test\.ts)$/
+
 /**
- * Folders whose files run in one process: they leave nothing behind in it, and loading and compiling the sources
- * again for each would take much of their time. Slow files never share a process.
+ * Test files share processes, because loading and compiling the sources again for each would take much of their time.
+ * Slow files share one with those of their folder. The others run in the process of the longest of these prefixes.
  */
-export const TOGETHER: readonly string[] = [
-  'core/base',
-  'core/changes',
-  'core/codec',
-  'core/host',
-  'core/machine',
-  'core/node',
-  'core/raft',
-  'core/raft-node',
-  'core/store',
-  'plugins/audit-log',
-  'plugins/auth',
-  'plugins/backup',
-  'plugins/compression',
-  'plugins/coordination',
-  'plugins/event-stream',
-  'plugins/http',
-  'plugins/prometheus',
-  'plugins/query',
-  'runtime/adapters',
-  'runtime/cli',
-  'runtime/client',
-  'runtime/config',
-  'runtime/dev',
-  'runtime/discovery',
-  'runtime/postgres',
-  'runtime/server',
-  'runtime/storage',
-  'runtime/testing',
-  'runtime/transport',
-  'system/cluster',
-  'system/deploy',
-  'system/docs',
-  'system/rights',
+const QUICK_PROCESSES: readonly string[] = [
+  'test/',
+  'test/core/',
+  'test/plugins/',
+  'test/plugins/coordination/',
+  'test/runtime/',
+  'test/runtime/client/',
+  'test/runtime/storage/',
+  'test/system/',
 ]
 
-/** Files of those folders that change or inspect their whole process. */
+/** Files that need a process of their own. */
 const ALONE: readonly string[] = [
+  // They measure the memory of the process.
+  'test/core/host/forgotten-streams.slow.test.ts',
+  'test/core/store/large-reads.slow.test.ts',
+  'test/plugins/backup/open-readers.slow.test.ts',
+  'test/plugins/backup/restore-memory.slow.test.ts',
+  'test/plugins/query/forgotten.slow.test.ts',
+  'test/runtime/client/resumable-stream.slow.test.ts',
+  'test/runtime/server/hostile.slow.test.ts',
+  'test/runtime/transport/hostile.slow.test.ts',
+  'test/system/tools/postgres/restart.test.ts',
+  // They change which modules are found, or see which are loaded.
   'test/core/host/resolve.test.ts',
+  'test/plugins/otel/older-copy.slow.test.ts',
+  'test/plugins/otel/oldest-api.slow.test.ts',
+  'test/plugins/otel/set-up.slow.test.ts',
+  'test/plugins/otel/variables.slow.test.ts',
   'test/plugins/query/without-re2js.test.ts',
+  'test/system/tools/postgres/instrumentation.test.ts',
+  // They register the providers of OpenTelemetry.
+  'test/plugins/otel/application.test.ts',
+  'test/plugins/otel/background.slow.test.ts',
+  'test/plugins/otel/client.slow.test.ts',
+  'test/plugins/otel/two-copies.slow.test.ts',
+  'test/plugins/prometheus/exemplars.test.ts',
 ]
 
 /**
@@ -97,59 +97,66 @@ const ON_PLATFORM: Readonly<Record<string, boolean>> = {
   // The timers of Node.js, and the context of traces.
   'test/core/store/fake-timers.test.ts': true,
   'test/plugins/otel/application.test.ts': true,
-  // Reads the source.
-  'test/architecture.test.ts': false,
 }
 
 /** All files that are named above. */
 export const NAMED_FILES: readonly string[] = [...ALONE, ...Object.keys(ON_PLATFORM)]
 
-/** The test files that one process runs: a single file, or those of a folder of `TOGETHER`. */
+/** The test files that one process runs: a single file, or several of a folder. */
 export interface TestProcess {
-  /** The path of the file or folder, from the root. */
+  /** The path of the file or folder, from the root, or `static checks`. */
   readonly name: string
   readonly files: readonly string[]
 }
 
 /** `quick` is `npm test`. `platform` has the quick and slow files that may differ on another Node.js. */
-export type Selection = 'quick' | 'slow' | 'tools' | 'windows' | 'platform'
+export type Selection = 'quick' | 'static' | 'slow' | 'tools' | 'windows' | 'platform'
 
 /** The folders that have a selection of their own. */
 const KIND_OF: Readonly<Record<string, Selection>> = { 'system/tools': 'tools', 'system/windows': 'windows' }
 
+/** The name of the process in which a file runs. */
+function processOf(file: string, kind: Selection): string {
+  if (ALONE.includes(file)) return file
+  if (kind === 'static') return 'static checks'
+  if (kind === 'quick') return QUICK_PROCESSES.findLast((prefix) => file.startsWith(prefix))!
+  const folder = file.slice(0, file.lastIndexOf('/') + 1)
+  return kind === 'slow' || folder === 'test/system/tools/postgres/' ? folder : file
+}
+
 /** The processes of a run, for the project in `root`. */
-export function testProcesses(root: string, selection: Selection): TestProcess[] {
+export function testProcesses(root: string, ...selections: Selection[]): TestProcess[] {
   const processes = new Map<string, string[]>()
   for (const found of globSync('test/**/*.test.ts', { cwd: root }).sort()) {
     const file = found.replaceAll(sep, '/')
     const folder = file.split('/').slice(1, 3).join('/')
-    const slow = file.endsWith('.slow.test.ts')
-    const kind = KIND_OF[folder] ?? (slow ? 'slow' : 'quick')
-    const isOnPlatform = ON_PLATFORM[file] ?? (!(folder in KIND_OF) && !SAME_EVERYWHERE.includes(folder))
-    const isSelected = selection === 'platform' ? isOnPlatform : selection === kind
+    const kind =
+      KIND_OF[folder] ?? (file.endsWith('.slow.test.ts') ? 'slow' : STATIC.test(file) ? 'static' : 'quick')
+    const isOnPlatform =
+      ON_PLATFORM[file] ?? ((kind === 'quick' || kind === 'slow') && !SAME_EVERYWHERE.includes(folder))
+    const isSelected = selections.some((one) => (one === 'platform' ? isOnPlatform : one === kind))
     if (folder === 'system/packaging' || !isSelected) continue
-    const name = TOGETHER.includes(folder) && !slow && !ALONE.includes(file) ? `test/${folder}/` : file
+    const name = processOf(file, kind)
     processes.set(name, [...(processes.get(name) ?? []), file])
   }
   return [...processes].map(([name, files]) => ({ name, files }))
 }
 
 /**
- * The processes for the names on a command line. A folder stands for the files of the selection in it. Any other name,
- * a file or a pattern, is left to the test runner.
+ * The processes for the names on a command line. A folder stands for the files of the selection in it; for `quick`, also
+ * for the static checks. Any other file of the selection joins its usual process. A pattern is left to the test runner.
  */
 export function processesFor(root: string, selection: Selection, names: readonly string[]): TestProcess[] {
-  const all = testProcesses(root, selection)
-  const folders = names.map((name) => name.replace(/\/?$/, '/'))
-  const inFolders = all
+  const all = selection === 'quick' ? testProcesses(root, 'quick', 'static') : testProcesses(root, selection)
+  const covers = (name: string, file: string): boolean =>
+    file === name || file.startsWith(name.replace(/\/?$/, '/'))
+  const selected = all
     .map(({ name, files }) => ({
       name,
-      files: files.filter((file) => folders.some((folder) => file.startsWith(folder))),
+      files: files.filter((file) => names.some((one) => covers(one, file))),
     }))
     .filter(({ files }) => files.length > 0)
-  const covered = inFolders.flatMap(({ files }) => files)
-  const others = names.filter(
-    (name, at) => !covered.some((file) => file === name || file.startsWith(folders[at]!)),
-  )
-  return [...inFolders, ...others.map((name) => ({ name, files: [name] }))]
+  const covered = selected.flatMap(({ files }) => files)
+  const others = names.filter((name) => !covered.some((file) => covers(name, file)))
+  return [...selected, ...others.map((name) => ({ name, files: [name] }))]
 }

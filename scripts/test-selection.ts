@@ -82,8 +82,8 @@ function withImports(
 
 const isTestCode = (file: string): boolean => file.startsWith('test/')
 
-const filesOf = (root: string, selection: Selection): string[] =>
-  testProcesses(root, selection).flatMap(({ files }) => files)
+const filesOf = (root: string, ...selections: Selection[]): string[] =>
+  testProcesses(root, ...selections).flatMap(({ files }) => files)
 
 /** Returns a function that names the files and folders among `tests` that cover a file. */
 function selectorAmong(root: string, tests: readonly string[]): (file: string) => readonly string[] {
@@ -113,8 +113,8 @@ function selectorAmong(root: string, tests: readonly string[]): (file: string) =
 
 /** The slow and tool test files to run after these files were changed or deleted. */
 export function slowTestsFor(root: string, changed: readonly string[]): string[] {
-  const slow = [...filesOf(root, 'slow'), ...filesOf(root, 'tools')]
-  const select = selectorAmong(root, [...filesOf(root, 'quick'), ...slow])
+  const slow = filesOf(root, 'slow', 'tools')
+  const select = selectorAmong(root, [...filesOf(root, 'quick', 'static'), ...slow])
   const names = changed.flatMap((file) => [
     ...select(file),
     ...Object.entries(TESTED_SLOWLY).flatMap(([prefix, tests]) => (file.startsWith(prefix) ? tests : [])),
@@ -124,7 +124,7 @@ export function slowTestsFor(root: string, changed: readonly string[]): string[]
 
 /** The test files and folders (ending in `/`) to run after these files were changed or deleted. */
 export function testsFor(root: string, changed: readonly string[]): string[] {
-  const quick = filesOf(root, 'quick')
+  const quick = filesOf(root, 'quick', 'static')
   const runnable = new Set([...quick, ...filesOf(root, 'slow')])
   const selected = changed.flatMap(selectorAmong(root, quick))
   const names = [...new Set(selected)].filter((name) => name.endsWith('/') || runnable.has(name)).sort()

@@ -1,38 +1,26 @@
-// Runs several test files in one process, each as a suite of its own.
+// Runs several test files in one process, one after the other.
 
-import { createRequire, flushCompileCache } from 'node:module'
-import { after, before, describe } from 'node:test'
+import { flushCompileCache } from 'node:module'
+import { describe } from 'node:test'
+import { testClock } from './test-clock.ts'
 import { recordUsage } from './test-cpu-time.ts'
 
 const root = new URL('..', import.meta.url)
-const require = createRequire(root)
 
 /**
- * Loads a file within a suite, so that the hooks at its top level apply to it alone. That takes a synchronous `require`.
- * Resolves to false, with nothing loaded, if the file has a top-level `await`.
+ * Each file is loaded within a suite of its own, when the one before has ended. So the hooks at its top level apply to it
+ * alone, and it may start a server there.
+ *
+ * @param files paths from the root.
  */
-function loadAsSuite(file: string): Promise<boolean> {
-  return new Promise((resolve) => {
-    void describe(file, () => {
-      try {
-        // Loading the sources counts for the folder.
-        before(() => recordUsage(process.argv[1]!))
-        require(`./${file}`)
-        after(() => recordUsage(file))
-      } catch (error) {
-        if ((error as NodeJS.ErrnoException).code !== 'ERR_REQUIRE_ASYNC_MODULE') throw error
-        resolve(false)
-      } finally {
-        resolve(true)
-      }
-    })
-  })
-}
-
-/** @param files paths from the root. */
 export async function runTogether(files: readonly string[]): Promise<void> {
-  const isLoaded = await Promise.all(files.map(loadAsSuite))
-  for (const file of files.filter((_, at) => !isLoaded[at])) await import(new URL(file, root).href)
-  // Child processes need the compiled sources before this one ends.
-  flushCompileCache()
+  for (const file of files) {
+    testClock?.catchUp()
+    await describe(file, async () => {
+      await import(new URL(file, root).href)
+      // Child processes need the compiled sources before this one ends.
+      flushCompileCache()
+    })
+    recordUsage(file)
+  }
 }

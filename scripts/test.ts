@@ -2,8 +2,10 @@
 // `npm test -- --test-name-pattern=lease test/core/raft/scripts.test.ts`. A folder, such as `test/plugins/auth`, stands
 // for the files of the suite in it.
 //   --slow        the files named `*.slow.test.ts` instead of the others
+//   --static      the checks of the architecture, the manual and generated files instead
 //   --tools       the files of test/system/tools instead
 //   --platform    the tests, slow or not, that may differ on another version of Node.js
+//   --pauses      stops each test, with its threads and child processes, for 1.5 s after every 2 s
 //   --coverage    also reports the coverage of the source
 //   --all-times   the CPU time of every file, not only of the costliest
 //   --quiet       only failures and a summary
@@ -11,10 +13,10 @@
 // All processes load the same sources. They share the compile cache of Node.js (sources without types, compiled), which
 // cuts the CPU time of a small file to a third. It is kept between runs, in NODE_COMPILE_CACHE or node_modules/.cache/.
 // Four files run at a time, even on two cores, because many wait for timers or the disk; of the slow files, which start
-// processes of their own, three do, and of those with tools two. All files of a folder run in one process if their tests
-// do not affect each other (test-files.ts).
+// processes of their own, three do, and of those with tools two. Most files share their process with others
+// (test-files.ts), and all but the tests with tools run on a clock that load cannot advance (test-clock.ts).
 
-import { spawn } from 'node:child_process'
+import { spawn, spawnSync } from 'node:child_process'
 import {
   existsSync,
   mkdtempSync,
@@ -30,15 +32,19 @@ import { fileURLToPath } from 'node:url'
 import type { FileUsage, Usage } from './test-cpu-time.ts'
 import { type TestProcess, processesFor, testProcesses } from './test-files.ts'
 
-const OWN_OPTIONS = ['--slow', '--tools', '--platform', '--coverage', '--all-times', '--quiet']
+const OWN_OPTIONS = [
+  '--slow',
+  '--static',
+  '--tools',
+  '--platform',
+  '--pauses',
+  '--coverage',
+  '--all-times',
+  '--quiet',
+]
 /** Ends a test that hangs. Node.js 22 applies it to each process, later versions to each test. */
-const TIMEOUT_MS = 240_000
-/**
- * Whether each file of a shared process is a suite of its own. That takes `require` of ES modules, which fails an
- * internal assertion in Node.js 22.18; there the hooks at the top level of a file apply to the whole folder.
- */
-const HAS_SUITES = Number.parseInt(process.versions.node, 10) >= 24
-const CONCURRENCY = { quick: 4, platform: 4, slow: 3, tools: 2, windows: 4 }
+const TIMEOUT_MS = Number.parseInt(process.versions.node, 10) >= 24 ? 240_000 : 1_200_000
+const CONCURRENCY = { quick: 4, static: 1, platform: 4, slow: 3, tools: 2, windows: 4 }
 const TABLE_ROWS = 12
 /** A file of `npm test` that takes more CPU time is named at the end. That fails nothing: machines differ. */
 const QUICK_FILE_SECONDS = 3
@@ -48,6 +54,7 @@ const PRELOADED = ['test-thread-cache.ts', 'test-context.ts', 'test-cpu-time.ts'
 /** Goes into `NODE_OPTIONS`, so that child processes inherit it. A test that cleans that variable finds it in `TEST_LOADER`. */
 const TEST_LOADER = [
   'test-loader.ts',
+  'test-timers.ts',
   ...(process.env['TEST_UNDER_WINE'] === undefined ? [] : ['wine-keep-alive.ts']),
 ]
   .map((file) => `--import=${new URL(file, import.meta.url).href}`)
@@ -67,19 +74,30 @@ if (!existsSync(join(root, 'dist'))) {
 const temporary = realpathSync.native(tmpdir())
 const own = mkdtempSync(join(temporary, 'concord-suite-'))
 const timesFile = join(own, 'times.jsonl')
-const { NODE_DISABLE_COMPILE_CACHE: _, ...environment } = process.env
+const { NODE_DISABLE_COMPILE_CACHE: _, TEST_CLOCK: __, ...environment } = process.env
 
 const given = process.argv.slice(2)
 const named = given.filter((one) => !one.startsWith('-'))
 const options = given.filter((one) => one.startsWith('-') && !OWN_OPTIONS.includes(one))
 const selection =
-  (['slow', 'tools', 'platform'] as const).find((one) => given.includes(`--${one}`)) ?? 'quick'
+  (['slow', 'static', 'tools', 'platform'] as const).find((one) => given.includes(`--${one}`)) ?? 'quick'
 const hasCoverage = given.includes('--coverage')
 const isQuiet = given.includes('--quiet')
 /** V8 counts the branches only of code that it compiles anew. */
 const compileCache = hasCoverage
   ? { NODE_DISABLE_COMPILE_CACHE: '1' }
   : { NODE_COMPILE_CACHE: environment['NODE_COMPILE_CACHE'] ?? keptCache() }
+
+/** Processes that start together on an empty cache would each compile the same sources. */
+function fillCache(files: readonly string[]): void {
+  const compile = fileURLToPath(new URL('test-compile.ts', import.meta.url))
+  const env = { ...environment, ...compileCache, NODE_OPTIONS: TEST_LOADER }
+  spawnSync(process.execPath, [compile], {
+    env,
+    input: files.join('\n'),
+    stdio: ['pipe', 'inherit', 'inherit'],
+  })
+}
 
 function keptCache(): string {
   const dir = join(root, 'node_modules/.cache/concord-tests')
@@ -88,19 +106,15 @@ function keptCache(): string {
   return dir
 }
 
-/** The file to run: the test file itself, or a new one that runs the test files of the folder. */
-function entryOf({ name, files }: TestProcess): string {
-  if (name === files[0]) return name
+/** What to run: the test files themselves, or a new file that runs them together. */
+function entriesOf({ name, files }: TestProcess): readonly string[] {
+  // node:test filters a suite before it has loaded its file.
+  const isFiltered = options.some((one) => /^--test-(?:name-pattern|skip-pattern|only)/.test(one))
+  if (files.length === 1 || isFiltered) return files
   const path = join(own, `${name.replaceAll('/', '+')}.test.mjs`)
-  const urlOf = (file: string): string => JSON.stringify(new URL(`../${file}`, import.meta.url))
-  const lines = HAS_SUITES
-    ? [
-        `import { runTogether } from ${urlOf('scripts/test-together.ts')}`,
-        `await runTogether(${JSON.stringify(files)})`,
-      ]
-    : files.map((file) => `import ${urlOf(file)}`)
-  writeFileSync(path, lines.join('\n'))
-  return path
+  const together = JSON.stringify(new URL('test-together.ts', import.meta.url))
+  writeFileSync(path, `import { runTogether } from ${together}\nawait runTogether(${JSON.stringify(files)})`)
+  return [path]
 }
 
 function printTimes(): void {
@@ -132,8 +146,10 @@ function printTimes(): void {
 }
 
 const processes = named.length > 0 ? processesFor(root, selection, named) : testProcesses(root, selection)
-const entries = processes.map(entryOf)
+const entries = processes.flatMap(entriesOf)
 writeFileSync(timesFile, '')
+if (named.length === 0 && !hasCoverage && selection !== 'static')
+  fillCache(processes.flatMap(({ files }) => files))
 
 const suite = spawn(
   process.execPath,
@@ -161,6 +177,7 @@ const suite = spawn(
       CPU_TIMES_FILE: timesFile,
       // For what several test files need, and only the first has to make.
       TEST_RUN_DIR: own,
+      TEST_PAUSES: given.includes('--pauses') ? '1' : undefined,
     },
     stdio: 'inherit',
   },

@@ -2,6 +2,7 @@
 import type { TestContext } from 'node:test'
 import type { Clock } from '../../core/ports.ts'
 import { systemPorts } from '../../runtime/system/system-ports.ts'
+import { testClock } from '../../scripts/test-clock.ts'
 import { atEnd } from './node.ts'
 import { until } from './until.ts'
 
@@ -177,4 +178,14 @@ export function stopSystemClock(t: TestContext): ManualClock {
     Object.assign(systemPorts.clock, real)
   })
   return manual
+}
+
+/**
+ * Lets all time count until the end of the test, also in its threads and child processes. That is for a test whose subject
+ * is a stall, which the clock of the tests would leave out (scripts/test-clock.ts). Call it before a node is opened.
+ */
+export function useRealClock(t: TestContext): void {
+  testClock?.setReal(true)
+  testClock?.catchUp()
+  atEnd(t, async () => testClock?.setReal(false))
 }

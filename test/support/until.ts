@@ -1,14 +1,14 @@
 // Taken at load time, so that `until` works in a test that mocks the timers.
 const { setTimeout, clearTimeout } = globalThis
 
-/** Far longer than any condition takes on an overloaded machine: only a test that fails waits this long. */
+/** Far longer than any condition takes, also on the real clock: only a test that fails waits this long. */
 const DEADLINE_MS = 60_000
 const MAX_PAUSE_MS = 20
 
 type Truthy<T> = Exclude<T, false | 0 | '' | null | undefined>
 
 /**
- * Waits in real time until `condition` returns or resolves to a truthy value, and resolves to that value.
+ * Waits, on the clock of the tests, until `condition` returns or resolves to a truthy value, and resolves to that value.
  *
  * Rejects with the error of `condition` if it throws. Rejects with "timed out after 60000 ms waiting until `what`" at
  * the deadline, even if a call of `condition` is still pending.

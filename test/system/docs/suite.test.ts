@@ -17,13 +17,7 @@ import { tmpdir } from 'node:os'
 import { dirname, join, sep } from 'node:path'
 import { test } from 'node:test'
 import { fileURLToPath } from 'node:url'
-import {
-  NAMED_FILES,
-  type Selection,
-  TOGETHER,
-  processesFor,
-  testProcesses,
-} from '../../../scripts/test-files.ts'
+import { NAMED_FILES, type Selection, processesFor, testProcesses } from '../../../scripts/test-files.ts'
 import {
   TESTED_ELSEWHERE,
   TESTED_SLOWLY,
@@ -51,7 +45,9 @@ test('every test file is run once', () => {
   )
   assert.ok(there.length > 100)
   const [, packaging] = /"(.*)"/.exec(JSON.parse(read('package.json')).scripts['test:packaging'])!
-  const run = (['quick', 'slow', 'tools', 'windows'] as const).flatMap((selection) => runIn(root, selection))
+  const run = (['quick', 'static', 'slow', 'tools', 'windows'] as const).flatMap((selection) =>
+    runIn(root, selection),
+  )
   assert.deepEqual([...run, ...find(packaging!)].sort(), there.sort())
   assert.deepEqual(
     NAMED_FILES.filter((file) => !existsSync(join(root, file))),
@@ -97,8 +93,8 @@ test('the gate runs every script of tests, and its workflow every stage', () => 
   assert.deepEqual(/^ +stage: \[(.*)\]$/m.exec(read('.github/workflows/gate.yml'))![1]!.split(', '), stages)
   const always = gate.slice(0, gate.lastIndexOf('if $is_release'))
   for (const stage of stages) assert.ok(always.includes(`if wants ${stage}; then`), stage)
-  for (const script of ['test:slow', 'test:tools', 'test:packaging'])
-    assert.ok(always.includes(`" ${script};`), script)
+  for (const script of ['test -- --slow;', 'test -- --static\n', 'test:tools;', 'test:packaging;'])
+    assert.ok(always.includes(`" ${script}`), script)
   assert.ok(always.includes('" test:windows -- build example own;'))
   assert.ok(gate.slice(always.length).includes('" test:windows -- suite;'))
 })
@@ -128,10 +124,9 @@ test('no test has syntax that the oldest supported Node.js lacks', () => {
 test('nested files are run in every folder, and slow files only in their own run', (t) => {
   const cwd = mkdtempSync(join(tmpdir(), 'concord-files-'))
   t.after(() => rmSync(cwd, { recursive: true, force: true }))
-  const files = [...TOGETHER, 'system/chaos'].flatMap((folder) => [
-    `test/${folder}/a.test.ts`,
-    `test/${folder}/deep/deeper/b.test.ts`,
-  ])
+  const files = ['core/raft', 'plugins/coordination', 'runtime/new', 'system/chaos', 'new'].flatMap(
+    (folder) => [`test/${folder}/a.test.ts`, `test/${folder}/deep/deeper/b.test.ts`],
+  )
   const slow = files.map((file) => file.replace('.test.ts', '.slow.test.ts'))
   for (const file of [...files, ...slow]) {
     mkdirSync(dirname(join(cwd, file)), { recursive: true })
@@ -141,14 +136,15 @@ test('nested files are run in every folder, and slow files only in their own run
   assert.deepEqual(runIn(cwd, 'slow'), slow.sort())
 })
 
-test('a folder on the command line runs in one process, without its slow files', () => {
+test('a folder on the command line stands for its quick files, in one process, and its static checks', () => {
   const slow = 'test/system/docs/pages.slow.test.ts'
-  const [folder, ...others] = processesFor(root, 'quick', [
-    'test/system/docs',
-    'test/system/docs/links.test.ts',
+  const [checks, folder, ...others] = processesFor(root, 'quick', [
+    'test/runtime/config',
+    'test/runtime/config/load.test.ts',
     slow,
   ])
-  assert.ok(folder!.files.includes('test/system/docs/links.test.ts') && !folder!.files.includes(slow))
+  assert.ok(folder!.files.includes('test/runtime/config/load.test.ts') && !folder!.files.includes(slow))
+  assert.deepEqual(checks!.files, ['test/runtime/config/generated.test.ts'])
   assert.deepEqual(others, [{ name: slow, files: [slow] }])
 })
 
@@ -185,7 +181,7 @@ test('a change selects the slow and tool tests of its subject', () => {
 })
 
 test('every source folder selects tests that exist', () => {
-  const quick = runIn(root, 'quick')
+  const quick = [...runIn(root, 'quick'), ...runIn(root, 'static')]
   for (const folder of Object.values(TESTED_ELSEWHERE).flat())
     assert.ok(
       quick.some((file) => file.startsWith(folder)),

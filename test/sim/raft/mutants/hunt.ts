@@ -21,7 +21,7 @@ const NODE = [
   'test/support/watches',
 ]
 /** The folders that a named test needs. */
-const TESTS = ['core', 'plugins', 'runtime', 'package.json', 'test']
+const TESTS = ['core', 'plugins', 'runtime', 'package.json', 'test', 'scripts/test-clock.ts']
 const TEST_TIMEOUT_MS = 240_000
 
 export interface Verdict {
