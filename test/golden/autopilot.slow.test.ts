@@ -22,8 +22,7 @@ async function clusterOf(t: TestContext, capacity: number) {
   const old = await temporary(t)
   unpack('autopilot', old)
   const config = configWith(capacity, join(old, 'backups'))
-  const patience = { timeoutMs: 60_000, pluginTimeoutMs: 60_000 }
-  return localCluster(t, NAMES, { cluster: CLUSTER, ...patience, ...config })
+  return localCluster(t, NAMES, { cluster: CLUSTER, ...config })
 }
 
 test('the directories of three killed members have their state and the record of their last commit', async (t) => {

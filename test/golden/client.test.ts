@@ -23,7 +23,6 @@ import {
 import { readEndpointFile } from '../../runtime/protocol/socket-path.ts'
 import { ConcordError, ERROR_CODES, type ErrorCode, connect } from '../../runtime/index.ts'
 import { RawClient, listenAsNode } from '../support/endpoint.ts'
-import { LONG_TIMEOUT } from '../support/local-cluster.ts'
 import { atEnd, fileNode, temporary } from '../support/node.ts'
 import { until } from '../support/until.ts'
 import { calls } from './client-calls.ts'
@@ -193,7 +192,7 @@ test('a node responds to an earlier client as the earlier node did', async (t) =
   const dir = await temporary(t)
   const config = { use: [definePlugin(tickets as never)], plugins: { tickets: true } as never }
   const node = await fileNode(t, dir, config)
-  await node.ready(LONG_TIMEOUT)
+  await node.ready()
   const client = new RawClient(t, (await readEndpointFile(join(dir, 'data')))!.path)
   client.socket.write(greeting.asked[0]!)
   const { head: hello } = await client.message(({ kind }) => kind === KIND.hello)

@@ -25,7 +25,7 @@ import {
 } from '../../runtime/index.ts'
 import { openResolved } from '../../runtime/open/open.ts'
 import { systemPorts } from '../../runtime/system/system-ports.ts'
-import { LONG_TIMEOUT, localCluster } from '../support/local-cluster.ts'
+import { localCluster } from '../support/local-cluster.ts'
 import { atEnd, fileNode, temporary } from '../support/node.ts'
 import { until } from '../support/until.ts'
 import { rejection } from '../support/outcome.ts'
@@ -54,8 +54,7 @@ async function listOf<T>(items: AsyncIterable<T>): Promise<T[]> {
   return found
 }
 
-const entriesOf = (store: Store): Promise<Entry[]> =>
-  listOf(store.entries({ consistency: 'strong', ...LONG_TIMEOUT }))
+const entriesOf = (store: Store): Promise<Entry[]> => listOf(store.entries({ consistency: 'strong' }))
 
 /** Every key, and no other. Of times to live some time has passed. */
 async function assertEntries(store: Store, expected: readonly Entry[], passedS = Infinity): Promise<void> {
@@ -88,7 +87,7 @@ async function opened(
   const clock = { ...systemPorts.clock, wallMs: () => Date.now() + offsetMs }
   const node = await openResolved(resolved, { clock })
   atEnd(t, () => node.close())
-  await node.ready(LONG_TIMEOUT)
+  await node.ready()
   return node
 }
 
@@ -193,8 +192,8 @@ test('the directories of three members, of which one was killed and one is behin
   }
   const roles = (await nodes[0]!.cluster.members()).map(({ name, role }) => `${name} ${role}`)
   assert.deepEqual(roles.sort(), ['n1 voter', 'n2 voter', 'n3 voter'])
-  await nodes[2]!.put('new', 1, LONG_TIMEOUT)
-  assert.equal(await nodes[0]!.get('new', { consistency: 'strong', ...LONG_TIMEOUT }), 1)
+  await nodes[2]!.put('new', 1)
+  assert.equal(await nodes[0]!.get('new', { consistency: 'strong' }), 1)
 })
 
 test('the files of plugins: indexes, Buffers, compressed values, the change log, the audit log, an encrypted backup', async (t) => {
@@ -344,7 +343,7 @@ test('entries and snapshots are written in the format of the earlier version, so
 test('calls write the same commands to the log as in the earlier version, so that its members can apply them', async (t) => {
   const dir = await temporary(t)
   const db = await fileNode(t, dir, { storage: { dir: join(dir, 'data'), segmentBytes: 1024 * 1024 } })
-  await db.ready(LONG_TIMEOUT)
+  await db.ready()
   const values = linesOf('values.jsonl').map(entryIn) as (Entry & { readonly value: Value })[]
   await db.txn({
     compare: values.map(({ key }) => ({ key, revision: 0 })),

@@ -21,7 +21,7 @@ async function opened(t: TestContext, config: Config): Promise<{ db: Concord; fa
     if (err !== undefined) failures.push(event ?? hook ?? line)
   }
   const log = { logger: pino({ level: 'error' }, { write }) }
-  const db = await open({ storage: 'memory', timeoutMs: 60_000, log, ...config })
+  const db = await open({ storage: 'memory', log, ...config })
   atEnd(t, () => db.close())
   await db.ready()
   return { db, failures }

@@ -7,11 +7,8 @@ import { type Concord, type Config, ConcordError, open } from '../../runtime/ind
 import { atEnd, temporary } from './node.ts'
 import { freePorts } from './ports.ts'
 import { until } from './until.ts'
+import { TIMEOUT_BY_CLOCK } from './deadlines.ts'
 
-/** No call times out before the test that makes it. */
-export const LONG_TIMEOUT = { timeoutMs: 30_000 }
-/** A long election timeout, so that a pause of a loaded machine starts no election and aborts no transfer of leadership. */
-export const STEADY_LEADER = { raft: { electionTimeoutMs: 4000 } }
 export const SECRET = 'a secret of some length'
 
 type Cluster = NonNullable<Config['cluster']>
@@ -72,7 +69,7 @@ export async function localCluster(
     start,
     startAll: async (more) => {
       const nodes = await Promise.all(names.map((name) => start(name, more)))
-      await Promise.all(nodes.map((node) => node.ready(LONG_TIMEOUT)))
+      await Promise.all(nodes.map((node) => node.ready(TIMEOUT_BY_CLOCK)))
       return nodes
     },
     wipe: (name) => rmSync(join(dir, name), { recursive: true, force: true }),
@@ -96,7 +93,7 @@ function copyDirectory(from: string, to: string): void {
 /** Transfers leadership until the named member leads. The leader aborts a transfer after one election timeout. */
 export async function makeLeader(node: Pick<Concord, 'cluster'>, name: string): Promise<void> {
   await until(`${name} leads`, () =>
-    node.cluster.transferLeadership(name, LONG_TIMEOUT).then(
+    node.cluster.transferLeadership(name, TIMEOUT_BY_CLOCK).then(
       ({ leader }) => leader?.startsWith(`${name}/`),
       (error: unknown) => {
         if (!ConcordError.is(error) || error.details?.['reason'] !== 'timedOut') throw error
@@ -107,7 +104,7 @@ export async function makeLeader(node: Pick<Concord, 'cluster'>, name: string): 
 
 /** The members of each role, by name. */
 export async function rolesOf(node: Concord): Promise<Readonly<Record<string, readonly string[]>>> {
-  const members = await node.cluster.members(LONG_TIMEOUT)
+  const members = await node.cluster.members(TIMEOUT_BY_CLOCK)
   const of = (role: string) =>
     members
       .filter((each) => each.role === role)

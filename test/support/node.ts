@@ -5,6 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { TestContext } from 'node:test'
 import { type Concord, type Config, open } from '../../runtime/index.ts'
+import { TIMEOUT_BY_CLOCK } from './deadlines.ts'
 
 const endings = new WeakMap<TestContext, (() => Promise<unknown>)[]>()
 
@@ -47,8 +48,7 @@ export async function temporary(t: TestContext): Promise<string> {
   return dir
 }
 
-/** Other processes may hold up a test for longer than the 5 s that a call has by default. */
-const ORDINARY: Config = { log: { level: 'silent' }, timeoutMs: 60_000 }
+const ORDINARY: Config = { log: { level: 'silent' }, ...TIMEOUT_BY_CLOCK }
 
 /** A node without a disk, closed with the test. */
 export async function memoryNode(t: TestContext, config: Config = {}): Promise<Concord> {

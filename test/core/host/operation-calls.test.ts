@@ -90,7 +90,7 @@ describe('an operation that does not end', () => {
     const sample = pluginOf({ hang: declared({ run: (given: OperationCall) => runs[at++]!.run(given) }) })
     const dir = await temporary(t)
     const node = await fileNode(t, dir, { use: [sample], plugins: { sample: true } } as never)
-    const db = await connect(`${dir}/data`)
+    const db = await connect(`${dir}/data`, { shutdownMs: 0 })
     const caller = new AbortController()
     const given = rejection(call(db, 'hang', { signal: caller.signal }))
     await runs[0]!.begun

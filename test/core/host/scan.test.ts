@@ -7,6 +7,7 @@ import type { Concord, Config } from '../../../runtime/index.ts'
 import { memoryNode } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 import { fails } from '../../support/outcome.ts'
+import { useRealClock } from '../../support/clock.ts'
 
 type Pick = (record: ScannedRecord) => unknown
 
@@ -182,6 +183,7 @@ describe('a scan', () => {
 })
 
 test('pause yields when the call has used the event loop for a while, and not before', async (t) => {
+  useRealClock(t)
   const db = await node(t)
   // The first one counts from the start of the call, which was before `run`.
   const [, ...occupiedMs] = await db.paused()

@@ -88,7 +88,7 @@ test('large remote reads yield to the event loop', async (t) => {
   const keys = keysTo(30)
   const value = { rows: Array.from({ length: 20_000 }, (_, id) => ({ id })) }
   for (const key of keys) await db.put(key, value)
-  const remote = await connect(dir, { timeoutMs: 60_000 })
+  const remote = await connect(dir)
   atEnd(t, () => remote.close())
   const reading = remote.getMany(keys)
   assert.ok((await turnsDuring(reading)) > 20)

@@ -228,7 +228,7 @@ test('listeners that are added late still get ready, and stopped comes with its 
   const db = await memoryNode(t)
   const ready = await new Promise<{ revision: number }>((resolve) => void db.on('ready', resolve))
   assert.equal(typeof ready.revision, 'number')
-  await db.ready({ timeoutMs: 60_000 })
+  await db.ready()
   const stopped = new Promise((resolve) => void db.on('stopped', resolve))
   await db.close()
   assert.deepEqual(await stopped, { reason: 'closed' })

@@ -138,7 +138,7 @@ test('a node with more data than its quota starts, and revokes tokens, takes bac
   await before.close()
 
   const db = await fileNode(t, dir, { ...QUOTA, plugins })
-  const client = await connect(join(dir, 'data'), { token: kept.token, timeoutMs: 60_000 })
+  const client = await connect(join(dir, 'data'), { token: kept.token })
   atEnd(t, () => client.close())
   await assert.rejects(client.put('new', 1), FULL)
   await db.tokens.revoke({ id: revoked.id })

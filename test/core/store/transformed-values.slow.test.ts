@@ -5,7 +5,7 @@ import { type TestContext, describe, test } from 'node:test'
 import { type Context, DryRun, type SliceChange, definePlugin } from '../../../core/plugin.ts'
 import { type Concord, type Config, type Store, connect } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
-import { LONG_TIMEOUT, localCluster } from '../../support/local-cluster.ts'
+import { localCluster } from '../../support/local-cluster.ts'
 import { atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
 import { fails } from '../../support/outcome.ts'
 import { until } from '../../support/until.ts'
@@ -187,7 +187,7 @@ describe('increment', () => {
   })
 
   test('its refusal is final: HTTP answers 409, and a client tries no other node', async (t) => {
-    const cluster = await localCluster(t, ['a', 'b'], LONG_TIMEOUT)
+    const cluster = await localCluster(t, ['a', 'b'])
     const start = (name: string, { use, plugins }: Config): Promise<Concord> =>
       cluster.start(name, { use, plugins: { ...plugins, http: { port: 0 } } })
     const nodes = await Promise.all([start('a', configOf(sealing)), start('b', configOf())])

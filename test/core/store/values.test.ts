@@ -64,7 +64,7 @@ function asStored(value: unknown): unknown {
 test('plain data of frameworks is stored as a plain object, also by a client', async (t) => {
   const dir = await temporary(t)
   const db = await fileNode(t, dir)
-  const client = await connect(join(dir, 'data'), { timeoutMs: 60_000 })
+  const client = await connect(join(dir, 'data'))
   atEnd(t, () => client.close())
   const parsedQuery: object = Object.assign(Object.create(Object.create(null)), { id: '7' })
   const row = { id: '7', [inspect.custom]: () => 'row' }

@@ -8,7 +8,7 @@ import { type Context, definePlugin } from '../../../core/plugin.ts'
 import { type Forgotten, FormerMembers } from '../../../plugins/audit-log/former-members.ts'
 import type { Concord } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
-import { LONG_TIMEOUT, localCluster } from '../../support/local-cluster.ts'
+import { localCluster } from '../../support/local-cluster.ts'
 import { until } from '../../support/until.ts'
 import { all } from './log.ts'
 
@@ -20,7 +20,7 @@ interface Report {
 const reportOf = async (db: Concord): Promise<Report> => (await db.status()).reports['audit-log'] as Report
 
 async function anchored(db: Concord): Promise<void> {
-  await db.ready(LONG_TIMEOUT)
+  await db.ready()
   const { head, result } = await db.audit.verify()
   assert.equal(result, 'intact')
   await until('the head is anchored', async () => ((await reportOf(db)).anchored ?? 0) >= head.seq)
@@ -29,7 +29,7 @@ async function anchored(db: Concord): Promise<void> {
 test('a node with an empty disk begins a new chain and says so; a deleted log is still found', async (t) => {
   const options = { anchorMs: 10, deadlineMs: 60_000 }
   const plugins = { 'audit-log': { ...options, key: 'a key of the tests' } }
-  const cluster = await localCluster(t, ['a', 'b'], { plugins, timeoutMs: 30_000 })
+  const cluster = await localCluster(t, ['a', 'b'], { plugins })
   const [a, first] = (await cluster.startAll()) as [Concord, Concord]
   await a.cluster.demote('b')
   await anchored(first)

@@ -222,7 +222,7 @@ describe('a log that cannot be written', () => {
   )
 
   for (const how of ['end', 'exit']) {
-    const options = { skip: process.platform !== 'linux', timeout: 60_000 }
+    const options = { skip: process.platform !== 'linux' }
     test(`does not keep a process alive that has to ${how}, nor change its exit code`, options, async (t) => {
       const dir = await temporary(t)
       const { log } = await hung(dir)

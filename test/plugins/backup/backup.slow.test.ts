@@ -23,7 +23,6 @@ async function opened(t: TestContext, dir: string, backup: object = {}, more: Co
   const db = await open({
     storage: { dir, fsync: 'never' },
     log: { level: 'silent' },
-    timeoutMs: 60_000,
     ...more,
     plugins: { backup: backup as never, ...more.plugins },
   })

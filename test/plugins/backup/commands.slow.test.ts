@@ -24,7 +24,6 @@ async function home(t: TestContext): Promise<Home> {
   const db = await open({
     storage: { dir: data, fsync: 'never' },
     log: { level: 'silent' },
-    timeoutMs: 60_000,
     plugins: { backup: true },
   })
   atEnd(t, () => db.close())

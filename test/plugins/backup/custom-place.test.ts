@@ -23,7 +23,6 @@ async function opened(t: TestContext, place: unknown, logger = pino({ level: 'si
   const db = await open({
     storage: 'memory',
     log: { logger },
-    timeoutMs: 60_000,
     plugins: { backup: { place: place as () => BackupPlace } },
   })
   atEnd(t, () => db.close())

@@ -32,7 +32,6 @@ async function opened(t: TestContext, dir: string, more: Config = {}): Promise<C
   const db = await open({
     storage: 'memory',
     log: { level: 'silent' },
-    timeoutMs: 60_000,
     ...more,
     plugins: { backup: { dir }, query: true, ...more.plugins },
   })

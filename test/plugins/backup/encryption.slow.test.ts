@@ -25,7 +25,7 @@ const headerIn = (file: Buffer): Header => JSON.parse(String(file.subarray(0, fi
 async function opened(t: TestContext, data: string, backup: object, lines: string[] = []): Promise<Concord> {
   const logger = pino({ level: 'warn' }, { write: (line: string) => void lines.push(line) })
   const storage = { dir: data, fsync: 'never' } as const
-  const db = await open({ storage, log: { logger }, timeoutMs: 60_000, plugins: { backup } })
+  const db = await open({ storage, log: { logger }, plugins: { backup } })
   atEnd(t, () => db.close())
   return db
 }
@@ -98,7 +98,7 @@ suite('the key of a backup', () => {
     assert.equal((await plain.backup.restore({ name })).warnings, undefined)
     const lines: string[] = []
     const db = await opened(t, data, { dir, key: randomKey() }, lines)
-    const client = await connect(data, { timeoutMs: 60_000 })
+    const client = await connect(data)
     atEnd(t, () => client.close())
     const warning = /is not encrypted, although a key is configured/
     assert.match((await db.backup.restore({ name, dryRun: true })).warnings!.join(), warning)

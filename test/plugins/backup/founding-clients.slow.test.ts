@@ -14,7 +14,6 @@ import { freePorts } from '../../support/ports.ts'
 import { until } from '../../support/until.ts'
 import { memoryPlace } from './memory-place.ts'
 
-const LONG = { timeoutMs: 60_000 }
 const logger = pino({ level: 'silent' })
 const ADMIN = `sk_concord_${'a'.repeat(32)}`
 
@@ -32,7 +31,7 @@ async function instance(t: TestContext, hasAuth = false) {
     http: { port },
     ...(hasAuth && { auth: { bootstrapToken: ADMIN, embedded: 'trusted' as const } }),
   }
-  const cluster = await localCluster(t, ['a'], { plugins, ...LONG, pluginTimeoutMs: 60_000 })
+  const cluster = await localCluster(t, ['a'], { plugins })
   const dir = join(cluster.dir, 'a')
   const url = `http://127.0.0.1:${port}`
   return {
@@ -49,11 +48,11 @@ async function instance(t: TestContext, hasAuth = false) {
       } finally {
         gate.resolve()
       }
-      await node.ready(LONG)
+      await node.ready()
       return node
     },
     async clients(token?: string): Promise<Remote[]> {
-      const options = { ...LONG, logger, ...(token !== undefined && { token }) }
+      const options = { logger, ...(token !== undefined && { token }) }
       const all = await Promise.all([
         connect(dir, options),
         connect(dir, { ...options, lazy: true }),
@@ -62,7 +61,7 @@ async function instance(t: TestContext, hasAuth = false) {
         connect([`http://127.0.0.1:${unused}`, url, dir], options),
       ])
       for (const client of all) atEnd(t, () => client.close())
-      await Promise.all(all.map((client) => client.ready(LONG)))
+      await Promise.all(all.map((client) => client.ready()))
       return all
     },
   }
@@ -121,7 +120,7 @@ test('clients with a narrow token wait for the restore; then calls work, mirrors
 test('the lock of a client ends in the restored cluster, and its mirror takes the time of that cluster', async (t) => {
   const app = await instance(t)
   const first = await app.start()
-  const client = await connect(app.dir, { ...LONG, logger, lazy: true })
+  const client = await connect(app.dir, { logger, lazy: true })
   atEnd(t, () => client.close())
   const mirror = await client.mirror({ prefix: 'app/', heartbeatMs: 60_000 })
   const lock = await client.lock('job', { ttl: 9 })
@@ -129,9 +128,9 @@ test('the lock of a client ends in the restored cluster, and its mirror takes th
   const second = await app.start()
   await assert.rejects(client.put('app/k', 1, { guard: lock.guard }), { code: 'GUARD_FAILED' })
   await until('the lock has ended', () => lock.signal.aborted)
-  await mirror.reached((await second.put('app/k', 1)).revision, LONG)
+  await mirror.reached((await second.put('app/k', 1)).revision)
   const beforeMs = performance.now()
-  await mirror.reached((await second.put('app/k', 2)).revision, LONG)
+  await mirror.reached((await second.put('app/k', 2)).revision)
   assert.ok(mirror.staleMs <= performance.now() - beforeMs + 5, `stale for ${mirror.staleMs} ms`)
 })
 
@@ -167,7 +166,7 @@ test('clients follow when the same backup is restored again, and never return to
     app.cluster.wipe('a')
     app.cluster.copy(earlier, 'a')
     const node = await app.cluster.start('a')
-    await node.ready(LONG)
+    await node.ready()
     await assert.rejects(clients[0]!.get('app/k'), { code: 'CANNOT_CONNECT', retryable: false })
     await kill(node)
   }

@@ -15,7 +15,7 @@ import { until } from '../../support/until.ts'
 test('a node that closes as the last voter and returns empty has its data and higher fencing tokens', async (t) => {
   const backup = { dir: await temporary(t) }
   const plugins = { autopilot: true, backup, coordination: true, 'event-stream': true }
-  const cluster = await localCluster(t, ['a'], { plugins, timeoutMs: 60_000, pluginTimeoutMs: 60_000 })
+  const cluster = await localCluster(t, ['a'], { plugins })
   const first = await cluster.start('a')
   await first.put('k', 1)
   assert.match(cluster.logOf('a'), /this new cluster starts empty: the place has no backup/)
@@ -28,7 +28,7 @@ test('a node that closes as the last voter and returns empty has its data and hi
   atEnd(t, () => client.close())
   const [mirror, value, after] = await Promise.all([
     second.mirror({ prefix: 'k' }).then((opened) => opened.get('k')),
-    client.get('k', { consistency: 'eventual', timeoutMs: 60_000 }),
+    client.get('k', { consistency: 'eventual' }),
     second.lock('job', ({ token }) => token),
   ])
   assert.deepEqual([mirror, value], [1, 1])

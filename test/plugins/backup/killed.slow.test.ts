@@ -34,7 +34,7 @@ suite('a process that is killed while it restores', () => {
     test(`in the ${moment}`, async (t) => {
       const dir = join(await temporary(t), 'data')
       const plugins = { backup: true } as const
-      const config = { storage: { dir }, log: { level: 'silent' }, timeoutMs: 60_000, plugins } as const
+      const config = { storage: { dir }, log: { level: 'silent' }, plugins } as const
       const db = await open(config)
       await fill(db, 'old')
       await db.backup.create()

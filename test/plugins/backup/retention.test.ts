@@ -54,7 +54,7 @@ suite('retention', () => {
 
 async function opened(t: TestContext, place: MemoryPlace): Promise<Concord> {
   const plugins = { backup: { place: () => place } }
-  const db = await open({ storage: 'memory', log: { level: 'silent' }, timeoutMs: 60_000, plugins })
+  const db = await open({ storage: 'memory', log: { level: 'silent' }, plugins })
   atEnd(t, () => db.close())
   return db
 }

@@ -16,7 +16,7 @@ import { systemPorts } from '../../../runtime/system/system-ports.ts'
 import { until } from '../../support/until.ts'
 import { type S3Server, s3Server } from './s3-server.ts'
 import { atEnd, temporary } from '../../support/node.ts'
-import { LONG_TIMEOUT, localCluster } from '../../support/local-cluster.ts'
+import { localCluster } from '../../support/local-cluster.ts'
 import { ManualClock } from '../../support/clock.ts'
 
 const AWS = /^AWS_/
@@ -70,10 +70,9 @@ suite('backups in a bucket', () => {
     const backup = { s3: { bucket: 'backups', endpoint: `http://127.0.0.1:${port}` } }
     const cluster = await localCluster(t, ['a'], {
       plugins: { autopilot: true, backup },
-      pluginTimeoutMs: 60_000,
     })
     const first = await cluster.start('a')
-    await first.put('k', 1, LONG_TIMEOUT)
+    await first.put('k', 1)
     await first.close()
     cluster.wipe('a')
     process.env['AWS_ACCESS_KEY_ID'] = 'WRONG'
@@ -81,7 +80,7 @@ suite('backups in a bucket', () => {
     await until('the reason', async () => /Access Key/.test((await refused.status()).waitsFor ?? ''))
     await refused.close()
     Object.assign(process.env, KEYS)
-    assert.equal(await (await cluster.start('a')).get('k', LONG_TIMEOUT), 1)
+    assert.equal(await (await cluster.start('a')).get('k'), 1)
   })
 
   test('are made, listed, verified, restored and removed', async (t) => {

@@ -22,7 +22,6 @@ async function home(t: TestContext): Promise<Home> {
   const db = await open({
     storage: { dir: data, fsync: 'never' },
     log: { level: 'silent' },
-    timeoutMs: 60_000,
     plugins: { backup: true, http: { port: 0, bodyBytes: 1024 * 1024 } },
   })
   atEnd(t, () => db.close())

@@ -10,8 +10,8 @@ import { track } from './lock-fixture.ts'
 test('locks of other processes', async (t) => {
   const dir = await temporary(t)
   const plugins = { coordination: true, http: { port: 0 }, prometheus: { listen: false } }
-  const db = await fileNode(t, dir, { storage: { dir, fsync: 'never' }, timeoutMs: 60_000, plugins })
-  const client = await connect(dir, { timeoutMs: 60_000 })
+  const db = await fileNode(t, dir, { storage: { dir, fsync: 'never' }, plugins })
+  const client = await connect(dir)
   atEnd(t, () => client.close())
   const ttl = 3600
   const untilKeys = (count: number) => until(`${count} keys`, async () => (await db.status()).keys === count)

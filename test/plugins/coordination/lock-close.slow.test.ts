@@ -17,7 +17,6 @@ const ttl = 3600
 const configIn = (dir: string, shutdownMs = 60_000): Config => ({
   storage: { dir, fsync: 'never' },
   log: { level: 'silent' },
-  timeoutMs: 60_000,
   shutdownMs,
   plugins: { coordination: true },
 })
@@ -60,7 +59,7 @@ test('a client releases its locks after its own shutdownMs', async (t) => {
   const dir = await temporary(t)
   const node = await fileNode(t, dir, configIn(dir))
   for (const lazy of [false, true]) {
-    const client = await connect(dir, { lazy, shutdownMs: 50, timeoutMs: 60_000 })
+    const client = await connect(dir, { lazy, shutdownMs: 50 })
     await holdAndWait(client)
     await client.close()
     assert.deepEqual(await node.locks.list(), [])
@@ -92,7 +91,7 @@ test('the handle of a lock lets a client exit, although it listens for its remov
   const node = await fileNode(t, dir, configIn(dir))
   const program = `
     const { connect } = await import(${JSON.stringify(import.meta.resolve('../../../dist/runtime/index.js'))})
-    const db = await connect(${JSON.stringify(dir)}, { lazy: true, timeoutMs: 60_000 })
+    const db = await connect(${JSON.stringify(dir)}, { lazy: true })
     const [removed] = await Promise.all(['removed', 'kept'].map((name) => db.lock(name, { ttl: 3600 })))
     const alive = setInterval(() => {}, 1000)
     removed.signal.addEventListener('abort', () => clearInterval(alive))

@@ -36,7 +36,7 @@ for (const [kind, openStore] of Object.entries(KINDS)) {
           streams.set(Object(options).token, [...names].sort().join())
         }),
     })
-    const config = { use: [tokens], timeoutMs: 60_000, plugins: { coordination: true, 'tokens-seen': true } }
+    const config = { use: [tokens], plugins: { coordination: true, 'tokens-seen': true } }
     const db = await openStore(t, await temporary(t), config)
     const ttl = 3600
     const holders = await Promise.all(['a1', 'a2', 'a3', 'b1', 'b2'].map((name) => db.lock(name, { ttl })))

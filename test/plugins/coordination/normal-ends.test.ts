@@ -59,7 +59,7 @@ for (const kind of ['a node', 'a client']) {
     })
     const dir = await temporary(t)
     const plugins = { coordination: true, query: true, listening: true }
-    const node = await fileNode(t, dir, { use: [listening], timeoutMs: 60_000, plugins })
+    const node = await fileNode(t, dir, { use: [listening], plugins })
     const db = kind === 'a node' ? node : await clientOf(t, join(dir, 'data'))
     await useEverything(db)
     await until('a wait has ended', () => [...reported].some((one) => one.startsWith('locks.wait')))

@@ -9,7 +9,7 @@ import { atEnd, fileNode, temporary } from '../../support/node.ts'
 import { noteWarnings } from '../../support/warnings.ts'
 
 const plugins = { 'event-stream': true, coordination: true } as const
-const common = { plugins, log: { level: 'silent' }, timeoutMs: 60_000 } as const
+const common = { plugins, log: { level: 'silent' } } as const
 
 /** Starts more than ten of each kind, which is where Node.js would warn. Returns what ends only with the store. */
 async function use(db: Store, signal: AbortSignal): Promise<{ readonly ended: Promise<unknown> }> {
@@ -41,7 +41,7 @@ for (const kind of ['open', 'connect', 'shared'] as const) {
     const { signal } = new AbortController()
     const useAndClose = async (): Promise<WeakRef<object>> => {
       const db = await (kind === 'connect'
-        ? connect(dir, { timeoutMs: common.timeoutMs })
+        ? connect(dir)
         : open({ ...common, storage: { dir }, shared: kind === 'shared' }))
       const store = new WeakRef(db)
       atEnd(t, closing(store))

@@ -24,7 +24,7 @@ test('a batch of compressed values above 256 MiB is reported instead of decoded'
 })
 
 test('a long poll ends at about 4 MiB, and the next one continues there', async (t) => {
-  const { db, call } = await api(t, {}, { timeoutMs: 60_000, plugins: { 'event-stream': true } })
+  const { db, call } = await api(t, {}, { plugins: { 'event-stream': true } })
   for (let n = 0; n < 7; n++) await db.put(`k${n}`, 'x'.repeat(1_000_000))
   const keys: string[] = []
   for (let after = 0; keys.length < 7;) {

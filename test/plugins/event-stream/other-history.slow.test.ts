@@ -12,7 +12,6 @@ import {
   type Watch,
   type WatchBatch,
 } from '../../../runtime/index.ts'
-import { LONG_TIMEOUT } from '../../support/local-cluster.ts'
 import { atEnd, temporary } from '../../support/node.ts'
 import { rejection } from '../../support/outcome.ts'
 import { freePorts } from '../../support/ports.ts'
@@ -26,7 +25,6 @@ async function copiedNode(t: TestContext) {
     open({
       storage: { dir: path, fsync: 'never' },
       log: { level: 'silent' },
-      ...LONG_TIMEOUT,
       shutdownMs: 100,
       plugins: { 'event-stream': true, coordination: true, http: path === dir && { port: port! } },
     })
@@ -82,11 +80,11 @@ describe('a node on an older copy', { concurrency: true }, () => {
       const at = await copiedNode(t)
       const db = await connected(at)
       atEnd(t, () => db.close())
-      const mirror = await db.mirror({ prefix: 'flags/', ...LONG_TIMEOUT })
+      const mirror = await db.mirror({ prefix: 'flags/' })
       const changed = db.watch({ prefix: 'flags/', snapshot: true })
       await readUntil(changed, isEnd)
       await at.restart()
-      await mirror.reached((await at.node.put('flags/a', 'wrong')).revision, LONG_TIMEOUT)
+      await mirror.reached((await at.node.put('flags/a', 'wrong')).revision)
       const resumed = await readUntil(changed, hasChanges)
       assert.ok(resumed.every((batch) => batch.snapshot === undefined && !('mark' in batch)))
 

@@ -81,7 +81,7 @@ async function sealedNode(t: TestContext) {
   const storeOf = async (kind: string): Promise<Store> => {
     if (kind === 'open()') return node
     const target = kind === 'a client' ? join(dir, 'data') : node.plugin('http').url!
-    const remote = await connect(target, { logger: pino({ level: 'silent' }), timeoutMs: 60_000 })
+    const remote = await connect(target, { logger: pino({ level: 'silent' }) })
     atEnd(t, () => remote.close())
     return remote
   }
@@ -188,7 +188,7 @@ for (const kind of ['open()', 'a client', 'a client over HTTP']) {
       const { storeOf, refused, seen } = await sealedNode(t)
       const db = await storeOf(kind)
       const mirror = await db.mirror({ prefix: 's/' })
-      await mirror.reached((await db.put('s/a', false)).revision, { timeoutMs: 60_000 })
+      await mirror.reached((await db.put('s/a', false)).revision)
       const putRefused = async (value: string, error: () => Error): Promise<number> => {
         refused.set(value, error)
         const { revision } = await db.put('s/a', value)
@@ -198,10 +198,10 @@ for (const kind of ['open()', 'a client', 'a client over HTTP']) {
       const revision = await putRefused('late', () => new ConcordError('FORBIDDEN', 'not yet'))
       assert.equal(mirror.get('s/a'), false)
       refused.clear()
-      await mirror.reached(revision, { timeoutMs: 60_000 })
+      await mirror.reached(revision)
       assert.equal(mirror.get('s/a'), 'late')
       await putRefused('lost', lostKey)
-      await mirror.reached((await db.put('s/a', 'new')).revision, { timeoutMs: 60_000 })
+      await mirror.reached((await db.put('s/a', 'new')).revision)
       assert.deepEqual([mirror.get('s/a'), mirror.error], ['new', undefined])
     })
   })

@@ -14,7 +14,7 @@ import { api, apiOf } from '../../support/http-api.ts'
 import { responsesTo } from './connections.ts'
 import { cuttableProxy } from './proxies.ts'
 import { ampleMemory } from '../../support/result-memory.ts'
-import { HeldClock } from '../../support/clock.ts'
+import { HeldClock, stopSystemClock } from '../../support/clock.ts'
 import { rejection } from '../../support/outcome.ts'
 
 type Options = Parameters<typeof connect>[1]
@@ -162,7 +162,7 @@ describe('the same store in another process, by URL', () => {
     assert.equal(await other.db.get('a'), undefined)
   })
 
-  test('a client that is closed while it connects ends at once', { timeout: 20_000 }, async (t) => {
+  test('a client that is closed while it connects ends at once', async (t) => {
     const { url } = await api(t)
     const { promise: dialled, resolve } = Promise.withResolvers<void>()
     // Accepts connections, and never writes.
@@ -171,10 +171,12 @@ describe('the same store in another process, by URL', () => {
     t.after(() => hole.close())
     const way = await cuttableProxy(t, url)
     const urls = [way.url, `http://127.0.0.1:${(hole.address() as AddressInfo).port}`]
-    const remote = await reached(t, urls, { timeoutMs: 600_000 })
+    const remote = await reached(t, urls, { timeoutMs: 600_000, shutdownMs: 0 })
     way.cut()
     const call = rejection(remote.get('a', { timeoutMs: 600_000 }))
     await dialled
+    // No timer fires from here on.
+    stopSystemClock(t)
     await remote.close()
     assert.equal((await call).code, 'STOPPED')
   })

@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { LONG_TIMEOUT, localCluster } from '../../support/local-cluster.ts'
+import { localCluster } from '../../support/local-cluster.ts'
 import { until } from '../../support/until.ts'
 import { type Api, api, apiOf } from '../../support/http-api.ts'
 
@@ -139,7 +139,7 @@ test('without a quorum a node is live but not ready; writes report their outcome
   const [one, other] = await startAll()
   const { call } = apiOf(one!)
   assert.deepEqual((await call('GET', '/health')).body.cluster.nodes.sort(), ['n1', 'n2'])
-  await one!.put('k', 1, LONG_TIMEOUT)
+  await one!.put('k', 1)
   await other!.close()
   await until('the node is unhealthy', async () => (await call('GET', '/health')).status === 503)
   const { body, headers } = await call('GET', '/api/v1/health')

@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { describe, test, type TestContext } from 'node:test'
 import { type Concord, type ConcordError, type Config, connect, type Remote } from '../../../runtime/index.ts'
 import { definePlugin } from '../../../core/plugin.ts'
-import { LONG_TIMEOUT, localCluster } from '../../support/local-cluster.ts'
+import { localCluster } from '../../support/local-cluster.ts'
 import { atEnd, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 import { createAuthority } from '../../support/certificates.ts'
@@ -67,11 +67,11 @@ describe('a client of three nodes', () => {
     let written = 0
     const writing = async (): Promise<void> => {
       for (; !isOver; written++) {
-        await remote.increment('count', { by: 1, requestId: `r-${written}`, ...LONG_TIMEOUT })
+        await remote.increment('count', { by: 1, requestId: `r-${written}` })
       }
     }
     const reading = async (): Promise<void> => {
-      while (!isOver) await remote.get('count', LONG_TIMEOUT)
+      while (!isOver) await remote.get('count')
     }
     const calls = Promise.all([writing(), reading()]).finally(() => {
       isOver = true
@@ -83,22 +83,20 @@ describe('a client of three nodes', () => {
     await until('more writes succeed', () => isOver || written > before + 20)
     isOver = true
     await calls
-    assert.equal(await nodes[1]!.get('count', LONG_TIMEOUT), written, 'each exactly once')
+    assert.equal(await nodes[1]!.get('count'), written, 'each exactly once')
   })
 
   test('does the same when every connection to its node is cut', async (t) => {
     const nodes = await three(t)
     const way = await cuttableProxy(t, urlOf(nodes[0]!))
     const remote = await reached(t, [way.url, urlOf(nodes[1]!), urlOf(nodes[2]!)])
-    await remote.put('count', 0, LONG_TIMEOUT)
-    const writes = Array.from({ length: 50 }, (_, at) =>
-      remote.increment('count', { requestId: `r-${at}`, ...LONG_TIMEOUT }),
-    )
-    const reads = Array.from({ length: 50 }, () => remote.get('count', LONG_TIMEOUT))
+    await remote.put('count', 0)
+    const writes = Array.from({ length: 50 }, (_, at) => remote.increment('count', { requestId: `r-${at}` }))
+    const reads = Array.from({ length: 50 }, () => remote.get('count'))
     await writes[0]
     way.cut()
     await Promise.all([...writes, ...reads])
-    assert.equal(await nodes[1]!.get('count', LONG_TIMEOUT), 50)
+    assert.equal(await nodes[1]!.get('count'), 50)
   })
 
   test('never repeats an interrupted write without a request id', async (t) => {
@@ -125,13 +123,13 @@ describe('a client of three nodes', () => {
       start('n2'),
       start('n3'),
     ])
-    await Promise.all(nodes.map((node) => node.ready(LONG_TIMEOUT)))
+    await Promise.all(nodes.map((node) => node.ready()))
     const remote = await reached(t, nodes.map(urlOf))
-    const put = remote.put('a', 1, LONG_TIMEOUT)
+    const put = remote.put('a', 1)
     await gate.arrived.promise
     const closed = nodes[0].close()
     await put
-    assert.equal(await nodes[1].get('a', LONG_TIMEOUT), 1)
+    assert.equal(await nodes[1].get('a'), 1)
     gate.open.resolve()
     await closed
     assert.equal(gate.writes, 1)

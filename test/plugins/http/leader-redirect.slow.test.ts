@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { describe, test, type TestContext } from 'node:test'
 import type { Concord, Store } from '../../../runtime/index.ts'
 import { reachableAt } from '../../../plugins/http/routes/leader-redirect.ts'
-import { LONG_TIMEOUT, localCluster, makeLeader, STEADY_LEADER } from '../../support/local-cluster.ts'
+import { localCluster, makeLeader } from '../../support/local-cluster.ts'
 import { until } from '../../support/until.ts'
 import { type Api, apiOf } from '../../support/http-api.ts'
 
@@ -18,7 +18,6 @@ const isLeader = async (db: Store): Promise<boolean> => (await db.status()).role
 /** Two nodes with the HTTP API. */
 async function pair(t: TestContext): Promise<Pair> {
   const { startAll } = await localCluster(t, ['n1', 'n2'], {
-    ...STEADY_LEADER,
     plugins: { http: { port: 0 } },
   })
   const [one, other] = (await startAll()) as [Concord, Concord]
@@ -55,9 +54,9 @@ describe('forward=never', () => {
       body: '{"value":2}',
     })
     assert.equal(followed.url, url! + at)
-    assert.equal(await leader.get('a/b', LONG_TIMEOUT), 2)
+    assert.equal(await leader.get('a/b'), 2)
     // The same holds for every call that takes the parameter.
-    await leader.put('a', 1, LONG_TIMEOUT)
+    await leader.put('a', 1)
     const calls: readonly (readonly [string, string, unknown?])[] = [
       ['GET', '/kv/a?'],
       ['GET', '/kv/a?consistency=strong&'],
@@ -76,7 +75,7 @@ describe('forward=never', () => {
       const sent = body === undefined ? {} : { body }
       const away = await follower.call(method, `/api/v1${path}forward=never`, sent)
       assert.equal(away.status, 307, `${method} ${path}`)
-      assert.equal(await leader.get('b', LONG_TIMEOUT), undefined, 'nothing was done')
+      assert.equal(await leader.get('b'), undefined, 'nothing was done')
     }
     // An eventual read stays at the node; without the parameter all calls are forwarded.
     for (const [method, path, body] of calls) {
@@ -93,11 +92,11 @@ describe('forward=never', () => {
   })
 
   test('is 503 with the name of the leader when its URL is not known', async (t) => {
-    const { start } = await localCluster(t, ['n1', 'n2'], STEADY_LEADER)
+    const { start } = await localCluster(t, ['n1', 'n2'])
     const starting = start('n1', { plugins: { http: { port: 0 } } })
     const leader = await start('n2', { plugins: { http: { listen: false } } })
     const { call, db } = apiOf(await starting)
-    await leader.ready(LONG_TIMEOUT)
+    await leader.ready()
     if (!(await isLeader(leader))) await makeLeader(leader, 'n2')
     await until(
       'the node knows the leader',
@@ -114,9 +113,10 @@ describe('forward=never', () => {
   test('reveals the advertised leader URL only with a token', async (t) => {
     const advertise = 'https://example.com/concord/n1'
     const plugins = { http: { port: 0, advertise }, auth: true } as const
-    const [one, other] = (await (
-      await localCluster(t, ['n1', 'n2'], { ...STEADY_LEADER, plugins })
-    ).startAll()) as [Concord, Concord]
+    const [one, other] = (await (await localCluster(t, ['n1', 'n2'], { plugins })).startAll()) as [
+      Concord,
+      Concord,
+    ]
     const { token } = await one.plugin('auth').bootstrap()
     const { call } = apiOf((await isLeader(one.with({ token }))) ? other : one)
     const path = '/api/v1/kv/a?forward=never'

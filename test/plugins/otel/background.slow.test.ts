@@ -10,7 +10,7 @@ import { AsyncLocalStorageContextManager } from '@opentelemetry/context-async-ho
 import { InMemorySpanExporter, SimpleSpanProcessor, TracerProvider } from '@opentelemetry/sdk-trace'
 import { connect } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
-import { LONG_TIMEOUT, localCluster } from '../../support/local-cluster.ts'
+import { localCluster } from '../../support/local-cluster.ts'
 import { atEnd, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 import { tracedNode } from './node.ts'
@@ -59,7 +59,7 @@ test('connections between members create no spans', async (t) => {
   const { startAll } = await localCluster(t, ['n1', 'n2', 'n3'], { plugins: { otel: true } })
   const before = connections
   const [db] = await startAll()
-  await db!.put('a', 1, LONG_TIMEOUT)
+  await db!.put('a', 1)
   assert.ok(connections > before, 'they are seen')
   assert.equal(names().includes('connection'), false)
 })

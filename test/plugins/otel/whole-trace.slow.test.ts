@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Concord } from '../../../runtime/index.ts'
-import { LONG_TIMEOUT, localCluster } from '../../support/local-cluster.ts'
+import { localCluster } from '../../support/local-cluster.ts'
 import { until } from '../../support/until.ts'
 import { type ReceivedSpan, type Receiver, receiver } from './receiver.ts'
 
@@ -91,7 +91,7 @@ for (const exporter of ['otlp', 'otlp-grpc'] as const) {
     while (!changes.done && changes.value.changes.length === 0) changes = await watch.next()
     assert.equal(changes.value?.changes[0]?.trace, `00-${TRACE_ID}-${call.spanId}-01`)
 
-    await follower.get('a', LONG_TIMEOUT)
+    await follower.get('a')
     assert.equal(to.headers['x-team'], 'a-key')
     assert.doesNotMatch(to.raw.join(''), /CANARY|a secret of some length/)
   })

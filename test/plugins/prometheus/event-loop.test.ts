@@ -8,8 +8,10 @@ import { testCluster } from '../../../runtime/testing/index.ts'
 import { EventLoopDelay } from '../../../plugins/prometheus/process-metrics.ts'
 import { until } from '../../support/until.ts'
 import { read, valueOf } from './page.ts'
+import { useRealClock } from '../../support/clock.ts'
 
 test('idle delay is under 2 ms; a stall shows for two windows', async (t) => {
+  useRealClock(t)
   const delay = new EventLoopDelay()
   t.after(() => delay.stop())
   const quantile = (wanted: number): number => delay.quantiles.find(([one]) => one === wanted)![1]
@@ -35,6 +37,7 @@ test('idle delay is under 2 ms; a stall shows for two windows', async (t) => {
 })
 
 test('a stall appears in the next scrape, then ages out', async (t) => {
+  useRealClock(t)
   const cluster = await testCluster({ nodes: 1, config: { plugins: { prometheus: { listen: false } } } })
   t.after(() => cluster.close())
   const { db } = await cluster.leader()

@@ -5,6 +5,7 @@ import { type Concord, type Config, open } from '../../../runtime/index.ts'
 import type { PrometheusOptions } from '../../../plugins/prometheus/options.ts'
 import { type Metric, read } from './page.ts'
 import { atEnd } from '../../support/node.ts'
+import { TIMEOUT_BY_CLOCK } from '../../support/deadlines.ts'
 
 export interface Scraped {
   readonly db: Concord
@@ -20,7 +21,7 @@ export async function scraped(
   const db = await open({
     storage: 'memory',
     log: { level: 'silent' },
-    timeoutMs: 60_000,
+    ...TIMEOUT_BY_CLOCK,
     ...rest,
     plugins: { prometheus: { listen: false, ...options }, ...plugins },
   })

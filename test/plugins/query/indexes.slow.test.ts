@@ -5,7 +5,7 @@ import { describe, test } from 'node:test'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import type { Concord } from '../../../runtime/index.ts'
 import type { Query } from '../../../plugins/query/index.ts'
-import { LONG_TIMEOUT, localCluster } from '../../support/local-cluster.ts'
+import { localCluster } from '../../support/local-cluster.ts'
 import { fileNode, memoryNode, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 import { rejection } from '../../support/outcome.ts'
@@ -183,18 +183,14 @@ test('configured indexes are created and survive restart and snapshot', async (t
   )
 })
 
-test(
-  'indexes in the config wait for a founder on which the plugin is off, with a warning that names it',
-  { timeout: 60_000 },
-  async (t) => {
-    const { start, logOf } = await localCluster(t, ['n1', 'n2'])
-    await start('n1', { plugins: { query: { indexes: [EMAIL] } } })
-    const without = await start('n2')
-    const warning = /"level":40,.*"index":"email","msg":"an index is not built yet: .*n2 cannot apply/
-    await until('the warning is logged', () => warning.test(logOf('n1')))
-    await without.put('user/1', 1, LONG_TIMEOUT)
-  },
-)
+test('indexes in the config wait for a founder on which the plugin is off, with a warning that names it', async (t) => {
+  const { start, logOf } = await localCluster(t, ['n1', 'n2'])
+  await start('n1', { plugins: { query: { indexes: [EMAIL] } } })
+  const without = await start('n2')
+  const warning = /"level":40,.*"index":"email","msg":"an index is not built yet: .*n2 cannot apply/
+  await until('the warning is logged', () => warning.test(logOf('n1')))
+  await without.put('user/1', 1)
+})
 
 test('an unbuildable configured index is in the status; an invalid one fails the start', async (t) => {
   const dir = await temporary(t)

@@ -98,7 +98,7 @@ test('keyv 5 refuses the adapter for keyv 6', async (t) => {
 
 test('an adapter takes the promise of a shared node', async (t) => {
   const storage = { dir: join(await temporary(t), 'data') }
-  const opening = open({ shared: true, storage, log: { level: 'silent' }, timeoutMs: 60_000 })
+  const opening = open({ shared: true, storage, log: { level: 'silent' } })
   atEnd(t, async () => (await opening).close())
   const keyv = new Keyv(keyvStore(opening))
   await keyv.set('k', 1)
@@ -164,7 +164,7 @@ describe('unstorage', () => {
 describe('the default export for unstorage', () => {
   /** Like Nitro, which passes the JSON form of the whole entry of its config. */
   function mount(t: TestContext, options: MountOptions): Storage {
-    const entry = JSON.stringify({ driver: 'concord-kv/adapters/unstorage', timeoutMs: 60_000, ...options })
+    const entry = JSON.stringify({ driver: 'concord-kv/adapters/unstorage', ...options })
     const storage = createStorage().mount(
       'm',
       mountedDriver(JSON.parse(entry) as MountOptions) satisfies Driver,

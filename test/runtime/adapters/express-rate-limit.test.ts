@@ -68,7 +68,7 @@ test('two applications share one limit, one of them through connect() under a na
   const node = await fileNode(t, dir, { plugins: { ...config.plugins, auth: true } })
   const grants = [{ prefix: 'limits/express/', permissions: ['write'] as const }]
   const { token } = await node.plugin('auth').createToken({ name: 'app', grants })
-  const remote = await connect(join(dir, 'data'), { token, timeoutMs: 60_000 })
+  const remote = await connect(join(dir, 'data'), { token })
   atEnd(t, () => remote.close())
   const apps = [
     await limited(t, { store: rateLimitStore(node.with({ token })) }),

@@ -134,7 +134,7 @@ for (const [name, start] of Object.entries({
         const node = await fileNode(t, dir, { plugins: { auth: true } })
         const grants = [{ prefix: 'sessions/', permissions: ['read', 'write', 'delete'] as const }]
         const { token } = await node.plugin('auth').createToken({ name: 'app', grants })
-        const remote = await connect(join(dir, 'data'), { token, timeoutMs: 60_000 })
+        const remote = await connect(join(dir, 'data'), { token })
         atEnd(t, () => remote.close())
         const apps = [await start(t, {}), await start(t, { db: remote })]
         const users = [1, 2].map(() => apps.map(browser))

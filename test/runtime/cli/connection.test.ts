@@ -7,18 +7,14 @@ import { stopSystemClock } from '../../support/clock.ts'
 import { fakeNode } from '../../support/endpoint.ts'
 import { fails } from '../../support/outcome.ts'
 
-test(
-  'a verb ends without waiting for a call that a hung node does not answer',
-  { timeout: 60_000 },
-  async (t) => {
-    const arrived = Promise.withResolvers<void>()
-    const data = await fakeNode(t, () => arrived.resolve())
-    stopSystemClock(t)
-    let failing: Promise<unknown> | undefined
-    await withNode({ data, timeoutMs: 60_000, token: async () => undefined } as Cli, async (node) => {
-      failing = fails(node.put('key', 1), 'CONNECTION_LOST')
-      await arrived.promise
-    })
-    await failing
-  },
-)
+test('a verb ends without waiting for a call that a hung node does not answer', async (t) => {
+  const arrived = Promise.withResolvers<void>()
+  const data = await fakeNode(t, () => arrived.resolve())
+  stopSystemClock(t)
+  let failing: Promise<unknown> | undefined
+  await withNode({ data, token: async () => undefined } as Cli, async (node) => {
+    failing = fails(node.put('key', 1), 'CONNECTION_LOST')
+    await arrived.promise
+  })
+  await failing
+})

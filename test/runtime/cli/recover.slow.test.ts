@@ -7,7 +7,7 @@ import type { TestContext } from 'node:test'
 import { steps } from '../../../runtime/cli/offline/recover-directory.ts'
 import { decodeIdentity, encodeIdentity } from '../../../runtime/storage/file/identity.ts'
 import { identityPath } from '../../../runtime/storage/file/layout.ts'
-import { LONG_TIMEOUT, localCluster } from '../../support/local-cluster.ts'
+import { localCluster } from '../../support/local-cluster.ts'
 import { fileNode, temporary } from '../../support/node.ts'
 import { rejection } from '../../support/outcome.ts'
 import { commands, startNode } from '../../support/cli/command.ts'
@@ -18,76 +18,68 @@ const NAMES = ['n1', 'n2', 'n3']
 async function lostMember(t: TestContext): Promise<string> {
   const { dir, startAll } = await localCluster(t, NAMES)
   const nodes = await startAll()
-  await nodes[0]!.put('a', [1, 2], LONG_TIMEOUT)
-  await nodes[2]!.get('a', LONG_TIMEOUT)
+  await nodes[0]!.put('a', [1, 2])
+  await nodes[2]!.get('a')
   // A snapshot, and a log that goes on behind it.
-  await nodes[2]!.cluster.snapshot(LONG_TIMEOUT)
-  await nodes[2]!.put('b', 3, LONG_TIMEOUT)
+  await nodes[2]!.cluster.snapshot()
+  await nodes[2]!.put('b', 3)
   await Promise.all(nodes.map((node) => node.close()))
   return join(dir, 'n3')
 }
 
-test(
-  'H86: after an interrupted recovery no node starts, and the next recovery completes it',
-  { timeout: 90_000 },
-  async (t) => {
-    const dir = await lostMember(t)
-    const scratch = await temporary(t)
-    const run = commands(t, scratch)
-    const copy = (from: string, to: string): void =>
-      cpSync(from, to, { recursive: true, preserveTimestamps: true })
-    const whole = join(scratch, 'whole')
-    copy(dir, whole)
-    assert.equal((await run(['recover', whole, '--yes', '--unasked'])).code, 0)
-    const [before] = readdirSync(whole).filter((name) => name.startsWith('before-'))
+test('H86: after an interrupted recovery no node starts, and the next recovery completes it', async (t) => {
+  const dir = await lostMember(t)
+  const scratch = await temporary(t)
+  const run = commands(t, scratch)
+  const copy = (from: string, to: string): void =>
+    cpSync(from, to, { recursive: true, preserveTimestamps: true })
+  const whole = join(scratch, 'whole')
+  copy(dir, whole)
+  assert.equal((await run(['recover', whole, '--yes', '--unasked'])).code, 0)
+  const [before] = readdirSync(whole).filter((name) => name.startsWith('before-'))
 
-    const count = steps('', '').length
-    for (let done = 0; done <= count; done++) {
-      const data = join(scratch, `cut-${done}`, 'data')
-      mkdirSync(join(data, 'recovering'), { recursive: true, mode: 0o700 })
-      for (const name of ['identity.json', 'identity', 'log', 'snapshots']) {
-        copy(join(dir, name), join(data, name))
-        copy(join(whole, name), join(data, 'recovering', name))
-      }
-      mkdirSync(join(data, before!), { mode: 0o700 })
-      for (const [from, to] of steps(data, join(data, before!)).slice(0, done)) renameSync(from, to)
-      const isCut = done > 0 && done < count
-      if (isCut) {
-        const error = await rejection(fileNode(t, join(scratch, `cut-${done}`), { node: { id: 'n3' } }))
-        assert.equal(error.code, 'CORRUPTED', `after ${done} steps: ${error.message}`)
-      }
-      // Whole again it is a cluster by itself, of which nothing is to be recovered.
-      const again = await run(['recover', data, '--yes', '--unasked'])
-      assert.equal(again.code, done === count ? 2 : 0, again.stderr)
-      const db = await fileNode(t, join(scratch, `cut-${done}`), { node: { id: 'n3' } })
-      assert.deepEqual(await db.getMany(['a', 'b'], LONG_TIMEOUT), [[1, 2], 3])
-      assert.ok((await db.status()).revision > 1_000_000_000)
-      await db.close()
-      assert.equal(existsSync(join(data, 'recovering')), false, 'nothing is left over')
+  const count = steps('', '').length
+  for (let done = 0; done <= count; done++) {
+    const data = join(scratch, `cut-${done}`, 'data')
+    mkdirSync(join(data, 'recovering'), { recursive: true, mode: 0o700 })
+    for (const name of ['identity.json', 'identity', 'log', 'snapshots']) {
+      copy(join(dir, name), join(data, name))
+      copy(join(whole, name), join(data, 'recovering', name))
     }
-  },
-)
+    mkdirSync(join(data, before!), { mode: 0o700 })
+    for (const [from, to] of steps(data, join(data, before!)).slice(0, done)) renameSync(from, to)
+    const isCut = done > 0 && done < count
+    if (isCut) {
+      const error = await rejection(fileNode(t, join(scratch, `cut-${done}`), { node: { id: 'n3' } }))
+      assert.equal(error.code, 'CORRUPTED', `after ${done} steps: ${error.message}`)
+    }
+    // Whole again it is a cluster by itself, of which nothing is to be recovered.
+    const again = await run(['recover', data, '--yes', '--unasked'])
+    assert.equal(again.code, done === count ? 2 : 0, again.stderr)
+    const db = await fileNode(t, join(scratch, `cut-${done}`), { node: { id: 'n3' } })
+    assert.deepEqual(await db.getMany(['a', 'b']), [[1, 2], 3])
+    assert.ok((await db.status()).revision > 1_000_000_000)
+    await db.close()
+    assert.equal(existsSync(join(data, 'recovering')), false, 'nothing is left over')
+  }
+})
 
-test(
-  'a node without a cluster, a single node and a damaged directory are not recovered',
-  { timeout: 60_000 },
-  async (t) => {
-    const scratch = await temporary(t)
-    const run = commands(t, scratch)
-    const single = await fileNode(t, scratch)
-    await single.put('a', 1)
-    await single.close()
-    const alone = await run(['recover', join(scratch, 'data'), '--yes'])
-    assert.deepEqual([alone.code, /is a cluster by itself already/.test(alone.stderr)], [2, true])
-    const none = await run(['recover', scratch, '--yes'])
-    assert.deepEqual([none.code, /no identity\.json/.test(none.stderr)], [2, true])
-    const { start, dir } = await localCluster(t, NAMES)
-    const unfounded = await start('n1')
-    await unfounded.close()
-    const early = await run(['recover', join(dir, 'n1'), '--yes'])
-    assert.deepEqual([early.code, /belongs to no cluster yet/.test(early.stderr)], [2, true])
-  },
-)
+test('a node without a cluster, a single node and a damaged directory are not recovered', async (t) => {
+  const scratch = await temporary(t)
+  const run = commands(t, scratch)
+  const single = await fileNode(t, scratch)
+  await single.put('a', 1)
+  await single.close()
+  const alone = await run(['recover', join(scratch, 'data'), '--yes'])
+  assert.deepEqual([alone.code, /is a cluster by itself already/.test(alone.stderr)], [2, true])
+  const none = await run(['recover', scratch, '--yes'])
+  assert.deepEqual([none.code, /no identity\.json/.test(none.stderr)], [2, true])
+  const { start, dir } = await localCluster(t, NAMES)
+  const unfounded = await start('n1')
+  await unfounded.close()
+  const early = await run(['recover', join(dir, 'n1'), '--yes'])
+  assert.deepEqual([early.code, /belongs to no cluster yet/.test(early.stderr)], [2, true])
+})
 
 /** As after a loss of power under a relaxed fsync. */
 function putInDoubt(dir: string): void {
@@ -99,22 +91,18 @@ function putInDoubt(dir: string): void {
 const isInDoubt = (dir: string): boolean =>
   decodeIdentity(readFileSync(identityPath(dir)), identityPath(dir)).dirtyRelaxed
 
-test(
-  'a member whose log is in doubt is recovered, after a hint at what would save more',
-  { timeout: 60_000 },
-  async (t) => {
-    const dir = await lostMember(t)
-    const run = commands(t, await temporary(t))
-    putInDoubt(dir)
-    const asked = await run(['recover', dir, '--unasked'])
-    assert.equal(asked.code, 2)
-    assert.match(asked.stderr, /in doubt .*--accept-loss/s)
-    assert.equal((await run(['recover', dir, '--yes', '--unasked'])).code, 0)
-    assert.equal(isInDoubt(dir), false)
-  },
-)
+test('a member whose log is in doubt is recovered, after a hint at what would save more', async (t) => {
+  const dir = await lostMember(t)
+  const run = commands(t, await temporary(t))
+  putInDoubt(dir)
+  const asked = await run(['recover', dir, '--unasked'])
+  assert.equal(asked.code, 2)
+  assert.match(asked.stderr, /in doubt .*--accept-loss/s)
+  assert.equal((await run(['recover', dir, '--yes', '--unasked'])).code, 0)
+  assert.equal(isInDoubt(dir), false)
+})
 
-test('concord start --accept-loss records that the loss is accepted', { timeout: 60_000 }, async (t) => {
+test('concord start --accept-loss records that the loss is accepted', async (t) => {
   const cwd = await temporary(t)
   const single = await fileNode(t, cwd)
   await single.close()

@@ -13,7 +13,7 @@ test('calls that wait for a takeover keep their arguments', async (t) => {
   const dir = await temporary(t)
   const first = await fileNode(t, dir)
   const storage = { dir: join(dir, 'data'), fsync: 'never' } as const
-  const db = await openParty({ storage, timeoutMs: 60_000, log: { level: 'silent' } })
+  const db = await openParty({ storage, log: { level: 'silent' } })
   atEnd(t, () => db.close())
   await db.put('gone', 1)
   const closing = first.close()

@@ -13,7 +13,7 @@ import { KIND } from '../../../runtime/protocol/frames.ts'
 import type { RequestHead } from '../../../runtime/protocol/messages.ts'
 import { type ManualClock, stopSystemClock } from '../../support/clock.ts'
 import { fakeNode } from '../../support/endpoint.ts'
-import { LONG_TIMEOUT, localCluster } from '../../support/local-cluster.ts'
+import { localCluster } from '../../support/local-cluster.ts'
 import { atEnd, fileNode, temporary } from '../../support/node.ts'
 import { fails, outcome } from '../../support/outcome.ts'
 import { freePorts } from '../../support/ports.ts'
@@ -246,9 +246,9 @@ test('at the first start of a cluster, calls wait until the token of the config 
   const targets = [join(cluster.dir, 'a'), `http://127.0.0.1:${port}`]
   const clients = await Promise.all(targets.map((target) => lazy(t, target, { token })))
   // Once a client has reached `a`, a call without a timeout has only the default of that node.
-  const written = Promise.all(clients.map((db) => db.increment('starts', LONG_TIMEOUT)))
+  const written = Promise.all(clients.map((db) => db.increment('starts')))
   const stranger = await lazy(t, targets[0]!, { token: `sk_concord_${'b'.repeat(32)}` })
-  const refused = fails(stranger.get('starts', LONG_TIMEOUT), 'UNAUTHORIZED', /unknown, revoked or expired$/)
+  const refused = fails(stranger.get('starts'), 'UNAUTHORIZED', /unknown, revoked or expired$/)
   await cluster.start('a', { plugins: { auth, http: { port: port! } } })
   await cluster.start('b', { plugins: { auth } })
   await Promise.all([written, refused])

@@ -4,7 +4,6 @@ import assert from 'node:assert/strict'
 import { describe, type TestContext, test } from 'node:test'
 import { type ConcordError, connect } from '../../../runtime/index.ts'
 import { proxy } from '../../plugins/http/proxies.ts'
-import { LONG_TIMEOUT } from '../../support/local-cluster.ts'
 import { atEnd, memoryNode } from '../../support/node.ts'
 import { rejection } from '../../support/outcome.ts'
 import { until } from '../../support/until.ts'
@@ -35,7 +34,7 @@ describe('a status of a proxy', { concurrency: true }, () => {
       const { node, way } = await behindProxy(t)
       const [db, lazy] = [await connect(way.url), await connect(way.url, { lazy: true })]
       atEnd(t, () => Promise.all([db.close(), lazy.close()]))
-      await lazy.ready(LONG_TIMEOUT)
+      await lazy.ready()
       const mirror = await db.mirror({ prefix: 'flags/', heartbeatMs: 100 })
       Object.assign(way, { status, body }).end()
       await until('the mirror is stale', () => mirror.isStale)
@@ -49,11 +48,11 @@ describe('a status of a proxy', { concurrency: true }, () => {
       assert.deepEqual([wrong.code, wrong.retryable], ['CANNOT_CONNECT', false])
       assert.match(wrong.message, /it is no node with plugins\.http/)
 
-      const written = lazy.put('flags/a', 1, { ...LONG_TIMEOUT, requestId: 'a' })
+      const written = lazy.put('flags/a', 1, { requestId: 'a' })
       const { refused } = way
       await until('the proxy has refused many attempts', () => way.refused > refused + 8)
       way.status = undefined
-      await mirror.reached((await written).revision, LONG_TIMEOUT)
+      await mirror.reached((await written).revision)
       assert.deepEqual([mirror.get('flags/a'), await node.get('flags/a')], [1, 1])
     })
   }

@@ -12,7 +12,7 @@ import { readEndpointFile } from '../../../runtime/protocol/socket-path.ts'
 import { stopSystemClock } from '../../support/clock.ts'
 import { atEnd } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
-import { LONG_TIMEOUT, localCluster } from '../../support/local-cluster.ts'
+import { localCluster } from '../../support/local-cluster.ts'
 import { rejection } from '../../support/outcome.ts'
 import { RawClient, fakeNode } from '../../support/endpoint.ts'
 
@@ -161,19 +161,16 @@ test('a real cluster serves them over HTTP and sockets, with own writes, and aft
   }
   subscribe('concord.call.finished', note)
   t.after(() => unsubscribe('concord.call.finished', note))
-  const db = await connect(
-    [nodes[0]!.plugin('http').url!, nodes[1]!.plugin('http').url!, join(dir, 'n3')],
-    LONG_TIMEOUT,
-  )
+  const db = await connect([nodes[0]!.plugin('http').url!, nodes[1]!.plugin('http').url!, join(dir, 'n3')])
   atEnd(t, () => db.close())
   let count = 0
   await until('every node has served a read', async () => {
-    await db.put('k', ++count, { ...LONG_TIMEOUT, requestId: `put-${count}` })
-    assert.equal(await db.get('k', { ...EVENTUAL, ...LONG_TIMEOUT }), count)
+    await db.put('k', ++count, { requestId: `put-${count}` })
+    assert.equal(await db.get('k', { ...EVENTUAL }), count)
     return served.size === 3
   })
   await nodes[1]!.close()
-  assert.equal(await readers(db, { ...EVENTUAL, ...LONG_TIMEOUT }), String(count).repeat(6))
+  assert.equal(await readers(db, { ...EVENTUAL }), String(count).repeat(6))
 
   const raw = new RawClient(t, (await readEndpointFile(join(dir, 'n1')))!.path)
   await raw.sendHello()

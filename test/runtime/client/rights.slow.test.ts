@@ -20,7 +20,7 @@ async function withToken(t: TestContext) {
   await until('the token of the config exists', () => admin.status().catch(() => false))
   const grants = [{ prefix: 'app/', permissions: ['read', 'write'] }] as const
   const { id, token } = await admin.tokens.create({ name: 'app', grants })
-  const db = await connect(join(dir, 'data'), { lazy: true, token, timeoutMs: 60_000 })
+  const db = await connect(join(dir, 'data'), { lazy: true, token })
   atEnd(t, () => db.close())
   return { dir, node, admin, id, db }
 }

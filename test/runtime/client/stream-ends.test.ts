@@ -35,7 +35,7 @@ for (const [name, open] of Object.entries(streams)) {
       })
       const dir = await temporary(t)
       const plugins = { 'event-stream': true, query: true, counting: true }
-      await fileNode(t, dir, { use: [counting], timeoutMs: 60_000, plugins })
+      await fileNode(t, dir, { use: [counting], plugins })
       const db = await clientOf(t, join(dir, 'data'))
       for (let delay = 0; delay < MICROTASKS; delay++) {
         const abort = new AbortController()

@@ -14,7 +14,7 @@ import {
   type Store,
 } from '../../../runtime/index.ts'
 import { RecordCache } from '../../../runtime/server/record-cache.ts'
-import { LONG_TIMEOUT, localCluster } from '../../support/local-cluster.ts'
+import { localCluster } from '../../support/local-cluster.ts'
 import { config, untilEnd } from '../../plugins/event-stream/store.ts'
 import { cuttableProxy, proxy } from '../../plugins/http/proxies.ts'
 import { atEnd, memoryNode, temporary } from '../../support/node.ts'
@@ -56,7 +56,7 @@ const keys = (from: number, to: number): string[] =>
   Array.from({ length: to - from }, (_, at) => `k/${from + at}`)
 
 async function putAll(db: Store, some: readonly string[]): Promise<void> {
-  for (const key of some) await db.put(key, 1, LONG_TIMEOUT)
+  for (const key of some) await db.put(key, 1)
 }
 
 test('the loop continues while its node is closed and opened again', async (t) => {

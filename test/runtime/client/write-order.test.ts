@@ -113,7 +113,7 @@ test('the writes of a lazy client keep their order while its node restarts', asy
   const db = await connect(join(dir, 'data'), { lazy: true })
   atEnd(t, () => db.close())
   const writes: Promise<{ revision: number }>[] = []
-  const write = () => void writes.push(db.put('progress', writes.length, { timeoutMs: 60_000 }))
+  const write = () => void writes.push(db.put('progress', writes.length))
   const writeSome = async (): Promise<void> => {
     const enough = writes.length + 30
     await until('more writes are made', () => writes.length > enough)

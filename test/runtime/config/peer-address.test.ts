@@ -8,15 +8,15 @@ import { addressOf } from '../../../core/base/address.ts'
 import { resolveConfig } from '../../../runtime/config/index.ts'
 import { listenAddress } from '../../../runtime/open/node-peers.ts'
 import { memoryNode } from '../../support/node.ts'
-import { addresses, LONG_TIMEOUT } from '../../support/local-cluster.ts'
+import { addresses } from '../../support/local-cluster.ts'
 
 test('nodes on one machine found a cluster from the same `cluster` section', async (t) => {
   const cluster = { name: 'app', members: await addresses(['n1', 'n2']) }
   const start = (id: string) => memoryNode(t, { node: { id }, cluster, shutdownMs: 0 })
   const [n1, n2] = await Promise.all([start('n1'), start('n2')])
-  await Promise.all([n1.ready(LONG_TIMEOUT), n2.ready(LONG_TIMEOUT)])
-  await n1.put('a', 1, LONG_TIMEOUT)
-  assert.equal(await n2.get('a', LONG_TIMEOUT), 1)
+  await Promise.all([n1.ready(), n2.ready()])
+  await n1.put('a', 1)
+  assert.equal(await n2.get('a'), 1)
 })
 
 test("a node listens at the default if a proxy holds its address, unless that is another member's", async (t) => {

@@ -14,6 +14,7 @@ import { freePorts } from '../../support/ports.ts'
 import { until } from '../../support/until.ts'
 import { ENTRY } from '../thread/built.ts'
 import { needs } from '../../support/features.ts'
+import { useRealClock } from '../../support/clock.ts'
 
 const plugins = { autopilot: { removeAfterMs: 3000 }, 'event-stream': true }
 const timeoutMs = 60_000
@@ -45,6 +46,7 @@ test(
   'paused processes of each kind rejoin, and watches have each change once',
   needs('signals'),
   async (t) => {
+    useRealClock(t)
     const cluster = await localCluster(t, ['a'], { plugins, timeoutMs, cluster: { voters: 1 } })
     const [a] = (await cluster.startAll()) as [Concord]
     const ports = await freePorts(Object.keys(KINDS).length)

@@ -6,7 +6,7 @@ import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import type { Concord } from '../../../runtime/index.ts'
-import { LONG_TIMEOUT, localCluster } from '../../support/local-cluster.ts'
+import { localCluster } from '../../support/local-cluster.ts'
 import { until } from '../../support/until.ts'
 
 /** The test removes the member itself, so the plugin must not do that first on a slow machine. */
@@ -14,11 +14,11 @@ const autopilot = { failoverMs: 600_000 }
 const plugins = { autopilot, 'audit-log': { anchorMs: 10, deadlineMs: 60_000 } }
 
 const idOf = async (db: Concord): Promise<string | undefined> =>
-  (await db.status(LONG_TIMEOUT).catch(() => undefined))?.node.id
+  (await db.status().catch(() => undefined))?.node.id
 
 for (const shared of [false, true]) {
   test(`a node ${shared ? 'that is shared' : 'of open()'} rejoins, deletes only its own old files, and continues its audit log`, async (t) => {
-    const cluster = await localCluster(t, ['a', 'b'], { plugins, timeoutMs: 30_000 })
+    const cluster = await localCluster(t, ['a', 'b'], { plugins })
     const [a, first] = (await cluster.startAll()) as [Concord, Concord]
     await first.put('key', 1)
     const id = (await idOf(first))!

@@ -31,7 +31,7 @@ async function holder(db: Store, key: string): Promise<{ end: () => void; done: 
 
 test('functions of callers on a node and its clients run once each, with few exceptions', async (t) => {
   const { node, client } = await listening(t)
-  const stores = [node, await client(), await client()].map((db) => db.with({ timeoutMs: 60_000 }))
+  const stores = [node, await client(), await client()].map((db) => db)
   let runs = 0
   const calls = stores.flatMap((db) =>
     Array.from({ length: 100 }, () => [
@@ -68,7 +68,7 @@ test('read-only, failed and disconnected transactions release their locks', asyn
 
 test('300 callers of one client that first read their own keys run once each, with few exceptions', async (t) => {
   const { node, client } = await listening(t)
-  const db = (await client()).with({ timeoutMs: 60_000 })
+  const db = await client()
   let runs = 0
   const call = (_: unknown, n: number): Promise<void> =>
     db.txn(async (tx) => {

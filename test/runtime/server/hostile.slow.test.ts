@@ -217,7 +217,7 @@ describe('limits', () => {
     assert.equal(client.messages.filter(({ kind }) => kind === KIND.answer).length, 1000)
   })
 
-  test('pending reads end when their client has gone', { timeout: 20_000 }, async (t) => {
+  test('pending reads end when their client has gone', async (t) => {
     // A node that closes waits for pending reads, here longer than the time limit of the test.
     const { config, reads } = counting()
     const { client, node } = await listening(t, { config: { ...config, shutdownMs: 60_000 }, inFlight: 512 })
@@ -231,7 +231,7 @@ describe('limits', () => {
     assert.equal((await node.closed).reason, 'closed')
   })
 
-  test('a cancelled request makes space for those that wait', { timeout: 20_000 }, async (t) => {
+  test('a cancelled request makes space for those that wait', async (t) => {
     const node = await listening(t, { inFlight: 512 })
     const client = new RawClient(t, node.endpoint.path)
     await client.sendHello()
@@ -246,54 +246,46 @@ describe('limits', () => {
     assert.equal((await client.message(({ id }) => id === 999)).kind, KIND.answer)
   })
 
-  test(
-    'a client from which the node does not read gets a sign that the node is there',
-    { timeout: 20_000 },
-    async (t) => {
-      const node = await listening(t, { inFlight: 512 })
-      const client = new RawClient(t, node.endpoint.path)
-      await client.sendHello()
-      const isSign = ({ kind, id }: Message): boolean => kind === KIND.answer && id === 0
-      const signs = (): number => client.messages.filter(isSign).length
-      const get = { method: 'get', key: 'k'.repeat(1000) }
-      const waiting = { ...get, options: NEVER }
-      client.send(...Array.from({ length: 256 }, (_, at) => ({ id: at + 1, head: waiting })))
-      // More bytes than may wait.
-      const large = { ...get, key: 'k'.repeat(2 ** 20) }
-      client.send(...Array.from({ length: 26 }, (_, at) => ({ id: at + 301, head: large })))
-      // After all the others, so the node does not read it.
-      client.send({ kind: KIND.cancel, id: 1 })
-      await until('both calls have begun', () => signs() === 2)
-      assert.ok(client.messages.every((message) => isSign(message) || message.kind === KIND.hello))
-      // This does not delay the end of the node either.
-      await node.endpoint.close()
-      await client.closed
-    },
-  )
+  test('a client from which the node does not read gets a sign that the node is there', async (t) => {
+    const node = await listening(t, { inFlight: 512 })
+    const client = new RawClient(t, node.endpoint.path)
+    await client.sendHello()
+    const isSign = ({ kind, id }: Message): boolean => kind === KIND.answer && id === 0
+    const signs = (): number => client.messages.filter(isSign).length
+    const get = { method: 'get', key: 'k'.repeat(1000) }
+    const waiting = { ...get, options: NEVER }
+    client.send(...Array.from({ length: 256 }, (_, at) => ({ id: at + 1, head: waiting })))
+    // More bytes than may wait.
+    const large = { ...get, key: 'k'.repeat(2 ** 20) }
+    client.send(...Array.from({ length: 26 }, (_, at) => ({ id: at + 301, head: large })))
+    // After all the others, so the node does not read it.
+    client.send({ kind: KIND.cancel, id: 1 })
+    await until('both calls have begun', () => signs() === 2)
+    assert.ok(client.messages.every((message) => isSign(message) || message.kind === KIND.hello))
+    // This does not delay the end of the node either.
+    await node.endpoint.close()
+    await client.closed
+  })
 
-  test(
-    'all clients together leave capacity for other callers: their requests wait',
-    { timeout: 20_000 },
-    async (t) => {
-      const { config, reads } = counting()
-      const node = await listening(t, { config, inFlight: 3 })
-      const holder = await node.client()
-      const abort = new AbortController()
-      const held = Array.from({ length: 3 }, () =>
-        rejection(holder.get('k', { ...NEVER, signal: abort.signal })),
-      )
-      await until('the reads are waiting', () => reads() === 3)
-      const client = new RawClient(t, node.endpoint.path)
-      await client.sendHello()
-      const head = { method: 'get', key: 'k' }
-      client.send({ id: 1, head }, { id: 2, head }, { kind: KIND.cancel, id: 2 })
-      await client.message(({ id }) => id === 2)
-      assert.equal(reads(), 3)
-      abort.abort()
-      assert.equal((await client.message(({ id }) => id === 1)).kind, KIND.answer)
-      await Promise.all(held)
-    },
-  )
+  test('all clients together leave capacity for other callers: their requests wait', async (t) => {
+    const { config, reads } = counting()
+    const node = await listening(t, { config, inFlight: 3 })
+    const holder = await node.client()
+    const abort = new AbortController()
+    const held = Array.from({ length: 3 }, () =>
+      rejection(holder.get('k', { ...NEVER, signal: abort.signal })),
+    )
+    await until('the reads are waiting', () => reads() === 3)
+    const client = new RawClient(t, node.endpoint.path)
+    await client.sendHello()
+    const head = { method: 'get', key: 'k' }
+    client.send({ id: 1, head }, { id: 2, head }, { kind: KIND.cancel, id: 2 })
+    await client.message(({ id }) => id === 2)
+    assert.equal(reads(), 3)
+    abort.abort()
+    assert.equal((await client.message(({ id }) => id === 1)).kind, KIND.answer)
+    await Promise.all(held)
+  })
 
   test('a busy client leaves half of the capacity to others, and continues when they free theirs', async (t) => {
     const { config, reads } = counting()

@@ -4,14 +4,7 @@ import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 
 import { open } from '../../../runtime/index.ts'
-import {
-  LONG_TIMEOUT,
-  SECRET,
-  addresses,
-  localCluster,
-  rolesOf,
-  makeLeader,
-} from '../../support/local-cluster.ts'
+import { SECRET, addresses, localCluster, rolesOf, makeLeader } from '../../support/local-cluster.ts'
 import { atEnd } from '../../support/node.ts'
 import { openParty } from './parties.ts'
 
@@ -33,7 +26,7 @@ async function pair(t: TestContext) {
     return db
   }
   const [owner, b] = [await party(), await cluster.start('b')]
-  await Promise.all([owner.ready(LONG_TIMEOUT), b.ready(LONG_TIMEOUT)])
+  await Promise.all([owner.ready(), b.ready()])
   return { party, owner, b, logOfB: () => cluster.logOf('b') }
 }
 
@@ -42,7 +35,7 @@ test('an owner with a successor keeps the vote, and processes that close togethe
   await makeLeader(b, 'b')
   const second = await party()
   await owner.close()
-  await second.put('a', 1, LONG_TIMEOUT)
+  await second.put('a', 1)
   assert.doesNotMatch(logOfB(), /a is leaving/)
   const third = await party()
   await Promise.all([second.close(), third.close()])
@@ -68,7 +61,7 @@ test('the handle of a node on a thread says that the last voter has kept its vot
     thread: true,
   })
   atEnd(t, () => db.close())
-  await db.ready(LONG_TIMEOUT)
+  await db.ready()
   await db.close()
   assert.deepEqual(await db.closed, { reason: 'closed', keptVote: 'noSuccessor' })
 })

@@ -12,7 +12,7 @@ test('a shared node that was handed over is freed, while its db stays in use', a
   const { plugin, nodes } = notedNodes()
   const join = async (more = {}) => {
     const plugins = { 'event-stream': true, coordination: true, noting: true, ...more }
-    const common = { shared: true, log: { level: 'silent' }, timeoutMs: 60_000 } as const
+    const common = { shared: true, log: { level: 'silent' } } as const
     const db = await open({ ...common, storage: { dir }, use: [plugin], plugins })
     atEnd(t, () => db.close())
     return db

@@ -13,6 +13,7 @@ import { freePorts } from '../../support/ports.ts'
 import { until } from '../../support/until.ts'
 import { launch } from '../../support/cli/command.ts'
 import { openParty } from './parties.ts'
+import { useRealClock } from '../../support/clock.ts'
 
 const QUIET: Config = { log: { level: 'silent' }, timeoutMs: 60_000 }
 
@@ -60,7 +61,8 @@ test('under node:cluster, ports move with the owner, and the primary keeps none 
 
   const db = await party(t, { ...config, plugins: {} })
   other.send('close')
-  await t.test('a process that is blocked while the owner closes has no unknown outcome', async () => {
+  await t.test('a process that is blocked while the owner closes has no unknown outcome', async (t) => {
+    useRealClock(t)
     const endMs = performance.now() + 60_000
     while (existsSync(join(dir, 'endpoint')) && performance.now() < endMs)
       Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 10)

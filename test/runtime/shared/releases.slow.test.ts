@@ -26,7 +26,7 @@ const BROKEN = { use: [broken], plugins: { broken: true } } as Config
 
 async function setUp(t: TestContext) {
   const storage = { dir: join(await temporary(t), 'data'), fsync: 'never' } as const
-  const base: Config = { storage, log: { level: 'silent' }, timeoutMs: 60_000 }
+  const base: Config = { storage, log: { level: 'silent' } }
   const closedAtEnd = <Db extends Pick<Shared, 'close'>>(db: Db): Db => (atEnd(t, () => db.close()), db)
   return {
     base,

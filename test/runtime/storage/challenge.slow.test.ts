@@ -6,6 +6,7 @@ import { cpSync, existsSync, lstatSync, mkdirSync, watch, writeFileSync } from '
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { suite, test, type TestContext } from 'node:test'
+import { useRealClock } from '../../support/clock.ts'
 
 import { open } from '../../../runtime/index.ts'
 import { atEnd, temporary } from '../../support/node.ts'
@@ -79,6 +80,7 @@ suite('a holder behind another mount', { concurrency: true }, () => {
   })
 
   test('writes nothing after a pause in which another process has taken the directory', async (t) => {
+    useRealClock(t)
     const { dir, child, put } = await holder(t)
     child.kill('SIGSTOP')
     const late = put('late')
@@ -96,6 +98,7 @@ suite('a holder behind another mount', { concurrency: true }, () => {
   })
 
   test('writes nothing after a pause in which another process has used and closed the directory', async (t) => {
+    useRealClock(t)
     const { dir, child, put, kill } = await holder(t)
     child.kill('SIGSTOP')
     const late = put('late')

@@ -11,7 +11,7 @@ import { atEnd, temporary } from '../../support/node.ts'
 import { needs } from '../../support/features.ts'
 
 async function opened(t: TestContext, dir: string, config: Config = {}) {
-  const db = await open({ storage: { dir }, timeoutMs: 60_000, log: { level: 'silent' }, ...config })
+  const db = await open({ storage: { dir }, log: { level: 'silent' }, ...config })
   atEnd(t, () => db.close())
   return db
 }

@@ -21,6 +21,7 @@ import { createInterface } from 'node:readline'
 import { afterEach, beforeEach, suite, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { Worker } from 'node:worker_threads'
+import { useRealClock } from '../../support/clock.ts'
 
 import { lockDirectory } from '../../../runtime/storage/file/lock/lock.ts'
 
@@ -110,7 +111,8 @@ suite('the lock of a directory', () => {
     })
   }
 
-  test('H43: a process that is suspended keeps its directory', async () => {
+  test('H43: a process that is suspended keeps its directory', async (t) => {
+    useRealClock(t)
     const [holder, next] = await Promise.all([processThat(), processThat()])
     assert.equal(await holder.ask('lock'), 'locked')
     holder.kill('SIGSTOP')

@@ -17,7 +17,7 @@ Object.assign(fs, {
 const { open } = await import('../../../runtime/index.ts')
 const codeOf = (error: { code: string }) => error.code
 try {
-  const db = await open({ storage: { dir: process.argv[2]! }, timeoutMs: 60_000, log: { level: 'silent' } })
+  const db = await open({ storage: { dir: process.argv[2]! }, log: { level: 'silent' } })
   console.log('open')
   for await (const key of createInterface(process.stdin)) {
     if (key === 'no descriptors') hasDescriptors = false

@@ -22,7 +22,7 @@ import { needs } from '../../support/features.ts'
 const MOVES_DIRECTORY = needs('deletion and renaming of open directories')
 
 async function clientOf(t: TestContext, dir: string) {
-  const client = await connect(dir, { timeoutMs: 60_000 })
+  const client = await connect(dir)
   atEnd(t, () => client.close())
   return client
 }

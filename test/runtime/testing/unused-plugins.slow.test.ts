@@ -28,7 +28,7 @@ const using = (plugin: Plugin): Config => ({ log, use: [plugin], plugins: { [plu
 async function directory(t: TestContext) {
   const dir = await temporary(t)
   return async (config: Config) => {
-    const db = await open({ ...config, storage: { dir }, timeoutMs: 60_000 })
+    const db = await open({ ...config, storage: { dir } })
     atEnd(t, () => db.close())
     return db
   }

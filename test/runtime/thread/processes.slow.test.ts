@@ -13,6 +13,7 @@ import { addresses } from '../../support/local-cluster.ts'
 import { atEnd, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 import { ENTRY, PROBE, type Probed, open } from './built.ts'
+import { useRealClock } from '../../support/clock.ts'
 
 const BASE = { timeoutMs: 60_000, log: { level: 'silent' } } as const satisfies Config
 const PROBED = { ...BASE, use: [PROBE], plugins: { probe: true } } as Config
@@ -27,6 +28,7 @@ async function run(code: string, ...flags: string[]): Promise<{ stdout: string; 
 }
 
 test('while the application blocks, its leader commits the writes of another member, and answers wait for it', async (t) => {
+  useRealClock(t)
   const dir = await temporary(t)
   const members = await addresses(['n1', 'n2'])
   const [n1, n2] = await Promise.all(

@@ -19,7 +19,7 @@ test('the thread loads the config file with its plugins; its crash ends calls, s
   const dir = await temporary(t)
   const text = `import probe from '${pathToFileURL(PROBE).href}'
     export default {
-      thread: true, storage: 'memory', timeoutMs: 60_000, log: { level: 'silent' }, use: [probe],
+      thread: true, storage: 'memory', log: { level: 'silent' }, use: [probe],
       plugins: { probe: true, 'event-stream': true, auth: { embedded: 'trusted' } },
     }`
   await writeFile(join(dir, 'concord.config.mjs'), text)

@@ -5,7 +5,7 @@ import { suite, test } from 'node:test'
 
 import { ConcordError, type Store, connect } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
-import { LONG_TIMEOUT, localCluster, makeLeader } from '../../support/local-cluster.ts'
+import { localCluster, makeLeader } from '../../support/local-cluster.ts'
 import { atEnd } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 
@@ -16,7 +16,7 @@ function steadyWrites(stores: readonly Store[], loops: number) {
   const write = async (store: Store): Promise<void> => {
     for (;;) {
       if (isStopped) return
-      await store.increment('count', LONG_TIMEOUT)
+      await store.increment('count')
       seen.applied++
     }
   }
@@ -101,7 +101,7 @@ suite('a leader that closes', () => {
     await nodes[0]!.close()
     await writes.stop()
     assert.deepEqual(writes.seen.errors, [])
-    assert.equal(await nodes[1]!.get('count', LONG_TIMEOUT), writes.seen.applied)
+    assert.equal(await nodes[1]!.get('count'), writes.seen.applied)
   })
 })
 
@@ -119,7 +119,7 @@ suite('a node that closes', () => {
       const errors: unknown[] = []
       const send = (): void => {
         if (isClosed) return
-        const counted = client.increment('count', LONG_TIMEOUT).then(() => applied++)
+        const counted = client.increment('count').then(() => applied++)
         calls.push(counted.catch((error: unknown) => errors.push(error)))
         if (calls.length - applied - errors.length < 200) setImmediate(send)
         else setTimeout(send, 1)

@@ -7,7 +7,7 @@ import dns from 'node:dns'
 import { test } from 'node:test'
 import { pino } from 'pino'
 import { testCluster } from '../../../runtime/testing/index.ts'
-import { LONG_TIMEOUT, localCluster } from '../../support/local-cluster.ts'
+import { localCluster } from '../../support/local-cluster.ts'
 
 type Answer = string | { readonly code: string }
 type Callback = (error: Error | null, address?: unknown, family?: number) => void
@@ -17,7 +17,7 @@ const hostOf = (name: string): string => `127.0.0.${name.slice(1)}`
 
 test(
   'a cluster is founded, and a member found again, while DNS fails, does not respond or returns old addresses',
-  { timeout: 60_000, skip: process.platform !== 'linux' && 'only Linux has all of 127.0.0.0/8' },
+  { skip: process.platform !== 'linux' && 'only Linux has all of 127.0.0.0/8' },
   async (t) => {
     /** The next results for each name; the last one is repeated. */
     const answers = new Map<string, Answer[]>()
@@ -53,19 +53,19 @@ test(
     const start = (name: string, host = hostOf(name)) =>
       all.start(name, { cluster: { members, listen: `${host}:${port}` } })
     const nodes = await Promise.all(names.map((name) => start(name)))
-    await Promise.all(nodes.map((node) => node.ready(LONG_TIMEOUT)))
+    await Promise.all(nodes.map((node) => node.ready()))
     for (const name of names)
       assert.ok(asked.get(`${name}.test`)! > 12, `${name} is looked up at each attempt`)
-    await nodes[0]!.put('a', 1, LONG_TIMEOUT)
+    await nodes[0]!.put('a', 1)
 
     const [first, second, third] = nodes
     await third!.close()
     answers.set('n3.test', [...Array<Answer>(3).fill(hostOf('n3')), '127.0.0.9'])
     const again = await start('n3', '127.0.0.9')
-    await again.ready(LONG_TIMEOUT)
-    assert.equal(await again.get('a', LONG_TIMEOUT), 1)
+    await again.ready()
+    assert.equal(await again.get('a'), 1)
     await second!.close()
-    await first!.put('a', 2, LONG_TIMEOUT)
+    await first!.put('a', 2)
   },
 )
 

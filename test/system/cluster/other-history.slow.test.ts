@@ -12,7 +12,7 @@ import { nodeDisk } from '../../../runtime/storage/file/disk.ts'
 import { commands, launch, type Running, startNode } from '../../support/cli/command.ts'
 import { atEnd, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
-import { addresses, LONG_TIMEOUT, SECRET } from '../../support/local-cluster.ts'
+import { addresses, SECRET } from '../../support/local-cluster.ts'
 
 const NAMES = ['n1', 'n2', 'n3']
 const ORDERS = ['order/1', 'order/2', 'order/3']
@@ -27,7 +27,7 @@ async function kill(nodes: readonly Running[]): Promise<void> {
 
 async function keysOf(db: Remote): Promise<string[]> {
   const keys: string[] = []
-  for await (const { key } of db.entries({ consistency: 'strong', ...LONG_TIMEOUT })) keys.push(key)
+  for await (const { key } of db.entries({ consistency: 'strong' })) keys.push(key)
   return keys
 }
 
@@ -58,14 +58,14 @@ test('H44: a killed member whose writes the leader lacks stops, and its writes c
   }
 
   const founders = await start(...NAMES)
-  await (await connected('n1')).put('first', 1, LONG_TIMEOUT)
+  await (await connected('n1')).put('first', 1)
   for (const name of NAMES) assert.deepEqual(await keysOf(await connected(name)), ['first'])
   await kill(founders)
   copy(dataOf('n2'), join(dir, 'yesterday'))
 
   const writers = await start('n1', 'n2')
   const holder = await connected('n1')
-  for (const key of ORDERS) await holder.put(key, 'paid', LONG_TIMEOUT)
+  for (const key of ORDERS) await holder.put(key, 'paid')
   await commitRecorded(holder, dataOf('n1'))
   await kill(writers)
 
@@ -81,7 +81,7 @@ test('H44: a killed member whose writes the leader lacks stops, and its writes c
   assert.match(stopped.stderr, /DIVERGED.*has another history than this node.* at entry \d+.*older copy/s)
   const again = await launch(t, ['start'], { cwd: join(dir, 'n1') }).ended
   assert.deepEqual([again.code, /is quarantined/.test(again.stderr)], [3, true])
-  await second.put('later', 1, LONG_TIMEOUT)
+  await second.put('later', 1)
   const aside = join(dir, 'n1', 'data.diverged')
   renameSync(dataOf('n1'), aside)
 

@@ -4,7 +4,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { type Authority, createAuthority } from '../../support/certificates.ts'
-import { LONG_TIMEOUT, SECRET, localCluster } from '../../support/local-cluster.ts'
+import { SECRET, localCluster } from '../../support/local-cluster.ts'
 import { until } from '../../support/until.ts'
 
 const NEW_SECRET = 'the new secret of the cluster'
@@ -13,13 +13,12 @@ test('two rolling restarts replace the secret, after which the old one is refuse
   const names = ['a', 'b', 'c']
   const cluster = await localCluster(t, names)
   const nodes = await cluster.startAll()
-  await nodes[0]!.put('key', 'value', LONG_TIMEOUT)
+  await nodes[0]!.put('key', 'value')
   for (const secret of [[SECRET, NEW_SECRET], NEW_SECRET]) {
     for (const [at, name] of names.entries()) {
       await nodes[at]!.close()
       nodes[at] = await cluster.start(name, { cluster: { secret } })
-      for (const db of nodes)
-        assert.equal(await db.get('key', { consistency: 'strong', ...LONG_TIMEOUT }), 'value')
+      for (const db of nodes) assert.equal(await db.get('key', { consistency: 'strong' }), 'value')
     }
   }
   for (const name of names) assert.doesNotMatch(cluster.logOf(name), /cluster\.secret/)
@@ -50,11 +49,11 @@ test('a member uses renewed files of cluster.tls, and keeps the previous ones wh
     /previous ones stay in use: .*is not the key/.test(cluster.logOf('a')),
   )
   const before = await start('b')
-  await before.ready(LONG_TIMEOUT)
-  await before.put('key', 'value', LONG_TIMEOUT)
+  await before.ready()
+  await before.put('key', 'value')
   await before.close()
 
   for (const name of ['a', 'b']) issue(name, second)
   await until('a has the new files', () => cluster.logOf('a').includes('loaded the renewed files'))
-  assert.equal(await (await start('b')).get('key', { consistency: 'strong', ...LONG_TIMEOUT }), 'value')
+  assert.equal(await (await start('b')).get('key', { consistency: 'strong' }), 'value')
 })

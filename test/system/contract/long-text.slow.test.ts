@@ -52,7 +52,6 @@ async function start(t: TestContext): Promise<Subject> {
   const node = await open({
     storage: { dir, fsync: 'never' },
     log: { logger: pino({ level: 'trace' }, { write: (line) => void lines.push(line) }) },
-    timeoutMs: 60_000,
     use: [careless],
     plugins: {
       ...Object.fromEntries(on.map((name) => [name, true])),
@@ -121,7 +120,7 @@ const STORE_CALLS: readonly (readonly [string, ...unknown[]])[] = [
 
 test('errors and lines of the log are short, on a node and through a client', async (t) => {
   const { db, dir, lines } = await start(t)
-  const client = await connect(dir, { token, timeoutMs: 60_000 })
+  const client = await connect(dir, { token })
   atEnd(t, () => client.close())
   const long: string[] = []
   const check = (name: string, error: unknown): void => {

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Subject } from './surfaces.ts'
+import { TIMEOUT_BY_CLOCK } from '../../support/deadlines.ts'
 
 export function mirrorTests(subject: Subject): void {
   test('a mirror has the keys of its prefix, frozen, and shows a transaction whole', async (t) => {
@@ -26,7 +27,7 @@ export function mirrorTests(subject: Subject): void {
     })
     await direct.touch('mirror/b', 600)
     const outside = await direct.put('mirrored not', 1)
-    await mirror.reached(outside.revision, { timeoutMs: 60_000 })
+    await mirror.reached(outside.revision, TIMEOUT_BY_CLOCK)
     const changes = [
       { key: 'mirror/b', value: 2, previous: undefined },
       { key: 'mirror/gone', value: undefined, previous: null },
@@ -41,7 +42,7 @@ export function mirrorTests(subject: Subject): void {
     t.after(() => list.close())
     const registration = await db.register('contract', { address: 'a:1', meta: { zone: 'z' }, ttl: 600 })
     const { id, revision } = registration
-    await list.reached(revision, { timeoutMs: 60_000 })
+    await list.reached(revision, TIMEOUT_BY_CLOCK)
     assert.deepEqual([...list], [[id, { id, address: 'a:1', meta: { zone: 'z' } }]])
     const removed = new Promise((resolve) => list.on('change', resolve))
     await registration.close()

@@ -11,6 +11,7 @@ import { openParty } from '../../runtime/shared/parties.ts'
 import { until } from '../../support/until.ts'
 import { mutating } from './mutating.ts'
 import { plainHttpStore } from './plain-http.ts'
+import { TIMEOUT_BY_CLOCK } from '../../support/deadlines.ts'
 
 export interface Surface {
   readonly name: string
@@ -60,7 +61,6 @@ const withoutHttp =
     start({ ...config, plugins: { ...config.plugins, http: false } }, ...rest)
 
 const urlOf = (node: Concord): string => node.plugin('http').url!
-const timeoutMs = 60_000
 
 export const SURFACES: readonly Surface[] = [
   { name: 'open()', api: 'full', start: withoutHttp(ofNode((node, { token }) => node.with({ token }))) },
@@ -68,12 +68,12 @@ export const SURFACES: readonly Surface[] = [
   {
     name: 'connect() by socket',
     api: 'full',
-    start: withoutHttp(ofNode((_, { dir, token }) => connect(dir, { token, timeoutMs }))),
+    start: withoutHttp(ofNode((_, { dir, token }) => connect(dir, { token, ...TIMEOUT_BY_CLOCK }))),
   },
   {
     name: 'connect() by HTTP',
     api: 'full',
-    start: ofNode((node, { token }) => connect(urlOf(node), { token, timeoutMs })),
+    start: ofNode((node, { token }) => connect(urlOf(node), { token, ...TIMEOUT_BY_CLOCK })),
   },
   {
     name: 'plain HTTP',

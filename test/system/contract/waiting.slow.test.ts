@@ -21,8 +21,7 @@ import { ON_THREAD, type Surface, onEverySurface } from './surfaces.ts'
 import { valueTests } from './values.ts'
 
 const token = `sk_concord_${'w'.repeat(32)}`
-/** On an overloaded machine a follower may be out of contact for longer than the default allows. */
-const auth = { bootstrapToken: token, staleMs: 60_000 }
+const auth = { bootstrapToken: token }
 
 async function withToken(store: Store): Promise<Store> {
   const db = store.with({ token })

@@ -71,7 +71,7 @@ async function commandIn(dir: string): Promise<string> {
 }
 
 // Mostly they wait.
-describe('three nodes started as in', { concurrency: true, timeout: 240_000 }, () => {
+describe('three nodes started as in', { concurrency: true }, () => {
   test('compose.yaml and the Dockerfile', async (t) => {
     const nodes = await startAll(t, composeNodes())
     assert.deepEqual(

@@ -5,6 +5,7 @@ import { until } from '../../support/until.ts'
 import type { Holds } from './draw.ts'
 import { assertMatches, rejected, rejectedWith } from './expected.ts'
 import { type Change, DAY, PREFIX, batchesOf, entryOf, ttlLeft } from './model.ts'
+import { TIMEOUT_BY_CLOCK } from '../../support/deadlines.ts'
 
 /** The next batches with changes, until `isLast`. Empty batches depend on time. */
 export async function readBatches(
@@ -83,7 +84,7 @@ export const HOLDS: Holds = {
     return {
       async end(model) {
         const last = model.changes.findLast(({ key }) => key.startsWith(prefix))
-        await mirror.reached(last?.revision ?? 0, { timeoutMs: 60_000 })
+        await mirror.reached(last?.revision ?? 0, TIMEOUT_BY_CLOCK)
         const expected = valuesOf(model.list(prefix))
         assertMatches([new Map(mirror), byEvents], [expected, expected], 'the mirror, and its events')
         await mirror.close()
@@ -246,7 +247,7 @@ export const HOLDS: Holds = {
     return {
       async end() {
         const { id, revision } = registration
-        await instances.reached(revision, { timeoutMs: 60_000 })
+        await instances.reached(revision, TIMEOUT_BY_CLOCK)
         assertMatches([...instances.values()], [{ id, address: 'a:1', meta: new Date(5) }], 'the instances')
         await registration.close()
         await until('the instance is gone', () => instances.size === 0)

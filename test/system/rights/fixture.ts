@@ -204,8 +204,8 @@ export async function openSurfaces(dir: string, config: Config) {
   const db: Concord = await open({ ...config, storage: { dir, fsync: 'never' } })
   const url = db.plugin('http').url!
   const { token } = await db.tokens.create({ name: 'connection', roles: ['none'] })
-  const socket = await connect(dir, { timeoutMs: 60_000 })
-  const http = await connect(url, { token, timeoutMs: 60_000 })
+  const socket = await connect(dir)
+  const http = await connect(url, { token })
   const stores: Readonly<Record<string, Store>> = {
     'open()': db,
     'the socket': socket,

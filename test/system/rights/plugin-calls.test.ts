@@ -58,7 +58,6 @@ const tally = definePlugin({
 
 const config = {
   use: [tally],
-  timeoutMs: 60_000,
   plugins: { tally: true, auth: { embedded: 'trusted' } },
 } as never
 const run = (store: Store, name: string, options: object = {}): Promise<unknown> =>

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
-import { LONG_TIMEOUT, localCluster } from '../../support/local-cluster.ts'
+import { localCluster } from '../../support/local-cluster.ts'
 import { putAll, simulated, users } from './fixture.ts'
 import { outcomeOf } from './operations.ts'
 
@@ -34,7 +34,6 @@ test('after all members restart, eventual reads never go by the tokens of an old
 test('a revoked token never reads while real members replay a long log', async (t) => {
   const names = ['n1', 'n2', 'n3']
   const { start, startAll } = await localCluster(t, names, {
-    ...LONG_TIMEOUT,
     plugins: { auth: { embedded: 'trusted' } },
   })
   const before = await startAll()

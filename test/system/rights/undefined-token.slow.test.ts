@@ -51,7 +51,6 @@ const TRUSTED: Readonly<Record<string, (t: TestContext) => Promise<Store>>> = {
     const db = await open({
       storage: 'memory',
       thread: true,
-      timeoutMs: 60_000,
       log: { level: 'silent' },
       plugins,
     })

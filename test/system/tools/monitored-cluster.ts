@@ -5,9 +5,10 @@ import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { TestContext } from 'node:test'
 import { commands, launch, type Running } from '../../support/cli/command.ts'
-import { addresses, STEADY_LEADER } from '../../support/local-cluster.ts'
+import { addresses } from '../../support/local-cluster.ts'
 import { atEnd, temporary } from '../../support/node.ts'
 import { connect, type Remote } from '../../../runtime/index.ts'
+import { STEADY_LEADER } from '../../support/deadlines.ts'
 
 export interface MonitoredNode {
   readonly name: string

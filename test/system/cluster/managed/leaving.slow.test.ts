@@ -11,7 +11,7 @@ import type { Concord } from '../../../../runtime/index.ts'
 import type { OpenNode } from '../../../../runtime/open/embedded-node.ts'
 import { memoryPlace } from '../../../plugins/backup/memory-place.ts'
 import { commands, startNode } from '../../../support/cli/command.ts'
-import { LONG_TIMEOUT, SECRET, localCluster, rolesOf, makeLeader } from '../../../support/local-cluster.ts'
+import { SECRET, localCluster, rolesOf, makeLeader } from '../../../support/local-cluster.ts'
 import { until } from '../../../support/until.ts'
 
 const plugins = { autopilot: true, http: { port: 0 } }
@@ -24,7 +24,7 @@ test('/readyz fails while a new cluster awaits its backup', async (t) => {
   await until('it leads', async () => (await db.status()).role === 'leader')
   const before = await readyz(db)
   listed.resolve([])
-  await db.ready(LONG_TIMEOUT)
+  await db.ready()
   assert.deepEqual([before, await readyz(db)], [503, 200])
 })
 
@@ -39,8 +39,8 @@ test('/readyz fails on a node that has the data, until its leader confirms that 
   )
   const cluster = await localCluster(t, ['a', 'b'], { plugins })
   const [a, b] = await Promise.all([cluster.start('a'), cluster.start('b')])
-  await a.put('key', 1, LONG_TIMEOUT)
-  assert.equal(await b.get('key', LONG_TIMEOUT), 1)
+  await a.put('key', 1)
+  assert.equal(await b.get('key'), 1)
   await until('only the confirmation is missing', () =>
     b.ready({ timeoutMs: 200 }).then(
       () => assert.fail('it is ready'),
@@ -49,7 +49,7 @@ test('/readyz fails on a node that has the data, until its leader confirms that 
   )
   assert.equal(await readyz(b), 503)
   doubting.mock.restore()
-  await b.ready(LONG_TIMEOUT)
+  await b.ready()
   assert.equal(await readyz(b), 200)
 })
 
@@ -63,7 +63,7 @@ test('`concord member leave` hands the vote over, and /readyz then fails', async
   assert.equal(left.code, 0, left.stderr)
   assert.deepEqual(await rolesOf(b), { voters: ['b'], learners: ['a'] })
   assert.deepEqual([await readyz(a), await readyz(b)], [503, 200])
-  await a.put('served', 1, LONG_TIMEOUT)
+  await a.put('served', 1)
   await a.close()
 
   const refused = await leave('b')
@@ -96,12 +96,12 @@ test('`concord start` hands its vote over on SIGTERM', async (t) => {
   await writeFile(join(dir, 'concord.config.json'), JSON.stringify(config))
   const b = await cluster.start('b')
   const a = await startNode(t, dir, ['--data', 'a'])
-  await b.ready(LONG_TIMEOUT)
+  await b.ready()
   await makeLeader(b, 'a')
   a.child.kill('SIGTERM')
   const { code, stderr } = await a.ended
   assert.equal(code, 0, stderr)
   assert.match(stderr, /this node has left its cluster/)
   assert.deepEqual((await rolesOf(b))['voters'], ['b'])
-  await b.put('alone', 1, LONG_TIMEOUT)
+  await b.put('alone', 1)
 })

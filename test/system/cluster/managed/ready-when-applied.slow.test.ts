@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { definePlugin } from '../../../../core/plugin.ts'
-import { LONG_TIMEOUT, addresses, localCluster } from '../../../support/local-cluster.ts'
+import { addresses, localCluster } from '../../../support/local-cluster.ts'
 import { until } from '../../../support/until.ts'
 
 const slow = definePlugin({
@@ -16,9 +16,9 @@ const slow = definePlugin({
 test('a node that joins under the autopilot is ready only once it has applied the log', async (t) => {
   const cluster = await localCluster(t, ['a'], { plugins: { autopilot: true } })
   const a = await cluster.start('a')
-  await a.ready(LONG_TIMEOUT)
+  await a.ready()
   const value = 'x'.repeat(32 * 1024)
-  for (let n = 0; n < 200; n++) await a.put('key', value, LONG_TIMEOUT)
+  for (let n = 0; n < 200; n++) await a.put('key', value)
   const { revision } = await a.status()
   const { b: address } = await addresses(['b'])
   const plugins = { autopilot: true, slow: true }

@@ -11,8 +11,6 @@ import { memoryNode, temporary, atEnd } from '../../../support/node.ts'
 import { until } from '../../../support/until.ts'
 import { restarting } from './restarting.ts'
 
-const LIMIT = { timeout: 60_000 }
-
 interface Capturing {
   /** The current content of the tables, read with a separate connection. */
   changes(): string[]
@@ -50,7 +48,7 @@ function capturing(t: TestContext, db: Store, file: string): Capturing {
   }
 }
 
-test('each change is stored once, through restarts of the consumer and of the node', LIMIT, async (t) => {
+test('each change is stored once, through restarts of the consumer and of the node', async (t) => {
   const node = await restarting(t)
   const file = join(await temporary(t), 'k.db')
   await node.db.put('k/a', 1)
@@ -80,7 +78,7 @@ test('each change is stored once, through restarts of the consumer and of the no
   assert.deepEqual(Object.keys(second.entries()), ['k/b', 'k/d'])
 })
 
-test('without the history, only the differences are stored, each once', LIMIT, async (t) => {
+test('without the history, only the differences are stored, each once', async (t) => {
   const node = await restarting(t)
   const file = join(await temporary(t), 'k.db')
   await node.db.putMany(['a', 'b', 'c'].map((name) => ({ key: `k/${name}`, value: name })))
@@ -102,31 +100,27 @@ test('without the history, only the differences are stored, each once', LIMIT, a
   assert.deepEqual(after.changes().slice(5), ['delete k/c'])
 })
 
-test(
-  'a replacement of the store by another one is detected, and missing keys are deleted',
-  LIMIT,
-  async (t) => {
-    const file = join(await temporary(t), 'k.db')
-    const config = { plugins: { 'event-stream': true } }
-    const first = await memoryNode(t, config)
-    await first.putMany(['a', 'b'].map((name) => ({ key: `k/${name}`, value: name })))
-    for (let n = 0; n < 5; n++) await first.put('k/c', n)
-    const before = capturing(t, first, file)
-    await until('the changes are captured', () => before.changes().length === 3)
-    await before.stop()
+test('a replacement of the store by another one is detected, and missing keys are deleted', async (t) => {
+  const file = join(await temporary(t), 'k.db')
+  const config = { plugins: { 'event-stream': true } }
+  const first = await memoryNode(t, config)
+  await first.putMany(['a', 'b'].map((name) => ({ key: `k/${name}`, value: name })))
+  for (let n = 0; n < 5; n++) await first.put('k/c', n)
+  const before = capturing(t, first, file)
+  await until('the changes are captured', () => before.changes().length === 3)
+  await before.stop()
 
-    const second = await memoryNode(t, config)
-    await second.put('k/b', 'b')
-    const after = capturing(t, second, file)
-    await until('the changes are captured', () => after.changes().length > 3)
-    assert.deepEqual(after.changes().slice(3), ['delete k/a', 'delete k/c'])
-    await second.put('k/d', 1)
-    await until('the changes are captured', () => after.changes().length > 5)
-    assert.deepEqual(after.entries(), { 'k/b': '"b"', 'k/d': '1' })
-  },
-)
+  const second = await memoryNode(t, config)
+  await second.put('k/b', 'b')
+  const after = capturing(t, second, file)
+  await until('the changes are captured', () => after.changes().length > 3)
+  assert.deepEqual(after.changes().slice(3), ['delete k/a', 'delete k/c'])
+  await second.put('k/d', 1)
+  await until('the changes are captured', () => after.changes().length > 5)
+  assert.deepEqual(after.entries(), { 'k/b': '"b"', 'k/d': '1' })
+})
 
-test('after a crash between the rows and the position, neither is stored', LIMIT, async (t) => {
+test('after a crash between the rows and the position, neither is stored', async (t) => {
   const node = await restarting(t)
   const file = join(await temporary(t), 'k.db')
   await node.db.put('k/a', 1)
@@ -149,7 +143,7 @@ test('after a crash between the rows and the position, neither is stored', LIMIT
   assert.deepEqual(again.changes(), ['put k/a 1', 'put k/b 1', 'put k/c 1'])
 })
 
-test('a database whose position has no column for the mark continues', LIMIT, async (t) => {
+test('a database whose position has no column for the mark continues', async (t) => {
   const node = await restarting(t)
   const file = join(await temporary(t), 'k.db')
   const { revision } = await node.db.put('k/a', 1)

@@ -5,14 +5,13 @@ import { test } from 'node:test'
 import { follow } from '../../../../docs/examples/follow.ts'
 import { memoryNode } from '../../../support/node.ts'
 
-const LIMIT = { timeout: 60_000 }
 const { signal } = new AbortController()
 
-test('a permanent error is reported', LIMIT, async (t) => {
+test('a permanent error is reported', async (t) => {
   await assert.rejects(follow(await memoryNode(t), { signal }).next(), { code: 'PLUGIN_NOT_ENABLED' })
 })
 
-test('a watch ends when its store is closed', LIMIT, async (t) => {
+test('a watch ends when its store is closed', async (t) => {
   const db = await memoryNode(t, { plugins: { 'event-stream': true } })
   const batches = follow(db, { signal, retryMs: 1 })
   await batches.next()

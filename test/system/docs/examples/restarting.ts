@@ -25,7 +25,6 @@ const config = (dir: string, keepsHistory = true) =>
     storage: { dir },
     plugins: { 'event-stream': keepsHistory },
     log: { level: 'silent' },
-    timeoutMs: 60_000,
   }) as const
 
 export async function restarting(t: TestContext): Promise<Restarting> {

@@ -6,7 +6,7 @@ import { test } from 'node:test'
 import express from 'express'
 import type { Locator, Page } from 'playwright-core'
 import { open as openStore } from '../../../../runtime/index.ts'
-import { LONG_TIMEOUT, localCluster, makeLeader, STEADY_LEADER } from '../../../support/local-cluster.ts'
+import { localCluster, makeLeader } from '../../../support/local-cluster.ts'
 import { atEnd, temporary } from '../../../support/node.ts'
 import { freePorts } from '../../../support/ports.ts'
 import { startPostgres, startProxy } from '../../../support/postgres.ts'
@@ -14,6 +14,7 @@ import { until } from '../../../support/until.ts'
 import { ADMIN, spawnedCluster } from './nodes.ts'
 import { checkAppearance, consoleBrowser, MANY_SUBTESTS, press, shows, signIn, typeInto } from './page.ts'
 import { belowPath } from '../nginx.ts'
+import { LONG_TIMEOUT, STEADY_LEADER } from '../../../support/deadlines.ts'
 
 const facts = (page: Page): Locator => page.locator('.facts')
 const health = (page: Page): Locator => page.locator('aside[aria-label=Health]')
