@@ -9,6 +9,7 @@ import type { AnyDefinition } from '../../../core/host/definition.ts'
 import { definePlugin, operation } from '../../../core/plugin.ts'
 import { clusterOperations } from '../../../core/store/cluster-operations.ts'
 import { keyOperations } from '../../../core/store/key-operations.ts'
+import { TokenUse } from '../../../plugins/auth/token-use.ts'
 import { builtins } from '../../../plugins/index.ts'
 import { type Concord, type Config, type Store, connect, open } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
@@ -343,6 +344,8 @@ function assertApplied(first: Record<string, unknown>): void {
 
 for (const [event, { before, happen, deletes }] of Object.entries(EVENTS)) {
   test(`a retry gets the first result after ${event}`, async (t) => {
+    // `auth` would record the use of the token by a write of its own, 15 s after a start.
+    t.mock.method(TokenUse.prototype, 'begin', () => {})
     const subject = await Subject.start(t, before)
     const guard = { key: 'lock', createRevision: (await subject.db.put('lock', 1)).revision }
     const { name: backup } = await subject.db.backup.create()
@@ -362,8 +365,6 @@ for (const [event, { before, happen, deletes }] of Object.entries(EVENTS)) {
     for (const route of Object.keys(ROUTES)) await add(route, (attempt) => subject.request(route, attempt))
     assertApplied(first)
     await happen(subject, backup)
-    const tokenUse = async () => (await subject.db.tokens.list())[0]!.usedAt
-    const usedAt = await tokenUse()
     const { revision } = await subject.db.status()
     const retried = await results(attempts)
     for (const name of Object.keys(first).filter((one) => deletes?.test(one))) {
@@ -371,9 +372,7 @@ for (const [event, { before, happen, deletes }] of Object.entries(EVENTS)) {
       retried[name] = first[name]
     }
     assert.deepEqual(retried, first)
-    const writes = (await subject.db.status()).revision - revision
-    // `auth` records the use of the token by a write of its own, 15 s after a start and then once a minute.
-    assert.ok(writes <= ((await tokenUse()) === usedAt ? 0 : 1), `${writes} writes`)
+    assert.equal((await subject.db.status()).revision, revision)
   })
 }
 
