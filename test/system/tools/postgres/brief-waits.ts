@@ -1,13 +1,19 @@
 /**
  * `members()` and `close()` wait a second for the table of processes, and then go on without it. These
- * helpers make up for that only if a call has taken so long: a faster one has to be right by itself.
+ * helpers are for tests whose subject is the table, not that second.
  */
+import assert from 'node:assert/strict'
+import type { Clock } from '../../../../core/ports.ts'
 import type { Concord } from '../../../../runtime/index.ts'
+import { Processes } from '../../../../runtime/postgres/processes.ts'
+import { systemPorts } from '../../../../runtime/system/system-ports.ts'
 import type { PostgresServer } from '../../../support/postgres.ts'
 import { until } from '../../../support/until.ts'
 
 /** A call that has ended sooner has not given up its wait. */
 const BRIEF_MS = 900
+/** Only a test that fails waits this long. */
+const PATIENT_MS = 60_000
 
 /** The members according to the table, never those last seen. */
 export function currentMembers(db: Concord): ReturnType<Concord['cluster']['members']> {
@@ -18,11 +24,36 @@ export function currentMembers(db: Concord): ReturnType<Concord['cluster']['memb
   })
 }
 
-/** Closes a process of the schema `concord`, and deletes its row if it may have given up on that. */
+const leave = Reflect.get(Processes.prototype, 'leave')
+/** The number of calls of `closeAndLeave` in progress. */
+let closing = 0
+
+/** `leave` arms its timer before it returns. Meanwhile the clock stands still, and each timer gets `PATIENT_MS`. */
+function leavePatiently(this: Processes): Promise<void> {
+  const { clock } = systemPorts
+  const real = { ...clock }
+  const nowMs = real.monotonicMs()
+  const patient: Partial<Clock> = {
+    monotonicMs: () => nowMs,
+    after: (_delayMs, run, options) => real.after(PATIENT_MS, run, options),
+  }
+  Object.assign(clock, patient)
+  try {
+    return leave.call(this)
+  } finally {
+    Object.assign(clock, real)
+  }
+}
+
+/** Closes a process of the schema `concord`, and asserts that it has deleted its row, however slow the server is. */
 export async function closeAndLeave(server: PostgresServer, db: Concord): Promise<void> {
   const { id } = (await db.status()).node
-  const startedMs = performance.now()
-  await db.close()
-  if (performance.now() - startedMs >= BRIEF_MS)
-    await server.query('delete from concord.processes where id = $1', [id])
+  if (closing++ === 0) Processes.prototype.leave = leavePatiently
+  try {
+    await db.close()
+  } finally {
+    if (--closing === 0) Processes.prototype.leave = leave
+  }
+  const rows = await server.query('select id from concord.processes where id = $1', [id])
+  assert.deepEqual(rows, [], `close() has left the row of ${id}`)
 }

@@ -113,6 +113,24 @@ const names = async (db: Concord): Promise<string[]> => (await currentMembers(db
 const leave = (db: Concord): Promise<void> => closeAndLeave(server, db)
 const withoutSlices = ({ support }: Report): object => ({ support: { ...support, slices: [] } })
 
+/** Stops the time that the server has for all stores. Resolves with that time, and a function that lets it go on from there. */
+async function stopServerClock(t: TestContext): Promise<{ nowMs: number; resume(): Promise<unknown> }> {
+  const [{ source, nowMs } = assert.fail()] = await server.query<{ source: string; nowMs: number }>(
+    `select prosrc as source, concord.now_ms()::float8 as "nowMs" from pg_proc where oid = 'concord.now_ms'::regproc`,
+  )
+  const define = (body: string) =>
+    server.query(`create or replace function concord.now_ms() returns int8 language sql as $$${body}$$`)
+  atEnd(t, async () => void (await define(source)))
+  await define(`select ${nowMs}::int8`)
+  return {
+    nowMs,
+    async resume() {
+      const [row] = await server.query<{ ms: number }>(`select (${source})::float8 - ${nowMs} as ms`)
+      return define(`select (${source}) - ${row!.ms}`)
+    },
+  }
+}
+
 /** Forwards to the server, and counts the bytes of its answers. */
 async function countingRelay(t: TestContext): Promise<{ readonly url: string; bytes: number }> {
   const listener = createServer((client) => {
@@ -296,11 +314,12 @@ test('a process that has just started removes a silent one, and its first call w
   await leave(first)
   await store.set('old', 'since_ms = 0')
   await store.age()
-  const startedMs = performance.now()
+  // Otherwise the notice that the start gives could run out before a slow start ends.
+  const serverClock = await stopServerClock(t)
   const db = await store.start('job', withCounter(counter))
-  const listed = await names(db)
-  // The notice that the start gives can run out before a slow start ends.
-  if (performance.now() - startedMs < NOTICE_MS) assert.deepEqual(listed, ['old', 'job'])
+  assert.deepEqual(await names(db), ['old', 'job'])
+  assert.equal((await store.row('old'))!.since_ms, serverClock.nowMs + NOTICE_MS)
+  await serverClock.resume()
   assert.equal(await db.plugin(counter).count(), 1)
   assert.deepEqual(await names(db), ['job'])
 })
