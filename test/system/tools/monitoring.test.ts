@@ -77,7 +77,26 @@ const titlesOf = (queries: readonly Query[]): string[] => queries.map(({ title }
 /** Returns 1 or 0 where the expression of an alert would return nothing. */
 const asBooleans = (expression: string): string => expression.replaceAll(/ (==|<|>=?) (?=-?\d)/g, ' $1 bool ')
 
-test('three nodes with Prometheus', { timeout: 900_000 }, async (t) => {
+/** The alerts that Prometheus has recorded with one of these states since `sinceMs`, also for a single evaluation. */
+async function alertsSince(prometheus: Prometheus, sinceMs: number, states: string): Promise<string[]> {
+  const nowMs = Date.now()
+  const recorded = `count_over_time(ALERTS{alertstate=~"${states}"}[${nowMs - sinceMs}ms])`
+  const samples = await prometheus.query(`group by (alertname) (${recorded})`, nowMs / 1000)
+  return samples.map(({ labels }) => labels['alertname']!).sort()
+}
+
+/** These rightly fire at a stall of the machine, or at the elections that it causes. */
+const FIRED_BY_STALLS = ['ConcordCallsFailing', 'ConcordEventLoopBlocked', 'ConcordLeaderFlapping']
+/** These are rightly pending during an election, or after a scrape that has timed out. They must not fire. */
+const PENDING_IN_STALLS = [
+  'ConcordDown',
+  'ConcordInsufficientMembers',
+  'ConcordNoLeader',
+  'ConcordNodeCutOff',
+]
+
+test('three nodes with Prometheus', async (t) => {
+  const beganMs = Date.now()
   const nodes = await monitoredCluster(t)
   const targets = nodes.map(({ target }) => target)
   const config = await configFor(t, 'prometheus.yml', (text) =>
@@ -220,7 +239,7 @@ test('three nodes with Prometheus', { timeout: 900_000 }, async (t) => {
     )
   })
 
-  await t.test('the loss of a node raises its alerts, and no alert is raised before', async () => {
+  await t.test('the loss of a node raises its alerts and no others', async () => {
     // Alerts that a busy machine may raise, such as those for a slow disk, are ignored here.
     const { rules: ofAvailability } = groups.find(({ name }) => name === 'concord-availability')!
     const names = new Set(ofAvailability.map(({ name }) => name))
@@ -232,15 +251,36 @@ test('three nodes with Prometheus', { timeout: 900_000 }, async (t) => {
         .sort()
     }
     await until('no alert is raised', async () => (await raised()).length === 0)
+    const lostAtMs = Date.now()
     nodes[2]!.process.child.kill('SIGKILL')
-    // Further alerts are pending during an election, or after a scrape that has timed out.
     const expected = ['ConcordFaultToleranceLost', 'ConcordNodeDown']
     let found: string[] = []
     await until(`only ${expected.join(' and ')} are raised`, async () => {
       found = await raised()
       return isDeepStrictEqual(found, expected)
     }).catch((error: Error) => assert.fail(`${error.message}; found: ${found.join(', ')}`))
+    const recorded = await until('Prometheus has recorded them', async () => {
+      const all = await alertsSince(prometheus, lostAtMs, 'pending|firing')
+      return expected.every((name) => all.includes(name)) && all
+    })
+    assert.deepEqual(
+      recorded.filter((name) => names.has(name) && !PENDING_IN_STALLS.includes(name)),
+      expected,
+    )
   })
+
+  await t.test(
+    'no alert has ever fired, except those for the schedules that the test has disturbed',
+    async () => {
+      const fired = await alertsSince(prometheus, beganMs, 'firing')
+      // The one for the missed time fires after a minute, which the test may or may not have lasted.
+      const ignored = new Set([...FIRED_BY_STALLS, 'ConcordScheduleMissed'])
+      assert.deepEqual(
+        fired.filter((name) => !ignored.has(name)),
+        ['ConcordScheduleFailed'],
+      )
+    },
+  )
 })
 
 interface Rules {
