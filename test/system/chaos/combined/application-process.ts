@@ -14,8 +14,10 @@ export class ApplicationProcess {
   /** Resolves when the workload has begun, or the process has ended. */
   readonly ready: Promise<void>
   counts: Readonly<Record<string, number>> = {}
+  /** Another process of the run, or this one itself, has the order to kill it. */
+  mayBeKilled = false
+  readonly ended: Promise<void>
   readonly #child: ChildProcess
-  readonly #ended: Promise<void>
   #answered = Promise.withResolvers<void>()
   #isPaused = false
   #signal: NodeJS.Signals | undefined
@@ -43,14 +45,15 @@ export class ApplicationProcess {
       else if (report.kind === 'violation') violation(report.message)
       else if (report.kind === 'ready' || report.kind === 'done') this.#answered.resolve()
     })
-    this.#ended = new Promise((resolve) => {
+    this.ended = new Promise((resolve) => {
       child.once('exit', (code, signal) => {
-        const isExpected = this.#signal === 'SIGKILL' || (this.#signal === 'SIGTERM' && code === 0)
+        const isKilled = this.#signal === 'SIGKILL' || (this.mayBeKilled && signal === 'SIGKILL')
+        const isExpected = isKilled || (this.#signal === 'SIGTERM' && code === 0)
         if (!isExpected) violation(`the process has ended: ${code ?? signal}`)
         resolve()
       })
     })
-    this.ready = Promise.race([this.#answered.promise, this.#ended])
+    this.ready = Promise.race([this.#answered.promise, this.ended])
     watchEventLoop(
       child,
       () => this.#isPaused,
@@ -61,11 +64,15 @@ export class ApplicationProcess {
     )
   }
 
+  get pid(): number {
+    return this.#child.pid!
+  }
+
   /** Resolves when it has done that, or has ended. */
   ask(command: Command): Promise<void> {
     this.#answered = Promise.withResolvers()
     this.#child.send(command, () => {})
-    return Promise.race([this.#answered.promise, this.#ended])
+    return Promise.race([this.#answered.promise, this.ended])
   }
 
   setPaused(isPaused: boolean): void {
@@ -76,6 +83,6 @@ export class ApplicationProcess {
   end(signal: 'SIGKILL' | 'SIGTERM'): Promise<void> {
     this.#signal = signal
     this.#child.kill(signal)
-    return this.#ended
+    return this.ended
   }
 }

@@ -1,6 +1,6 @@
 /**
  * A process of the combined workload: a member that runs the workload on its own node, or a client. Its argument is a
- * JSON `Orders`. It uses only the public API, so that it also runs on another version of Concord.
+ * JSON `Orders`. Except in `killDuringRestore` it uses only the public API, so that it also runs on another version of Concord.
  */
 import { definePlugin } from '../../../../core/plugin.ts'
 import type * as Concord from '../../../../runtime/index.ts'
@@ -26,7 +26,13 @@ export interface Orders {
   readonly wallOffsetMs: number
 }
 
-export type Command = 'stop writing' | 'check'
+export type Command =
+  | 'stop writing'
+  | 'check'
+  /** For the operator: see `Workload.restore`. */
+  | 'restore'
+  /** For a member: the process that it kills during its next restore. Undefined withdraws the order. */
+  | { readonly killsDuringRestore: number | undefined }
 
 export type Report =
   | { readonly kind: 'ready' | 'done' }
@@ -36,6 +42,8 @@ export type Report =
   | { readonly kind: 'violation'; readonly message: string }
 
 const START_MS = 120_000
+/** The pid of the process to kill during the next restore. */
+let victim: number | undefined
 
 const { name, entry, token, role, isOperator, burstKeys, hasCoordination, wallOffsetMs } = JSON.parse(
   process.argv[2]!,
@@ -95,7 +103,9 @@ process.on('message', (command: Command) => void obey(command))
 say({ kind: 'ready' })
 
 async function obey(command: Command): Promise<void> {
-  if (command === 'stop writing') await workload.stopWriting()
+  if (typeof command === 'object') killDuringRestore(command.killsDuringRestore)
+  else if (command === 'restore') await workload.restore()
+  else if (command === 'stop writing') await workload.stopWriting()
   else {
     await workload.checkAndEnd()
     const audit = node && (await db.audit.verify({ timeoutMs: START_MS }))
@@ -103,4 +113,22 @@ async function obey(command: Command): Promise<void> {
   }
   sayCounts()
   say({ kind: 'done' })
+}
+
+/**
+ * Kills from the callback for progress, so the moment does not depend on the speed of the machine: the restore has
+ * checked the file and begun to stage it, and has not proposed the command that replaces the keys.
+ */
+function killDuringRestore(pid: number | undefined): void {
+  victim = pid
+  if (pid === undefined) return
+  const backups = node!.plugin('backup').unreported
+  const { restore } = Object.getPrototypeOf(backups) as typeof backups
+  const progress = (_bytes: number, share: number): void => {
+    if (victim === undefined || share < 0.5) return
+    process.kill(victim, 'SIGKILL')
+    victim = undefined
+  }
+  backups.restore = (request, as, caller, from) =>
+    restore.call(backups, request, as, { ...caller, progress }, from)
 }

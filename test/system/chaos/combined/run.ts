@@ -1,7 +1,7 @@
 /**
  * The combined workload: three members with all plugins, each of which is also an application, and clients by
- * socket and by HTTP. Members are killed, paused and restarted in turn, and the runner of a schedule is killed, while their metrics are scraped and a collector
- * receives their spans. With `from`, the cluster begins in that version and is upgraded member by member instead.
+ * socket and by HTTP. Members are killed, paused and restarted in turn, a member is killed in the middle of a restore, and the runner of a
+ * schedule is killed, while their metrics are scraped and a collector receives their spans. With `from`, the cluster begins in that version and is upgraded member by member instead.
  * On PostgreSQL, two of the three members reach the server through PgBouncer, and there is no client by socket.
  */
 import { once } from 'node:events'
@@ -24,14 +24,10 @@ import type { Orders } from './application.ts'
 const MEMBERS = ['n1', 'n2', 'n3']
 const TOKEN = 'sk_concord_the.first.token.of.the.combined.workload'
 const THIS_VERSION = import.meta.resolve('../../../../dist/runtime/index.js')
-/** Time without a fault, in which every part of the workload runs. */
-const CALM_MS = 8000
 /** Longer than an election timeout, and than the TTL of the workload's locks. */
 const PAUSE_MS = 2500
-/** Starting, or the last checks, never take this long unless something hangs. */
+/** A start, a fault, the recovery from it, or the last checks never take this long unless something hangs. */
 const STEP_MS = 300_000
-/** How long the first random fault waits at most for the first restore. */
-const FIRST_RESTORE_MS = 180_000
 /** The wall clock of each process is off by up to this much: several periods of the schedule. */
 const SKEW_MS = 3000
 /** How long the planned times that still wait at the end may take to start. */
@@ -56,12 +52,18 @@ const REQUIRED_OF_COORDINATION = [
   'limitsRefused',
   'mirrorsCompared',
   'runsStarted',
-  'runnersKilled',
 ]
+/** Only random faults cause these, so an upgrade lacks them. */
+const REQUIRED_OF_FAULTS = ['runnersKilled', 'restoresUnderFault']
+/**
+ * After a fault, the next one waits until all required counts have advanced, except these. If it waited for backups,
+ * it would always fall between two of them.
+ */
+const NOT_AWAITED = new Set(['backups', 'restores', 'faults', ...REQUIRED_OF_FAULTS])
 
 export interface CombinedPlan {
   readonly seed: number
-  /** The run goes on beyond this, at most `STEP_MS`, until everything in `REQUIRED` has happened. */
+  /** The run goes on beyond this: with faults until `REQUIRED_OF_FAULTS` has happened, and then without until the rest has. */
   readonly seconds: number
   /** Number of puts that each application makes at once. */
   readonly burstKeys: number
@@ -117,20 +119,20 @@ async function play(fleet: Fleet, { seed, seconds, from, isOnPostgres, tell }: C
     fleet.startClient('http', first),
   ])
   const faults = from === undefined ? randomFaults(fleet, new Stream(seed, 'faults')) : upgrade(fleet, first)
-  const isOver = (): boolean =>
-    fleet.violations.length > 0 || performance.now() > endMs + (fleet.missing.length === 0 ? 0 : STEP_MS)
-  // On a busy machine with many keys, a backup and its restore take longer than the time between two faults.
-  const faultsFromMs = performance.now() + (from === undefined ? FIRST_RESTORE_MS : 0)
-  while (fleet.missing.includes('restores') && performance.now() < faultsFromMs && !isOver()) await pause(200)
+  const hasEnoughFaults = (): boolean =>
+    from === undefined && performance.now() > endMs && REQUIRED_OF_FAULTS.every((what) => fleet.counts[what])
   for (const [what, fault] of faults) {
-    await pause(CALM_MS)
-    if (from === undefined ? isOver() : fleet.violations.length > 0) break
+    // The first random fault waits for a backup and its restore by itself.
+    if (from !== undefined || fleet.own.faults > 0) await fleet.requireProgress(hasEnoughFaults)
+    if (fleet.violations.length > 0 || hasEnoughFaults()) break
     tell(what)
     await fault()
     fleet.own.faults++
   }
-  while (!isOver()) await pause(500)
+  await fleet.waitUntil(() => performance.now() > endMs, Infinity)
+  await fleet.waitUntil(() => fleet.missing.length === 0, STEP_MS)
   if (fleet.violations.length > 0) return
+  tell('the last checks')
   await fleet.askAll('stop writing')
   await fleet.requireOwedRuns()
   await fleet.askAll('check')
@@ -144,6 +146,8 @@ type Fault = readonly [what: string, run: () => Promise<void>]
 function* randomFaults(fleet: Fleet, random: Stream): Generator<Fault> {
   for (let n = 0; ; n++) {
     const name = random.pick(MEMBERS)
+    if (n % 6 === 0) yield ['kill another member during a restore', () => fleet.killDuringRestore(1)]
+    if (n % 6 === 3) yield ['kill the member that restores', () => fleet.killDuringRestore(0)]
     if (n % 3 === 0) yield ['kill the runner of the schedule', () => fleet.killRunner()]
     if (n % 3 === 0) yield [`kill ${name}`, () => fleet.restart(name, 'SIGKILL', THIS_VERSION)]
     else if (n % 3 === 1) yield [`pause ${name}`, () => fleet.pause(name)]
@@ -171,7 +175,7 @@ interface Addresses {
 class Fleet {
   readonly violations: string[] = []
   /** What this process has done or received. */
-  readonly own = { scrapes: 0, exports: 0, faults: 0, runnersKilled: 0 }
+  readonly own = { scrapes: 0, exports: 0, faults: 0, runnersKilled: 0, restoresUnderFault: 0 }
   /** Undefined during an upgrade: the earlier version lacks the plugin. */
   readonly coordination: CoordinationChecker | undefined
   readonly schedule = new ScheduleChecker()
@@ -205,9 +209,30 @@ class Fleet {
 
   get missing(): string[] {
     const { counts } = this
-    return [...REQUIRED, ...(this.coordination ? REQUIRED_OF_COORDINATION : [])].filter(
-      (what) => !counts[what],
-    )
+    return this.#required.filter((what) => !counts[what])
+  }
+
+  get #required(): string[] {
+    return this.coordination ? [...REQUIRED, ...REQUIRED_OF_COORDINATION, ...REQUIRED_OF_FAULTS] : REQUIRED
+  }
+
+  /** Also ends at a violation, and after `limitMs`. */
+  async waitUntil(holds: () => boolean, limitMs: number): Promise<void> {
+    const endMs = performance.now() + limitMs
+    while (!holds() && this.violations.length === 0 && performance.now() < endMs) await pause(200)
+  }
+
+  /** Waits until every part of the workload has got further than it is now, or until `isNeedless`. */
+  async requireProgress(isNeedless: () => boolean): Promise<void> {
+    const before = this.counts
+    const stalled = (): string[] => {
+      if (isNeedless()) return []
+      const { counts } = this
+      return this.#required.filter((what) => !NOT_AWAITED.has(what) && counts[what] === before[what])
+    }
+    await this.waitUntil(() => stalled().length === 0, STEP_MS)
+    if (this.violations.length === 0 && stalled().length > 0)
+      throw new Error(`no more ${stalled().join(', ')} for ${STEP_MS} ms without a fault`)
   }
 
   startMember(name: string, entry: string): Promise<void> {
@@ -262,6 +287,40 @@ class Fleet {
     this.own.runnersKilled++
   }
 
+  /**
+   * Has the operator restore a backup. The member that does it kills a member in the middle of it, which is started
+   * again. Resolves when that restore, or a later one, has succeeded and was checked.
+   *
+   * @param distance from the member that restores to its victim, in `MEMBERS`; with 0 it kills itself.
+   */
+  async killDuringRestore(distance: number): Promise<void> {
+    const members = MEMBERS.map((name) => this.#running.get(name)!)
+    const killed = Promise.race(members.map((member, at) => member.ended.then(() => at)))
+    const aim = (victimOf: (at: number) => number | undefined): Promise<unknown> =>
+      inTime(
+        'the order to kill',
+        Promise.all(members.map((member, at) => member.ask({ killsDuringRestore: victimOf(at) }))),
+      )
+    for (const member of members) member.mayBeKilled = true
+    await aim((at) => members[(at + distance) % members.length]!.pid)
+    const restored = this.#running.get('http')!.ask('restore')
+    const victim = MEMBERS[await this.#unlessViolated('the kill during a restore', killed)]!
+    await aim(() => undefined)
+    for (const member of members) member.mayBeKilled = false
+    await this.startMember(victim, THIS_VERSION)
+    await this.#unlessViolated('a restore after the kill', restored)
+    this.own.restoresUnderFault++
+  }
+
+  /** Like `inTime`, but also gives up at a violation, which may be what prevents `work`. */
+  async #unlessViolated<T>(what: string, work: Promise<T>): Promise<T> {
+    let isDone = false
+    void work.then(() => (isDone = true))
+    await this.waitUntil(() => isDone, STEP_MS)
+    if (!isDone) throw new Error(`${what} has not happened`)
+    return work
+  }
+
   /** To be called when all applications have stopped writing. @throws Violation */
   async requireOwedRuns(): Promise<void> {
     const findMissed = () => this.schedule.findMissed([...this.#applicationNames.values()])
@@ -278,7 +337,7 @@ class Fleet {
     this.#running.get(name)!.setPaused(false)
   }
 
-  askAll(command: Parameters<ApplicationProcess['ask']>[0]): Promise<unknown> {
+  askAll(command: 'stop writing' | 'check'): Promise<unknown> {
     return inTime(command, Promise.all([...this.#running.values()].map((each) => each.ask(command))))
   }
 

@@ -75,6 +75,8 @@ export class Workload {
   /** Of the last burst. */
   #acknowledged: Burst = { round: 0, beganMs: 0, keys: [] }
   readonly #increments = { least: 0, most: 0 }
+  /** Resolves the call of `restore` that waits. */
+  #onRestored: (() => void) | undefined
 
   constructor(db: Store, plan: WorkloadPlan) {
     this.#db = db
@@ -112,6 +114,11 @@ export class Workload {
         observe: plan.observeSchedule,
         count: (what) => this.#count(what),
       })
+  }
+
+  /** Restores each backup from now on, until a restore that began after this call has succeeded. Only for the operator. */
+  restore(): Promise<void> {
+    return new Promise((resolve) => (this.#onRestored = resolve))
   }
 
   async stopWriting(): Promise<void> {
@@ -251,14 +258,36 @@ export class Workload {
     const { isValid } = await db.backup.verify({ name })
     if (!isValid) return this.#plan.violation(`the new backup ${name} is damaged`)
     this.#count('backups')
-    if (4 * (this.counts['restores'] ?? 0) < this.counts['backups']!) {
-      await db.put(key, 'after the backup')
-      await db.backup.restore({ name, prefix: key })
-      const found = await db.get(key, { consistency: 'strong' })
-      if (found !== 'in the backup') return this.#plan.violation(`after a restore ${key} is ${String(found)}`)
-      this.#count('restores')
+    const onRestored = this.#onRestored
+    if (onRestored !== undefined || 4 * (this.counts['restores'] ?? 0) < this.counts['backups']!) {
+      await this.#restore(db, name, key)
+      if (this.#onRestored === onRestored) this.#onRestored = undefined
+      onRestored?.()
     }
     await db.backup.cleanup({ keepCount: 3, keepDays: 0 })
+  }
+
+  /** The key has the value that the outcome of the restore implies; after an unknown one, either value. */
+  async #restore(db: Store, name: string, key: string): Promise<void> {
+    await db.put(key, 'after the backup')
+    const failure = await db.backup.restore({ name, prefix: key }).then(
+      () => undefined,
+      (error: ConcordError) => error,
+    )
+    const outcome = failure === undefined ? 'applied' : (failure.outcome ?? 'unknown')
+    if (failure !== undefined && !EXPECTED.has(failure.code)) throw failure
+    await this.#eventually(`${key} is readable`, async () => {
+      const found = await db.get(key, { consistency: 'strong' })
+      const isRight =
+        found === 'in the backup'
+          ? outcome !== 'not-applied'
+          : found === 'after the backup' && outcome !== 'applied'
+      if (!isRight)
+        this.#plan.violation(`after a restore with the outcome ${outcome}, ${key} is ${String(found)}`)
+      return true
+    })
+    this.#count(failure === undefined ? 'restores' : 'restoresFailed')
+    if (failure !== undefined) throw failure
   }
 
   /** A quarter of the watches select by pattern, the others by prefix. */
