@@ -13,6 +13,9 @@ export default async function* report(events: AsyncIterable<TestEvent>): AsyncGe
   for await (const { type, data } of events) {
     if (type === 'test:stderr') {
       stderrOf.set(data.file, `${stderrOf.get(data.file) ?? ''}${data.message}`.slice(-STDERR_CHARACTERS))
+    } else if (type === 'test:diagnostic' && data.message.startsWith('Error: ')) {
+      // Such as an uncaught error after the end of its test.
+      yield `${data.message}\n`
     } else if (type === 'test:fail') {
       const { error } = data.details
       if ('failureType' in error && error.failureType === 'subtestsFailed') continue

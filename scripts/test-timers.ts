@@ -12,6 +12,7 @@ interface Plan {
   readonly run: (...args: unknown[]) => void
   readonly delayMs: number
   dueMs: number
+  isPostponed?: boolean
 }
 
 /** With the fields that Node.js keeps to itself. test/support/test-clock.slow.test.ts fails if their meaning changes. */
@@ -41,24 +42,25 @@ function replaceTimeouts(clock: TestClock): void {
   clearTimeout(sample)
   const prototype = Object.getPrototypeOf(sample) as { refresh: (this: Timer) => Timer }
   const { refresh } = prototype
-  /** The timers that were armed again, by their delay: those of one delay must fire in order, as real ones do. */
-  const postponed = new Map<number, Set<Timer>>()
+  /** The timers that were armed again, the earliest first. A later timer waits for them, so that the order stays. */
+  const postponed: Plan[] = []
 
-  function dequeue(timer: Timer, { delayMs }: Plan): void {
-    const queue = postponed.get(delayMs)
-    if (queue?.delete(timer) === true && queue.size === 0) postponed.delete(delayMs)
+  function dequeue(plan: Plan): void {
+    if (plan.isPostponed) postponed.splice(postponed.indexOf(plan), 1)
+    plan.isPostponed = false
   }
 
   function fire(this: Timer, ...args: unknown[]): void {
     const plan = this[PLAN]!
     const leftMs = plan.dueMs - clock.monotonicMs()
-    const queue = postponed.get(plan.delayMs)
-    const [next = this] = queue ?? []
-    if (this._repeat !== null || (leftMs <= EARLY_MS && next === this)) {
-      dequeue(this, plan)
+    const [first = plan] = postponed
+    if (this._repeat !== null || (leftMs <= EARLY_MS && (first === plan || first.dueMs > plan.dueMs))) {
+      dequeue(plan)
       return plan.run.apply(this, args)
     }
-    postponed.set(plan.delayMs, (queue ?? new Set<Timer>()).add(this))
+    if (!plan.isPostponed)
+      postponed.splice(postponed.findLastIndex(({ dueMs }) => dueMs <= plan.dueMs) + 1, 0, plan)
+    plan.isPostponed = true
     this._idleTimeout = Math.max(1, Math.ceil(leftMs))
     refresh.call(this)
   }
@@ -69,7 +71,7 @@ function replaceTimeouts(clock: TestClock): void {
       return this[PLAN] === undefined ? null : fire
     },
     set(this: Timer, run: Plan['run'] | null | undefined) {
-      if (this[PLAN] !== undefined) dequeue(this, this[PLAN])
+      if (this[PLAN] !== undefined) dequeue(this[PLAN])
       const delayMs = this._idleTimeout
       this[PLAN] = run ? { run, delayMs, dueMs: clock.monotonicMs() + delayMs } : undefined
     },
@@ -77,7 +79,7 @@ function replaceTimeouts(clock: TestClock): void {
   prototype.refresh = function () {
     const plan = this[PLAN]
     if (plan !== undefined && this._idleTimeout >= 0) {
-      dequeue(this, plan)
+      dequeue(plan)
       plan.dueMs = clock.monotonicMs() + plan.delayMs
       this._idleTimeout = plan.delayMs
     }

@@ -6,6 +6,17 @@ import { testClock } from './test-clock.ts'
 import { recordUsage } from './test-cpu-time.ts'
 
 const root = new URL('..', import.meta.url)
+/** The time limit of the runner does not cover the loading of a suite. */
+const LOAD_MS = 240_000
+
+async function load(file: string): Promise<void> {
+  const late = Promise.withResolvers<never>()
+  const timer = setTimeout(
+    () => late.reject(new Error(`${file} has not loaded within ${LOAD_MS} ms`)),
+    LOAD_MS,
+  )
+  await Promise.race([import(new URL(file, root).href), late.promise]).finally(() => clearTimeout(timer))
+}
 
 /**
  * Each file is loaded within a suite of its own, when the one before has ended. So the hooks at its top level apply to it
@@ -14,13 +25,21 @@ const root = new URL('..', import.meta.url)
  * @param files paths from the root.
  */
 export async function runTogether(files: readonly string[]): Promise<void> {
+  let running: string | undefined
+  process.on('exit', () => {
+    if (running === undefined) return
+    console.error(`the process has ended during ${running}, and has not run the files after it`)
+    process.exitCode ||= 1
+  })
   for (const file of files) {
+    running = file
     testClock?.catchUp()
     await describe(file, async () => {
-      await import(new URL(file, root).href)
+      await load(file)
       // Child processes need the compiled sources before this one ends.
       flushCompileCache()
     })
     recordUsage(file)
   }
+  running = undefined
 }

@@ -180,12 +180,15 @@ export function stopSystemClock(t: TestContext): ManualClock {
   return manual
 }
 
+/** Tests may run side by side. */
+let realClockUsers = 0
+
 /**
  * Lets all time count until the end of the test, also in its threads and child processes. That is for a test whose subject
  * is a stall, which the clock of the tests would leave out (scripts/test-clock.ts). Call it before a node is opened.
  */
 export function useRealClock(t: TestContext): void {
+  if (realClockUsers++ === 0) testClock?.catchUp()
   testClock?.setReal(true)
-  testClock?.catchUp()
-  atEnd(t, async () => testClock?.setReal(false))
+  atEnd(t, async () => testClock?.setReal(--realClockUsers > 0))
 }

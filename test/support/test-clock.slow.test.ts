@@ -59,6 +59,16 @@ test('timers wait out a pause, fire in order, and can still be cleared and refre
   assert.deepEqual([fired, signal.aborted], [[...[...timers.keys()].slice(2), 1], true])
 })
 
+test('timers of different delays keep their order over two pauses', async () => {
+  const fired: number[] = []
+  for (const ms of [150, 190]) setTimeout(() => fired.push(ms), ms)
+  pause(160)
+  await sleep(1)
+  pause(110)
+  await until('both have fired', () => fired.length === 2)
+  assert.deepEqual(fired, [150, 190])
+})
+
 test('a wait for a core does not count', { skip: process.platform !== 'linux' }, async (t) => {
   const waitedMs = () => Number(readFileSync('/proc/thread-self/schedstat', 'latin1').split(' ')[1]) / 1e6
   const busy = Array.from(

@@ -19,7 +19,7 @@ const request = new AsyncLocalStorage<object>()
  * until it closes. So the data of the request that opened the node stays as long.
  */
 const isHeld = Number(process.versions.node.split('.')[0]) < 24
-const once = { skip: isHeld }
+const once = { timeout: 20_000, skip: isHeld }
 
 /** Runs `work` like a request; resolves when the data that was stored for it has been collected. */
 async function collected({ signal }: TestContext, work: () => Promise<unknown>): Promise<void> {
@@ -49,7 +49,7 @@ async function everything(db: Concord | Remote): Promise<void> {
   await watch.return?.()
 }
 
-test('the data of a request is collected after the first calls of a node', async (t) => {
+test('the data of a request is collected after the first calls of a node', { timeout: 20_000 }, async (t) => {
   const db = await fileNode(t, await temporary(t), { plugins: { otel: true, 'event-stream': true } })
   await collected(t, () => everything(db))
   await db.put('a', 2)

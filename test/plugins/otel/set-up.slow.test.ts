@@ -179,8 +179,7 @@ for (const exporter of ['otlp', 'otlp-grpc', 'zipkin'] as const) {
     const { db } = await tracedNode(t, { exporter, endpoint: `http://127.0.0.1:${port}` })
     await db.put('a', 1)
     await until('a connection has ended', () => ends.length > 0)
-    await db.close()
-    await Promise.all(ends)
+    await until('the node has closed all connections', () => db.close().then(() => Promise.all(ends)), 8000)
   })
 }
 

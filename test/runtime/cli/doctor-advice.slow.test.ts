@@ -15,6 +15,7 @@ import { type Check, diagnosis } from './diagnosis.ts'
 const cliTests: CliTest[] = []
 const cliTest = (name: string, body: CliTest['body']): void => void cliTests.push({ name, body })
 
+const LONG = { timeoutMs: 60_000 }
 const TMPFS = 0x01021994
 const OVERLAYFS = 0x794c7630
 const QUOTA = { memoryBytes: 32 * 1024 * 1024 }
@@ -22,7 +23,7 @@ const QUOTA = { memoryBytes: 32 * 1024 * 1024 }
 type Checks = Readonly<Record<string, Check>>
 
 const doctor = (run: Run, ...flags: readonly string[]): Promise<Checks> =>
-  diagnosis(run, 0, ['--timeout', '5s', ...flags])
+  diagnosis(run, 0, ['--timeout', '60s', ...flags])
 
 /** The checks that give advice, without the one that depends on the machine. */
 const advised = (checks: Checks): string[] =>
@@ -63,7 +64,7 @@ cliTest(
     assert.match(stopped['node']!.found, /^the checks of a running node were skipped: /)
     assert.equal(stopped['volume'], undefined, 'the directory does not exist yet')
 
-    await (await fileNode(t, cwd, config)).ready()
+    await (await fileNode(t, cwd, config)).ready(LONG)
     const running = await doctor(run)
     const all = ['memory quota', 'voters', 'backups', 'backup volume', 'metrics', 'tokens', 'tls']
     assert.deepEqual(advised(running), all)
@@ -121,6 +122,7 @@ cliTest('the backup destination of open() is checked, without a config file', as
 cliTest('the options of open() count, in production and under a narrow token', async (t, inDirectory) => {
   const cwd = await temporary(t)
   const db = await fileNode(t, cwd, {
+    ...LONG,
     limits: QUOTA,
     plugins: {
       auth: { embedded: 'trusted' },
@@ -153,7 +155,7 @@ cliTest(
     const cwd = await temporary(t)
     await writeFile(join(cwd, 'concord.config.json'), '{ "storage": { "fsync": "never" } }')
     const db = await fileNode(t, cwd, { shared: true, plugins: { backup: true } })
-    await db.backup.create()
+    await db.backup.create(LONG)
     assert.deepEqual(advised(await doctor(inDirectory(cwd))), ['memory quota', 'backup volume', 'metrics'])
   },
 )
@@ -175,7 +177,7 @@ for (const [names, plugins, result, next] of [
     let found: Checks = {}
     // On a busy machine, an election can fail the checks of the node and of the quorum.
     await until('the node is ready for doctor', async () => {
-      const { stdout } = await inDirectory(cluster.dir)(['doctor', '--data', 'a'])
+      const { stdout } = await inDirectory(cluster.dir)(['doctor', '--data', 'a', '--timeout', '60s'])
       found = Object.fromEntries((JSON.parse(stdout) as Check[]).map((row) => [row.check, row]))
       return found['voters'] !== undefined && found['memory quota'] !== undefined
     })

@@ -32,7 +32,7 @@ cliTest(
     await writeFile(join(cwd, 'concord.config.mjs'), config)
     await writeFile(join(cwd, 'good.mjs'), "export default { plugins: { backup: { dir: 'kept' } } }")
     const run = inDirectory(cwd)
-    const good = await diagnosis(run, 0, ['--config', 'good.mjs', '--timeout', '5s'])
+    const good = await diagnosis(run, 0, ['--config', 'good.mjs', '--timeout', '60s'])
     assert.equal(good['backup destination']!.result, 'ok')
     assert.deepEqual(readdirSync(join(cwd, 'kept')), [])
     const found = await diagnosis(run, 9)
@@ -53,6 +53,7 @@ cliTest(
     const db = await open({
       storage: { dir: join(cwd, 'data') },
       log: { level: 'silent' },
+      timeoutMs: 60_000,
       plugins,
     })
     atEnd(t, () => db.close())
@@ -61,7 +62,7 @@ cliTest(
         mode: 0o600,
       })
     const as = (role: string, code: number) =>
-      diagnosis(inDirectory(cwd), code, ['--token-file', role, '--timeout', '5s'])
+      diagnosis(inDirectory(cwd), code, ['--token-file', role, '--timeout', '60s'])
     assert.equal((await as('admin', 0))['backup destination']!.found, 'memory')
     assert.equal(place.files.size, 0)
     assert.equal((await as('viewer', 0))['backup']!.expected, 'the permission admin')
@@ -214,7 +215,7 @@ cliTest('a plugin with a read tap that another member lacks is reported', async 
   await writeFile(join(cwd, 'concord.config.json'), JSON.stringify(configOf('n1')))
   const db = await fileNode(t, cwd, configOf('n1'))
   await fileNode(t, await temporary(t), { ...configOf('n2'), use: [acme], plugins: { acme: true } as never })
-  await db.ready()
+  await db.ready({ timeoutMs: 60_000 })
   const { stdout } = await inDirectory(cwd)(['doctor'])
   const found = (JSON.parse(stdout) as Check[]).find(({ check }) => check === 'plugins')
   assert.partialDeepStrictEqual(found, { result: 'warning', found: 'acme is not on at n1' })

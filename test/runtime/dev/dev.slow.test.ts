@@ -10,6 +10,9 @@ import { atEnd, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 import { type Session, isGone, pidsIn, session } from './session.ts'
 
+/** A call may wait for the start of another process. */
+const LONG = { timeoutMs: 30_000 }
+
 /** The leader by now: a busy machine may have changed it more often than the test. */
 const leaderIn = ({ said }: Session): string => [...said.matchAll(/(n\d) leads/g)].at(-1)![1]!
 
@@ -36,15 +39,15 @@ describe('concord dev', () => {
     const first = leaderIn(dev)
     const others = ['n1', 'n2', 'n3'].filter((name) => name !== first)
     const remote = await nodeAt(t, cwd, others[0]!)
-    await remote.put('k', 1)
+    await remote.put('k', 1, LONG)
     dev.press(`${first.slice(1)}\nk\n`)
     await dev.hear(new RegExp(`${first} {2}killed`))
     await until('another node leads', () => leaderIn(dev) !== first)
-    await remote.put('k', 2)
+    await remote.put('k', 2, LONG)
     dev.press('r\n')
     await dev.hear(new RegExp(`${first} {2}follower`))
     const returned = await nodeAt(t, cwd, first)
-    assert.equal(await returned.get('k'), 2)
+    assert.equal(await returned.get('k', LONG), 2)
     assert.match(await (await fetch(consoleOf(first))).text(), /<title>Concord</)
 
     const next = leaderIn(dev)
@@ -75,7 +78,7 @@ describe('concord dev', () => {
     const cwd = await temporary(t)
     const dev = session(t, cwd, ['dev', '--nodes', '2'])
     await dev.hear(/ready/)
-    await (await nodeAt(t, cwd, 'n1')).put('k', 'kept')
+    await (await nodeAt(t, cwd, 'n1')).put('k', 'kept', LONG)
     dev.press('2p')
     await dev.hear(/n2 {2}paused/)
     dev.child.kill('SIGKILL')
@@ -96,7 +99,7 @@ describe('concord dev', () => {
       nodes.map(({ data }) => data),
       [1, 2].map((at) => join(cwd, '.concord-dev', `n${at}`)),
     )
-    assert.equal(await (await nodeAt(t, cwd, 'n2')).get('k'), 'kept')
+    assert.equal(await (await nodeAt(t, cwd, 'n2')).get('k', LONG), 'kept')
     again.child.kill('SIGTERM')
     assert.equal(await again.ended, 0)
     for (const each of again.said.trim().split('\n')) JSON.parse(each)

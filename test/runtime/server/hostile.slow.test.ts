@@ -218,7 +218,7 @@ describe('limits', () => {
   })
 
   test('pending reads end when their client has gone', async (t) => {
-    // A node that closes waits for pending reads, here longer than the time limit of the test.
+    // A node that closes waits for pending reads, here longer than the test waits.
     const { config, reads } = counting()
     const { client, node } = await listening(t, { config: { ...config, shutdownMs: 60_000 }, inFlight: 512 })
     const db = await client()
@@ -227,7 +227,7 @@ describe('limits', () => {
     await until('the reads are waiting', () => reads() === 256)
     await db.close()
     await Promise.all(calls)
-    await node.close()
+    await until('the node has closed', () => node.close().then(() => true), 20_000)
     assert.equal((await node.closed).reason, 'closed')
   })
 
@@ -263,8 +263,15 @@ describe('limits', () => {
     await until('both calls have begun', () => signs() === 2)
     assert.ok(client.messages.every((message) => isSign(message) || message.kind === KIND.hello))
     // This does not delay the end of the node either.
-    await node.endpoint.close()
-    await client.closed
+    await until(
+      'the connection has ended',
+      () =>
+        node.endpoint
+          .close()
+          .then(() => client.closed)
+          .then(() => true),
+      20_000,
+    )
   })
 
   test('all clients together leave capacity for other callers: their requests wait', async (t) => {

@@ -40,6 +40,7 @@ const ownerAmong = (workers: readonly Reporting[]): Promise<Reporting> =>
   until('a worker is the owner', () => workers.find(({ reports }) => reports.includes('owner')))
 
 test('under node:cluster, ports move with the owner, and the primary keeps none open', async (t) => {
+  useRealClock(t)
   const [peers, port] = await freePorts(2)
   const dir = await temporary(t)
   const config: Config = {
@@ -61,8 +62,7 @@ test('under node:cluster, ports move with the owner, and the primary keeps none 
 
   const db = await party(t, { ...config, plugins: {} })
   other.send('close')
-  await t.test('a process that is blocked while the owner closes has no unknown outcome', async (t) => {
-    useRealClock(t)
+  await t.test('a process that is blocked while the owner closes has no unknown outcome', async () => {
     const endMs = performance.now() + 60_000
     while (existsSync(join(dir, 'endpoint')) && performance.now() < endMs)
       Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 10)

@@ -36,7 +36,7 @@ test('H77: a batch too large for a frame is refused on every node, and the next 
   for (const [at, node] of nodes.entries()) {
     const { code, message } = await rejection(node.putMany(batch(17)))
     assert.equal(code, 'BATCH_TOO_LARGE', message)
-    assert.equal((await node.putMany(batch(6 + at))).length, 6 + at)
+    assert.equal((await node.putMany(batch(6 + at), { timeoutMs: 30_000 })).length, 6 + at)
   }
   for (const node of nodes) assert.equal(((await node.get('k7')) as string).length, value.length)
 })

@@ -35,8 +35,8 @@ function type(t: TestContext, cwd: string, command: string): Terminal {
   const [program, first, ...rest] = command.split(' ')
   const child = spawn(process.execPath, [program === 'npx' ? bin : first!, ...rest], {
     cwd,
-    // The format of a terminal.
-    env: cleanEnvironment({ CONCORD_OUTPUT: 'table' }),
+    // The format of a terminal, and time for a slow machine.
+    env: cleanEnvironment({ CONCORD_OUTPUT: 'table', CONCORD_TIMEOUT: '60s' }),
   })
   const terminal: Terminal = { child, closed: once(child, 'close'), stdout: '', stderr: '', shown: '' }
   child.stdout.on('data', (chunk: Buffer) => (terminal.stdout += chunk.toString()))
@@ -64,6 +64,8 @@ test('the files of start.md compile, and its commands print what it shows', asyn
   const files = blocks.filter(({ language }) => language === 'ts')
   for (const { name, text } of files) at.write(name, text)
   assert.deepEqual(at.typecheck(files.map(({ name }) => name)), [])
+  // The only change: deadlines for a slow machine.
+  at.write('store.mts', readFileSync(at.path('store.mts'), 'utf8').replace('open({', '$& timeoutMs: 60_000,'))
   // Run the built package, which starts faster than the sources.
   rmSync(at.path('node_modules/concord-kv'), { recursive: true })
   symlinkSync(root, at.path('node_modules/concord-kv'), 'junction')
