@@ -2,6 +2,7 @@
 // `performance.now` and `Date`. The product takes its time from these, in the sources and in dist/, and so do the tests.
 // Intervals, `process.hrtime` and `process.uptime` stay real.
 
+/* oxlint-disable no-underscore-dangle, no-extend-native -- it changes fields of Node.js and the class Date */
 import { type TestClock, testClock } from './test-clock.ts'
 
 const PLAN = Symbol('plan')
