@@ -1,6 +1,6 @@
 // Backups in a bucket, with the SDK of AWS, against servers on this machine that are as strict as others.
 import assert from 'node:assert/strict'
-import { createHash, randomBytes } from 'node:crypto'
+import { createHash } from 'node:crypto'
 import { writeFile } from 'node:fs/promises'
 import { type ServerResponse, createServer } from 'node:http'
 import { type AddressInfo, createServer as createTcpServer } from 'node:net'
@@ -14,29 +14,12 @@ import { s3Place } from '../../../plugins/backup/targets/s3-place.ts'
 import { type Concord, open } from '../../../runtime/index.ts'
 import { systemPorts } from '../../../runtime/system/system-ports.ts'
 import { until } from '../../support/until.ts'
+import { KEYS, bucketTests, largeFile, withAws } from './bucket-tests.ts'
 import { type S3Server, s3Server } from './s3-server.ts'
 import { atEnd, temporary } from '../../support/node.ts'
-import { localCluster } from '../../support/local-cluster.ts'
 import { ManualClock } from '../../support/clock.ts'
 
-const AWS = /^AWS_/
 const { signal } = new AbortController()
-
-/** Sets only these variables of AWS: no credentials of this machine are used, and no request leaves it. */
-function withAws(t: TestContext, variables: Record<string, string>): void {
-  const before = { ...process.env }
-  for (const name of Object.keys(process.env)) if (AWS.test(name)) delete process.env[name]
-  const none = {
-    AWS_EC2_METADATA_DISABLED: 'true',
-    AWS_CONFIG_FILE: '/none',
-    AWS_SHARED_CREDENTIALS_FILE: '/none',
-  }
-  Object.assign(process.env, none, variables)
-  t.after(() => {
-    for (const name of Object.keys(process.env)) if (AWS.test(name)) delete process.env[name]
-    Object.assign(process.env, before)
-  })
-}
 
 const lifetime = (clock = systemPorts.clock) => ({ clock, signal: new AbortController().signal })
 
@@ -49,66 +32,14 @@ async function opened(t: TestContext, { endpoint }: S3Server, s3: Partial<S3Opti
 
 const namesIn = async (db: Concord): Promise<string[]> => (await db.backup.list()).map(({ name }) => name)
 
-const KEYS = { AWS_ACCESS_KEY_ID: 'S3RVER', AWS_SECRET_ACCESS_KEY: 'S3RVER' }
-
-/** Enough for three parts. */
-async function largeFile(t: TestContext): Promise<{ readonly file: string; readonly bytes: Buffer }> {
-  const bytes = randomBytes(12 * 1024 * 1024)
-  const file = join(await temporary(t), 'content')
-  await writeFile(file, bytes)
-  return { file, bytes }
-}
-
 suite('backups in a bucket', () => {
-  test('are restored by a new cluster, which waits while its credentials are wrong', async (t) => {
-    withAws(t, KEYS)
+  bucketTests(async (t) => {
     const configureBuckets = [{ name: 'backups' }]
     const directory = await temporary(t)
     const server = new S3rver({ address: '127.0.0.1', port: 0, silent: true, directory, configureBuckets })
     const { port } = (await server.run()) as AddressInfo
     atEnd(t, () => server.close())
-    const backup = { s3: { bucket: 'backups', endpoint: `http://127.0.0.1:${port}` } }
-    const cluster = await localCluster(t, ['a'], {
-      plugins: { autopilot: true, backup },
-    })
-    const first = await cluster.start('a')
-    await first.put('k', 1)
-    await first.close()
-    cluster.wipe('a')
-    process.env['AWS_ACCESS_KEY_ID'] = 'WRONG'
-    const refused = await cluster.start('a')
-    await until('the reason', async () => /Access Key/.test((await refused.status()).waitsFor ?? ''))
-    await refused.close()
-    Object.assign(process.env, KEYS)
-    assert.equal(await (await cluster.start('a')).get('k'), 1)
-  })
-
-  test('are made, listed, verified, restored and removed', async (t) => {
-    withAws(t, KEYS)
-    const dir = await temporary(t)
-    const server = new S3rver({
-      port: 0,
-      silent: true,
-      directory: dir,
-      configureBuckets: [{ name: 'backups' }],
-    })
-    const { port } = (await server.run()) as AddressInfo
-    atEnd(t, () => server.close())
-    const s3 = { bucket: 'backups', prefix: 'concord/', endpoint: `http://127.0.0.1:${port}` }
-    const db = await open({ storage: 'memory', log: { level: 'silent' }, plugins: { backup: { s3 } } })
-    atEnd(t, () => db.close())
-    assert.deepEqual(await db.backup.list(), [])
-    await db.put('a', randomBytes(1000))
-    const value = await db.get('a')
-    const made = await db.backup.create()
-    await db.put('a', 2)
-    assert.deepEqual(await db.backup.list(), [made])
-    assert.equal((await db.backup.verify({ name: made.name })).isValid, true)
-    await db.backup.restore({ name: made.name })
-    assert.deepEqual(await db.get('a'), value)
-    const second = await db.backup.create()
-    assert.deepEqual(await db.backup.cleanup({ keepCount: 1 }), { removed: [made.name] })
-    assert.deepEqual(await db.backup.list(), [second])
+    return { bucket: 'backups', prefix: 'concord/', endpoint: `http://127.0.0.1:${port}` }
   })
 
   test('work where newer checksums are not supported', async (t) => {
