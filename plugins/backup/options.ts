@@ -8,8 +8,24 @@ export interface S3Options {
   readonly prefix?: string | undefined
   /** Endpoint of another S3-compatible service, with or without `https://`. Default Amazon S3. */
   readonly endpoint?: string | undefined
-  /** Default: the region that the AWS SDK finds, else `us-east-1`. */
+  /**
+   * Region of the first request; the one that the service names for the bucket replaces it. Default: the region that the
+   * AWS SDK finds, else `us-east-1`.
+   */
   readonly region?: string | undefined
+  /** True addresses the bucket as `HOST/BUCKET`, false as `BUCKET.HOST`. Default: true with `endpoint`, else false. */
+  readonly forcePathStyle?: boolean | undefined
+  /**
+   * Options for the SDK's `S3Client`, such as `credentials` or `requestHandler`; never printed. With `region`, `endpoint`
+   * or `forcePathStyle` in it, the start fails with `CONFIG_INVALID`. Default none.
+   */
+  readonly client?: object | undefined
+  /**
+   * Fields of the SDK's `PutObjectCommand` for every upload, such as `ServerSideEncryption`; never printed. Reads also get
+   * the key of SSE-C, and all requests `ExpectedBucketOwner` and `RequestPayer`. With a field that Concord sets, such as
+   * `Bucket`, `Key` or `Body`, the start fails with `CONFIG_INVALID`. Default none.
+   */
+  readonly upload?: object | undefined
   /** Time limit in ms for a request, and again for each MiB that it transfers; 100 to 3,600,000. Default 30,000. */
   readonly timeoutMs?: number | undefined
 }
@@ -96,7 +112,27 @@ export const options = optionsSchema<BackupOptions, BackupConfig>({
           description: 'Endpoint of another S3-compatible service. Default Amazon S3.',
           'x-env': 'CONCORD_BACKUP_S3_ENDPOINT',
         },
-        region: { ...text, description: 'Default: the region that the AWS SDK finds, else `us-east-1`.' },
+        region: {
+          ...text,
+          description:
+            'Region of the first request; the one that the service names for the bucket replaces it. Default: the region that the AWS SDK finds, else `us-east-1`.',
+        },
+        forcePathStyle: {
+          type: 'boolean',
+          description:
+            'True addresses the bucket as `HOST/BUCKET`, false as `BUCKET.HOST`. Default: true with `endpoint`, else false.',
+        },
+        client: {
+          type: 'object',
+          description:
+            'Options for the `S3Client` of the AWS SDK, such as `credentials` or `requestHandler`.',
+          'x-secret': true,
+        },
+        upload: {
+          type: 'object',
+          description: 'Fields of `PutObjectCommand` for every upload, such as `ServerSideEncryption`.',
+          'x-secret': true,
+        },
         timeoutMs: {
           type: 'integer',
           description: 'Time limit for a request, and again for each MiB that it transfers. Default 30,000.',

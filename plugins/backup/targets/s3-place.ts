@@ -1,7 +1,6 @@
 /** Stores backups in a bucket of S3 or an S3-compatible service. The AWS SDK is an optional peer dependency. */
 import { createReadStream } from 'node:fs'
 import { stat } from 'node:fs/promises'
-import type { Readable } from 'node:stream'
 import type * as OfS3 from '@aws-sdk/client-s3'
 import { ConcordError } from '../../../core/plugin.ts'
 import { NAME_PREFIX } from '../catalogue.ts'
@@ -22,7 +21,10 @@ const ARCHIVED = new Set<string | undefined>(['GLACIER', 'DEEP_ARCHIVE'])
 /** The service does not accept the request as it is, or the credentials do not permit it. */
 const REFUSALS = new Set<number | undefined>([400, 403, 501])
 
-/** @throws `PLUGIN_FAILED` - the SDK is not installed. `CONFIG_INVALID` - a bucket or an endpoint that cannot exist. */
+/**
+ * @throws `PLUGIN_FAILED` - the SDK is not installed. `CONFIG_INVALID` - a bucket or an endpoint that cannot exist, or a
+ * field of `client` or `upload` that Concord sets.
+ */
 export async function s3Place(options: S3Options, lifetime: Lifetime): Promise<BackupPlace> {
   // With the prefix as typed: the name is the label of metrics, whose series must continue after an upgrade.
   const name = `s3://${options.bucket}/${options.prefix ?? ''}`
@@ -77,11 +79,8 @@ class S3Place implements BackupPlace {
     name: string,
     range?: { readonly from: number; readonly to: number },
   ): AsyncGenerator<Uint8Array> {
-    const requests = this.#requests
     const Range = range && `bytes=${range.from}-${range.to - 1}`
-    const command = new requests.s3.GetObjectCommand({ ...this.#objectOf(name), Range })
-    const { Body } = await requests.send<OfS3.GetObjectCommandOutput>(command)
-    yield* requests.body(name, Body as Readable)
+    yield* this.#requests.download(name, { ...this.#objectOf(name), Range })
   }
 
   async write(name: string, file: string, signal: AbortSignal): Promise<void> {
@@ -89,7 +88,7 @@ class S3Place implements BackupPlace {
     this.#earlierKeys.delete(name)
     const Body = createReadStream(file)
     try {
-      const params = { ...this.#objectOf(name), Body, ContentType: 'application/octet-stream' }
+      const params = { ...this.#objectOf(name), Body }
       await this.#requests.upload(params, Math.max(PART_BYTES, Math.ceil(size / MAX_PARTS)), signal)
     } finally {
       Body.on('error', () => undefined).destroy()

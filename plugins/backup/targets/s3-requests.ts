@@ -6,6 +6,14 @@ import type * as OfUpload from '@aws-sdk/lib-storage'
 import { type Clock, ConcordError, missingPackage } from '../../../core/plugin.ts'
 import { PlaceTimeouts, type Lifetime, MIB } from './timeouts.ts'
 import { invalidOption, type S3Options } from '../options.ts'
+import {
+  type Fields,
+  clientFields,
+  hasAgentOptions,
+  picked,
+  sharesConnections,
+  uploadFields,
+} from './s3-options.ts'
 import { createHash } from 'node:crypto'
 
 const TIMEOUT_MS = 30_000
@@ -13,6 +21,13 @@ const TIMEOUT_MS = 30_000
 const COMPLETE_FACTOR = 20
 /** Number of parts that are uploaded at the same time. They share the uplink, so each gets the time of all. */
 const PARALLEL_PARTS = 4
+/** Fields of `s3.upload` that every request gets. */
+const BUCKET_FIELDS = ['ExpectedBucketOwner', 'RequestPayer']
+/** Fields of `s3.upload` without which an object with SSE-C cannot be read. */
+const CUSTOMER_KEY_FIELDS = ['SSECustomerAlgorithm', 'SSECustomerKey', 'SSECustomerKeyMD5']
+/** The errors besides redirects by which a service refuses the region of a request. */
+const WRONG_REGION = new Set(['AuthorizationHeaderMalformed', 'IllegalLocationConstraintException'])
+const REDIRECTS = new Set<number | undefined>([301, 307])
 
 interface Sdk {
   readonly s3: typeof OfS3
@@ -26,6 +41,14 @@ interface Command {
 interface S3Error extends NodeJS.ErrnoException {
   readonly $response?: { readonly headers?: Readonly<Record<string, string>> }
   readonly $metadata?: { readonly httpStatusCode?: number }
+  readonly Region?: unknown
+}
+
+/** The options after their checks. */
+interface Settings extends S3Options {
+  readonly region: string
+  readonly client: Fields
+  readonly upload: Fields
 }
 
 export class S3Requests {
@@ -36,46 +59,68 @@ export class S3Requests {
   readonly #timeoutMs: number
   readonly #clock: Clock
   readonly #timeouts: PlaceTimeouts
+  readonly #uploadFields: Fields
+  readonly #followsRegion: boolean
+  /** The client reads it for each request. */
+  #region: string
 
-  /** @throws `PLUGIN_FAILED` - the SDK is not installed. `CONFIG_INVALID` - a bucket or an endpoint that cannot exist. */
+  /**
+   * @throws `PLUGIN_FAILED` - the SDK is not installed. `CONFIG_INVALID` - a bucket or an endpoint that cannot exist, or a
+   * field of `client` or `upload` that Concord sets.
+   */
   static async open(place: string, options: S3Options, lifetime: Lifetime): Promise<S3Requests> {
-    const { bucket, region, timeoutMs = TIMEOUT_MS } = options
-    const endpoint = endpointOf(options)
+    const { bucket } = options
+    const checked = {
+      endpoint: endpointOf(options),
+      client: clientFields(options),
+      upload: uploadFields(options),
+    }
     if (bucket.includes('://'))
       throw invalidOption(
         's3.bucket',
         `found ${JSON.stringify(bucket)}, expected only the name of the bucket`,
       )
     const sdk = await load()
-    const client = new sdk.s3.S3Client({
-      region: region ?? (await regionOf(sdk.s3)),
-      // Other services may not support the newer checksums, so the SDK sends them only where the protocol requires
-      // them.
-      ...(endpoint !== undefined && {
-        endpoint,
-        forcePathStyle: true,
-        requestChecksumCalculation: 'WHEN_REQUIRED' as const,
-        responseChecksumValidation: 'WHEN_REQUIRED' as const,
-      }),
-    })
-    if (endpoint !== undefined) addContentMd5(client, lifetime.clock)
-    return new S3Requests(place, sdk, client, timeoutMs, lifetime)
+    const region = options.region ?? (await regionOf(sdk.s3, checked.client))
+    return new S3Requests(place, sdk, { ...options, ...checked, region }, lifetime)
   }
 
-  private constructor(place: string, sdk: Sdk, client: OfS3.S3Client, timeoutMs: number, lifetime: Lifetime) {
+  private constructor(place: string, sdk: Sdk, settings: Settings, lifetime: Lifetime) {
+    const { endpoint, forcePathStyle = endpoint !== undefined, timeoutMs = TIMEOUT_MS } = settings
     this.s3 = sdk.s3
     this.#Upload = sdk.Upload
-    this.#client = client
     this.#place = place
     this.#timeoutMs = timeoutMs
     this.#clock = lifetime.clock
     this.#timeouts = new PlaceTimeouts(lifetime, place, '; plugins.backup.s3.timeoutMs sets the limit')
-    lifetime.signal.addEventListener('abort', () => client.destroy())
+    this.#uploadFields = settings.upload
+    this.#followsRegion = settings.client['followRegionRedirects'] !== false
+    this.#region = settings.region
+    const client = new sdk.s3.S3Client({
+      // Other services may not support the newer checksums, so the SDK sends them only where the protocol requires
+      // them.
+      ...(endpoint !== undefined && {
+        endpoint,
+        requestChecksumCalculation: 'WHEN_REQUIRED' as const,
+        responseChecksumValidation: 'WHEN_REQUIRED' as const,
+      }),
+      // The SDK sends a large body with this header through a new agent, without those options, such as `ca`.
+      ...(hasAgentOptions(settings.client) && { expectContinueHeader: false }),
+      ...settings.client,
+      forcePathStyle,
+      region: () => Promise.resolve(this.#region),
+      // The SDK would not remember the region, and so send every request twice.
+      followRegionRedirects: false,
+    })
+    this.#client = client
+    addToEveryRequest(client, picked(settings.upload, BUCKET_FIELDS))
+    if (endpoint !== undefined) addContentMd5(client, lifetime.clock)
+    if (!sharesConnections(settings.client)) lifetime.signal.addEventListener('abort', () => client.destroy())
   }
 
   /**
-   * The deadline covers the search for credentials, the retries of the SDK, and the body of any response but that of
-   * `GetObject`, which is read through `body`.
+   * The deadline covers the search for credentials, the retries of the SDK, a redirect to another region, and the body
+   * of any response but that of `GetObject`, which `download` reads.
    *
    * @throws `STORAGE_FAILED`, and `NOT_READY` for an archived object.
    */
@@ -86,23 +131,36 @@ export class S3Requests {
     const mebibytes = isUint8Array(Body) ? Math.floor(Body.length / MIB) : 0
     const factor = isComplete ? COMPLETE_FACTOR : 1 + sharing * mebibytes
     const send = (abortSignal: AbortSignal): Promise<unknown> =>
-      this.#client.send(command as OfS3.GetObjectCommand, { abortSignal }).catch((error: S3Error) => {
+      this.#sendToRegion(command as OfS3.GetObjectCommand, abortSignal).catch((error: S3Error) => {
         throw this.#translated(error)
       })
     return this.#timeouts.run('a request', factor * this.#timeoutMs, send, signal) as Promise<Output>
   }
 
-  async *body(name: string, body: Readable): AsyncGenerator<Uint8Array, void, undefined> {
+  /** The bytes of an object. @throws as `send`. */
+  async *download(
+    name: string,
+    input: OfS3.GetObjectCommandInput,
+  ): AsyncGenerator<Uint8Array, void, undefined> {
+    const get = (fields: Fields): Promise<OfS3.GetObjectCommandOutput> =>
+      this.send(new this.s3.GetObjectCommand({ ...fields, ...input }))
+    const key = picked(this.#uploadFields, CUSTOMER_KEY_FIELDS)
+    const { Body } = await get(key).catch((error: unknown) => {
+      if (!('SSECustomerKey' in key) || statusOf(error) !== 400) throw error
+      // S3 refuses the key for an object that was stored without one.
+      return get({}).catch(() => Promise.reject(error as Error))
+    })
     try {
-      yield* this.#timeouts.stream(name, this.#timeoutMs, body)
+      yield* this.#timeouts.stream(name, this.#timeoutMs, Body as Readable)
     } catch (error) {
       throw this.#translated(error as S3Error)
     }
   }
 
   /** Uploads an object, in parts if it is larger than `partSize`. Rejects at the first failure of a request. */
-  async upload(params: OfS3.PutObjectCommandInput, partSize: number, signal: AbortSignal): Promise<void> {
+  async upload(input: OfS3.PutObjectCommandInput, partSize: number, signal: AbortSignal): Promise<void> {
     signal.throwIfAborted()
+    const params = { ContentType: 'application/octet-stream', ...this.#uploadFields, ...input }
     const failure = new AbortController()
     const failed = Promise.withResolvers<never>()
     const fail = (error: unknown): void => {
@@ -132,6 +190,19 @@ export class S3Requests {
     }
   }
 
+  /** If the service names another region for the bucket, repeats the request there once. Later requests go there at once. */
+  async #sendToRegion(command: OfS3.GetObjectCommand, abortSignal: AbortSignal): Promise<unknown> {
+    const tried = this.#region
+    try {
+      return await this.#client.send(command, { abortSignal })
+    } catch (error) {
+      const named = regionIn(error as S3Error)
+      if (!this.#followsRegion || named === undefined || named === tried) throw error
+      this.#region = named
+      return this.#client.send(command, { abortSignal })
+    }
+  }
+
   #translated(error: S3Error): Error {
     if (error.name === 'AbortError' || ConcordError.is(error)) return error
     const { name, message, code, $response } = error
@@ -146,7 +217,9 @@ export class S3Requests {
     const date = $response?.headers?.['date']
     const clocks = name === 'RequestTimeTooSkewed' ? clockDifference(this.#clock.wallMs(), date) : ''
     const tls = code === 'EPROTO' ? '; the endpoint of a service without TLS begins with http://' : ''
-    const text = `${this.#place}: ${name}: ${message.trim()}${clocks}${tls}`
+    const region = regionIn(error)
+    const where = region === undefined ? '' : `; the service says that the bucket is in the region ${region}`
+    const text = `${this.#place}: ${name}: ${message.trim()}${clocks}${tls}${where}`
     return new ConcordError('STORAGE_FAILED', text, { outcome: 'not-applied', retryable: true, cause: error })
   }
 }
@@ -154,6 +227,15 @@ export class S3Requests {
 /** The HTTP status behind an error of `S3Requests`; undefined if there was no response. */
 export const statusOf = (error: unknown): number | undefined =>
   ((error as Error).cause as S3Error | undefined)?.$metadata?.httpStatusCode
+
+/** The region of the bucket, if the error says that the request went to another. It may become part of a host name. */
+function regionIn({ name, Region, $metadata, $response }: S3Error): string | undefined {
+  if (!REDIRECTS.has($metadata?.httpStatusCode) && !WRONG_REGION.has(name)) return undefined
+  const region = $response?.headers?.['x-amz-bucket-region'] ?? Region
+  return typeof region === 'string' && /^[a-z\d](?:[a-z\d-]{0,61}[a-z\d])?$/i.test(region)
+    ? region
+    : undefined
+}
 
 /** With `https://` unless it has a scheme. */
 function endpointOf({ endpoint }: S3Options): string | undefined {
@@ -179,8 +261,8 @@ async function load(): Promise<Sdk> {
 }
 
 /** From variables or the files of AWS. Other services rarely use the region, but the SDK requires one. */
-const regionOf = ({ S3Client }: typeof OfS3): Promise<string> =>
-  new S3Client({}).config.region().catch(() => 'us-east-1')
+const regionOf = ({ S3Client }: typeof OfS3, client: Fields): Promise<string> =>
+  new S3Client(picked(client, ['profile'])).config.region().catch(() => 'us-east-1')
 
 /** @param date header of the response, by the clock of the service. */
 function clockDifference(nowMs: number, date = ''): string {
@@ -188,6 +270,13 @@ function clockDifference(nowMs: number, date = ''): string {
   if (Number.isNaN(seconds)) return `; the clock of this machine says ${new Date(nowMs).toISOString()}`
   const side = seconds < 0 ? 'behind' : 'ahead of'
   return `; the clock of this machine is ${Math.abs(seconds)} s ${side} that of the service`
+}
+
+function addToEveryRequest(client: OfS3.S3Client, fields: Fields): void {
+  client.middlewareStack.add((next) => (args) => next({ ...args, input: { ...fields, ...args.input } }), {
+    step: 'initialize',
+    name: 'bucketFields',
+  })
 }
 
 /** Number of bytes hashed in one turn of the event loop. */

@@ -104,7 +104,8 @@ export async function s3Server(t: TestContext): Promise<S3Server> {
       const { pathname, searchParams: query } = new URL(incoming.url!, 'http://s3')
       const method = incoming.method!
       const isUpload = method === 'PUT'
-      const key = decodeURIComponent(pathname).slice(BUCKET.length)
+      const isInHost = incoming.headers.host!.startsWith('backups.')
+      const key = decodeURIComponent(pathname).slice(isInHost ? 1 : BUCKET.length)
       const request = { method, key, headers: incoming.headers, query, body, isUpload }
       found.requests.push(request)
       if (found.intercept(request, response)) return

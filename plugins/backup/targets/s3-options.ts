@@ -1,0 +1,68 @@
+/** Checks `s3.client` and `s3.upload`, which are passed to the AWS SDK. No message has their values, which may be secret. */
+import { invalidOption, type S3Options } from '../options.ts'
+
+export type Fields = Readonly<Record<string, unknown>>
+
+/** Options of the client that exist as options of `s3`, where further settings depend on them. */
+const OWN_CLIENT_FIELD = /^(?:region|endpoint|forcePathStyle)$/
+/** Fields that name or describe a single object or part. */
+const OWN_UPLOAD_FIELD =
+  /^(?:Bucket|Key|Body|Content(?:Length|MD5)|Checksum(?!Algorithm$|Type$).+|UploadId|PartNumber|MultipartUpload|MpuObjectSize)$/
+
+/** @throws `CONFIG_INVALID` - `client` is an instance, or has a field that is an option of `s3`. */
+export function clientFields({ client }: S3Options): Fields {
+  return checked('client', client, OWN_CLIENT_FIELD, (field) => `set plugins.backup.s3.${field} instead`)
+}
+
+/** @throws `CONFIG_INVALID` - `upload` is an instance, or has a field that Concord sets. */
+export function uploadFields({ upload }: S3Options): Fields {
+  return checked(
+    'upload',
+    upload,
+    OWN_UPLOAD_FIELD,
+    () => 'Concord sets this field for each object: remove it',
+  )
+}
+
+/** Whether the client uses a request handler or an agent of the application, which may have other requests under way. */
+export function sharesConnections({ requestHandler = {} }: Fields): boolean {
+  if (!isPlain(requestHandler) || 'handle' in requestHandler) return true
+  const { httpAgent = {}, httpsAgent = {} } = requestHandler
+  return !isPlain(httpAgent) || !isPlain(httpsAgent)
+}
+
+/** Whether an agent is given by its options, as a config in JSON or YAML must. */
+export const hasAgentOptions = ({ requestHandler }: Fields): boolean =>
+  isPlain(requestHandler) && [requestHandler['httpAgent'], requestHandler['httpsAgent']].some(isPlain)
+
+/** Those of the named fields that are set. */
+export const picked = (fields: Fields, names: readonly string[]): Fields =>
+  Object.fromEntries(Object.entries(fields).filter(([name]) => names.includes(name)))
+
+function checked(
+  option: string,
+  given: object | undefined,
+  own: RegExp,
+  advice: (field: string) => string,
+): Fields {
+  if (given === undefined) return {}
+  if (!isPlain(given))
+    throw invalidOption(`s3.${option}`, 'expected a plain object of options, found an instance')
+  const field = Object.keys(given).find((name) => own.test(name))
+  if (field !== undefined) throw invalidOption(`s3.${option}.${field}`, advice(field))
+  return writableCopy(given) as Fields
+}
+
+/** A config is frozen, and the SDK writes to some of its options, such as `credentials`. Keeps instances and functions. */
+function writableCopy(value: unknown): unknown {
+  if (Array.isArray(value)) return value.map(writableCopy)
+  if (!isPlain(value)) return value
+  return Object.fromEntries(Object.entries(value).map(([name, field]) => [name, writableCopy(field)]))
+}
+
+/** Also true for a plain object of another realm. */
+function isPlain(value: unknown): value is Fields {
+  if (typeof value !== 'object' || value === null) return false
+  const prototype: unknown = Object.getPrototypeOf(value)
+  return prototype === null || Object.getPrototypeOf(prototype) === null
+}
