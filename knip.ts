@@ -43,6 +43,7 @@ export default {
     'script',
     'umount',
     'unshare',
+    'weed',
   ],
   ignoreDependencies: ['swagger-ui-dist', ...ofSets],
   ignoreExportsUsedInFile: true,

@@ -35,6 +35,7 @@ export const TESTED_SLOWLY: Readonly<Record<string, readonly string[]>> = {
   'core/store/': [CONTRACT, 'test/system/model/'],
   'plugins/auth/': ['test/system/rights/'],
   'plugins/autopilot/': [`${CLUSTER}managed/`, 'test/runtime/rejoin/', 'test/sim/node/deploys/'],
+  'plugins/backup/': tools('seaweedfs'),
   'plugins/console/': ['test/system/tools/console/'],
   'plugins/event-stream/': tools('event-source', 'nginx'),
   'plugins/http/': [CONTRACT, ...tools('curl', 'many-connections', 'nginx', 'swagger-ui')],

@@ -47,6 +47,7 @@ jobs:
           persist-credentials: false
       # The runner's user owns the checkout, and git refuses the repository of another user.
       - run: chown -R "$(id -u):$(id -g)" .
-      - if: env.FORM == '--release' && matrix.stage == 'tools'
+      # For SeaweedFS, and with --release for other versions of PostgreSQL.
+      - if: matrix.stage == 'tools'
         uses: mamba-org/setup-micromamba@v2
       - run: .ci/run ${FORM:+"$FORM"} "$STAGE"
