@@ -38,6 +38,10 @@ const UNEXAMINED_FACTOR = 128
 /** Each plugin may store this share of the quota even when it is reached: revocations and backups need writes. */
 const PLUGIN_RESERVE_SHARE = 1 / 32
 const MIN_PLUGIN_RESERVE_BYTES = 1024 * 1024
+/** For the writes that several nodes had accepted when a store became full, and for the errors of an estimate. */
+const OVERSHOOT_SHARE = 1 / 100
+
+const reserveOf = (quota: number): number => Math.max(MIN_PLUGIN_RESERVE_BYTES, quota * PLUGIN_RESERVE_SHARE)
 
 export const NO_MEMORY_LIMITS: MemoryLimits = {
   quotaBytes: Number.MAX_SAFE_INTEGER,
@@ -117,8 +121,6 @@ export class MemoryQuota {
     if (command.kind === 'put' && command.key.startsWith(STAGED_PREFIX)) return true
     const space = spaceOf(this.#node.machine, command.header.space)!
     const after = addUse(memoryUseOfSpace(space), growth)
-    const reserveOf = (quota: number): number =>
-      Math.max(MIN_PLUGIN_RESERVE_BYTES, quota * PLUGIN_RESERVE_SHARE)
     const { quotaBytes, heapQuotaBytes } = this.#smallest
     return after.bytes <= reserveOf(quotaBytes) && after.heapBytes <= reserveOf(heapQuotaBytes)
   }
@@ -207,6 +209,20 @@ function memoryFull(what: string, after: MemoryStatus): ConcordError {
   const { limitedBy: member, ...details } = after
   const text = `memory quota exceeded: with ${what}, the store would use ${describeMemory(after)}; ${remedyFor(after)}`
   return new ConcordError('MEMORY_FULL', text, { details: { member, ...details } })
+}
+
+/**
+ * The limits for data that a cluster has held before: as at a start, a configured quota does not apply. They are what a store
+ * can grow to under the default quotas, which the memory of the members determines.
+ *
+ * @param ofPlugins the part of the data that belongs to plugins, and `plugins` their number.
+ */
+export function withLimitsOfHost(status: MemoryStatus, ofPlugins: MemoryUse, plugins: number): MemoryStatus {
+  const most = (quota: number, used: number): number =>
+    Math.floor(quota * (1 + OVERSHOOT_SHARE) + Math.min(used, plugins * reserveOf(quota)))
+  const capacityBytes = most(status.capacityBytes, ofPlugins.bytes)
+  const heapQuotaBytes = most(status.heapQuotaBytes, ofPlugins.heapBytes)
+  return { ...status, quotaBytes: capacityBytes, capacityBytes, heapQuotaBytes }
 }
 
 /**

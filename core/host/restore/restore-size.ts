@@ -16,7 +16,7 @@ import {
   noUse,
   pluginSpace,
 } from '../../machine/index.ts'
-import { checkFits } from '../../node/memory-quota.ts'
+import { checkFits, withLimitsOfHost } from '../../node/memory-quota.ts'
 import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import type { CheckOptions } from './whole-state-types.ts'
 
@@ -27,18 +27,21 @@ const INDEX = 'index/'
 /**
  * Passes the chunks of a state on.
  *
+ * @param isFirst the state is the first of a new cluster, so it only has to fit into the memory of the members.
  * @throws `MEMORY_FULL` - as soon as the records so far do not fit.
  */
 export async function* withinQuota(
   state: AsyncIterable<Uint8Array>,
   log: Pick<ReplicatedLog, 'machine' | 'status'>,
   scope: Scope,
+  isFirst = false,
 ): AsyncGenerator<Uint8Array> {
   const { machine } = log
   const { memory } = log.status()
   const before = memoryUse(machine)
   const after = addUse({ ...before }, replacedUse(machine, scope), -1)
   const size = new RestoredSize(machine, scope, after)
+  const plugins = Object.keys(scope.spaces ?? {}).length
   for await (const chunk of state) {
     size.add(chunk)
     // The old state stays until its copy, which begins as large as it, has become the new state.
@@ -47,7 +50,8 @@ export async function* withinQuota(
       heapBytes: before.heapBytes + Math.max(before.heapBytes, after.heapBytes),
     }
     const grows = after.bytes > before.bytes || after.heapBytes > before.heapBytes
-    checkFits('this restore', memory, grows ? after : noUse(), peak)
+    const limits = isFirst ? withLimitsOfHost(memory, size.ofPlugins, plugins) : memory
+    checkFits('this restore', limits, grows ? after : noUse(), peak)
     yield chunk
   }
 }
@@ -67,6 +71,7 @@ function replacedUse(machine: Machine, { prefix, spaces = {} }: Scope): MemoryUs
 }
 
 class RestoredSize {
+  readonly ofPlugins = noUse()
   readonly #use: MemoryUse
   readonly #prefix: string | undefined
   readonly #spaceIds: ReadonlySet<unknown>
@@ -87,7 +92,7 @@ class RestoredSize {
       for (const record of this.#parser?.records(chunk) ?? []) {
         const { space, key, bytes } = record
         if (space === 'users') this.#addUserKey(key, bytes)
-        else if (this.#spaceIds.has(space)) addUse(this.#use, memoryUseOfRecord(key, bytes))
+        else if (this.#spaceIds.has(space)) this.#addPluginKey(key, bytes)
         else if (space === 'facts' && key.startsWith(INDEX))
           this.#indexed.set(key.slice(INDEX.length), (Object(record.value) as IndexDefinition).prefix)
       }
@@ -96,6 +101,12 @@ class RestoredSize {
       // The bytes are not a state: the restore reports that.
       this.#parser = undefined
     }
+  }
+
+  #addPluginKey(key: string, bytes: number): void {
+    const use = memoryUseOfRecord(key, bytes)
+    addUse(this.#use, use)
+    addUse(this.ofPlugins, use)
   }
 
   #addUserKey(key: string, bytes: number): void {

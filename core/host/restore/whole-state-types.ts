@@ -108,7 +108,8 @@ export interface FoundingCall {
   /** Aborts when this node closes, or no longer leads. */
   readonly signal: AbortSignal
   /**
-   * Like `ctx.state.restore`; pass `revision`. Takes effect at most once, whichever leaders call it.
+   * Like `ctx.state.restore`; pass `revision`. Takes effect at most once, whichever leaders call it. The state may exceed
+   * the quota, as long as the members have the memory for it.
    *
    * @param origin a small value that says where the state is from, for `ctx.state.origin` on every member. Clients
    *   follow this cluster from those whose ids (at most 100) are in its `formerClusters`. Of two clusters that continue the same

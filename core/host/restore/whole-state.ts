@@ -181,7 +181,8 @@ export class StateOfCluster implements WholeState {
     const stager = new Stager(space, staged, { clock, partBytes, timeoutMs: partTimeoutMs, signal })
     const slices = new RestoredSlices(log, spaces, (ask) => this.#askAllMembers(signal, ask), prefix)
     try {
-      for await (const chunk of slices.checked(this.#accepted(state, { prefix, spaces }))) {
+      const isFirst = fence !== undefined
+      for await (const chunk of slices.checked(this.#accepted(state, { prefix, spaces }, isFirst))) {
         await stager.add(chunk)
         progress?.(stager.bytes)
       }
@@ -219,9 +220,13 @@ export class StateOfCluster implements WholeState {
   }
 
   /** Passes the chunks on, as long as this node can take their keys. */
-  #accepted(state: AsyncIterable<Uint8Array>, scope: CheckOptions): AsyncIterable<Uint8Array> {
+  #accepted(
+    state: AsyncIterable<Uint8Array>,
+    scope: CheckOptions,
+    isFirst = false,
+  ): AsyncIterable<Uint8Array> {
     const log = this.#ports.log()
-    return withCheckedValues(withinQuota(state, log, scope), log, this.#ports.hooks(), scope.prefix)
+    return withCheckedValues(withinQuota(state, log, scope, isFirst), log, this.#ports.hooks(), scope.prefix)
   }
 
   async #tryRestore(
