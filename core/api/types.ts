@@ -470,6 +470,11 @@ export interface Closed {
   readonly error?: Error | undefined
   /** With a plugin such as `autopilot`: why `close()` could not hand the vote over. Absent if the node had none, or has handed it over. */
   readonly keptVote?: KeptVote | undefined
+  /**
+   * With `autopilot` and `backup`: why the last voter could not make its last backup in the time of `close()`. The writes since
+   * the newest backup are then only on its disk. Absent if that backup was stored, even without its mark, or none was due.
+   */
+  readonly unsaved?: Error | undefined
 }
 
 /**

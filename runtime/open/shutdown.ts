@@ -46,6 +46,7 @@ export class Shutdown {
   #closing: Promise<void> | undefined
   #stopping: Promise<void> | undefined
   #lastError: Error | undefined
+  #unsaved: Error | undefined
   #beganAtMs: number | undefined
   /** The node is shared, and another process runs it next: it stays in its cluster. */
   #isPassedOn = false
@@ -113,8 +114,13 @@ export class Shutdown {
     } finally {
       // The next node and the application keep the error.
       detachError(why.error)
-      this.#closed.resolve(why)
+      detachError(this.#unsaved)
+      this.#closed.resolve(this.#resultOf(why))
     }
+  }
+
+  #resultOf(why: Closed): Closed {
+    return this.#unsaved === undefined ? why : { ...why, unsaved: this.#unsaved }
   }
 
   readonly #report = (error: unknown): void => this.#parts.nodeLog.log.error({ err: error }, 'while stopping')
@@ -146,17 +152,17 @@ export class Shutdown {
     await replicatedLog.drain(leftMs).catch(report)
     // It still leads only if it has found no successor.
     if (why.error === undefined && !this.#isPassedOn && replicatedLog.status().role === 'leader')
-      await this.#parts.managed?.saveLast(clock.monotonicMs() - this.#beganAtMs)
+      this.#unsaved = await this.#parts.managed?.saveLast(clock.monotonicMs() - this.#beganAtMs)
     if (why.error === undefined && this.#isOpenedAgain) {
       await replicatedLog.snapshotBeforeClose(snapshotByMs - clock.monotonicMs())
       // The log is complete without the snapshot, so the stop is still a clean one.
       if (replicatedLog.stopCause !== undefined) report(replicatedLog.stopCause)
     }
     operations.close(stopped, 'all')
-    host.hooks.stopped.call(why)
+    host.hooks.stopped.call(this.#resultOf(why))
     await host.close().catch(report)
     await withStepTimeout(clock, (answered) => this.#release(why.error === undefined, answered)).catch(report)
-    this.#parts.onStopped(why)
+    this.#parts.onStopped(this.#resultOf(why))
     nodeLog.flush()
   }
 

@@ -369,8 +369,12 @@ export class SharedHandle extends SharedStore implements Shared {
     const stopFollowing = access.onOwner(follow)
     await release(this.#common.finish())
     stopFollowing()
-    const keptVote = ofNode?.keptVote
-    this.#closed.resolve({ reason: 'closed', ...(keptVote !== undefined && { keptVote }) })
+    const { keptVote, unsaved } = ofNode ?? {}
+    this.#closed.resolve({
+      reason: 'closed',
+      ...(keptVote !== undefined && { keptVote }),
+      ...(unsaved !== undefined && { unsaved }),
+    })
   }
 
   [Symbol.asyncDispose](): Promise<void> {

@@ -43,6 +43,7 @@ export type FromThread =
 interface SentClosed {
   readonly reason: Closed['reason']
   readonly keptVote: Closed['keptVote']
+  readonly unsaved: SentError | undefined
   readonly error: SentError | undefined
 }
 
@@ -63,16 +64,19 @@ const MAX_CAUSES = 8
 export const encodeClosed = ({
   reason,
   keptVote,
+  unsaved,
   error,
 }: Omit<Closed, 'error'> & { error?: unknown }): SentClosed => ({
   reason,
   keptVote,
+  unsaved: unsaved === undefined ? undefined : encodeError(unsaved),
   error: error === undefined ? undefined : encodeError(error),
 })
 
-export const decodeClosed = ({ reason, keptVote, error }: SentClosed): Closed => ({
+export const decodeClosed = ({ reason, keptVote, unsaved, error }: SentClosed): Closed => ({
   reason,
   ...(keptVote !== undefined && { keptVote }),
+  ...(unsaved !== undefined && { unsaved: decodeError(unsaved) }),
   ...(error !== undefined && { error: decodeError(error) }),
 })
 

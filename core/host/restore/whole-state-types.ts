@@ -63,7 +63,8 @@ export interface StateKeeper {
   restore(call: FoundingCall): Promise<void>
   /**
    * Called when the last voter closes, after its last write: `ctx.state.read` still works. Has what `close()` has left of
-   * `shutdownMs` + `leaveMs` + `pluginTimeoutMs`, and at least the last of these.
+   * `shutdownMs` + `leaveMs` + `pluginTimeoutMs`, and at least the last of these. Within that time it is called again if it
+   * rejects, or beside a call that is silent for half of the rest; so is `EndKeeper.mark`. The signal ends the calls that remain.
    */
   save(signal: AbortSignal): Promise<void>
   /** Default: none, so instances that return with their disks after a stop of all wait for the last voter. */

@@ -68,4 +68,9 @@ async function stop(): Promise<void> {
     reporting.then((schedule) => schedule.close({ interrupt: false, timeoutMs: 30_000 })),
   ])
   await db.close()
+  // The last instance makes a backup. Without it, the latest writes are lost together with this disk.
+  const { unsaved } = await db.closed
+  if (unsaved === undefined) return
+  console.error('the latest writes are only on this disk:', unsaved.message)
+  process.exitCode = 1
 }

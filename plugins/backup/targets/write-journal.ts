@@ -12,6 +12,8 @@ const TTL = 35 * 86_400
 export const ABANDONED_MS = 86_400_000
 /** Bound of the records while leftovers cannot be removed; further writes are not recorded. */
 const MAX_RECORDS = 100
+/** The least time between two warnings about leftovers: the last backup is retried every few seconds. */
+const QUIET_MS = 60_000
 
 interface StartedWrite {
   readonly name: string
@@ -27,6 +29,7 @@ export class WriteJournal {
   readonly #place: BackupPlace
   /** Names of the files that this process is writing. */
   readonly #running = new Set<string>()
+  #quietUntilMs = -Infinity
 
   constructor(ctx: JournalContext, place: BackupPlace) {
     this.#ctx = ctx
@@ -39,7 +42,9 @@ export class WriteJournal {
     if (this.#place.removeUnfinished === undefined) return this.#place.write(name, file, signal)
     // The backup matters more than its bookkeeping, so no failure of the journal fails it.
     await this.#removeLeftovers(signal).catch((error: unknown) => {
-      if (!signal.aborted) log.warn({ err: error }, 'cannot remove the parts of an unfinished backup')
+      if (signal.aborted || clock.monotonicMs() < this.#quietUntilMs) return
+      this.#quietUntilMs = clock.monotonicMs() + QUIET_MS
+      log.warn({ err: error }, 'cannot remove the parts of an unfinished backup')
     })
     const key = `${PREFIX}${node.id}/${name}`
     const forget = (): Promise<unknown> => space.delete(key).catch(() => undefined)

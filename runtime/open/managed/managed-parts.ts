@@ -53,7 +53,7 @@ export interface ManagedParts {
   /** The node begins to stop. */
   stop(): void
   /** See last-save.ts. @param spentMs how long `close()` has taken so far. */
-  saveLast(spentMs: number): Promise<void>
+  saveLast(spentMs: number): Promise<Error | undefined>
 }
 
 export function managedPartsOf(node: OpeningNode): ManagedParts {

@@ -179,7 +179,11 @@ export class Restarter {
     const reason = this.#closing.signal.aborted ? undefined : this.#policy.noteFailure(this.config, error)
     if (reason === undefined) {
       this.#enter({ name: 'ended', result: why })
-      void node.closed.then(() => this.#finish())
+      void node.closed.then((result) => {
+        // Only now does it say whether the last backup has succeeded.
+        this.#state = { name: 'ended', result }
+        this.#finish()
+      })
       return false
     }
     const ports = this.#ports()

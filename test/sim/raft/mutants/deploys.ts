@@ -143,7 +143,7 @@ export const deployMutants: readonly Mutant[] = [
   mutant(
     'A28',
     'marks no end',
-    [`${OPEN}/last-save.ts`, 'await keeper.end.mark({ clusterId: identity.clusterId, term, signal })', ''],
+    [`${OPEN}/last-save.ts`, 'end.mark({ clusterId, term, signal: own })', 'Promise.resolve()'],
     'stops',
   ),
   mutant(
@@ -219,7 +219,7 @@ export const deployMutants: readonly Mutant[] = [
   tested(
     'A40',
     'marks an end beside other voters',
-    [`${OPEN}/last-save.ts`, ' || !isEnd || !isOnlyVoter()', ''],
+    [`${OPEN}/last-save.ts`, ' || !isEnd()', ''],
     [LAST_SAVE, /beside other voters/],
   ),
   tested(
