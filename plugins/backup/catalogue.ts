@@ -7,6 +7,7 @@ import type { Keyring } from './format/keyring.ts'
 import type { BackupInfo, BackupReport } from './methods.ts'
 import type { BackupPlace, KeptFile } from './targets/place.ts'
 import { openedHeader, readBackup } from './format/read-file.ts'
+import { Verdicts } from './verdicts.ts'
 
 export const SUFFIX = '.backup'
 
@@ -15,8 +16,6 @@ export const isBackupName = (name: string): boolean => name.endsWith(SUFFIX) && 
 const TRAILER_BYTES = 256
 /** Number of files that are read in parallel. */
 const TOGETHER = 8
-/** A file can decay without a change of its size or time, so a successful verification counts only for this long. */
-const VERIFIED_MS = 7 * 86_400_000
 
 export const NAME_PREFIX = 'concord_backup_'
 
@@ -46,13 +45,13 @@ export class Catalogue {
   readonly #clock: Clock
   /** Backups whose first and last lines show no problem, by `idOf` their file. */
   #known: ReadonlyMap<string, BackupInfo> = new Map()
-  /** The last verification of each file, by `idOf`; `atMs` is a wall time. */
-  readonly #verdicts = new Map<string, { readonly problem: string | null; readonly atMs: number }>()
+  readonly verdicts: Verdicts
 
   constructor(place: BackupPlace, keyring: Keyring, clock: Clock) {
     this.#place = place
     this.#keyring = keyring
     this.#clock = clock
+    this.verdicts = new Verdicts(place.name, clock)
   }
 
   /** The newest backup first. */
@@ -64,8 +63,7 @@ export class Catalogue {
     }
     const sound = found.filter(({ info }) => info.problem === null)
     this.#known = new Map(sound.map(({ file, info }) => [idOf(file), info]))
-    const ids = new Set(files.map(idOf))
-    for (const id of this.#verdicts.keys()) if (!ids.has(id)) this.#verdicts.delete(id)
+    this.verdicts.keepOnly(files)
     return found
       .map((listed) => this.#withVerdict(listed))
       .toSorted((a, b) => Date.parse(b.info.createdAt) - Date.parse(a.info.createdAt))
@@ -86,14 +84,13 @@ export class Catalogue {
       if (!ConcordError.is(error) || error.code !== 'CORRUPTED') throw error
       problem = problemOf(error)
     }
-    this.#verdicts.set(idOf(file), { problem, atMs: this.#clock.wallMs() })
+    this.verdicts.record(file, problem)
     return { name, isValid: problem === null, problem, keys }
   }
 
-  /** Whether this node has read the whole file recently, and found it intact. */
+  /** Whether the whole file was read recently and found intact, as far as this node knows. */
   isVerified(file: KeptFile): boolean {
-    const verdict = this.#verdicts.get(idOf(file))
-    return verdict?.problem === null && Math.abs(this.#clock.wallMs() - verdict.atMs) < VERIFIED_MS
+    return this.verdicts.isVerified(file)
   }
 
   async #find(file: KeptFile): Promise<Listed> {
@@ -102,7 +99,7 @@ export class Catalogue {
   }
 
   #withVerdict({ file, info }: Listed): Listed {
-    const problem = info.problem ?? this.#verdicts.get(idOf(file))?.problem ?? null
+    const problem = info.problem ?? this.verdicts.problemOf(file)
     return { file, info: { ...info, problem } }
   }
 }

@@ -1,8 +1,10 @@
-/** Selects the old backups that may be deleted. */
-import { ConcordError } from '../../core/plugin.ts'
+/** Selects the old backups that may be deleted, and deletes them. */
+import { type Clock, ConcordError } from '../../core/plugin.ts'
 import { type Catalogue, type Listed, nameOf } from './catalogue.ts'
 import type { BackupReport } from './methods.ts'
-import type { KeptFile } from './targets/place.ts'
+import type { BackupPlace, KeptFile } from './targets/place.ts'
+import { isTimeout } from './targets/timeouts.ts'
+import { VERIFIED_MS } from './verdicts.ts'
 
 /** A valid backup, as far as its header and trailer show. */
 export interface DatedBackup {
@@ -21,25 +23,25 @@ export interface Retention {
 }
 
 const DAY_MS = 86_400_000
+const MIN_READS = 4
+const OVERDUE_PER_READ = 10
+/** A run ends when its failed deletions have taken this long together. */
+const FAILING_MS = 30_000
 
 /**
- * The backups that `keepCount` keeps, or the newest one without that rule.
- *
- * Both orders count, that of the times and that of the revisions: after an error of a wall clock, the times of some
- * backups are wrong.
+ * The orders in which `keepCount` counts, that of the times and that of the revisions: after an error of a wall clock, the
+ * times of some backups are wrong.
  */
-function keptByCount<T extends DatedBackup>(backups: readonly T[], { keepCount = 1 }: Retention): Set<T> {
-  return new Set([
-    ...backups.toSorted((a, b) => b.createdMs - a.createdMs).slice(0, keepCount),
-    ...backups.toSorted((a, b) => b.revision - a.revision).slice(0, keepCount),
-  ])
-}
+const ordersOf = <T extends DatedBackup>(backups: readonly T[]): T[][] => [
+  backups.toSorted((a, b) => b.createdMs - a.createdMs),
+  backups.toSorted((a, b) => b.revision - a.revision),
+]
 
 /** Names of the backups that neither rule keeps, the newest first. The newest of all is always kept. */
 export function expendable(backups: readonly DatedBackup[], rules: Retention, nowMs: number): string[] {
   const { keepCount, keepDays } = rules
   if (keepCount === undefined && keepDays === undefined) return []
-  const kept = keptByCount(backups, rules)
+  const kept = new Set(ordersOf(backups).flatMap((order) => order.slice(0, keepCount ?? 1)))
   const isYoung = ({ createdMs }: DatedBackup): boolean =>
     keepDays !== undefined && nowMs - createdMs < keepDays * DAY_MS
   return backups
@@ -66,8 +68,23 @@ export interface Selection {
 }
 
 /**
+ * How many backups a scheduled run may read whole: enough to verify the kept ones twice before a verdict expires. Runs may be
+ * rarer than scheduled, and verdicts may be lost, so the number also grows with the backups that wait for their deletion.
+ */
+const readsPerRun = (keepCount: number, intervalMs: number, overdue: number): number =>
+  MIN_READS + Math.floor((2 * keepCount * intervalMs) / VERIFIED_MS + overdue / OVERDUE_PER_READ)
+
+interface Run {
+  readonly nowMs: number
+  readonly signal: AbortSignal
+  /** The time until the next scheduled run, which continues the work of this one. Default: this one reads all it needs. */
+  readonly intervalMs?: number | undefined
+}
+
+/**
  * Applies the rules, and counts only backups that are verified. Reads nothing if there is nothing to delete. Otherwise
- * reads each backup that `keepCount` keeps and that has no recent verification, and always at least one.
+ * reads each backup that `keepCount` keeps and that has no recent verification, and always at least one. One that a
+ * scheduled run has no read left for is neither counted nor deleted.
  *
  * @throws the error of a read: no backup is deleted while the place fails.
  */
@@ -75,11 +92,18 @@ export async function selectOld(
   catalogue: Pick<Catalogue, 'verify' | 'isVerified'>,
   backups: readonly Listed[],
   rules: Retention,
-  { nowMs, signal }: { readonly nowMs: number; readonly signal: AbortSignal },
+  { nowMs, signal, intervalMs = Infinity }: Run,
 ): Promise<Selection> {
+  const { keepCount = 1 } = rules
+  const candidates = backups.map(({ file, info: { name, createdAt, revision } }) => {
+    return { file, name, createdMs: Date.parse(createdAt), revision: revision ?? 0 }
+  })
+  const names = new Set(expendable(candidates, rules, nowMs))
+  const maxReads = readsPerRun(keepCount, intervalMs, names.size)
   const reports: BackupReport[] = []
   const isIntact = async (file: KeptFile): Promise<boolean> => {
     if (reports.some(({ isValid }) => isValid) && catalogue.isVerified(file)) return true
+    if (reports.length >= maxReads) return false
     signal.throwIfAborted()
     try {
       reports.push(await catalogue.verify(file, signal))
@@ -90,15 +114,54 @@ export async function selectOld(
       throw error
     }
   }
-  let candidates = backups.map(({ file, info: { name, createdAt, revision } }) => {
-    return { file, name, createdMs: Date.parse(createdAt), revision: revision ?? 0 }
-  })
-  for (;;) {
-    const names = expendable(candidates, rules, nowMs)
-    if (names.length === 0) return { names, reports }
-    const unusable = new Set<DatedBackup>()
-    for (const one of keptByCount(candidates, rules)) if (!(await isIntact(one.file))) unusable.add(one)
-    if (unusable.size === 0) return { names, reports }
-    candidates = candidates.filter((one) => !unusable.has(one))
+  const unusable = new Set<DatedBackup>()
+  for (const order of ordersOf(candidates)) {
+    let counted = 0
+    for (const one of order) {
+      if (counted === keepCount || names.size === 0) break
+      names.delete(one.name)
+      if (!unusable.has(one) && (await isIntact(one.file))) counted++
+      else unusable.add(one)
+    }
   }
+  return { names: [...names], reports }
+}
+
+interface Removal {
+  /** In the order of the given names. */
+  readonly removed: readonly string[]
+  readonly errors: readonly unknown[]
+}
+
+/**
+ * Deletes the oldest backup first, and goes on after a refusal, as by Object Lock. Ends early if the place does not answer.
+ *
+ * @param names the newest first.
+ * @param failed the names that earlier runs could not delete, which this one updates. They come last, and take turns.
+ */
+export async function removeOld(
+  place: BackupPlace,
+  names: readonly string[],
+  { clock, signal }: { readonly clock: Pick<Clock, 'monotonicMs'>; readonly signal: AbortSignal },
+  failed = new Set<string>(),
+): Promise<Removal> {
+  const left = new Set(names)
+  for (const name of failed) if (!left.has(name)) failed.delete(name)
+  const errors: unknown[] = []
+  let failingMs = 0
+  for (const name of [...names.filter((one) => !failed.has(one)).toReversed(), ...failed]) {
+    signal.throwIfAborted()
+    const startedMs = clock.monotonicMs()
+    failed.delete(name)
+    try {
+      await place.remove(name)
+      left.delete(name)
+    } catch (error) {
+      failed.add(name)
+      errors.push(error)
+      failingMs += clock.monotonicMs() - startedMs
+      if (isTimeout(error) || failingMs >= FAILING_MS) break
+    }
+  }
+  return { removed: names.filter((name) => !left.has(name)), errors }
 }

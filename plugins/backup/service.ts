@@ -22,7 +22,7 @@ import { PartUploads } from './parts.ts'
 import { type BackupPlace, placeAt } from './targets/place.ts'
 import { readBackup } from './format/read-file.ts'
 import { checkRequest, Restorer } from './restorer.ts'
-import { type Retention, isManagedBy, selectOld } from './retention.ts'
+import { type Retention, type Selection, isManagedBy, removeOld, selectOld } from './retention.ts'
 import type { SaveTime } from './save-time.ts'
 import { Spool } from './spool.ts'
 import { TemporaryFiles } from './temporary-files.ts'
@@ -36,6 +36,9 @@ const LEFT_OUT = ['audit-log', 'backup']
 
 /** Members that support this `applyVersion` can read backups with a stretched key. */
 const APPLY_VERSION_WITH_SCRYPT = 5
+
+/** The shared verdicts have room for this many, beside the first and a renewed one of each kept backup. */
+const SPARE_VERDICTS = 20
 
 const UNAUTHENTICATED = 'is not encrypted, although a key is configured: nothing proves who wrote it'
 
@@ -114,6 +117,9 @@ export class Backups {
   readonly #restorer: Restorer
   /** Listings and cleanups read the header of every backup, so a burst of them must not run side by side. */
   readonly #turns = new OneAtATime()
+  /** See `removeOld`. */
+  readonly #undeleted = new Set<string>()
+  #isApplyingRetention = false
   readonly outcomes: Outcomes
   /** Uploads in parts. */
   readonly parts: PartUploads
@@ -270,9 +276,24 @@ export class Backups {
   }
 
   async verify(name: string, from = this.#configured): Promise<BackupReport> {
-    const report = await from.catalogue.verify(await mustFind(from.place, name))
-    if (from === this.#configured) this.outcomes.verified(report.isValid)
+    const file = await mustFind(from.place, name)
+    if (from !== this.#configured) return from.catalogue.verify(file)
+    const { verdicts } = from.catalogue
+    verdicts.load(this.#ctx.space)
+    const former = verdicts.problemOf(file)
+    const report = await from.catalogue.verify(file)
+    this.outcomes.verified(report.isValid)
+    if (report.problem !== former) await this.#shareVerdicts()
     return report
+  }
+
+  /** Never rejects: a verdict that is not shared costs another member one download. */
+  async #shareVerdicts(): Promise<void> {
+    const { space, log, signal } = this.#ctx
+    const count = 2 * this.#config.keepCount + SPARE_VERDICTS
+    await this.#configured.catalogue.verdicts.share(space, count).catch((error: unknown) => {
+      if (!signal.aborted) log.warn({ err: error }, 'cannot record which backups are verified')
+    })
   }
 
   /** Why a new cluster could not continue the cluster from this backup without a loss; null if it could. Reads the whole file. */
@@ -367,15 +388,19 @@ export class Backups {
     return receive(to, name, content, signal)
   }
 
-  /** @param select narrows the backups that the rules count and delete. */
+  /**
+   * @param select narrows the backups that the rules count and delete.
+   * @param intervalMs of the schedule, for a run that may leave work to the next one.
+   */
   async cleanup(
     given: CleanupRequest = {},
     signal: AbortSignal = this.#ctx.signal,
     from = this.#configured,
     select = async (managed: readonly Listed[]): Promise<readonly Listed[]> => managed,
+    intervalMs?: number,
   ): Promise<Cleaned> {
     return this.#turns.run(`cleanup ${from.place.name}`, undefined, () =>
-      this.#cleanup(given, signal, from, select),
+      this.#cleanup(given, signal, from, select, intervalMs),
     )
   }
 
@@ -384,11 +409,14 @@ export class Backups {
     signal: AbortSignal,
     from: Destination,
     select: (managed: readonly Listed[]) => Promise<readonly Listed[]>,
+    intervalMs: number | undefined,
   ): Promise<Cleaned> {
     const { place, catalogue } = from
     const { store, clock, log } = this.#ctx
     const isGiven = given.keepCount !== undefined || given.keepDays !== undefined
     const rules = isGiven ? given : this.#config
+    const isConfigured = from === this.#configured
+    if (isConfigured) catalogue.verdicts.load(this.#ctx.space)
     const all = await catalogue.list()
     const clusters = [...new Set(all.flatMap(({ info }) => info.cluster ?? []))]
     if (given.cluster !== undefined && !clusters.includes(given.cluster)) {
@@ -405,21 +433,37 @@ export class Backups {
       origin === undefined || info.cluster === cluster || Date.parse(info.createdAt) <= origin.restoredMs
     const managed = all.filter((listed) => own.some((one) => isManagedBy(one, listed))).filter(isContinued)
     const nowMs = clock.wallMs()
-    const { names, reports } = await selectOld(catalogue, await select(managed), rules, { nowMs, signal })
+    let selection: Selection
+    try {
+      selection = await selectOld(catalogue, await select(managed), rules, { nowMs, signal, intervalMs })
+    } finally {
+      // Also after a failed download, so that the earlier ones are not repeated.
+      if (isConfigured) await this.#shareVerdicts()
+    }
+    const { names, reports } = selection
     const damaged = reports.filter(({ isValid }) => !isValid)
     for (const { name, problem } of damaged) log.warn({ name, problem }, 'a backup is damaged')
-    if (reports.length > 0 && from === this.#configured) this.outcomes.verified(damaged.length === 0)
-    for (const name of names) {
-      signal.throwIfAborted()
-      await place.remove(name)
-    }
-    if (names.length > 0) log.info({ removed: names }, 'old backups deleted')
-    return { removed: names }
+    if (reports.length > 0 && isConfigured) this.outcomes.verified(damaged.length === 0)
+    const undeleted = isConfigured ? this.#undeleted : undefined
+    const { removed, errors } = await removeOld(place, names, { clock, signal }, undeleted)
+    if (removed.length > 0) log.info({ removed }, 'old backups deleted')
+    if (errors.length > 0) throw errors[0]
+    return { removed }
   }
 
-  /** Runs after each scheduled backup. */
-  async applyRetention(): Promise<void> {
-    if (!this.outcomes.hasFailed) await this.cleanup()
+  /**
+   * Runs after each scheduled backup. Does nothing while the previous run continues.
+   *
+   * @param intervalMs the time until the next scheduled backup.
+   */
+  async applyRetention(intervalMs?: number): Promise<void> {
+    if (this.outcomes.hasFailed || this.#isApplyingRetention) return
+    this.#isApplyingRetention = true
+    try {
+      await this.cleanup({}, this.#ctx.signal, this.#configured, undefined, intervalMs)
+    } finally {
+      this.#isApplyingRetention = false
+    }
   }
 
   /** Applies the rules to last backups alone: without a schedule, one that was requested stays until `cleanup`. */

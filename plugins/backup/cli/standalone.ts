@@ -7,7 +7,7 @@ import { SUFFIX } from '../catalogue.ts'
 import type { BackupInfo, RestoreReport, RestoreRequest } from '../methods.ts'
 import { DEFAULT_RETENTION } from '../options.ts'
 import { checkRequest } from '../restorer.ts'
-import { type Retention, isManagedBy, selectOld } from '../retention.ts'
+import { type Retention, isManagedBy, removeOld, selectOld } from '../retention.ts'
 import type { Cleaned } from '../service.ts'
 import { downloadTo, pause, uploadFrom } from './file-commands.ts'
 import {
@@ -198,7 +198,8 @@ export async function cleanup(call: Call): Promise<unknown> {
     nowMs: call.clock.wallMs(),
     signal: call.signal,
   })
-  for (const name of names) await place.remove(name)
+  const { errors } = await removeOld(place, names, call)
+  if (errors.length > 0) throw errors[0]
   const unusable = all.filter(({ info }) => info.problem !== null)
   for (const { info } of unusable) call.hint(`Kept ${JSON.stringify(info.name)}: ${info.problem}`)
   return { removed: names } satisfies Cleaned

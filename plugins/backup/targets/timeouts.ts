@@ -15,6 +15,10 @@ const WRITE_MS_PER_MIB = 30_000
 /** `signal` aborts when the node closes, and ends all calls. */
 export type Lifetime = Pick<Context, 'clock' | 'signal'>
 
+/** Whether a call of a place has ended at its time limit. */
+export const isTimeout = (error: unknown): boolean =>
+  ConcordError.is(error) && error.details?.['limitMs'] !== undefined
+
 /** Unlike `withDeadline`, aborts the work itself: at its time limit, and when the node closes. */
 export class PlaceTimeouts {
   readonly #lifetime: Lifetime
@@ -96,7 +100,7 @@ export class PlaceTimeouts {
     call.signal.addEventListener('abort', () => aborted.reject(call.signal.reason))
     const cancel = (): void => call.abort(signal?.reason)
     const timer = clock.after(Math.min(Math.max(limitMs, 0), MAX_MS), () => {
-      const options = { outcome: 'not-applied', retryable: true } as const
+      const options = { outcome: 'not-applied', retryable: true, details: { limitMs } } as const
       call.abort(new ConcordError('STORAGE_FAILED', `${this.#place}: ${problem}${this.#hint}`, options))
     })
     signal?.addEventListener('abort', cancel)

@@ -131,6 +131,18 @@ suite('a cleanup', () => {
     assert.equal(place.files.size, 2)
   })
 
+  test('deletes the other backups when some are refused, and then fails', async (t) => {
+    const place = memoryPlace()
+    const db = await opened(t, place)
+    const names = await create(db, 6)
+    const locked = [names[0], names[2], names[4]]
+    const { remove } = place
+    place.remove = (name) => (locked.includes(name) ? Promise.reject(new Error('Object Lock')) : remove(name))
+    const refusal = { code: 'STORAGE_FAILED', message: 'memory: Object Lock' }
+    await assert.rejects(db.backup.cleanup({ keepCount: 1 }), refusal)
+    assert.deepEqual([...place.files.keys()], [...locked, names[5]])
+  })
+
   test('leaves copies, and the backups of another cluster unless it is named', async (t) => {
     const place = memoryPlace()
     const [ours, theirs] = [await opened(t, place), await opened(t, place)]
