@@ -193,6 +193,46 @@ suite('scheduled backups', () => {
     assert.equal(all[0]!.skipped + all[1]!.skipped, 2)
   })
 
+  test('that get no backup are counted by one node, and none that a node has served', async () => {
+    const start = '2026-01-01T00:05Z'
+    for (const [failures, runMs] of [
+      [1, 0],
+      [30, 0],
+      [30, 25 * MINUTE],
+    ] as const) {
+      const { made, all, pass } = await nodesAt(start, {
+        schedule: '*/10 * * * *',
+        nodes: 3,
+        failures,
+        runMs,
+      })
+      await pass(2 * HOUR)
+      for (const one of all) one.close()
+      await pass(HOUR)
+      // A run that began at the last of the 12 times, or before it, may have passed more of them.
+      const lastMs = Date.parse(`${made.at(-1)}Z`) + runMs
+      const times = Math.floor((lastMs - Date.parse('2026-01-01T00:00Z')) / (10 * MINUTE))
+      const skipped = all.reduce((sum, one) => sum + one.skipped, 0)
+      assert.equal(skipped, times - made.length, `${failures} failures: ${made.join()}`)
+    }
+  })
+
+  test('are counted while another backup has the lock, but not before their schedule was configured', async () => {
+    const daily = await nodesAt('2026-01-01T02:30Z', { schedule: '0 3 * * *' })
+    await daily.pass(HOUR)
+    daily.all[0]!.close()
+    const { space } = daily
+    const { made, all, pass } = await nodesAt('2026-01-01T12:30Z', { schedule: '0 * * * *', space, nodes: 2 })
+    await pass(HOUR)
+    assert.equal(all[0]!.skipped + all[1]!.skipped, 0)
+    await space.put('turn', { node: 'other', sinceMs: 0 })
+    await pass(3 * HOUR)
+    await space.txn({ compare: [], success: [{ op: 'delete', key: 'turn' }] })
+    await pass(HOUR)
+    assert.deepEqual(made.slice(-2), ['2026-01-01T16:31', '2026-01-01T17:00'])
+    assert.equal(all[0]!.skipped + all[1]!.skipped, 2)
+  })
+
   test('are retried after a failure with growing pauses, and at most until the next planned time', async () => {
     const once = await nodesAt('2026-01-01T02:30Z', { schedule: '0 3 * * *', failures: 3 })
     await once.pass(24 * HOUR)
