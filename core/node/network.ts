@@ -13,6 +13,8 @@ export interface Network extends Pick<Transport, 'send' | 'call'> {
   readonly waitsFor: string | undefined
   /** The node must neither campaign nor vote. Default false. */
   readonly abstains?: boolean
+  /** The node must not campaign. Default false. */
+  readonly staysFollower?: boolean
   /** For `status().unsafe`. */
   readonly unsafe?: readonly string[]
   /** Why a peer has refused this node's data since its last new connection, in words. */

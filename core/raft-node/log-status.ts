@@ -3,6 +3,7 @@ import {
   commitRecord,
   committedOn,
   durableEnd,
+  lastTimes,
   isMembershipSettled,
   membershipNow,
   status,
@@ -20,6 +21,8 @@ export interface ConsensusView {
   readonly isSettled: boolean
   /** The last entry that is durable here. */
   readonly durable: EntryId
+  /** Of the last entry in the log. */
+  readonly lastTimes: ReturnType<typeof lastTimes>
   /**
    * This node may lack entries that it has acknowledged, and does not vote until a leader has caught it up.
    */
@@ -40,6 +43,9 @@ export function consensusViewOf(raft: Raft): ConsensusView {
     isSettled: isMembershipSettled(raft),
     get durable() {
       return durableEnd(raft)
+    },
+    get lastTimes() {
+      return lastTimes(raft)
     },
     get isInDoubt() {
       return status(raft).tailInDoubt

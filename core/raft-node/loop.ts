@@ -48,7 +48,8 @@ export function turn(node: RaftNode): void {
     const { raft } = node
     const time = node.time()
     setRoom(raft, node.ports.log.room())
-    setAbstaining(raft, node.ports.network.abstains === true)
+    const { abstains, staysFollower } = node.ports.network
+    setAbstaining(raft, abstains === true, staysFollower)
     for (const input of node.inputs.splice(0)) step(raft, time, input)
     appendProposals(node, time)
     if (hasReady(raft)) {

@@ -47,7 +47,7 @@ export function isElectable(raft: RaftState): boolean {
 }
 
 function mayCampaign(raft: RaftState): boolean {
-  return raft.time.monotonicMs >= raft.votesFromMs && canLead(raft)
+  return raft.time.monotonicMs >= raft.votesFromMs && canLead(raft) && !raft.staysFollower
 }
 
 /** Whether this node could lead, apart from a lease that it may have promised before it restarted. */

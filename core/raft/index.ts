@@ -10,7 +10,7 @@ import { contactAtMs } from './contact.ts'
 import type { Input } from './input.ts'
 import { checkInvariants as checkInvariantsOf } from './invariants.ts'
 import type { CheckedState } from './invariants.ts'
-import { effectiveMembership } from './log.ts'
+import { effectiveMembership, lastStamp } from './log.ts'
 import { isJoint } from './membership.ts'
 import type { MembershipChange } from './membership.ts'
 import type { CurrentMembership } from './next-membership.ts'
@@ -175,9 +175,10 @@ export function membershipDue(raft: Raft, voters: number): MembershipChange | un
   return membershipDueIn(inside(raft), voters)
 }
 
-/** While set, the node follows a leader, but neither campaigns nor votes, unless a leader hands over. */
-export function setAbstaining(raft: Raft, abstains: boolean): void {
+/** While set, the node follows a leader, but neither campaigns nor votes, unless a leader hands over. With `staysFollower` alone, it votes. */
+export function setAbstaining(raft: Raft, abstains: boolean, staysFollower = false): void {
   inside(raft).abstains = abstains
+  inside(raft).staysFollower = staysFollower
 }
 
 /** Sets the free space on the disk: to be called before each turn. Without it, space is unlimited. */
@@ -255,6 +256,12 @@ export function snapshotMeta(raft: Raft, index: Index): SnapshotMeta {
 /** The core refers to the data of no entry up to this index any more, and no later `Ready` contains it. */
 export function releasedIndex(raft: Raft): Index {
   return inside(raft).log.releasedIndex
+}
+
+/** The times of the last entry of the log. */
+export function lastTimes(raft: Raft): { readonly clusterTime: number; readonly wallTime: number } {
+  const { clusterTime, wallTime } = lastStamp(inside(raft).log)
+  return { clusterTime, wallTime }
 }
 
 /** The last entry of the log that is durable here. */

@@ -126,6 +126,7 @@ export interface RaftState {
   votesFromMs: number
   /** See `setAbstaining`. */
   abstains: boolean
+  staysFollower: boolean
   /** Until then the leader is assumed to be dead, because the connection to it was lost. */
   leaderLostUntilMs: number
   preVoteRound: number
@@ -224,6 +225,7 @@ export function* recoverRaft(
     contact: NO_CONTACT,
     votesFromMs: hasNoHistory ? now : now + Math.max(config.leaseMs, config.promisedMs ?? 0) + config.driftMs,
     abstains: false,
+    staysFollower: false,
     leaderLostUntilMs: -Infinity,
     preVoteRound: 0,
     install: null,

@@ -71,7 +71,7 @@ export class Authorizer {
     if (!this.#hasContact()) {
       return new ConcordError(
         'NOT_READY',
-        `this node does not know the token, and has no ${this.#isOnPostgres ? 'contact with the database' : 'leader'} from which it could learn of new tokens`,
+        `this node does not know the token, and has no ${this.#isOnPostgres ? 'contact with the database' : 'leader'} from which it could learn of new tokens. Its log says what it waits for`,
       )
     }
     // A client that has waited for the first leader arrives before the write of that token is applied.

@@ -36,7 +36,8 @@ export interface Listed {
 }
 
 /** Changes when the file is replaced. */
-const idOf = ({ modifiedMs, sizeBytes, name }: KeptFile): string => `${modifiedMs}/${sizeBytes}/${name}`
+export const idOf = ({ modifiedMs, sizeBytes, name }: KeptFile): string =>
+  `${modifiedMs}/${sizeBytes}/${name}`
 
 /** The backups in a place. Each file is read once, since a backup never changes: a bucket may have hundreds. */
 export class Catalogue {

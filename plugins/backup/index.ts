@@ -35,12 +35,15 @@ export const backup = definePlugin({
   async setup(ctx: Context, given: BackupConfig): Promise<BackupService> {
     const config = await withKey(given, ctx.log)
     const backups = new Backups(ctx, config, await placeOf(ctx, config))
-    const schedule = config.schedule === undefined ? undefined : await Schedule.of(ctx, backups, config)
+    if (backups.isDrill) ctx.unsafe('atFounding is "drill": this cluster makes no backups')
+    const schedule =
+      config.schedule === undefined || backups.isDrill ? undefined : await Schedule.of(ctx, backups, config)
     await keepState(ctx, config, backups)
     ctx.reports(() => {
       const next = schedule?.nextMs
       const planned =
         next === undefined ? {} : { next: new Date(next).toISOString(), skipped: schedule!.skipped }
+      if (backups.isDrill) return { place: backups.place.name, isDrill: true, ...originReport(ctx) }
       return { place: backups.place.name, ...backups.outcomes.report, ...planned, ...originReport(ctx) }
     })
     ctx.onReady(() => {

@@ -5,9 +5,9 @@
  */
 import { ConcordError, type Context, untraced } from '../../core/plugin.ts'
 import { headerIn, nameOf } from './catalogue.ts'
-import type { EndMarks } from './end-marks.ts'
 import type { Header } from './format/header.ts'
 import type { Origin } from './founding.ts'
+import type { Keeper } from './history/keeper.ts'
 import type { Backups } from './service.ts'
 import { PART } from './targets/directory-place.ts'
 import type { BackupPlace } from './targets/place.ts'
@@ -20,7 +20,7 @@ const MAX_POLL_MS = 2000
 export function removeLeftovers(
   ctx: Context,
   backups: Backups,
-  marks: EndMarks,
+  keeper: Keeper,
   origin: () => Origin | undefined,
 ): void {
   const { clock, log, node, signal, state } = ctx
@@ -33,7 +33,7 @@ export function removeLeftovers(
     const { role, clusterId, term } = await ctx.store.status()
     if (role !== 'leader') return
     const { formerClusters = [], restoredMs = -Infinity } = origin() ?? {}
-    await marks.tidy({ clusterId, term, signal }, formerClusters).catch((error: unknown) => {
+    await keeper.tidy({ clusterId, term, signal }).catch((error: unknown) => {
       if (!signal.aborted) log.warn({ err: error }, 'cannot delete the marks of earlier stops')
     })
     await backups.removeOldLastBackups()

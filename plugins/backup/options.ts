@@ -42,9 +42,9 @@ export interface BackupOptions {
   /** Time zone of `schedule`, such as `Europe/Berlin`. Default UTC. */
   readonly timeZone?: string | undefined
   /**
-   * What a new cluster with `autopilot` begins with: the newest backup, for which it waits, or nothing. Default `restore`.
+   * What a new cluster with `autopilot` begins with: the newest backup, for which it waits, or nothing. `drill` restores it too, and never changes the place. Default `restore`.
    */
-  readonly atFounding?: 'restore' | 'empty' | undefined
+  readonly atFounding?: 'restore' | 'empty' | 'drill' | undefined
   /** Number of newest backups to keep. Default 10. */
   readonly keepCount?: number | undefined
   /** Also keeps all backups that are younger than this many days. Default 30. */
@@ -157,9 +157,9 @@ export const options = optionsSchema<BackupOptions, BackupConfig>({
     },
     atFounding: {
       type: 'string',
-      enum: ['restore', 'empty'],
+      enum: ['restore', 'empty', 'drill'],
       description:
-        'What a new cluster with `autopilot` begins with: the newest backup, for which it waits, or nothing. Default `restore`.',
+        'What a new cluster with `autopilot` begins with: the newest backup, for which it waits, or nothing. `drill` restores it too, and never changes the place. Default `restore`.',
       'x-env': 'CONCORD_BACKUP_AT_FOUNDING',
     },
     keepCount: {

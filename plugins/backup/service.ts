@@ -14,7 +14,9 @@ import { type Caller, isCancelled } from './caller.ts'
 import { Catalogue, type Listed, headerIn, mustFind, nameOf } from './catalogue.ts'
 import { formatFor, type Header } from './format/header.ts'
 import { Keyring } from './format/keyring.ts'
-import { type Origin, originOf } from './founding.ts'
+import { type Origin, descentOf, originOf } from './founding.ts'
+import { type Choice, forkIn, inheritedBy } from './history/decide.ts'
+import { EvidencePlace } from './history/evidence.ts'
 import type { BackupInfo, BackupReport, RestoreReport, RestoreRequest } from './methods.ts'
 import type { BackupConfig } from './options.ts'
 import { Outcomes } from './outcomes.ts'
@@ -58,6 +60,7 @@ interface Download {
 interface Destination {
   readonly place: BackupPlace
   readonly catalogue: Catalogue
+  readonly evidence: EvidencePlace
   readonly writer: Pick<BackupPlace, 'write'>
 }
 
@@ -65,7 +68,7 @@ export interface Cleaned {
   readonly removed: readonly string[]
 }
 
-/** What `db.plugin('backup')` returns. Its calls are reported as calls of the operations, so the audit log has them. */
+/** What `db.plugin('backup')` returns. Its calls, except `choose`, are reported as calls of the operations, so the audit log has them. */
 export interface BackupService extends Pick<Backups, 'place'> {
   list(): Promise<BackupInfo[]>
   verify(name: string): Promise<BackupReport>
@@ -79,6 +82,14 @@ export interface BackupService extends Pick<Backups, 'place'> {
     by?: Pick<Caller, 'actor'>,
   ): Promise<Received>
   cleanup(given?: CleanupRequest, by?: Partial<Caller>): Promise<Cleaned>
+  /**
+   * Ends a fork of the history, like `concord backup choose`: the cluster with this id continues, and the writes that only
+   * other clusters of its name have are given up. Deletes nothing, and needs no leader.
+   *
+   * @param over the id of one of those; needed if the chosen cluster has no backup, or another has gone on from its newest.
+   * @throws `INVALID_ARGUMENT` - the place has no backup of `over`, or that is missing. The errors of the place.
+   */
+  choose(cluster: string, over?: string): Promise<Choice>
   /** For the plugin's operations and verbs, whose calls the host reports. */
   readonly unreported: Backups
 }
@@ -103,6 +114,11 @@ export function serviceOf(ctx: Context, backups: Backups): BackupService {
     receive: (name, content, signal, by) =>
       report('upload', by, { name }, () => backups.receive(name, content, signal)),
     cleanup: (given, by) => report('cleanup', by, {}, () => backups.cleanup({ ...given }, by?.signal)),
+    choose: async (cluster, over) => {
+      const choice = await backups.evidence.choose(cluster, over, ctx.signal)
+      ctx.log.warn(choice, 'an operator has chosen the history that continues')
+      return choice
+    },
   }
 }
 
@@ -111,6 +127,9 @@ export class Backups {
   readonly #config: BackupConfig
   readonly spool: Spool
   readonly place: BackupPlace
+  readonly evidence: EvidencePlace
+  /** The config has `atFounding: 'drill'`, and the place refuses all changes. */
+  readonly isDrill: boolean
   readonly #keyring: Keyring
   readonly #journal: WriteJournal
   readonly #configured: Destination
@@ -135,7 +154,9 @@ export class Backups {
     this.#keyring = new Keyring(config)
     this.#journal = new WriteJournal(ctx, place)
     const catalogue = new Catalogue(place, this.#keyring, ctx.clock)
-    this.#configured = { place, catalogue, writer: this.#journal }
+    this.evidence = new EvidencePlace(place, this.spool)
+    this.isDrill = config.atFounding === 'drill'
+    this.#configured = { place, catalogue, evidence: this.evidence, writer: this.#journal }
     this.#restorer = new Restorer(ctx, this.#keyring)
     this.parts = new PartUploads(ctx, (name, content, isTemporary) =>
       this.receive(name, content, ctx.signal, isTemporary),
@@ -169,7 +190,8 @@ export class Backups {
     if (path === undefined) return this.#configured
     const { clock } = this.#ctx
     const place = await placeAt(path, { clock, signal })
-    return { place, catalogue: new Catalogue(place, this.#keyring, clock), writer: place }
+    const evidence = new EvidencePlace(place, this.spool)
+    return { place, catalogue: new Catalogue(place, this.#keyring, clock), evidence, writer: place }
   }
 
   list(from = this.#configured): Promise<BackupInfo[]> {
@@ -215,6 +237,7 @@ export class Backups {
     const { state, clock, node } = this.#ctx
     const { level } = this.#config
     const { cipher, encryption } = (await this.#keyring.newCipher(await this.#scryptClusterId())) ?? {}
+    const endTerm = isLast && (await this.#termAsOnlyVoter())
     const createdMs = clock.wallMs()
     const reading = await state.read({ leaveOut: LEFT_OUT, signal })
     const { cluster, revision, skipsSinceMs, clusterTime, wallTime, keys, spaces } = reading
@@ -224,8 +247,10 @@ export class Backups {
       version: VERSION,
       cluster,
       clusterName: state.clusterName ?? null,
-      formerClusters: originOf(this.#ctx)?.formerClusters,
+      ...descentOf(this.#ctx),
+      isUnchanged: reading.isUnchanged || undefined,
       isLast,
+      endTerm,
       createdMs,
       revision,
       skipsSinceMs,
@@ -257,6 +282,11 @@ export class Backups {
       isEncrypted: cipher !== undefined,
       problem: null,
     }
+  }
+
+  async #termAsOnlyVoter(): Promise<number | undefined> {
+    const { term, members } = await this.#ctx.store.status()
+    return members.filter(({ role }) => role === 'voter').length === 1 ? term : undefined
   }
 
   /**
@@ -296,21 +326,22 @@ export class Backups {
     })
   }
 
-  /** Why a new cluster could not continue the cluster from this backup without a loss; null if it could. Reads the whole file. */
-  async problemAsLast(name: string, cluster: string): Promise<string | null> {
+  /** Why a new cluster could not restore this backup; null if it could. Reads the whole file. */
+  async problemWith(name: string): Promise<string | null> {
     const { catalogue } = this.#configured
-    const all = await catalogue.list()
-    const last = all.find(({ info }) => info.name === name)
-    if (last === undefined) return 'it is missing'
-    const { problem, revision, isEncrypted } = last.info
-    if (problem !== null) return problem
-    if (last.info.cluster !== cluster) return 'it belongs to another cluster'
-    if (this.#config.key !== undefined && !isEncrypted) return `it ${UNAUTHENTICATED}`
-    const later = all.find(({ info }) => info.cluster === cluster && info.revision! > revision!)
-    if (later !== undefined) return `the cluster has run again, and made ${later.info.name}`
-    return catalogue.isVerified(last.file)
-      ? null
-      : (await catalogue.verify(last.file, this.#ctx.signal)).problem
+    const found = (await catalogue.list()).find(({ info }) => info.name === name)
+    if (found === undefined) return 'it is missing'
+    const { file, info } = found
+    if (info.problem !== null) return info.problem
+    if (this.#config.key !== undefined && !info.isEncrypted) return `it ${UNAUTHENTICATED}`
+    return catalogue.isVerified(file) ? null : (await catalogue.verify(file, this.#ctx.signal)).problem
+  }
+
+  /** See `forkIn`; undefined also if no new cluster would restore a backup. */
+  async fork(signal: AbortSignal): Promise<string | undefined> {
+    if (this.saveTime === undefined) return undefined
+    const { state, store } = this.#ctx
+    return forkIn(await this.evidence.read(signal), state.clusterName, (await store.status()).clusterId)
   }
 
   /** See `Restorer.restore`. */
@@ -428,9 +459,12 @@ export class Backups {
     const own = [cluster, ...(origin?.formerClusters ?? [])]
     const others = clusters.filter((one) => !own.includes(one))
     if (others.length > 0) log.info({ clusters: others }, 'retention keeps the backups of other clusters')
-    // A former cluster that makes backups after the restore was not lost, and this one does not have their data.
+    const fork = isConfigured ? await this.fork(signal) : undefined
+    if (fork !== undefined) log.error(`a new cluster would not restore this one's backups, because ${fork}`)
+    const inherited =
+      origin && inheritedBy({ cluster, ...descentOf(this.#ctx) }, await from.evidence.read(signal))
     const isContinued = ({ info }: Listed): boolean =>
-      origin === undefined || info.cluster === cluster || Date.parse(info.createdAt) <= origin.restoredMs
+      info.cluster === cluster || inherited?.has(info.name) === true
     const managed = all.filter((listed) => own.some((one) => isManagedBy(one, listed))).filter(isContinued)
     const nowMs = clock.wallMs()
     let selection: Selection

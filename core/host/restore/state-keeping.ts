@@ -22,4 +22,8 @@ export interface StateKeeping {
   readonly closeMs: number
   /** See `WholeState.origin`. */
   readonly origin: object | undefined
+  /** See `WholeState.foundedMs`. */
+  readonly foundedMs: number | undefined
+  /** Whether the keys of the users and of these plugins are as the restore at founding has left them. */
+  isUnchanged(plugins: readonly string[]): boolean
 }

@@ -50,6 +50,8 @@ export interface WholeState {
   readonly closeMs: number
   /** What the keeper passed to `FoundingCall.restore` when this cluster was founded; undefined if it restored nothing. */
   readonly origin: object | undefined
+  /** When this cluster was founded or recovered, in ms since 1970 UTC; undefined unless a plugin manages its members. */
+  readonly foundedMs: number | undefined
   /** `cluster.name` of the config; undefined without a `cluster` section. */
   readonly clusterName: string | undefined
 }
@@ -73,19 +75,24 @@ export interface StateKeeper {
 
 /**
  * Records that a saved state is the end of its cluster, and decides who goes on: for one end, `resume` and `claim` must not both
- * resolve with true. If either rejects, `status().waitsFor` has the message, and it is called again within 15 s.
+ * resolve with true. If one of the methods rejects, `status().waitsFor` has the message, and it is called again within 15 s.
  */
 export interface EndKeeper {
   /** Called on the only voter after `save` has succeeded, or without `save` if the cluster still awaited its first state. */
   mark(call: EndCall): Promise<void>
-  /** Called when that voter returns, before it accepts a write. True: the end is taken back. False: a claim has won. */
-  resume(call: EndCall): Promise<boolean>
+  /**
+   * Called first whenever a node starts on its data, and while it stays without a leader. After its start the node takes part in
+   * no election before an answer, unless it reaches a member that has kept running. Default: all data is current.
+   */
+  judge?(call: DiskCall): Promise<DiskVerdict>
+  /** Called when the last voter returns, before it accepts a write. True: the end is taken back. False: a claim has won. */
+  resume(call: DiskCall): Promise<boolean>
   /**
    * Called on a node that has been without a leader for 5 s. True: a claim has won, and the node starts again as an empty
    * instance. False: none has yet; without `mayClaim`, leave a saved state to the last voter. Rejects if no end is marked in `term` or later.
    * The node deletes its former data once `formerClusters` of `ctx.state.origin` lists `clusterId`.
    */
-  claim(call: EndCall & { readonly mayClaim: boolean }): Promise<boolean>
+  claim(call: DiskCall & { readonly mayClaim: boolean }): Promise<boolean>
   /**
    * Called on empty instances before they found a cluster by DNS: from now on, `resume` of the newest end resolves with false.
    * If that end was taken back already, resolves with a text that identifies it, and the founding waits 35 s for DNS to list
@@ -102,6 +109,30 @@ export interface EndCall {
   readonly term: number
   /** Aborts when the node no longer waits for the result. */
   readonly signal: AbortSignal
+}
+
+/**
+ * What the saved states show of a node's data. `behind`: its own cluster has later writes, so it votes, but does not campaign.
+ * `ended`: as if a claim had won. `outdated`: it does neither, and `status().waitsFor` has the reason.
+ */
+export type DiskVerdict =
+  | {
+      /** See `DiskVerdict`. */
+      readonly data: 'current' | 'behind' | 'ended'
+    }
+  | {
+      /** See `DiskVerdict`. */
+      readonly data: 'outdated'
+      /** For people: what the data lacks, and what to do. */
+      readonly reason: string
+    }
+
+/** The argument of the methods of an `EndKeeper` that decide on a node's data. */
+export interface DiskCall extends EndCall {
+  /** Cluster time of the last entry in this node's log, in ms. A `StateReading` with a higher one has later entries. */
+  readonly clusterTime: number
+  /** Wall clock time of that entry, in ms since 1970 UTC. */
+  readonly wallTime: number
 }
 
 /** The argument of `StateKeeper.restore`. */
@@ -177,6 +208,8 @@ export interface StateReading extends AsyncIterable<Uint8Array> {
   readonly clusterTime: number
   /** Wall clock time of the leader, in ms since 1970 UTC. */
   readonly wallTime: number
+  /** True if this cluster has restored a state at founding, and no key of this view has changed since. */
+  readonly isUnchanged: boolean
   /** Number of keys of the users. */
   readonly keys: number
   /** The plugins whose keys are included: by name, the id that `restore` needs. */

@@ -101,6 +101,10 @@ export class StateOfCluster implements WholeState {
     return this.#ports.first?.state.origin
   }
 
+  get foundedMs(): number | undefined {
+    return this.#ports.first?.state.foundedMs
+  }
+
   get clusterName(): string | undefined {
     return this.#ports.clusterName
   }
@@ -122,6 +126,7 @@ export class StateOfCluster implements WholeState {
       wallTime,
       spaces,
       keys: machine.users.count,
+      isUnchanged: this.#ports.first?.state.isUnchanged(Object.keys(spaces)) === true,
       get share() {
         return source.share
       },

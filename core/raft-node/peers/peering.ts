@@ -63,8 +63,8 @@ export interface PeeringNode extends WatchedNode {
   wasRemoved(): void
 }
 
-/** What a node knows of an orderly stop of its cluster (runtime/open/managed/end-watch.ts). */
-type ClusterEnd = Pick<Network, 'abstains' | 'waitsFor'>
+/** What a node knows of the end of its cluster (runtime/open/managed/end-watch.ts). */
+type ClusterEnd = Pick<Network, 'abstains' | 'staysFollower' | 'waitsFor'>
 
 export interface PeeringParts {
   readonly transport: Transport
@@ -200,6 +200,10 @@ export class Peering implements Network, TransportHandlers {
 
   get abstains(): boolean {
     return this.#parts.otherClusters?.abstains === true || this.#end?.abstains === true
+  }
+
+  get staysFollower(): boolean {
+    return this.#end?.staysFollower === true
   }
 
   get unsafe(): readonly string[] {

@@ -1,4 +1,4 @@
-/** The checks of `concord doctor`: the storage place, and the time for the last backup. */
+/** The checks of `concord doctor`: the storage place, the time for the last backup, and forks. */
 import { randomBytes } from 'node:crypto'
 import { access, constants } from 'node:fs/promises'
 import { dirname } from 'node:path'
@@ -22,12 +22,28 @@ const destination = (result: CheckResult['result'], found: string): CheckResult 
 
 export async function checks(call: ChecksCall<BackupConfig, BackupService>): Promise<CheckResult[]> {
   const lastBackup = call.service?.unreported.saveTime?.check()
-  return [...(await checkDestination(call)), ...(lastBackup === undefined ? [] : [lastBackup])]
+  return [
+    ...(await checkDestination(call)),
+    ...(lastBackup === undefined ? [] : [lastBackup]),
+    ...(await checkFork(call)),
+  ]
+}
+
+async function checkFork({
+  service,
+  signal,
+}: ChecksCall<BackupConfig, BackupService>): Promise<CheckResult[]> {
+  // The check of the destination reports a place that fails.
+  const found = await service?.unreported.fork(signal).catch(() => undefined)
+  if (found === undefined) return []
+  const next = 'run the command that it names: until then a new cluster restores no backup'
+  return [{ check: 'history', result: 'failed', found, expected: 'one history in the backups', next }]
 }
 
 /** Does with a small file all that backups and retention do in the storage place. */
 async function checkDestination(call: ChecksCall<BackupConfig, BackupService>): Promise<CheckResult[]> {
   const { service, options, node, signal } = call
+  if (options.atFounding === 'drill') return []
   try {
     if (service !== undefined) return [await probe(service.place, service.unreported.spool, signal)]
     const dir = directoryOf(node, options)

@@ -5,6 +5,7 @@
  */
 import type { CommandOption, PluginCommand } from '../../../core/plugin.ts'
 import { fileCommands } from './file-commands.ts'
+import type { Choice } from '../history/decide.ts'
 import type { BackupInfo, BackupReport } from '../methods.ts'
 import { restoreInput, retention } from '../operations.ts'
 import { progress, withProgress } from './progress.ts'
@@ -109,6 +110,25 @@ export const commands: readonly PluginCommand<BackupService>[] = [
       store.backup.cleanup({ ...standalone.cleanupRequestOf(options), signal }),
     runStandalone: standalone.cleanup,
     text: cleanupText,
+  },
+  {
+    name: 'backup choose',
+    summary: 'end a fork of the history: say which cluster continues',
+    arguments: [{ name: 'cluster', summary: 'id of the cluster that continues' }],
+    options: {
+      over: {
+        type: 'string',
+        summary:
+          'id of a cluster that is given up; needed if that has continued the chosen one, or this has no backup',
+      },
+      path,
+    },
+    confirm: 'This gives up the writes that only other clusters of this name have. Continue?',
+    run: ({ service, arguments: given, options }) =>
+      service.choose(given['cluster'] as string, options['over'] as string | undefined),
+    runStandalone: standalone.choose,
+    text: ({ chosen, givenUp }: Choice) =>
+      `Cluster ${chosen} continues. Given up: ${givenUp.join(', ') || 'none'}. Waiting nodes go on within 15 s.`,
   },
   ...fileCommands,
 ]

@@ -37,6 +37,26 @@ export interface Encryption {
   readonly scryptSalt?: string | undefined
 }
 
+/** A state in the history of a cluster, by the fields of its backup's header. */
+export interface Point extends Pick<
+  Header,
+  'createdMs' | 'revision' | 'clusterTime' | 'isUnchanged' | 'endTerm'
+> {
+  readonly cluster: string
+}
+
+/** Where the history of a cluster comes from. Times are in ms since 1970 UTC. */
+export interface Ancestry {
+  /** When the first cluster of this history was founded. */
+  readonly beganMs?: number | undefined
+  /** When this cluster restored a backup at founding; absent if it restored none. */
+  readonly restoredMs?: number | undefined
+  /** The backups that this cluster and the former ones restored, the latest first. */
+  readonly branches: readonly Point[]
+  /** `createdMs` of the damaged backups that they passed over. */
+  readonly passedOver: readonly number[]
+}
+
 /** The first line, without `mac`. */
 export interface Header {
   /** The version of the format. */
@@ -56,8 +76,15 @@ export interface Header {
   readonly clusterName?: string | null | undefined
   /** Ids of the clusters that this one continues, because it restored their backup at founding. */
   readonly formerClusters?: readonly string[] | undefined
+  // COMPAT(data, e3792eb9): backups of that build lack it.
+  /** Only in backups of a cluster whose members a plugin manages. */
+  readonly ancestry?: Ancestry | undefined
+  /** True if no key in the backup has changed since the cluster restored `ancestry.branches[0]`. */
+  readonly isUnchanged?: true | undefined
   /** True if the last voter made this backup while it closed; absent in requested and scheduled backups. */
   readonly isLast?: true | undefined
+  /** With `isLast`, if the node was the only voter: its term. No log that ends in this term has a later write. */
+  readonly endTerm?: number | undefined
   /** The revision of the store in the backup. */
   readonly revision: number
   /** See `StateReading.skipsSinceMs`. Only in backups of a store in PostgreSQL. */
@@ -100,6 +127,7 @@ export function headerOf(line: string): Header {
     revision,
     stateFormat,
     found.skipsSinceMs ?? 0,
+    found.endTerm ?? 0,
     clusterTime,
     wallTime,
     keys,
@@ -109,12 +137,24 @@ export function headerOf(line: string): Header {
   const texts = [node, version, cluster, ...(found.encryption === undefined ? [] : [keyId, salt, scryptSalt])]
   const isSound =
     Array.isArray(formerClusters) &&
+    (found.ancestry === undefined || isAncestry(found.ancestry)) &&
     typeof spaces === 'object' &&
     spaces !== null &&
     [...texts, found.clusterName ?? '', ...formerClusters].every((text) => typeof text === 'string') &&
     numbers.every(Number.isFinite)
   if (!isSound) throw damaged('its first line is incomplete')
   return found as Header
+}
+
+function isAncestry(found: unknown): boolean {
+  const { beganMs = 0, restoredMs = 0, branches, passedOver } = Object(found) as Record<string, unknown>
+  if (!Array.isArray(branches) || !Array.isArray(passedOver)) return false
+  const points = branches.map((one) => Object(one) as Point)
+  const numbers = points.flatMap(({ createdMs, revision, clusterTime }) => [createdMs, revision, clusterTime])
+  return (
+    points.every(({ cluster }) => typeof cluster === 'string') &&
+    [beganMs, restoredMs, ...(passedOver as unknown[]), ...numbers].every(Number.isFinite)
+  )
 }
 
 /** Undefined if this is not a trailer: the file is truncated. */

@@ -1,7 +1,7 @@
 /** Storage places for backups (a directory, a bucket, or a custom one): their interface, and the choice by the config. */
 import { stat } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
-import { type Context, invalidArgument } from '../../../core/plugin.ts'
+import { ConcordError, type Context, invalidArgument } from '../../../core/plugin.ts'
 import { type Lifetime, withTimeouts } from './timeouts.ts'
 import { directoryPlace } from './directory-place.ts'
 import { type BackupConfig, invalidOption } from '../options.ts'
@@ -44,11 +44,30 @@ export interface BackupPlace {
   removeUnfinished?(name: string, signal: AbortSignal): Promise<void>
 }
 
+type PlaceContext = Lifetime & Pick<Context, 'node'>
+
 /** @throws `CONFIG_INVALID` - the config selects none, or more than one. */
-export async function placeOf(
-  ctx: Lifetime & Pick<Context, 'node'>,
-  config: BackupConfig,
-): Promise<BackupPlace> {
+export async function placeOf(ctx: PlaceContext, config: BackupConfig): Promise<BackupPlace> {
+  const place = await selectedPlace(ctx, config)
+  if (config.atFounding !== 'drill') return place
+  const refuse = (): Promise<never> =>
+    Promise.reject(
+      new ConcordError(
+        'UNSUPPORTED',
+        `${place.name}: a drill changes nothing there (plugins.backup.atFounding)`,
+      ),
+    )
+  const { name } = place
+  return {
+    name,
+    list: () => place.list(),
+    read: (...given) => place.read(...given),
+    write: refuse,
+    remove: refuse,
+  }
+}
+
+async function selectedPlace(ctx: PlaceContext, config: BackupConfig): Promise<BackupPlace> {
   const { dir, s3, place } = config
   const named = Object.entries({ dir, s3, place }).flatMap(([name, value]) =>
     value === undefined ? [] : name,

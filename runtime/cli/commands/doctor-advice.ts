@@ -172,7 +172,7 @@ function checkBackups(running: Running): Advice[] {
   }
   // A node looks for earlier backups when it has become ready.
   const nowMs = ownState(running)?.wallMs
-  if (!status.ready || nowMs === undefined) return []
+  if (!status.ready || nowMs === undefined || 'isDrill' in report) return []
   const { lastGood } = report
   const isRecent = typeof lastGood === 'string' && nowMs - Date.parse(lastGood) <= BACKUP_HOURS * HOUR_MS
   return [

@@ -99,7 +99,10 @@ async function checkPlugin(
     const about = { check: name, found: messageOf(error) }
     if (ConcordError.is(error) && (error.code === 'FORBIDDEN' || error.code === 'UNAUTHORIZED'))
       return [{ ...about, result: 'warning', expected: 'the permission admin', next: WITH_TOKEN }]
-    const next = `check the options in plugins.${name}, and the services that they name`
+    const next =
+      ConcordError.is(error) && error.code === 'NO_LEADER'
+        ? 'resolve what the node waits for, and run doctor again'
+        : `check the options in plugins.${name}, and the services that they name`
     return [{ ...about, result: 'failed', expected: 'the checks of the plugin finish', next }]
   } finally {
     ended.abort()

@@ -1,15 +1,15 @@
 /**
- * Finds out whether the cluster of this node has ended by an orderly stop of all instances; see `EndKeeper`.
+ * Finds out whether the cluster of this node has ended while the node was away; see `EndKeeper`.
  *
- * The last voter does not campaign until the keeper has taken the end back. Any other node asks the keeper once it has been
- * without a leader for a while. If the cluster has ended for good, the node starts again as an empty instance, and keeps its
- * former data until the next cluster has restored the state.
+ * A node that starts on its data takes part in no election until the keeper has judged that data, and the last voter not until
+ * the keeper has taken the end back. Any node that has been without a leader for a while asks for the end. If the cluster has
+ * ended for good, the node starts again as an empty instance, and keeps its former data until the next cluster has restored the state.
  */
 import { idOf } from '../../../core/base/address.ts'
 import { Backoff } from '../../../core/base/time.ts'
 import { messageOf } from '../../../core/errors.ts'
 import type { Log } from '../../../core/host/context-types.ts'
-import type { EndCall, EndKeeper } from '../../../core/host/restore/whole-state-types.ts'
+import type { DiskCall, DiskVerdict, EndKeeper } from '../../../core/host/restore/whole-state-types.ts'
 import type { CallDeadline } from '../../../core/node/replicated-log.ts'
 import { endedError } from '../../../core/node/state-errors.ts'
 import { LOST_MAJORITY } from '../../../core/node/waiters.ts'
@@ -17,17 +17,23 @@ import type { Clock, IdentityStore, Timer } from '../../../core/ports.ts'
 import type { ClusterBootstrap } from '../../../core/raft-node/cluster/bootstrap.ts'
 import type { OtherClusters } from '../../../core/raft-node/managed/other-clusters.ts'
 import type { RaftNode } from '../../../core/raft-node/node.ts'
-import { decodeNodeInfo, encodeJoinRequest } from '../../../core/raft-node/peers/join-messages.ts'
+import {
+  type NodeInfo,
+  decodeNodeInfo,
+  encodeJoinRequest,
+} from '../../../core/raft-node/peers/join-messages.ts'
 import type { FirstState } from './first-state.ts'
 import { FoundingClaim } from './founding-claim.ts'
 
 /** A last voter that starts within this time of the others continues the cluster, which saves a restore. */
 const LEADERLESS_MS = 5000
 const CHECK_MS = 500
-/** Between two checks of the last voter, for which the whole cluster waits. */
+/** Until a returning node has asked: the whole cluster may wait for it. */
 const RESUME_CHECK_MS = 20
 const LONGEST_PAUSE_MS = 15_000
 const ANSWER_MS = 1000
+/** Without a verdict after this time, a member that has kept running is asked instead. */
+const JUDGE_MS = 2000
 const NO_ANSWER = 'the place of the backups has not answered yet'
 
 export interface EndWatchParts {
@@ -50,9 +56,15 @@ export class EndWatch {
   #node!: RaftNode
   #timer: Timer
   #mustResume = false
+  /** The node has started on its data, and has known neither a leader nor a member that has known one. */
+  #isReturning = false
+  /** The keeper's last one since the last leader. */
+  #verdict: DiskVerdict | undefined
   #isBusy = false
   #pauses = new Backoff(CHECK_MS, LONGEST_PAUSE_MS)
   #askAtMs = 0
+  #claimAtMs = 0
+  #lookAtMs = 0
   /** Why the keeper's last answer has changed nothing; undefined if it was not asked since the last leader. */
   #obstacle: string | undefined
 
@@ -60,16 +72,27 @@ export class EndWatch {
     this.#parts = parts
   }
 
-  /** Whether the node must not campaign. */
+  /** Whether the node must neither campaign nor vote. */
   get abstains(): boolean {
-    return this.#mustResume
+    return this.#mustResume || this.#isUnjudged || this.#verdict?.data === 'outdated'
+  }
+
+  get #isUnjudged(): boolean {
+    return this.#isReturning && this.#verdict === undefined
+  }
+
+  get staysFollower(): boolean {
+    return this.#verdict?.data === 'behind'
   }
 
   /** Completes "waits for"; undefined while the node has a leader, and during an ordinary election. */
   get waitsFor(): string | undefined {
+    if (this.#verdict?.data === 'outdated') return `an operator, because ${this.#verdict.reason}`
     if (this.#mustResume)
       return `the place of the backups to record that this last voter continues its cluster: ${this.#obstacle ?? NO_ANSWER}. If no other instance has run since it stopped, CONCORD_BACKUP_AT_FOUNDING=empty lets it continue without that; restart without it afterwards, or it makes no last backup`
     if (this.#obstacle === undefined || this.#node.hasLeader) return undefined
+    if (this.#isUnjudged)
+      return `the place of the backups to show that its data is current: ${this.#obstacle}. If it is, CONCORD_BACKUP_AT_FOUNDING=empty lets the node continue without that; restart without it afterwards, or it makes no last backup`
     const { membership } = this.#node
     const voters = [...new Set([...membership.voters, ...membership.outgoing])]
     const names = voters.map((id) => id.split('/')[0]).join(', ')
@@ -93,6 +116,7 @@ export class EndWatch {
   attach(node: RaftNode): void {
     const { identity, firstState, logger } = this.#parts
     this.#node = node
+    this.#isReturning = identity.clusterId !== '' && firstState.keeper?.end?.judge !== undefined
     // A leader begins its term with an entry, so a log that still ends in this term has no later write.
     if (identity.endTerm !== node.consensus.durable.term) return
     this.#mustResume = firstState.keeper?.end !== undefined
@@ -103,7 +127,10 @@ export class EndWatch {
   }
 
   start(): void {
-    if (!this.#mustResume) this.#askAtMs = this.#parts.clock.monotonicMs() + LEADERLESS_MS
+    const nowMs = this.#parts.clock.monotonicMs()
+    this.#claimAtMs = nowMs + LEADERLESS_MS
+    this.#lookAtMs = nowMs + JUDGE_MS
+    if (!this.abstains) this.#askAtMs = this.#claimAtMs
     this.#tick()
   }
 
@@ -116,22 +143,51 @@ export class EndWatch {
     const { clock, identity, firstState, otherClusters } = this.#parts
     const { signal } = this.#stopping
     if (signal.aborted || this.#node.isStopped) return
-    this.#timer = clock.after(this.#mustResume ? RESUME_CHECK_MS : CHECK_MS, () => this.#tick())
+    this.#timer = clock.after(
+      this.abstains && this.#obstacle === undefined ? RESUME_CHECK_MS : CHECK_MS,
+      () => this.#tick(),
+    )
     const clusterId = identity.clusterId || identity.formerClusterId
     if (this.#node.hasLeader || clusterId === undefined) {
-      this.#mustResume = false
-      this.#askAtMs = clock.monotonicMs() + LEADERLESS_MS
+      this.#mustResume = this.#isReturning = false
+      this.#verdict = undefined
+      this.#askAtMs = this.#claimAtMs = clock.monotonicMs() + LEADERLESS_MS
       if (this.#obstacle !== undefined) this.#pauses = new Backoff(CHECK_MS, LONGEST_PAUSE_MS)
       this.#obstacle = undefined
       if (identity.endedClusterId !== undefined && this.#node.readiness.wasReady)
         this.#run(() => this.#releaseFormerData())
       return
     }
+    if (this.#isUnjudged && !this.#mustResume && clock.monotonicMs() >= this.#lookAtMs)
+      void this.#lookForSurvivor()
     const isLooking = otherClusters?.abstains === true && otherClusters.problem === undefined
     if (isLooking || clock.monotonicMs() < this.#askAtMs) return
     const keeper = firstState.keeper?.end
     if (keeper === undefined) this.#obstacle = 'this node restores none at founding'
-    else this.#run(() => this.#ask(keeper, { clusterId, term: this.#node.consensus.durable.term, signal }))
+    else {
+      const { durable, lastTimes } = this.#node.consensus
+      this.#run(() => this.#ask(keeper, { clusterId, term: durable.term, ...lastTimes, signal }))
+    }
+  }
+
+  /** No cluster is founded while DNS lists such a member, so this one elects also while the place fails. */
+  async #lookForSurvivor(): Promise<void> {
+    const { clock, identity } = this.#parts
+    this.#lookAtMs = Infinity
+    const addresses = Object.values(this.#node.membership.members).map(({ address }) => address)
+    const nodes = await this.#nodesAt(addresses)
+    this.#lookAtMs = clock.monotonicMs() + ANSWER_MS
+    if (nodes.some(({ isSurvivor, clusterId }) => isSurvivor && clusterId === identity.clusterId))
+      this.#isReturning = false
+  }
+
+  /** Those that answer. */
+  async #nodesAt(addresses: readonly string[]): Promise<NodeInfo[]> {
+    const { clock, call } = this.#parts
+    const deadline = { deadlineMs: clock.monotonicMs() + ANSWER_MS }
+    const who = async (address: string): Promise<NodeInfo> =>
+      decodeNodeInfo(await call(address, encodeJoinRequest({ kind: 'who' }), deadline))
+    return (await Promise.all(addresses.map((address) => who(address).catch(() => [])))).flat()
   }
 
   #run(work: () => Promise<void>): void {
@@ -142,14 +198,12 @@ export class EndWatch {
       .finally(() => (this.#isBusy = false))
   }
 
-  async #ask(keeper: EndKeeper, call: EndCall): Promise<void> {
-    const { clock, logger, otherClusters } = this.#parts
+  async #ask(keeper: EndKeeper, call: DiskCall): Promise<void> {
+    const { clock, logger } = this.#parts
     const before = (this.#obstacle ??= NO_ANSWER)
-    // Beside another cluster the last voter only watches: that one may be about to restore its backup.
-    const resumes = this.#mustResume && otherClusters?.abstains !== true
     let hasEnded = false
     try {
-      hasEnded = await (resumes ? this.#resume(keeper, call) : this.#claim(keeper, call))
+      hasEnded = await this.#hasEnded(keeper, call)
     } catch (error) {
       this.#obstacle = messageOf(error)
     }
@@ -160,17 +214,34 @@ export class EndWatch {
       logger.warn(`this node waits for ${this.#node.status().waitsFor}`)
   }
 
-  /** Resolves with whether the cluster has ended for good, like `#claim`. */
-  async #resume(keeper: EndKeeper, call: EndCall): Promise<boolean> {
-    if (!(await keeper.resume(call))) return true
-    this.#mustResume = false
+  /** Resolves with whether the cluster has ended for good. Judges each time: another cluster may have come and gone meanwhile. */
+  async #hasEnded(keeper: EndKeeper, call: DiskCall): Promise<boolean> {
+    const { clock, identity, otherClusters } = this.#parts
+    const wasHeldBack = this.abstains || this.staysFollower
+    const verdict = await (identity.clusterId === '' ? undefined : keeper.judge?.(call))?.catch(
+      (error: unknown) => {
+        if (this.#verdict?.data !== 'outdated') this.#verdict = undefined
+        throw error
+      },
+    )
+    if (verdict?.data === 'ended') return true
+    // Another cluster can still write, and may be about to restore the last backup: so the last voter only watches.
+    const isBesideOther = otherClusters?.abstains === true
+    this.#verdict = isBesideOther && verdict?.data !== 'outdated' ? undefined : verdict
+    if (verdict?.data === 'outdated') throw new Error(verdict.reason)
+    if (this.#mustResume && !isBesideOther) {
+      if (!(await keeper.resume(call))) return true
+      this.#mustResume = false
+      this.#claimAtMs = clock.monotonicMs() + LEADERLESS_MS
+    }
+    if (wasHeldBack && !this.abstains) this.#node.input({ type: 'tick' })
+    if (this.#mustResume || clock.monotonicMs() >= this.#claimAtMs) return this.#claim(keeper, call)
     this.#obstacle = undefined
-    this.#askAtMs = this.#parts.clock.monotonicMs() + LEADERLESS_MS
-    this.#node.input({ type: 'tick' })
+    this.#askAtMs = this.#claimAtMs
     return false
   }
 
-  async #claim(keeper: EndKeeper, call: EndCall): Promise<boolean> {
+  async #claim(keeper: EndKeeper, call: DiskCall): Promise<boolean> {
     const objection = await this.#objection()
     if (await keeper.claim({ ...call, mayClaim: objection === undefined })) return true
     this.#obstacle = `the cluster has stopped in order, but ${objection ?? 'its last voter has returned'}`
@@ -179,25 +250,19 @@ export class EndWatch {
 
   /** Why a claim would be of no use now. It would keep the last voter from continuing, which needs no other instance. */
   async #objection(): Promise<string | undefined> {
-    const { clock, identity, otherClusters, founders, candidates, call } = this.#parts
+    const { identity, otherClusters, founders, candidates } = this.#parts
     if (otherClusters?.problem !== undefined) return 'another cluster of its name runs'
-    const addresses = await candidates()
-    const deadline = { deadlineMs: clock.monotonicMs() + ANSWER_MS }
-    const running = new Set([idOf(identity)])
-    await Promise.allSettled(
-      addresses.map(async (address) =>
-        running.add(idOf(decodeNodeInfo(await call(address, encodeJoinRequest({ kind: 'who' }), deadline)))),
-      ),
-    )
+    const running = new Set([identity, ...(await this.#nodesAt(await candidates()))].map(idOf))
     const { voters, outgoing } = this.#node.membership
-    if (voters.length === 1 && outgoing.length === 0 && running.has(voters[0]!))
-      return 'its last voter has returned'
+    // If this node is that voter, it has an older copy of the disk.
+    const isOtherOnlyVoter = voters.length === 1 && outgoing.length === 0 && voters[0] !== idOf(identity)
+    if (isOtherOnlyVoter && running.has(voters[0]!)) return 'its last voter has returned'
     if (running.size < founders)
       return `a founding needs ${founders} instances, and it reaches ${running.size}, itself included`
     return undefined
   }
 
-  async #startEmpty({ clusterId, term }: EndCall): Promise<void> {
+  async #startEmpty({ clusterId, term }: DiskCall): Promise<void> {
     const { identity } = this.#parts
     const node = this.#node
     if (node.consensus.durable.term !== term || node.managed?.isLeaving === true) return

@@ -8,7 +8,7 @@
  */
 import { Backoff } from '../../../core/base/time.ts'
 import { ConcordError, messageOf } from '../../../core/errors.ts'
-import { LATER_REVISIONS, STAGED_PREFIX, pluginSpace } from '../../../core/machine/index.ts'
+import { LATER_REVISIONS, type Machine, STAGED_PREFIX, pluginSpace } from '../../../core/machine/index.ts'
 import { stoppedError } from '../../../core/node/state-errors.ts'
 import type { ReplicatedLog } from '../../../core/node/replicated-log.ts'
 import type { Clock, Deadline, Founding, IdentityStore, Timer } from '../../../core/ports.ts'
@@ -38,8 +38,24 @@ interface Progress {
   readonly isDone?: true
   /** See `WholeState.origin`. Until `isDone`: of the restore that was begun last. */
   readonly origin?: object
+  /** With `isDone` and `origin`: see `hashesOf`. */
+  readonly hashes?: Readonly<Record<string, string>>
   /** Why the last attempt has failed. */
   readonly problem?: string
+}
+
+/** The name of the users' keys in `hashesOf`; no plugin has it. */
+const USERS_KEYS = '$users'
+
+/** The hashes of the users' keys and those of each plugin, with their revisions; without empty spaces. */
+function hashesOf(machine: Machine): Record<string, string> {
+  const names = [USERS_KEYS, ...machine.spaceIds.keys()]
+  return Object.fromEntries(
+    names.flatMap((name) => {
+      const space = name === USERS_KEYS ? machine.users : pluginSpace(machine, name)
+      return space === undefined || space.count === 0 ? [] : [[name, `${space.hashA}.${space.hashB}`]]
+    }),
+  )
 }
 
 export interface FirstStatePorts {
@@ -114,8 +130,20 @@ export class FirstState implements StateKeeping {
   }
 
   get origin(): object | undefined {
-    const progress = this.#progress
+    // `recover` founds another cluster on a state that has the key.
+    const progress = awaitsState(this.#ports.identity.founding) ? this.#progress : undefined
     return progress?.isDone === true ? progress.origin : undefined
+  }
+
+  get foundedMs(): number | undefined {
+    return this.#ports.identity.founding?.foundedAt
+  }
+
+  isUnchanged(plugins: readonly string[]): boolean {
+    const restored = this.origin && this.#progress?.hashes
+    if (restored === undefined) return false
+    const now = hashesOf(this.#ports.log().machine)
+    return [USERS_KEYS, ...plugins].every((name) => now[name] === restored[name])
   }
 
   /** Completes "waits for"; undefined unless the state is awaited. */
@@ -213,7 +241,11 @@ export class FirstState implements StateKeeping {
         `this new cluster starts empty, since its leader restores no backup: ${AT_STAKE}. ${REMEDY}`,
       )
     else origin = await this.#restoreBy(this.#plugin, signal)
-    await this.#record({ isDone: true, ...(origin && { origin }) }, this.#ownRevision!, signal)
+    await this.#record(
+      { isDone: true, ...(origin && { origin, hashes: hashesOf(log().machine) }) },
+      this.#ownRevision!,
+      signal,
+    )
   }
 
   async #restoreBy(plugin: KeepingPlugin, signal: AbortSignal): Promise<object | undefined> {

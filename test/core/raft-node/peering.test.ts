@@ -86,6 +86,7 @@ async function admitting({
       removed: ['n3/c'],
     },
     isSettled: true,
+    lastTimes: { clusterTime: 0, wallTime: 0 },
     durable: { index: 0, term: 0 },
     isInDoubt: false,
     committedOn: () => new Map(),

@@ -275,10 +275,10 @@ async function leaderThat(step: string, t: TestContext): Promise<[Fleet, TestNod
   return [fleet, leader]
 }
 
-test('retention keeps what a restored cluster has backed up since, because that one still runs', async (t) => {
+test('retention keeps all backups of a restored cluster that has backed up since, because that one still runs', async (t) => {
   const fleet = await Fleet.of(t)
   const former = await fleet.found()
-  const { name: restored } = await former.db.backup.create(LONG)
+  await former.db.backup.create(LONG)
   fleet.cluster.crash(former.name)
   const { db, name } = await fleet.found()
   await fleet.cluster.advance(2000)
@@ -289,7 +289,7 @@ test('retention keeps what a restored cluster has backed up since, because that 
   await former.db.backup.create(LONG)
   await fleet.cluster.advance(2000)
   await db.backup.create(LONG)
-  assert.deepEqual((await db.backup.cleanup({ keepCount: 1, ...LONG })).removed, [restored])
+  assert.deepEqual((await db.backup.cleanup({ keepCount: 1, ...LONG })).removed, [])
 })
 
 for (const step of ['reads the backup', 'has staged it', 'has restored it']) {

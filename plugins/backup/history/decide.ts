@@ -1,0 +1,429 @@
+/**
+ * Decides which history of a cluster name is current, from all that the place shows and the node's own disk. It is a pure
+ * function; keeper.ts gathers the evidence, and takes the steps that a decision needs.
+ *
+ * The rule: never become ready on a state while the evidence shows later writes that the state lacks. So a missing mark makes
+ * no old data current, and a fork waits for an operator's `Choice`. Only a damaged backup is passed over without one.
+ */
+import type { Ancestry, Header, Point } from '../format/header.ts'
+import type { KeptFile } from '../targets/place.ts'
+import { type Descent, Lineage } from './lineage.ts'
+import {
+  type Mark,
+  type MarkKind,
+  NO_BACKUP,
+  type StoredMark,
+  find,
+  includes,
+  newestOf,
+  openEnd,
+} from './marks.ts'
+
+/** A backup, by its header, which is not authenticated yet. */
+export interface Backup
+  extends Point, Descent, Pick<Header, 'clusterName'>, Pick<KeptFile, 'name' | 'modifiedMs'> {}
+
+/** A backup whose writes cannot be restored. `createdMs` is NaN if neither its header nor its name tells it. */
+export interface Damaged {
+  readonly name: string
+  readonly createdMs: number
+  readonly problem: string
+}
+
+/** A backup whose header cannot be read now. */
+export interface Unreadable extends Damaged, Pick<KeptFile, 'modifiedMs'> {
+  /** False if it is in an archive, or has a newer format. */
+  readonly hasFailed: boolean
+}
+
+/** An operator has ended a fork: `chosen` continues, and the writes that only the clusters of `givenUp` have are lost. */
+export interface Choice {
+  readonly chosen: string
+  readonly givenUp: readonly string[]
+}
+
+/** What one listing of the place shows. */
+export interface Evidence {
+  readonly backups: readonly Backup[]
+  /** Those whose header is damaged, and those of `backups` that a restore has found damaged. */
+  readonly damaged: readonly Damaged[]
+  readonly unreadable: readonly Unreadable[]
+  readonly marks: readonly StoredMark[]
+  /** The oldest first. */
+  readonly choices: readonly Choice[]
+}
+
+export interface Disk extends Omit<Descent, 'createdMs'> {
+  /** Of the last entry in its log. */
+  readonly term: number
+  readonly clusterTime: number
+  readonly wallTime: number
+}
+
+export type Asker =
+  /** An empty instance that is about to found a cluster. `wait`: the former one has continued after its last stop. */
+  | { readonly role: 'candidate' }
+  /** The leader of a new cluster. */
+  | { readonly role: 'founder' }
+  /** That leader, once it has found this backup intact. */
+  | { readonly role: 'successor'; readonly backup: Point }
+  /** A node that has started on its disk, and has known no leader since. */
+  | { readonly role: 'member'; readonly disk: Disk }
+  /** The same, if it has marked an end. */
+  | { readonly role: 'lastVoter'; readonly disk: Disk }
+  /** A node that has long been without a leader. `continue`: it leaves the end to the last voter. */
+  | { readonly role: 'claimant'; readonly disk: Disk; readonly mayClaim: boolean }
+
+export type Question = Asker & {
+  readonly clusterName: string | undefined
+  /** The marks of earlier steps, which were in the place before this listing began. */
+  readonly written: readonly Mark[]
+  /** The results of earlier steps: the problem of each backup by its name, or null if it is intact. */
+  readonly verified: ReadonlyMap<string, string | null>
+}
+
+export type Answer =
+  /** `isBehind`: the disk lacks writes of its own cluster, so another member has to lead. */
+  | { readonly action: 'continue'; readonly isBehind?: boolean }
+  | ({ readonly action: 'restore'; readonly backup: Backup } & Succession)
+  | { readonly action: 'startEmpty' }
+  /** `isUnknown`: a backup that may have later writes cannot be read. */
+  | { readonly action: 'wait'; readonly reason: string; readonly isUnknown?: boolean }
+
+/** What a new cluster records of the backup that it restores. */
+export interface Succession {
+  readonly formerClusters: readonly string[]
+  readonly ancestry: Ancestry
+  /** The backup of this cluster name with the highest revision, even a damaged one. */
+  readonly highest: Point
+}
+
+/** To be taken before the question is asked again, with a new listing. */
+export type Step =
+  | { readonly action: 'mark'; readonly mark: Mark }
+  | { readonly action: 'verify'; readonly backup: Backup }
+
+const CONTINUE = { action: 'continue' } as const
+const START_EMPTY = { action: 'startEmpty' } as const
+const wait = (reason: string): Answer => ({ action: 'wait', reason })
+
+export function decide(evidence: Evidence, question: Question): Answer | Step {
+  if (question.role === 'successor') return forSuccessor(evidence, question.backup, question)
+  const history = historyOf(evidence, question.clusterName, 'disk' in question ? question.disk : undefined)
+  if (question.role === 'candidate') return forCandidate(history, question)
+  if (question.role === 'founder') return forFounder(history)
+  return forDisk(history, question)
+}
+
+// ---------------------------------------------------------------------------------------------------- backups
+
+interface History extends Evidence {
+  readonly lineage: Lineage
+  /** The backups of this cluster name, the highest revision first. */
+  readonly own: readonly Backup[]
+  /** Those of them that no operator has given up. */
+  readonly counted: readonly Backup[]
+  readonly choice: Choice | undefined
+}
+
+/** Any state of the cluster is at or before this one. */
+const endOf = (cluster: string): Point => ({
+  cluster,
+  createdMs: Infinity,
+  revision: Infinity,
+  clusterTime: Infinity,
+})
+
+function historyOf(
+  evidence: Evidence,
+  clusterName: string | undefined,
+  disk?: Omit<Descent, 'createdMs'>,
+): History {
+  // By id, because a member of an earlier version does not name the cluster in its backups. COMPAT(data, a02cb9ec)
+  const ids = new Set(evidence.backups.flatMap((one) => (one.clusterName === clusterName ? one.cluster : [])))
+  if (disk !== undefined) ids.add(disk.cluster)
+  const own = evidence.backups
+    .filter(({ cluster }) => ids.has(cluster))
+    .toSorted((a, b) => b.revision - a.revision || b.clusterTime - a.clusterTime || b.createdMs - a.createdMs)
+  const lineage = new Lineage(disk === undefined ? own : [...own, { ...disk, createdMs: Infinity }])
+  // A choice of a cluster of which nothing is left gives nothing up.
+  const continued = new Set([...ids].flatMap((id) => lineage.lineOf(id)))
+  const last = evidence.choices.findLast(({ givenUp }) => givenUp.some((id) => ids.has(id)))
+  const choice = last !== undefined && continued.has(last.chosen) ? last : undefined
+  const isGivenUp = (backup: Backup): boolean =>
+    choice?.givenUp.includes(backup.cluster) === true && !lineage.isAfter(endOf(choice.chosen), backup)
+  return { ...evidence, lineage, own, counted: own.filter((backup) => !isGivenUp(backup)), choice }
+}
+
+/** The newest state that supersedes all others, or else two sides of the fork. Empty without a usable backup. */
+function headsOf({ lineage, counted, damaged }: History): Backup[] {
+  const usable = counted.filter(({ name }) => !damaged.some((one) => one.name === name))
+  const tips = [...Map.groupBy(usable, ({ cluster }) => cluster).values()].map((backups) =>
+    backups.reduce((tip, backup) => (backup.clusterTime > tip.clusterTime ? backup : tip)),
+  )
+  const current =
+    // A backup that was passed over may have been repaired.
+    tips.find((tip) => usable.every((backup) => lineage.contains(tip, backup))) ??
+    tips.find((tip) => usable.every((backup) => lineage.supersedes(tip, backup)))
+  if (current !== undefined) return [current]
+  const [first] = [...latestOf(tips, lineage), ...tips]
+  if (first === undefined) return []
+  const lacked = usable.filter((backup) => !lineage.supersedes(first, backup))
+  const others = tips.filter((tip) => tip !== first && lacked.some(({ cluster }) => cluster === tip.cluster))
+  const [second] = [...latestOf(others, lineage), ...others]
+  return second === undefined ? [first] : [first, second]
+}
+
+/** Those that no other supersedes. Of two that hold the same, the first stays. */
+const latestOf = (tips: readonly Backup[], lineage: Lineage): Backup[] =>
+  tips.filter((tip, at) =>
+    tips.every(
+      (other, to) =>
+        to === at || !lineage.supersedes(other, tip) || (to > at && lineage.supersedes(tip, other)),
+    ),
+  )
+
+const choose = (cluster: string): string => `npx concord-kv backup choose ${cluster}`
+const describe = ({ cluster, name }: Backup): string => `cluster ${cluster}, up to ${name}`
+
+function forkText([first, second]: readonly Backup[]): string {
+  return `the history has forked: there are writes only in ${describe(first!)}, and only in ${describe(second!)}. Choose the one that continues, and give up the rest: \`${choose(first!.cluster)}\`, or the same with ${second!.cluster}`
+}
+
+function forFounder(history: History): Answer {
+  const { lineage, backups, own, damaged, unreadable, marks } = history
+  const heads = headsOf(history)
+  const [backup] = heads
+  // Buckets archive their old files.
+  const compared = backup === undefined ? backups : heads
+  const archived = unreadable.find(
+    ({ hasFailed, modifiedMs }) => hasFailed || compared.every((one) => one.modifiedMs <= modifiedMs),
+  )
+  if (archived !== undefined) return wait(`${archived.name}: ${archived.problem}`)
+  if (heads.length > 1) return wait(forkText(heads))
+  if (backup === undefined) {
+    if (damaged[0] !== undefined)
+      return wait(`it has only damaged backups, such as ${damaged[0].name}: ${damaged[0].problem}`)
+    const unnamed = backups.find(({ clusterName }) => clusterName === undefined)
+    if (unnamed === undefined) return START_EMPTY
+    const remedy = 'If it is of this one, start empty, and run `npx concord-kv backup restore`'
+    return wait(`${unnamed.name} is of an earlier version, and does not name its cluster. ${remedy}`)
+  }
+  const damagedMs = damaged.map(({ createdMs }) => createdMs).filter(Number.isFinite)
+  const isPassedOver = ({ clusterId, backupMs }: Mark): boolean =>
+    backupMs > backup.createdMs &&
+    (clusterId === backup.cluster || damagedMs.map(Math.trunc).includes(backupMs))
+  const promised = marks.filter((mark) => mark.kind === 'replaced' && isPassedOver(mark))
+  if (promised.length > 0) {
+    const names = promised.map(({ name }) => name).join(', ')
+    return wait(
+      `the former cluster ended with a later backup, which is now damaged or missing. Its instances keep their data in the folder before-rejoin. Put that backup back, or delete ${names} to accept the loss`,
+    )
+  }
+  const formerClusters = lineage.lineOf(backup.cluster)
+  const ancestry = lineage.ancestryAfter(backup, damagedMs)
+  return { action: 'restore', backup, formerClusters, ancestry, highest: own[0]! }
+}
+
+/** Why a new cluster would not go on from the backups of the `running` one, because of a fork; otherwise undefined. */
+export function forkIn(
+  evidence: Evidence,
+  clusterName: string | undefined,
+  running?: string,
+): string | undefined {
+  const history = historyOf(evidence, clusterName)
+  const { choice } = history
+  if (running !== undefined && choice?.givenUp.includes(running) === true)
+    return `an operator has given up this cluster for cluster ${choice.chosen}. Stop it, or choose it: \`${choose(running)} --over ${choice.chosen}\``
+  const heads = headsOf(history)
+  return heads.length > 1 ? forkText(heads) : undefined
+}
+
+/**
+ * The choice that gives up all other clusters of the same name.
+ *
+ * @param over one of them. Needed if the chosen cluster has no backup, or another has written on from its newest: that may have
+ *   happened since the operator was told its id.
+ * @returns the argument that is refused, and what was expected instead.
+ */
+export function choiceOf(
+  evidence: Evidence,
+  chosen: string,
+  over: string | undefined,
+): Choice | { readonly field: 'cluster' | 'over'; readonly expected: string } {
+  const idsOf = (backups: readonly Backup[]): string[] => [...new Set(backups.map(({ cluster }) => cluster))]
+  const named = evidence.backups.filter(({ clusterName }) => typeof clusterName === 'string')
+  const found = named.find(({ cluster }) => cluster === (over ?? chosen))
+  if (found === undefined) {
+    const expected = `the id of a cluster with backups: ${idsOf(named).join(', ') || 'there is none'}`
+    return { field: over === undefined ? 'cluster' : 'over', expected }
+  }
+  const { own, lineage } = historyOf(evidence, found.clusterName ?? undefined)
+  const others = own.filter(({ cluster }) => cluster !== chosen)
+  const next = others.find(
+    (other) =>
+      other.isUnchanged !== true && own.every((one) => one.cluster !== chosen || lineage.isAfter(other, one)),
+  )
+  if (over === undefined && next !== undefined)
+    return {
+      field: 'cluster',
+      expected: `${next.cluster}, which has continued it; to give that one up, add --over ${next.cluster}`,
+    }
+  return { chosen, givenUp: idsOf(others) }
+}
+
+/** The names of the former clusters' backups that retention may count and delete for `own`: none at or before a fork. */
+export function inheritedBy(own: Omit<Descent, 'createdMs'>, { backups }: Evidence): Set<string> {
+  const lineage = new Lineage([...backups, { ...own, createdMs: Infinity }])
+  const isPast = (backup: Backup): boolean => lineage.isAfter(endOf(own.cluster), backup)
+  const names = new Set<string>()
+  for (const cluster of own.formerClusters ?? []) {
+    const all = backups.filter((backup) => backup.cluster === cluster)
+    if (all.some((backup) => !isPast(backup) && !lineage.hasPassedOver(own.cluster, backup))) break
+    for (const { name } of all.filter(isPast)) names.add(name)
+  }
+  return names
+}
+
+// ------------------------------------------------------------------------------------------------------ marks
+
+/** The step that writes the mark, unless an earlier step has. */
+function marking(
+  { clusterId, term, backupMs }: Omit<Mark, 'kind'>,
+  kind: MarkKind,
+  { written }: Question,
+): Step | undefined {
+  const mark = { clusterId, term, backupMs, kind }
+  return includes(written, mark) ? undefined : { action: 'mark', mark }
+}
+
+/** The claim has won only if the end is still open in a listing that began after `claimed` was written. */
+const claimSteps = (end: Mark, question: Question): Step | undefined =>
+  marking(end, 'claimed', question) ?? marking(end, 'replaced', question)
+
+const markedBy = ({ clusterId, backupMs }: Mark, backups: readonly Backup[]): Backup | undefined =>
+  backups.find(({ cluster, createdMs }) => cluster === clusterId && Math.trunc(createdMs) === backupMs)
+
+function forSuccessor({ marks, backups }: Evidence, backup: Point, question: Question): Answer | Step {
+  const end = openEnd(newestOf(marks, backup.cluster))
+  // Two attempts at the last backup may both have arrived, and retention may since have deleted them.
+  const isEnd = (mark: Mark): boolean =>
+    mark.backupMs === Math.trunc(backup.createdMs) || markedBy(mark, backups)?.revision === backup.revision
+  return (end !== undefined && isEnd(end) && claimSteps(end, question)) || CONTINUE
+}
+
+/** Writes no `replaced`, because the backup has not been verified. */
+function forCandidate(history: History, question: Question): Answer | Step {
+  const marks = headsOf(history).map(({ cluster }) => newestOf(history.marks, cluster))
+  if (marks.length !== 1) return CONTINUE
+  const end = openEnd(marks[0]!)
+  if (end !== undefined) return marking(end, 'claimed', question) ?? CONTINUE
+  const resumed = find(marks[0]!, 'replaced') === undefined ? find(marks[0]!, 'resumed') : undefined
+  return resumed === undefined ? CONTINUE : wait(resumed.name)
+}
+
+// ------------------------------------------------------------------------------------------------------ disks
+
+type DiskQuestion = Extract<Question, { readonly disk: Disk }>
+
+function forDisk(history: History, question: DiskQuestion): Answer | Step {
+  const { disk } = question
+  const { cluster, term, clusterTime } = disk
+  const newest = newestOf(history.marks, cluster)
+  // A leader begins its term with an entry, so a log that ends in the term of a stop has no later write.
+  const hasRunAgain = newest.some((mark) => mark.term < term)
+  const isReplaced = (mark: Mark): boolean =>
+    mark.clusterId === cluster && mark.kind === 'replaced' && mark.term >= term
+  if (history.marks.some(isReplaced)) return START_EMPTY
+
+  const end = openEnd(newest)
+  // No backup is later than a cluster that has never had a state.
+  const isEmpty = !hasRunAgain && end?.backupMs === NO_BACKUP
+  const state: Point = { ...endOf(cluster), clusterTime }
+  const lacked = isEmpty ? [] : history.counted.filter((backup) => !history.lineage.supersedes(state, backup))
+  const isGivenUp = history.choice?.givenUp.includes(cluster) === true
+  const rival = (isGivenUp ? history.counted : lacked).find((backup) => backup.cluster !== cluster)
+  if (rival !== undefined) return besideRival(history, question, rival)
+  const unknown = history.unreadable.find(
+    ({ createdMs }) =>
+      !isEmpty && createdMs > disk.wallTime && !newest.some(({ backupMs }) => backupMs === createdMs),
+  )
+  if (unknown !== undefined)
+    return { action: 'wait', reason: `${unknown.name}: ${unknown.problem}`, isUnknown: true }
+  const [later] = lacked
+  const behind =
+    later &&
+    `this node's data is older than ${later.name}. Unless members with newer data return, empty its data directory, so that a new cluster restores that backup`
+
+  if (question.role === 'member') return { action: 'continue', isBehind: later !== undefined }
+  if (question.role === 'lastVoter')
+    return behind === undefined ? forLastVoter(history, question) : wait(behind)
+  // Tell the nodes with older logs: the last voter has gone on without this plugin, or with an earlier version.
+  // COMPAT(wire, e996b295)
+  if (hasRunAgain)
+    return (
+      marking(newest[0]!, 'resumed', question) ??
+      wait('the cluster has run again since its last orderly stop')
+    )
+  if (end === undefined)
+    return wait(
+      `no backup is marked as the end of the cluster${behind === undefined ? '' : `, and ${behind}`}`,
+    )
+  // Claim a cluster without a state at once: it has nothing to continue, and no restore would claim it.
+  if (end.backupMs !== NO_BACKUP && !question.mayClaim) return CONTINUE
+  return doubtOfEnd(history, question, end) ?? claimSteps(end, question) ?? START_EMPTY
+}
+
+function forLastVoter(history: History, question: DiskQuestion): Answer | Step {
+  const { cluster: clusterId, term } = question.disk
+  const marks = history.marks.filter((mark) => mark.clusterId === clusterId && mark.term === term)
+  const end = openEnd(marks)
+  // End a cluster without a state: no backup names it, so empty instances would found another one beside it.
+  const claimed = end?.backupMs === NO_BACKUP ? end : find(marks, 'claimed')
+  // Empty instances claim an end without reading its backup, so the last voter may have the only intact copy.
+  if (claimed !== undefined)
+    return doubtOfEnd(history, question, claimed) ?? marking(claimed, 'replaced', question) ?? START_EMPTY
+  // Write it even if `ended` is missing: that write may still arrive.
+  return marking(marks[0] ?? { clusterId, term, backupMs: NO_BACKUP }, 'resumed', question) ?? CONTINUE
+}
+
+/** Another cluster has writes that the disk lacks. The disk gives way only if that loses nothing. */
+function besideRival(history: History, question: DiskQuestion, rival: Backup): Answer | Step {
+  const { lineage } = history
+  const { cluster, term, clusterTime } = question.disk
+  const own = history.own.filter((backup) => backup.cluster === cluster)
+  // After its last backup a cluster may still remove members, but accepts no write.
+  const hasDisk = (point: Point): boolean => point.clusterTime >= clusterTime || (point.endTerm ?? -1) >= term
+  const [head, ...others] = headsOf(history)
+  if (head !== undefined && others.length === 0) {
+    const passed = [lineage.branchFrom(cluster, head.cluster) ?? [], own].flat()
+    if (passed.some((point) => hasDisk(point) && lineage.contains(head, point)))
+      return doubtOf(head, 'the backup of the next cluster', question) ?? START_EMPTY
+  }
+  const other = head === undefined || head.cluster === cluster ? rival : head
+  return wait(
+    `the history has forked: this node has the data of cluster ${cluster}, which lacks the writes of ${describe(other)}. To continue with this data, and give up those writes, run \`${choose(cluster)} --over ${other.cluster}\`. To continue with those, empty this node's data directory`,
+  )
+}
+
+/** Undefined if a new cluster would begin with all the writes up to this end. */
+function doubtOfEnd(history: History, question: DiskQuestion, end: Mark): Answer | Step | undefined {
+  if (end.backupMs === NO_BACKUP) return undefined
+  const last = markedBy(end, history.own)
+  if (last === undefined) return wait('its last backup is of no use: it is missing, damaged or archived')
+  const later = history.own.find((one) => one.cluster === last.cluster && !history.lineage.isAfter(last, one))
+  if (later !== undefined) return wait(`the cluster has run again, and made ${later.name}`)
+  const heads = headsOf(history)
+  if (heads.length > 1) return wait(forkText(heads))
+  const [head = last] = heads
+  if (!history.lineage.contains(head, last))
+    return wait(`${describe(head)}, has already continued this one, from an older backup than ${last.name}`)
+  return doubtOf(head, 'its last backup', question)
+}
+
+/** Undefined if the backup has been found intact. */
+function doubtOf(backup: Backup, what: string, { verified }: Question): Answer | Step | undefined {
+  const problem = verified.get(backup.name)
+  if (problem === undefined) return { action: 'verify', backup }
+  return problem === null ? undefined : wait(`${what}, ${backup.name}, is of no use: ${problem}`)
+}

@@ -1,0 +1,118 @@
+/**
+ * Which state has the writes of which other. A cluster that restores a backup at founding branches off there:
+ *
+ *   A ── a1 ── a2 ── a3      A wrote on after a2, so a3 and b1 are a fork: neither has the writes of the other
+ *              └── B ── b1   unless B has written nothing: then b1 holds what a2 holds, and a3 has all of it
+ */
+import type { Ancestry, Header, Point } from '../format/header.ts'
+
+/** Bounds the lists of an `Ancestry`. */
+export const MAX_LISTED = 100
+
+/** A cluster, as one of its backups or disks describes it. */
+export interface Descent extends Pick<Header, 'formerClusters' | 'ancestry'> {
+  readonly cluster: string
+  /** A time at which it had its first state, in ms since 1970 UTC; Infinity if none is known. */
+  readonly createdMs: number
+}
+
+/** Without the other fields of a header. */
+export function pointOf({ cluster, createdMs, revision, clusterTime, isUnchanged, endTerm }: Point): Point {
+  return { cluster, createdMs, revision, clusterTime, isUnchanged, endTerm }
+}
+
+/** Within one cluster. Its clock decides first: one that was continued from an older disk uses revisions again. */
+const isAtOrBefore = (point: Point, other: Point): boolean =>
+  point.revision === other.revision ||
+  point.clusterTime < other.clusterTime ||
+  (point.clusterTime === other.clusterTime && point.revision < other.revision)
+
+export class Lineage {
+  readonly #clusters = new Map<string, Descent>()
+
+  constructor(descents: readonly Descent[]) {
+    for (const one of descents) {
+      const known = this.#clusters.get(one.cluster) ?? one
+      this.#clusters.set(one.cluster, {
+        cluster: one.cluster,
+        createdMs: Math.min(known.createdMs, one.createdMs),
+        formerClusters: known.formerClusters ?? one.formerClusters,
+        // A disk that has not yet applied its restore knows less than the backups of its cluster.
+        ancestry:
+          known.ancestry?.restoredMs === undefined ? (one.ancestry ?? known.ancestry) : known.ancestry,
+      })
+    }
+  }
+
+  /** The cluster and those that it continues, the latest first. */
+  lineOf(cluster: string): readonly string[] {
+    return [cluster, ...(this.#clusters.get(cluster)?.formerClusters ?? [])]
+  }
+
+  /** Whether the history of `state` has passed through `point`. */
+  isAfter(state: Point, point: Point): boolean {
+    if (state.cluster === point.cluster) return isAtOrBefore(point, state)
+    const later = this.#successors(state.cluster, point.cluster)
+    const branch = this.branchFrom(point.cluster, state.cluster)
+    if (branch !== undefined) return isAtOrBefore(point, branch)
+    // COMPAT(data, e3792eb9): a cluster of that build has not recorded its branch, which lies before its first state.
+    return (
+      later.length > 0 &&
+      later.every(({ ancestry, createdMs }) => point.createdMs <= (ancestry?.restoredMs ?? createdMs))
+    )
+  }
+
+  /** The backup at which the history of `cluster` has left that of `former`; undefined if none is recorded. */
+  branchFrom(former: string, cluster: string): Point | undefined {
+    const branches = this.#successors(cluster, former).flatMap(({ ancestry }) => ancestry?.branches ?? [])
+    return branches.find((branch) => branch.cluster === former)
+  }
+
+  /** The known clusters from `cluster` back to `former`, without that one; none unless it continues `former`. */
+  #successors(cluster: string, former: string): Descent[] {
+    const line = this.lineOf(cluster)
+    return line.slice(0, Math.max(0, line.indexOf(former))).flatMap((id) => this.#clusters.get(id) ?? [])
+  }
+
+  /** Whether `state` has every write that `point` has. */
+  contains(state: Point, point: Point): boolean {
+    const branches = this.#clusters.get(point.cluster)?.ancestry?.branches ?? []
+    for (const same of [point, ...branches]) {
+      if (this.isAfter(state, same)) return true
+      if (same.isUnchanged !== true) break
+    }
+    return false
+  }
+
+  /** Whether `state` has the writes of a backup, or its history has knowingly gone on without them. */
+  supersedes(state: Point, backup: Point): boolean {
+    if (this.contains(state, backup) || this.hasPassedOver(state.cluster, backup)) return true
+    const line = this.lineOf(state.cluster)
+    const isRelated = this.lineOf(backup.cluster).some((id) => line.includes(id))
+    // A history begins beside existing backups only at an operator's request: by `atFounding: 'empty'`, or by `recover`.
+    return !isRelated && backup.createdMs <= this.#beganMs(state.cluster)
+  }
+
+  hasPassedOver(cluster: string, { createdMs }: Point): boolean {
+    return this.lineOf(cluster).some((id) => this.#clusters.get(id)?.ancestry?.passedOver.includes(createdMs))
+  }
+
+  /** For a new cluster that restores `backup`. @param damagedMs `createdMs` of the backups that it passes over. */
+  ancestryAfter(backup: Point, damagedMs: readonly number[]): Ancestry {
+    const { cluster } = backup
+    const { branches = [], passedOver = [] } = this.#clusters.get(cluster)?.ancestry ?? {}
+    const kept = [pointOf(backup), ...branches].slice(0, MAX_LISTED)
+    // The clusters that drop out of the lists count as another, earlier history.
+    const isCut = this.lineOf(cluster).length > MAX_LISTED
+    return {
+      beganMs: isCut ? kept.at(-1)!.createdMs : this.#beganMs(cluster),
+      branches: kept,
+      passedOver: [...new Set([...passedOver, ...damagedMs])].slice(-MAX_LISTED),
+    }
+  }
+
+  #beganMs(cluster: string): number {
+    const known = this.lineOf(cluster).flatMap((id) => this.#clusters.get(id) ?? [])
+    return known[0]?.ancestry?.beganMs ?? Math.min(...known.map(({ createdMs }) => createdMs))
+  }
+}
