@@ -4,9 +4,10 @@ import type { PlanOptions } from '../../raft/simulator.ts'
 
 /**
  * The words for `--directed`. With `founding`, every seed has a fault during the founding, and no steps. With `stops`, every seed
- * has a bucket, and in each step all instances stop. With `releases`, each step is one of releases.ts, or an isolation.
+ * has a bucket, and in each step all instances stop. With `releases`, each step is one of releases.ts, or an isolation. With
+ * `forks`, every seed has a bucket, and each step is one of forks.ts.
  */
-export const DEPLOY_DIRECTIONS = ['deploys', 'founding', 'stops', 'releases'] as const
+export const DEPLOY_DIRECTIONS = ['deploys', 'founding', 'stops', 'releases', 'forks'] as const
 
 export const MOST_INSTANCES = 9
 
@@ -68,7 +69,8 @@ const RELEASES = [
   'evict',
   'addPlugin',
 ] as const
-export type EpisodeKind = (typeof TOTAL_STOPS | typeof RELEASES)[number]
+const FORKS = ['outage', 'expiry', 'drill', 'fork'] as const
+export type EpisodeKind = (typeof TOTAL_STOPS | typeof RELEASES | typeof FORKS)[number]
 
 /** A change by the platform or an operator, a fault, or both at once; or else an episode, which has its own faults. */
 export interface Step {
@@ -108,7 +110,7 @@ export function drawPlan(options: PlanOptions): Plan {
     callsPerSecond: swarm.scaled(3, 20),
     foundingFault: hasFaults && swarm.chance(0.3) ? swarm.pick(FAULTS) : undefined,
     promoteAfterMs: swarm.chance(0.2) ? 10_000 : 3000,
-    hasBucket: swarm.chance(0.6) || options.directed === 'stops',
+    hasBucket: swarm.chance(0.6) || options.directed === 'stops' || options.directed === 'forks',
     bucketMs: swarm.scaled(1, 200),
     uploadMs: swarm.pick([0, 0, 500, 12_000]),
     dnsCacheMs: swarm.pick([0, 0, 0, 2000, 5000, 15_000]),
@@ -126,6 +128,7 @@ export function drawPlan(options: PlanOptions): Plan {
 function drawStep(swarm: Stream, hasFaults: boolean, directed: PlanOptions['directed']): Step {
   const rest = { settles: swarm.chance(0.4), pick: swarm.uint32() }
   const alone = { change: undefined, fault: undefined, ...rest }
+  if (directed === 'forks') return { episode: swarm.pick(FORKS), ...alone }
   if (directed === 'releases' && swarm.chance(0.2)) return { ...alone, fault: 'isolation' }
   if (directed === 'releases') return { episode: swarm.pick(RELEASES), ...alone }
   if (directed === 'stops' || swarm.chance(0.2)) return { episode: swarm.pick(TOTAL_STOPS), ...alone }

@@ -6,6 +6,7 @@ import { Violation } from '../../raft/invariants.ts'
 import type { Failure, Outcome } from '../../raft/simulator.ts'
 import type { Counters } from './counters.ts'
 import { type Parties, injectFault } from './faults.ts'
+import { drill, expiry, fork, outage } from './forks.ts'
 import type { EpisodeKind, Plan, Step } from './plan.ts'
 import { Platform } from './platform.ts'
 import { addPlugin, evict, failedRelease, switchBack } from './releases.ts'
@@ -30,6 +31,10 @@ const EPISODES = {
   returnUnlisted,
   crashAll,
   loseAll,
+  outage,
+  expiry,
+  drill,
+  fork,
 }
 
 export async function run(plan: Plan, trace?: (line: string) => void): Promise<Outcome<Counters>> {

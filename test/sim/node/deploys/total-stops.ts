@@ -6,7 +6,7 @@ import { shuffled } from './platform.ts'
 import type { Instance, World } from './world.ts'
 
 /** The default of `cluster.expect`. */
-const FOUNDERS = 3
+export const FOUNDERS = 3
 /** An instance with a disk and without a leader asks the bucket after this time. */
 const CLAIM_AFTER_MS = 5000
 
@@ -121,7 +121,12 @@ export async function loseAll({ world, platform, traffic }: Parties, chance: Str
 }
 
 /** Resolves with the instances that have kept their votes. */
-async function closeAll({ world, platform }: Parties, chance: Stream, spreadMs: number): Promise<Instance[]> {
+export async function closeAll(
+  { world, platform }: Parties,
+  chance: Stream,
+  spreadMs: number,
+  running: readonly Instance[] = world.instances,
+): Promise<Instance[]> {
   const voters: Instance[] = []
   const close = async (instance: Instance): Promise<void> => {
     await world.sleep(chance.between(0, spreadMs))
@@ -130,7 +135,7 @@ async function closeAll({ world, platform }: Parties, chance: Stream, spreadMs: 
     await platform.close(instance)
     if ((await closed).keptVote !== undefined) voters.push(instance)
   }
-  await Promise.all(world.instances.map(close))
+  await Promise.all(running.map(close))
   // Either the same cluster continues, or one that restores its last backup.
   if (world.profile.hasBucket) world.clusterId = undefined
   return voters
@@ -148,7 +153,7 @@ async function crashOne(world: World, chance: Stream): Promise<void> {
   world.start(victim)
 }
 
-async function bringBack(
+export async function bringBack(
   world: World,
   instances: readonly Instance[],
   chance: Stream,

@@ -62,13 +62,15 @@ export class Traffic {
     return { floor: this.#ledger.floor, own: new Map(this.#ledger.own) }
   }
 
-  /** All instances are lost, and the data with them, except what a backup has saved. */
-  forget(saved: Saved | undefined): void {
-    const { ceiling, own } = this.#ledger
+  /** All instances are lost, and the data with them, except what a backup has saved. Returns the function that brings their data back. */
+  forget(saved: Saved | undefined): () => void {
+    const lost = this.#ledger
     const ledger = (this.#ledger = new Ledger())
-    if (saved === undefined) return
-    Object.assign(ledger, { floor: saved.floor, ceiling })
-    for (const key of own.keys()) ledger.own.set(key, saved.own.get(key) ?? 'unknown')
+    if (saved !== undefined) {
+      Object.assign(ledger, { floor: saved.floor, ceiling: lost.ceiling })
+      for (const key of lost.own.keys()) ledger.own.set(key, saved.own.get(key) ?? 'unknown')
+    }
+    return () => void (this.#ledger = lost)
   }
 
   /** Each of these instances acknowledges a write that begins from now on, unless it stops serving. */

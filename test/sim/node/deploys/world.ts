@@ -82,6 +82,7 @@ function templateWith(plugins: object): Promise<ResolvedConfig> {
 export class World {
   readonly profile: Profile
   readonly simulation: Simulation
+  readonly bucket: Bucket
   readonly counters = createCounters()
   /** The machines that exist, from the oldest to the newest. */
   readonly instances: Instance[] = []
@@ -95,7 +96,6 @@ export class World {
   reusesAddresses = false
   readonly #network: MemoryNetwork
   readonly #dns: SimulatedDns
-  readonly #bucket: Bucket
   readonly #templates: Templates
   readonly #trace: ((line: string) => void) | undefined
   readonly #byName = new Map<string, Instance>()
@@ -110,7 +110,7 @@ export class World {
     this.#trace = trace
     // Wait for the event loop of the real process, which is slower, only for the streams of backups: they take many ticks.
     this.simulation = new Simulation(seed, profile.hasBucket ? setImmediate : nextTick)
-    this.#bucket = new Bucket(profile, this.simulation.stream('bucket'), (line) => this.log(line))
+    this.bucket = new Bucket(profile, this.simulation.stream('bucket'), (line) => this.log(line))
     this.#dns = new SimulatedDns(this.simulation, profile.dnsLagMs, {
       cacheMs: profile.dnsCacheMs,
       maxRecords: profile.dnsRecords || undefined,
@@ -282,7 +282,7 @@ export class World {
     const { autopilot, backup } = config.plugins
     const plugins = {
       ...(autopilot && { autopilot: { ...autopilot, promoteAfterMs } }),
-      ...(backup && { backup: { ...backup, place: () => this.#bucket.placeFor(computer.process!.clock) } }),
+      ...(backup && { backup: { ...backup, place: () => this.bucket.placeFor(computer.process!.clock) } }),
     }
     const write = (line: string): void => this.log(`  ${name} ${line.trim()}`)
     const quiet = { base: null, timestamp: false, serializers: { err: (error: Error) => error.message } }

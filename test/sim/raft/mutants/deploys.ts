@@ -3,10 +3,13 @@ import type { Mutant } from './mutant.ts'
 
 const POLICY = 'plugins/autopilot/policy.ts'
 const MANAGED = 'core/raft-node/managed'
-const MARKS = 'plugins/backup/end-marks.ts'
+const DECIDE = 'plugins/backup/history/decide.ts'
+const LINEAGE = 'plugins/backup/history/lineage.ts'
 const OPEN = 'runtime/open/managed'
 const CLUSTER = 'core/raft-node/cluster'
 const TOTAL_STOP = 'test/plugins/backup/total-stop.slow.test.ts'
+const FORKS = 'test/plugins/backup/forks.slow.test.ts'
+const ENUMERATION = ['test/plugins/backup/histories.slow.test.ts', /no sequence of events/] as const
 const LAST_SAVE = 'test/plugins/backup/last-save.slow.test.ts'
 const BY_LIST = 'test/runtime/discovery/founding-by-list.slow.test.ts'
 const DNS = 'test/runtime/discovery/dns.test.ts'
@@ -155,13 +158,13 @@ export const deployMutants: readonly Mutant[] = [
   mutant(
     'A30',
     'lets the last voter ignore a claim',
-    [MARKS, 'if (rival === undefined) return true', 'return true'],
+    [DECIDE, "? end : find(marks, 'claimed')", '? end : undefined'],
     'stops',
   ),
   mutant(
     'A31',
     'claims an end that the last voter has taken back',
-    [MARKS, "find(marks, 'resumed') === undefined ?", 'true ?'],
+    ['plugins/backup/history/marks.ts', "find(marks, 'resumed') === undefined ?", 'true ?'],
     'stops',
   ),
   mutant(
@@ -173,31 +176,31 @@ export const deployMutants: readonly Mutant[] = [
   mutant(
     'A33',
     'does not look for the last voter again after its claim',
-    [MARKS, 'if (openEnd(after)?.term !== end.term) return false', ''],
+    [DECIDE, 'const end = openEnd(newest)', 'const end = question.written[0] ?? openEnd(newest)'],
     'stops',
   ),
   tested(
     'A34',
     'trusts a mark despite a later log',
-    [MARKS, 'marks.some((mark) => mark.term < term)', 'false'],
+    [DECIDE, 'newest.some((mark) => mark.term < term)', 'false'],
     [TOTAL_STOP, /a mark is void/],
   ),
   tested(
     'A35',
     'trusts a mark despite a later backup',
-    ['plugins/backup/service.ts', 'if (later !== undefined) return', 'if (false) return'],
+    [DECIDE, 'if (later !== undefined) return', 'if (false) return'],
     [TOTAL_STOP, /a mark is void/],
   ),
   tested(
     'A36',
     'claims an end without verifying the last backup',
-    [MARKS, 'await this.#place.verify(clusterId, end.backupMs, signal)', ''],
-    [TOTAL_STOP, /a mark is void/],
+    [DECIDE, "return doubtOf(head, 'its last backup', question)", 'return undefined'],
+    [TOTAL_STOP, /gives up its data for a damaged last backup/],
   ),
   tested(
     'A37',
     'restores an older backup than the claimed one',
-    [MARKS, 'promised.length > 0', 'false'],
+    [DECIDE, 'promised.length > 0', 'false'],
     [TOTAL_STOP, /damaged after the claim/],
   ),
   tested(
@@ -213,7 +216,7 @@ export const deployMutants: readonly Mutant[] = [
   tested(
     'A39',
     'passes over a newer backup that is archived',
-    ['plugins/backup/founding.ts', 'checkArchived(archived, [file])', ''],
+    [DECIDE, 'archived !== undefined', 'false'],
     [LAST_SAVE, /that is archived/],
   ),
   tested(
@@ -275,7 +278,90 @@ export const deployMutants: readonly Mutant[] = [
   tested(
     'A48',
     'continues a cluster that stopped before its restore',
-    [MARKS, 'end?.backupMs === NO_BACKUP', 'false'],
+    [DECIDE, 'claimed = end?.backupMs === NO_BACKUP', 'claimed = false'],
     [TOTAL_STOP, /stopped before its restore/],
+  ),
+  mutant(
+    'A49',
+    'does not judge a disk that returns',
+    [`${OPEN}/end-watch.ts`, 'this.#isReturning && this.#verdict === undefined', 'false'],
+    'forks',
+  ),
+  mutant(
+    'A50',
+    'continues a disk beside the writes of another cluster',
+    [DECIDE, 'rival !== undefined', 'false'],
+    'forks',
+  ),
+  mutant(
+    'A51',
+    'takes a cluster that has written nothing for a fork',
+    [LINEAGE, 'same.isUnchanged !== true', 'true'],
+    'forks',
+  ),
+  mutant('A52', 'ignores the choice of an operator', [DECIDE, '!isGivenUp(backup)', 'true'], 'forks'),
+  mutant(
+    'A53',
+    'tries the last backup only once',
+    [`${OPEN}/last-save.ts`, 'isEnd() && !state.isAwaited', 'false'],
+    'forks',
+  ),
+  mutant(
+    'A54',
+    'takes a cluster that has written for an unchanged one',
+    [`${OPEN}/first-state.ts`, 'now[name] === restored[name]', 'true'],
+    'forks',
+  ),
+  tested(
+    'A55',
+    'takes a side of a fork',
+    [DECIDE, '`)\n  if (heads.length > 1) return wait(forkText(heads))', '`)'],
+    ENUMERATION,
+  ),
+  tested(
+    'A56',
+    'counts all writes of a former cluster as restored',
+    [LINEAGE, 'return isAtOrBefore(point, branch)', 'return true'],
+    ENUMERATION,
+  ),
+  tested(
+    'A57',
+    'counts all writes of a cluster that an earlier build has continued as restored',
+    [LINEAGE, 'point.createdMs <= (ancestry?.restoredMs ?? createdMs)', 'true'],
+    ENUMERATION,
+  ),
+  tested(
+    'A58',
+    'lets a history supersede backups that were made after its beginning',
+    [LINEAGE, 'backup.createdMs <= this.#beganMs(state.cluster)', 'true'],
+    ENUMERATION,
+  ),
+  tested(
+    'A59',
+    'gives up a disk that has the only copy of a write',
+    [DECIDE, 'hasDisk(point) && ', ''],
+    ENUMERATION,
+  ),
+  tested(
+    'A60',
+    'lets retention delete across a fork',
+    [
+      DECIDE,
+      'const isPast = (backup: Backup): boolean => ',
+      'const isPast = (backup: Backup): boolean => true || ',
+    ],
+    ENUMERATION,
+  ),
+  tested(
+    'A61',
+    'lets an older copy of a disk lead',
+    ['core/raft/election.ts', ' && !raft.staysFollower', ''],
+    [FORKS, /an older copy/],
+  ),
+  tested(
+    'A62',
+    'takes a damaged backup that it has passed over for a fork',
+    [LINEAGE, ' || this.hasPassedOver(state.cluster, backup)', ''],
+    [FORKS, /was passed over/],
   ),
 ]

@@ -1,0 +1,429 @@
+/**
+ * A model of the clusters of one name and their place, for the enumeration of histories. Each cluster is one voter. The product's
+ * `Keeper` decides; the model knows which writes each state really has, and checks the answers against that.
+ */
+import assert from 'node:assert/strict'
+import type { Ancestry } from '../../../plugins/backup/format/header.ts'
+import {
+  type Backup,
+  type Choice,
+  type Damaged,
+  type Evidence,
+  choiceOf,
+  forkIn,
+  inheritedBy,
+} from '../../../plugins/backup/history/decide.ts'
+import { Keeper } from '../../../plugins/backup/history/keeper.ts'
+import { type Mark, type StoredMark, markName } from '../../../plugins/backup/history/marks.ts'
+
+const NAME = 'app'
+const { signal } = new AbortController()
+const OUTAGE = 'the place does not answer'
+/** Older disks than these do not return. */
+const KEPT_DISKS = 3
+
+/** A set of writes, one bit for each. */
+type Writes = number
+
+interface Disk {
+  readonly cluster: string
+  readonly formerClusters?: readonly string[]
+  readonly ancestry: Ancestry
+  readonly term: number
+  readonly revision: number
+  readonly clusterTime: number
+  readonly writes: Writes
+  readonly isUnchanged: boolean
+  readonly endTerm?: number
+}
+
+interface SavedBackup extends Backup {
+  readonly writes: Writes
+  readonly isDamaged?: true
+}
+
+type File = { readonly backup: SavedBackup } | { readonly mark: StoredMark } | { readonly choice: Choice }
+
+export class World {
+  /** The oldest first. */
+  files: readonly File[] = []
+  running: Disk | undefined
+  /** As each run has left its disk, the latest first: so an earlier one may be an older copy. */
+  disks: readonly Disk[] = []
+  nowMs = 1
+  writeCount = 0
+  /** Writes that an operator has given up, or of whose loss the earlier build has left no evidence. */
+  excused: Writes = 0
+  /** Writes that have been in a backup. */
+  saved: Writes = 0
+  isDown = false
+  /** The release is e3792eb9. */
+  isEarlierBuild = false
+  /** Nothing has happened after which an operator may be needed. */
+  isOrdinary = true
+  /** What the last event has shown. */
+  seen: string | undefined
+
+  clone(): World {
+    return Object.assign(new World(), this, { seen: undefined })
+  }
+
+  get backups(): SavedBackup[] {
+    return this.files.flatMap((file) => ('backup' in file ? file.backup : []))
+  }
+
+  get evidence(): Evidence {
+    const marks = this.files.flatMap((file) => ('mark' in file ? file.mark : []))
+    const choices = this.files.flatMap((file) => ('choice' in file ? file.choice : []))
+    return { backups: this.backups, damaged: [], unreadable: [], marks, choices }
+  }
+
+  keeper(disk?: Disk): Keeper {
+    const answer = (): void => assert.ok(!this.isDown, OUTAGE)
+    return new Keeper({
+      clusterName: NAME,
+      read: async () => (answer(), this.evidence),
+      mark: async (mark) => (answer(), this.mark(mark)),
+      remove: async (name) =>
+        void (this.files = this.files.filter((file) => !('mark' in file) || file.mark.name !== name)),
+      problemWith: async (backup) => ((backup as SavedBackup).isDamaged ? 'damaged' : null),
+      descent: () => disk ?? {},
+    })
+  }
+
+  mark(mark: Mark): void {
+    this.files = [...this.files, { mark: { ...mark, name: markName(mark, `${this.nowMs++}`) } }]
+  }
+
+  /** The disk after a further entry. */
+  appended(disk: Disk, more: Partial<Disk> = {}): Disk {
+    return { ...disk, revision: disk.revision + 1, clusterTime: this.nowMs++, ...more }
+  }
+
+  run(disk: Disk): void {
+    this.running = { ...disk, term: disk.term + 1, clusterTime: this.nowMs++ }
+  }
+
+  /** A cluster that continues no other. */
+  root(writes: Writes): Disk {
+    const ancestry = { beganMs: this.nowMs++, branches: [], passedOver: [] }
+    return {
+      cluster: `c${this.nowMs}`,
+      ancestry,
+      term: 0,
+      revision: 0,
+      clusterTime: 0,
+      writes,
+      isUnchanged: false,
+    }
+  }
+
+  backUp(disk: Disk, endTerm?: number): number {
+    const { cluster, formerClusters, ancestry, revision, clusterTime, writes, isUnchanged } = disk
+    const createdMs = this.nowMs++
+    const recorded = this.isEarlierBuild ? {} : { ancestry, isUnchanged: isUnchanged || undefined, endTerm }
+    if (this.isEarlierBuild) this.excuseBackupsBeside(writes)
+    const file = { name: `b${createdMs}`, modifiedMs: createdMs, createdMs }
+    const backup = {
+      ...file,
+      clusterName: NAME,
+      cluster,
+      formerClusters,
+      revision,
+      clusterTime,
+      writes,
+      ...recorded,
+    }
+    this.files = [...this.files, { backup }]
+    this.saved |= writes
+    return createdMs
+  }
+
+  excuseBackupsBeside(writes: Writes): void {
+    for (const backup of this.backups) this.excused |= backup.writes & ~writes
+  }
+
+  end(disk: Disk): void {
+    this.disks = [disk, ...this.disks].slice(0, KEPT_DISKS)
+    this.running = undefined
+  }
+
+  stop(disk: Disk): Disk {
+    if (this.isDown) return disk
+    const backupMs = this.backUp(disk, disk.term)
+    this.mark({ kind: 'ended', clusterId: disk.cluster, term: disk.term, backupMs })
+    // The removal of a member may follow.
+    return { ...disk, endTerm: disk.term, clusterTime: this.nowMs++ }
+  }
+
+  /** The rule. */
+  requireCurrent({ cluster, writes }: Pick<Disk, 'cluster' | 'writes'>): void {
+    for (const { name, writes: shown, isDamaged } of this.backups)
+      assert.ok(
+        isDamaged || (shown & ~writes & ~this.excused) === 0,
+        `${cluster} is ready without the writes of ${name}`,
+      )
+  }
+
+  /** Resolves with the disk of the new cluster, or rejects with the reason for which it waits. */
+  async found(): Promise<Disk> {
+    const keeper = this.keeper()
+    const damaged = new Map<string, Damaged>()
+    await keeper.beforeFounding(signal)
+    for (;;) {
+      const answer = await keeper.firstState(damaged, signal)
+      if (answer.action !== 'restore') return this.root(0)
+      const backup = answer.backup as SavedBackup
+      if (backup.isDamaged) {
+        damaged.set(backup.name, { ...backup, problem: 'damaged' })
+        continue
+      }
+      await keeper.succeed(backup, signal)
+      const ancestry = { ...answer.ancestry, restoredMs: this.nowMs }
+      return {
+        ...this.root(backup.writes),
+        formerClusters: answer.formerClusters,
+        ancestry,
+        revision: answer.highest.revision + 100,
+        isUnchanged: true,
+      }
+    }
+  }
+
+  /** That build takes the newest cluster that no other continues, and records no branch. */
+  foundAsEarlierBuild(): Disk {
+    const intact = this.backups.filter(({ isDamaged }) => !isDamaged)
+    const continued = new Set(intact.flatMap(({ formerClusters }) => formerClusters ?? []))
+    const backup = intact.findLast(({ cluster }) => !continued.has(cluster))
+    if (backup === undefined) return this.root(0)
+    const end = this.evidence.marks.find(({ backupMs }) => backupMs === backup.createdMs)
+    const isResumed = this.evidence.marks.some(
+      ({ backupMs, kind }) => backupMs === backup.createdMs && kind === 'resumed',
+    )
+    if (end !== undefined && !isResumed)
+      for (const kind of ['claimed', 'replaced'] as const) this.mark({ ...end, kind })
+    this.excuseBackupsBeside(backup.writes)
+    const ancestry = { beganMs: backup.createdMs, restoredMs: this.nowMs, branches: [], passedOver: [] }
+    const formerClusters = [backup.cluster, ...(backup.formerClusters ?? [])]
+    const revision = Math.max(...this.backups.map((one) => one.revision)) + 100
+    return { ...this.root(backup.writes), formerClusters, ancestry, revision }
+  }
+
+  /** Rejects with the reason for which the voter waits. */
+  async judge(disk: Disk): Promise<'current' | 'behind' | 'ended'> {
+    const keeper = this.keeper(disk)
+    const call = {
+      clusterId: disk.cluster,
+      term: disk.term,
+      clusterTime: disk.clusterTime,
+      wallTime: disk.clusterTime,
+      signal,
+    }
+    const verdict = await keeper.judge(call)
+    if (verdict.data === 'outdated') throw new Error(verdict.reason)
+    if (verdict.data === 'ended' || disk.endTerm !== disk.term) return verdict.data
+    return (await keeper.resume(call)) ? 'current' : 'ended'
+  }
+
+  choose(chosen: string, over?: string): void {
+    const choice = choiceOf(this.evidence, chosen, over)
+    assert.ok('givenUp' in choice, 'the printed command is refused')
+    const states = [...this.backups, ...this.disks, ...(this.running ? [this.running] : [])]
+    const kept = states.reduce((all, { cluster, writes }) => (cluster === chosen ? all & writes : all), -1)
+    for (const { cluster, writes } of states) if (cluster !== chosen) this.excused |= writes & ~kept
+    this.files = [...this.files, { choice }]
+  }
+
+  /** Checks that the wait is needed, and returns the cluster of the command that its reason prints. */
+  waits({ message }: Error): string | undefined {
+    if (message !== OUTAGE) assert.ok(!this.isOrdinary, `an operator is needed: ${message}`)
+    const chosen = /backup choose (\w+)/.exec(message)?.[1]
+    this.seen = chosen === undefined ? 'wait' : 'fork'
+    return chosen
+  }
+}
+
+const failure = (error: unknown): Error => {
+  if (error instanceof TypeError) throw error
+  return error as Error
+}
+
+/** Changes the world. Returns false if the event cannot happen now, or changes nothing. */
+type Event = (world: World) => Promise<boolean> | boolean
+
+const running =
+  (event: (world: World, disk: Disk) => unknown): Event =>
+  async (world) =>
+    world.running !== undefined && (await event(world, world.running)) !== false
+
+const stopped =
+  (event: (world: World) => unknown): Event =>
+  async (world) =>
+    world.running === undefined && (await event(world)) !== false
+
+const withDisk = (at: number, event: (world: World, disk: Disk) => unknown): Event =>
+  stopped((world) => world.disks[at] !== undefined && event(world, world.disks[at]))
+
+async function found(world: World): Promise<unknown> {
+  if (world.isEarlierBuild) return !world.isDown && world.run(world.foundAsEarlierBuild())
+  const disk = await world.found().catch(failure)
+  if (disk instanceof Error) {
+    const chosen = world.waits(disk)
+    if (chosen === undefined) return
+    const after = world.clone()
+    after.choose(chosen)
+    const next = await after.found().catch(failure)
+    if (next instanceof Error) assert.match(next.message, /damaged/, 'the printed command ends the fork')
+    else if (!after.backups.some(({ isDamaged }) => isDamaged)) assert.equal(next.formerClusters?.[0], chosen)
+    return
+  }
+  world.requireCurrent(disk)
+  world.seen = disk.formerClusters === undefined ? 'empty' : 'restore'
+  return world.run(disk)
+}
+
+async function comeBack(world: World, disk: Disk): Promise<unknown> {
+  world.isOrdinary &&= disk === world.disks[0]
+  if (world.isEarlierBuild) {
+    const { cluster: clusterId, term, endTerm } = disk
+    const marks = world.evidence.marks.filter((mark) => mark.clusterId === clusterId && mark.term === term)
+    if (
+      endTerm === term &&
+      (world.isDown || marks.some(({ kind }) => kind === 'claimed' || kind === 'replaced'))
+    )
+      return false
+    if (endTerm === term) world.mark({ kind: 'resumed', clusterId, term, backupMs: marks[0]?.backupMs ?? 0 })
+    return continueUnasked(world, disk)
+  }
+  const verdict = await world.judge(disk).catch(failure)
+  if (verdict instanceof Error) {
+    const chosen = world.waits(verdict)
+    if (chosen !== disk.cluster) return
+    const after = world.clone()
+    after.choose(chosen, /--over (\w+)/.exec(verdict.message)![1])
+    const next = await after.judge(disk).catch(failure)
+    return assert.doesNotMatch(
+      next instanceof Error ? next.message : next,
+      /forked/,
+      'the printed command ends the fork',
+    )
+  }
+  world.seen = verdict
+  if (verdict === 'behind') return assert.ok(!world.isOrdinary, 'the only voter waits')
+  if (verdict === 'ended')
+    return assert.equal(
+      disk.writes & ~world.saved & ~world.excused,
+      0,
+      'a disk is given up with the only copy of a write',
+    )
+  world.requireCurrent(disk)
+  // No backup shows what a later run of this cluster has written, but its disk may return.
+  return continueUnasked(world, disk)
+}
+
+/** Two runs of one cluster from the same state cannot be told apart: the later one counts. */
+function continueUnasked(world: World, disk: Disk): void {
+  for (const { cluster, writes } of [...world.backups, ...world.disks])
+    if (cluster === disk.cluster) world.excused |= writes & ~disk.writes
+  world.disks = world.disks.filter(
+    (one) => one.cluster !== disk.cluster || one.clusterTime <= disk.clusterTime,
+  )
+  world.run(disk)
+}
+
+function byOperator(world: World, disk: Disk): void {
+  world.isOrdinary = false
+  world.excused |= (2 ** world.writeCount - 1) & ~disk.writes
+  world.run(disk)
+}
+
+function expire(world: World, isExpired: (file: File, at: number) => boolean): boolean {
+  const { files } = world
+  world.files = files.filter((file, at) => !isExpired(file, at))
+  return world.files.length < files.length
+}
+
+function chooseSide(world: World, at: number): boolean {
+  const chosen = [...(forkIn(world.evidence, NAME) ?? '').matchAll(/cluster (c\d+)/g)][at]?.[1]
+  if (chosen === undefined || world.isDown) return false
+  world.choose(chosen)
+  return true
+}
+
+export const EVENTS: Readonly<Record<string, Event>> = {
+  write: running((world, disk) => {
+    // A second write before the next backup shows nothing new.
+    if ((disk.writes & ~world.saved) !== 0) return false
+    const write = 1 << world.writeCount++
+    // A choice also gives up what the other clusters write later, and they report that.
+    if (world.evidence.choices.at(-1)?.givenUp.includes(disk.cluster)) world.excused |= write
+    world.running = world.appended(disk, { writes: disk.writes | write, isUnchanged: false })
+    return true
+  }),
+  backup: running((world, disk) => {
+    if (world.isDown) return false
+    // Taking and releasing the lock are writes that no backup contains.
+    const locked = world.appended(disk)
+    world.backUp(locked)
+    world.running = world.appended(locked)
+    return true
+  }),
+  retention: running(async (world, disk) => {
+    if (world.isDown || world.isEarlierBuild) return false
+    const before = world.files.length
+    const hadFork = forkIn(world.evidence, NAME) !== undefined
+    await world.keeper(disk).tidy({ clusterId: disk.cluster, term: disk.term, signal })
+    const inherited = inheritedBy(disk, world.evidence)
+    const isManaged = ({ cluster, name, isDamaged }: SavedBackup) =>
+      !isDamaged && (cluster === disk.cluster || inherited.has(name))
+    const old = world.backups.filter(isManaged).slice(0, -1)
+    for (const { name, writes } of old)
+      assert.equal(writes & ~disk.writes & ~world.excused, 0, `retention deletes the writes of ${name}`)
+    expire(world, (file) => 'backup' in file && old.includes(file.backup))
+    if (hadFork && world.excused === 0) assert.ok(forkIn(world.evidence, NAME), 'retention hides a fork')
+    return world.files.length !== before
+  }),
+  'orderly stop': running((world, disk) => world.end(world.stop(disk))),
+  'loss of all': running((world, disk) => world.end(disk)),
+  founding: stopped(found),
+  'the last disk returns': withDisk(0, comeBack),
+  'an old disk returns': withDisk(1, comeBack),
+  'an older disk returns': withDisk(2, comeBack),
+  /** A second cluster restores, writes nothing, and stops in order. */
+  drill: async (world) => {
+    if (world.isDown || world.isEarlierBuild || world.backups.length === 0) return false
+    const expected = await world.clone().found().catch(failure)
+    if (expected instanceof Error) return false
+    const disk = await world.found()
+    world.stop({ ...disk, term: 1, clusterTime: world.nowMs++ })
+    assert.equal(
+      (await world.clone().found()).writes,
+      expected.writes,
+      'a drill changes what is restored next',
+    )
+    return true
+  },
+  'choose one side': (world) => chooseSide(world, 0),
+  'choose the other side': (world) => chooseSide(world, 1),
+  'start empty': stopped((world) => byOperator(world, world.root(0))),
+  recover: withDisk(0, (world, disk) =>
+    byOperator(world, { ...world.root(disk.writes), revision: disk.revision + 100 }),
+  ),
+  'continue an old disk unasked': withDisk(1, (world, disk) => {
+    world.isOrdinary = false
+    continueUnasked(world, disk)
+  }),
+  'the oldest file expires': (world) => expire(world, (_, at) => at === 0),
+  'the marks expire': (world) => expire(world, (file) => !('backup' in file)),
+  'the newest backup is damaged': stopped((world) => {
+    const newest = world.backups.at(-1)
+    if (newest === undefined || newest.isDamaged) return false
+    world.isOrdinary = false
+    world.files = world.files.map((file) =>
+      'backup' in file && file.backup === newest ? { backup: { ...newest, isDamaged: true } } : file,
+    )
+    return true
+  }),
+  'an outage begins or ends': (world) => ((world.isDown = !world.isDown), true),
+  'the other release is deployed': (world) => ((world.isEarlierBuild = !world.isEarlierBuild), true),
+}
