@@ -240,7 +240,13 @@ test('no instance gives up its data for a damaged last backup', async (t) => {
   const all = await Stopped.of(t)
   all.flipBit()
   await all.start(...all.others)
-  for (const name of all.others) await all.waitsFor(name, /its last backup.*is of no use/)
+  await all.until(async () => {
+    assert.deepEqual(all.files('.claimed'), [])
+    const states = await Promise.all(all.others.map((name) => all.db(name).status(LONG)))
+    return states.every(
+      ({ ready, waitsFor }) => !ready && /its last backup.*is of no use/.test(waitsFor ?? ''),
+    )
+  })
   await all.start(all.last)
   assert.equal(await all.serve('paid', all.last), all.clusterId)
 })

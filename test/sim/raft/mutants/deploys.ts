@@ -173,11 +173,11 @@ export const deployMutants: readonly Mutant[] = [
     [`${OPEN}/founding-claim.ts`, '>= LISTED_AFTER_MS', '>= 0'],
     'stops',
   ),
-  mutant(
+  tested(
     'A33',
     'does not look for the last voter again after its claim',
     [DECIDE, 'const end = openEnd(newest)', 'const end = question.written[0] ?? openEnd(newest)'],
-    'stops',
+    [TOTAL_STOP, /a claim that arrives after/],
   ),
   tested(
     'A34',
