@@ -26,6 +26,8 @@ async function untilFull(write: (at: number) => Promise<unknown>): Promise<void>
 
 /** The container has room for this much data, which is also the default quota. */
 function useContainer(t: TestContext, dataMiB: number): void {
+  // Of two mocks of one method, the first would stay after the test.
+  t.mock.restoreAll()
   t.mock.method(process, 'constrainedMemory', () => 4 * dataMiB * MiB)
 }
 
