@@ -116,6 +116,7 @@ export class Client {
       return recorder.record(name, target.name, call, () => this.#asked(target, call))
     }
     let target = this.#pick()
+    let hasOpenAttempt = false
     const answer = async (): Promise<Answer> => {
       for (let tries = 1; ; tries++) {
         try {
@@ -123,11 +124,13 @@ export class Client {
         } catch (error) {
           const isWorthIt = ConcordError.is(error) && error.retryable && tries < TRIES
           if (!isWorthIt) throw afterTries(error, tries)
+          hasOpenAttempt ||= error.outcome === 'unknown'
           target = this.#pick()
         }
       }
     }
-    return recorder.record(name, target.name, call, answer)
+    const operation = await recorder.record(name, target.name, call, answer)
+    return Object.assign(operation, { hasOpenAttempt })
   }
 
   /** Nodes that have just failed are not used if there is another one. */

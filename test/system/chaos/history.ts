@@ -61,6 +61,8 @@ export interface Operation {
   readonly answer?: Answer | undefined
   /** The code of the error. */
   readonly code?: string | undefined
+  /** An earlier attempt under the same request id has ended with an unknown outcome. */
+  readonly hasOpenAttempt?: boolean
 }
 
 /** One change of one key, as a window hook of a node got it. */

@@ -62,6 +62,19 @@ test('a write that the standby lacked may be lost', () => {
   assert.deepEqual(check({ reads }), { rules: [], lostWrites: [1] })
 })
 
+test('a lost write comes back only by an earlier attempt whose outcome was unknown', () => {
+  const rulesWith = (hasOpenAttempt: boolean): string[] => {
+    const operations = [WRITES[0]!, WRITES[1]!, { ...WRITES[2]!, hasOpenAttempt }]
+    const histories = [
+      { source: 'n1.1', changes: CHANGES.slice(0, 3) },
+      { source: 'n1.1.1', changes: [...CHANGES.slice(0, 2), { ...CHANGES[3]!, value: 'v3' }] },
+    ]
+    return checkBranches({ operations, histories, hashes: [] }, [FAILOVER]).problems.map(({ rule }) => rule)
+  }
+  assert.deepEqual(rulesWith(false), ['nothing from nowhere'])
+  assert.deepEqual(rulesWith(true), [])
+})
+
 test('a read that spans the failover may get its answer from either server', () => {
   const reads = [read(45, 70, 3), read(46, 70, 2), read(47, 70, NEW + 3)]
   assert.deepEqual(check({ reads }).rules, [])

@@ -50,9 +50,11 @@ export function checkBranches(recorded: History, failovers: readonly Failover[])
       rule === 'real time' || rule === 'an answer holds at a moment' ? (evidence[0] as Operation).id : -1
     const answeredByNew = new Set(found.map(idOf).filter((id) => late.has(id)))
     problems.push(...checkJumps(branch), ...found.filter((problem) => !answeredByNew.has(idOf(problem))))
-    const operations = rest.operations.filter(
-      (operation) => answeredByNew.has(operation.id) || !wasAnsweredByOld(operation, fork),
-    )
+    const operations = rest.operations.flatMap((operation) => {
+      if (answeredByNew.has(operation.id) || !wasAnsweredByOld(operation, fork)) return operation
+      // The record of its request id is lost too, so an attempt that waits in a paused process may still be applied.
+      return operation.hasOpenAttempt === true ? asUnknown(operation) : []
+    })
     const histories = rest.histories.map(({ source, changes }) => ({
       source,
       changes: changes.filter(({ revision }) => !isLost(revision, fork)),
@@ -80,6 +82,13 @@ const isLost = (revision: number, { era, keptRevision }: Fork): boolean =>
 
 const isLater = (revision: number, { era }: Fork): boolean => eraOf(revision) > era
 
+const asUnknown = (operation: Operation): Operation => ({
+  ...operation,
+  outcome: 'unknown',
+  endMs: Infinity,
+  answer: undefined,
+})
+
 /** Whether the answer may depend on lost commits. An answer from before the standby fell behind may not. */
 function wasAnsweredByOld(operation: Operation, fork: Fork): boolean {
   const { outcome, startMs, endMs } = operation
@@ -95,7 +104,7 @@ function branchOf({ operations, histories, watchRecords = [], startRevision }: H
     // A write that was sent again may be on both servers.
     operations: begun.map((operation) =>
       operation.endMs > fork.endedMs && isLater(acknowledged(operation) ?? 0, fork)
-        ? { ...operation, outcome: 'unknown', endMs: Infinity, answer: undefined }
+        ? asUnknown(operation)
         : operation,
     ),
     histories: histories.map(({ source, changes }) => ({
