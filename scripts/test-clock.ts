@@ -11,7 +11,7 @@ import fs from 'node:fs'
 import { join } from 'node:path'
 
 const MAX_GAP_MS = 100
-/** An idle thread reads the clock this often, so that its sleep is no gap. */
+/** An idle thread reads the clock this often, so that its sleep counts in full. */
 const TICK_MS = 50
 /** Readings within this time of an update make no system call. The clocks of two threads differ by no more. */
 const UPDATE_MS = 2

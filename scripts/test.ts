@@ -14,7 +14,7 @@
 // cuts the CPU time of a small file to a third. It is kept between runs, in NODE_COMPILE_CACHE or node_modules/.cache/.
 // Four files run at a time, even on two cores, because many wait for timers or the disk; of the slow files, which start
 // processes of their own, three do, and of those with tools two. Most files share their process with others
-// (test-files.ts), and all but the tests with tools run on a clock that load cannot advance (test-clock.ts).
+// (test-files.ts), and all but the tests with tools run on a clock that leaves out load (test-clock.ts).
 
 import { spawn, spawnSync } from 'node:child_process'
 import {

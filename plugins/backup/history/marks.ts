@@ -32,7 +32,7 @@ const NAME = /^concord_end_([\w-]+)\.(\d+)\.(\d+)\.[0-9a-z]+\.(ended|resumed|cla
 export const markName = ({ clusterId, term, backupMs, kind }: Mark, unique: string): string =>
   `concord_end_${[clusterId, term, backupMs, unique, kind].join('.')}`
 
-/** Undefined if the file is no mark. */
+/** Undefined unless this is the name of a mark. */
 export function markNamed(name: string): StoredMark | undefined {
   const [, clusterId, term, backupMs, kind] = NAME.exec(name) ?? []
   if (clusterId === undefined) return undefined

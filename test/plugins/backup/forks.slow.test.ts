@@ -195,7 +195,7 @@ test('a member that lacks the writes of the newest backup votes for one that has
   assert.equal(await behind.get('order'), 'paid')
 })
 
-test('a damaged backup that was passed over is no fork', async (t) => {
+test('a damaged backup that was passed over does not count as a fork', async (t) => {
   const { cluster, place, start, retire, first } = await fleetOf(t)
   await first.put('order', 'paid')
   const bytes = place.files.get((await first.backup.create(LONG)).name)!
@@ -212,7 +212,7 @@ test('a damaged backup that was passed over is no fork', async (t) => {
   assert.equal(await next.get('order'), 'cancelled')
 })
 
-test('the disk of a cluster that stopped before its restore is no side of a fork', async (t) => {
+test('the disk of a cluster that stopped before its restore gives way without an operator', async (t) => {
   const { cluster, place, start, waits, retire } = await fleetOf(t)
   cluster.remove('a')
   const read = place.read.bind(place)
