@@ -227,8 +227,11 @@ export interface Context<Command = never, Result = never, Settings = unknown> {
   /**
    * How long ago this node's state was last known to be current, in ms. On a follower: when it heard from its leader and
    * had applied all that was committed; on the leader: when a quorum responded. Infinity: never since the node started.
+   *
+   * With `withoutStalls`, time in which the event loop was blocked does not count: a process that could not listen has not lost
+   * contact. Its state may still be old.
    */
-  contactMs(): number
+  contactMs(options?: { readonly withoutStalls?: boolean | undefined }): number
   /**
    * The current figures of this node: cheap enough for each scrape, without a request to other nodes. Throws `NOT_READY`
    * before the node runs.

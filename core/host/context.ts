@@ -59,7 +59,7 @@ export interface HostPorts {
    * @param by `plugin`: over HTTP.
    */
   begin(called: CalledVerb, by: Caller): BegunCall | undefined
-  contactMs(): number
+  contactMs: Context['contactMs']
   /** See `Context.figures`. */
   figures(): NodeFigures
   /** See `Context.membership`. */
@@ -160,7 +160,7 @@ export function contextOf(plugin: Installed, host: ContextHost): Context<unknown
       ports.authorize(operation, access, token),
     asOperation: <R>(operation: string, call: ServiceCall, work: () => Promise<R>) =>
       runAsOperation(definition, operation, call, (called) => ports.begin(called, 'application'), work),
-    contactMs: () => ports.contactMs(),
+    contactMs: (options?: Parameters<Context['contactMs']>[0]) => ports.contactMs(options),
     figures: () => ports.figures(),
     membership: membershipOf(plugin, host),
     endpoint: ports.endpoint,

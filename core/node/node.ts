@@ -93,6 +93,7 @@ export abstract class Node<Ports extends NodeState['ports'] = NodeState['ports']
     deadline: CallDeadline,
   ): Promise<ReadPoint>
   abstract clusterTimeNow(): number
+  abstract contactMs(): number
   abstract snapshotMeta(index: Index): SnapshotMeta
   abstract snapshotTaken(done: SnapshotDone): void
   abstract status(): LogStatus
@@ -192,6 +193,11 @@ export abstract class Node<Ports extends NodeState['ports'] = NodeState['ports']
 
   nowMs(): number {
     return this.ports.clock.monotonicMs()
+  }
+
+  silenceMs(): number {
+    const contactMs = this.contactMs()
+    return Math.max(0, contactMs - this.ticker.stalledMsSince(this.nowMs() - contactMs))
   }
 
   within<R>(work: PromiseLike<R>, deadline: CallDeadline): Promise<R> {

@@ -147,6 +147,8 @@ export interface ManagedLog extends ReplicatedLog {
   stop(error?: Error): Promise<void>
   /** How long ago this node's state was known to be up to date with a leader that has a quorum, in ms. */
   contactMs(): number
+  /** The part of `contactMs` in which this process could listen: without the stalls of its event loop. */
+  silenceMs(): number
   /** For metrics. */
   figures(): LogFigures
   /** The volume of the log is full: new commands are refused while it is. */

@@ -19,6 +19,8 @@ const STALL_MS = 200
 const BUSY_MS = 10
 /** Nor if it has worked for a larger share of that time: a tick may follow the last one after a millisecond. */
 const BUSY_SHARE = BUSY_MS / TICK_MS
+/** So many late ticks are remembered for `stalledMsSince`. */
+const MAX_GAPS = 64
 
 interface TickerOwner {
   /** Monotonic time at which Raft needs its next tick. */
@@ -50,6 +52,8 @@ export class Ticker {
   #isDeferred = false
   #count = 0
   #worstMs = 0
+  /** The latest periods, in monotonic time, in which a tick was overdue. Oldest first. */
+  readonly #gaps: { readonly fromMs: number; readonly toMs: number }[] = []
 
   constructor(clock: Clock, owner: TickerOwner) {
     this.#clock = clock
@@ -58,6 +62,17 @@ export class Ticker {
 
   get stalls(): { readonly count: number; readonly worstMs: number } {
     return { count: this.#count, worstMs: this.#worstMs }
+  }
+
+  /**
+   * How much of the time since `sinceMs` the process could not listen, because its event loop stood still. Includes a stall that
+   * has just ended, and that no tick has noticed yet.
+   */
+  stalledMsSince(sinceMs: number): number {
+    const nowMs = this.#clock.monotonicMs()
+    const isOverdue = this.#running && nowMs - this.#dueMs > TICK_MS
+    const gaps = isOverdue ? [...this.#gaps, { fromMs: this.#dueMs, toMs: nowMs }] : this.#gaps
+    return gaps.reduce((sum, { fromMs, toMs }) => sum + Math.max(0, toMs - Math.max(fromMs, sinceMs)), 0)
   }
 
   start(): void {
@@ -135,8 +150,15 @@ export class Ticker {
     try {
       this.#owner.tick()
     } finally {
+      this.#noteGap()
       if (this.#running) this.#arm(Infinity)
     }
+  }
+
+  #noteGap(): void {
+    const nowMs = this.#clock.monotonicMs()
+    if (nowMs - this.#dueMs <= TICK_MS) return
+    if (this.#gaps.push({ fromMs: this.#dueMs, toMs: nowMs }) > MAX_GAPS) this.#gaps.shift()
   }
 
   #cancel(): void {

@@ -100,7 +100,7 @@ export class AccessMonitor {
       for (const request of monitored.requests) this.#admission.reauthorize(request)
       monitored.hasFailed = false
     } catch (error) {
-      // After the event loop was blocked, this timer fires before the leader's waiting messages are read.
+      // A retryable refusal may be over by the next check, as during an election.
       if (!monitored.hasFailed && ConcordError.is(error) && error.retryable) {
         monitored.hasFailed = true
         return

@@ -152,21 +152,34 @@ export class Admission {
   /**
    * Like `admit`, but if this node's state refuses the call, it is authorized again on a current one: a token may just have
    * been created on another node. For calls whose result waits for such a state anyway.
+   *
+   * @param isEventual the call does not: it waits only if a stall of this process is all that refuses it.
    */
   admitOrRefresh(
     log: Pick<ReplicatedLog, 'readPoint'>,
     operation: string,
     access: readonly Access[],
     call: Call,
+    isEventual = false,
   ): Admitted | Promise<Admitted> {
     try {
       return this.admit(operation, access, call)
     } catch (error) {
-      if (!this.#byState.has(error as object)) throw error
-      const late = log.readPoint('leader', 0, call).then(() => this.admit(operation, access, call))
+      if (!this.#byState.has(error as object) || (isEventual && !isAfterStall(error))) throw error
+      const late = log.readPoint('leader', 0, call).then(() => this.#admitRefreshed(operation, access, call))
       // The caller may fail for another reason before it awaits this promise.
       late.catch(() => undefined)
       return late
+    }
+  }
+
+  /** The state is at least as new as the call, so a further stall does not matter. */
+  #admitRefreshed(operation: string, access: readonly Access[], call: Call): Admitted {
+    try {
+      return this.admit(operation, access, call)
+    } catch (error) {
+      if (!isAfterStall(error)) throw error
+      return this.#authorize(requestOf(operation, access, call, true))
     }
   }
 
@@ -362,6 +375,10 @@ async function recheckAtReadPoint(
   await log.readPoint('strong', 0, call)
   return admission.recheck(admitted)
 }
+
+/** Whether a tap has refused a call only because this process has stalled, and has yet to hear from its leader. */
+const isAfterStall = (error: unknown): boolean =>
+  ConcordError.is(error) && error.code === 'NOT_READY' && error.details?.['reason'] === 'stalled'
 
 const notReplayed = (): ConcordError =>
   new ConcordError(

@@ -184,9 +184,7 @@ export function admitRead(
   access: readonly Access[],
   call: Call,
 ): Admitted | Promise<Admitted> {
-  return call.consistency === 'eventual'
-    ? admission.admit(operation, access, call)
-    : admission.admitOrRefresh(log, operation, access, call)
+  return admission.admitOrRefresh(log, operation, access, call, call.consistency === 'eventual')
 }
 
 /** Undefined if the key is absent or due. */

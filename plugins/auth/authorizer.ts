@@ -26,7 +26,7 @@ const DECIDED_BY = Object.freeze({ plugin: 'auth', key: EPOCH })
 export interface AuthorizerOwner {
   readonly clock: Clock
   readonly node: Pick<Context['node'], 'dataDir' | 'storage'>
-  contactMs(): number
+  readonly contactMs: Context['contactMs']
 }
 
 export class Authorizer {
@@ -52,10 +52,11 @@ export class Authorizer {
     if (!isToken(token)) throw unauthorized('the token has an invalid format')
     // The following decisions depend on the replicated state.
     request.decidedBy = DECIDED_BY
-    this.#checkContact(request)
     const known = this.#known.findIn(request.options as { readonly token: string })
+    // Set before any refusal, because the events of a call that is admitted later name its caller by this attempt.
+    if (known !== undefined) request.actor = known.actor
+    this.#checkContact(request)
     if (known === undefined) throw this.#unknownToken(request)
-    request.actor = known.actor
     request.credential = known.id
     // An idle stream must not cause writes.
     if (request.isRecheck !== true) this.#use.note(known.id)
@@ -68,7 +69,7 @@ export class Authorizer {
    * or whether the cluster has any tokens.
    */
   #unknownToken(request: CallRequest): ConcordError {
-    if (!this.#hasContact()) {
+    if (!this.#hasContact({ withoutStalls: request.isRecheck })) {
       return new ConcordError(
         'NOT_READY',
         `this node does not know the token, and has no ${this.#isOnPostgres ? 'contact with the database' : 'leader'} from which it could learn of new tokens. Its log says what it waits for`,
@@ -97,17 +98,26 @@ export class Authorizer {
     return caller === 'plugin' || (caller === 'application' && this.#config.embedded === 'trusted')
   }
 
-  /** A node without contact to a leader does not learn of revoked tokens. */
-  #checkContact({ operation }: CallRequest): void {
+  /**
+   * A node without contact to a leader does not learn of revoked tokens.
+   *
+   * After a stall of this process it is open whether the contact is lost. A new call is refused with the reason `stalled`, for
+   * which core confirms the contact and asks again. A call in progress goes on: its writes are checked when they are applied, and
+   * it can read nothing that was written after a revocation before this node has applied that.
+   */
+  #checkContact({ operation, isRecheck }: CallRequest): void {
     if (this.#config.staleReads) return
     const nowMs = this.#owner.clock.monotonicMs()
     // Every call gets here, so the time of the last contact is cached for as long as it is sufficient.
     if (nowMs <= this.#contactUntilMs) return
     this.#contactUntilMs = nowMs + this.#config.staleMs - this.#owner.contactMs()
     if (nowMs <= this.#contactUntilMs || NODE_STATUS_CALLS.has(operation)) return
+    const isStalled = this.#hasContact({ withoutStalls: true })
+    if (isStalled && isRecheck === true) return
     throw new ConcordError(
       'NOT_READY',
       `this node has had no contact with ${this.#isOnPostgres ? 'the database' : 'a leader'} for ${this.#config.staleMs} ms, so it cannot tell whether a token is still valid`,
+      isStalled ? { details: { reason: 'stalled' } } : undefined,
     )
   }
 
@@ -115,8 +125,8 @@ export class Authorizer {
     return this.#owner.node.storage === 'postgres'
   }
 
-  #hasContact(): boolean {
-    return this.#owner.contactMs() <= this.#config.staleMs
+  #hasContact(options?: Parameters<Context['contactMs']>[0]): boolean {
+    return this.#owner.contactMs(options) <= this.#config.staleMs
   }
 
   #allow(request: CallRequest, access: Access, rulings: readonly Ruling[]): void {

@@ -95,7 +95,8 @@ export function hostPortsOf(
       }
       return stores[by]?.[BEGIN_OTHER](called)
     },
-    contactMs: () => opening.log?.contactMs() ?? Infinity,
+    contactMs: (options) =>
+      (options?.withoutStalls === true ? opening.log?.silenceMs() : opening.log?.contactMs()) ?? Infinity,
     figures: () => {
       const { callsUnderWay } = running()[CONTROL]
       const { reruns, waiting } = running()[KEY_LOCKS]

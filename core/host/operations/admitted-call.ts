@@ -238,8 +238,9 @@ export class AdmittedCall implements WriteAuthority, FieldMaker<OperationCall> {
 
   #requestToRead(key: string): Admitted['request'] {
     const { registered, store, call } = this.#checked
-    return (this.#admitted ?? store.admission.admit(registered.name, [{ permission: 'read', key }], call))
-      .request
+    if (this.#admitted !== undefined) return this.#admitted.request
+    const access = [{ permission: 'read', key }] as const
+    return store.admission.reauthorize({ ...call, operation: registered.name, access }).request
   }
 
   #resultMemory(): ResultMemory {

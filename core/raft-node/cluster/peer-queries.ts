@@ -6,6 +6,7 @@ import type { LeaderView, NodePorts, NodeState } from '../../node/node-state.ts'
 import { decodeObjection, decodeState } from '../peers/peer-answers.ts'
 import { type PeerCall, encodeCall } from '../peers/peer-calls.ts'
 import type { CallDeadline } from '../../node/replicated-log.ts'
+import type { Ticker } from '../../node/ticker.ts'
 import type { Objection, OtherMembers, Question } from '../../node/agreement/support-check.ts'
 
 /** A member that has not answered within this time counts as an objection, or is listed as unreachable. */
@@ -19,6 +20,7 @@ export interface NodeWithPeers extends NodeState {
   readonly leader: LeaderView
   readonly ports: NodePorts
   readonly membership: Membership
+  readonly ticker: Pick<Ticker, 'stalledMsSince'>
   /** Present if a plugin manages the members. */
   readonly managed?: object | undefined
 }
@@ -161,8 +163,18 @@ export class PeerQueries implements OtherMembers {
     )
   }
 
-  #call(id: NodeId, call: PeerCall, deadline: CallDeadline): Promise<Uint8Array> {
-    const deadlineMs = Math.min(deadline.deadlineMs, this.#node.nowMs() + ANSWER_MS)
-    return this.#node.ports.network.call(id, encodeCall(call), { ...deadline, deadlineMs })
+  /** A member is asked again if a stall of this process has used up most of the time for its answer. */
+  async #call(id: NodeId, call: PeerCall, deadline: CallDeadline): Promise<Uint8Array> {
+    const node = this.#node
+    for (;;) {
+      const askedMs = node.nowMs()
+      const deadlineMs = Math.min(deadline.deadlineMs, askedMs + ANSWER_MS)
+      try {
+        return await node.ports.network.call(id, encodeCall(call), { ...deadline, deadlineMs })
+      } catch (error) {
+        const hasStalled = node.ticker.stalledMsSince(askedMs) > ANSWER_MS / 2
+        if (!hasStalled || node.nowMs() >= deadline.deadlineMs) throw error
+      }
+    }
   }
 }
