@@ -384,6 +384,7 @@ export interface MemberStatus extends Member {
 export type ReadinessState =
   | 'no-leader'
   | 'catching-up'
+  | 'lagging'
   | 'awaiting-state'
   | 'awaiting-vote'
   | 'ready'
@@ -409,7 +410,8 @@ export interface Status {
   // COMPAT(wire, e996b295): nodes of that build do not send it.
   /**
    * The first of these that applies: `stopped`; `leaving` its cluster; `no-leader`, or no contact with PostgreSQL; `catching-up` with
-   * what was committed before it started; `awaiting-state`, that is the backup of a new cluster or the token of `bootstrapToken`;
+   * what was committed before it started; `lagging` more than 5 s behind the log, as with a disk that hangs;
+   * `awaiting-state`, that is the backup of a new cluster or the token of `bootstrapToken`;
    * `awaiting-vote`, until it votes or can take a vote, with a plugin that manages the members; `ready`. Absent from the
    * status of a node of an earlier version.
    */

@@ -53,7 +53,7 @@ export interface NodeFigures {
     readonly term: number
     /** The leader's id; null when none is known. */
     readonly leader: string | null
-    /** A leader is known, and everything that this node had in its log when it started is applied. */
+    /** `status().ready`. */
     readonly isReady: boolean
     /** Total: how often this node has learned of another leader, or the first one. */
     readonly leaderChanges: number

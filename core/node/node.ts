@@ -14,6 +14,7 @@ import type { MemberQueries } from './agreement/member-queries.ts'
 import { SliceFailures } from './agreement/slice-failures.ts'
 import type { Applier } from './apply.ts'
 import type { DivergenceCheck } from './comparison.ts'
+import { Lag } from './lag.ts'
 import { MemoryQuota, NO_MEMORY_LIMITS } from './memory-quota.ts'
 import type { NodeLimits, NodeListener, NodePorts, NodeStart, NodeState } from './node-state.ts'
 import { Pacing } from './pacing.ts'
@@ -36,6 +37,7 @@ export abstract class Node<Ports extends NodeState['ports'] = NodeState['ports']
 
   readonly proposals: Proposals
   readonly pacing: Pacing = new Pacing(this)
+  readonly lag: Lag = new Lag(this)
   readonly readiness: Readiness = new Readiness(this)
   readonly memory: MemoryQuota
   readonly sliceFailures: SliceFailures

@@ -6,6 +6,7 @@ import type { ReadinessState } from '../api/types.ts'
 import { within } from '../base/deadline.ts'
 import { ConcordError } from '../errors.ts'
 import type { Clock } from '../ports.ts'
+import type { Lag } from './lag.ts'
 import type { ManagedMembership } from './managed-membership.ts'
 import type { CallDeadline } from './replicated-log.ts'
 
@@ -18,6 +19,7 @@ interface ReadyingNode {
   readonly hasLeader: boolean
   /** Everything that was committed before the node started is applied. */
   readonly hasCaughtUp: boolean
+  readonly lag: Pick<Lag, 'awaited'>
   readonly managed?: Pick<ManagedMembership, 'isConfirmed' | 'isLeaving' | 'waitsFor'> | undefined
 }
 
@@ -47,6 +49,7 @@ export class Readiness {
     if (node.managed?.isLeaving === true) return 'leaving'
     if (!node.hasLeader) return 'no-leader'
     if (!node.hasCaughtUp) return 'catching-up'
+    if (node.lag.awaited !== undefined) return 'lagging'
     if (this.owner?.awaitedState() !== undefined) return 'awaiting-state'
     return node.managed?.isConfirmed === false ? 'awaiting-vote' : 'ready'
   }
@@ -68,6 +71,7 @@ export class Readiness {
 
   #awaitedIn(state: ReadinessState): string | undefined {
     if (state === 'catching-up') return 'the writes that were committed before it started'
+    if (state === 'lagging') return this.#node.lag.awaited
     if (state === 'awaiting-state') return this.owner?.awaitedState()
     return state === 'awaiting-vote' ? this.#node.managed?.waitsFor : undefined
   }
@@ -103,6 +107,7 @@ export class Readiness {
     const { readiness, waitsFor } = this.status
     const texts: Partial<Record<ReadinessState, string>> = {
       'awaiting-vote': `this node cannot take a vote yet: it waits for ${waitsFor}`,
+      lagging: `this node lags: it waits for ${waitsFor}`,
       ready: 'this node has not yet applied the writes that were committed before the call',
       leaving: 'this node is leaving its cluster',
     }

@@ -7,10 +7,12 @@ import {
   isMembershipSettled,
   membershipNow,
   status,
+  storing,
 } from '../raft/index.ts'
 import type { Acknowledged } from '../ports.ts'
 import type { CommitRecord, EntryId, Membership, NodeId, Raft, Status } from '../raft/index.ts'
 import type { Member } from '../api/types.ts'
+import type { Lag } from '../node/lag.ts'
 import type { LogStatus } from '../node/replicated-log.ts'
 
 /** The state that peers/peering.ts checks a connecting peer against. */
@@ -58,6 +60,14 @@ export function consensusViewOf(raft: Raft): ConsensusView {
     },
     heardAtMs: (id) => status(raft).peers.find((peer) => peer.id === id)?.heardAtMs,
   }
+}
+
+/** Called at every tick. */
+export function measureLag(node: { readonly raft: Raft; readonly lag: Lag; readonly isFull: boolean }): void {
+  const { storedIndex, dueIndex, isAlone, isWriting } = storing(node.raft)
+  // A single node on a full volume still serves current data, and refuses writes at once.
+  if (node.isFull) return node.lag.measure(storedIndex, isAlone ? 0 : dueIndex, 'space on its disk')
+  node.lag.measure(storedIndex, dueIndex, isWriting ? 'its disk' : 'writes from its leader')
 }
 
 export interface NodeFacts {

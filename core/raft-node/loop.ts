@@ -22,6 +22,7 @@ import {
 } from '../raft/index.ts'
 import type { Entry, EntryId, Input, Persist, Ready, Time } from '../raft/index.ts'
 import { causeOfEnd } from './divergence.ts'
+import { measureLag } from './log-status.ts'
 import type { RaftNode } from './node.ts'
 import { backlogRefusal, noSpaceError, overloadedError } from '../node/proposals.ts'
 import { noLeader, notInTime } from '../node/waiters.ts'
@@ -247,6 +248,7 @@ export function tick(node: RaftNode): void {
     node.expiry.maybeExpire()
     changes.maybeChangeMembership()
     node.managed?.tick()
+    measureLag(node)
     if (!ports.log.hasRoom(TURN_BYTES)) changes.maybeYieldForSpace()
     changes.maybeYieldForSlowDisk()
     if (node.lacksSpace) ports.changeLog?.freeSpace()

@@ -4,7 +4,7 @@
  * on this node. A new leader knows what is committed only once an entry of its own term is (6.4): after a
  * restart of all members, its commit index is that of its snapshot.
  */
-import { termAt } from './log.ts'
+import { effectiveMembership, lastIndex, termAt } from './log.ts'
 import type { RaftState } from './raft.ts'
 import { quorumHeardAtMs } from './timer.ts'
 import type { Index, Term } from './types.ts'
@@ -44,4 +44,27 @@ export function contactAtMs(raft: RaftState): number {
   const { role, contact } = raft
   if (role.kind !== 'leader') return hasApplied(raft, contact) ? contact.atMs : contact.beforeMs
   return raft.appliedIndex >= role.noopIndex ? quorumHeardAtMs(raft, role) : -Infinity
+}
+
+export interface Storing {
+  /** The last committed entry that is on this node's disk. */
+  readonly storedIndex: Index
+  /** The last entry that should be. */
+  readonly dueIndex: Index
+  /** This node is the only voter: nothing is committed without its disk, so all of its log is due. */
+  readonly isAlone: boolean
+  /** The log has entries that are not on the disk yet. */
+  readonly isWriting: boolean
+}
+
+/** How far this node's disk is behind what it knows to be committed. */
+export function storing({ config, log, commitIndex, contact }: RaftState): Storing {
+  const { voters, outgoing } = effectiveMembership(log).membership
+  const isAlone = voters.length === 1 && voters[0] === config.id && outgoing.length === 0
+  return {
+    storedIndex: isAlone ? log.durableIndex : Math.min(commitIndex, log.durableIndex),
+    dueIndex: isAlone ? lastIndex(log) : Math.max(commitIndex, contact.index),
+    isAlone,
+    isWriting: log.durableIndex < lastIndex(log),
+  }
 }

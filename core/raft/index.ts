@@ -6,7 +6,7 @@ import { proposeMembership as proposeMembershipIn } from './membership-change.ts
 import type { MembershipProposal } from './membership-change.ts'
 import { clusterTimeNow as clusterTimeIn } from './clock.ts'
 import { commitRecord as commitRecordOf } from './committed-conflict.ts'
-import { contactAtMs } from './contact.ts'
+import { type Storing, contactAtMs, storing as storingIn } from './contact.ts'
 import type { Input } from './input.ts'
 import { checkInvariants as checkInvariantsOf } from './invariants.ts'
 import type { CheckedState } from './invariants.ts'
@@ -238,6 +238,11 @@ export function leaseRead(raft: Raft, time: Time): Index | undefined {
 /** Milliseconds since the applied state was last known to be up to date with a leader: see contact.ts. */
 export function contactMs(raft: Raft, { monotonicMs }: Time): number {
   return Math.max(0, monotonicMs - contactAtMs(inside(raft)))
+}
+
+/** How far this node's disk is behind: see contact.ts. */
+export function storing(raft: Raft): Storing {
+  return storingIn(inside(raft))
 }
 
 /** Cluster time in milliseconds, if this node leads; else its estimate. */

@@ -39,6 +39,7 @@ export const calls = {
 
 export const raft = {
   hasLeader: gauge('concord_raft_has_leader', '1 while this node knows the leader, else 0.'),
+  isReady: gauge('concord_raft_is_ready', '1 while this node is ready, as for /readyz, else 0.'),
   isLeader: gauge('concord_raft_is_leader', '1 while this node is the leader, else 0.'),
   term: gauge('concord_raft_term', 'Current Raft term of this node.'),
   commitIndex: gauge('concord_raft_commit_index', 'Index of the last log entry known to be committed.'),

@@ -106,6 +106,7 @@ function writeRaft(page: Page, { figures, events, members: all }: Sources): void
   const processes = figures.members.filter((member) => member.role === 'process').length
   const quorum = Math.floor(voters.length / 2) + 1
   page.family(raft.hasLeader).add(flag(leader !== null))
+  page.family(raft.isReady).add(flag(figures.raft.isReady))
   page.family(raft.isLeader).add(flag(role === 'leader'))
   page.family(raft.term).add(term)
   page.family(raft.commitIndex).add(commitIndex)

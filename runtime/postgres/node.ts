@@ -201,6 +201,7 @@ export class PostgresNode extends Node implements ManagedLog {
       const { availability } = this
       const nowMs = this.nowMs()
       availability.check(nowMs)
+      this.rounds.measureLag()
       this.proposals.expire(nowMs, availability.unsentError, availability.unconfirmedError)
       this.reader.expire(nowMs)
       this.memory.check()

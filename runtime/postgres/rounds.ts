@@ -63,6 +63,8 @@ export class Rounds {
   #origins = 0
   #pending: PendingEntry | undefined
   #isRunning = false
+  /** The last answer was that the entries after `position` have been compacted. */
+  #needsSnapshot = false
   #isRequested = true
   #hintedIndex = 0
   #sentAtMs = -Infinity
@@ -121,6 +123,14 @@ export class Rounds {
   get #reconnectGapMs(): number {
     const sharedMs = RECONNECT.perProcessMs * this.#node.processes.members.length
     return Math.max(RECONNECT.leastMs, Math.min(sharedMs, this.#polling.listeningMs))
+  }
+
+  /** Called at every tick. While a restore is applied, no process fetches entries, and none lags. */
+  measureLag(): void {
+    const { lag, applier } = this.#node
+    const { index } = this.position
+    if (this.#needsSnapshot) lag.measure(index, index + 1, 'a snapshot from the database')
+    else lag.measure(index, applier.isBusy ? 0 : this.headIndex, 'writes from the database')
   }
 
   /** Makes the next round due now. */
@@ -210,6 +220,7 @@ export class Rounds {
       return this.#forked()
     }
     if (entry !== undefined && round.placedAt !== undefined) entry.isInDoubt = entry.isDurable = true
+    this.#needsSnapshot = round.status !== 'ok'
     if (round.status !== 'ok') {
       node.reader.putBack(reads)
       return this.#reload()
@@ -310,6 +321,7 @@ export class Rounds {
       .catch((error: unknown) => this.#failed(error))
     // The next round tells what the present server has.
     if (loaded === undefined || node.isStopped) return
+    this.#needsSnapshot = false
     this.position = loaded.position
     this.#seen.received(this.position)
     this.headIndex = Math.max(this.headIndex, loaded.position.index)

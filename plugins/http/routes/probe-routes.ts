@@ -36,7 +36,9 @@ async function readiness(node: NodeHealth): Promise<Check[]> {
   // Such a node refuses `status`, on which the other checks depend.
   if (known instanceof Error) return [...checks, { name: 'open', ok: false, text: known.message }]
   // Name the state only if the check of the leader does not explain it.
-  const state = known?.ready === false && known.leader != null ? ` (readiness: ${known.readiness})` : ''
+  const cause = known?.readiness === 'lagging' ? `, waits for ${known.waitsFor}` : ''
+  const state =
+    known?.ready === false && known.leader != null ? ` (readiness: ${known.readiness}${cause})` : ''
   return [
     ...checks,
     { name: 'open', ok: true, text: 'the node accepts calls' },

@@ -27,11 +27,12 @@ export async function health(cli: Cli, { live }: { readonly live?: boolean }): P
   if (live === true) return liveness(cli)
   await withNode(cli, async (node) => {
     const status = await node.status()
-    const problem = await problemOf(node)
+    const lag = lagOf(status)
+    const problem = lag ?? (await problemOf(node))
     const found = healthOf(status, problem === undefined)
     cli.show(found, () => describe(found, status))
     if (problem === undefined) return
-    const why = `node ${found.node} answers, and the cluster does not serve: ${problem.message}`
+    const why = `node ${found.node} answers, and ${lag === undefined ? 'the cluster does not serve' : 'lags'}: ${problem.message}`
     throw new CliError(
       problem.code,
       why,
@@ -76,6 +77,10 @@ const healthOf = ({ node, role, term, leader, unsafe }: Status, serving: boolean
   leader,
   unsafe,
 })
+
+/** A single node whose disk hangs may still answer a read. */
+const lagOf = ({ readiness, waitsFor }: Status): ConcordError | undefined =>
+  readiness === 'lagging' ? new ConcordError('NOT_READY', `it waits for ${waitsFor}`) : undefined
 
 /** Why the cluster does not serve. @throws any other error, such as `UNAUTHORIZED`. */
 async function problemOf(node: RemoteStore): Promise<ConcordError | undefined> {

@@ -323,6 +323,33 @@ test('a process that fell behind reloads: its watch and mirror miss nothing, and
   assert.deepEqual(await whole(b), await whole(a))
 })
 
+test('a process is not ready while it takes long to load the snapshot that it needs', async (t) => {
+  const proxy = await proxied(t)
+  const { join } = newStore(t)
+  const [a, b] = [await join(), await join({}, proxy.url)]
+  proxy.refuse()
+  await until('b has noticed', async () => !(await b.status()).ready)
+  for (const i of upTo(20, 1)) {
+    await a.put('n', i)
+    if (i % 8 === 0) await a.cluster.snapshot()
+  }
+  const load = Promise.withResolvers<void>()
+  // oxlint-disable-next-line typescript/unbound-method -- called with its `this` below
+  const { load: original } = SharedSnapshots.prototype
+  t.mock.method(SharedSnapshots.prototype, 'load', function (this: SharedSnapshots, position?: Position) {
+    return load.promise.then(() => original.call(this, position))
+  })
+  proxy.restore()
+  try {
+    await until('b lags', async () => (await b.status()).readiness === 'lagging')
+    assert.match((await b.status()).waitsFor!, /^a snapshot from the database/)
+  } finally {
+    load.resolve()
+  }
+  await b.ready()
+  assert.equal(b.local.get('n'), await a.get('n'))
+})
+
 test('a write whose answer was lost is not applied again after a reload', async (t) => {
   const proxy = await proxied(t)
   const { join, sql, number } = newStore(t)
