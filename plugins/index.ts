@@ -137,29 +137,6 @@ const ofCoordination: OperationNames = {
   'schedules.renew': 'promise',
 }
 
-const hasOnly = (value: object, fields: readonly string[]): boolean =>
-  Object.keys(value).every((field) => fields.includes(field))
-
-/**
- * The tickets of locks (coordination/locks/queue.ts), the instances of services (coordination/registry.ts), and the keys of
- * schedules (coordination/schedules/record.ts).
- */
-const recordsOfCoordination: BuiltinPlugin['records'] = [
-  {
-    prefix: 'locks/',
-    matches: (value) => Number.isInteger(value['permits']) && hasOnly(value, ['permits', 'value', 'process']),
-  },
-  {
-    prefix: 'services/',
-    matches: (value, id) =>
-      value['id'] === id && typeof value['address'] === 'string' && hasOnly(value, ['id', 'address', 'meta']),
-  },
-  {
-    prefix: 'schedules/',
-    matches: (value, id) => value['scheduleFormat'] === 1 && (id === 'state' || id === 'run'),
-  },
-]
-
 const ofQuery: OperationNames = {
   query: 'stream',
   queryPage: 'promise',
@@ -188,7 +165,6 @@ export const builtins: BuiltinPlugins = {
   }),
   coordination: Object.assign(() => import('./coordination/index.ts'), {
     operations: ofCoordination,
-    records: recordsOfCoordination,
     methods: {
       names: [
         'lock',

@@ -1,30 +1,49 @@
 /**
- * The records that built-in plugins keep among the users' keys, such as the tickets of locks. `write` and `read` taps do not see
+ * The records that plugins keep among the users' keys, such as the tickets of locks. `write` and `read` taps do not see
  * them. They are recognized by key and value, not by the caller: clients of any version write them with an ordinary `put`, exports
  * and backups bring them back, and users may have keys of their own below the same prefix.
  */
 import type { ReadRequest, Write } from '../api/hook-events.ts'
 import type { Key } from '../api/types.ts'
 
-/** One kind of record. */
+/** One kind of the records that a plugin keeps among the users' keys. */
 export interface RecordKind {
-  /** Its keys are this prefix, a name, a slash and an id. */
+  /** Its keys are this prefix, a name, a slash and an id. The prefix must not overlap with that of another kind. */
   readonly prefix: string
-  /** Whether the value has exactly the form of the record with this id. */
+  /** Whether the value has exactly the form of the record with this id. It gets any object, and must not throw. */
   readonly matches: (value: Readonly<Record<string, unknown>>, id: string) => boolean
+}
+
+/** A kind of record, with the name of the plugin that has declared it. */
+export interface DeclaredRecords extends RecordKind {
+  readonly plugin: string
+}
+
+/** The plugin whose record this is; undefined for a key of the application. `value` is called only below a declared prefix. */
+export function pluginOfRecord(
+  kinds: readonly DeclaredRecords[],
+  key: Key,
+  value: () => unknown,
+): string | undefined {
+  const kind = kinds.find(({ prefix }) => key.startsWith(prefix))
+  return kind !== undefined && isRecord(kind, key, value()) ? kind.plugin : undefined
 }
 
 /** In the options of a read that looks for records: the other values below their prefix skip the taps, too. */
 const ONLY_RECORDS = Symbol.for('concord.onlyRecords')
 
 export class BuiltinRecords {
-  #kinds: readonly RecordKind[] = []
+  #kinds: readonly DeclaredRecords[] = []
   #storedValue: (key: Key) => unknown = () => undefined
 
   /** @param storedValue returns the value of a key in this node's state; undefined if the key is absent. */
-  declare(kinds: readonly RecordKind[], storedValue: (key: Key) => unknown): void {
+  declare(kinds: readonly DeclaredRecords[], storedValue: (key: Key) => unknown): void {
     this.#kinds = kinds
     this.#storedValue = storedValue
+  }
+
+  get kinds(): readonly DeclaredRecords[] {
+    return this.#kinds
   }
 
   hidesRead(value: unknown, { key, options }: ReadRequest): boolean {

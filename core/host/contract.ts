@@ -155,8 +155,6 @@ export interface BuiltinPlugin {
    * not mention the plugin refuses all calls, which would bypass the tokens. Default: false.
    */
   readonly holdsTokens?: boolean | undefined
-  /** What the plugin keeps among the users' keys. While it is on, `write` and `read` taps do not see these. Default: nothing. */
-  readonly records?: readonly RecordKind[] | undefined
   /** Applications may have used the name before the plugin existed: a plugin in `use` replaces it. Default: false. */
   readonly isReplaceable?: boolean | undefined
 }
@@ -209,6 +207,11 @@ export interface PluginDefinition<
    * one, and else 20,000 ms. At most one plugin that is on may set it. Default: false.
    */
   readonly managesMembers?: boolean | undefined
+  /**
+   * What the plugin keeps among the users' keys, whoever writes it. `write` and `read` taps do not see these records, and a store
+   * at its memory quota still accepts them, up to a 32nd of the quota. Default: nothing.
+   */
+  readonly records?: readonly RecordKind[] | undefined
   /** The plugin's part of the replicated state. */
   readonly slice?: Slice<Command, Result, Settings, NoInfer<Full>> | undefined
   /** Taps the hooks and returns the service. Must not use the store yet. */

@@ -2,6 +2,7 @@
  * Validates a plugin's definition: in `definePlugin`, where its author sees the error, and again in the host,
  * because a plugin may come from another copy of this package, or be a plain object.
  */
+import type { RecordKind } from '../hooks/builtin-records.ts'
 import { APPLY_VERSION, checkSettings } from '../machine/settings.ts'
 import type { Context } from './context-types.ts'
 import type { ClientMethods, JsonSchema, Plugin } from './contract.ts'
@@ -27,6 +28,7 @@ export interface AnyDefinition {
   readonly after?: readonly string[] | undefined
   readonly everyMember?: boolean | undefined
   readonly managesMembers?: boolean | undefined
+  readonly records?: readonly RecordKind[] | undefined
   readonly slice?: Slice<unknown, unknown> | undefined
   readonly setup: (ctx: Context<unknown, unknown>, options: object) => unknown
   readonly callOptions?: readonly string[] | undefined
@@ -48,6 +50,7 @@ const FIELDS = [
   'callOptions',
   'everyMember',
   'managesMembers',
+  'records',
   'slice',
   'setup',
   'operations',
@@ -112,6 +115,7 @@ export function checkDefinition<N extends string, O, S, Ops>(definition: object)
   checkNames(name, 'enables', definition['enables'])
   checkNames(name, 'after', definition['after'])
   checkCallOptions(name, definition['callOptions'])
+  checkRecords(name, definition['records'])
   checkSlice(name, definition['slice'])
   const declared = definition['operations']
   const operations: unknown = typeof declared === 'function' ? declared(operation) : declared
@@ -149,6 +153,17 @@ function checkCallOptions(plugin: string, names: unknown): void {
   const isName = (name: unknown) => typeof name === 'string' && /^[a-z][A-Za-z0-9]*$/.test(name)
   if (!Array.isArray(names) || !names.every(isName)) {
     throw invalid(plugin, 'callOptions', names, 'an array of names such as "dryRun"')
+  }
+}
+
+function checkRecords(plugin: string, kinds: unknown): void {
+  if (kinds === undefined) return
+  if (!Array.isArray(kinds)) throw invalid(plugin, 'records', kinds, 'an array of { prefix, matches }')
+  for (const [at, kind] of kinds.entries()) {
+    const { prefix, matches } = Object(kind) as Record<string, unknown>
+    if (typeof prefix !== 'string' || prefix === '')
+      throw invalid(plugin, `records[${at}].prefix`, prefix, 'a prefix of keys, such as "jobs/"')
+    if (typeof matches !== 'function') throw invalid(plugin, `records[${at}].matches`, matches, 'a function')
   }
 }
 

@@ -64,6 +64,7 @@ export {
   addUse,
   growthBy,
   memoryUse,
+  memoryUseOfPrefix,
   memoryUseOfRecord,
   memoryUseOfSpace,
   noUse,

@@ -2,9 +2,10 @@
  * Estimates the memory of the state, and what a command would add to it. The estimates depend only on the data, not on
  * the garbage collector: they are the same on every member, and fall as soon as keys are deleted.
  */
+import { storedBytes } from '../codec/stored.ts'
 import { MAX_CELL_BYTES } from './keyspace/arena.ts'
 import type { Command, DecodedOp } from './commands/command.ts'
-import { type Keyspace, bytesAt, find } from './keyspace/keyspace.ts'
+import { type Keyspace, bytesAt, find, scan } from './keyspace/keyspace.ts'
 import { type Machine, spaceOf } from './machine.ts'
 import { heapBytesOf } from './keyspace/order.ts'
 
@@ -45,6 +46,15 @@ export function memoryUse(machine: Machine): MemoryUse {
 export function memoryUseOfSpace({ count, order, columns }: Keyspace): MemoryUse {
   const heapBytes = order.heapBytes + columns.largeCount * LARGE_VALUE_HEAP_BYTES
   return { bytes: heapBytes + count * RECORD_BYTES + columns.arena.liveBytes + columns.largeBytes, heapBytes }
+}
+
+/** The keys with this prefix. Stops counting beyond `maxBytes`, which bounds the cost. */
+export function memoryUseOfPrefix(space: Keyspace, prefix: string, maxBytes: number): MemoryUse {
+  const use = noUse()
+  for (const { key, value } of scan(space, { prefix })) {
+    if (addUse(use, memoryUseOfRecord(key, storedBytes(value))).bytes > maxBytes) break
+  }
+  return use
 }
 
 /** One key with a value of this encoded size. */

@@ -16,12 +16,11 @@ import {
   decodeCommand,
   growthBy,
   memoryUse,
-  memoryUseOfSpace,
   noUse,
-  spaceOf,
 } from '../machine/index.ts'
 import type { MemoryLimits, MemoryStatus } from '../api/types.ts'
 import type { NodeState } from './node-state.ts'
+import { PluginReserves, coveredByReserves } from './plugin-reserves.ts'
 
 /** `full` begins before 100 %, because the last bytes stay free when every write is larger than they are. */
 export type MemoryLevel = 'ok' | 'high' | 'full'
@@ -35,13 +34,8 @@ const HYSTERESIS = 0.02
  * times its size, so those that pass unexamined take at most an eighth of what is free.
  */
 const UNEXAMINED_FACTOR = 128
-/** Each plugin may store this share of the quota even when it is reached: revocations and backups need writes. */
-const PLUGIN_RESERVE_SHARE = 1 / 32
-const MIN_PLUGIN_RESERVE_BYTES = 1024 * 1024
 /** For the writes that several nodes had accepted when a store became full, and for the errors of an estimate. */
 const OVERSHOOT_SHARE = 1 / 100
-
-const reserveOf = (quota: number): number => Math.max(MIN_PLUGIN_RESERVE_BYTES, quota * PLUGIN_RESERVE_SHARE)
 
 export const NO_MEMORY_LIMITS: MemoryLimits = {
   quotaBytes: Number.MAX_SAFE_INTEGER,
@@ -61,6 +55,7 @@ export class MemoryQuota {
   readonly #onLevel: (level: MemoryLevel, status: MemoryStatus) => void
   /** The growth of the examined commands that are not applied yet. */
   readonly #reserved = noUse()
+  readonly #reserves: PluginReserves
   #others: readonly MemberLimits[] = []
   #smallest: MemoryLimits
   #level: MemoryLevel = 'ok'
@@ -74,6 +69,7 @@ export class MemoryQuota {
     onLevel: (level: MemoryLevel, status: MemoryStatus) => void,
   ) {
     this.#node = node
+    this.#reserves = new PluginReserves(node)
     this.own = own
     this.#smallest = own
     this.#onLevel = onLevel
@@ -110,19 +106,17 @@ export class MemoryQuota {
     const exceeds =
       (growth.bytes > 0 && after.bytes > this.#smallest.quotaBytes) ||
       (growth.heapBytes > 0 && after.heapBytes > this.#smallest.heapQuotaBytes)
-    if (exceeds && !this.#isExempt(command, growth)) throw memoryFull('this write', this.#statusWith(after))
-    addUse(this.#reserved, growth)
-    return () => void addUse(this.#reserved, growth, -1)
-  }
-
-  #isExempt(command: Command, growth: MemoryUse): boolean {
-    if (command.header.space === USERS) return false
-    // A restore replaces the data, and checks the size of its result itself.
-    if (command.kind === 'put' && command.key.startsWith(STAGED_PREFIX)) return true
-    const space = spaceOf(this.#node.machine, command.header.space)!
-    const after = addUse(memoryUseOfSpace(space), growth)
-    const { quotaBytes, heapQuotaBytes } = this.#smallest
-    return after.bytes <= reserveOf(quotaBytes) && after.heapBytes <= reserveOf(heapQuotaBytes)
+    const reserve = this.#reserves.of(command)
+    const isExempt = (): boolean =>
+      isStaged(command) ||
+      (reserve !== undefined && this.#reserves.hasRoom(reserve, growth, after, this.#smallest))
+    if (exceeds && !isExempt()) throw memoryFull('this write', this.#statusWith(after))
+    const totals =
+      reserve === undefined ? [this.#reserved] : [this.#reserved, this.#reserves.pendingIn(reserve)]
+    for (const total of totals) addUse(total, growth)
+    return () => {
+      for (const total of totals) addUse(total, growth, -1)
+    }
   }
 
   /** Called at every tick: reports when the level of use changes. */
@@ -168,6 +162,10 @@ export class MemoryQuota {
   }
 }
 
+/** A restore replaces the data, and checks the size of its result itself. */
+const isStaged = (command: Command): boolean =>
+  command.header.space !== USERS && command.kind === 'put' && command.key.startsWith(STAGED_PREFIX)
+
 type Used = Pick<MemoryStatus, 'usedBytes' | 'heapUsedBytes'>
 
 /** Of the two quotas, the used share of the fuller one: 1 when it is reached. */
@@ -212,17 +210,27 @@ function memoryFull(what: string, after: MemoryStatus): ConcordError {
 }
 
 /**
+ * What a store under these quotas can grow to, so that it can restore its own backup.
+ *
+ * @param ofPlugins the parts of the data that have a reserve each.
+ */
+export function withReserves(status: MemoryStatus, ofPlugins: Iterable<MemoryUse>): MemoryStatus {
+  const { bytes, heapBytes } = coveredByReserves(ofPlugins, status)
+  const most = (quota: number, covered: number): number => Math.floor(quota * (1 + OVERSHOOT_SHARE) + covered)
+  return {
+    ...status,
+    quotaBytes: most(status.quotaBytes, bytes),
+    heapQuotaBytes: most(status.heapQuotaBytes, heapBytes),
+  }
+}
+
+/**
  * The limits for data that a cluster has held before: as at a start, a configured quota does not apply. They are what a store
  * can grow to under the default quotas, which the memory of the members determines.
- *
- * @param ofPlugins the part of the data that belongs to plugins, and `plugins` their number.
  */
-export function withLimitsOfHost(status: MemoryStatus, ofPlugins: MemoryUse, plugins: number): MemoryStatus {
-  const most = (quota: number, used: number): number =>
-    Math.floor(quota * (1 + OVERSHOOT_SHARE) + Math.min(used, plugins * reserveOf(quota)))
-  const capacityBytes = most(status.capacityBytes, ofPlugins.bytes)
-  const heapQuotaBytes = most(status.heapQuotaBytes, ofPlugins.heapBytes)
-  return { ...status, quotaBytes: capacityBytes, capacityBytes, heapQuotaBytes }
+export function withLimitsOfHost(status: MemoryStatus, ofPlugins: Iterable<MemoryUse>): MemoryStatus {
+  const limits = withReserves({ ...status, quotaBytes: status.capacityBytes }, ofPlugins)
+  return { ...limits, capacityBytes: limits.quotaBytes }
 }
 
 /**

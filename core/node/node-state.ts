@@ -7,6 +7,7 @@ import type { MemoryLimits, MemoryStatus } from '../api/types.ts'
 import type { NodeChangeLog } from '../changes/change-log.ts'
 import type { Writer } from '../codec/bytes.ts'
 import type { ConcordError } from '../errors.ts'
+import type { DeclaredRecords } from '../hooks/builtin-records.ts'
 import type { Change, Machine, RecordedHistory, RestoreDone, Slice, SliceFailure } from '../machine/index.ts'
 import type { Clock, LogStore, SnapshotStore } from '../ports.ts'
 import type { Entry, Index, Leadership, Membership, NodeId, SnapshotMeta, Term } from '../raft/index.ts'
@@ -116,6 +117,8 @@ export interface NodeLimits {
   readonly snapshotLogBytes: number
   /** Default: none. */
   readonly memory?: MemoryLimits | undefined
+  /** The records of plugins among the users' keys, which have a reserve beyond `memory`. Default: none. */
+  readonly records?: readonly DeclaredRecords[] | undefined
   /** The intended number of voters. */
   readonly voters: number
   /** Present if a plugin manages the members; `voters` then has no effect. */

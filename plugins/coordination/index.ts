@@ -12,6 +12,7 @@ import { lockVerb } from './locks/verb.ts'
 import { endHoldingsAfterLoss } from './lost-history.ts'
 import { methods } from './methods.ts'
 import { options, type CoordinationConfig } from './options.ts'
+import { records } from './record-kinds.ts'
 import { registryOperations, type RegistryOperations } from './registry-operations.ts'
 import type { RegistryMethods } from './registry.ts'
 import { declareScheduleMetrics } from './schedules/metrics.ts'
@@ -30,6 +31,7 @@ export const coordination = definePlugin({
   apiVersion: 1,
   options,
   enables: ['event-stream'],
+  records,
   slice,
   setup(ctx: Context, config: CoordinationConfig) {
     declareScheduleMetrics(ctx)

@@ -5,7 +5,7 @@
 import { hostname } from 'node:os'
 import { isAbsolute, resolve } from 'node:path'
 import type { Logger } from 'pino'
-import type { RecordKind } from '../../core/hooks/builtin-records.ts'
+import type { DeclaredRecords } from '../../core/hooks/builtin-records.ts'
 import type { BuiltinPlugins } from '../../core/plugin.ts'
 import type { AnyDefinition } from '../../core/host/definition.ts'
 import {
@@ -71,8 +71,8 @@ export interface ResolvedConfig extends Omit<CoreConfig, 'storage'>, WithStorage
   readonly tokenPlugin: string | undefined
   /** The plugin that is on and has `managesMembers`; undefined without a `cluster` section. */
   readonly membershipPlugin: string | undefined
-  /** Of the built-in plugins that are on. */
-  readonly records: readonly RecordKind[]
+  /** Of the plugins that are on. */
+  readonly records: readonly DeclaredRecords[]
   /** The definition of every plugin that is on. */
   readonly definitions: { readonly [name: string]: AnyDefinition }
   /** The active mode, which selects a section of `env`; undefined for an object that was given without one. */
@@ -154,7 +154,9 @@ export async function resolveRaw(raw: Raw): Promise<ResolvedConfig> {
     offPlugins: offPluginsIn(gathered),
     tokenPlugin: Object.keys(raw.builtins).find((name) => raw.builtins[name]?.holdsTokens),
     membershipPlugin,
-    records: [...definitions.keys()].flatMap((name) => raw.builtins[name]?.records ?? []),
+    records: [...definitions].flatMap(([plugin, { records = [] }]) =>
+      records.map(({ prefix, matches }) => ({ plugin, prefix, matches })),
+    ),
     definitions: Object.freeze(Object.fromEntries(definitions)),
     mode: raw.mode,
     modes: [...parts.modes.keys()],

@@ -3,11 +3,13 @@
  * fit. Once its command is in the log, every member has to carry it out, at every start until the next snapshot.
  */
 import { MalformedError } from '../../codec/bytes.ts'
+import { type DeclaredRecords, pluginOfRecord } from '../../hooks/builtin-records.ts'
 import {
   type IndexDefinition,
   type Machine,
   type MemoryUse,
   StateParser,
+  type StateRecord,
   addUse,
   countKeys,
   memoryUse,
@@ -16,7 +18,8 @@ import {
   noUse,
   pluginSpace,
 } from '../../machine/index.ts'
-import { checkFits, withLimitsOfHost } from '../../node/memory-quota.ts'
+import { checkFits, withLimitsOfHost, withReserves } from '../../node/memory-quota.ts'
+import { type Reserve, usesOfPluginSpaces } from '../../node/plugin-reserves.ts'
 import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import type { CheckOptions } from './whole-state-types.ts'
 
@@ -33,6 +36,7 @@ const INDEX = 'index/'
 export async function* withinQuota(
   state: AsyncIterable<Uint8Array>,
   log: Pick<ReplicatedLog, 'machine' | 'status'>,
+  kinds: readonly DeclaredRecords[],
   scope: Scope,
   isFirst = false,
 ): AsyncGenerator<Uint8Array> {
@@ -40,8 +44,8 @@ export async function* withinQuota(
   const { memory } = log.status()
   const before = memoryUse(machine)
   const after = addUse({ ...before }, replacedUse(machine, scope), -1)
-  const size = new RestoredSize(machine, scope, after)
-  const plugins = Object.keys(scope.spaces ?? {}).length
+  const size = new RestoredSize(machine, scope, kinds, after)
+  const kept = keptSpaces(machine, scope)
   for await (const chunk of state) {
     size.add(chunk)
     // The old state stays until its copy, which begins as large as it, has become the new state.
@@ -50,7 +54,7 @@ export async function* withinQuota(
       heapBytes: before.heapBytes + Math.max(before.heapBytes, after.heapBytes),
     }
     const grows = after.bytes > before.bytes || after.heapBytes > before.heapBytes
-    const limits = isFirst ? withLimitsOfHost(memory, size.ofPlugins, plugins) : memory
+    const limits = (isFirst ? withLimitsOfHost : withReserves)(memory, [...kept, ...size.ofPlugins.values()])
     checkFits('this restore', limits, grows ? after : noUse(), peak)
     yield chunk
   }
@@ -70,8 +74,17 @@ function replacedUse(machine: Machine, { prefix, spaces = {} }: Scope): MemoryUs
   return use
 }
 
+/** The use of each plugin's space that the restore does not replace. */
+function keptSpaces(machine: Machine, { spaces = {} }: Scope): MemoryUse[] {
+  const uses = usesOfPluginSpaces(machine)
+  for (const name of Object.keys(spaces)) uses.delete(pluginSpace(machine, name)?.id ?? -1)
+  return [...uses.values()]
+}
+
 class RestoredSize {
-  readonly ofPlugins = noUse()
+  /** The parts of the restored data that have a reserve. */
+  readonly ofPlugins = new Map<Reserve, MemoryUse>()
+  readonly #kinds: readonly DeclaredRecords[]
   readonly #use: MemoryUse
   readonly #prefix: string | undefined
   readonly #spaceIds: ReadonlySet<unknown>
@@ -80,7 +93,13 @@ class RestoredSize {
   #parser: StateParser | undefined = new StateParser()
 
   /** @param use to which the records are added. */
-  constructor({ indexes }: Machine, { prefix, spaces = {} }: Scope, use: MemoryUse) {
+  constructor(
+    { indexes }: Machine,
+    { prefix, spaces = {} }: Scope,
+    kinds: readonly DeclaredRecords[],
+    use: MemoryUse,
+  ) {
+    this.#kinds = kinds
     this.#use = use
     this.#prefix = prefix
     this.#spaceIds = new Set(Object.values(spaces))
@@ -91,8 +110,8 @@ class RestoredSize {
     try {
       for (const record of this.#parser?.records(chunk) ?? []) {
         const { space, key, bytes } = record
-        if (space === 'users') this.#addUserKey(key, bytes)
-        else if (this.#spaceIds.has(space)) this.#addPluginKey(key, bytes)
+        if (space === 'users') this.#addUserKey(record)
+        else if (this.#spaceIds.has(space)) this.#add(memoryUseOfRecord(key, bytes), space)
         else if (space === 'facts' && key.startsWith(INDEX))
           this.#indexed.set(key.slice(INDEX.length), (Object(record.value) as IndexDefinition).prefix)
       }
@@ -103,15 +122,19 @@ class RestoredSize {
     }
   }
 
-  #addPluginKey(key: string, bytes: number): void {
-    const use = memoryUseOfRecord(key, bytes)
+  #add(use: MemoryUse, reserve: Reserve | undefined): void {
     addUse(this.#use, use)
-    addUse(this.ofPlugins, use)
+    if (reserve !== undefined)
+      this.ofPlugins.set(reserve, addUse(this.ofPlugins.get(reserve) ?? noUse(), use))
   }
 
-  #addUserKey(key: string, bytes: number): void {
+  #addUserKey(record: StateRecord): void {
+    const { key, bytes } = record
     if (this.#prefix === undefined || !key.startsWith(this.#prefix)) return
-    addUse(this.#use, memoryUseOfRecord(key, bytes))
+    this.#add(
+      memoryUseOfRecord(key, bytes),
+      pluginOfRecord(this.#kinds, key, () => record.value),
+    )
     for (const prefix of this.#indexed.values()) {
       if (!key.startsWith(prefix)) continue
       // An entry of an index contains the key.

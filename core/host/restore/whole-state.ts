@@ -154,7 +154,8 @@ export class StateOfCluster implements WholeState {
     const { spaces = {}, prefix = '' } = options
     revisionToContinue(options, machine, this.#ports)
     const saved = new SavedSlices(machine)
-    for await (const chunk of withinQuota(state, log, { prefix, spaces })) saved.see(chunk)
+    for await (const chunk of withinQuota(state, log, this.#ports.hooks().records.kinds, { prefix, spaces }))
+      saved.see(chunk)
     checkSliceVersions(saved, machine, spaces)
     return { leftOut: leftOutOf(saved, machine, { spaces, prefix }) }
   }
@@ -231,7 +232,13 @@ export class StateOfCluster implements WholeState {
     isFirst = false,
   ): AsyncIterable<Uint8Array> {
     const log = this.#ports.log()
-    return withCheckedValues(withinQuota(state, log, scope, isFirst), log, this.#ports.hooks(), scope.prefix)
+    const hooks = this.#ports.hooks()
+    return withCheckedValues(
+      withinQuota(state, log, hooks.records.kinds, scope, isFirst),
+      log,
+      hooks,
+      scope.prefix,
+    )
   }
 
   async #tryRestore(

@@ -61,7 +61,7 @@ export interface Attempt extends Pick<RunInfo, 'plannedMs' | 'isManual'> {
   readonly origin?: Revision
 }
 
-/** plugins/index.ts recognizes it by `scheduleFormat`, and hides it from the taps that change values. */
+/** ../record-kinds.ts recognizes it by `scheduleFormat`. */
 export interface ScheduleRecord extends Pick<ScheduleInfo, 'cron' | 'timeZone' | 'nextMs' | 'lastOkMs'> {
   readonly scheduleFormat: 1
   /** The `createRevision` of its key; 0 in the write that creates it. A restore or an import gives the key another. */

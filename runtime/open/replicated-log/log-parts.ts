@@ -51,6 +51,7 @@ export function nodeLimits({ config, peers }: LogParts): NodeLimits {
     queueBytes: config.limits.queueBytes,
     snapshotLogBytes: config.snapshot.logBytes,
     memory: memoryLimits(config, memoryOfProcess()),
+    records: config.records,
     voters: peers?.voters ?? 1,
     managed:
       config.membershipPlugin === undefined

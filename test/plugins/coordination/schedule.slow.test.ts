@@ -241,13 +241,17 @@ test('a run hears at once that its key is deleted or restored, also with a token
   assert.deepEqual(errors, ['LOCK_LOST', 'LOCK_LOST'])
 })
 
-test('at the memory quota planned times wait, and run when there is room', async (t) => {
+test('when the quota and the reserve are full, planned times wait, and run when there is room', async (t) => {
   const { cluster, leader, starts, errors, note, onError } = await fleet(t, 1, {
     limits: { memoryBytes: 2 ** 20 },
   })
   const keys: string[] = []
   const fill = async (bytes: number): Promise<void> => {
-    for (;;) await leader.db.put(keys[keys.push(`fill/${keys.length}`) - 1]!, new Uint8Array(bytes))
+    for (;;)
+      await leader.db.put(keys[keys.push(`locks/fill/${keys.length}`) - 1]!, {
+        permits: 1,
+        value: new Uint8Array(bytes),
+      })
   }
   for (const bytes of [100_000, 5000, 100]) await assert.rejects(fill(bytes), { code: 'MEMORY_FULL' })
   await leader.db.schedule('job', SECONDLY, note, { onError })
