@@ -25,6 +25,7 @@ export { encodeInto, encodeUnder } from './commands/command-bytes.ts'
 export { bareCommand, largeValuesIn, withValues } from './commands/command-values.ts'
 export { callOf, checkSupported, decodeCommand, decodeCommands, restoreIn } from './commands/decode.ts'
 export { kindsIn, tracesIn, tracesInAll } from './commands/entry-contents.ts'
+export { firstCallNumber, forwardMark } from './commands/forward-mark.ts'
 export {
   type Keyspace,
   aboutAt,

@@ -140,7 +140,7 @@ export class Applier {
     this.#noteCompaction(index)
     const replay = index <= this.#recoveredIndex
     node.divergence.applied(index, table, replay, applied.reportsFailure)
-    if (hasListeners) this.#emitApply(entry, results.length, replay, startedMs)
+    if (hasListeners) this.#emitApply(entry, replay, startedMs)
     snapshots.count(index, {
       bytes: entry.data.length,
       commands: results.length,
@@ -156,7 +156,8 @@ export class Applier {
     }
     this.replay.advance(node.machine)
     if (snapshots.awaitsReplay && this.replay.isOver) this.#resumeWork()
-    node.proposals.settle(index, entry.term, results)
+    node.forwarding?.applied(entry)
+    if (node.proposals.settle(entry, results)) node.schedule('event')
     if (wantsChanges && changes.length > 0) events.applied(entry, node.machine.revision, changes, replay)
     if (restored !== undefined && 'restored' in restored.result)
       events.restored?.({ ...restored.result, index, replay })
@@ -211,14 +212,17 @@ export class Applier {
     return index <= this.#recoveredIndex ? this.#history : undefined
   }
 
-  #emitApply({ index, data }: Entry, commands: number, replay: boolean, startedMs: number): void {
+  #emitApply({ index, data }: Entry, replay: boolean, startedMs: number): void {
+    const kinds = kindsIn(data)
+    let commands = 0
+    for (const count of kinds.values()) commands += count
     this.#applyEvent.emit({
       index,
       durationMs: this.#node.nowMs() - startedMs,
       commands,
       bytes: data.length,
       replay,
-      kinds: kindsIn(data),
+      kinds,
       traces: tracesIn(data),
     })
   }
@@ -235,7 +239,8 @@ export class Applier {
     node.snapshots.installed(meta.index)
     node.snapshots.awaitsReplay = false
     node.sliceFailures.installed(meta.index)
-    node.proposals.skipTo(meta.index)
+    node.forwarding?.installed(meta.term)
+    if (node.proposals.skipTo(meta)) node.schedule('event')
     node.events.installed(installed)
   }
 

@@ -1,7 +1,7 @@
 /**
  * The memory in which this node's commands are encoded (codec/slabs.ts). The data of an entry is a view of it, held by:
  *
- * - its batch, until the batch has a position in the log or has failed (proposals.ts);
+ * - its batch, until the batch is applied or has failed (proposals.ts);
  * - Raft and the applier, until both have passed its index (this file);
  * - a write to the log store, until it has ended (core/raft-node/loop.ts), and a socket, until it has sent the bytes.
  *

@@ -37,6 +37,8 @@ export interface NodeState extends Pick<ReplicatedLog, 'nowMs' | 'clusterTimeNow
   machine: Machine
 
   readonly proposals: Proposals
+  /** Learns from the log what became of the commands that were sent to a leader. Only under Raft. */
+  readonly forwarding?: { applied(entry: Entry): void; installed(term: Term): void }
   readonly pacing: Pacing
   readonly applier: Applier
   readonly reader: { advance(): void; readonly figures: NodeFigures['reads'] }
@@ -131,6 +133,8 @@ export interface NodePorts {
   readonly log: LogStore
   readonly snapshots: SnapshotStore
   readonly network: Network
+  /** The random id of this start of the node. */
+  readonly runId: string
   /** The node's data directory, for commands in messages; undefined if it stores nothing. */
   readonly dataDir?: string | undefined
   /** Absent when no plugin reads it. */

@@ -5,7 +5,8 @@
  * is applied on this node, or when its deadline passes.
  *
  * The outcome is exact: a command that is in no entry yet is removed from its batch when its caller gives up,
- * so it never takes effect. One that is in an entry may still take effect, and the error says so (H71).
+ * so it never takes effect. One that is in an entry may still take effect, and the error says so (H71). Batches whose
+ * entries a new leader has dropped wait for the log again, ahead of the newer ones.
  */
 import { addAbortListener, removeAbortListener } from '../base/abort-listeners.ts'
 import { Writer } from '../codec/bytes.ts'
@@ -184,7 +185,7 @@ export function noSpaceError({ ports }: NodeState): ConcordError {
 /** Commands that are, or will be, one entry: the waiters' bytes one after another. */
 interface Batch extends Awaiting {
   data: Uint8Array
-  /** Ends the hold on `data`; only its length is used afterwards. */
+  /** Ends the hold on `data`, when the batch will not be sent again. */
   readonly release: Release
 }
 
@@ -199,21 +200,8 @@ export interface TakenBatches {
   readonly datas: readonly Uint8Array[]
 }
 
-/**
- * The results of an applied entry, kept while the leader may still report that the entry came from this node.
- */
-interface Outcome extends EntryId {
-  readonly results: readonly CommandResult[]
-}
-
 /** So that an entry of many tiny commands is still applied in a few milliseconds. */
 const MAX_COMMANDS = 4096
-
-/**
- * Most results that are kept while the leader places entries; if its answer comes later than that, the
- * outcome is unknown.
- */
-const MAX_OUTCOMES = 1024
 
 export interface ProposalLimits {
   /** An entry closes when it has grown to this; a larger command is an entry of its own. */
@@ -234,8 +222,9 @@ export class Proposals {
   #earliestMs = Infinity
   #sealed: Batch[] = []
   readonly #taken = new Map<TakenBatches, readonly Batch[]>()
-  #outcomes: Outcome[] = []
-  #settledIndex: Index = 0
+  /** The term of the last applied entry, and the index of the last installed snapshot. */
+  #appliedTerm: Term = 0
+  #skippedIndex: Index = 0
   #placed: Placed[] = []
   #head = 0
   #queuedBytes = 0
@@ -323,23 +312,26 @@ export class Proposals {
     return taken
   }
 
-  /** The leader has appended them at these positions. */
+  /**
+   * Whether batches are in entries of a term before `term` that this node has not applied. They may have to be sent again,
+   * so newer commands wait for them.
+   */
+  hasPlacedBefore(term: Term): boolean {
+    return (this.#placed[this.#head]?.term ?? term) < term
+  }
+
+  /** The leader has appended them at these positions, which are after those of all earlier batches. */
   place(taken: TakenBatches, ids: readonly EntryId[]): void {
     for (const [position, batch] of this.#endTaking(taken).entries()) {
       const { index, term } = ids[position] as EntryId
-      batch.release()
-      if (index <= this.#settledIndex) this.#settleLate(batch, index, term)
-      else this.#insert({ ...batch, index, term })
+      this.#placed.push({ ...batch, index, term })
     }
-    this.#forgetOutcomes()
+    this.#dropPassed()
   }
 
-  /** They are certainly in no log: they wait for the next leader. */
+  /** They are certainly in no log that can be committed: they wait for the next leader. */
   requeue(taken: TakenBatches): void {
-    const batches = this.#endTaking(taken)
-    for (const { waiters } of batches) for (const waiter of waiters) waiter.placed = false
-    this.#sealed = [...batches, ...this.#sealed]
-    this.#forgetOutcomes()
+    this.#putBack(this.#endTaking(taken))
   }
 
   /** It will never be known whether they are in a log: their callers get this error. */
@@ -349,34 +341,41 @@ export class Proposals {
       this.#queuedBytes -= data.length
       rejectAll(waiters, error, this.tally)
     }
-    this.#forgetOutcomes()
   }
 
-  /**
-   * The entry (index, term) was applied: its waiters get their results. A batch at an index where another
-   * entry was committed is certainly lost.
-   */
-  settle(index: Index, term: Term, results: readonly CommandResult[]): void {
-    this.#settledIndex = index
-    if (this.#taken.size > 0) this.#remember({ index, term, results })
-    for (;;) {
-      const batch = this.#placed[this.#head]
-      if (batch === undefined || batch.index > index) return
-      this.#dropHead()
-      if (batch.index === index && batch.term === term) deliver(batch.waiters, results, this.tally)
-      else rejectAll(batch.waiters, overwritten, this.tally)
-    }
+  /** The entry was applied: its waiters get their results. Returns true at a new term, when waiting commands may proceed. */
+  settle({ index, term }: EntryId, results: readonly CommandResult[]): boolean {
+    const isNewTerm = this.#reach(term)
+    const batch = this.#placed[this.#head]
+    if (batch?.index === index && batch.term === term) deliver(this.#finishHead(), results, this.tally)
+    return isNewTerm
   }
 
-  /** A snapshot brought this node to `index`: the outcome of the entries up to there is not known here. */
-  skipTo(index: Index): void {
-    this.#settledIndex = index
-    for (;;) {
-      const batch = this.#placed[this.#head]
-      if (batch === undefined || batch.index > index) return
-      this.#dropHead()
-      rejectAll(batch.waiters, skippedBySnapshot, this.tally)
+  /** A snapshot brought this node to this entry: the outcome of those up to there is not known here. Returns as `settle` does. */
+  skipTo({ index, term }: EntryId): boolean {
+    this.#skippedIndex = index
+    this.#dropPassed()
+    return this.#reach(term)
+  }
+
+  #reach(term: Term): boolean {
+    if (term <= this.#appliedTerm) return false
+    this.#appliedTerm = term
+    this.#dropPassed()
+    return true
+  }
+
+  /** Removes the batches that this node will not apply: those in a snapshot, and those of terms that the log has left. */
+  #dropPassed(): void {
+    while ((this.#placed[this.#head]?.index ?? Infinity) <= this.#skippedIndex)
+      rejectAll(this.#finishHead(), skippedBySnapshot, this.tally)
+    if (!this.hasPlacedBefore(this.#appliedTerm)) return
+    if (this.#taken.size === 0 && this.#placed.at(-1)!.term < this.#appliedTerm) {
+      this.#putBack(this.#placed.splice(this.#head))
+      return
     }
+    // Newer commands are with a leader that may append them in any term, so these would lose their order. COMPAT(wire, e3792eb9)
+    while (this.hasPlacedBefore(this.#appliedTerm)) rejectAll(this.#finishHead(), overwritten, this.tally)
   }
 
   /** Answers callers whose deadline has passed: with `unsent` if their command is in no entry, else with `sent`. */
@@ -414,7 +413,6 @@ export class Proposals {
     }
     this.#sealed = []
     this.#taken.clear()
-    this.#outcomes = []
     this.#placed = []
     this.#head = 0
     this.#queuedBytes = 0
@@ -475,38 +473,22 @@ export class Proposals {
     return batches
   }
 
-  /** Keeps the order of the log: the leader may report positions out of order. */
-  #insert(batch: Placed): void {
-    let at = this.#placed.length
-    while (at > this.#head && (this.#placed[at - 1] as Placed).index > batch.index) at--
-    this.#placed.splice(at, 0, batch)
+  #putBack(batches: readonly Batch[]): void {
+    for (const { waiters } of batches) for (const waiter of waiters) waiter.placed = false
+    this.#sealed = [...batches, ...this.#sealed]
   }
 
-  /** The entry was applied here before the leader reported its position. */
-  #settleLate({ data, waiters }: Batch, index: Index, term: Term): void {
+  /** Removes the oldest placed batch, and returns its waiters. */
+  #finishHead(): Waiter[] {
+    const { data, release, waiters } = this.#placed[this.#head] as Placed
+    release()
     this.#queuedBytes -= data.length
-    const outcome = this.#outcomes.find((each) => each.index === index)
-    if (outcome === undefined) rejectAll(waiters, skippedBySnapshot, this.tally)
-    else if (outcome.term === term) deliver(waiters, outcome.results, this.tally)
-    else rejectAll(waiters, overwritten, this.tally)
-  }
-
-  #remember(outcome: Outcome): void {
-    this.#outcomes.push(outcome)
-    if (this.#outcomes.length > MAX_OUTCOMES) this.#outcomes.shift()
-  }
-
-  #forgetOutcomes(): void {
-    if (this.#taken.size === 0) this.#outcomes = []
-  }
-
-  #dropHead(): void {
-    this.#queuedBytes -= (this.#placed[this.#head] as Placed).data.length
     this.#head++
     if (this.#head === this.#placed.length || this.#head > 1024) {
       this.#placed = this.#placed.slice(this.#head)
       this.#head = 0
     }
+    return waiters
   }
 }
 

@@ -77,7 +77,7 @@ export function turn(node: RaftNode): void {
 /** Passes the collected commands to Raft, or to the leader if that is another node. */
 function appendProposals(node: RaftNode, time: Time): void {
   const { proposals, forwarding, leader } = node
-  if (!proposals.hasUnplaced) return
+  if (!proposals.hasUnplaced || proposals.hasPlacedBefore(leader.term)) return
   if (!leader.isHere) return forwarding.forward()
   if (!leader.isReady || forwarding.isInFlight) return
   const taken = proposals.take()
@@ -102,10 +102,16 @@ export function appendForwarded(node: RaftNode, datas: readonly Uint8Array[]): E
   if (uncommittedBytes(raft) + bytes > node.limits.queueBytes) throw overloadedError()
   node.schedule('event')
   if (!node.hasSpaceFor(node.proposals.queuedBytes + bytes)) throw noSpaceError(node)
-  const ids = propose(raft, node.time(), datas)
-  if (ids !== undefined) {
-    startTimers(node, ids)
-    return ids[0]!
+  try {
+    const ids = propose(raft, node.time(), datas)
+    if (ids !== undefined) {
+      startTimers(node, ids)
+      return ids[0]!
+    }
+  } catch (error) {
+    // As in a turn. A node that went on would tell the follower that nothing was appended.
+    node.fail(error as Error)
+    throw new ConcordError('STOPPED', 'the leader has failed', { outcome: 'unknown', cause: error })
   }
   const { role, transferTo } = status(raft)
   if (role === 'leader' && transferTo === null) throw overloadedError()

@@ -27,6 +27,7 @@ import { PeerQueries } from './cluster/peer-queries.ts'
 import { EntryReads } from './entry-reads.ts'
 import { Expiry } from '../node/expiry.ts'
 import { Forwarding } from './forward.ts'
+import { ForwardedCalls } from './forwarded-calls.ts'
 import { LeaderLag } from './leader-lag.ts'
 import * as loop from './loop.ts'
 import { Node } from '../node/node.ts'
@@ -59,6 +60,7 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
 
   readonly leader = new KnownLeader()
   readonly forwarding: Forwarding
+  readonly forwardedCalls = new ForwardedCalls(() => this.leader.ownTerm)
   readonly leaderLag: LeaderLag
   readonly applier: Applier
   readonly reader: RaftReader
@@ -377,6 +379,10 @@ class KnownLeader implements LeaderView {
 
   get id(): NodeId | null {
     return this.#now.leader
+  }
+
+  get term(): Term {
+    return this.#now.term
   }
 
   get otherId(): NodeId | null {

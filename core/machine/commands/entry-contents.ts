@@ -4,6 +4,7 @@
  */
 import { MalformedError, Reader } from '../../codec/bytes.ts'
 import { FLAG, FLAGS_AT, KIND, KIND_AT } from './command.ts'
+import { isForwardMark } from './forward-mark.ts'
 
 const NAMES = new Map<number, string>(Object.entries(KIND).map(([name, kind]) => [kind, name]))
 
@@ -15,7 +16,7 @@ interface Contents {
 /** By the data of the entry. */
 const known = new WeakMap<Uint8Array, Contents>()
 
-/** Number of commands of each kind in an entry. */
+/** Number of commands of each kind in an entry, without the mark of a forwarded one. */
 export const kindsIn = (data: Uint8Array): ReadonlyMap<string, number> => contentsOf(data).kinds
 
 /** The traces that the commands of an entry contain, in order, without duplicates. */
@@ -40,7 +41,7 @@ function examine(data: Uint8Array): Contents {
     while (reader.remaining > 0) {
       const bytes = reader.varint()
       const from = reader.skip(bytes)
-      counts[data[from + KIND_AT]!]!++
+      if (!isForwardMark(data, from, bytes)) counts[data[from + KIND_AT]!]!++
       if ((data[from + FLAGS_AT]! & FLAG.trace) !== 0) traces.add(traceIn(data, from, from + bytes))
     }
   } catch (error) {

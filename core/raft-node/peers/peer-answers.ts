@@ -29,6 +29,15 @@ export const encodePlaced = ({ index, term }: EntryId): Uint8Array =>
 export const decodePlaced = (bytes: Uint8Array): EntryId =>
   opened(bytes, (reader) => ({ index: reader.varint(), term: reader.varint() }))
 
+/** No entry has index 0. */
+export const encodeFound = (first: EntryId | undefined): Uint8Array =>
+  encodePlaced(first ?? { index: 0, term: 0 })
+
+export function decodeFound(bytes: Uint8Array): EntryId | undefined {
+  const first = decodePlaced(bytes)
+  return first.index === 0 ? undefined : first
+}
+
 /** A lag from 0 to 1 takes one byte. */
 const LAG_STEPS = 255
 

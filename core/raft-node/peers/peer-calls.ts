@@ -12,11 +12,17 @@ import type { Index, NodeId } from '../../raft/index.ts'
 import { type AdminRequest, adminRequestOf } from '../../node/admin.ts'
 import { settingValuesOf } from '../../node/agreement/member-data.ts'
 import type { Question } from '../../node/agreement/support-check.ts'
+import type { ForwardId } from '../forwarded-calls.ts'
 import { type Presence, idsOf, presenceOf } from '../managed/presence-messages.ts'
 
 export type PeerCall =
-  /** Append these entries of commands. Answer: `EntryId` of the first; the others follow it, in its term. */
-  | { readonly kind: 'place'; readonly datas: readonly Uint8Array[] }
+  /**
+   * Append these entries of commands. Answer: `EntryId` of the first; the others follow it, in its term. Without `id`, the call
+   * is valid in any term. COMPAT(wire, e3792eb9)
+   */
+  | { readonly kind: 'place'; readonly datas: readonly Uint8Array[]; readonly id?: ForwardId | undefined }
+  /** What became of a `place` that got no answer. Answer: the same `EntryId`, or nothing if it never will be appended. */
+  | { readonly kind: 'findPlaced'; readonly id: ForwardId }
   /** How far the leader's snapshots lag. Answer: a number from 0 to 1. */
   | { readonly kind: 'lag' }
   /** The state that a read must wait for. Answer: `ReadPoint`. */
@@ -63,6 +69,8 @@ const SLICE_SETTINGS = 12
 const LAG = 13
 const PRESENCE = 14
 const ASK_PRESENCE = 15
+const PLACE_IN_TERM = 16
+const FIND_PLACED = 17
 
 const MAX_KEYS = 65_536
 /** Initial buffer size, enough for most requests and answers; a waiting call keeps its buffer. */
@@ -76,12 +84,17 @@ export function encodeCall(call: PeerCall): Uint8Array {
   writer.u8(FORMAT)
   switch (call.kind) {
     case 'place':
-      writer.u8(PLACE)
+      writer.u8(call.id === undefined ? PLACE : PLACE_IN_TERM)
+      if (call.id !== undefined) writeForwardId(writer, call.id)
       writer.varint(call.datas.length)
       for (const data of call.datas) {
         writer.varint(data.length)
         writer.bytes(data)
       }
+      break
+    case 'findPlaced':
+      writer.u8(FIND_PLACED)
+      writeForwardId(writer, call.id)
       break
     case 'lag':
       writer.u8(LAG)
@@ -162,7 +175,11 @@ function readCall(reader: Reader): PeerCall {
   const kind = reader.u8()
   switch (kind) {
     case PLACE:
-      return { kind: 'place', datas: readList(reader, () => reader.bytes(reader.varint())) }
+      return { kind: 'place', datas: readDatas(reader) }
+    case PLACE_IN_TERM:
+      return { kind: 'place', id: readForwardId(reader), datas: readDatas(reader) }
+    case FIND_PLACED:
+      return { kind: 'findPlaced', id: readForwardId(reader) }
     case LAG:
       return { kind: 'lag' }
     case READ: {
@@ -208,6 +225,18 @@ function readCall(reader: Reader): PeerCall {
       throw new MalformedError(`unknown kind of call ${kind}`, reader.offset - 1)
   }
 }
+
+const readDatas = (reader: Reader): Uint8Array[] => readList(reader, () => reader.bytes(reader.varint()))
+
+function writeForwardId(writer: Writer, { term, origin, number }: ForwardId): void {
+  for (const field of [term, origin, number]) writer.varint(field)
+}
+
+const readForwardId = (reader: Reader): ForwardId => ({
+  term: reader.varint(),
+  origin: reader.varint(),
+  number: reader.varint(),
+})
 
 function writeRights(writer: Writer, { space, key, revision }: RightsRevision): void {
   writer.varint(space)

@@ -8,6 +8,7 @@ import { ConcordError } from '../../errors.ts'
 import type { EntryId } from '../../raft/index.ts'
 import {
   encodeChanges,
+  encodeFound,
   encodeLag,
   encodeObjection,
   encodeAdminResult,
@@ -19,6 +20,7 @@ import {
 } from './peer-answers.ts'
 import { decodeCall, type PeerCall } from './peer-calls.ts'
 import type { Machine } from '../../machine/index.ts'
+import type { ForwardedCalls } from '../forwarded-calls.ts'
 import type { RaftReader } from '../read.ts'
 import type { ClusterChanges } from '../cluster/cluster-changes.ts'
 import type { ManagedMembers } from '../managed/managed-members.ts'
@@ -41,6 +43,7 @@ export interface ServingNode {
    * appended.
    */
   append(datas: readonly Uint8Array[]): EntryId
+  readonly forwardedCalls: ForwardedCalls
   readonly pacing: Pick<Pacing, 'ownLag'>
   readonly machine: Pick<Machine, 'appliedIndex'>
   clusterTimeNow(): number
@@ -81,8 +84,12 @@ async function answer(node: ServingNode, call: PeerCall): Promise<Uint8Array> {
   if (!node.leads)
     throw new ConcordError('NOT_LEADER', 'the node that received the request is not the leader')
   switch (call.kind) {
-    case 'place':
-      return encodePlaced(node.append(call.datas))
+    case 'place': {
+      const append = (): EntryId => node.append(call.datas)
+      return encodePlaced(call.id === undefined ? append() : node.forwardedCalls.place(call.id, append))
+    }
+    case 'findPlaced':
+      return encodeFound(node.forwardedCalls.find(call.id))
     case 'lag':
       return encodeLag(node.pacing.ownLag)
     case 'read':

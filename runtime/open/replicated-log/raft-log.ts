@@ -115,6 +115,7 @@ function createNode(
     start,
     {
       clock,
+      runId: storage.runId,
       telemetry,
       log,
       snapshots,

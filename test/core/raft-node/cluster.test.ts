@@ -96,31 +96,6 @@ test('a follower that is cut off serves no linearizable read, and its calls end 
   await cluster.stop()
 })
 
-test('H31: a write whose response is lost has an unknown outcome, and is never sent again', async () => {
-  const cluster = new HeldCluster(3)
-  const leader = await cluster.elect()
-  const [follower] = cluster.followers(leader)
-  cluster.network.losesAnswers = true
-  const plain = outcome(follower!.db.increment('n'))
-  const guarded = outcome(follower!.db.increment('m', { requestId: 'r1' }))
-  await cluster.clock.settle()
-  assert.deepEqual(
-    [plain.error?.code, plain.error?.outcome, plain.error?.retryable],
-    ['CONNECTION_LOST', 'unknown', false],
-  )
-  assert.deepEqual([guarded.error?.outcome, guarded.error?.retryable], ['unknown', true])
-  cluster.network.losesAnswers = false
-  await cluster.clock.advance(500)
-  const again = outcome(follower!.db.increment('m', { requestId: 'r1' }))
-  await cluster.clock.settle()
-  assert.deepEqual(
-    [follower!.db.local.get('n'), follower!.db.local.get('m'), again.value?.ok && again.value.value],
-    [1, 1, 1],
-    'each write was applied once',
-  )
-  await cluster.stop()
-})
-
 test('a write that is aborted before it was sent does not keep the node from draining', async () => {
   const cluster = new HeldCluster(3)
   const [follower] = cluster.followers(await cluster.elect())
@@ -148,8 +123,8 @@ test('a write that waits for a leader is sent to the next one', async () => {
   assert.deepEqual(stale, {}, 'the outcome is not known yet')
   cluster.network.groups = []
   await cluster.clock.advance(3000)
-  assert.deepEqual([stale.error?.code, stale.error?.outcome], ['LEADERSHIP_LOST', 'not-applied'])
-  for (const { db } of cluster.nodes) assert.equal(db.local.get('k'), 'v')
+  assert.ok(stale.value!.revision > put.value.revision, 'the former leader has sent its write to the new one')
+  for (const { db } of cluster.nodes) assert.equal(db.local.get('k'), 'stale')
   await cluster.stop()
 })
 

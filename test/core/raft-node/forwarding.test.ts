@@ -1,164 +1,208 @@
-/** Calls from a follower to the leader: their order, and how long the follower waits for a response. */
+/** Writes on a follower while its leader or its connection is lost: each applies once, in order, and none fails. */
 import assert from 'node:assert/strict'
-import { setImmediate } from 'node:timers/promises'
-import { test } from 'node:test'
-import { AbortError, ConcordError } from '../../../core/errors.ts'
-import { Forwarding } from '../../../core/raft-node/forward.ts'
-import { noPeers } from '../../../core/node/network.ts'
+import { test, type TestContext } from 'node:test'
+import { ConcordError } from '../../../core/errors.ts'
+import { encodeRefusal } from '../../../core/raft-node/peers/peer-answers.ts'
 import { decodeCall } from '../../../core/raft-node/peers/peer-calls.ts'
-import { Proposals } from '../../../core/node/proposals.ts'
-import { createTelemetry } from '../../../core/telemetry.ts'
-import type { CallDeadline } from '../../../core/node/replicated-log.ts'
+import { testCluster } from '../../../runtime/testing/index.ts'
+import { HeldCluster, type Options, type TestNetwork } from '../../support/held/cluster.ts'
 import { outcome } from '../../support/outcome.ts'
 
-interface Asked {
-  readonly to: string
-  /** The commands, one byte each. */
-  readonly commands: string
-  readonly refuse: (code: 'NOT_LEADER' | 'OVERLOADED') => Promise<void>
+type Intercept = NonNullable<TestNetwork['intercept']>
+
+const LONG = { timeoutMs: 30_000 }
+const never = new Promise<never>(() => {})
+const lost = (): Promise<never> =>
+  Promise.reject(new ConcordError('CONNECTION_LOST', 'the connection was lost'))
+
+async function start(t: TestContext, options?: Options) {
+  const cluster = new HeldCluster(3, options)
+  t.after(() => cluster.stop())
+  const leader = await cluster.elect()
+  const [follower, other] = cluster.followers(leader)
+  /** Intercepts the next call with forwarded entries; all later calls go to `then`. */
+  const onNextWrite = (intercept: Intercept, then?: Intercept): void => {
+    cluster.network.intercept = (request, deliver) => {
+      if (decodeCall(request).kind !== 'place') return (then ?? (() => deliver()))(request, deliver)
+      cluster.network.intercept = then
+      return intercept(request, deliver)
+    }
+  }
+  /** Increments one counter in calls of their own. Returns a function that gives the results so far. */
+  const count = async (times: number) => {
+    const calls: ReturnType<typeof outcome<{ value?: unknown }>>[] = []
+    for (let at = 0; at < times; at++) {
+      calls.push(outcome<{ value?: unknown }>(follower!.db.increment('n', LONG) as Promise<object>))
+      await cluster.clock.settle()
+    }
+    return () => calls.map(({ value, error }) => value?.value ?? (error && `${error.code} ${error.outcome}`))
+  }
+  const cutOff = (node: typeof leader): void => {
+    cluster.network.groups = [[node.id], cluster.followers(node).map(({ id }) => id)]
+  }
+  return { cluster, leader, follower: follower!, other: other!, onNextWrite, count, cutOff }
 }
 
-/** A follower of `a`; its calls are pending until the test ends them. */
-class FollowerNode {
-  readonly proposals = new Proposals({ entryBytes: 1024, queueBytes: 1024 * 1024 })
-  readonly asked: Asked[] = []
-  readonly forwarding: Forwarding
-  leading: string | null = 'a'
-  nowMs = 0
-
-  constructor() {
-    const leading = (): string | null => this.leading
-    const node = {
-      nowMs: () => this.nowMs,
-      leader: {
-        get id() {
-          return leading()
-        },
-        get otherId() {
-          return leading() === 'self' ? null : leading()
-        },
-      },
-      leaderLag: { forwarded: () => {} },
-      schedule: () => this.forwarding.forward(),
-    }
-    const call = (to: unknown, request: Uint8Array, deadline: CallDeadline): Promise<Uint8Array> =>
-      this.#call(to as string, request, deadline)
-    this.forwarding = new Forwarding(node, this.proposals, {
-      network: { ...noPeers, call },
-      telemetry: createTelemetry('n1'),
-    })
+/** Answers as a leader that knows neither calls that are valid in one term, nor questions about them. */
+const asOlderBuild =
+  (intercept: Intercept = (_, deliver) => deliver()): Intercept =>
+  (request, deliver) => {
+    const call = decodeCall(request)
+    if (call.kind === 'findPlaced' || (call.kind === 'place' && call.id !== undefined))
+      return Promise.resolve(encodeRefusal(new Error('unknown kind of call')))
+    return call.kind === 'place' ? intercept(request, deliver) : deliver()
   }
 
-  #call(to: string, request: Uint8Array, { signal }: CallDeadline): Promise<Uint8Array> {
-    return new Promise((_resolve, reject) => {
-      signal!.addEventListener('abort', () => reject(new AbortError(undefined, 'unknown')))
-      const asked = decodeCall(request)
-      assert.ok(asked.kind === 'place')
-      const commands = asked.datas.map((data) => Buffer.from(data).toString().replaceAll('\x01', '')).join('')
-      const refuse = (code: 'NOT_LEADER' | 'OVERLOADED'): Promise<void> => {
-        reject(new ConcordError(code, 'not now'))
-        return setImmediate()
-      }
-      this.asked.push({ to, commands, refuse })
-    })
-  }
-
-  write(command: string, hasRequestId = false): ReturnType<typeof outcome> {
-    const { writer } = this.proposals
-    const start = writer.length
-    const done = new Promise((resolve) => {
-      writer.bytes(Buffer.from(command))
-      const flags = {
-        hasRequestId,
-        map: undefined,
-        observer: undefined,
-        bytes: 0,
-        placed: false,
-        settled: false,
-      }
-      this.proposals.add(start, { resolve, deadlineMs: 60_000, ...flags })
-    })
-    this.forwarding.forward()
-    return outcome(done)
-  }
-
-  async passes(ms: number): Promise<void> {
-    this.nowMs += ms
-    this.forwarding.retry()
-    this.forwarding.forward()
-    await setImmediate()
-  }
-
-  get sent(): string[] {
-    return this.asked.map(({ to, commands }) => `${to}: ${commands}`)
-  }
-}
-
-test('writes keep their order when the leader changes: one call at a time, and refused commands are sent first', async () => {
-  const follower = new FollowerNode()
-  follower.write('1')
-  follower.write('2')
-  follower.write('3')
-  assert.deepEqual(follower.sent, ['a: 1'], 'later commands wait for its response')
-  follower.leading = 'b'
-  await follower.passes(10)
-  assert.deepEqual(follower.sent, ['a: 1'])
-  await follower.asked[0]!.refuse('NOT_LEADER')
-  await follower.passes(10)
-  assert.deepEqual(follower.sent, ['a: 1', 'b: 123'])
-})
-
-test('a follower that becomes leader appends no newer commands before its pending call has ended', async () => {
-  const follower = new FollowerNode()
-  follower.write('1')
-  follower.write('2')
-  follower.leading = 'self'
-  assert.ok(follower.forwarding.isInFlight)
-  await follower.asked[0]!.refuse('NOT_LEADER')
-  assert.equal(follower.forwarding.isInFlight, false)
-  const taken = follower.proposals.take()
-  assert.deepEqual(
-    taken!.datas.map((data) => Buffer.from(data).toString()),
-    ['\x011', '\x012'],
-  )
-})
-
-test('H31: a replaced leader has half a second to respond; commands that it may have appended are not sent again', async () => {
-  for (const next of ['b', 'self']) {
-    const follower = new FollowerNode()
-    const plain = follower.write('1')
-    const withRequestId = new FollowerNode()
-    const retried = withRequestId.write('1', true)
-    const younger = follower.write('2')
-    for (const each of [follower, withRequestId]) {
-      each.leading = null
-      await each.passes(100)
-      each.leading = next
-      await each.passes(0)
-      await each.passes(399)
-    }
-    assert.deepEqual(plain, {})
-    for (const each of [follower, withRequestId]) await each.passes(1)
-    assert.deepEqual(
-      [plain.error?.code, plain.error?.outcome, plain.error?.retryable],
-      ['CONNECTION_LOST', 'unknown', false],
+test('the death of the leader fails no write on the other members, and each applies once, in order', async () => {
+  for (const seed of [1, 2, 3]) {
+    await using cluster = await testCluster({ seed })
+    const leader = await cluster.leader()
+    const calls = new Map(
+      cluster.nodes
+        .filter(({ name }) => name !== leader.name)
+        .map((node) => [node, [] as Promise<unknown>[]]),
     )
-    assert.deepEqual([retried.error?.outcome, retried.error?.retryable], ['unknown', true])
-    assert.deepEqual(younger, {})
-    assert.deepEqual(follower.sent, next === 'b' ? ['a: 1', 'b: 2'] : ['a: 1'])
+    for (let n = 0; n < 12; n++) {
+      for (const [{ db, name }, made] of calls)
+        made.push(
+          db.increment(name).then(
+            (result) => result.ok && result.value,
+            ({ code }) => code,
+          ),
+        )
+      if (n === 5 + seed) cluster.crash(leader.name)
+      await cluster.advance(1)
+    }
+    const expected = Array.from({ length: 12 }, (_, at) => at + 1)
+    for (const made of calls.values()) assert.deepEqual(await Promise.all(made), expected)
   }
 })
 
-test('a leader that was silent during a whole election is given up soon after another node leads', async () => {
-  const follower = new FollowerNode()
-  const write = follower.write('1')
-  await follower.passes(3000)
-  follower.leading = null
-  await follower.passes(3000)
-  assert.deepEqual(write, {}, 'without a leader the outcome stays open')
-  follower.leading = 'b'
-  await follower.passes(0)
-  assert.deepEqual(write, {}, 'its answer may have arrived together with the news')
-  await follower.passes(20)
-  assert.equal(write.error?.outcome, 'unknown')
+test('H31: a write whose answer never comes is recognised in the log', async (t) => {
+  const { onNextWrite, count } = await start(t)
+  onNextWrite((_, deliver) => deliver().then(() => never))
+  assert.deepEqual((await count(3))(), [1, 2, 3])
+})
+
+test('the same write from two members is not taken for each other', async (t) => {
+  const { cluster, other, onNextWrite, count } = await start(t)
+  onNextWrite(() => never)
+  const results = await count(1)
+  const theirs = outcome(other.db.increment('n'))
+  await cluster.clock.settle()
+  assert.ok(theirs.value?.ok)
+  assert.deepEqual(results(), [undefined])
+})
+
+test('H31: after a lost connection the leader tells the position of a write that is not committed yet', async (t) => {
+  const { cluster, leader, follower, other, onNextWrite, count } = await start(t)
+  for (const { log } of [leader, other]) log.held = true
+  onNextWrite((_, deliver) => deliver().then(lost))
+  const results = await count(2)
+  assert.equal(follower.raftNode.forwarding.isInFlight, false)
+  for (const { log } of [leader, other]) log.letGo()
+  await cluster.clock.advance(200)
+  assert.deepEqual(results(), [1, 2])
+})
+
+test('H31: a write that arrives after the question about it is refused, because the follower sends it again', async (t) => {
+  const { cluster, leader, onNextWrite, count } = await start(t)
+  let arrive!: () => Promise<unknown>
+  onNextWrite((_, deliver) => ((arrive = deliver), lost()))
+  assert.deepEqual((await count(2))(), [1, 2])
+  void arrive()
+  await cluster.clock.advance(200)
+  assert.equal(leader.db.local.get('n'), 2)
+})
+
+test('H31: a write that arrives when its leader leads again in a later term is refused', async (t) => {
+  const { cluster, leader, other, onNextWrite, count } = await start(t)
+  let arrive!: () => Promise<unknown>
+  onNextWrite((_, deliver) => ((arrive = deliver), never))
+  const results = await count(1)
+  const handOver = async (from: typeof leader, to: typeof leader): Promise<void> => {
+    void from.raftNode.operate({ kind: 'transfer', to: to.id }, { deadlineMs: Infinity })
+    await cluster.clock.advance(500)
+    assert.ok(to.raftNode.leads)
+  }
+  await handOver(leader, other)
+  assert.deepEqual(results(), [1])
+  await handOver(other, leader)
+  void arrive()
+  await cluster.clock.advance(200)
+  assert.equal(leader.db.local.get('n'), 1)
+})
+
+test('writes that a silent leader has appended alone go to its successor, before the newer ones', async (t) => {
+  const { cluster, leader, count, cutOff } = await start(t)
+  // Calls still reach the leader, and nothing else does.
+  cutOff(leader)
+  cluster.network.intercept = (request, deliver) =>
+    decodeCall(request).kind === 'place' && leader.raftNode.leads
+      ? leader.raftNode.answer(request)
+      : deliver()
+  const appended = await count(2)
+  cluster.network.intercept = undefined
+  const newer = await count(2)
+  await cluster.clock.advance(6000)
+  assert.deepEqual([...appended(), ...newer()], [1, 2, 3, 4])
+})
+
+test('a write in doubt fails at its deadline with an unknown outcome, and holds up no later one', async (t) => {
+  const { cluster, follower, onNextWrite, count } = await start(t)
+  onNextWrite(lost, lost)
+  const write = outcome(follower.db.increment('n', { timeoutMs: 500 }))
+  await cluster.clock.advance(600)
+  assert.deepEqual([write.error?.code, write.error?.outcome], ['TIMEOUT', 'unknown'])
+  cluster.network.intercept = undefined
+  const results = await count(1)
+  await cluster.clock.advance(200)
+  assert.deepEqual(results(), [1])
+})
+
+test('H31: a write that may be in a snapshot of a later term has an unknown outcome, and is not sent again', async (t) => {
+  const options = { limits: { snapshotLogBytes: 100_000 }, raft: { retainBytes: 10_000 } }
+  const { cluster, leader, follower, other, onNextWrite, count, cutOff } = await start(t, options)
+  onNextWrite((request) => {
+    cutOff(follower)
+    return leader.raftNode.answer(request).then(lost)
+  })
+  const results = await count(1)
+  void leader.raftNode.operate({ kind: 'transfer', to: other.id }, { deadlineMs: Infinity })
+  await cluster.clock.advance(500)
+  for (let n = 0; n < 40; n++) {
+    void other.db.put('large', 'x'.repeat(10_000))
+    await cluster.clock.advance(20)
+  }
+  cluster.network.groups = []
+  await cluster.clock.advance(3000)
+  assert.ok(follower.installed.length > 0)
+  assert.deepEqual(results(), ['CONNECTION_LOST unknown'])
+  assert.equal(follower.db.local.get('n'), 1)
+})
+
+test('a leader of an older build takes writes; those that it may have appended are not sent again', async (t) => {
+  const { cluster, leader, count, cutOff } = await start(t)
+  cluster.network.intercept = asOlderBuild()
+  assert.deepEqual((await count(2))(), [1, 2])
+  cluster.network.intercept = asOlderBuild(lost)
+  assert.deepEqual((await count(1))(), ['CONNECTION_LOST unknown'])
+
+  cluster.network.intercept = asOlderBuild(() => never)
+  const results = await count(2)
+  cutOff(leader)
+  cluster.network.intercept = undefined
+  await cluster.clock.advance(6000)
+  assert.deepEqual(results(), ['CONNECTION_LOST unknown', 3])
+})
+
+test('H31: a write is not sent again because its leader has come back as an older build', async (t) => {
+  const { cluster, leader, other, onNextWrite, count } = await start(t)
+  for (const { log } of [leader, other]) log.held = true
+  onNextWrite((_, deliver) => deliver().then(lost), asOlderBuild())
+  const results = await count(1)
+  for (const { log } of [leader, other]) log.letGo()
+  await cluster.clock.advance(200)
+  assert.deepEqual(results(), ['CONNECTION_LOST unknown'])
+  assert.equal(leader.db.local.get('n'), 1)
 })

@@ -40,7 +40,8 @@ const piece = Buffer.from('piece')
 const refusal = new ConcordError('NOT_LEADER', 'not the leader')
 
 const calls: { readonly [Kind in PeerCall['kind']]: Omit<PeerCall & { kind: Kind }, 'kind'> } = {
-  place: { datas: [piece, piece] },
+  place: { id: { term: 3, origin: 2 ** 50, number: 2 ** 50 + 1 }, datas: [piece, piece] },
+  findPlaced: { id: { term: 3, origin: 2 ** 50, number: 2 ** 50 + 1 } },
   lag: {},
   read: { level: 'strong' },
   expire: { keys: [{ space: 0, key: 'clé' }] },

@@ -94,6 +94,7 @@ test('H30: a node that is not the leader refuses the requests of members, and do
   ) as ServingNode
   const questions: readonly PeerCall[] = [
     { kind: 'place', datas: [new Uint8Array(3)] },
+    { kind: 'findPlaced', id: { term: 1, origin: 1, number: 2 } },
     { kind: 'lag' },
     { kind: 'read', level: 'strong' },
     { kind: 'read', level: 'leader' },

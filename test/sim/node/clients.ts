@@ -9,6 +9,7 @@ import { Violation } from '../raft/invariants.ts'
 import { historyChanges } from './history-changes.ts'
 import { indexedCalls } from './indexed.ts'
 import { type Action, otherWrites } from './other-writes.ts'
+import { putSeries } from './put-series.ts'
 import type { Operation } from './plan.ts'
 import type { Observer } from './observer.ts'
 import { attempt, type Member, running, log, type SimulatedCluster } from './cluster.ts'
@@ -75,6 +76,7 @@ const actions: Record<Operation['kind'], Action> = {
     const { revision } = await call.db.put(key, value, deadline)
     wrote(call, revision, new Map([[key, textOf(value)]]))
   },
+  putSeries,
   delete: async (call) => {
     const key = `k${call.operation.pick % REGISTERS}`
     const { deleted, revision } = await call.db.delete(key, deadline)

@@ -57,6 +57,7 @@ export class History implements ChangeHistory {
   readonly #appeared = new Map<string, number>()
   readonly #requests = new Map<string, number>()
   readonly #refused = new Set<string>()
+  readonly #single = new Set<string>()
 
   /** The newest revision that any node has reported. */
   get top(): number {
@@ -115,7 +116,15 @@ export class History implements ChangeHistory {
     if (this.#refused.has(value)) {
       throw new Violation('refused is not applied', `${value} was refused and is there at ${revision}`)
     }
-    if (!this.#appeared.has(value)) this.#appeared.set(value, revision)
+    const before = this.#appeared.get(value)
+    if (before === undefined) this.#appeared.set(value, revision)
+    else if (this.#single.has(value))
+      throw new Violation('a write applies once', `${value} at ${before} and at ${revision}`)
+  }
+
+  /** One put writes this value, so it must not appear at a second revision. */
+  expectOnce(value: string): void {
+    this.#single.add(value)
   }
 
   #once(requestId: string, revision: number): void {

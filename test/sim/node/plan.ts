@@ -43,7 +43,7 @@ export type OperationKind = (typeof OPERATIONS)[number]
 
 const OPERATIONS = [
   'put',
-  'put',
+  'putSeries',
   'get',
   'get',
   'getMany',

@@ -7,6 +7,7 @@ import { parseArgs } from 'node:util'
 import { changeMutants } from './mutants/changes.ts'
 import { coordinationMutants } from './mutants/coordination.ts'
 import { deployMutants } from './mutants/deploys.ts'
+import { forwardMutants } from './mutants/forwarding.ts'
 import { hunt, huntByTest } from './mutants/hunt.ts'
 import type { Mutant, NamedTest } from './mutants/mutant.ts'
 import { coreMutants, nodeMutants } from './mutants/numbered.ts'
@@ -37,6 +38,7 @@ const wanted = [
   ...coreMutants,
   ...otherMutants,
   ...nodeMutants,
+  ...forwardMutants,
   ...changeMutants,
   ...coordinationMutants,
   ...scheduleMutants,

@@ -9,6 +9,7 @@ import { formatIndexes, narrow, parseIndexes } from './narrow.ts'
 import { changeMutants } from './mutants/changes.ts'
 import { coordinationMutants } from './mutants/coordination.ts'
 import { deployMutants } from './mutants/deploys.ts'
+import { forwardMutants } from './mutants/forwarding.ts'
 import { coreMutants, nodeMutants } from './mutants/numbered.ts'
 import { otherMutants } from './mutants/others.ts'
 import { scheduleMutants } from './mutants/schedules.ts'
@@ -77,6 +78,7 @@ test('each of the 24 numbered bugs is in the table, and each patch still matches
     ...coreMutants,
     ...otherMutants,
     ...nodeMutants,
+    ...forwardMutants,
     ...changeMutants,
     ...coordinationMutants,
     ...scheduleMutants,

@@ -1,6 +1,6 @@
 /** Several nodes in one process, with one test clock and a network that the test can partition. */
 import type { Kv } from '../../../core/store/kv.ts'
-import { ConcordError } from '../../../core/errors.ts'
+import { AbortError, ConcordError } from '../../../core/errors.ts'
 import { createMachine } from '../../../core/machine/index.ts'
 import { RaftNode } from '../../../core/raft-node/node.ts'
 import type { NodeLimits } from '../../../core/node/node-state.ts'
@@ -45,8 +45,10 @@ export class TestNetwork {
   readonly nodes = new Map<NodeId, HeldMember>()
   /** Nothing passes between nodes of different groups. Without groups, all nodes are connected. */
   groups: readonly (readonly NodeId[])[] = []
-  /** Responses to calls are dropped after the request has arrived. */
-  losesAnswers = false
+  /** Makes each call in place of the network. `deliver` passes a request, by default the caller's, to the node, and returns its answer. */
+  intercept:
+    | ((request: Uint8Array, deliver: (request?: Uint8Array) => Promise<Uint8Array>) => Promise<Uint8Array>)
+    | undefined
   readonly #clock: HeldClock
 
   constructor(clock: HeldClock) {
@@ -58,7 +60,13 @@ export class TestNetwork {
       peerStats: [],
       waitsFor: undefined,
       send: (to, message) => this.#send(from, to, message),
-      call: (to, request) => this.#call(from, to as NodeId, request),
+      call: (to, request, { signal }) => {
+        const deliver = (sent = request) => this.#call(from, to as NodeId, sent)
+        return new Promise((resolve, reject) => {
+          signal?.addEventListener('abort', () => reject(new AbortError(undefined, 'unknown')))
+          ;(this.intercept?.(request, deliver) ?? deliver()).then(resolve, reject)
+        })
+      },
       invite: () => Promise.reject(new Error('there is no empty node')),
     }
   }
@@ -80,7 +88,7 @@ export class TestNetwork {
     if (!this.passes(from, to)) throw new ConcordError('NO_LEADER', `${to} cannot be reached`)
     const answer = await this.nodes.get(to)!.raftNode.answer(request)
     await new Promise<void>((resolve) => this.#clock.soon(resolve))
-    if (this.losesAnswers || !this.passes(to, from)) {
+    if (!this.passes(to, from)) {
       throw new ConcordError('CONNECTION_LOST', 'the answer was lost')
     }
     return answer
@@ -92,6 +100,7 @@ export class HeldCluster {
   readonly network = new TestNetwork(this.clock)
   readonly #membership: Membership
   readonly #options: Options
+  #starts = 0
 
   constructor(count: number, options: Options = {}) {
     const voters = Array.from({ length: count }, (_, n) => `n${n + 1}/x`)
@@ -144,6 +153,7 @@ export class HeldCluster {
       },
       {
         clock,
+        runId: `${++this.#starts}`.padEnd(21, '-'),
         telemetry,
         log,
         snapshots: openMemoryStorage().snapshots,

@@ -191,7 +191,15 @@ export async function heldNode(
   const raftNode = new RaftNode(
     raft,
     { machine: createMachine(), slices: [], recoveredIndex: entries.length },
-    { clock, telemetry: createTelemetry('n1'), log, snapshots, changeLog, network: noPeers },
+    {
+      clock,
+      runId: 'the-only-run',
+      telemetry: createTelemetry('n1'),
+      log,
+      snapshots,
+      changeLog,
+      network: noPeers,
+    },
     { entryBytes: MIB, queueBytes: 64 * MIB, snapshotLogBytes: 64 * MIB, voters: 1, ...limits },
     {
       wantsChanges: () => false,

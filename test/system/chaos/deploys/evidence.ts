@@ -26,7 +26,7 @@ export class Evidence {
   readonly counts: Record<string, number> = {}
   readonly timesMs = { ready: [] as number[], stop: [] as number[], repair: [] as number[] }
   readonly recorder = new Recorder()
-  /** Until a fault sets this, every failed request is a violation. */
+  /** Until a fault sets this, every failed request is a violation, except on a pod that was killed. */
   mayFail = false
   readonly #locks = new CoordinationChecker()
   readonly #schedule = new ScheduleChecker()
@@ -48,9 +48,9 @@ export class Evidence {
     this.counts[what] = (this.counts[what] ?? 0) + by
   }
 
-  failed(what: string, { code, message }: Failure): void {
+  failed(what: string, { code, message }: Failure, wasKilled = false): void {
     this.count(`failed with ${code}`)
-    if (!this.mayFail || !(EXPECTED.has(code) || OF_LOST_LOCKS.has(code)))
+    if (!(this.mayFail || wasKilled) || !(EXPECTED.has(code) || OF_LOST_LOCKS.has(code)))
       this.violation(`${what} has failed, and no fault explains it: ${code} ${message}`)
   }
 

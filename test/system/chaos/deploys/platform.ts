@@ -101,8 +101,8 @@ export class Platform {
    */
   async request(path: string, body?: unknown, cookie?: string): Promise<Reply> {
     const ready = this.pods.filter((pod) => this.#states.get(pod)!.isReady)
-    const fail = (where: string, failure: Failure): never => {
-      this.#evidence.failed(`${path} ${where}`, failure)
+    const fail = (where: string, failure: Failure, wasKilled = false): never => {
+      this.#evidence.failed(`${path} ${where}`, failure, wasKilled)
       throw new ConcordError(failure.code, failure.message, { outcome: failure.outcome })
     }
     this.#evidence.count('requests')
@@ -117,7 +117,7 @@ export class Platform {
       .catch(({ name, message }: Error) => {
         if (name === 'AbortError')
           this.#evidence.violation(`${path} ${where} has no response after ${REQUEST_MS} ms`)
-        return fail(where, { code: 'CONNECTION_LOST', message, outcome: 'unknown' })
+        return fail(where, { code: 'CONNECTION_LOST', message, outcome: 'unknown' }, pod.wasKilled)
       })
       .finally(() => state.requests--)
     return reply.status === 200 ? reply : fail(where, reply.body as Failure)

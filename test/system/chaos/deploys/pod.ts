@@ -103,6 +103,10 @@ export class Pod {
     if (!isConnected) this.#agent.destroy()
   }
 
+  get wasKilled(): boolean {
+    return this.#signal === 'SIGKILL'
+  }
+
   /** Sends SIGTERM, and SIGKILL after the grace period. */
   async terminate(): Promise<void> {
     this.#signal = 'SIGTERM'

@@ -78,8 +78,8 @@ export class Scenario {
     for (let n = this.#random.below(deploys.length); this.#replaced < replace; n++)
       await deploys[n % deploys.length]!()
     await this.#votesAreRepaired()
+    for (let killed = 0; killed < kills;) killed += await this.#kill(kills - killed)
     await this.#withFaults(async () => {
-      for (let killed = 0; killed < kills;) killed += await this.#kill(kills - killed)
       for (let n = 0; n < partitions; n++) await this.#partition()
       this.#tell('the load ends')
       await this.#users!.stop()
