@@ -222,8 +222,9 @@ export class Proposals {
   #earliestMs = Infinity
   #sealed: Batch[] = []
   readonly #taken = new Map<TakenBatches, readonly Batch[]>()
-  /** The term of the last applied entry, and the index of the last installed snapshot. */
+  #appliedIndex: Index = 0
   #appliedTerm: Term = 0
+  /** The results of entries up to here are not known, because of a snapshot. */
   #skippedIndex: Index = 0
   #placed: Placed[] = []
   #head = 0
@@ -326,6 +327,8 @@ export class Proposals {
       const { index, term } = ids[position] as EntryId
       this.#placed.push({ ...batch, index, term })
     }
+    // If a snapshot has hidden the first entry, the others may have been applied without being recognised.
+    if (ids[0]!.index <= this.#skippedIndex) this.#skippedIndex = this.#appliedIndex
     this.#dropPassed()
   }
 
@@ -345,6 +348,7 @@ export class Proposals {
 
   /** The entry was applied: its waiters get their results. Returns true at a new term, when waiting commands may proceed. */
   settle({ index, term }: EntryId, results: readonly CommandResult[]): boolean {
+    this.#appliedIndex = index
     const isNewTerm = this.#reach(term)
     const batch = this.#placed[this.#head]
     if (batch?.index === index && batch.term === term) deliver(this.#finishHead(), results, this.tally)
@@ -353,7 +357,7 @@ export class Proposals {
 
   /** A snapshot brought this node to this entry: the outcome of those up to there is not known here. Returns as `settle` does. */
   skipTo({ index, term }: EntryId): boolean {
-    this.#skippedIndex = index
+    this.#appliedIndex = this.#skippedIndex = index
     this.#dropPassed()
     return this.#reach(term)
   }

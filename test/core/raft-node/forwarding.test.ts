@@ -181,6 +181,36 @@ test('H31: a write that may be in a snapshot of a later term has an unknown outc
   assert.equal(follower.db.local.get('n'), 1)
 })
 
+test('H31: no write applies twice if a snapshot ends between the entries of a call that is in doubt', async (t) => {
+  const options = { limits: { entryBytes: 1024 }, raft: { retainBytes: 0, maxMessageBytes: 1024 } }
+  const { cluster, leader, follower, other, onNextWrite, count, cutOff } = await start(t, options)
+  // Only the first entry can be committed until the leader has taken its snapshot.
+  let lastIndex = leader.raftNode.machine.appliedIndex + 1
+  const receive = other.raftNode.receive.bind(other.raftNode)
+  other.raftNode.receive = (from, message) =>
+    receive(
+      from,
+      message.type === 'appendEntries'
+        ? { ...message, entries: message.entries.filter(({ index }) => index <= lastIndex) }
+        : message,
+    )
+  onNextWrite((request) => (cutOff(follower), leader.raftNode.answer(request).then(lost)), lost)
+  outcome(follower.db.put('large', 'x'.repeat(1500), LONG))
+  const split = await count(1)
+  await cluster.clock.advance(3000)
+  void leader.raftNode.snapshot()
+  await cluster.clock.advance(200)
+  lastIndex = Infinity
+  await cluster.clock.advance(1500)
+  cluster.network.groups = []
+  await cluster.clock.advance(1500)
+  assert.equal(follower.db.local.get('n'), 1)
+  cluster.network.intercept = undefined
+  const later = await count(1)
+  await cluster.clock.advance(300)
+  assert.deepEqual([...split(), ...later()], ['CONNECTION_LOST unknown', 2])
+})
+
 test('a leader of an older build takes writes; those that it may have appended are not sent again', async (t) => {
   const { cluster, leader, count, cutOff } = await start(t)
   cluster.network.intercept = asOlderBuild()
