@@ -3,6 +3,7 @@
  * milliseconds. A misspelt option or a wrong type is refused, naming the option, what was found and what
  * was expected.
  */
+import { type LimitsRequest, REPORT_LIMITS } from './call-limits.ts'
 import type { CallRecord } from './call-events.ts'
 import { copyArgument } from '../codec/copy-argument.ts'
 import { checkKey } from '../codec/index.ts'
@@ -296,6 +297,11 @@ export const NO_DETAILS = { details: null } as const
 
 /** The defaults of the store that `with(given)` derives from one with the defaults `current`: copied and checked once. */
 export function checkDefaults(rules: CallRules, current: StoreDefaults, given: StoreDefaults): StoreDefaults {
+  const report = (given as LimitsRequest | undefined)?.[REPORT_LIMITS]
+  if (report !== undefined) {
+    report({ timeoutMs: current.timeoutMs ?? rules.timeoutMs, signal: current.signal })
+    return current
+  }
   if ((given?.guard as unknown) === NO_GUARD) {
     const { guard, ...others } = current
     return guardIn(rules, guard) === undefined ? current : others

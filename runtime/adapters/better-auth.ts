@@ -8,6 +8,7 @@ import { ConcordError } from '../../core/errors.ts'
 import { isTransformRefusal } from '../../core/hooks/tap-errors.ts'
 import { type StoreSource, checkOptions, checkPrefix, checkSeconds, checkStore } from './arguments.ts'
 import { keyPart } from './collection.ts'
+import { deleteRepeatedly, replaceOnly, writeRepeatedly } from './repeated-write.ts'
 
 /** Options of `secondaryStorage`. */
 export interface SecondaryStorageOptions {
@@ -66,12 +67,22 @@ export function secondaryStorage(db: StoreSource, options: SecondaryStorageOptio
     },
     async set(name, value, ttl) {
       const store = await db
-      if (typeof ttl === 'number' && ttl <= 0) await store.delete(keyOf(name))
-      else await store.put(keyOf(name), value, { ttl: (ttl ?? 0) > MAX_TTL_SECONDS ? undefined : ttl })
+      if (typeof ttl === 'number' && ttl <= 0) await deleteRepeatedly(store, keyOf(name))
+      else await putValue(store, keyOf(name), value, (ttl ?? 0) > MAX_TTL_SECONDS ? undefined : ttl)
     },
-    delete: async (name) => void (await (await db).delete(keyOf(name))),
+    delete: async (name) => void (await deleteRepeatedly(await db, keyOf(name))),
   }
 }
+
+/** The value may be a session or a token for one use, which a repetition must not bring back. */
+const putValue = (db: Store, key: string, value: string, ttl: number | undefined): Promise<unknown> =>
+  writeRepeatedly<unknown>(db, {
+    key,
+    attempt: (store, failure) =>
+      failure === undefined
+        ? store.put(key, value, { ttl })
+        : replaceOnly(store, { op: 'put', key, value, ttl }, failure),
+  })
 
 /** Reads first, so that a token that does not exist costs no write. */
 async function takeValue(store: Store, key: string): Promise<unknown> {

@@ -12,6 +12,7 @@ import { MAX_TTL_SECONDS } from '../../core/base/time.ts'
 import { copyArgument } from '../../core/codec/copy-argument.ts'
 import { MAX_KEY_BYTES } from '../../core/codec/keys.ts'
 import type { StoreSource } from './arguments.ts'
+import { deleteRepeatedly, writeRepeatedly } from './repeated-write.ts'
 
 const HASHED = /^#[0-9a-f]{64}$/
 
@@ -63,8 +64,8 @@ export class Collection<T = unknown> {
     return { key, value: this.#isHashed(key) ? { name, value } : (value as Value) }
   }
 
-  async getEntry(name: string): Promise<Entry<T> | undefined> {
-    const entry = await (await this.#db).getEntry(this.keyOf(name))
+  async getEntry(name: string, db = this.#db): Promise<Entry<T> | undefined> {
+    const entry = await (await db).getEntry(this.keyOf(name))
     if (entry === undefined || !this.#isHashed(entry.key)) return entry as Entry<T> | undefined
     return { ...entry, value: (entry.value as Named).value as T }
   }
@@ -82,11 +83,14 @@ export class Collection<T = unknown> {
     if (typeof ttl === 'number' && ttl <= 0) return void (await this.delete(name))
     const item = this.itemOf(name, copyArgument(value))
     const isEndless = typeof ttl === 'number' && ttl > MAX_TTL_SECONDS
-    await (await this.#db).put(item.key, item.value, { ttl: isEndless ? undefined : ttl })
+    await writeRepeatedly(await this.#db, {
+      key: item.key,
+      attempt: (store) => store.put(item.key, item.value, { ttl: isEndless ? undefined : ttl }),
+    })
   }
 
   async delete(name: string): Promise<boolean> {
-    return (await (await this.#db).delete(this.keyOf(name))).deleted
+    return deleteRepeatedly(await this.#db, this.keyOf(name))
   }
 
   /** The names that begin with `base`, with their values. */

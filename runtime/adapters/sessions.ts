@@ -1,9 +1,11 @@
 /** Sessions with a TTL that follows their cookie: what the adapters for express-session and @fastify/session share. */
+import type { Store } from '../../core/api/store.ts'
 import type { TxnOperation } from '../../core/api/types.ts'
 import { MAX_TTL_SECONDS } from '../../core/base/time.ts'
 import { systemPorts } from '../system/system-ports.ts'
 import { type StoreSource, checkOptions, checkPrefix, checkSeconds, checkStore } from './arguments.ts'
 import { Collection } from './collection.ts'
+import { type Failure, type Put, replaceOnly, writeRepeatedly } from './repeated-write.ts'
 
 /** Options of a session store. */
 export interface SessionStoreOptions {
@@ -97,16 +99,38 @@ export class Sessions {
   async set(id: string, session: SessionLike): Promise<undefined> {
     const write = this.#write(id, toJson(session), this.#ttlOf(session))
     const wasStored = this.storedIdOf(session) === id
-    const db = await this.#db
-    if (wasStored) {
+    const isNewOfRequest = !wasStored && isOfRequest(session)
+    const attempt = (store: Store, failure: Failure | undefined): Promise<unknown> => {
       // A compare can only ask for absence, so the write is the other branch.
-      await db.txn({ compare: [{ key: write.key, revision: 0 }], success: [], failure: [write] })
-    } else if (isOfRequest(session)) {
-      await db.txn({ compare: [{ key: this.#tombstones.keyOf(id), revision: 0 }], success: [write] })
-      if (write.op === 'put') this.markStored(id, session)
-    } else {
-      await db.txn({ success: [write] })
+      if (wasStored)
+        return store.txn({ compare: [{ key: write.key, revision: 0 }], success: [], failure: [write] })
+      if (failure !== undefined && write.op === 'put')
+        return this.#createAgain(store, id, write, isNewOfRequest, failure)
+      return store.txn({ compare: isNewOfRequest ? this.#notDestroyed(id) : [], success: [write] })
     }
+    await writeRepeatedly(await this.#db, { key: write.key, attempt, awaitsNode: true })
+    if (isNewOfRequest && write.op === 'put') this.markStored(id, session)
+  }
+
+  /** Repeats the save of a session that was not loaded. A logout may have destroyed it since the first attempt. */
+  async #createAgain(
+    store: Store,
+    id: string,
+    put: Put,
+    isNewOfRequest: boolean,
+    failure: Failure,
+  ): Promise<void> {
+    if (this.#tombstoneTtl * 1000 > failure.timeoutMs) {
+      const { succeeded } = await store.txn({ compare: this.#notDestroyed(id), success: [put] })
+      // Plain data may be saved over a tombstone, but only over one that is older than the call.
+      if (!succeeded && !isNewOfRequest) throw failure.error
+    } else {
+      await replaceOnly(store, put, failure)
+    }
+  }
+
+  #notDestroyed(id: string): { readonly key: string; readonly revision: number }[] {
+    return [{ key: this.#tombstones.keyOf(id), revision: 0 }]
   }
 
   /**
@@ -118,20 +142,22 @@ export class Sessions {
     const isUnchanged = loadedMaxAge !== undefined && hasMaxAge(session, loadedMaxAge)
     const renewed = toJson({ cookie: session.cookie })
     const ttl = this.#ttlOf(session)
-    const db = await this.#db
-    // An attempt fails only if another request has written meanwhile, which has renewed the session too.
-    for (let attempts = isUnchanged ? 1 : 10; attempts > 0; attempts--) {
-      const entry = await this.live.getEntry(id)
-      if (entry === undefined) return
-      // A parallel request has given the cookie another lifetime.
-      if (isUnchanged && !hasMaxAge(entry.value, loadedMaxAge)) return
-      const value = { ...entry.value, ...renewed } as SessionLike
-      const { succeeded } = await db.txn({
-        compare: [{ key: entry.key, revision: entry.revision }],
-        success: [this.#write(id, value, ttl)],
-      })
-      if (succeeded) return
+    const attempt = async (store: Store): Promise<void> => {
+      // A round fails only if another request has written meanwhile, which has renewed the session too.
+      for (let rounds = isUnchanged ? 1 : 10; rounds > 0; rounds--) {
+        const entry = await this.live.getEntry(id, store)
+        if (entry === undefined) return
+        // A parallel request has given the cookie another lifetime.
+        if (isUnchanged && !hasMaxAge(entry.value, loadedMaxAge)) return
+        const value = { ...entry.value, ...renewed } as SessionLike
+        const { succeeded } = await store.txn({
+          compare: [{ key: entry.key, revision: entry.revision }],
+          success: [this.#write(id, value, ttl)],
+        })
+        if (succeeded) return
+      }
     }
+    await writeRepeatedly(await this.#db, { key: undefined, attempt, awaitsNode: true })
   }
 
   async destroy(id: string): Promise<undefined> {
@@ -139,7 +165,13 @@ export class Sessions {
     if (this.#tombstoneTtl > 0) {
       success.push({ op: 'put', key: this.#tombstones.keyOf(id), value: true, ttl: this.#tombstoneTtl })
     }
-    await (await this.#db).txn({ success })
+    await writeRepeatedly(await this.#db, {
+      key: this.live.keyOf(id),
+      attempt: (store) => store.txn({ success }),
+      // A later save of a parallel request would otherwise keep the session alive.
+      isFinal: true,
+      awaitsNode: true,
+    })
   }
 
   #write(id: string, value: SessionLike, ttl: number): TxnOperation {

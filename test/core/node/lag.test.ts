@@ -91,3 +91,14 @@ test('a stall of the process is no lag of its disk', async (t) => {
   assert.equal((await db.status()).ready, true)
   cluster.slowDisk(name, 0)
 })
+
+test('no member lags during a burst and a snapshot on disks that are all slow', async (t) => {
+  const cluster = await start(t)
+  const { db } = await cluster.leader()
+  for (const { name } of cluster.nodes) cluster.slowDisk(name, 700)
+  const patient = db.with({ timeoutMs: 120_000 })
+  const burst = Array.from({ length: 2000 }, (_, at) => patient.put(`k${at}`, 'x'.repeat(1000)))
+  const snapshots = cluster.nodes.map((node) => node.db.cluster.snapshot({ timeoutMs: 120_000 }))
+  assert.equal(await writeFor(cluster, db, 12_000), 3)
+  await Promise.all([...burst, ...snapshots])
+})
