@@ -22,6 +22,12 @@ const BUSY_SHARE = BUSY_MS / TICK_MS
 /** So many late ticks are remembered for `stalledMsSince`. */
 const MAX_GAPS = 64
 
+/** A period, in monotonic time, in which a tick was overdue. */
+interface Gap {
+  readonly fromMs: number
+  readonly toMs: number
+}
+
 interface TickerOwner {
   /** Monotonic time at which Raft needs its next tick. */
   deadlineMs(): number
@@ -52,8 +58,8 @@ export class Ticker {
   #isDeferred = false
   #count = 0
   #worstMs = 0
-  /** The latest periods, in monotonic time, in which a tick was overdue. Oldest first. */
-  readonly #gaps: { readonly fromMs: number; readonly toMs: number }[] = []
+  /** The latest ones, oldest first. */
+  readonly #gaps: Gap[] = []
 
   constructor(clock: Clock, owner: TickerOwner) {
     this.#clock = clock
@@ -69,10 +75,24 @@ export class Ticker {
    * has just ended, and that no tick has noticed yet.
    */
   stalledMsSince(sinceMs: number): number {
+    return this.#gapsUntilNow.reduce(
+      (sum, { fromMs, toMs }) => sum + Math.max(0, toMs - Math.max(fromMs, sinceMs)),
+      0,
+    )
+  }
+
+  /** The earliest time at which a message that was read at `readMs` may have arrived: it may have waited out a stall in its socket. */
+  earliestArrivalMs(readMs: number): number {
+    const stall = this.#gapsUntilNow.find(
+      ({ fromMs, toMs }) => toMs - fromMs > STALL_MS && readMs >= fromMs && readMs <= toMs + TICK_MS,
+    )
+    return stall?.fromMs ?? readMs
+  }
+
+  get #gapsUntilNow(): readonly Gap[] {
     const nowMs = this.#clock.monotonicMs()
     const isOverdue = this.#running && nowMs - this.#dueMs > TICK_MS
-    const gaps = isOverdue ? [...this.#gaps, { fromMs: this.#dueMs, toMs: nowMs }] : this.#gaps
-    return gaps.reduce((sum, { fromMs, toMs }) => sum + Math.max(0, toMs - Math.max(fromMs, sinceMs)), 0)
+    return isOverdue ? [...this.#gaps, { fromMs: this.#dueMs, toMs: nowMs }] : this.#gaps
   }
 
   start(): void {

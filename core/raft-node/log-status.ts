@@ -2,6 +2,7 @@
 import {
   commitRecord,
   committedOn,
+  contactMs,
   durableEnd,
   lastTimes,
   isMembershipSettled,
@@ -10,9 +11,10 @@ import {
   storing,
 } from '../raft/index.ts'
 import type { Acknowledged } from '../ports.ts'
-import type { CommitRecord, EntryId, Membership, NodeId, Raft, Status } from '../raft/index.ts'
+import type { CommitRecord, EntryId, Membership, NodeId, Raft, Status, Time } from '../raft/index.ts'
 import type { Member } from '../api/types.ts'
 import type { Lag } from '../node/lag.ts'
+import type { Ticker } from '../node/ticker.ts'
 import type { LogStatus } from '../node/replicated-log.ts'
 
 /** The state that peers/peering.ts checks a connecting peer against. */
@@ -60,6 +62,18 @@ export function consensusViewOf(raft: Raft): ConsensusView {
     },
     heardAtMs: (id) => status(raft).peers.find((peer) => peer.id === id)?.heardAtMs,
   }
+}
+
+/** How long ago Raft's state was known to be current, in ms. A message that was read after a stall counts as from before it. */
+export function leaderContactMs(node: {
+  readonly raft: Raft
+  readonly ticker: Ticker
+  time(): Time
+}): number {
+  const time = node.time()
+  const sinceReadMs = contactMs(node.raft, time)
+  if (storing(node.raft).isAlone) return sinceReadMs
+  return time.monotonicMs - node.ticker.earliestArrivalMs(time.monotonicMs - sinceReadMs)
 }
 
 /** Called at every tick. */

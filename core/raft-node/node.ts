@@ -7,7 +7,6 @@ import { assert } from '../base/assert.ts'
 import type { ConcordError } from '../errors.ts'
 import {
   clusterTimeNow,
-  contactMs,
   membershipNow,
   nextDeadline,
   quorumRoomBytes,
@@ -49,7 +48,7 @@ import { MissingChanges } from './missing-changes.ts'
 import { type SnapshotDone, Snapshots } from '../node/snapshots.ts'
 import { CommitTimes, ReplicationTimes } from './entry-times.ts'
 import { figuresOf } from '../node/figures.ts'
-import { type ConsensusView, consensusViewOf, logStatus } from './log-status.ts'
+import { type ConsensusView, consensusViewOf, leaderContactMs, logStatus } from './log-status.ts'
 import { Ticker } from '../node/ticker.ts'
 import { type TurnCause, Turns } from '../node/turns.ts'
 
@@ -282,7 +281,7 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
   }
 
   contactMs(): number {
-    return this.isStopped ? Infinity : Math.max(contactMs(this.raft, this.now), this.applier.behindMs)
+    return this.isStopped ? Infinity : Math.max(leaderContactMs(this), this.applier.behindMs)
   }
 
   get hasLeader(): boolean {

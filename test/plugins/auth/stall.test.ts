@@ -43,16 +43,16 @@ test('calls with a token succeed on a member that stalls, whenever the stall beg
   }
 })
 
-test('a member that stalls does not take the others for unreachable', async (t) => {
-  const { cluster, name, store } = await setUp(t, 'follower')
-  const members = store.cluster.status()
+test('heartbeats that have waited out a stall do not vouch for a token that was revoked after them', async (t) => {
+  const { cluster, name, store, other, id } = await setUp(t, 'follower')
+  cluster.slowDisk(name, 300)
   cluster.pause(name)
+  await cluster.advance(300)
+  await other.tokens.revoke({ id })
   await cluster.advance(STALL_MS)
   cluster.resume(name)
-  assert.deepEqual(
-    (await members).map(({ reachable }) => reachable),
-    [true, true, true],
-  )
+  await cluster.advance(5)
+  assert.equal(await outcome(store.get('a', { consistency: 'eventual' })), 'UNAUTHORIZED')
 })
 
 for (const role of ['leader', 'follower'] as const) {
