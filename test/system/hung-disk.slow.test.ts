@@ -16,18 +16,19 @@ test('every report of readiness names the disk that hangs, and recovers with it'
   const cwd = await temporary(t)
   const plugins = { http: { port: 0 }, prometheus: true } as const
   const config = { storage: { dir: join(cwd, 'data') }, log: { level: 'silent' }, plugins } as const
-  let disk: PromiseWithResolvers<void> | undefined
+  const disk = Promise.withResolvers<void>()
+  let hangs = false
   const db = await openResolved(await resolveConfig(config, { builtins }), {
     ...systemPorts,
     openStorage: async (...given: Parameters<typeof openStorage>) => {
       const storage = await openStorage(...given)
       const append = storage.log.append.bind(storage.log)
-      storage.log.append = (batch) => disk?.promise.then(() => append(batch)) ?? append(batch)
+      storage.log.append = (batch) => (hangs ? disk.promise.then(() => append(batch)) : append(batch))
       return storage
     },
   })
   atEnd(t, () => {
-    disk?.resolve()
+    disk.resolve()
     return db.close()
   })
   const get = (path: string): Promise<Response> => fetch(`${db.plugin('http').url}${path}`)
@@ -37,7 +38,7 @@ test('every report of readiness names the disk that hangs, and recovers with it'
     return { codes: [probe.status, health.code, metric], texts: [await probe.text(), health.stderr] }
   }
 
-  disk = Promise.withResolvers()
+  hangs = true
   const put = db.put('a', 1, { timeoutMs: 120_000 })
   await until('the node lags', async () => !(await db.status()).ready)
   const { codes, texts } = await reports()

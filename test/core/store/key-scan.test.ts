@@ -21,7 +21,7 @@ const scanOf = (log: Pick<Log, 'machine'>, definition?: IndexRange['definition']
     }),
     clock: { monotonicMs: () => 0, soon: queueMicrotask },
     admission: {
-      admit: () => ({ request: {} }),
+      admitOrRefresh: () => ({ request: {} }),
       recheck: (admitted: unknown) => admitted,
       tapsKey: () => false,
     },

@@ -70,7 +70,7 @@ async function setUp(t: TestContext, options: { readonly lazy?: boolean } = {}) 
 function sessionsOn(db: Store, options?: SessionStoreOptions) {
   const store = sessionStore(db, options)
   return {
-    get: promisify(store.get.bind(store)) as (id: string) => Promise<{ user: string } | undefined>,
+    get: promisify<string, { user: string } | undefined>(store.get.bind(store)),
     set: promisify(store.set.bind(store)),
     destroy: promisify(store.destroy.bind(store)),
   }
