@@ -11,7 +11,7 @@
  * plugin is off, the error of `db.tokens.list()` can name the plugin to turn on. test/core/host/builtins.test.ts
  * compares the lists with the definitions.
  */
-import type { BuiltinPlugin, BuiltinPlugins, OperationNames } from '../core/plugin.ts'
+import type { BuiltinPlugins, OperationNames } from '../core/plugin.ts'
 
 export type { AuditEntry, AuditFilter, AuditReport, AuditStats } from './audit-log/index.ts'
 export type { AuthService } from './auth/index.ts'
@@ -177,6 +177,7 @@ export const builtins: BuiltinPlugins = {
         'resetLimit',
         'limits.add',
         'schedule',
+        'schedules.runAndWait',
       ],
       load: () => import('./coordination/methods.ts'),
     },

@@ -49,6 +49,8 @@ export type FinishedCall = {
   readonly compressed: boolean
   /** More calls follow that belong to the same operation of the caller, such as those for the parts of a file. */
   readonly isPart?: boolean | undefined
+  /** The call has succeeded with a result that refuses its caller, as a rate limit does. */
+  readonly isRefused?: boolean | undefined
   /** How often the function of a transaction has run; 0 for all other calls. */
   readonly attempts: number
 }

@@ -229,7 +229,8 @@ export interface PluginDefinition<
   /**
    * Methods of every store that run in the caller's process, so they may take callbacks and return live objects. On the
    * store each returns a promise. Their arguments arrive unchecked. Keep them in a module of their own that imports little:
-   * clients pass them to `connect` in `use`.
+   * clients pass them to `connect` in `use`. A method `NAMEAndWait` gets the calls of the operation `NAME` that have `wait: true`,
+   * also from its route and verb, with the `timeoutMs` that the caller has given.
    */
   readonly methods?: ClientMethods | undefined
   /** Verbs of the `concord` command, under the plugin's name. */

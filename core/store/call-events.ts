@@ -31,7 +31,7 @@ export interface CalledVerb extends Called {
 }
 
 /** Fields that few calls have. */
-type Rare = 'within' | 'target' | 'outcome' | 'records' | 'trace' | 'isPart' | 'ttl'
+type Rare = 'within' | 'target' | 'outcome' | 'records' | 'trace' | 'isPart' | 'isRefused' | 'ttl'
 
 /**
  * Fields that few calls have are added only when they are set, because the time to create a record depends on its size.

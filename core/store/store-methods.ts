@@ -125,8 +125,21 @@ export function addPluginMethod(name: string, method: PluginMethod): void {
   if (ownNames.has(name.split('.')[0]!)) return
   ofPlugins.set(name, method)
   define(name, function (this: Methods, ...given) {
-    return this[INVOKE_METHOD](name, given) ?? this[INVOKE_PLUGIN](name, method, given[0])
+    return (
+      this[INVOKE_METHOD](name, given) ??
+      callWaitingMethod(this, name, given[0]) ??
+      this[INVOKE_PLUGIN](name, method, given[0])
+    )
   })
+}
+
+/** The method that carries out the calls of this operation that have `wait: true`, if its plugin has one. */
+export const waitingMethodOf = (operation: string): string => `${operation}AndWait`
+
+/** Undefined if the call is one for the operation itself. */
+export function callWaitingMethod(store: object, name: string, given: unknown): Promise<unknown> | undefined {
+  if ((given as { readonly wait?: unknown } | null | undefined)?.wait !== true) return undefined
+  return (store as Methods)[INVOKE_METHOD](waitingMethodOf(name), [given])
 }
 
 /** Adds the methods of plugins that are off, whose errors say how to turn the plugin on in the config. */

@@ -81,6 +81,7 @@ export const auditLog = definePlugin({
     ctx.telemetry.on('call.finished', (call) => {
       if (!mayHaveTrace(call)) return
       catchUp()
+      if (call.isRefused === true && !log.refusedLimits.admit()) return
       if (!isPoll(call)) log.recorder.finished(call)
     })
     ctx.telemetry.on('request.refused', (request) => log.refusedRequests.add(request))

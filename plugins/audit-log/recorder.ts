@@ -50,7 +50,8 @@ export interface RecorderOptions {
 }
 
 /** Whether a call may have a trace context. Other events are emitted outside of the context of their call. */
-export const mayHaveTrace = ({ trace, code }: Finished): boolean => trace !== undefined || code !== 'OK'
+export const mayHaveTrace = ({ trace, code, isRefused }: Finished): boolean =>
+  trace !== undefined || isRefused === true || code !== 'OK'
 
 export class Recorder {
   readonly #options: RecorderOptions
@@ -174,7 +175,8 @@ export class Recorder {
 
   /** Most calls are of the same kind as the previous one. */
   #kindOf(call: Finished): Kind {
-    const { operation, code, outcome, actor, caller, within, target: named, hasTtl, ttl, compressed } = call
+    const { operation, outcome, actor, caller, within, target: named, hasTtl, ttl, compressed } = call
+    const code = call.isRefused === true ? 'REFUSED' : call.code
     const last = this.#last
     const target = named === undefined ? undefined : shortened(named)
     if (

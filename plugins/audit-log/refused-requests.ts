@@ -1,7 +1,7 @@
 /**
- * Entries for HTTP requests that were refused before they became calls. A client can send any number of these without a
- * token and at little cost to the node, so only the first ones of each second have their own entries, and the rest
- * share one.
+ * Entries for HTTP requests that were refused before they became calls, or for calls that a rate limit has refused. A client
+ * can send any number of these at little cost to the node, so only the first ones of each second have their own entries, and the
+ * rest share one.
  */
 import type { Clock, TelemetryEvents, Timer } from '../../core/plugin.ts'
 import { OWN } from './writer/batch.ts'
@@ -28,6 +28,13 @@ export class RefusedRequests {
   }
 
   add({ route, code, actor }: TelemetryEvents['request.refused']): void {
+    if (!this.admit()) return
+    const kind = { ...OWN, operation: route, code, outcome: 'not-applied', user: actor, via: 'plugin' }
+    this.#recorder.addTraced(kind, undefined, undefined)
+  }
+
+  /** Counts a refusal. True if it may have an entry of its own. */
+  admit(): boolean {
     const nowMs = this.#clock.monotonicMs()
     if (nowMs >= this.#secondEndsMs) {
       this.flush()
@@ -37,11 +44,10 @@ export class RefusedRequests {
     if (this.#entries === ENTRIES_PER_SECOND) {
       this.#others++
       this.#timer ??= this.#clock.after(this.#secondEndsMs - nowMs, () => this.flush())
-      return
+      return false
     }
     this.#entries++
-    const kind = { ...OWN, operation: route, code, outcome: 'not-applied', user: actor, via: 'plugin' }
-    this.#recorder.addTraced(kind, undefined, undefined)
+    return true
   }
 
   /** Writes the shared entry, with the number of requests that have no entry of their own. */

@@ -39,6 +39,8 @@ export class AuditLog {
   readonly #losses: Losses
   readonly recorder: Recorder
   readonly refusedRequests: RefusedRequests
+  /** Counted apart, so that a flood of them does not displace the entries of refused requests. */
+  readonly refusedLimits: RefusedRequests
   /** Each reads the whole log. */
   readonly #verifications = new OneAtATime()
   readonly #anchors: Anchors
@@ -145,6 +147,7 @@ export class AuditLog {
       catchUp,
     })
     this.refusedRequests = new RefusedRequests(this.recorder, clock)
+    this.refusedLimits = new RefusedRequests(this.recorder, clock)
     this.#anchors = new Anchors(
       ctx,
       dir,
@@ -201,6 +204,7 @@ export class AuditLog {
     this.#anchors.stop()
     this.#members.stop()
     this.refusedRequests.flush()
+    this.refusedLimits.flush()
     this.recorder.recordLosses()
     this.recorder.flush()
     await this.#queue.close()

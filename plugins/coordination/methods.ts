@@ -5,6 +5,7 @@ import { leader, observeLeader } from './locks/leader.ts'
 import { lock } from './locks/lock.ts'
 import { register, services } from './registry.ts'
 import { schedule } from './schedules/schedule.ts'
+import { runAndWait } from './schedules/wait-for-run.ts'
 
 export const methods = {
   lock,
@@ -17,4 +18,5 @@ export const methods = {
   resetLimit,
   'limits.add': add,
   schedule,
+  'schedules.runAndWait': runAndWait,
 }

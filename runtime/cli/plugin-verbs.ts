@@ -144,7 +144,11 @@ export async function runPluginVerb(
     if (verb.isWatch) return runWatch(cli, node, verb, parsed, behind)
     const { signal } = new AbortController()
     if (verb.runAtClient !== undefined)
-      return print(cli, verb, await verb.runAtClient({ ...parsed, store: node, signal }))
+      return print(
+        cli,
+        verb,
+        await verb.runAtClient({ ...parsed, store: node, signal, timeoutMs: cli.timeoutMs }),
+      )
     return print(cli, verb, await runOnNode(node, verb, parsed))
   })
 }

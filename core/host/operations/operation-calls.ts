@@ -136,6 +136,7 @@ export class OperationCalls implements PluginCalls {
         // The result of a read may be an application's value that has a field `revision`.
         (done: unknown) => {
           if (record.target !== undefined) record.target = withId(record.target, done)
+          if (registered?.operation.isRefusal?.(done as never) === true) record.isRefused = true
           begun.ended({
             error: undefined,
             revision: registered?.operation.effect === 'read' ? undefined : revisionIn(done),

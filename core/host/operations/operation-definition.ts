@@ -16,6 +16,7 @@ const FIELDS = [
   'passes',
   'target',
   'isPart',
+  'isRefusal',
   'requestId',
   'guard',
   'timeoutMs',
@@ -84,7 +85,9 @@ export function checkOperations(plugin: string, operations: unknown): void {
       throw invalid(plugin, `${at}.summary`, summary, 'a sentence for the help')
     if (!EFFECTS.includes(effect)) throw invalid(plugin, `${at}.effect`, effect, EFFECTS.join(', '))
     if (typeof run !== 'function') throw invalid(plugin, `${at}.run`, run, 'a function')
-    const { timeoutMs, isPart, passes } = operation
+    const { timeoutMs, isPart, isRefusal, passes } = operation
+    if (isRefusal !== undefined && typeof isRefusal !== 'function')
+      throw invalid(plugin, `${at}.isRefusal`, isRefusal, 'a function of the result')
     if (isPart !== undefined && typeof isPart !== 'function')
       throw invalid(plugin, `${at}.isPart`, isPart, 'a function of the input')
     if (timeoutMs !== undefined && !(Number.isSafeInteger(timeoutMs) && (timeoutMs as number) > 0))

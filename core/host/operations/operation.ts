@@ -268,6 +268,11 @@ export interface OperationDeclaration<F extends Fields, Input> {
    */
   readonly isPart?: ((input: Input) => boolean) | undefined
   /**
+   * Whether this result refuses the caller, as that of a rate limit can; it must not throw. `call.finished` reports that, and the
+   * audit log has entries for only 20 such calls a second. Default: never.
+   */
+  readonly isRefusal?: ((result: never) => boolean) | undefined
+  /**
    * Callers may pass a `requestId`, and `run` passes `call.requestId` to its single write, so that a retry of the same call
    * changes nothing. Default: the option is refused.
    */

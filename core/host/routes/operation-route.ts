@@ -23,7 +23,7 @@ import type { OperationStream } from '../operations/operation-stream.ts'
 import { type Route, type RouteCall, type RoutePermission, answer } from './routes.ts'
 import { invalidOption } from '../../store/call-options.ts'
 import { parseGuard } from '../../store/write/guard.ts'
-import { callPlugin } from '../../store/store-methods.ts'
+import { callPlugin, callWaitingMethod } from '../../store/store-methods.ts'
 
 const LINES = 'application/x-ndjson'
 
@@ -190,7 +190,10 @@ async function handle(
     if (found[field] === undefined || (found[field] === null && mayBeNull(declared))) continue
     given[field] = declared.type === 'value' ? fromJson(found[field]) : found[field]
   }
-  const result = callPlugin(call.store, name, given)
+  const result =
+    (given['wait'] === true
+      ? callWaitingMethod(call.store, name, { ...given, signal: call.signal, timeoutMs: query['timeout_ms'] })
+      : undefined) ?? callPlugin(call.store, name, given)
   if (operation.stream !== true) {
     const data = await result
     return answer(data === undefined ? {} : { data: toJson(withoutUndefined(data)) })

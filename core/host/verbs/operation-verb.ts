@@ -4,20 +4,24 @@
  */
 import { secondsIn } from '../../base/hints.ts'
 import { parseJson } from '../../codec/tagged-json.ts'
-import type { CommandArgument, CommandCall, CommandOption, PluginCommand } from './plugin-command.ts'
+import type { ClientCommandCall, CommandArgument, CommandOption, PluginCommand } from './plugin-command.ts'
 import type { AnyDefinition } from '../definition.ts'
 import { type Field, type Operation, isRequired, kebab, remoteFields } from '../operations/operation.ts'
-import { addPluginMethod, callPlugin } from '../../store/store-methods.ts'
+import { addPluginMethod, callPlugin, callWaitingMethod, waitingMethodOf } from '../../store/store-methods.ts'
 
 /** All verbs of a plugin, in the order of the help: a command that is named like an operation takes its position. */
 export function commandsOf({
   name,
   commands = [],
   operations = {},
+  methods = {},
 }: AnyDefinition): readonly PluginCommand[] {
   const names = Object.keys(operations)
   const written = commands.map((command) => ({ command, at: names.indexOf(command.name.replace(' ', '.')) }))
-  const derived = names.map((method, at) => ({ command: verbOf(name, method, operations[method]!), at }))
+  const derived = names.map((method, at) => ({
+    command: verbOf(name, method, operations[method]!, waitingMethodOf(method) in methods),
+    at,
+  }))
   return [...written, ...derived].sort((a, b) => a.at - b.at).flatMap(({ command }) => command ?? [])
 }
 
@@ -34,7 +38,13 @@ const FLAGS: Readonly<Record<Field['type'], CommandOption['type']>> = {
   value: 'string',
 }
 
-function verbOf(plugin: string, name: string, operation: Operation): PluginCommand | undefined {
+/** @param mayWait the plugin has a method for calls with `wait`. */
+function verbOf(
+  plugin: string,
+  name: string,
+  operation: Operation,
+  mayWait: boolean,
+): PluginCommand | undefined {
   const { summary, verb = {}, stream = false } = operation
   if (verb === false) return undefined
   const input = remoteFields(operation.input)
@@ -46,10 +56,13 @@ function verbOf(plugin: string, name: string, operation: Operation): PluginComma
   const isPlaced = (field: string): boolean => placed.some((argument) => argument.name === kebab(field))
   // The rest has the same meaning in a command.
   const { show, input: convert, ...shared } = verb
-  const run = (call: CommandCall): unknown => {
+  const run = (call: ClientCommandCall): unknown => {
     addPluginMethod(name, { plugin, isStream: stream })
     const given = { ...inputOf(fields, call), ...convert?.(call) }
-    const result = callPlugin(call.store, name, { ...given, signal: call.signal })
+    const { store, signal, timeoutMs } = call
+    const result =
+      callWaitingMethod(store, name, { ...given, signal, timeoutMs }) ??
+      callPlugin(store, name, { ...given, signal })
     if (show === undefined) return result
     return stream
       ? shown(result as AsyncIterable<unknown>, (record) => show(record, given as never))
@@ -72,8 +85,8 @@ function verbOf(plugin: string, name: string, operation: Operation): PluginComma
     },
     run,
     // A node of another version ignores flags that its own verb lacks, but refuses unknown fields of an input. A lost
-    // `--glob` would make `delete-where` delete more.
-    ...(operation.strict !== undefined && { runAtClient: (call) => run(call as unknown as CommandCall) }),
+    // `--glob` would make `delete-where` delete more. A wait has to outlast the node that it began at.
+    ...((operation.strict !== undefined || mayWait) && { runAtClient: run }),
   }
 }
 
@@ -102,7 +115,7 @@ async function* shown(
   for await (const record of records) yield show(record as never)
 }
 
-function inputOf(fields: readonly (readonly [string, Field])[], call: CommandCall): object {
+function inputOf(fields: readonly (readonly [string, Field])[], call: ClientCommandCall): object {
   const given: Record<string, unknown> = { requestId: call.options['request-id'] }
   for (const [name, field] of fields) {
     const found = call.arguments[kebab(name)] ?? call.options[kebab(name)]

@@ -125,6 +125,8 @@ export interface PluginCommand<Service = unknown> {
 export interface ClientCommandCall extends Pick<CommandCall, 'arguments' | 'options' | 'signal'> {
   /** The store of the node, with the operations of its plugins, over the connection of the command. */
   readonly store: Store
+  /** The value of `--timeout` in ms, which is also the default of `store`; undefined if it was not given. */
+  readonly timeoutMs?: number | undefined
 }
 
 /** One call of `runStandalone`. What it connects to or starts is closed after its result has been printed. */

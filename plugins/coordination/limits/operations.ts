@@ -24,6 +24,8 @@ const accessToPrefix =
   (permission: 'read' | 'write') =>
   ({ prefix }: { readonly prefix: string }): readonly Access[] => [{ permission, prefix: `limits/${prefix}` }]
 
+const isRefusal = ({ ok }: { readonly ok: boolean }): boolean => !ok
+
 export const limitOperations = {
   'limits.take': operation({
     summary: 'count a call against a rate limit',
@@ -65,6 +67,7 @@ export const limitOperations = {
     effect: 'write',
     requestId: true,
     target: ['key'],
+    isRefusal,
     result: {
       type: 'object',
       properties: {
@@ -131,6 +134,7 @@ export const limitOperations = {
     effect: 'write',
     requestId: true,
     target: ['key'],
+    isRefusal,
     result: {
       type: 'object',
       properties: {

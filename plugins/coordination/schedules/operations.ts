@@ -1,19 +1,17 @@
 /** `db.schedules`: the records of schedules, for operators. */
 import {
-  Backoff,
+  type CallOptions,
   type Clock,
   compareKeys,
   ConcordError,
   type Entry,
   getManyAsEntries,
-  invalidArgument,
   isFromReadTap,
   type MethodOf,
   operation,
   type OperationCall,
   type Revision,
   type ScannedRecord,
-  sleep,
   type Store,
 } from '../../../core/plugin.ts'
 import { checkName, checkTtl } from '../input.ts'
@@ -22,7 +20,6 @@ import {
   infoOf,
   isRecord,
   nameOf,
-  runInfoOf,
   runKey,
   type ScheduleRecord,
   SCHEDULES,
@@ -31,6 +28,7 @@ import {
 } from './record.ts'
 import { renewRunKey } from './run-key.ts'
 import type { RunInfo, ScheduleInfo } from './types.ts'
+import { recordOf, waitForRun } from './wait-for-run.ts'
 
 type Call = OperationCall<{ readonly clock: Clock }>
 
@@ -134,13 +132,6 @@ const remove = operation({
   },
 })
 
-/** @throws `INVALID_ARGUMENT` - the schedule has no record. */
-async function recordOf(store: Store, name: string): Promise<Entry<ScheduleRecord>> {
-  const { state } = storedIn([await store.getEntry(stateKey(name), { consistency: 'strong' })])
-  if (state !== undefined) return state
-  throw invalidArgument('name', name, 'a schedule that a process has started; "schedules list" shows them')
-}
-
 /** Replaces the record, unless `change` returns it as it is. Resolves with the record before the change. */
 async function update(
   store: Store,
@@ -172,6 +163,7 @@ const run = operation({
     properties: { plannedMs: { type: 'number' }, run: { type: 'object' } },
   },
   route: { tag, examples: UNKNOWN_NAME },
+  verb: { exitCode: (result) => (((result as { run?: RunInfo }).run?.outcome ?? 'ok') === 'ok' ? 0 : 1) },
   async run({ store, service, signal }: Call, { name, wait }): Promise<{ plannedMs: number; run?: RunInfo }> {
     let plannedMs = 0
     await update(store, name, (record, origin) => {
@@ -192,15 +184,8 @@ const run = operation({
       }
     })
     if (!wait) return { plannedMs }
-    for (const backoff = new Backoff(5, 250); ;) {
-      await sleep(service.clock, backoff.next(), { signal })
-      const { lastManual, attempts = [] } = (await recordOf(store, name)).value
-      if (lastManual !== undefined && lastManual.plannedMs >= plannedMs)
-        return { plannedMs, run: runInfoOf(lastManual) }
-      if (attempts.some((one) => one.isManual && one.plannedMs >= plannedMs)) continue
-      const text = `the record of the schedule ${JSON.stringify(name)} no longer has the request, as after a restore; the job may have run`
-      throw new ConcordError('CONFLICT', text, { outcome: 'unknown', retryable: false, details: { name } })
-    }
+    // COMPAT(wire, e3792eb9): only clients of that build send `wait`; others wait by `runAndWait`.
+    return { plannedMs, run: await waitForRun({ store, clock: service.clock, signal }, name, plannedMs) }
   },
 })
 
@@ -267,11 +252,15 @@ export interface ScheduleOperations {
    * Requests a run, also during a pause. It starts in one of the schedule's processes once no other run is in progress, with
    * the guard and the retries of a planned run. Requests that have not started are merged, and replace the retry of an earlier one. Resolves with its `plannedMs` at once;
    * with `wait`, when its last attempt has ended, and with that `run`. A request waits until a process has the schedule open.
+   * The wait outlasts a takeover, and lasts up to 24 days unless this call has a `timeoutMs`.
    * Needs `read` and `write` on `schedules/NAME/`.
    *
-   * @throws `INVALID_ARGUMENT` - no such schedule. `TIMEOUT` - with `wait`; the run still takes place.
+   * @throws `INVALID_ARGUMENT` - no such schedule. With `wait`: `TIMEOUT`, `STOPPED`, or the error of a store that
+   *   could not be read for a minute; the run still takes place.
    */
   readonly run: MethodOf<typeof run>
+  /** The same as `run` with `wait: true`, which calls it. It runs in the caller's process, and has no route. */
+  runAndWait(input: CallOptions & { readonly name: string }): Promise<{ plannedMs: number; run: RunInfo }>
   /**
    * Skips planned times until `resume`, and holds back those that wait, and retries. A run in progress goes on. `changed` is false
    * if it was paused already. Needs `read` and `write` on `schedules/NAME/`.

@@ -32,6 +32,7 @@ export class Run {
   readonly #aborting = new AbortController()
   readonly #renewal: Renewal
   readonly #inJob = new AsyncLocalStorage<true>()
+  #isInterrupted = false
   #loss: ConcordError | undefined
   #stopWatching: (() => void) | undefined
 
@@ -72,6 +73,8 @@ export class Run {
   /** Asks the job to stop. The renewals go on until it has. */
   abort(reason: unknown): void {
     this.#stopWatching?.()
+    // If the job has already returned, `perform` resumes before this microtask, and the run is not interrupted.
+    void Promise.resolve().then(() => (this.#isInterrupted = true))
     this.#aborting.abort(reason)
   }
 
@@ -90,10 +93,10 @@ export class Run {
       const { plannedMs, attempt = 1, isManual = false } = claimed
       const run = { plannedAt: new Date(plannedMs), attempt, isManual, signal, guard: this.#guard }
       await this.#inJob.run(true, job, run)
-      isInterrupted = signal.aborted
+      isInterrupted = this.#isInterrupted
     } catch (error) {
       // Before the report, because `onError` may close the schedule.
-      isInterrupted = signal.aborted
+      isInterrupted = this.#isInterrupted
       result = { outcome: 'failed', error: messageOf(error) }
       // A job that passes its signal on ends with that signal's reason.
       const isAbort = signal.aborted && [error, (error as Error | undefined)?.cause].includes(signal.reason)

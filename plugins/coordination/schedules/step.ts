@@ -19,6 +19,8 @@ import {
 const LISTED_MS = 3_600_000
 /** If the record's next time is overdue by this much, no process has its expression any more. */
 const ABANDONED_MS = 60_000
+/** A resume that is further in the future was dated by a wrong clock, and must not prolong the pause. */
+const MAX_SKEW_MS = 60_000
 
 export interface Plan {
   readonly cron: string
@@ -71,7 +73,10 @@ export interface Step {
 export function stepOf(plan: Plan, own: ProcessState, { state, run }: Stored): Step {
   const releases = run !== undefined && (run.value.id === own.nextId || run.value.id === own.ended?.id)
   const isBusy = run !== undefined && !releases
-  let record = withoutClaim(withLoss(recordIn(plan, own, state), isBusy), own.nextId)
+  let record = withoutClaim(
+    withLoss(withoutWrongResume(recordIn(plan, own, state), own.nowMs), isBusy),
+    own.nextId,
+  )
   if (own.ended !== undefined) record = withEnd(record, own.ended)
   const skippedBefore = record.counts.skipped
   record = withSettledAttempts(record, { ...plan, ...own, runningId: isBusy ? run.value.id : undefined })
@@ -136,6 +141,11 @@ function recordIn(plan: Plan, own: ProcessState, state: Stored['state']): Schedu
   return { ...value, origin, id: own.nextId, ...planned, noted, waiting: [], attempts }
 }
 
+function withoutWrongResume(record: ScheduleRecord, nowMs: number): ScheduleRecord {
+  const { resumedMs = nowMs, ...rest } = record
+  return resumedMs > nowMs + MAX_SKEW_MS ? rest : record
+}
+
 /** In a store that has lost its latest writes, times that have run may be waiting again, or be unknown. */
 function withoutRepeats(record: ScheduleRecord, { ran, nowMs }: ProcessState): ScheduleRecord {
   const unknown = [...ran].filter((time) => !isNoted(record.noted, time)).map((time): Span => [time, time])
@@ -185,7 +195,7 @@ function withEnd(record: ScheduleRecord, ended: StoredRun): ScheduleRecord {
 }
 
 interface Passed extends Pick<Step, 'record' | 'missed'> {
-  /** How many times without a process are not missed, because they were in a pause. */
+  /** How many times are skipped, because they were in a pause. */
   readonly inPause: number
 }
 
@@ -227,7 +237,9 @@ function withPassedTimes(record: ScheduleRecord, plan: Plan, own: ProcessState):
     }),
     counts: counted(record, 'skipped', inPause),
   }
-  return { record: added.length === 0 ? result : withWaiting(result, added, plan, nowMs), missed, inPause }
+  if (added.length === 0) return { record: result, missed, inPause }
+  const addedInPause = added.filter((time) => isInPause(record, time)).length
+  return { record: withWaiting(result, added, plan, nowMs), missed, inPause: inPause + addedInPause }
 }
 
 /**
@@ -247,7 +259,7 @@ function gapOf(
 const isInPause = ({ isPaused, resumedMs = -Infinity }: ScheduleRecord, timeMs: number): boolean =>
   isPaused === true || timeMs <= resumedMs
 
-/** Notes the times, and lets them wait, unless the schedule is paused. */
+/** Notes the times, and lets them wait, except those of a pause: the process may first see the record after the resume. */
 function withWaiting(
   record: ScheduleRecord,
   added: readonly number[],
@@ -257,12 +269,12 @@ function withWaiting(
   const first = added[0]!
   const before = record.noted.findLast(([, to]) => to < first)?.[1]
   const fromMs = before !== undefined && timetable.next(before) === first ? before : first
-  const all = [...record.waiting, ...added].sort((a, b) => a - b)
+  const all = [...record.waiting, ...added.filter((time) => !isInPause(record, time))].sort((a, b) => a - b)
   const waiting = record.isPaused === true ? record.waiting : all.slice(-backlog)
   return {
     ...record,
     noted: joined([...record.noted, [fromMs, added.at(-1)!]], nowMs),
     waiting,
-    counts: counted(record, 'skipped', all.length - waiting.length),
+    counts: counted(record, 'skipped', record.waiting.length + added.length - waiting.length),
   }
 }

@@ -8,7 +8,8 @@ import { RefusedRequests } from '../../../plugins/audit-log/refused-requests.ts'
 import { apiOf } from '../../support/http-api.ts'
 import { read, valueOf } from '../prometheus/page.ts'
 import { ManualClock } from '../../support/clock.ts'
-import { audited, entriesOf, filesOf, inWords } from './log.ts'
+import { until } from '../../support/until.ts'
+import { all, audited, entriesOf, filesOf, inWords } from './log.ts'
 
 const CANARY = 'canary-93d1'
 const KEY = `/api/v1/kv/${CANARY}`
@@ -84,4 +85,22 @@ test('refusals above the rate limit share one entry', () => {
   assert.deepEqual(entries.splice(0), ['audit.refused{"count":1}'])
   clock.tick(5000)
   assert.deepEqual(entries, [])
+})
+
+test('a flood of refused limits has 20 entries a second, as errors, and one for the rest', async (t) => {
+  const { db } = await audited(t, {}, { plugins: { coordination: true } })
+  const limit = () => db.limit('login', { limit: 1, window: 3600 })
+  await limit()
+  await Promise.all(Array.from({ length: 500 }, limit))
+  const found = (operation: string) =>
+    all(db.audit.query({ limit: 1000 })).then((entries) =>
+      entries.filter((one) => one.operation === operation),
+    )
+  const own = (await found('limits.take')).reverse()
+  assert.ok(own.length < 100)
+  assert.deepEqual([...new Set(inWords(own, 'result', 'code'))], ['ok -', 'error REFUSED'])
+  await until('all calls are accounted for', async () => {
+    const shared = await found('audit.refused')
+    return shared.reduce((sum, { metadata }) => sum + Number(metadata!['count']), own.length) === 501
+  })
 })

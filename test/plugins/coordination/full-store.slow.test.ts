@@ -22,11 +22,12 @@ async function fill(db: Store, prefix = 'cache/', valueOf = (text: string): {} =
 
 async function coordinate(db: Store): Promise<void> {
   assert.equal(await db.lock('checkout', () => 'held'), 'held')
-  await using _candidacy = await db.elect('main')
+  const candidacy = await db.elect('main')
   while ((await db.leader('main')) === undefined);
-  await using _instance = await db.register('api', { address: 'a:1' })
-  await using _schedule = await db.schedule('clean-up', '0 3 1 1 *', () => undefined)
+  const instance = await db.register('api', { address: 'a:1' })
+  const schedule = await db.schedule('clean-up', '0 3 1 1 *', () => undefined)
   assert.equal((await db.schedules.run({ name: 'clean-up', wait: true })).run?.outcome, 'ok')
+  for (const held of [candidacy, instance, schedule]) await held.close()
 }
 
 const usedBy = async (db: Store): Promise<number> => (await db.status()).memory.usedBytes

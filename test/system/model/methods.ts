@@ -18,6 +18,7 @@ export const EXCLUDED: Readonly<Record<string, readonly string[]>> = {
   'operators call them, not applications': ['cluster.retire', 'tokens.*', 'roles.*', 'backup.*', 'audit.*'],
   'only the page of the console calls it': ['console.keys'],
   '`schedule` calls it': ['schedules.renew'],
+  '`schedules.run` calls it': ['schedules.runAndWait'],
   '`register` calls it': ['serviceInstances.renew'],
   'they are the steps of `lock`': ['locks.enqueue', 'locks.wait', 'locks.renew', 'locks.release'],
   'it calls `limits.count`': ['limits.add'],

@@ -461,6 +461,18 @@ test('after a retirement a process opens without the plugin, and one with it doe
   await (await store.start('without')).put('k', 1)
 })
 
+test('a full store still grants a lock', async (t) => {
+  const config = { limits: { memoryBytes: MiB }, plugins: { coordination: true } }
+  const db = await newStore(t).start('a', config)
+  for (const size of [100_000, 5000, 100]) {
+    const fill = async (): Promise<void> => {
+      for (let n = 0; n < 100; n++) await db.put(`${size}/${n}`, new Uint8Array(size))
+    }
+    await assert.rejects(fill(), { code: 'MEMORY_FULL' })
+  }
+  assert.equal(await db.lock('checkout', { value: 'v'.repeat(1000) }, () => 'held'), 'held')
+})
+
 test('the memory quota is that of the smallest process', async (t) => {
   const store = newStore(t)
   const small = await store.start('small', { limits: { memoryBytes: 16 * MiB } })

@@ -1,0 +1,98 @@
+/**
+ * `db.schedules.run` with `wait`. The wait runs in the caller's process and only reads the record, so it outlasts the node that
+ * took the request, and holds up neither later writes nor `close()`.
+ */
+import { addAbortListener, removeAbortListener } from '../../../core/base/abort-listeners.ts'
+import {
+  AbortError,
+  Backoff,
+  type CallOptions,
+  ConcordError,
+  type Entry,
+  invalidArgument,
+  type MethodContext,
+  sleep,
+  type Store,
+  withDeadline,
+} from '../../../core/plugin.ts'
+import { MAX_WAIT_MS } from '../locks/input.ts'
+import { isRepeatable } from '../renewal.ts'
+import { runInfoOf, type ScheduleRecord, stateKey, storedIn } from './record.ts'
+import type { RunInfo } from './types.ts'
+
+/** A wait ends when the record could not be read for this long. */
+const OUTAGE_MS = 60_000
+
+/** @throws `INVALID_ARGUMENT` - the schedule has no record. */
+export async function recordOf(store: Store, name: string): Promise<Entry<ScheduleRecord>> {
+  const { state } = storedIn([await store.getEntry(stateKey(name), { consistency: 'strong' })])
+  if (state !== undefined) return state
+  throw invalidArgument('name', name, 'a schedule that a process has started; "schedules list" shows them')
+}
+
+/** Resolves with the last attempt of the request for `plannedMs`, once that has ended. */
+export async function waitForRun(
+  { store, clock, signal }: Pick<MethodContext, 'store' | 'clock' | 'signal'>,
+  name: string,
+  plannedMs: number,
+): Promise<RunInfo> {
+  let failingSinceMs: number | undefined
+  for (const backoff = new Backoff(5, 250); ;) {
+    await sleep(clock, backoff.next(), { signal })
+    let record: ScheduleRecord
+    try {
+      record = (await recordOf(store, name)).value
+      failingSinceMs = undefined
+    } catch (error) {
+      failingSinceMs ??= clock.monotonicMs()
+      const mayPass = isRepeatable(error) || (ConcordError.is(error) && error.code === 'CANNOT_CONNECT')
+      if (mayPass && clock.monotonicMs() - failingSinceMs < OUTAGE_MS) continue
+      throw error
+    }
+    const { lastManual, attempts = [] } = record
+    if (lastManual !== undefined && lastManual.plannedMs >= plannedMs) return runInfoOf(lastManual)
+    if (attempts.some((one) => one.isManual && one.plannedMs >= plannedMs)) continue
+    const text = `the record of the schedule ${JSON.stringify(name)} no longer has the request, as after a restore; the job may have run`
+    throw new ConcordError('CONFLICT', text, { outcome: 'unknown', retryable: false, details: { name } })
+  }
+}
+
+export async function runAndWait(
+  ctx: MethodContext,
+  input: CallOptions & { readonly name: string },
+): Promise<{ plannedMs: number; run: RunInfo }> {
+  const { clock } = ctx
+  const startedMs = clock.monotonicMs()
+  const { plannedMs } = await ctx.store.schedules.run({ ...input, wait: false })
+  const { name, timeoutMs = MAX_WAIT_MS, token } = input
+  const ended = new AbortController()
+  const { signal } = ended
+  const end = (): void => ended.abort()
+  const outerSignals = [ctx.signal, input.signal]
+  for (const outer of outerSignals) addAbortListener(outer, end)
+  if (outerSignals.some((outer) => outer?.aborted)) end()
+  try {
+    const store = token === undefined ? ctx.store : ctx.store.with({ token })
+    const waiting = waitForRun({ store, clock, signal }, name, plannedMs)
+    const timeOut = (): never => {
+      throw new ConcordError('TIMEOUT', `schedules.run: the run has not ended within ${timeoutMs} ms`)
+    }
+    const leftMs = startedMs + timeoutMs - clock.monotonicMs()
+    return { plannedMs, run: await withDeadline(clock, leftMs, waiting, timeOut, { signal }) }
+  } catch (error) {
+    throw afterRequest(ctx.signal.aborted ? ctx.signal.reason : error, input.signal)
+  } finally {
+    for (const outer of outerSignals) removeAbortListener(outer, end)
+    end()
+  }
+}
+
+/** The request has been made, so a caller that repeated the call would run the job twice. */
+function afterRequest(error: unknown, signal: AbortSignal | undefined): unknown {
+  if (signal?.aborted === true) return new AbortError(signal.reason, 'unknown')
+  if (error instanceof AbortError) return new AbortError(error.cause, 'unknown')
+  if (!ConcordError.is(error) || error.outcome === 'unknown') return error
+  const { code, message, details } = error
+  const text = `${message}; the run has been requested, and may still take place`
+  return new ConcordError(code, text, { outcome: 'unknown', retryable: false, details, cause: error })
+}

@@ -1,0 +1,119 @@
+// Pauses, waits and ends of runs around restarts, takeovers and `close()`.
+import assert from 'node:assert/strict'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { sleep } from '../../../core/plugin.ts'
+import { connect } from '../../../runtime/index.ts'
+import { commands } from '../../support/cli/command.ts'
+import { apiOf } from '../../support/http-api.ts'
+import { atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
+import { fleet, only, SECONDLY } from './schedule-fixture.ts'
+
+const name = 'job'
+const NIGHTLY = '0 3 1 1 *'
+const plugins = { coordination: true }
+
+test('a process that was cut off during a whole pause skips its times', async (t) => {
+  const { cluster, leader, a, starts, note, info } = await fleet(t, 3)
+  await a.db.schedule(name, SECONDLY, note, { onError() {} })
+  await leader.db.schedules.pause({ name })
+  cluster.partition([a.name])
+  await cluster.advance(8000)
+  await leader.db.schedules.resume({ name })
+  cluster.heal()
+  await cluster.until(() => starts.length > 0)
+  assert.equal(starts[0], 9)
+  assert.equal((await info()).counts.skipped, 8)
+})
+
+test('a resume that a wrong clock has dated does not prolong the pause', async (t) => {
+  const { cluster, leader, starts, note, zeroMs } = await fleet(t)
+  await leader.db.schedule(name, SECONDLY, note)
+  const key = 'schedules/job/state'
+  await leader.db.put(key, { ...(await leader.db.get<object>(key)), resumedMs: zeroMs + 86_400_000 })
+  await cluster.advance(2000)
+  assert.deepEqual(starts, [1, 2])
+})
+
+test('a wait outlasts the default deadline, and the leader', async (t) => {
+  const { cluster, leader, a, b } = await fleet(t, 3)
+  const finished = Promise.withResolvers<void>()
+  await b.db.schedule(name, NIGHTLY, () => finished.promise, { ttl: 60 })
+  const waiting = a.db.schedules.run({ name, wait: true })
+  await cluster.advance(1000)
+  await cluster.stop(leader.name)
+  await cluster.advance(20_000)
+  finished.resolve()
+  assert.equal((await cluster.settle(waiting)).run?.outcome, 'ok')
+})
+
+test('a wait outlasts the owner of a shared store', async (t) => {
+  const dir = await temporary(t)
+  const owner = await fileNode(t, dir, { shared: true, plugins })
+  const db = await fileNode(t, dir, { shared: true, plugins })
+  const [started, finished] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+  await db.schedule(name, NIGHTLY, () => (started.resolve(), finished.promise), { ttl: 60 })
+  const waiting = db.schedules.run({ name, wait: true })
+  await started.promise
+  await owner.close()
+  finished.resolve()
+  assert.equal((await waiting).run?.outcome, 'ok')
+})
+
+test('a timeout, a signal and close() end a wait, which holds up no write', async (t) => {
+  const dir = await temporary(t)
+  const db = await fileNode(t, dir, { plugins: { ...plugins, http: { port: 0 } } })
+  await (await db.schedule(name, NIGHTLY, () => {})).close()
+  const client = await connect(join(dir, 'data'))
+  atEnd(t, () => client.close())
+  const waiting = { name, wait: true }
+  const aborting = new AbortController()
+  const ends = [
+    assert.rejects(client.schedules.run({ ...waiting, signal: aborting.signal }), { name: 'AbortError' }),
+    assert.rejects(client.schedules.run(waiting), { code: 'STOPPED', outcome: 'unknown' }),
+  ]
+  await until('the request', async () => (await db.schedules.list())[0]!.waiting === 1)
+  await assert.rejects(client.schedules.run({ ...waiting, timeoutMs: 300 }), {
+    code: 'TIMEOUT',
+    outcome: 'unknown',
+  })
+  const answer = await apiOf(db).call('POST', '/api/v1/schedules/run?timeout_ms=300', { body: waiting })
+  assert.equal(answer.status, 408)
+  await client.put('later', 1)
+  aborting.abort()
+  await ends[0]
+  await client.close()
+  await ends[1]
+})
+
+test('a wait over HTTP outlasts the default deadline', async (t) => {
+  const db = await memoryNode(t, { timeoutMs: 500, plugins: { ...plugins, http: { port: 0 } } })
+  await db.schedule(name, NIGHTLY, () => new Promise((resolve) => setTimeout(resolve, 1000)))
+  const answer = await apiOf(db).call('POST', '/api/v1/schedules/run', { body: { name, wait: true } })
+  assert.equal(answer.status, 200)
+})
+
+test('schedules run --wait exits with 1 for a failed run, and ends at --timeout', async (t) => {
+  const dir = await temporary(t)
+  const db = await fileNode(t, dir, { plugins })
+  let runs = 0
+  const schedule = await db.schedule(name, NIGHTLY, () => assert.ok(runs++ > 0), { onError() {} })
+  const concord = commands(t, dir)
+  const exitCode = async (...flags: string[]) =>
+    (await concord(['schedules', 'run', name, '--wait', '--data', join(dir, 'data'), ...flags])).code
+  assert.deepEqual([await exitCode(), await exitCode()], [1, 0])
+  await schedule.close()
+  assert.equal(await exitCode('--timeout', '500ms'), 8)
+})
+
+test('a job that has returned before close() is ok', async (t) => {
+  const { cluster, leader, ctx, info } = await fleet(t)
+  const ran = Promise.withResolvers<void>()
+  const schedule = await leader.db.schedule(name, SECONDLY, async () => {
+    await sleep(ctx.clock, 10)
+    ran.resolve()
+  })
+  await cluster.settle(ran.promise.then(() => schedule.close()))
+  assert.deepEqual((await info()).counts, only({ ok: 1 }))
+})
