@@ -3,6 +3,7 @@
  * may take callbacks and return live objects, and they reach the node only through the store that they were called on.
  */
 import type { Store } from '../api/store.ts'
+import { CallsInProgress } from '../base/calls-in-progress.ts'
 import { isThenable } from '../base/guards.ts'
 import { withDeadline } from '../base/time.ts'
 import { copyArgument } from '../codec/copy-argument.ts'
@@ -10,6 +11,7 @@ import { ConcordError } from '../errors.ts'
 import { stoppedError } from '../node/state-errors.ts'
 import type { Clock, Entropy } from '../ports.ts'
 import { addPluginMethod } from '../store/store-methods.ts'
+import { CallOrder } from '../store/write/call-order.ts'
 import type { Log } from './context-types.ts'
 import type { ClientMethods, MethodContext } from './contract.ts'
 
@@ -18,6 +20,19 @@ const CLOSE_MS = 2000
 
 /** What calls in progress, and the handover of leadership, get at least after a job has used up `shutdownMs`. */
 const MIN_LEFT_MS = 2000
+
+/** Bound of the arguments of the calls that wait for the code of a method: that of a connection with the default config. */
+const MAX_HELD_BYTES = 128 * 1024 * 1024
+
+/** Only a method knows which of its arguments are its deadline and signal. */
+const NO_DEADLINE = { deadlineMs: Infinity } as const
+
+/** The time for the rest of a shutdown, in ms, after a step has taken `usedMs` of `limitMs`. */
+export const timeLeft = (limitMs: number, usedMs: number): number =>
+  Math.max(limitMs - Math.floor(usedMs), Math.min(limitMs, MIN_LEFT_MS))
+
+/** What a method needs before it can start. */
+type Loaded = readonly [methods: ClientMethods, log: Log]
 
 /** The arguments of one call of `onClose`. Neither function rejects. */
 interface Cleanup {
@@ -44,9 +59,15 @@ export interface MethodPorts {
 
 /** Runs the methods of one node or client, for all stores that `with` derives from it. */
 export class MethodRunner {
+  /** Holds back the writes of the store, and later methods, while the code of a method is loading. */
+  readonly order: CallOrder
   readonly #ports: MethodPorts
   readonly #sources = new Map<string, MethodSource>()
   readonly #logs = new Map<string, Log | Promise<Log>>()
+  readonly #loaded = new WeakMap<Promise<ClientMethods>, ClientMethods>()
+  /** The calls that `close` waits for: those made before it that have no `onClose` function, which would end them. */
+  readonly #unfinished = new CallsInProgress()
+  #isClosing = false
   readonly #closing = new AbortController()
   readonly #onClose = new Set<Cleanup>()
   readonly #onRestart = new Set<(cause: Error) => void>()
@@ -57,6 +78,7 @@ export class MethodRunner {
   /** @throws `PLUGIN_INVALID` - two plugins have a method of the same name. */
   constructor(sources: readonly MethodSource[], ports: MethodPorts) {
     this.#ports = ports
+    this.order = new CallOrder(ports.clock, MAX_HELD_BYTES)
     for (const source of sources) {
       const { plugin } = source
       for (const name of source.names) {
@@ -76,11 +98,23 @@ export class MethodRunner {
     return Object.fromEntries([...this.#sources].map(([name, { plugin }]) => [name, plugin]))
   }
 
-  /** Undefined if no plugin has a method of that name. Never throws. */
-  call(name: string, store: Store, given: readonly unknown[]): Promise<unknown> | undefined {
+  /** See `MethodCalls.call`. */
+  call(name: string, store: Store, given: readonly unknown[], isStep = false): Promise<unknown> | undefined {
     const source = this.#sources.get(name)
-    // Copied, because the method starts when its code has been loaded.
-    return source && this.#run(source, name, store, given.map(copyArgument))
+    // Copied, because a method may read its arguments later.
+    return source && this.#run(source, name, store, given.map(copyArgument), isStep)
+  }
+
+  /** Whether `close` waits, or would wait, for a call in progress. */
+  get isBusy(): boolean {
+    return this.#unfinished.size > 0
+  }
+
+  /** Resolves when the calls that wait for code have started; undefined if there are none. Never rejects. */
+  started(): Promise<unknown> | undefined {
+    if (!this.order.mustWait) return undefined
+    const started = this.order.inTurn(NO_DEADLINE, undefined, () => undefined).catch(() => undefined)
+    return withDeadline(this.#ports.clock, this.#ports.shutdownMs, started, () => undefined)
   }
 
   /** Aborts the signal of all methods, without running their `onClose` functions. */
@@ -95,20 +129,26 @@ export class MethodRunner {
     for (const fn of Array.from(this.#onRestart)) if (this.#onRestart.has(fn)) fn(cause)
   }
 
-  /** Aborts the signal, then runs the `onClose` functions. Undefined if there is nothing to wait for. Never rejects. */
+  /**
+   * Aborts the signal, runs the `onClose` functions, and waits for the calls in progress. Undefined if there is nothing to wait
+   * for. Never rejects.
+   */
   close(): Promise<void> | undefined {
-    if (this.#closing.signal.aborted) return this.#closed
+    if (this.#isClosing || this.#closing.signal.aborted) return this.#closed
+    this.#isClosing = true
+    return (this.#closed = this.started()?.then(() => this.#close()) ?? this.#close())
+  }
+
+  #close(): Promise<void> | undefined {
     // Copied first, because a listener of the signal may remove its function.
     const cleanups = [...this.#onClose]
     this.abort()
-    if (cleanups.length > 0) this.#closed = this.#cleanUp(cleanups)
-    return this.#closed
+    return cleanups.length > 0 || this.#unfinished.size > 0 ? this.#cleanUp(cleanups) : undefined
   }
 
   /** What `close` has left of `shutdownMs` for the calls in progress, in ms. */
   get shutdownLeftMs(): number {
-    const { shutdownMs } = this.#ports
-    return Math.max(shutdownMs - this.#waitedMs, Math.min(shutdownMs, MIN_LEFT_MS))
+    return timeLeft(this.#ports.shutdownMs, this.#waitedMs)
   }
 
   /** Each function runs as soon as its own work has ended, so one slow job delays the cleanup of no other. */
@@ -119,7 +159,7 @@ export class MethodRunner {
     const finished = withDeadline(
       clock,
       shutdownMs,
-      Promise.allSettled(works.filter((work) => work !== undefined)),
+      Promise.allSettled([this.#unfinished.idle(), ...works.filter((work) => work !== undefined)]),
       () => undefined,
     )
     const runs = cleanups.map(({ run }, at) => {
@@ -128,17 +168,73 @@ export class MethodRunner {
     })
     await finished
     this.#waitedMs = Math.floor(clock.monotonicMs() - startedMs)
+    // A call that was in progress may have added its function since.
+    const known = new Set(cleanups)
+    for (const late of Array.from(this.#onClose)) if (!known.has(late)) runs.push(late.run())
     await withDeadline(clock, CLOSE_MS, Promise.all(runs), () => undefined)
   }
 
-  async #run(source: MethodSource, name: string, store: Store, given: readonly unknown[]): Promise<unknown> {
-    const { clock, entropy, logOf } = this.#ports
+  async #run(
+    source: MethodSource,
+    name: string,
+    store: Store,
+    given: readonly unknown[],
+    isStep: boolean,
+  ): Promise<unknown> {
+    if (!isStep) this.#throwIfClosed()
+    const loading = this.#load(source, name)
+    let isAwaited = !this.#isClosing
+    const release = (): void => {
+      if (isAwaited) this.#unfinished.end()
+      isAwaited = false
+    }
+    if (isAwaited) this.#unfinished.begin()
+    try {
+      // Started at once, so that its first write has the place of its call.
+      if (!(loading instanceof Promise) && !this.order.mustWait)
+        return await this.#start(loading, name, store, given, release)
+      let loaded: Loaded
+      const prepared = Promise.resolve(loading).then((found) => (loaded = found))
+      // The order may refuse the call without awaiting this.
+      prepared.catch(() => undefined)
+      const start = (): unknown => {
+        if (!isStep) this.#throwIfClosed()
+        return this.#start(loaded, name, store, given, release)
+      }
+      return await this.order.inTurn(NO_DEADLINE, given, start, prepared)
+    } finally {
+      release()
+    }
+  }
+
+  /** While `close` waits for earlier calls, a new one may be a step of one of them. */
+  #throwIfClosed(): void {
+    if (!this.#isClosing || this.#unfinished.size === 0) this.#closing.signal.throwIfAborted()
+  }
+
+  #load({ plugin, load }: MethodSource, name: string): Loaded | Promise<Loaded> {
+    const found = load(name)
+    const methods = found instanceof Promise ? (this.#loaded.get(found) ?? found) : found
+    if (!this.#logs.has(plugin)) this.#logs.set(plugin, this.#ports.logOf(plugin))
+    const log = this.#logs.get(plugin)!
+    if (!(methods instanceof Promise) && !isThenable(log)) return [methods, log]
+    return Promise.all([methods, log]).then((loaded) => {
+      if (found instanceof Promise) this.#loaded.set(found, loaded[0])
+      this.#logs.set(plugin, loaded[1])
+      return loaded
+    })
+  }
+
+  /** @param release called when `close` need not wait for the call any more. */
+  #start(
+    [methods, log]: Loaded,
+    name: string,
+    store: Store,
+    given: readonly unknown[],
+    release: () => void,
+  ): unknown {
+    const { clock, entropy } = this.#ports
     const { signal } = this.#closing
-    const methods = await source.load(name)
-    if (!this.#logs.has(source.plugin)) this.#logs.set(source.plugin, logOf(source.plugin))
-    const logging = this.#logs.get(source.plugin)!
-    const log = isThenable(logging) ? await logging : logging
-    signal.throwIfAborted()
     const onClose: MethodContext['onClose'] = (fn, finish) => {
       const logged = (step: () => unknown) => async (): Promise<void> => {
         try {
@@ -149,6 +245,7 @@ export class MethodRunner {
       }
       const cleanup = { run: logged(fn), finish: finish && logged(finish) }
       this.#onClose.add(cleanup)
+      release()
       return () => void this.#onClose.delete(cleanup)
     }
     const onRestart: MethodContext['onRestart'] = (fn) => {
@@ -159,11 +256,7 @@ export class MethodRunner {
       this.#onRestart.add(logged)
       return () => void this.#onRestart.delete(logged)
     }
-    // Awaited: to return a promise takes two more steps of the microtask queue.
-    return await methods[name]!(
-      { store, clock, entropy, log, signal, onClose, onRestart },
-      ...(given as never[]),
-    )
+    return methods[name]!({ store, clock, entropy, log, signal, onClose, onRestart }, ...(given as never[]))
   }
 }
 

@@ -78,7 +78,10 @@ export interface MethodContext {
   readonly entropy: Entropy
   /** The log of the node. In a client: the `logger` given to `connect`, else warnings and errors on stderr. */
   readonly log: Log
-  /** Aborts with `STOPPED` when `close()` is called, or the node stops. One object for all stores of a node or client. */
+  /**
+   * Aborts with `STOPPED` when `close()` is called, or the node stops. One object for all stores of a node or client. `close()` waits
+   * up to `shutdownMs` for a call in progress that has not called `onClose`, so a method that waits has to end by this signal.
+   */
   readonly signal: AbortSignal
   /**
    * Runs `fn` in `close()`, after `signal` has aborted and while the store still takes calls. All such functions run at

@@ -13,6 +13,7 @@ export const CALLER_KEY = Symbol.for('concord.callerKey')
 export const KEY_LOCKS = Symbol.for('concord.keyLocks')
 export const AUTHORIZE_CALL = Symbol.for('concord.authorizeCall')
 export const READ_HOOKS = Symbol.for('concord.readHooks')
+export const FOR_ANOTHER_CALLER = Symbol.for('concord.forAnotherCaller')
 export const BEGIN_OTHER = Symbol.for('concord.beginOther')
 
 // Of the node itself.

@@ -343,3 +343,12 @@ export const valueConditionOperations: readonly StoreOperation[] = [
 export const conditionReads: ReadonlyMap<unknown, StoreOperation> = new Map(
   ['putIf', 'deleteIf'].map((name) => [name, { ...txn, reportedAs: () => ({ name, effect: 'read' }) }]),
 )
+
+/** A transaction with nothing but `get` is a read. The request has not been checked yet. */
+export function isWritingTxn(request: unknown): boolean {
+  const { success, failure } = Object(request) as Partial<TxnRequest>
+  return hasWrite(success) || hasWrite(failure)
+}
+
+const hasWrite = (branch: unknown): boolean =>
+  Array.isArray(branch) ? branch.some((one) => Object(one).op !== 'get') : branch !== undefined

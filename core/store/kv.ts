@@ -20,7 +20,7 @@ import type {
   Value,
 } from '../api/types.ts'
 import { nameKeyIn } from '../base/arguments.ts'
-import { copyOptions } from '../codec/copy-argument.ts'
+import { copyArgument, copyOptions } from '../codec/copy-argument.ts'
 import { checkKey } from '../codec/index.ts'
 import type { ConcordError } from '../errors.ts'
 import { openAt, recordAt } from '../machine/index.ts'
@@ -41,9 +41,9 @@ import {
   mergeOptions,
 } from './call-options.ts'
 import { wantsEntries } from './entry-reads.ts'
-import { get, getEntry, put } from './key-operations.ts'
+import { get, getEntry, isWritingTxn, put, txn } from './key-operations.ts'
 import type { Backend, StoreOperation } from './operation.ts'
-import type { CalledStore, MethodCalls, PluginCalls } from './plugin-calls.ts'
+import type { CalledStore, MethodCalls, PluginCalls, Step, StepObserver } from './plugin-calls.ts'
 import { ABSENT, entryAt, localReads, readAccess, readEntries, slotFor, slotNow } from './read.ts'
 import { memoryIn } from './read-memory.ts'
 import { type CalledOn, ReportedCall, isInvalidCall } from './reported-call.ts'
@@ -53,6 +53,7 @@ import { type PluginMethod, StoreMethods } from './store-methods.ts'
 import type { KeyLocks } from './txn/key-locks.ts'
 import { linearizable } from './txn/txn.ts'
 import { BufferRules } from './write/buffer-rules.ts'
+import type { CallOrder } from './write/call-order.ts'
 import type { HoldAnswer } from './write/held-answers.ts'
 import { put as runPut } from './write/write.ts'
 import { callerKeyOf } from './caller-key.ts'
@@ -60,6 +61,7 @@ import {
   AUTHORIZE_CALL,
   BEGIN_OTHER,
   CALLER_KEY,
+  FOR_ANOTHER_CALLER,
   INVOKE,
   INVOKE_METHOD,
   INVOKE_PLUGIN,
@@ -69,6 +71,7 @@ import {
 import type { ReadHooks } from './read-hooks-of.ts'
 
 const ENTRIES = { name: 'entries', effect: 'read' } as const
+const CONDITIONAL: ReadonlySet<string> = new Set(['putIf', 'deleteIf', 'txn'])
 
 export interface KvParts extends Omit<Backend, 'buffers'> {
   readonly rules: CallRules
@@ -79,6 +82,8 @@ export interface KvParts extends Omit<Backend, 'buffers'> {
   readonly methods?: MethodCalls | undefined
   /** The error for new calls, once the node accepts no more from the users of this store; calls in progress are finished. */
   readonly refusal: () => Error | undefined
+  /** The same for the calls that an operation in progress makes. Default: `refusal`. */
+  readonly stepRefusal?: (() => Error | undefined) | undefined
   /** The error for reads of `local` alone, which cannot wait. Default: none. */
   readonly localRefusal?: (() => Error | undefined) | undefined
   /** Delays the results of calls that may write. */
@@ -91,6 +96,7 @@ interface Scope {
   readonly onChange: () => void
   /** The name of the operation. */
   readonly within: string
+  readonly steps: StepObserver | undefined
 }
 
 function backendOf({ log, clock, admission, monitor, iterators, keyLocks, status, leave }: KvParts): Backend {
@@ -104,6 +110,7 @@ export class Kv extends StoreMethods {
   readonly #events: CallEvents
   readonly #scope: Scope | undefined
   readonly #onChange: Scope['onChange'] | undefined
+  readonly #order: CallOrder | undefined
   readonly #backend: Backend
   readonly #defaults: StoreDefaults
   readonly #consistency: Consistency
@@ -113,9 +120,19 @@ export class Kv extends StoreMethods {
   #called: CalledStore | undefined
   #calledOn: CalledOn | undefined
 
-  /** @param backend of another store over the same parts: `with` is called for each request of an application. */
-  constructor(parts: KvParts, defaults = NO_DEFAULTS, backend = backendOf(parts), scope?: Scope) {
+  /**
+   * @param order of the writes of this store's caller. Default: operations have no place among them.
+   * @param backend of another store over the same parts: `with` is called for each request of an application.
+   */
+  constructor(
+    parts: KvParts,
+    order?: CallOrder,
+    defaults = NO_DEFAULTS,
+    backend = backendOf(parts),
+    scope?: Scope,
+  ) {
     super()
+    this.#order = order
     this.#parts = parts
     this.#log = parts.log
     this.#admission = parts.admission
@@ -150,22 +167,30 @@ export class Kv extends StoreMethods {
   override with(defaults: StoreDefaults): Kv {
     // Frozen, because plugins may cache what they derive from it.
     const merged = Object.freeze(checkDefaults(this.#parts.rules, this.#defaults, defaults))
-    return new Kv(this.#parts, merged, this.#backend, this.#scope)
+    return new Kv(this.#parts, this.#order, merged, this.#backend, this.#scope)
+  }
+
+  /** The same store, whose writes do not wait for the calls of this one. Unless `isOrdered`, they wait for no operation at all. */
+  [FOR_ANOTHER_CALLER](isOrdered: boolean): Kv {
+    return new Kv(this.#parts, isOrdered ? this.#order?.another() : undefined, this.#defaults, this.#backend)
   }
 
   /**
    * Checks whether the caller may do something other than a store call, such as a command or a route. The check reads
    * a linearizable state, so that a revoked token is refused.
+   *
+   * @param isStep the check is part of an operation in progress, which a closing node finishes.
    */
   async [AUTHORIZE_CALL](
     operation: string,
     access: readonly Access[],
     options?: CallOptions,
+    isStep = false,
   ): Promise<Admitted & { readonly whileAuthorized: <T>(source: AsyncIterable<T>) => AsyncIterable<T> }> {
     // Only refusals are reported here: an admitted operation reports itself.
     const record = callRecord({ name: operation, effect: 'cluster' }, this.#caller)
     try {
-      const call = this.#check(options, OPTIONS.call, { record })
+      const call = this.#check(options, OPTIONS.call, { record }, isStep)
       const admitted = await admitLinearizably(this.#log, this.#admission, operation, access, call)
       const store = (this.#called ??= this.#asCalled())
       const { operations } = this.#parts
@@ -190,12 +215,14 @@ export class Kv extends StoreMethods {
 
   override put(key: Key, value: Value, options?: PutOptions): Promise<PutResult> {
     const span = this.#startSpan('put')
-    if (span !== undefined || this.#onChange !== undefined)
+    const order = this.#order
+    if (span !== undefined || this.#onChange !== undefined || order?.mustWait === true)
       return this.#call(span, put, key, value, options) as never
     const report = this.#startReport(put, this.#events.put, key, options)
     let result: Promise<PutResult>
     try {
       result = runPut(this.#backend, this.#checkReported(put, options, report), key, value, report)
+      if (order !== undefined) order.lastWrite = result
     } catch (error) {
       result = rejectCall(error, key, report)
     }
@@ -218,6 +245,7 @@ export class Kv extends StoreMethods {
   ): Promise<unknown> {
     const span = this.#startSpan(operation.name)
     if (span !== undefined) return this.#call(span, operation, key, options)
+    this.#scope?.steps?.began('read')
     const report = this.#startReport(operation, own, key, options)
     try {
       const given =
@@ -258,6 +286,7 @@ export class Kv extends StoreMethods {
     options: EntriesOptions | undefined,
     viewRevision: ViewRevision,
   ): AsyncGenerator<Entry<T>, undefined, undefined> {
+    this.#scope?.steps?.began('read')
     const span = this.#startSpan('entries')
     const record = callRecord(ENTRIES, this.#caller, this.#scope?.within)
     const hasListeners = span !== undefined || this.#events.isWanted()
@@ -320,16 +349,54 @@ export class Kv extends StoreMethods {
     span?: FollowedCall,
   ): Promise<unknown> {
     const { arity } = operation
-    const options = (arity === 0 ? first : arity === 1 ? second : third) as object | undefined
+    const step = stepOf(operation, first)
+    const order = step === 'read' ? undefined : this.#order
+    const mustWait = order?.mustWait === true
+    const given = (arity === 0 ? first : arity === 1 ? second : third) as object | undefined
+    const options = mustWait ? copyOptions(given) : given
     const own = operation.event === undefined ? undefined : this.#events.own(operation.event)
     const report = this.#startReport(operation, own, first, options, span)
     try {
       const call = this.#checkReported(operation, options, report)
-      const result = operation.run(this.#backend, call, first as never, second as never)
-      return observe(result instanceof Promise ? result : Promise.resolve(result), report)
+      const result = mustWait
+        ? this.#runInTurn(order, operation, call, copyArgument(first), copyArgument(second), step)
+        : this.#run(operation, call, first, second, step)
+      return observe(result, report)
     } catch (error) {
       return rejectCall(error, operation.keys?.(first as never), report)
     }
+  }
+
+  #run(operation: StoreOperation, call: Call, first: unknown, second: unknown, step: Step): Promise<unknown> {
+    const steps = this.#scope?.steps
+    steps?.began(step)
+    const returned = operation.run(this.#backend, call, first as never, second as never)
+    const result = returned instanceof Promise ? returned : Promise.resolve(returned)
+    if (step === 'read') return result
+    // These read before they write, and wait for functions of the application, which may themselves wait for an operation.
+    const { condition, expected } = call.options
+    const takesLocks = typeof first === 'function' || condition !== undefined || expected !== undefined
+    if (takesLocks) return result
+    steps?.proposed(result)
+    if (this.#order !== undefined) this.#order.lastWrite = result
+    return result
+  }
+
+  #runInTurn(
+    order: CallOrder,
+    operation: StoreOperation,
+    call: Call,
+    first: unknown,
+    second: unknown,
+    step: Step,
+  ): Promise<unknown> {
+    return order.inTurn(call, [first, second], () => {
+      try {
+        return this.#run(operation, call, first, second, step)
+      } catch (error) {
+        throw nameKeyIn(error, operation.keys?.(first as never))
+      }
+    })
   }
 
   /** Reports the start of a call, if its events have listeners or it is traced. */
@@ -358,6 +425,7 @@ export class Kv extends StoreMethods {
 
   /** An operation of a plugin. */
   override [INVOKE_PLUGIN](name: string, method: PluginMethod, given: unknown): unknown {
+    this.#scope?.steps?.began('read')
     this.#called ??= this.#asCalled()
     return this.#parts.operations.invoke(name, method, copyOptions(given), this.#called)
   }
@@ -380,7 +448,7 @@ export class Kv extends StoreMethods {
   }
 
   override [INVOKE_METHOD](name: string, given: readonly unknown[]): Promise<unknown> | undefined {
-    return this.#parts.methods?.call(name, this, given)
+    return this.#parts.methods?.call(name, this, given, this.#scope !== undefined)
   }
 
   #asCalled(): CalledStore {
@@ -392,10 +460,11 @@ export class Kv extends StoreMethods {
         admitLinearizably(this.#log, this.#admission, operation, access, call),
       admission: this.#admission,
       monitor: this.#parts.monitor,
-      scopedStore: (within, defaults, onChange) => {
+      scopedStore: (within, defaults, onChange, steps) => {
         const merged = checkDefaults(this.#parts.rules, this.#defaults, defaults)
-        return new Kv(this.#parts, merged, this.#backend, { onChange, within })
+        return new Kv(this.#parts, undefined, merged, this.#backend, { onChange, within, steps })
       },
+      order: this.#order,
       changed: this.#onChange,
       within: this.#scope?.within,
       hold: this.#parts.hold,
@@ -406,7 +475,7 @@ export class Kv extends StoreMethods {
           const { consistency } = range
           // Without its own consistency, that of this store applies.
           const store = this.with(consistency === undefined ? defaults : { ...defaults, consistency })
-          const call = store.#check(undefined, OPTIONS.read)
+          const call = store.#check(undefined, OPTIONS.read, undefined, true)
           return range.linearizable === true ? linearizable(call) : call
         }
         return new KeyScan({ ...this.#backend, ...parts }, check, range, pick)
@@ -431,8 +500,14 @@ export class Kv extends StoreMethods {
     return record.actor
   }
 
-  #check(options: object | undefined, allowed: ReadonlySet<string>, noted?: ReportedStart): Call {
-    const refusal = this.#parts.refusal()
+  #check(
+    options: object | undefined,
+    allowed: ReadonlySet<string>,
+    noted?: ReportedStart,
+    isStep = this.#scope !== undefined,
+  ): Call {
+    const parts = this.#parts
+    const refusal = isStep ? (parts.stepRefusal ?? parts.refusal)() : parts.refusal()
     if (refusal !== undefined) throw refusal
     return checkCall(this.#parts.rules, this.#defaults, options, allowed, noted)
   }
@@ -463,6 +538,12 @@ export class Kv extends StoreMethods {
     if (call.signal?.aborted === true || call.minRevision !== 0) return undefined
     return slotFor(this.#backend, key, call)
   }
+}
+
+function stepOf(operation: StoreOperation, first: unknown): Step {
+  if ((operation.reportedAs?.(first as never) ?? operation).effect !== 'write') return 'read'
+  if (operation === txn && !isWritingTxn(first)) return 'read'
+  return CONDITIONAL.has(operation.name) ? 'conditional-write' : 'write'
 }
 
 function rejectCall(

@@ -8,6 +8,7 @@ import type { Admission, Admitted } from './admission.ts'
 import type { Call, CallRules, ReportedStart } from './call-options.ts'
 import type { ScanParts } from './scan/key-scan.ts'
 import type { PluginMethod } from './store-methods.ts'
+import type { CallOrder } from './write/call-order.ts'
 import type { HoldAnswer } from './write/held-answers.ts'
 
 /** What a store needs of the host. */
@@ -20,8 +21,22 @@ export interface PluginCalls {
 
 /** Runs the `methods` of plugins. */
 export interface MethodCalls {
-  /** Undefined if no plugin has a method of that name. Never throws. */
-  call(name: string, store: Store, given: readonly unknown[]): Promise<unknown> | undefined
+  /**
+   * Undefined if no plugin has a method of that name. Never throws.
+   *
+   * @param isStep an operation in progress makes the call, so `close` does not refuse it.
+   */
+  call(name: string, store: Store, given: readonly unknown[], isStep?: boolean): Promise<unknown> | undefined
+}
+
+/** A call that an operation makes. `read` also stands for a call of another operation. */
+export type Step = 'read' | 'write' | 'conditional-write'
+
+/** Follows the calls that an operation makes, for its place among the writes of its caller. */
+export interface StepObserver {
+  began(step: Step): void
+  /** A write has its place in the log, before those that are made from now on. */
+  proposed(result: Promise<unknown>): void
 }
 
 /** What a store provides for the operations that are called on it. */
@@ -33,7 +48,9 @@ export interface CalledStore {
   readonly admission: Admission
   readonly monitor: AccessMonitor
   /** Creates the store for `run` of an operation. `changed` is called when it has written something, or may have. */
-  scopedStore(operation: string, defaults: StoreDefaults, changed: () => void): Store
+  scopedStore(operation: string, defaults: StoreDefaults, changed: () => void, steps?: StepObserver): Store
+  /** The order of the caller's writes. Undefined for plugins, which serve many callers, and within an operation. */
+  readonly order: CallOrder | undefined
   /** For a store that `scopedStore` created: the operation that uses it. */
   readonly within: string | undefined
   /** Delays the results of calls that may write. */

@@ -54,6 +54,7 @@ export const operations = {
     },
     access: [],
     effect: 'write',
+    isPipelined: true,
     guard: false,
     verb: false,
     route: { path: '/audit', tag, method: 'POST' },

@@ -13,7 +13,7 @@ import { ClusterBinding, isRestoring } from './cluster-binding.ts'
 import { Connection, cannotConnect } from './connection.ts'
 import { KeyLocks } from '../../core/store/txn/key-locks.ts'
 import type { ReadSpread } from './read-spread.ts'
-import { CallsInProgress } from './calls-in-progress.ts'
+import { CallsInProgress } from '../../core/base/calls-in-progress.ts'
 import { withPluginsOf } from './known-hello.ts'
 import { WaitingCalls } from '../waiting/waiting-calls.ts'
 import { RequestValues } from './request-values.ts'
@@ -287,14 +287,20 @@ export class EndpointClient implements Links {
     return (this.#finished ??= this.#finish(limitMs))
   }
 
+  /** Ends the pause before the next attempt, if calls wait. Resolves when the attempt in progress has ended; never rejects. */
+  dialNow(): Promise<void> | undefined {
+    if (this.#waiting.size > 0 && this.#attempt === undefined) this.#dial()
+    return this.#attempt
+  }
+
   async #finish(limitMs: number): Promise<void> {
     const { calls } = this
     calls.refuse(closed)
     // Calls that wait for the first hello are counted only once they start.
     const isStarting = this.#onFirst !== undefined && this.#waiting.size > 0
     if (limitMs > 0 && (isStarting || calls.size > 0)) {
-      if (this.#waiting.size > 0 && this.#attempt === undefined) this.#dial()
-      const idle = isStarting ? this.#attempt!.then(() => calls.idle()) : calls.idle()
+      const attempt = this.dialNow()
+      const idle = isStarting ? attempt!.then(() => calls.idle()) : calls.idle()
       await withDeadline(this.clock, limitMs, idle, () => undefined)
     }
     await this.close()

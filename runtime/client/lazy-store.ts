@@ -12,7 +12,7 @@ import { INVOKE, INVOKE_METHOD, INVOKE_PLUGIN } from '../../core/store/internal.
 import type { StoreOperation } from '../../core/store/operation.ts'
 import { type PluginMethod, StoreMethods, addPluginMethod } from '../../core/store/store-methods.ts'
 import { NO_GUARD } from '../../core/store/write/guard.ts'
-import { DeferredStore } from '../waiting/deferred-store.ts'
+import { type Deferral, DeferredStore } from '../waiting/deferred-store.ts'
 import type { NodeHello } from '../protocol/messages.ts'
 import type { EndpointClient } from './client.ts'
 import {
@@ -40,6 +40,7 @@ class Startup {
   readonly earlyMethods: MethodRunner
   /** Of the first connection. */
   hello: NodeHello | undefined
+  isClosing = false
   readonly #parts: LazyParts
   #assembled: ReturnType<LazyParts['assemble']> | undefined
 
@@ -73,7 +74,14 @@ class Startup {
   }
 
   async close(): Promise<void> {
-    const cleanups = [this.earlyMethods.close(), this.#assembled?.methods.close()]
+    const started = this.earlyMethods.started()
+    if (started !== undefined) await started
+    this.isClosing = true
+    const early = this.earlyMethods.close()
+    // The further steps of a method could not be made once the client refuses calls.
+    if (this.hello === undefined && this.earlyMethods.isBusy)
+      await Promise.race([this.client.dialNow(), early])
+    const cleanups = [early, this.#assembled?.methods.close()]
     // Without a first connection nothing needs to be released, and a cleanup would only wait for one.
     const isCleaning = this.hello !== undefined && cleanups.some((cleanup) => cleanup !== undefined)
     if (isCleaning) for (const cleanup of cleanups) await cleanup
@@ -87,6 +95,8 @@ class LazyClientStore extends StoreMethods {
   readonly #defaults: StoreDefaults
   readonly #derive: (hello: NodeHello) => RemoteStore
   readonly #later: DeferredStore
+  /** For calls that must not overtake an early method whose code is loading. */
+  readonly #afterMethods: DeferredStore
   #remote: RemoteStore | undefined
   /** The stores that methods get before the first connection, by the name of the method. */
   #forMethods: Map<string, LazyClientStore> | undefined
@@ -97,13 +107,19 @@ class LazyClientStore extends StoreMethods {
     this.#startup = startup
     this.#defaults = defaults
     this.#derive = derive
-    this.#later = new DeferredStore({
+    const deferral: Deferral = {
       clock: startup.client.clock,
       defaults,
       knowsTimeout: false,
       check: (options, allowed) => startup.check(defaults, options, allowed),
       wait: (deadline, held, run) => startup.client.whenConnected(deadline, held, run),
       store: () => this.#remoteFor(startup.hello!),
+    }
+    this.#later = new DeferredStore(deferral)
+    this.#afterMethods = new DeferredStore({
+      ...deferral,
+      wait: (deadline, held, run) => startup.earlyMethods.order.inTurn(deadline, held, run),
+      store: () => this,
     })
   }
 
@@ -117,8 +133,12 @@ class LazyClientStore extends StoreMethods {
     return this.#remote ?? (hello && unlessThrown(() => this.#remoteFor(hello)))
   }
 
+  get #mustWait(): boolean {
+    return this.#startup.earlyMethods.order.mustWait
+  }
+
   override readonly with = (given: StoreDefaults): Store => {
-    const direct = this.#direct
+    const direct = this.#mustWait ? undefined : this.#direct
     if (direct !== undefined) return direct.with(given)
     const changed = copyOptions(given)
     // `withoutGuards` passes no option, but a mark for the store that takes the calls.
@@ -130,6 +150,7 @@ class LazyClientStore extends StoreMethods {
   }
 
   override [INVOKE](operation: StoreOperation, ...given: unknown[]): Promise<unknown> {
+    if (this.#mustWait) return this.#afterMethods.invoke(operation, given)
     return this.#direct?.[INVOKE](operation, ...given) ?? this.#later.invoke(operation, given)
   }
 
@@ -140,9 +161,11 @@ class LazyClientStore extends StoreMethods {
   // ------------------------------------------------------------------------------------ plugins
 
   override [INVOKE_METHOD](name: string, given: readonly unknown[]): Promise<unknown> | undefined {
-    const direct = this.#direct
+    const { earlyMethods, isClosing } = this.#startup
+    // It may have to follow an early method, or be a step of one that `close` waits for.
+    const isEarly = (this.#mustWait || (isClosing && earlyMethods.isBusy)) && name in earlyMethods.owners
+    const direct = isEarly ? undefined : this.#direct
     if (direct !== undefined) return direct[INVOKE_METHOD](name, given)
-    const { earlyMethods } = this.#startup
     const plugin = earlyMethods.owners[name]
     // It starts at once, because only the method knows where its deadline and its signal are.
     return plugin === undefined ? undefined : earlyMethods.call(name, this.#forMethod(name, plugin), given)
@@ -160,9 +183,11 @@ class LazyClientStore extends StoreMethods {
   }
 
   override [INVOKE_PLUGIN](name: string, method: PluginMethod, given: unknown): unknown {
+    const known = this.#startup.operations.get(name) ?? method
+    if (this.#mustWait && !known.isStream) return this.#afterMethods.invokePlugin(name, known, given)
     const direct = this.#direct
     if (direct !== undefined) return direct[INVOKE_PLUGIN](name, method, given)
-    return this.#later.invokePlugin(name, this.#startup.operations.get(name) ?? method, given)
+    return this.#later.invokePlugin(name, known, given)
   }
 }
 

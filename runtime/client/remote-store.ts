@@ -45,7 +45,7 @@ import {
 import { CallRevision, ResumableStream } from './resumable-stream.ts'
 import type { EndpointClient } from './client.ts'
 import { addMethodsOf } from './known-hello.ts'
-import { DeferredStore } from '../waiting/deferred-store.ts'
+import { type Deferral, DeferredStore } from '../waiting/deferred-store.ts'
 import { RemoteCalls, type Sending, rulesOf, withoutOption } from './remote-calls.ts'
 import { conditionalWrite, runRemoteTransaction } from './remote-transactions.ts'
 import { remoteEntries, remoteRecords } from './remote-pages.ts'
@@ -157,6 +157,8 @@ export class RemoteStore extends StoreMethods implements Remote {
   }
 
   override [INVOKE](operation: StoreOperation, ...given: unknown[]): Promise<unknown> {
+    if (this.#methods?.order.mustWait === true && operation.effect !== 'read')
+      return this.#afterMethods(this.#methods).invoke(operation, given)
     return mayTrace() ? this.#invokeTraced(operation, given) : this.#invoke(operation, given, undefined)
   }
 
@@ -259,6 +261,8 @@ export class RemoteStore extends StoreMethods implements Remote {
   override [INVOKE_PLUGIN](name: string, method: PluginMethod, given: unknown): unknown {
     if (this.#operations?.[name] === undefined && this.#client.mayLearn)
       return this.#afterConnecting().invokePlugin(name, method, given)
+    if (this.#methods?.order.mustWait === true && isOrdered(this.#operations?.[name]))
+      return this.#afterMethods(this.#methods).invokePlugin(name, method, given)
     // Another node in this process may have a plugin with an operation of that name, and of the other kind.
     if (!(this.#operations?.[name] ?? method).isStream)
       return mayTrace()
@@ -285,15 +289,23 @@ export class RemoteStore extends StoreMethods implements Remote {
     return stream
   }
 
+  /** For a write that must not overtake a method whose code is loading. */
+  #afterMethods({ order }: MethodRunner): DeferredStore {
+    return this.#deferred((deadline, held, run) => order.inTurn(deadline, held, run))
+  }
+
   /** For an operation that the last node lacked: the next one may have its plugin. */
   #afterConnecting(): DeferredStore {
-    const client = this.#client
+    return this.#deferred((deadline, held, run) => this.#client.whenConnected(deadline, held, run))
+  }
+
+  #deferred(wait: Deferral['wait']): DeferredStore {
     return new DeferredStore({
-      clock: client.clock,
+      clock: this.#client.clock,
       defaults: this.#defaults,
       knowsTimeout: true,
       check: (options, allowed) => this.#calls.check(options as object, allowed),
-      wait: (deadline, held, run) => client.whenConnected(deadline, held, run),
+      wait,
       store: () => this,
     })
   }
@@ -405,6 +417,10 @@ export class RemoteStore extends StoreMethods implements Remote {
     return page === undefined ? valueIfAny(reply.values, result) : this.#records(reply, call)
   }
 }
+
+/** Whether the calls of an operation keep their place among the writes of their store. */
+export const isOrdered = (offered: OfferedOperation | undefined): boolean =>
+  offered?.effect === 'write' && !offered.isStream && offered.passes !== 'all'
 
 function staysHere(operation: string, field: string, found: string): ConcordError {
   const text = `${operation}: ${field}: found ${found}, which cannot leave this process; expected data`

@@ -12,6 +12,7 @@ import { CallEvents } from '../../core/store/call-events.ts'
 import { AccessMonitor } from '../../core/store/access-monitor.ts'
 import { Admission } from '../../core/store/admission.ts'
 import { holdingAnswers } from '../../core/store/write/held-answers.ts'
+import { CallOrder } from '../../core/store/write/call-order.ts'
 import { KeyLocks } from '../../core/store/txn/key-locks.ts'
 import { ConcordError } from '../../core/errors.ts'
 import type { NodeEvents } from '../../core/api/hook-events.ts'
@@ -51,7 +52,7 @@ import type { EndpointNode } from '../server/methods.ts'
 import type { Endpoint } from '../server/socket-server.ts'
 import type { Sessions } from '../server/sessions.ts'
 import { VERSION } from '../../core/base/version.ts'
-import { CONTROL } from '../../core/store/internal.ts'
+import { CONTROL, FOR_ANOTHER_CALLER } from '../../core/store/internal.ts'
 
 /** The events of `db.on`. */
 export interface ConcordEvents extends Omit<NodeEvents, 'started'> {
@@ -135,6 +136,8 @@ export const nodeListeners = <Events>(log: Log): Listeners<Events> =>
 export interface NodeControl {
   /** Plugins may still use the store to finish their work when calls of all others are refused. */
   readonly forPlugins: Kv
+  /** For plugins that call as the application does, on behalf of many callers. */
+  readonly asApplication: Kv
   /** For clients in other processes. */
   readonly forClients: EndpointNode
   /** The error for clients in other processes, if they are refused, as far as is known yet. */
@@ -220,21 +223,29 @@ export class OpenNode extends Kv implements Concord {
       iterators,
       keyLocks: new KeyLocks(parts.clock),
       localRefusal: firstState && (() => firstState.refusal),
+      stepRefusal: () => this.#unguarded(),
       hold: holdingAnswers(host.holds),
       status: (reader: StatusReader) => this.#status(id, reader),
       leave: (call: CallDeadline) => this.#shutdown.departure.leave(call),
     }
-    super({ ...shared, refusal: () => this.#refusal() })
+    const reachLog = async (): Promise<unknown> =>
+      replicatedLog.readPoint('strong', 0, { deadlineMs: rules.nowMs() + rules.timeoutMs })
+    // Arguments take more memory than the commands that are encoded from them.
+    const order = new CallOrder(parts.clock, 2 * queueBytes, reachLog)
+    super({ ...shared, refusal: () => this.#refusal() }, order)
     const forPlugins = new Kv({
       ...shared,
       rules: { ...rules, caller: 'plugin' },
       refusal: () => this.#unguarded(),
     })
-    const forClients = new Kv({
-      ...shared,
-      rules: { ...rules, caller: 'client' },
-      refusal: () => this.#refusal(),
-    })
+    const forClients = new Kv(
+      {
+        ...shared,
+        rules: { ...rules, caller: 'client' },
+        refusal: () => this.#refusal(),
+      },
+      order.another(),
+    )
     this.#control = OpenNode.#controlOf(this, forPlugins, withVerbs(forClients, host))
     const limits = memoryLimits(config, memoryOfProcess())
     this.#readers = new OpenReaders(parts.clock, iterators, () => replicatedLog.machine, limits)
@@ -315,6 +326,7 @@ export class OpenNode extends Kv implements Concord {
   static #controlOf(node: OpenNode, forPlugins: Kv, forClients: EndpointNode): NodeControl {
     return {
       forPlugins,
+      asApplication: node[FOR_ANOTHER_CALLER](false),
       forClients,
       get refusalOfClients() {
         return node.#unguarded()

@@ -74,7 +74,7 @@ export function hostPortsOf(
     node: description,
     clock,
     store: () => new PluginStore((): Kv => running()[CONTROL].forPlugins),
-    applicationStore: new PluginStore(running),
+    applicationStore: new PluginStore((): Kv => running()[CONTROL].asApplication),
     space: stateOf,
     stateFor: (plugin, authority) => stateOf(plugin).onBehalfOf(authority),
     authorize: async (operation, access, token) => {
@@ -131,7 +131,7 @@ export function hostPortsOf(
         nextId: () => entropy.id(),
         clusterId: () => opening.storage?.identity.clusterId || undefined,
         admit: async (operation, token) =>
-          running()[CONTROL].forClients[AUTHORIZE_CALL](operation, ADMIN, hasTokens() ? { token } : {}),
+          running()[CONTROL].forClients[AUTHORIZE_CALL](operation, ADMIN, hasTokens() ? { token } : {}, true),
       }),
     indexes: (plugin) => pluginIndexes(plugin, logOfPlugins, () => opening.host.hooks),
     sliceSettings: (plugin) => activeSlice(log().machine, plugin)?.settings?.value,

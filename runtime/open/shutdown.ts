@@ -1,7 +1,7 @@
 /** The end of a node, by `close` or by a failure: the order in which its parts stop, and how long each may take. */
 import type { Closed, KeptVote } from '../../core/api/types.ts'
 import { ConcordError, messageOf } from '../../core/errors.ts'
-import type { MethodRunner } from '../../core/host/client-methods.ts'
+import { type MethodRunner, timeLeft } from '../../core/host/client-methods.ts'
 import type { PluginHost } from '../../core/host/host.ts'
 import type { OperationCalls } from '../../core/host/operations/operation-calls.ts'
 import type { ManagedParts } from './managed/managed-parts.ts'
@@ -144,8 +144,17 @@ export class Shutdown {
     const ended = why.error === undefined ? new ConcordError('STOPPED', CLOSED_WHILE_READ) : stopped
     operations.close(ended, 'others')
     this.#parts.managed?.stop()
+    let leftMs = Math.min(methods.shutdownLeftMs, this.#handleMethods?.shutdownLeftMs ?? Infinity)
+    // Before the plugins drain: the further steps of an operation need them.
+    const finishing = why.error === undefined ? operations.finish(leftMs) : undefined
+    if (finishing !== undefined) {
+      const fromMs = clock.monotonicMs()
+      await finishing
+      // Lets the writes that have waited for these operations reach the log.
+      await replicatedLog.pause()
+      leftMs = timeLeft(leftMs, clock.monotonicMs() - fromMs)
+    }
     await host.drain().catch(report)
-    const leftMs = Math.min(methods.shutdownLeftMs, this.#handleMethods?.shutdownLeftMs ?? Infinity)
     await replicatedLog.yieldLeadership(leftMs / 2).catch(report)
     // Give up the snapshot after a quarter of the time, unless its last fsyncs have begun: calls may wait for the next owner.
     const snapshotByMs = clock.monotonicMs() + leftMs / 4

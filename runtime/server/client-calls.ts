@@ -1,6 +1,6 @@
 /** Turns the requests of one client into calls of its node, with the iterators and the locks that the client holds there. */
 import { MalformedError } from '../../core/codec/bytes.ts'
-import { KEY_LOCKS } from '../../core/store/internal.ts'
+import { FOR_ANOTHER_CALLER, KEY_LOCKS } from '../../core/store/internal.ts'
 import { MEMORY, type ReadMemory } from '../../core/store/read-memory.ts'
 import type { Tracer } from '../../core/tracing.ts'
 import {
@@ -13,7 +13,7 @@ import {
 import { ClientLocks } from './client-locks.ts'
 import type { Push } from './credit.ts'
 import { type Iterators, patienceForPlace } from './iterators.ts'
-import { type Request, methodOf } from './methods.ts'
+import { type EndpointNode, type Request, methodOf } from './methods.ts'
 import type { RequestQueue } from './request-queue.ts'
 import type { ClientSessionOptions } from './session-options.ts'
 import { candidacyIn } from './succession.ts'
@@ -52,6 +52,8 @@ export interface InFlight extends Omit<Received, 'values'> {
 
 export class ClientCalls {
   readonly #options: ClientSessionOptions
+  /** With an order of its own, so that the operations of this client hold up no other. */
+  readonly #node: EndpointNode
   readonly #iterators: Iterators
   readonly #locks: ClientLocks
   readonly #push: Push
@@ -60,6 +62,8 @@ export class ClientCalls {
 
   constructor(options: ClientSessionOptions, iterators: Iterators, push: Push) {
     this.#options = options
+    const { runCommand, describeVerbs } = options.node
+    this.#node = Object.assign(options.node[FOR_ANOTHER_CALLER](true), { runCommand, describeVerbs })
     this.#iterators = iterators
     this.#locks = new ClientLocks(options.node[KEY_LOCKS], options.clock)
     this.#push = push
@@ -79,7 +83,7 @@ export class ClientCalls {
 
   /** May throw. */
   run({ id, head, abort, memory }: InFlight, values: readonly unknown[]): Promise<Answer> {
-    const { node, isLocal, progress, tracer } = this.#options
+    const { isLocal, progress, tracer } = this.#options
     // `progress` describes the node, like the hello, and does not call the store.
     if (head.method === 'progress') return Promise.resolve({ head: progress(), values: [] })
     if (head.method === 'ready' && this.isStandby) return this.#ready(head, abort)
@@ -89,7 +93,7 @@ export class ClientCalls {
     }
     const options = optionsOf(head, abort, memory)
     const request = {
-      node,
+      node: this.#node,
       isLocal,
       id,
       head,

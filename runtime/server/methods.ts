@@ -7,7 +7,13 @@ import { ConcordError } from '../../core/errors.ts'
 import type { PluginHost } from '../../core/host/host.ts'
 import { OperationStream } from '../../core/host/operations/operation-stream.ts'
 import type { CommandCall } from '../../core/plugin.ts'
-import { valueConditionOperations, conditionReads, get, put } from '../../core/store/key-operations.ts'
+import {
+  valueConditionOperations,
+  conditionReads,
+  get,
+  isWritingTxn,
+  put,
+} from '../../core/store/key-operations.ts'
 import type { StoreOperation } from '../../core/store/operation.ts'
 import type { Kv } from '../../core/store/kv.ts'
 import type { ReadMemory } from '../../core/store/read-memory.ts'
@@ -168,10 +174,8 @@ export function methodOf({ method }: RequestHead): Method {
 export const releasesSignal = (head: RequestHead, hello: NodeHello): boolean =>
   METHODS.get(head.method)?.releasesSignal === true || offeredFor(head, hello)?.isStream === false
 
-/** A transaction with nothing but `get` is a read. The request has not been checked yet. */
 function isTxnWrite({ request }: RequestHead): boolean {
-  const { success = [], failure = [] } = Object(request) as Partial<TxnRequest>
-  return [success, failure].flat().some((one) => (Object(one) as Partial<TxnOperation>).op !== 'get')
+  return isWritingTxn(request)
 }
 
 /**

@@ -31,16 +31,17 @@ import type { StoreOperation } from '../../core/store/operation.ts'
 import { type PluginMethod, StoreMethods } from '../../core/store/store-methods.ts'
 import { callerKeyOf } from '../../core/store/caller-key.ts'
 import { CALLER_KEY, CONTROL, INVOKE, INVOKE_METHOD, INVOKE_PLUGIN } from '../../core/store/internal.ts'
-import { CallsInProgress } from '../client/calls-in-progress.ts'
+import { CallsInProgress } from '../../core/base/calls-in-progress.ts'
 import { EndpointClient } from '../client/client.ts'
 import { dialerOf } from '../client/dialer.ts'
 import { sendWithFailover } from '../client/failover.ts'
 import { rulesOf } from '../client/remote-calls.ts'
-import { RemoteStore } from '../client/remote-store.ts'
+import { RemoteStore, isOrdered } from '../client/remote-store.ts'
 import { type StreamInput, beginsAtCall } from '../protocol/stream-position.ts'
 import { type Concord, type ConcordEvents, type OpenNode, nodeListeners } from '../open/embedded-node.ts'
 import { systemPorts } from '../system/system-ports.ts'
 import type { NodeHello } from '../protocol/messages.ts'
+import { DeferredStore } from '../waiting/deferred-store.ts'
 import type { DirectCalls } from './direct-calls.ts'
 
 /**
@@ -214,6 +215,25 @@ class SharedStore extends StoreMethods {
     return stores.get(this)
   }
 
+  /** Whether a write would overtake a method whose code is loading. */
+  get #mustWait(): boolean {
+    return this.#common.parts.methods.order.mustWait
+  }
+
+  #afterMethods(): DeferredStore {
+    const { client, parts } = this.#common
+    const defaults = this.#defaults
+    return new DeferredStore({
+      clock: client.clock,
+      defaults,
+      knowsTimeout: true,
+      check: (options, allowed) =>
+        checkCall(rulesOf(client, this.#access.hello), defaults, options as object | undefined, allowed),
+      wait: (deadline, held, run) => parts.methods.order.inTurn(deadline, held, run),
+      store: () => this,
+    })
+  }
+
   #counted<R>(call: Promise<R>): Promise<R> {
     return this.#access.directCalls?.track(call) ?? call
   }
@@ -234,7 +254,7 @@ class SharedStore extends StoreMethods {
   }
 
   override put(key: Key, value: Value, options?: PutOptions): Promise<PutResult> {
-    const direct = this.#directStore()
+    const direct = this.#mustWait ? undefined : this.#directStore()
     return direct ? this.#counted(direct.put(key, value, options)) : super.put(key, value, options)
   }
 
@@ -248,6 +268,8 @@ class SharedStore extends StoreMethods {
     second?: unknown,
     third?: unknown,
   ): Promise<unknown> {
+    if (this.#mustWait && operation.effect !== 'read')
+      return this.#afterMethods().invoke(operation, [first, second, third])
     const direct = this.#directStore()
     // The function of a transaction may run for long, and has no place in the order of writes.
     const isWrite = operation.effect !== 'read' && typeof first !== 'function'
@@ -257,6 +279,7 @@ class SharedStore extends StoreMethods {
 
   override [INVOKE_PLUGIN](name: string, method: PluginMethod, given: unknown): unknown {
     const offered = this.#access.hello.operations?.[name]
+    if (this.#mustWait && isOrdered(offered)) return this.#afterMethods().invokePlugin(name, method, given)
     // A read with a deadline of its own may wait for long. It must not delay `close`, and the client repeats it at the next node.
     const isLongRead = offered?.effect === 'read' && offered.timeoutMs !== undefined
     const direct =

@@ -12,7 +12,7 @@ import type { Clock } from '../../ports.ts'
 import type { Monitoring } from '../../store/access-monitor.ts'
 import type { Admitted } from '../../store/admission.ts'
 import type { Call } from '../../store/call-options.ts'
-import type { CalledStore } from '../../store/plugin-calls.ts'
+import type { CalledStore, StepObserver } from '../../store/plugin-calls.ts'
 import type { ReadBudget } from '../../store/read-budget.ts'
 import { ReadMemory } from '../../store/read-memory.ts'
 import { fingerprintOf } from '../../store/write/copied-values.ts'
@@ -49,6 +49,8 @@ export class AdmittedCall implements WriteAuthority, FieldMaker<OperationCall> {
   readonly call: Call
   readonly input: object
   readonly rights: CallRights
+  /** Set before `run`. */
+  steps: StepObserver | undefined
   readonly #checked: CheckedCall
   readonly #admitted: Admitted | undefined
   readonly #admittedMs: number
@@ -196,7 +198,7 @@ export class AdmittedCall implements WriteAuthority, FieldMaker<OperationCall> {
   #scopedStore(): OperationCall['store'] {
     const { registered, store } = this.#checked
     const defaults = forRequest(this.#storeDefaults(), this.#request)
-    return store.scopedStore(registered.name, defaults, () => this.changed())
+    return store.scopedStore(registered.name, defaults, () => this.changed(), this.steps)
   }
 
   #callerState(): CallerState {

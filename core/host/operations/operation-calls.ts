@@ -4,6 +4,8 @@
  * call the store's method, which calls this.
  */
 import { describe } from '../../base/arguments.ts'
+import { within } from '../../base/deadline.ts'
+import { withDeadline } from '../../base/time.ts'
 import { AbortError, ConcordError, messageOf } from '../../errors.ts'
 import { AdmittedCall, type CheckedCall, newPause } from './admitted-call.ts'
 import type { Access } from '../../api/hook-events.ts'
@@ -12,8 +14,10 @@ import type { CalledStore, PluginCalls } from '../../store/plugin-calls.ts'
 import { type Fields, type Operation, targetIn } from './operation.ts'
 import { checkDefined, checkInput, refuseLocalFields, toleratedFields } from './operation-input.ts'
 import { acceptsGuard } from './operation-guard.ts'
+import { OperationTurn, type SingleWrites, takesTurn } from './operation-turn.ts'
 import { OpenStreams, StreamSource } from './open-streams.ts'
-import { type CallSignals, RunningCall, RunningCalls } from './running-calls.ts'
+import { type CallSignals, RunningCall, RunningCalls, timedOut } from './running-calls.ts'
+import { CallsInProgress } from '../../base/calls-in-progress.ts'
 import type { Clock } from '../../ports.ts'
 import {
   type BegunCall,
@@ -51,6 +55,8 @@ export interface Registered {
 export const BESIDE_INPUT: ReadonlySet<string> = new Set([...OPTIONS.read, 'requestId'])
 const WITH_REQUEST_ID: ReadonlySet<string> = new Set([...OPTIONS.with, 'requestId'])
 const NO_FIELDS = {}
+/** How long a closing node waits for operations that only read. One that takes longer may be waiting for a change. */
+const READS_AT_CLOSE_MS = 1000
 
 /** A call of an operation, as it was made. */
 interface Called {
@@ -73,6 +79,9 @@ export class OperationCalls implements PluginCalls {
   readonly #streams = new OpenStreams()
   /** Calls in progress that return a promise. */
   readonly #running: RunningCalls
+  readonly #singleWrites: SingleWrites = new Map()
+  /** The calls that `finish` waits for. */
+  readonly #unfinished = { reads: new CallsInProgress(), writes: new CallsInProgress() }
 
   constructor(
     operations: ReadonlyMap<string, Registered>,
@@ -94,6 +103,24 @@ export class OperationCalls implements PluginCalls {
   close(error: ConcordError, scope: 'others' | 'all'): void {
     if (scope === 'all') this.#running.close(error)
     this.#streams.end(error, (caller) => scope === 'all' || caller !== 'plugin')
+  }
+
+  /** Resolves when the calls in progress have ended, at the latest after `limitMs`. Undefined if there are none. */
+  finish(limitMs: number): Promise<unknown> | undefined {
+    const { reads, writes } = this.#unfinished
+    if (limitMs === 0 || reads.size + writes.size === 0) return undefined
+    return Promise.all([
+      withDeadline(this.#clock, Math.min(limitMs, READS_AT_CLOSE_MS), reads.idle(), () => undefined),
+      withDeadline(this.#clock, limitMs, writes.idle(), () => undefined),
+    ])
+  }
+
+  /** Undefined for a call that a closing node ends: one of a plugin, a long read, and a long call of another process. */
+  #countOf({ effect, timeoutMs }: Operation, store: CalledStore): CallsInProgress | undefined {
+    const { caller } = store
+    if (caller === 'plugin' || store.within !== undefined) return undefined
+    if (effect === 'read') return timeoutMs === undefined ? this.#unfinished.reads : undefined
+    return timeoutMs === undefined || caller === 'application' ? this.#unfinished.writes : undefined
   }
 
   whileAuthorized<T>(source: AsyncIterable<T>, admitted: Admitted, store: CalledStore): AsyncIterable<T> {
@@ -164,12 +191,32 @@ export class OperationCalls implements PluginCalls {
     const calledAt = store.revision()
     const running = new RunningCall(one.name)
     const startedMs = this.#clock.monotonicMs()
-    // Awaited even if the call is admitted at once: `run` never begins within the caller's own code.
-    const admitted = await this.#admit(one, called, running, startedMs)
+    const { order } = store
+    const turn =
+      order && takesTurn(one.operation)
+        ? new OperationTurn(order, one.operation, this.#singleWrites)
+        : undefined
+    const unfinished = this.#countOf(one.operation, store)
+    unfinished?.begin()
+    let admitted: AdmittedCall
+    try {
+      // Awaited even if the call is admitted at once: `run` never begins within the caller's own code.
+      admitted = await this.#admit(one, called, running, startedMs)
+      const waiting = turn?.wait(admitted.call)
+      if (waiting !== undefined) await waiting
+      const earlierWrite = turn?.begin()
+      if (earlierWrite !== undefined) await afterWrite(this.#clock, earlierWrite, admitted.call, one.name)
+    } catch (error) {
+      turn?.end(false)
+      unfinished?.end()
+      throw error
+    }
+    admitted.steps = turn
     this.#running.begin(running, admitted.call)
     let failure: unknown
     try {
       const returned = admitted.run(calledAt)
+      turn?.returned()
       const returnedMs = this.#clock.monotonicMs()
       const pending = this.#running.wait(running, returned, returnedMs)
       const result = pending === undefined ? returned : await pending
@@ -190,6 +237,8 @@ export class OperationCalls implements PluginCalls {
     } finally {
       this.#running.end(running, failure)
       admitted.detachMemory()
+      turn?.end(failure === undefined)
+      unfinished?.end()
     }
   }
 
@@ -322,6 +371,11 @@ export class OperationCalls implements PluginCalls {
       ? admittedLater(valid, admitting)
       : new AdmittedCall(valid, admitting, nowMs)
   }
+}
+
+/** Resolves when an earlier write has ended, whatever its outcome. */
+function afterWrite(clock: Clock, write: Promise<unknown>, call: Call, name: string): Promise<unknown> {
+  return within(clock, call, Promise.allSettled([write]), () => timedOut(name))
 }
 
 async function admittedLater(checked: CheckedCall, admitting: Promise<Admitted>): Promise<AdmittedCall> {

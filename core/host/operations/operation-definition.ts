@@ -14,6 +14,7 @@ const FIELDS = [
   'isAdminChange',
   'isFallback',
   'passes',
+  'isPipelined',
   'target',
   'isPart',
   'isRefusal',
@@ -85,9 +86,11 @@ export function checkOperations(plugin: string, operations: unknown): void {
       throw invalid(plugin, `${at}.summary`, summary, 'a sentence for the help')
     if (!EFFECTS.includes(effect)) throw invalid(plugin, `${at}.effect`, effect, EFFECTS.join(', '))
     if (typeof run !== 'function') throw invalid(plugin, `${at}.run`, run, 'a function')
-    const { timeoutMs, isPart, isRefusal, passes } = operation
+    const { timeoutMs, isPart, isRefusal, passes, isPipelined } = operation
     if (isRefusal !== undefined && typeof isRefusal !== 'function')
       throw invalid(plugin, `${at}.isRefusal`, isRefusal, 'a function of the result')
+    if (isPipelined !== undefined && typeof isPipelined !== 'boolean')
+      throw invalid(plugin, `${at}.isPipelined`, isPipelined, 'true or false')
     if (isPart !== undefined && typeof isPart !== 'function')
       throw invalid(plugin, `${at}.isPart`, isPart, 'a function of the input')
     if (timeoutMs !== undefined && !(Number.isSafeInteger(timeoutMs) && (timeoutMs as number) > 0))

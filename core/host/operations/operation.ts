@@ -154,7 +154,8 @@ export interface OperationCall<Service = unknown, Command = unknown, Result = un
    */
   readonly calledAt: Revision
   /**
-   * Aborts when the caller aborts or disconnects, at the deadline, and when the node closes. For a stream also when its
+   * Aborts when the caller aborts or disconnects, at the deadline, and when a closing node stops waiting for the call: after
+   * `shutdownMs`, or 1 s for a read. For a stream also when its
    * caller has lost its permissions.
    */
   readonly signal: AbortSignal
@@ -252,6 +253,13 @@ export interface OperationDeclaration<F extends Fields, Input> {
    * Default: none.
    */
   readonly passes?: 'all' | 'reads' | undefined
+  /**
+   * How a call with the effect `write` keeps its place among the writes of its caller. `false`: `run` begins when the earlier
+   * ones are applied, and later ones wait until it has ended, or has run for about a second. `true`: later ones wait only for
+   * the writes that `run` begins before its first `await`, so concurrent calls are batched; its reads may miss earlier writes.
+   * Default: `true` with `passes`, and while all calls at this node have consisted of one such write without a condition.
+   */
+  readonly isPipelined?: boolean | undefined
   /**
    * The string fields of the input that identify the object of a call: the id of a token, the name of a role. They appear in
    * telemetry and in the audit log, so they must contain neither a value nor a secret. The `id` of the result, if there is

@@ -209,7 +209,7 @@ export class RunningCalls {
   }
 }
 
-const timedOut = (operation: string): ConcordError =>
+export const timedOut = (operation: string): ConcordError =>
   new ConcordError('TIMEOUT', `${operation} has not ended in time`, {
     outcome: 'not-applied',
     retryable: true,

@@ -56,6 +56,7 @@ import {
 } from '../../machine/index.ts'
 import { Writer } from '../../codec/bytes.ts'
 import type { StoreDefaults } from '../../api/store.ts'
+import type { Step, StepObserver } from '../../store/plugin-calls.ts'
 import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import type {
   DeleteResult,
@@ -79,6 +80,8 @@ const SCAN_STEP = 256
 
 /** The caller for whom an operation writes to its plugin's space and slice. */
 export interface WriteAuthority {
+  /** Undefined if the operation has no place among the writes of its caller. */
+  readonly steps?: StepObserver | undefined
   /** The signal, the remaining time and the guard of the operation. */
   defaults(): Pick<StoreDefaults, 'signal' | 'timeoutMs' | 'guard'>
   /** Authorizes the caller by this node's current state; undefined for a public operation. Throws if it is refused. */
@@ -161,7 +164,7 @@ export class PluginState implements PluginSpace {
   }
 
   async getEntry<T = unknown>(key: Key, options?: ReadOptions): Promise<Entry<T> | undefined> {
-    const call = this.#check(options, OPTIONS.read)
+    const call = this.#check(options, OPTIONS.read, 'read')
     checkKey(key)
     const { clusterTime } = await this.#log().readPoint(call.consistency, call.minRevision, call)
     // Written again in the meantime, the key may be due again.
@@ -182,7 +185,7 @@ export class PluginState implements PluginSpace {
     request: Pick<TxnRequest, 'compare' | 'success'>,
     options?: WriteOptions,
   ): Promise<{ readonly succeeded: boolean; readonly revision: Revision }> {
-    const call = this.#check(options, OPTIONS.write)
+    const call = this.#check(options, OPTIONS.write, 'conditional-write')
     const txn = checkTxn(copyArgument(request), this.#log().machine.settings.batch)
     const space = await this.#space(call)
     const { succeeded, revision } = await this.#propose<TxnDone>(call, (writer, origin, maxBytes) =>
@@ -194,7 +197,7 @@ export class PluginState implements PluginSpace {
 
   async put(key: Key, given: Value, options?: PutOptions): Promise<PutResult> {
     const value = copyArgument(given)
-    const call = this.#check(options, OPTIONS.put)
+    const call = this.#check(options, OPTIONS.put, 'write')
     checkKey(key)
     const ttlMs = checkTtl(call.options.ttl)
     const space = await this.#space(call)
@@ -206,7 +209,7 @@ export class PluginState implements PluginSpace {
   }
 
   async delete(key: Key, options?: WriteOptions): Promise<DeleteResult> {
-    const call = this.#check(options, OPTIONS.write)
+    const call = this.#check(options, OPTIONS.write, 'write')
     checkKey(key)
     const space = await this.#space(call)
     const done = await this.#propose<DeleteResult>(call, (writer, origin) =>
@@ -239,7 +242,7 @@ export class PluginState implements PluginSpace {
     const command = copyArgument(given)
     if (this.#sliceVersion === undefined)
       throw new ConcordError('PLUGIN_INVALID', `plugin "${this.#plugin}" has no slice`)
-    const checked = this.#check(options, PROPOSE_OPTIONS)
+    const checked = this.#check(options, PROPOSE_OPTIONS, 'write')
     const version = options?.version === undefined ? this.#sliceVersion : this.#checkVersion(options.version)
     const call = options?.freesMemory === true ? { ...checked, freesMemory: true } : checked
     // Awaited even if the slice is active, like the space of a `put`: commands are proposed in the order of their calls.
@@ -283,15 +286,18 @@ export class PluginState implements PluginSpace {
     )
   }
 
-  #check(options: object | undefined, allowed: ReadonlySet<string>): Call {
+  #check(options: object | undefined, allowed: ReadonlySet<string>, step: Step): Call {
+    this.#authority?.steps?.began(step)
     return checkCall(this.#rules, this.#authority?.defaults() ?? {}, options, allowed)
   }
 
   async #space(call: Call): Promise<number> {
     const known = this.#keyspace()
     if (known !== undefined) return known.id
-    const done = await this.#propose<SpaceDone>(call, (writer, origin) =>
-      encodeSpace(writer, { space: USERS, ...origin }, this.#plugin),
+    const done = await this.#propose<SpaceDone>(
+      call,
+      (writer, origin) => encodeSpace(writer, { space: USERS, ...origin }, this.#plugin),
+      true,
     )
     return done.space
   }
@@ -310,14 +316,24 @@ export class PluginState implements PluginSpace {
     await this.#log().confirmSlice(this.#plugin, version, call)
     const known = this.#activeSlice(version)
     if (known !== undefined) return known
-    const done = await this.#propose<SpaceDone>(call, (writer, origin) =>
-      encodeSliceRegister(writer, { space: USERS, ...origin }, this.#plugin, version),
+    const done = await this.#propose<SpaceDone>(
+      call,
+      (writer, origin) => encodeSliceRegister(writer, { space: USERS, ...origin }, this.#plugin, version),
+      true,
     )
     return done.space
   }
 
-  /** If rights have changed before the command is applied, it is authorized and proposed again, until the deadline. */
-  async #propose<R extends CommandResult>(call: Call, encode: EncodeCommand): Promise<R> {
+  /**
+   * If rights have changed before the command is applied, it is authorized and proposed again, until the deadline.
+   *
+   * @param isPreparation the command only creates the space or the slice for the caller's write.
+   */
+  async #propose<R extends CommandResult>(
+    call: Call,
+    encode: EncodeCommand,
+    isPreparation = false,
+  ): Promise<R> {
     const log = this.#log()
     for (;;) {
       const entering = this.#authority?.admit()
@@ -325,7 +341,12 @@ export class PluginState implements PluginSpace {
       if (mustEnableGuards(log, call.guard)) await log.within(enableGuards(log, call), withGrace(call))
       const origin = { actor: admitted?.request.actor, rights: admitted?.rights }
       try {
-        return await log.propose<R>((writer) => encode(writer, origin, log.machine.settings.valueBytes), call)
+        const result = log.propose<R>(
+          (writer) => encode(writer, origin, log.machine.settings.valueBytes),
+          call,
+        )
+        if (!isPreparation) this.#authority?.steps?.proposed(result)
+        return await result
       } catch (error) {
         if (ConcordError.is(error) && error.code === 'RIGHTS_CHANGED') continue
         if (call.requestId === undefined || !mayHideFirstResult(error)) throw error

@@ -66,6 +66,7 @@ export const limitOperations = {
     access,
     effect: 'write',
     requestId: true,
+    isPipelined: true,
     target: ['key'],
     isRefusal,
     result: {
@@ -133,6 +134,7 @@ export const limitOperations = {
     access,
     effect: 'write',
     requestId: true,
+    isPipelined: true,
     target: ['key'],
     isRefusal,
     result: {
@@ -171,6 +173,7 @@ export const limitOperations = {
     access,
     effect: 'write',
     requestId: true,
+    isPipelined: true,
     target: ['key'],
     result: {
       type: 'object',

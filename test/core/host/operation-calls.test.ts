@@ -70,10 +70,10 @@ describe('an operation that does not end', () => {
       }
     })
 
-    test(`rejects when the node closes: ${effect}`, async (t) => {
+    test(`rejects when the node closes, after shutdownMs: ${effect}`, async (t) => {
       for (const isObedient of [false, true]) {
         const { run, reason, begun } = endless(isObedient)
-        const db = await nodeWith(t, { hang: declared({ effect, run }) })
+        const db = await nodeWith(t, { hang: declared({ effect, run }) }, { shutdownMs: 10 })
         const result = failure(call(db, 'hang'))
         await begun
         await db.close()

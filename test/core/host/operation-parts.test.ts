@@ -133,7 +133,9 @@ describe('the call of an operation', () => {
     const calls = await Promise.all(Object.values(runs).map(({ kept }) => kept))
     caller.abort(new Error('enough'))
     await clock.advance(110)
-    await db.close()
+    const closed = db.close()
+    await clock.advance(1000)
+    await closed
     await Promise.all(ends)
     const reasons = [/the call is over/, /enough/, /has not ended in time/, /stopped/]
     for (const [at, { signal }] of calls.entries()) {

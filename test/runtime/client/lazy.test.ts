@@ -33,7 +33,7 @@ async function early(t: TestContext, options?: ConnectOptions): Promise<{ dir: s
 
 /** Resolves when an attempt has failed, and the client pauses. */
 const pausing = (clock: ManualClock): Promise<unknown> =>
-  until('the client pauses', () => clock.delaysMs.some((ms) => ms <= 200))
+  until('the client pauses', () => clock.delaysMs.some((ms) => ms >= 100 && ms <= 200))
 
 const desk = definePlugin({
   name: 'desk',

@@ -7,6 +7,7 @@ import { chmod, stat } from 'node:fs/promises'
 import { Socket, createServer } from 'node:net'
 import { join } from 'node:path'
 import { describe, test, type TestContext } from 'node:test'
+import { Kv } from '../../../core/store/kv.ts'
 import { definePlugin } from '../../../core/plugin.ts'
 import { INVOKE, RUN_COMMAND } from '../../../core/store/internal.ts'
 import { KIND } from '../../../runtime/protocol/frames.ts'
@@ -119,11 +120,15 @@ describe('calls that the contract suite does not cover', () => {
     const taken = Promise.withResolvers<{ index: number; revision: number }>()
     const real = node[INVOKE].bind(node)
     const asked: unknown[] = []
-    node[INVOKE] = (operation, ...given) => {
+    const invoke: typeof real = (operation, ...given) => {
       if (operation.name !== 'cluster.snapshot') return real(operation, ...given)
       asked.push(given[0])
       return asked.length === 1 ? real(operation, ...given) : taken.promise
     }
+    // Each client has a store of its own.
+    const original = Kv.prototype[INVOKE]
+    Kv.prototype[INVOKE] = invoke
+    t.after(() => void (Kv.prototype[INVOKE] = original))
     assert.equal((await db.cluster.snapshot({ timeoutMs: 60_000 })).index > 0, true)
     assert.ok((asked[0] as { readonly timeoutMs: number }).timeoutMs > 5000, 'the deadline of the call')
     const hasty = rejection(db.cluster.snapshot({ timeoutMs: 20 }))

@@ -1,0 +1,195 @@
+// What a plugin's operations and methods get without any code of their own: their place among the writes of their caller, and
+// their end before `close()`.
+
+import assert from 'node:assert/strict'
+import { join } from 'node:path'
+import { type TestContext, describe, test } from 'node:test'
+import type { MethodContext, OperationCall } from '../../../core/plugin.ts'
+import { type ConcordError, type Config, type Store, connect } from '../../../runtime/index.ts'
+import { openParty } from '../../runtime/shared/parties.ts'
+import { stopSystemClock } from '../../support/clock.ts'
+import { atEnd, fileNode, temporary } from '../../support/node.ts'
+import { rejection } from '../../support/outcome.ts'
+import { call, declared, nodeWith, pluginOf } from './surfaces.ts'
+
+const RULE = { limit: 1000, window: 600 }
+const writing = (run: (call: OperationCall) => unknown, more?: object) =>
+  declared({ effect: 'write', run, ...more })
+
+const operations = {
+  double: writing(async ({ store }) => store.put('n', 2 * (await store.get<number>('n'))!)),
+  twice: writing(async ({ store }) => {
+    await store.put('n', -1)
+    await store.put('n', -2)
+  }),
+  nested: writing(async ({ store }) => {
+    await call(store, 'double')
+    await store.limit('nested', RULE)
+    await call(store, 'double')
+  }),
+}
+
+const methods = {
+  async steps({ store }: MethodContext) {
+    await store.put('a', 1)
+    await store.limit('steps', RULE)
+    await store.put('b', 2)
+  },
+  async present({ store, onClose }: MethodContext) {
+    await store.put('present', true)
+    onClose(() => store.delete('present'))
+  },
+}
+
+const sample = pluginOf(operations, 'sample', { methods })
+const config = { use: [sample], plugins: { sample: true, coordination: true } } as Config
+
+async function nodeIn(t: TestContext): Promise<{ node: Closable; dir: string; data: string }> {
+  const dir = await temporary(t)
+  return { node: await fileNode(t, dir, config), dir, data: join(dir, 'data') }
+}
+
+type Closable = Store & { close(): Promise<void> }
+
+const KINDS: Record<string, (t: TestContext, dir: string) => Promise<Closable>> = {
+  'open()': (t, dir) => fileNode(t, dir, config),
+  shared: (_, dir) => openParty({ ...config, log: { level: 'silent' }, storage: { dir: join(dir, 'data') } }),
+  async 'connect()'(t, dir) {
+    await fileNode(t, dir, config)
+    return connect(join(dir, 'data'), { use: [sample] })
+  },
+  async 'a lazy connect()'(t, dir) {
+    await fileNode(t, dir, config)
+    return connect(join(dir, 'data'), { use: [sample], lazy: true })
+  },
+}
+
+for (const [name, openIn] of Object.entries(KINDS)) {
+  describe(name, () => {
+    const opened = async (t: TestContext, dir?: string): Promise<Closable> => {
+      const db = await openIn(t, dir ?? (await temporary(t)))
+      atEnd(t, () => db.close())
+      return db
+    }
+
+    test('an operation sees the writes before it, and is followed by those after it', async (t) => {
+      const db = await opened(t)
+      await Promise.all([
+        db.put('n', 1),
+        call(db, 'double'),
+        db.increment('n'),
+        call(db, 'nested'),
+        db.increment('n'),
+      ])
+      assert.equal(await db.get('n'), 13)
+      for (const round of [1, 2]) {
+        await Promise.all([call(db, 'twice'), db.put('n', round)])
+        assert.equal(await db.get('n'), round)
+      }
+    })
+
+    test('the first call of a method is not overtaken while its code loads', async (t) => {
+      const db = await opened(t)
+      const value = { n: 1 }
+      const calls = [db.limit('k', RULE), db.limits.reset({ key: 'k' }), db.put('k', value)] as const
+      value.n++
+      assert.deepEqual((await Promise.all(calls))[1], { reset: true })
+      assert.deepEqual(await db.get('k'), { n: 1 })
+    })
+
+    test('close() finishes operations and methods of several steps, and the writes behind them', async (t) => {
+      const db = await opened(t)
+      const calls = Promise.all([db.put('n', 1), call(db, 'nested'), db.increment('n'), call(db, 'steps')])
+      await Promise.all([db.close(), calls])
+      assert.equal((await rejection(db.limit('k', RULE))).code, 'STOPPED')
+    })
+  })
+}
+
+test('close() runs an onClose function that a method adds meanwhile', async (t) => {
+  const { node, data } = await nodeIn(t)
+  const db = await connect(data, { use: [sample] })
+  await Promise.all([call(db, 'present'), db.close()])
+  assert.equal(await node.get('present'), undefined)
+})
+
+describe('an operation that waits', () => {
+  async function waiting(t: TestContext) {
+    const gate = Promise.withResolvers<void>()
+    const begun = Promise.withResolvers<void>()
+    const wait = writing(() => {
+      begun.resolve()
+      return gate.promise
+    })
+    const dir = await temporary(t)
+    const node = await fileNode(t, dir, { use: [pluginOf({ wait })], plugins: { sample: true } } as Config)
+    atEnd(t, async () => gate.resolve())
+    return { node, data: join(dir, 'data'), begun: begun.promise, end: gate.resolve }
+  }
+
+  test('loses its place, because it may wait for a later write', async (t) => {
+    const { node, end } = await waiting(t)
+    await Promise.all([call(node, 'wait'), node.put('k', 1).then(() => end())])
+  })
+
+  test('holds up no other client, and no read', async (t) => {
+    stopSystemClock(t)
+    const { node, data, begun, end } = await waiting(t)
+    const [one, other] = [await connect(data), await connect(data)]
+    atEnd(t, () => Promise.all([one.close(), other.close()]))
+    const calls = Promise.all([call(one, 'wait'), one.put('k', 'last')])
+    await begun
+    await Promise.all([other.put('k', 'early'), node.put('k', 'early')])
+    assert.equal(await one.get('k'), 'early')
+    end()
+    await calls
+    assert.equal(await one.get('k'), 'last')
+  })
+
+  test('lets the writes behind it end at their deadline and by their signal, without effect', async (t) => {
+    const clock = stopSystemClock(t)
+    const { node, begun, end } = await waiting(t)
+    const caller = new AbortController()
+    const waited = call(node, 'wait')
+    const ends = [node.put('k', 1, { timeoutMs: 50 }), node.put('k', 2, { signal: caller.signal })].map(
+      rejection,
+    )
+    await begun
+    caller.abort()
+    await clock.advance(50)
+    const [late, aborted] = (await Promise.all(ends)) as ConcordError[]
+    assert.deepEqual(
+      [late!.code, late!.outcome, aborted!.name, aborted!.outcome],
+      ['TIMEOUT', 'not-applied', 'AbortError', 'not-applied'],
+    )
+    end()
+    await waited
+    assert.equal(await node.get('k'), undefined)
+  })
+})
+
+test('the writes that wait for an operation have a bound', async (t) => {
+  const db = await nodeWith(t, operations, { limits: { queueBytes: 32 * 2 ** 20 } })
+  const value = new Uint8Array(2 ** 19)
+  const calls = [call(db, 'twice'), ...Array.from({ length: 140 }, () => db.put('k', value))]
+  const refusal = await rejection(calls.at(-1)!)
+  assert.match(refusal.message, /too many writes wait for an earlier operation/)
+  await Promise.allSettled(calls)
+})
+
+test('limits, locks and operations of one write share entries of the log with the puts between them', async (t) => {
+  const add = writing(({ store }) => store.increment('n'))
+  const db = await nodeWith(t, { add }, { plugins: { coordination: true } })
+  const round = (at: number): Promise<unknown>[] => [
+    db.limit('k', RULE),
+    db.put('k', at),
+    db.lock(`lock-${at}`),
+    call(db, 'add'),
+  ]
+  await Promise.all(round(-1))
+  const entries = async (): Promise<number> => (await db.status()).stateHash.index
+  const before = await entries()
+  await Promise.all(Array.from({ length: 100 }, (_, at) => round(at)).flat())
+  const written = (await entries()) - before
+  assert.ok(written < 10, `${written} entries`)
+})
