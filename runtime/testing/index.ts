@@ -34,6 +34,6 @@ export const pluginConformance = <O, S>(
 ): Promise<Finding[]> => conformance(plugin, options, builtins)
 
 export type { ConformanceOptions } from './conformance/index.ts'
-export type { ConformanceRule, Finding, Skipped } from './conformance/findings.ts'
+export type { ConformanceRule, ConformanceWarning, Finding, Skipped } from './conformance/findings.ts'
 export type { MetricValue } from './metric-value.ts'
 export type { TestCluster, TestClusterOptions, TestDiscovery, TestNode, TestStart } from './cluster.ts'

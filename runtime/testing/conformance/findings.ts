@@ -57,6 +57,17 @@ export interface Skipped {
   readonly reason: string
 }
 
+/** A call of the plugin that breaks one of the promises of all calls. It does not count as a violation. */
+export interface ConformanceWarning {
+  /**
+   * `stall`: a blocked event loop only delays a call. `close`: `close()` finishes it. `order`: its writes keep their place among
+   * those of its caller. `full-store`: it works at the memory quota.
+   */
+  readonly promise: 'stall' | 'close' | 'order' | 'full-store'
+  /** What was found, and what to do. */
+  readonly message: string
+}
+
 /** Collects findings, each only once. */
 export class Findings {
   readonly all: Finding[] = []

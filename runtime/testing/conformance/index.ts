@@ -10,8 +10,9 @@ import type { BuiltinPlugins, Plugin } from '../../../core/plugin.ts'
 import { didYouMean } from '../../../core/base/hints.ts'
 import type { MetricValue } from '../metric-value.ts'
 import { runBesideBuiltins } from './beside/index.ts'
+import { warningsAboutCalls } from './call-warnings.ts'
 import { checkDefinitionRules, checkOptions, checkRoutes, checkVerbs } from './definition.ts'
-import { type Finding, Findings, type Skipped } from './findings.ts'
+import { type ConformanceWarning, type Finding, Findings, type Skipped } from './findings.ts'
 import { runLifecycle } from './lifecycle.ts'
 import { runRelease } from './release.ts'
 import { checkSliceRules, checkStoredValues } from './slice.ts'
@@ -56,9 +57,14 @@ export interface ConformanceOptions<O, S> {
    * warning of the process lists them.
    */
   readonly onSkipped?: ((skipped: Skipped) => void) | undefined
+  /**
+   * Called for each call of `exercise` that, when it is repeated, fails after a stall, before `close()` or at the memory quota,
+   * or whose writes lose their order. Calls with callbacks are not repeated. Default: a warning of the process for each.
+   */
+  readonly onWarning?: ((warning: ConformanceWarning) => void) | undefined
 }
 
-const OPTIONS = ['options', 'config', 'exercise', 'commands', 'next', 'postgres', 'onSkipped']
+const OPTIONS = ['options', 'config', 'exercise', 'commands', 'next', 'postgres', 'onSkipped', 'onWarning']
 
 /** See `pluginConformance` in runtime/testing/index.ts. @param builtins the plugins that a config may name. */
 export async function conformance<O, S>(
@@ -83,7 +89,7 @@ export async function conformance<O, S>(
   const { log = { level: 'silent' }, ...rest } = config
   const node: Config = { ...rest, log, storage: 'memory' }
   const life = { definition, options: options as object | true, config: node, exercise, builtins }
-  const { recorded, steps } = recordUsage(definition)
+  const { recorded, steps, methodUses } = recordUsage(definition)
   const first = await runLifecycle({ ...life, definition: recorded }, findings)
   checkRoutes(first?.routes ?? [], findings)
   const sliceCommands = [...commands, ...(first?.commands ?? [])]
@@ -100,6 +106,13 @@ export async function conformance<O, S>(
     const next = { ...life, definition: released, options: (given.next?.options ?? options) as object | true }
     const postgres = given.postgres && { postgres: given.postgres }
     skipped.push(...(await runRelease({ previous: life, next, steps, postgres }, findings)))
+  }
+  if (findings.all.length === 0) {
+    const {
+      onWarning = ({ message }) =>
+        process.emitWarning(`plugin "${definition.name}": ${message}`, 'ConcordWarning'),
+    } = given
+    for (const warning of await warningsAboutCalls(life, steps, methodUses)) onWarning(warning)
   }
   if (given.onSkipped === undefined) warnOf(definition.name, skipped)
   else for (const each of skipped) given.onSkipped(each)

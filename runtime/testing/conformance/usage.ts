@@ -4,7 +4,7 @@
  */
 import { copyArgument } from '../../../core/codec/copy-argument.ts'
 import type { AnyDefinition } from '../../../core/host/definition.ts'
-import type { Operation } from '../../../core/plugin.ts'
+import type { ClientMethods, Operation } from '../../../core/plugin.ts'
 
 const MAX_STEPS = 100
 
@@ -19,6 +19,14 @@ export interface OperationUse {
   readonly input: unknown
 }
 
+/** A call of one of the plugin's methods that has succeeded. */
+export interface MethodUse {
+  readonly method: string
+  readonly given: readonly unknown[]
+  /** Its result has functions, as an object has that lives until it is closed. */
+  readonly isLive: boolean
+}
+
 /** A command for the plugin's slice. A slice sees no changes before its first one. */
 export interface Proposal {
   readonly command: unknown
@@ -27,7 +35,12 @@ export interface Proposal {
 export type Step = Put | OperationUse | Proposal
 
 /** The definition, and the steps that the application has made on the first node with it, including refused ones. */
-export function recordUsage(definition: AnyDefinition): { recorded: AnyDefinition; steps: Step[] } {
+export function recordUsage(definition: AnyDefinition): {
+  recorded: AnyDefinition
+  steps: Step[]
+  methodUses: MethodUse[]
+} {
+  const methodUses: MethodUse[] = []
   const steps: Step[] = []
   let nodes = 0
   const add = (step: Step): void => {
@@ -41,11 +54,32 @@ export function recordUsage(definition: AnyDefinition): { recorded: AnyDefinitio
     }
     return [name, { ...operation, run }]
   }
-  const { operations } = definition
+  const recordingMethod = ([name, method]: [string, ClientMethods[string]]): [
+    string,
+    ClientMethods[string],
+  ] => [
+    name,
+    async (ctx, ...given) => {
+      // A callback belongs to `exercise`, which does not expect further calls.
+      const copied = nodes === 1 && !given.some(hasFunction) ? given.map(copyArgument) : undefined
+      const result = await method.call(methods, ctx, ...given)
+      if (copied !== undefined && methodUses.length < MAX_STEPS)
+        methodUses.push({
+          method: name,
+          given: copied,
+          isLive: hasFunction(result) || Symbol.asyncDispose in Object(result),
+        })
+      return result
+    },
+  ]
+  const { operations, methods } = definition
   const recorded: AnyDefinition = {
     ...definition,
     ...(operations !== undefined && {
       operations: Object.fromEntries(Object.entries(operations).map(recording)),
+    }),
+    ...(methods !== undefined && {
+      methods: Object.fromEntries(Object.entries(methods).map(recordingMethod)),
     }),
     setup: (ctx, options) => {
       if (++nodes === 1) {
@@ -68,5 +102,8 @@ export function recordUsage(definition: AnyDefinition): { recorded: AnyDefinitio
       return definition.setup(Object.freeze({ ...ctx, slice }), options)
     },
   }
-  return { recorded, steps }
+  return { recorded, steps, methodUses }
 }
+
+const hasFunction = (value: unknown): boolean =>
+  [value, ...Object.values(Object(value) as object)].some((one) => typeof one === 'function')

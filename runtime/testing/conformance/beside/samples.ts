@@ -66,11 +66,15 @@ export class Sample {
   }
 }
 
-export function callOperation(db: Store, { operation, input }: OperationUse): Promise<unknown> {
-  const path = operation.split('.')
+export const callOperation = (db: Store, { operation, input }: OperationUse): Promise<unknown> =>
+  callByName(db, operation, [input])
+
+/** Calls an operation or a method, such as `tickets.list`. */
+export function callByName(db: Store, name: string, given: readonly unknown[]): Promise<unknown> {
+  const path = name.split('.')
   const method = path.pop()!
-  const group = path.reduce<object>((parent, name) => Reflect.get(parent, name) as object, db)
-  return Reflect.apply(Reflect.get(group, method) as () => Promise<unknown>, group, [input])
+  const group = path.reduce<object>((parent, word) => Reflect.get(parent, word) as object, db)
+  return Reflect.apply(Reflect.get(group, method) as () => Promise<unknown>, group, given)
 }
 
 /** How the steps of `exercise` are repeated. */

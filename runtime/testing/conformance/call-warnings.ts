@@ -1,0 +1,108 @@
+/** Runs the checks of call-promises.ts on the calls that `exercise` has made. Their results are warnings, not violations. */
+import type { Store } from '../../../core/api/store.ts'
+import type { Value } from '../../../core/api/types.ts'
+import { withDeadline } from '../../../core/base/time.ts'
+import { takesTurn } from '../../../core/host/operations/operation-turn.ts'
+import { resolveConfig } from '../../config/index.ts'
+import { openResolved } from '../../open/open.ts'
+import { systemPorts } from '../../system/system-ports.ts'
+import { TIMEOUT_MS } from './beside/checks.ts'
+import { callByName } from './beside/samples.ts'
+import {
+  type Breach,
+  type CallSample,
+  type Subject,
+  checkClose,
+  checkFullStore,
+  checkOrder,
+  checkStall,
+  hasCode,
+} from './call-promises.ts'
+import type { ConformanceWarning } from './findings.ts'
+import { type LifecycleTest, builtinsWith, configWith } from './lifecycle.ts'
+import type { MethodUse, Step } from './usage.ts'
+
+const QUOTA_BYTES = 1024 * 1024
+
+/** A repeated call may be refused for reasons of the plugin. Only these codes show that a promise is broken. */
+const CODES: Readonly<Record<ConformanceWarning['promise'], readonly string[]>> = {
+  stall: ['TIMEOUT', 'NOT_READY', 'NO_LEADER'],
+  close: ['STOPPED'],
+  order: [],
+  'full-store': ['MEMORY_FULL'],
+}
+
+const ADVICE: Readonly<Record<ConformanceWarning['promise'], string>> = {
+  stall: 'Use no shorter time limit than the deadline of the call',
+  close: 'Use call.store in an operation, and declare timeoutMs only if it waits for long',
+  order: 'Read and write in one operation, which awaits its writes and is not isPipelined',
+  'full-store':
+    "Unless it stores the application's data, keep its keys in the plugin's space, or declare them in records",
+}
+
+export async function warningsAboutCalls(
+  life: LifecycleTest,
+  steps: readonly Step[],
+  methods: readonly MethodUse[],
+): Promise<ConformanceWarning[]> {
+  const samples = samplesOf(life, steps, methods)
+  if (samples.length === 0) return []
+  const warnings: ConformanceWarning[] = []
+  const opened: Subject[] = []
+  const open = async (limits?: { readonly memoryBytes: number }): Promise<Subject> => {
+    const { definition } = life
+    const config = { ...configWith(life, definition), limits: { ...life.config.limits, ...limits } }
+    const resolved = await resolveConfig(config, { builtins: builtinsWith(life, definition) })
+    const db = await openResolved(resolved, { openEndpoint: undefined })
+    opened.push({ name: 'a node', db, close: () => db.close() })
+    await db.ready()
+    for (const step of steps)
+      if ('key' in step) await db.put(step.key, step.value as Value).catch(() => undefined)
+    return opened.at(-1)!
+  }
+  const run = async (
+    promise: ConformanceWarning['promise'],
+    check: () => Promise<Breach[]>,
+  ): Promise<void> => {
+    const tooLate = (): Breach[] => [{ call: '', message: `a call has not ended after ${TIMEOUT_MS} ms` }]
+    // The plugin may refuse the puts that a check needs.
+    const breaches = await withDeadline(
+      systemPorts.clock,
+      TIMEOUT_MS,
+      check().catch(() => []),
+      tooLate,
+    )
+    for (const { close } of opened.splice(0)) await close()
+    for (const { message, error } of breaches) {
+      if (error === undefined || hasCode(error, ...CODES[promise]))
+        warnings.push({ promise, message: `${message}. ${ADVICE[promise]}` })
+    }
+  }
+  await run('stall', async () => checkStall([await open()], samples))
+  await run('close', () => checkClose(open, samples))
+  await run('order', async () => checkOrder(await open(), samples))
+  await run('full-store', async () => checkFullStore(await open({ memoryBytes: QUOTA_BYTES }), samples))
+  return warnings
+}
+
+/** The first call of each operation and method. */
+function samplesOf(
+  { definition }: LifecycleTest,
+  steps: readonly Step[],
+  methods: readonly MethodUse[],
+): CallSample[] {
+  const samples = new Map<string, CallSample>()
+  const add = (sample: Omit<CallSample, 'prepare'>, given: readonly unknown[]): void => {
+    const prepare = (db: Store) => () => callByName(db, sample.name, given)
+    if (!samples.has(sample.name)) samples.set(sample.name, { ...sample, prepare })
+  }
+  for (const step of steps) {
+    if (!('operation' in step)) continue
+    const operation = definition.operations![step.operation]!
+    const kind = operation.effect === 'read' && operation.timeoutMs !== undefined ? 'live' : 'operation'
+    add({ name: step.operation, kind, isOrdered: takesTurn(operation) }, [step.input])
+  }
+  for (const { method, given, isLive } of methods)
+    add({ name: method, kind: isLive ? 'live' : 'method', isOrdered: true }, given)
+  return [...samples.values()]
+}

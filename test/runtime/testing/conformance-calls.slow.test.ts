@@ -1,0 +1,56 @@
+// `pluginConformance` warns of calls that break a promise of all calls, and finds no violation in them.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { ConcordError, type MethodContext, type OperationCall, sleep } from '../../../core/plugin.ts'
+import type { Store } from '../../../runtime/index.ts'
+import { type ConformanceWarning, pluginConformance } from '../../../runtime/testing/index.ts'
+import { systemPorts } from '../../../runtime/system/system-ports.ts'
+import { call, declared, pluginOf } from '../../core/host/surfaces.ts'
+import { useRealClock } from '../../support/clock.ts'
+
+const { clock } = systemPorts
+const writing = (run: (call: OperationCall<{ store: Store }>) => unknown) =>
+  declared({ effect: 'write', run })
+
+const operations = {
+  sound: writing(async ({ space }) => space.put('n', ((await space.get<number>('n')) ?? 0) + 1)),
+  outside: writing(({ service }) => service.store.delete('absent')),
+  large: writing(({ store }) => store.put(`large/${clock.monotonicMs()}`, 'x'.repeat(1000))),
+}
+
+const impatient = declared({
+  async run() {
+    const fromMs = clock.monotonicMs()
+    await sleep(clock, 20)
+    if (clock.monotonicMs() - fromMs > 1400) throw new ConcordError('TIMEOUT', 'too slow')
+  },
+})
+
+const methods = {
+  async readsFirst({ store }: MethodContext) {
+    await sleep(clock, 20)
+    await store.put('written', (await store.get('read')) ?? 'x'.repeat(1000))
+  },
+}
+
+test('each broken promise is a warning that names the call', async (t) => {
+  useRealClock(t)
+  const setup = ({ applicationStore }: { applicationStore: Store }) => ({ store: applicationStore })
+  const plugin = pluginOf({ ...operations, impatient }, 'sample', { methods, setup })
+  const names = [...Object.keys(operations), 'impatient', ...Object.keys(methods)]
+  const warnings: ConformanceWarning[] = []
+  const findings = await pluginConformance(plugin as never, {
+    config: { plugins: { auth: false, http: false, otel: false, prometheus: false, console: false } },
+    async exercise(_, db) {
+      for (const name of names) await call(db, name)
+    },
+    onSkipped() {},
+    onWarning: (warning) => warnings.push(warning),
+  })
+  assert.deepEqual(findings, [])
+  assert.deepEqual(
+    warnings.map(({ promise, message }) => `${promise} ${message.split(' ')[0]}`),
+    ['stall impatient', 'close outside', 'order readsFirst', 'full-store large', 'full-store readsFirst'],
+  )
+})

@@ -1,0 +1,101 @@
+/** The four promises of docs/clients.md, for every operation and method of the built-in plugins. */
+import assert from 'node:assert/strict'
+import { join } from 'node:path'
+import { type TestContext, test } from 'node:test'
+import type { Config, Store } from '../../../runtime/index.ts'
+import {
+  type Breach,
+  type Subject,
+  checkClose,
+  checkFullStore,
+  checkOrder,
+  checkStall,
+  hasCode,
+} from '../../../runtime/testing/conformance/call-promises.ts'
+import { useRealClock } from '../../support/clock.ts'
+import { atEnd, temporary } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
+import { ADD_DATA, builtinSamples } from './call-samples.ts'
+
+export const TOKEN = `sk_concord_${'c'.repeat(32)}`
+
+type Closable = Store & { close(): Promise<void> }
+
+export interface StoreKind {
+  readonly name: string
+  /**
+   * Opens a new, empty store of this kind.
+   *
+   * @param configIn the config of a node that keeps its files in this folder.
+   * @param keep closes what it gets at the end of the test.
+   */
+  open(
+    configIn: (folder: string) => Config,
+    keep: <T extends Closable>(opening: Promise<T>) => Promise<T>,
+  ): Promise<Closable>
+}
+
+async function subjectOf(t: TestContext, kind: StoreKind, limits: Config['limits'] = {}): Promise<Subject> {
+  const root = await temporary(t)
+  const configIn = (folder: string): Config => ({
+    storage: { dir: join(root, folder, 'data'), fsync: 'never' },
+    log: { level: 'silent' },
+    // The stall is tested on the real clock, on a machine that may be busy.
+    timeoutMs: 60_000,
+    // A `close()` that waits for a stream or a lock outlasts the test.
+    shutdownMs: 600_000,
+    limits,
+    plugins: {
+      'audit-log': { dir: join(root, folder, 'audit') },
+      auth: { bootstrapToken: TOKEN },
+      backup: { dir: join(root, folder, 'backups') },
+      console: true,
+      coordination: true,
+      'event-stream': true,
+      http: { port: 0 },
+      query: true,
+    },
+  })
+  const keep = async <T extends Closable>(opening: Promise<T>): Promise<T> => {
+    const store = await opening
+    atEnd(t, () => store.close())
+    return store
+  }
+  const store = await keep(kind.open(configIn, keep))
+  const db = store.with({ token: TOKEN })
+  await until('the token exists', () => db.put('ready', true).catch(() => undefined))
+  return { name: kind.name, db, close: () => store.close() }
+}
+
+const assertKept = (breaches: readonly Breach[]): void =>
+  assert.deepEqual(
+    breaches.map(({ message }) => message),
+    [],
+  )
+
+export function promiseTests(kinds: readonly StoreKind[]): void {
+  test('a stall delays every call, and fails none', async (t) => {
+    const opening = kinds.map((kind) => subjectOf(t, kind))
+    // Everything that has opened is closed, also after a failure.
+    await Promise.allSettled(opening)
+    const subjects = await Promise.all(opening)
+    useRealClock(t)
+    assertKept(await checkStall(subjects, await builtinSamples()))
+  })
+
+  for (const kind of kinds) {
+    test(`close() finishes every call that was made before it: ${kind.name}`, async (t) => {
+      assertKept(await checkClose(() => subjectOf(t, kind), await builtinSamples()))
+    })
+
+    test(`every write keeps its order, and a full store refuses only new data: ${kind.name}`, async (t) => {
+      const subject = await subjectOf(t, kind, { memoryBytes: 2 ** 20 })
+      const samples = await builtinSamples()
+      assertKept(await checkOrder(subject, samples))
+      const refused = await checkFullStore(subject, samples)
+      assertKept(
+        refused.filter(({ call, error }) => !(ADD_DATA.includes(call) && hasCode(error, 'MEMORY_FULL'))),
+      )
+    })
+  }
+}
