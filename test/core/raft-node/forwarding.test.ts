@@ -53,9 +53,10 @@ const asOlderBuild =
     return call.kind === 'place' ? intercept(request, deliver) : deliver()
   }
 
-test('the death of the leader fails no write on the other members, and each applies once, in order', async () => {
+test('the death of the leader fails no write on the other members, and each applies once, in order', async (t) => {
   for (const seed of [1, 2, 3]) {
-    await using cluster = await testCluster({ seed })
+    const cluster = await testCluster({ seed })
+    t.after(() => cluster.close())
     const leader = await cluster.leader()
     const calls = new Map(
       cluster.nodes
