@@ -54,7 +54,7 @@ export const operations = {
     },
     access: [],
     effect: 'write',
-    isPipelined: true,
+    order: 'pipelined',
     guard: false,
     verb: false,
     route: { path: '/audit', tag, method: 'POST' },

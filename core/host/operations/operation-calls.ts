@@ -194,7 +194,7 @@ export class OperationCalls implements PluginCalls {
     const { order } = store
     const turn =
       order && takesTurn(one.operation)
-        ? new OperationTurn(order, one.operation, this.#singleWrites)
+        ? new OperationTurn(order, one.name, one.operation, this.#singleWrites)
         : undefined
     const unfinished = this.#countOf(one.operation, store)
     unfinished?.begin()

@@ -14,7 +14,7 @@ const FIELDS = [
   'isAdminChange',
   'isFallback',
   'passes',
-  'isPipelined',
+  'order',
   'target',
   'isPart',
   'isRefusal',
@@ -36,6 +36,7 @@ const FIELD_NAME = /^[a-z][a-zA-Z0-9]*$/
 const VERB = /^[a-z][a-z0-9-]*( [a-z][a-z0-9-]*)*$/
 const FIELDS_OF_INPUT = 'names of fields of its input'
 const ITEMS: readonly unknown[] = ['string', 'number', 'integer']
+const ORDERS: readonly unknown[] = ['exclusive', 'pipelined', 'grouped']
 const EFFECTS: readonly unknown[] = ['read', 'write', 'cluster']
 
 /** The keywords of each type of field, besides `description` and `optional`. */
@@ -86,11 +87,11 @@ export function checkOperations(plugin: string, operations: unknown): void {
       throw invalid(plugin, `${at}.summary`, summary, 'a sentence for the help')
     if (!EFFECTS.includes(effect)) throw invalid(plugin, `${at}.effect`, effect, EFFECTS.join(', '))
     if (typeof run !== 'function') throw invalid(plugin, `${at}.run`, run, 'a function')
-    const { timeoutMs, isPart, isRefusal, passes, isPipelined } = operation
+    const { timeoutMs, isPart, isRefusal, passes, order } = operation
     if (isRefusal !== undefined && typeof isRefusal !== 'function')
       throw invalid(plugin, `${at}.isRefusal`, isRefusal, 'a function of the result')
-    if (isPipelined !== undefined && typeof isPipelined !== 'boolean')
-      throw invalid(plugin, `${at}.isPipelined`, isPipelined, 'true or false')
+    if (order !== undefined && !ORDERS.includes(order))
+      throw invalid(plugin, `${at}.order`, order, ORDERS.join(', '))
     if (isPart !== undefined && typeof isPart !== 'function')
       throw invalid(plugin, `${at}.isPart`, isPart, 'a function of the input')
     if (timeoutMs !== undefined && !(Number.isSafeInteger(timeoutMs) && (timeoutMs as number) > 0))

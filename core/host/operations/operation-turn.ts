@@ -4,8 +4,9 @@
  *   exclusive   `run` begins when the earlier writes are applied, so its reads see them. Later writes wait until it has ended.
  *   pipelined   `run` begins when the earlier writes are proposed. Later ones follow the write with which it begins, so all
  *               of them share entries of the log.
+ *   grouped     like exclusive, but adjacent calls of the operation run together, and its plugin keeps their order.
  *
- * An operation that declares neither is exclusive until a call has shown that it consists of one unconditional write, and for
+ * An operation that declares none is exclusive until a call has shown that it consists of one unconditional write, and for
  * good once a call has done anything else.
  */
 import type { Deadline } from '../../base/time.ts'
@@ -32,9 +33,9 @@ export class OperationTurn implements StepObserver {
   /** Writes that have begun, and are not proposed yet. */
   #unproposed = 0
 
-  constructor(order: CallOrder, operation: Operation, singleWrites: SingleWrites) {
+  constructor(order: CallOrder, name: string, operation: Operation, singleWrites: SingleWrites) {
     this.#order = order
-    this.#turn = order.take()
+    this.#turn = order.take(operation.order === 'grouped' ? name : undefined)
     this.#operation = operation
     this.#singleWrites = singleWrites
   }
@@ -50,8 +51,11 @@ export class OperationTurn implements StepObserver {
     return this.#isPipelined ? undefined : this.#order.lastWrite
   }
 
+  /** Whether the operation is declared as pipelined; undefined if its calls have to show that. */
   get #declared(): boolean | undefined {
-    return this.#operation.isPipelined ?? (this.#operation.passes === undefined ? undefined : true)
+    const { order, passes } = this.#operation
+    if (order !== undefined) return order === 'pipelined'
+    return passes === undefined ? undefined : true
   }
 
   /** `run` has returned its result, or a promise. */

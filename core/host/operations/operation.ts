@@ -254,12 +254,16 @@ export interface OperationDeclaration<F extends Fields, Input> {
    */
   readonly passes?: 'all' | 'reads' | undefined
   /**
-   * How a call with the effect `write` keeps its place among the writes of its caller. `false`: `run` begins when the earlier
-   * ones are applied, and later ones wait until it has ended, or has run for about a second. `true`: later ones wait only for
-   * the writes that `run` begins before its first `await`, so concurrent calls are batched; its reads may miss earlier writes.
-   * Default: `true` with `passes`, and while all calls at this node have consisted of one such write without a condition.
+   * How a call with the effect `write` keeps its place among the writes of its caller.
+   * - `exclusive`: `run` begins when the earlier writes are applied. Later ones wait until it has ended, or has run for about 1 s.
+   * - `pipelined`: later writes wait only for those that `run` begins before its first `await`, so concurrent calls are batched.
+   *   Its reads may miss earlier writes.
+   * - `grouped`: like `exclusive`, but consecutive calls of this operation run together. For a plugin that
+   *   queues and batches them itself.
+   *
+   * Default: `pipelined` with `passes`, and while all calls at this node have consisted of one unconditional write; else `exclusive`.
    */
-  readonly isPipelined?: boolean | undefined
+  readonly order?: 'exclusive' | 'pipelined' | 'grouped' | undefined
   /**
    * The string fields of the input that identify the object of a call: the id of a token, the name of a role. They appear in
    * telemetry and in the audit log, so they must contain neither a value nor a secret. The `id` of the result, if there is

@@ -21,6 +21,8 @@ const KEEP_ALIVE = { keepAlive: true } as const
 export interface Turn {
   earlier: Turn | undefined
   later: Turn | undefined
+  /** Adjacent turns of one group run at the same time. The running turns are always the first ones. */
+  readonly group: string | undefined
   state: 'preparing' | 'waiting' | 'running' | 'ended'
   /** Defined while it is `waiting`. */
   waiter: (PromiseWithResolvers<void> & { deadline?: Deadline }) | undefined
@@ -62,9 +64,9 @@ export class CallOrder {
   }
 
   /** Gives a new call its place. `end` must follow. */
-  take(): Turn {
+  take(group?: string): Turn {
     const earlier = this.#last
-    const turn: Turn = { earlier, later: undefined, state: 'preparing', waiter: undefined, ticks: 0 }
+    const turn: Turn = { earlier, later: undefined, group, state: 'preparing', waiter: undefined, ticks: 0 }
     if (earlier === undefined) this.#first = turn
     else {
       earlier.later = turn
@@ -79,7 +81,10 @@ export class CallOrder {
    * @throws `TIMEOUT`, `AbortError` - with the outcome `not-applied`.
    */
   wait(turn: Turn, deadline: Deadline): Promise<void> | undefined {
-    if (turn === this.#first) return void (turn.state = 'running')
+    if (mayRun(turn)) {
+      turn.state = 'running'
+      return wakeFrom(turn.later)
+    }
     turn.state = 'waiting'
     turn.waiter = Promise.withResolvers<void>()
     turn.waiter.deadline = deadline
@@ -95,13 +100,8 @@ export class CallOrder {
     if (later === undefined) this.#last = earlier
     else later.earlier = earlier
     if (earlier !== undefined) earlier.later = later
-    else {
-      this.#first = later
-      if (later?.state === 'waiting') {
-        later.state = 'running'
-        later.waiter!.resolve()
-      }
-    }
+    else this.#first = later
+    wakeFrom(later)
     if (this.#first !== this.#last || this.#timer === undefined) return
     this.#clock.cancel(this.#timer)
     this.#timer = undefined
@@ -152,15 +152,27 @@ export class CallOrder {
     this.#timer = undefined
     if (this.#first === this.#last) return
     this.#timer = this.#clock.after(TICK_MS, this.#tick, KEEP_ALIVE)
-    if (this.#first!.state === 'running' && !this.#isCounting) void this.#countTick(this.#first!)
+    if (this.#first!.state === 'running' && !this.#isCounting) void this.#countTick()
   }
 
   /** A tick counts once the log has answered: until then the writes behind the call could not proceed either. */
-  async #countTick(turn: Turn): Promise<void> {
+  async #countTick(): Promise<void> {
+    const running: Turn[] = []
+    for (let turn = this.#first; turn?.state === 'running'; turn = turn.later) running.push(turn)
     this.#isCounting = true
     await Promise.allSettled([this.lastWrite, this.#reachLog?.()])
     this.#isCounting = false
-    if (++turn.ticks >= PATIENCE_TICKS) this.end(turn)
+    for (const turn of running) if (++turn.ticks >= PATIENCE_TICKS) this.end(turn)
+  }
+}
+
+const mayRun = ({ earlier, group }: Turn): boolean =>
+  earlier === undefined || (group !== undefined && earlier.group === group && earlier.state === 'running')
+
+function wakeFrom(first: Turn | undefined): undefined {
+  for (let turn = first; turn?.state === 'waiting' && mayRun(turn); turn = turn.later) {
+    turn.state = 'running'
+    turn.waiter!.resolve()
   }
 }
 

@@ -66,7 +66,7 @@ export const limitOperations = {
     access,
     effect: 'write',
     requestId: true,
-    isPipelined: true,
+    order: 'pipelined',
     target: ['key'],
     isRefusal,
     result: {
@@ -134,7 +134,7 @@ export const limitOperations = {
     access,
     effect: 'write',
     requestId: true,
-    isPipelined: true,
+    order: 'pipelined',
     target: ['key'],
     isRefusal,
     result: {
@@ -173,7 +173,7 @@ export const limitOperations = {
     access,
     effect: 'write',
     requestId: true,
-    isPipelined: true,
+    order: 'pipelined',
     target: ['key'],
     result: {
       type: 'object',

@@ -86,7 +86,7 @@ const enqueue = operation({
   },
   access: ({ name }) => accessTo('locks.enqueue', name),
   effect: 'write',
-  isPipelined: true,
+  order: 'pipelined',
   route: false,
   verb: false,
   // Refusals after the write are results: an error would have an unknown outcome.

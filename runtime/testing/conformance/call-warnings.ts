@@ -35,7 +35,7 @@ const CODES: Readonly<Record<ConformanceWarning['promise'], readonly string[]>> 
 const ADVICE: Readonly<Record<ConformanceWarning['promise'], string>> = {
   stall: 'Use no shorter time limit than the deadline of the call',
   close: 'Use call.store in an operation, and declare timeoutMs only if it waits for long',
-  order: 'Read and write in one operation, which awaits its writes and is not isPipelined',
+  order: 'Read and write in one operation, which awaits its writes and is not pipelined',
   'full-store':
     "Unless it stores the application's data, keep its keys in the plugin's space, or declare them in records",
 }

@@ -168,6 +168,21 @@ describe('an operation that waits', () => {
   })
 })
 
+test('changes of roles keep their order among themselves and the puts', async (t) => {
+  const node = await nodeWith(t, {}, { plugins: { auth: true } })
+  const db = node.with({ token: (await node.plugin('auth').bootstrap()).token })
+  const grants = [{ prefix: 'a/', permissions: ['read'] }] as const
+  const create = (name: string) => db.roles.create({ name, grants })
+  const [, , , removal, after] = await Promise.all([
+    db.put('k', 1),
+    create('a'),
+    create('b'),
+    db.roles.delete({ role: 'a' }),
+    db.put('k', 2),
+  ])
+  assert.deepEqual([removal.deleted, after.revision], [true, (await db.status()).revision])
+})
+
 test('the writes that wait for an operation have a bound', async (t) => {
   const db = await nodeWith(t, operations, { limits: { queueBytes: 32 * 2 ** 20 } })
   const value = new Uint8Array(2 ** 19)

@@ -30,7 +30,7 @@ const impatient = declared({
 const methods = {
   async readsFirst({ store }: MethodContext) {
     await sleep(clock, 20)
-    await store.put('written', (await store.get('read')) ?? 'x'.repeat(1000))
+    await store.put('written', (await store.get('read')) ?? null)
   },
 }
 
@@ -51,6 +51,6 @@ test('each broken promise is a warning that names the call', async (t) => {
   assert.deepEqual(findings, [])
   assert.deepEqual(
     warnings.map(({ promise, message }) => `${promise} ${message.split(' ')[0]}`),
-    ['stall impatient', 'close outside', 'order readsFirst', 'full-store large', 'full-store readsFirst'],
+    ['stall impatient', 'close outside', 'order readsFirst', 'full-store large'],
   )
 })
