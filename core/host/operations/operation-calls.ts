@@ -14,7 +14,7 @@ import type { CalledStore, PluginCalls } from '../../store/plugin-calls.ts'
 import { type Fields, type Operation, targetIn } from './operation.ts'
 import { checkDefined, checkInput, refuseLocalFields, toleratedFields } from './operation-input.ts'
 import { acceptsGuard } from './operation-guard.ts'
-import { OperationTurn, type SingleWrites, takesTurn } from './operation-turn.ts'
+import { OperationTurn, type SeenWrites, takesTurn } from './operation-turn.ts'
 import { OpenStreams, StreamSource } from './open-streams.ts'
 import { type CallSignals, RunningCall, RunningCalls, timedOut } from './running-calls.ts'
 import { CallsInProgress } from '../../base/calls-in-progress.ts'
@@ -79,7 +79,7 @@ export class OperationCalls implements PluginCalls {
   readonly #streams = new OpenStreams()
   /** Calls in progress that return a promise. */
   readonly #running: RunningCalls
-  readonly #singleWrites: SingleWrites = new Map()
+  readonly #seenWrites: SeenWrites = new Map()
   /** The calls that `finish` waits for. */
   readonly #unfinished = { reads: new CallsInProgress(), writes: new CallsInProgress() }
 
@@ -194,7 +194,7 @@ export class OperationCalls implements PluginCalls {
     const { order } = store
     const turn =
       order && takesTurn(one.operation)
-        ? new OperationTurn(order, one.name, one.operation, this.#singleWrites)
+        ? new OperationTurn(order, one.name, one.operation, this.#seenWrites)
         : undefined
     const unfinished = this.#countOf(one.operation, store)
     unfinished?.begin()

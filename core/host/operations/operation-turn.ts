@@ -7,15 +7,22 @@
  *   grouped     like exclusive, but adjacent calls of the operation run together, and its plugin keeps their order.
  *
  * An operation that declares none is exclusive until a call has shown that it consists of one unconditional write, and for
- * good once a call has done anything else.
+ * good once a call has done anything else. Two exceptions keep it from delaying its caller again and again. It is pipelined
+ * while its calls overlap, once they have held back others for a second in all. And it is pipelined for good once a call has
+ * lost its turn and written nothing through `call`: it writes through the store of its caller, and so has waited for itself.
  */
 import type { Deadline } from '../../base/time.ts'
 import type { Step, StepObserver } from '../../store/plugin-calls.ts'
-import type { CallOrder, Turn } from '../../store/write/call-order.ts'
+import {
+  type CallOrder,
+  type SharedPatience,
+  type Turn,
+  hasRunTooLong,
+} from '../../store/write/call-order.ts'
 import type { Operation } from './operation.ts'
 
-/** Whether all calls of an operation so far consisted of one unconditional write. One for each node. */
-export type SingleWrites = Map<Operation, boolean>
+/** What the calls so far have shown of the operations that declare no order. One for each node. */
+export type SeenWrites = Map<Operation, 'single' | 'several' | 'outside'>
 
 /** Renewals pass other calls, and long operations would hold them back. */
 export const takesTurn = ({ effect, passes, timeoutMs }: Operation): boolean =>
@@ -25,19 +32,23 @@ export class OperationTurn implements StepObserver {
   readonly #order: CallOrder
   readonly #turn: Turn
   readonly #operation: Operation
-  readonly #singleWrites: SingleWrites
+  readonly #seen: SeenWrites
+  /** Undefined if the operation declares its order. */
+  readonly #patience: SharedPatience | undefined
   #hasReturned = false
+  #hasWritten = false
   #isPipelined = false
   #steps = 0
   #isSingleWrite = false
   /** Writes that have begun, and are not proposed yet. */
   #unproposed = 0
 
-  constructor(order: CallOrder, name: string, operation: Operation, singleWrites: SingleWrites) {
+  constructor(order: CallOrder, name: string, operation: Operation, seen: SeenWrites) {
     this.#order = order
-    this.#turn = order.take(operation.order === 'grouped' ? name : undefined)
     this.#operation = operation
-    this.#singleWrites = singleWrites
+    this.#patience = this.#declared === undefined ? order.patienceOf(name).join() : undefined
+    this.#turn = order.take(operation.order === 'grouped' ? name : undefined, this.#patience)
+    this.#seen = seen
   }
 
   /** Resolves when all earlier calls have had their turn; undefined if they have. See `CallOrder.wait`. */
@@ -47,7 +58,7 @@ export class OperationTurn implements StepObserver {
 
   /** After `wait`: the write that has to be applied before `run` begins, if any. */
   begin(): Promise<unknown> | undefined {
-    this.#isPipelined = this.#declared ?? this.#singleWrites.get(this.#operation) === true
+    this.#isPipelined = this.#declared ?? (this.#givesWay || this.#seen.get(this.#operation) === 'single')
     return this.#isPipelined ? undefined : this.#order.lastWrite
   }
 
@@ -58,17 +69,27 @@ export class OperationTurn implements StepObserver {
     return passes === undefined ? undefined : true
   }
 
+  /** Whether one of the two exceptions applies. */
+  get #givesWay(): boolean {
+    return this.#patience?.isUsedUp === true || this.#seen.get(this.#operation) === 'outside'
+  }
+
   /** `run` has returned its result, or a promise. */
   returned(): void {
     this.#hasReturned = true
-    if (this.#declared === undefined && !this.#isSingleWrite) this.#isPipelined = false
+    if (this.#declared === undefined && !this.#isSingleWrite) this.#isPipelined = this.#givesWay
     this.#passIfProposed()
   }
 
   began(step: Step): void {
     this.#isSingleWrite = ++this.#steps === 1 && step === 'write' && !this.#hasReturned
-    if (step !== 'read') this.#unproposed++
-    if (!this.#isSingleWrite && this.#declared === undefined) this.#singleWrites.set(this.#operation, false)
+    if (step !== 'read') {
+      this.#unproposed++
+      this.#hasWritten = true
+    }
+    if (this.#isSingleWrite || this.#declared !== undefined) return
+    if (this.#hasWritten || this.#seen.get(this.#operation) !== 'outside')
+      this.#seen.set(this.#operation, 'several')
   }
 
   proposed(result: Promise<unknown>): void {
@@ -79,8 +100,11 @@ export class OperationTurn implements StepObserver {
 
   /** However the call ends. */
   end(hasSucceeded: boolean): void {
-    const isNew = this.#declared === undefined && !this.#singleWrites.has(this.#operation)
-    if (isNew && hasSucceeded && this.#isSingleWrite) this.#singleWrites.set(this.#operation, true)
+    if (hasSucceeded && this.#declared === undefined) {
+      if (this.#isSingleWrite && !this.#seen.has(this.#operation)) this.#seen.set(this.#operation, 'single')
+      if (!this.#hasWritten && hasRunTooLong(this.#turn)) this.#seen.set(this.#operation, 'outside')
+    }
+    this.#patience?.leave()
     this.#order.end(this.#turn)
   }
 

@@ -261,7 +261,8 @@ export interface OperationDeclaration<F extends Fields, Input> {
    * - `grouped`: like `exclusive`, but consecutive calls of this operation run together. For a plugin that
    *   queues and batches them itself.
    *
-   * Default: `pipelined` with `passes`, and while all calls at this node have consisted of one unconditional write; else `exclusive`.
+   * Default: `pipelined` with `passes`, and while all calls at this node have consisted of one unconditional write; else `exclusive`,
+   * except that overlapping calls which have held back others for 1 s in all are `pipelined` until none is left.
    */
   readonly order?: 'exclusive' | 'pipelined' | 'grouped' | undefined
   /**

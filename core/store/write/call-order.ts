@@ -3,7 +3,8 @@
  * or reads first, or a method whose code is loading. Such a call takes a turn, and later writes queue behind it. While there is
  * no turn, a write passes without any cost.
  *
- * A call that runs for long loses its turn: it may be waiting for one of the writes behind it.
+ * A call that runs for long loses its turn: it may be waiting for one of the writes behind it. Calls that overlap can
+ * share that time, so that a backlog of short ones does not make the writes behind it time out.
  */
 import { decodedBytes } from '../../base/to-array.ts'
 import type { Clock, Deadline, Timer } from '../../base/time.ts'
@@ -17,6 +18,30 @@ const PATIENCE_TICKS = 20
 const WAITING_BYTES = 128
 const KEEP_ALIVE = { keepAlive: true } as const
 
+/** The time for which the overlapping calls of one operation have held back others. */
+export class SharedPatience {
+  ticks = 0
+  #calls = 0
+
+  get isUsedUp(): boolean {
+    return this.ticks >= PATIENCE_TICKS
+  }
+
+  /** A call begins. `leave` must follow, when the call has ended. */
+  join(): this {
+    this.#calls++
+    return this
+  }
+
+  leave(): void {
+    if (--this.#calls === 0) this.ticks = 0
+  }
+
+  count(): void {
+    if (this.#calls > 0) this.ticks++
+  }
+}
+
 /** The place of a call in the queue. */
 export interface Turn {
   earlier: Turn | undefined
@@ -27,6 +52,7 @@ export interface Turn {
   /** Defined while it is `waiting`. */
   waiter: (PromiseWithResolvers<void> & { deadline?: Deadline }) | undefined
   ticks: number
+  readonly shared: SharedPatience | undefined
 }
 
 export class CallOrder {
@@ -35,6 +61,7 @@ export class CallOrder {
   readonly #clock: Clock
   readonly #limitBytes: number
   readonly #reachLog: (() => Promise<unknown>) | undefined
+  readonly #patiences = new Map<string, SharedPatience>()
   #first: Turn | undefined
   #last: Turn | undefined
   #heldBytes = 0
@@ -63,10 +90,24 @@ export class CallOrder {
     return new CallOrder(this.#clock, this.#limitBytes, this.#reachLog)
   }
 
+  patienceOf(operation: string): SharedPatience {
+    let patience = this.#patiences.get(operation)
+    if (patience === undefined) this.#patiences.set(operation, (patience = new SharedPatience()))
+    return patience
+  }
+
   /** Gives a new call its place. `end` must follow. */
-  take(group?: string): Turn {
+  take(group?: string, shared?: SharedPatience): Turn {
     const earlier = this.#last
-    const turn: Turn = { earlier, later: undefined, group, state: 'preparing', waiter: undefined, ticks: 0 }
+    const turn: Turn = {
+      earlier,
+      later: undefined,
+      group,
+      state: 'preparing',
+      waiter: undefined,
+      ticks: 0,
+      shared,
+    }
     if (earlier === undefined) this.#first = turn
     else {
       earlier.later = turn
@@ -162,9 +203,16 @@ export class CallOrder {
     this.#isCounting = true
     await Promise.allSettled([this.lastWrite, this.#reachLog?.()])
     this.#isCounting = false
-    for (const turn of running) if (++turn.ticks >= PATIENCE_TICKS) this.end(turn)
+    for (const turn of running) {
+      turn.shared?.count()
+      turn.ticks++
+      if (hasRunTooLong(turn) || turn.shared?.isUsedUp === true) this.end(turn)
+    }
   }
 }
+
+/** Whether the call has lost its turn by its own duration. */
+export const hasRunTooLong = ({ ticks }: Turn): boolean => ticks >= PATIENCE_TICKS
 
 const mayRun = ({ earlier, group }: Turn): boolean =>
   earlier === undefined || (group !== undefined && earlier.group === group && earlier.state === 'running')

@@ -4,6 +4,7 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { type TestContext, describe, test } from 'node:test'
+import { setTimeout } from 'node:timers/promises'
 import type { MethodContext, OperationCall } from '../../../core/plugin.ts'
 import { type ConcordError, type Config, type Store, connect } from '../../../runtime/index.ts'
 import { openParty } from '../../runtime/shared/parties.ts'
@@ -166,6 +167,35 @@ describe('an operation that waits', () => {
     await waited
     assert.equal(await node.get('k'), undefined)
   })
+})
+
+test('overlapping calls of a slow operation take turns for a second in all, and again once they have ended', async (t) => {
+  const slow = writing(async ({ store }) => {
+    await store.increment('begun')
+    await setTimeout(40)
+    await store.put('last', 'operation')
+  })
+  const db = await nodeWith(t, { slow })
+  // In turns they would exceed the default deadline.
+  await Promise.all([...Array.from({ length: 200 }, () => call(db, 'slow')), db.put('k', 1)])
+  assert.equal(await db.get('begun'), 200)
+  await Promise.all([call(db, 'slow'), db.put('last', 'put')])
+  assert.equal(await db.get('last'), 'put')
+})
+
+test('an operation that writes through the store of its caller waits for itself only once', async (t) => {
+  const clock = stopSystemClock(t)
+  const outer = writing(async () => {
+    await db.get('k')
+    await db.increment('k')
+  })
+  const db: Store = await nodeWith(t, { outer })
+  const first = call(db, 'outer')
+  while ((await db.get('k', { consistency: 'strong' })) === undefined) await clock.advance(50)
+  await first
+  // The clock stands still, so this call cannot lose its turn.
+  await call(db, 'outer')
+  assert.equal(await db.get('k'), 2)
 })
 
 test('changes of roles keep their order among themselves and the puts', async (t) => {
