@@ -165,6 +165,7 @@ export const builtins: BuiltinPlugins = {
   }),
   coordination: Object.assign(() => import('./coordination/index.ts'), {
     operations: ofCoordination,
+    waits: { 'schedules.run': 'schedules.runAndWait' },
     methods: {
       names: [
         'lock',

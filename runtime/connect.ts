@@ -7,6 +7,7 @@ import { readFile, stat } from 'node:fs/promises'
 import type { Socket } from 'node:net'
 import { dirname, isAbsolute, join, resolve } from 'node:path'
 import { type CallRules, checkCall, invalidOption } from '../core/store/call-options.ts'
+import { addWaitingMethods } from '../core/store/waiting-methods.ts'
 import { describe } from '../core/base/arguments.ts'
 import { inShell } from '../core/base/hints.ts'
 import type { Dialer } from './client/client.ts'
@@ -91,6 +92,7 @@ export async function createClient(
   options: ConnectOptions = {},
   context: { readonly builtins: BuiltinPlugins },
 ): Promise<Remote> {
+  addWaitingMethods(context.builtins)
   const parts = await partsForTarget(target, options, context.builtins)
   if (options.lazy !== true) return connected(parts)
   const { openLazyClient } = await import('./client/open-client.ts')

@@ -151,6 +151,11 @@ export interface BuiltinPlugin {
   readonly methods?:
     | { readonly names: readonly string[]; readonly load: () => Promise<{ readonly methods: ClientMethods }> }
     | undefined
+  /**
+   * Operation -> the method that gets its calls with `wait: true`, also from its route and verb: only the caller's process can wait
+   * beyond the life of a node. Default: none.
+   */
+  readonly waits?: { readonly [operation: string]: string } | undefined
   /** The `callOptions` of its definition, for nodes on which the plugin is off. Default: none. */
   readonly callOptions?: readonly string[] | undefined
   /**
@@ -232,8 +237,7 @@ export interface PluginDefinition<
   /**
    * Methods of every store that run in the caller's process, so they may take callbacks and return live objects. On the
    * store each returns a promise. Their arguments arrive unchecked. Keep them in a module of their own that imports little:
-   * clients pass them to `connect` in `use`. A method `NAMEAndWait` gets the calls of the operation `NAME` that have `wait: true`,
-   * also from its route and verb, with the `timeoutMs` that the caller has given.
+   * clients pass them to `connect` in `use`.
    */
   readonly methods?: ClientMethods | undefined
   /** Verbs of the `concord` command, under the plugin's name. */

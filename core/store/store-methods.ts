@@ -13,6 +13,7 @@ import type { StoreOperation } from './operation.ts'
 import type { Cluster, Store } from '../api/store.ts'
 import { quote } from '../base/quote.ts'
 import { INVOKE, INVOKE_METHOD, INVOKE_PLUGIN } from './internal.ts'
+import { waitingMethodOf } from './waiting-methods.ts'
 
 /**
  * The plugin of an operation, and whether it returns a stream: all that a store knows about operations that it lacks.
@@ -133,13 +134,12 @@ export function addPluginMethod(name: string, method: PluginMethod): void {
   })
 }
 
-/** The method that carries out the calls of this operation that have `wait: true`, if its plugin has one. */
-export const waitingMethodOf = (operation: string): string => `${operation}AndWait`
-
 /** Undefined if the call is one for the operation itself. */
 export function callWaitingMethod(store: object, name: string, given: unknown): Promise<unknown> | undefined {
   if ((given as { readonly wait?: unknown } | null | undefined)?.wait !== true) return undefined
-  return (store as Methods)[INVOKE_METHOD](waitingMethodOf(name), [given])
+  const waiting = waitingMethodOf(name)
+  if (waiting === undefined || ofPlugins.get(waiting.method)?.plugin !== waiting.plugin) return undefined
+  return (store as Methods)[INVOKE_METHOD](waiting.method, [given])
 }
 
 /** Adds the methods of plugins that are off, whose errors say how to turn the plugin on in the config. */

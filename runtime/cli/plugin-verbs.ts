@@ -12,6 +12,7 @@ import { withoutReplaced } from '../../core/host/operations/fallbacks.ts'
 import { verbName } from '../../core/host/verbs/operation-verb.ts'
 import type { VerbDescription } from '../../core/host/verbs/verb-description.ts'
 import { RUN_COMMAND } from '../../core/store/internal.ts'
+import { addWaitingMethods } from '../../core/store/waiting-methods.ts'
 import { builtins } from '../../plugins/index.ts'
 import type { RemoteStore } from '../client/remote-store.ts'
 import { type Cli, seconds } from './cli.ts'
@@ -57,6 +58,7 @@ async function inConfig(cli: Cli): Promise<readonly AnyDefinition[]> {
 
 /** Which plugins a remote node has enabled is not known here: the node refuses a verb that it does not have. */
 async function builtIn(): Promise<readonly AnyDefinition[]> {
+  addWaitingMethods(builtins)
   const modules = await Promise.all(Object.values(builtins).map((load) => load()))
   return modules.flatMap((module) => Object.values(module)).filter(isDefinition)
 }

@@ -7,21 +7,18 @@ import { parseJson } from '../../codec/tagged-json.ts'
 import type { ClientCommandCall, CommandArgument, CommandOption, PluginCommand } from './plugin-command.ts'
 import type { AnyDefinition } from '../definition.ts'
 import { type Field, type Operation, isRequired, kebab, remoteFields } from '../operations/operation.ts'
-import { addPluginMethod, callPlugin, callWaitingMethod, waitingMethodOf } from '../../store/store-methods.ts'
+import { addPluginMethod, callPlugin, callWaitingMethod } from '../../store/store-methods.ts'
+import { waitingMethodOf } from '../../store/waiting-methods.ts'
 
 /** All verbs of a plugin, in the order of the help: a command that is named like an operation takes its position. */
 export function commandsOf({
   name,
   commands = [],
   operations = {},
-  methods = {},
 }: AnyDefinition): readonly PluginCommand[] {
   const names = Object.keys(operations)
   const written = commands.map((command) => ({ command, at: names.indexOf(command.name.replace(' ', '.')) }))
-  const derived = names.map((method, at) => ({
-    command: verbOf(name, method, operations[method]!, waitingMethodOf(method) in methods),
-    at,
-  }))
+  const derived = names.map((method, at) => ({ command: verbOf(name, method, operations[method]!), at }))
   return [...written, ...derived].sort((a, b) => a.at - b.at).flatMap(({ command }) => command ?? [])
 }
 
@@ -38,13 +35,7 @@ const FLAGS: Readonly<Record<Field['type'], CommandOption['type']>> = {
   value: 'string',
 }
 
-/** @param mayWait the plugin has a method for calls with `wait`. */
-function verbOf(
-  plugin: string,
-  name: string,
-  operation: Operation,
-  mayWait: boolean,
-): PluginCommand | undefined {
+function verbOf(plugin: string, name: string, operation: Operation): PluginCommand | undefined {
   const { summary, verb = {}, stream = false } = operation
   if (verb === false) return undefined
   const input = remoteFields(operation.input)
@@ -86,7 +77,7 @@ function verbOf(
     run,
     // A node of another version ignores flags that its own verb lacks, but refuses unknown fields of an input. A lost
     // `--glob` would make `delete-where` delete more. A wait has to outlast the node that it began at.
-    ...((operation.strict !== undefined || mayWait) && { runAtClient: run }),
+    ...((operation.strict !== undefined || waitingMethodOf(name)?.plugin === plugin) && { runAtClient: run }),
   }
 }
 

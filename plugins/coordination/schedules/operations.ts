@@ -252,7 +252,7 @@ export interface ScheduleOperations {
    * Requests a run, also during a pause. It starts in one of the schedule's processes once no other run is in progress, with
    * the guard and the retries of a planned run. Requests that have not started are merged, and replace the retry of an earlier one. Resolves with its `plannedMs` at once;
    * with `wait`, when its last attempt has ended, and with that `run`. A request waits until a process has the schedule open.
-   * The wait outlasts a takeover, and lasts up to 24 days unless this call has a `timeoutMs`.
+   * The wait outlasts a takeover, and lasts up to 24 days unless this call has a `timeoutMs`; that of the store does not apply.
    * Needs `read` and `write` on `schedules/NAME/`.
    *
    * @throws `INVALID_ARGUMENT` - no such schedule. With `wait`: `TIMEOUT`, `STOPPED`, or the error of a store that

@@ -17,7 +17,8 @@ import {
 } from '../../../core/plugin.ts'
 import { MAX_WAIT_MS } from '../locks/input.ts'
 import { isRepeatable } from '../renewal.ts'
-import { runInfoOf, type ScheduleRecord, stateKey, storedIn } from './record.ts'
+import { withSettledAttempts } from './attempts.ts'
+import { runInfoOf, runKey, type ScheduleRecord, stateKey, storedIn, withLoss } from './record.ts'
 import type { RunInfo } from './types.ts'
 
 /** A wait ends when the record could not be read for this long. */
@@ -28,6 +29,19 @@ export async function recordOf(store: Store, name: string): Promise<Entry<Schedu
   const { state } = storedIn([await store.getEntry(stateKey(name), { consistency: 'strong' })])
   if (state !== undefined) return state
   throw invalidArgument('name', name, 'a schedule that a process has started; "schedules list" shows them')
+}
+
+/** The record with the loss of a run whose key has expired: no process may be left to write that. */
+async function settledRecordOf(store: Store, name: string): Promise<ScheduleRecord> {
+  const { value: record, revision } = await recordOf(store, name)
+  if (record.last?.outcome !== 'running') return record
+  if ((await store.getEntry(runKey(name), { consistency: 'strong' })) !== undefined) return record
+  // A run that ends changes the record in the same transaction that deletes its key.
+  const current = await recordOf(store, name)
+  if (current.revision !== revision) return current.value
+  // Only whether an attempt is left matters here, not when it is due.
+  const settling = { runningId: undefined, ended: undefined, nowMs: 0, retryDelayMs: 0, backlog: Infinity }
+  return withSettledAttempts(withLoss(record, false), settling)
 }
 
 /** Resolves with the last attempt of the request for `plannedMs`, once that has ended. */
@@ -41,7 +55,7 @@ export async function waitForRun(
     await sleep(clock, backoff.next(), { signal })
     let record: ScheduleRecord
     try {
-      record = (await recordOf(store, name)).value
+      record = await settledRecordOf(store, name)
       failingSinceMs = undefined
     } catch (error) {
       failingSinceMs ??= clock.monotonicMs()
@@ -75,7 +89,8 @@ export async function runAndWait(
     const store = token === undefined ? ctx.store : ctx.store.with({ token })
     const waiting = waitForRun({ store, clock, signal }, name, plannedMs)
     const timeOut = (): never => {
-      throw new ConcordError('TIMEOUT', `schedules.run: the run has not ended within ${timeoutMs} ms`)
+      const text = `schedules.run: the run has not ended within ${timeoutMs} ms, and may still take place`
+      throw new ConcordError('TIMEOUT', text)
     }
     const leftMs = startedMs + timeoutMs - clock.monotonicMs()
     return { plannedMs, run: await withDeadline(clock, leftMs, waiting, timeOut, { signal }) }

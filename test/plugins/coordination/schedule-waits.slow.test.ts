@@ -3,7 +3,8 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { sleep } from '../../../core/plugin.ts'
-import { connect } from '../../../runtime/index.ts'
+import { type Config, connect } from '../../../runtime/index.ts'
+import { call, declared, pluginOf } from '../../core/host/surfaces.ts'
 import { commands } from '../../support/cli/command.ts'
 import { apiOf } from '../../support/http-api.ts'
 import { atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
@@ -48,6 +49,24 @@ test('a wait outlasts the default deadline, and the leader', async (t) => {
   assert.equal((await cluster.settle(waiting)).run?.outcome, 'ok')
 })
 
+test('a wait ends with a lost run, also if no process is left to record that', async (t) => {
+  const { cluster, a, b } = await fleet(t, 3)
+  const started = Promise.withResolvers<void>()
+  const job = (): Promise<void> => (started.resolve(), new Promise(() => {}))
+  await b.db.schedule(name, NIGHTLY, job, { ttl: 2, onError() {} })
+  const waiting = a.db.schedules.run({ name, wait: true, timeoutMs: 20_000 })
+  await cluster.settle(started.promise)
+  cluster.crash(b.name)
+  assert.equal((await cluster.settle(waiting)).run?.outcome, 'lost')
+})
+
+test('a method of another plugin does not get the calls of an operation with wait', async (t) => {
+  const operations = { deploy: declared({ input: { wait: { type: 'boolean' } }, run: () => 'operation' }) }
+  const sample = pluginOf(operations, 'sample', { methods: { deployAndWait: () => 'method' } })
+  const db = await memoryNode(t, { use: [sample], plugins: { sample: true } } as Config)
+  assert.equal(await call(db, 'deploy', { wait: true }), 'operation')
+})
+
 test('a wait outlasts the owner of a shared store', async (t) => {
   const dir = await temporary(t)
   const owner = await fileNode(t, dir, { shared: true, plugins })
@@ -76,6 +95,7 @@ test('a timeout, a signal and close() end a wait, which holds up no write', asyn
   await until('the request', async () => (await db.schedules.list())[0]!.waiting === 1)
   await assert.rejects(client.schedules.run({ ...waiting, timeoutMs: 300 }), {
     code: 'TIMEOUT',
+    message: /may still take place/,
     outcome: 'unknown',
   })
   const answer = await apiOf(db).call('POST', '/api/v1/schedules/run?timeout_ms=300', { body: waiting })
