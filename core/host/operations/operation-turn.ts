@@ -8,7 +8,7 @@
  *
  * An operation that declares none is exclusive until a call has shown that it consists of one unconditional write, and for
  * good once a call has done anything else. Two exceptions keep it from delaying its caller again and again. It is pipelined
- * while its calls overlap, once they have held back others for a second in all. And it is pipelined for good once a call has
+ * while its calls overlap, once a call behind one of them has waited for a second. And it is pipelined for good once a call has
  * lost its turn and written nothing through `call`: it writes through the store of its caller, and so has waited for itself.
  */
 import type { Deadline } from '../../base/time.ts'

@@ -262,7 +262,7 @@ export interface OperationDeclaration<F extends Fields, Input> {
    *   queues and batches them itself.
    *
    * Default: `pipelined` with `passes`, and while all calls at this node have consisted of one unconditional write; else `exclusive`,
-   * except that overlapping calls which have held back others for 1 s in all are `pipelined` until none is left.
+   * except that once a call behind one has waited for 1 s, its overlapping calls are `pipelined` until none is left.
    */
   readonly order?: 'exclusive' | 'pipelined' | 'grouped' | undefined
   /**

@@ -3,8 +3,8 @@
  * or reads first, or a method whose code is loading. Such a call takes a turn, and later writes queue behind it. While there is
  * no turn, a write passes without any cost.
  *
- * A call that runs for long loses its turn: it may be waiting for one of the writes behind it. Calls that overlap can
- * share that time, so that a backlog of short ones does not make the writes behind it time out.
+ * A call that runs for long loses its turn: it may be waiting for one of the writes behind it. One with a
+ * `SharedPatience` also loses it when the next call has waited that long in all, so that a backlog times out no write behind it.
  */
 import { decodedBytes } from '../../base/to-array.ts'
 import type { Clock, Deadline, Timer } from '../../base/time.ts'
@@ -18,14 +18,10 @@ const PATIENCE_TICKS = 20
 const WAITING_BYTES = 128
 const KEEP_ALIVE = { keepAlive: true } as const
 
-/** The time for which the overlapping calls of one operation have held back others. */
+/** Whether the overlapping calls of one operation may still hold back others. */
 export class SharedPatience {
-  ticks = 0
+  isUsedUp = false
   #calls = 0
-
-  get isUsedUp(): boolean {
-    return this.ticks >= PATIENCE_TICKS
-  }
 
   /** A call begins. `leave` must follow, when the call has ended. */
   join(): this {
@@ -34,11 +30,7 @@ export class SharedPatience {
   }
 
   leave(): void {
-    if (--this.#calls === 0) this.ticks = 0
-  }
-
-  count(): void {
-    if (this.#calls > 0) this.ticks++
+    if (--this.#calls === 0) this.isUsedUp = false
   }
 }
 
@@ -51,7 +43,9 @@ export interface Turn {
   state: 'preparing' | 'waiting' | 'running' | 'ended'
   /** Defined while it is `waiting`. */
   waiter: (PromiseWithResolvers<void> & { deadline?: Deadline }) | undefined
+  /** The counted ticks for which it has run, and the count of the order when it took its place. */
   ticks: number
+  readonly takenAtTick: number
   readonly shared: SharedPatience | undefined
 }
 
@@ -65,6 +59,7 @@ export class CallOrder {
   #first: Turn | undefined
   #last: Turn | undefined
   #heldBytes = 0
+  #ticks = 0
   #timer: Timer
   /** The owner of the first turn is on the stack. */
   #isInTurn = false
@@ -106,6 +101,7 @@ export class CallOrder {
       state: 'preparing',
       waiter: undefined,
       ticks: 0,
+      takenAtTick: this.#ticks,
       shared,
     }
     if (earlier === undefined) this.#first = turn
@@ -200,11 +196,14 @@ export class CallOrder {
   async #countTick(): Promise<void> {
     const running: Turn[] = []
     for (let turn = this.#first; turn?.state === 'running'; turn = turn.later) running.push(turn)
+    const next = running.at(-1)!.later
     this.#isCounting = true
     await Promise.allSettled([this.lastWrite, this.#reachLog?.()])
     this.#isCounting = false
+    this.#ticks++
+    const isNextOverdue = next !== undefined && this.#ticks - next.takenAtTick >= PATIENCE_TICKS
     for (const turn of running) {
-      turn.shared?.count()
+      if (isNextOverdue && turn.shared !== undefined) turn.shared.isUsedUp = true
       turn.ticks++
       if (hasRunTooLong(turn) || turn.shared?.isUsedUp === true) this.end(turn)
     }

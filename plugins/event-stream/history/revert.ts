@@ -41,6 +41,7 @@ export const revert = operation({
     { permission: 'write', key },
   ],
   effect: 'write',
+  order: 'exclusive',
   isFallback: true,
   requestId: true,
   result: {
