@@ -195,6 +195,7 @@ const pausing = (verb: 'pause' | 'resume', summary: string) =>
     input: { name: NAME },
     access: accessTo(`schedules.${verb}`, 'read', 'write'),
     effect: 'write',
+    order: 'exclusive',
     target: ['name'],
     result: { type: 'object', required: ['changed'], properties: { changed: { type: 'boolean' } } },
     route: { tag, examples: UNKNOWN_NAME },
