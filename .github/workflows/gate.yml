@@ -40,7 +40,7 @@ jobs:
       # Tests wait for orphaned processes to end, which needs an init. They also mount small volumes and create
       # network namespaces.
       options: >-
-        --init --shm-size 1g --cap-add SYS_ADMIN --cap-add NET_ADMIN --security-opt apparmor=unconfined
+        --init --shm-size 1g --cap-add SYS_ADMIN --cap-add NET_ADMIN --device /dev/fuse --security-opt apparmor=unconfined
     steps:
       - uses: actions/checkout@v6
         with:

@@ -155,6 +155,19 @@ export async function statFile(
   }
 }
 
+/** See `Disk.list`. */
+export async function listDirectory(
+  dir: string,
+  readdir = (): Promise<string[]> => fs.promises.readdir(dir),
+): Promise<string[] | undefined> {
+  try {
+    return (await readdir()).filter((name) => !isDesktopFile(name)).sort()
+  } catch (error) {
+    if (errorCode(error) === 'ENOENT') return undefined
+    throw error
+  }
+}
+
 /** The disk of this machine, through the thread pool of Node.js. It waits five seconds for a file that is busy. */
 export const nodeDisk: Disk = {
   async open(path, mode, { durable = false } = {}) {
@@ -165,15 +178,7 @@ export const nodeDisk: Disk = {
   rename: (from, to) => retryWhileBusy(() => fs.promises.rename(from, to)),
   unlink: (path) => retryWhileBusy(() => fs.promises.unlink(path)),
   stat: (path) => statFile(path),
-
-  async list(dir) {
-    try {
-      return (await fs.promises.readdir(dir)).filter((name) => !isDesktopFile(name)).sort()
-    } catch (error) {
-      if (errorCode(error) === 'ENOENT') return undefined
-      throw error
-    }
-  },
+  list: (dir) => listDirectory(dir),
 
   makeDir: (dir) => makeDirectory(dir, fs.promises),
 

@@ -52,6 +52,10 @@ export interface LockFiles {
   readonly challenge: string
   /** On Linux, a socket that is also visible from other network namespaces. */
   readonly socket: string | undefined
+  /** The subdirectory whose changes show that the holder still writes. */
+  readonly log: string | undefined
+  /** The directories, relative to the locked one, whose files a new holder reads. */
+  readonly dataDirs: readonly string[]
   /** Distinguishes this lock from others on the same directory. */
   readonly keySuffix: string
 }
@@ -62,6 +66,8 @@ export const DATA_LOCK: LockFiles = {
   holder: 'lock',
   challenge: '.lock.challenge',
   socket: 'lock.sock',
+  log: logDir('.'),
+  dataDirs: ['.', logDir('.'), snapshotDir('.'), changesDir('.')],
   keySuffix: '',
 }
 
@@ -71,6 +77,8 @@ export const PLUGIN_LOCK: LockFiles = {
   holder: '.concord.pid',
   challenge: '.concord.challenge',
   socket: undefined,
+  log: undefined,
+  dataDirs: [],
   keySuffix: '/plugin',
 }
 

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { cpSync, existsSync, lstatSync, mkdirSync, watch, writeFileSync } from 'node:fs'
+import { cpSync, existsSync, lstatSync, mkdirSync, readdirSync, watch, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { suite, test, type TestContext } from 'node:test'
@@ -109,6 +109,19 @@ suite('a holder behind another mount', { concurrency: true }, () => {
     assert.match(await late, /^(STORAGE_FAILED|STOPPED)$/)
     await kill()
     assert.equal(await (await opened(t, dir)).get('second'), 1)
+  })
+
+  test('keeps its directory without an answer while its log grows', async (t) => {
+    const { dir, kill } = await holder(t)
+    await kill()
+    const claim = { id: 'deaf', platform: 'linux', bootId: 'other', device: '1', inode: '1' }
+    writeFileSync(join(dir, 'lock'), JSON.stringify({ pid: 1, host: 'container', claim }))
+    const segment = readdirSync(join(dir, 'log')).find((name) => name.startsWith('segment-'))!
+    const writing = setInterval(() => writeFileSync(join(dir, 'log', segment), 'x', { flag: 'r+' }), 200)
+    await assert
+      .rejects(opened(t, dir), { code: 'DIRECTORY_LOCKED', message: /process 1 of container/ })
+      .finally(() => clearInterval(writing))
+    assert.equal(existsSync(join(dir, '.lock.challenge')), false)
   })
 
   test('keeps its directory while it has no file descriptors', async (t) => {

@@ -1,6 +1,7 @@
 // A data directory on a real disk: modes, and one process at a time.
 
 import assert from 'node:assert/strict'
+import { spawnSync } from 'node:child_process'
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import {
@@ -186,6 +187,25 @@ test('a permission error names owner, mode and user', async () => {
   // A refused start holds no lock: neither on this directory nor on a later one with the same inode number.
   await (await open()).close(true)
 })
+
+test(
+  'the socket of a killed process of another user is reported as a missing permission',
+  { skip: process.platform !== 'linux' },
+  async () => {
+    await (await open()).close(true)
+    for (const above of [base, join(base, 'a')]) chmodSync(above, 0o755)
+    await giveToNobody(dir)
+    const program = "net.createServer().listen('lock.sock', () => process.kill(process.pid, 'SIGKILL'))"
+    spawnSync(process.execPath, ['-e', program], { cwd: dir })
+    chmodSync(join(dir, 'lock.sock'), 0)
+    await asNobody(() =>
+      assert.rejects(open(), {
+        code: 'STORAGE_FAILED',
+        message: /no permission: \S+\/lock\.sock belongs to user \d+.* chown -R /,
+      }),
+    )
+  },
+)
 
 test('an unreadable segment is reported with path, cause and remedy', async () => {
   const before = await open()

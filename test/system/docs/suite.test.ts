@@ -62,6 +62,7 @@ const CANNOT_RUN = [
   'skip: !hasAges',
   'skip: isHeld',
   "skip: !canMount() && 'needs root and tmpfs'",
+  "skip: !canMount() && 'needs FUSE'",
   'skip: (await whyNoMulticast(',
   "skip: old ? false : 'no old Node.js on PATH'",
   "skip('localhost has one address here')",

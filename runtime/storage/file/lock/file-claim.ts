@@ -4,7 +4,8 @@
  *
  * The holder file names the holder. A contender that cannot prove it gone writes its own name into a challenge file, and a
  * living holder answers by deleting that. Without an answer the contender renames the challenge to the holder file. Only one
- * of the deletion and the rename can succeed.
+ * of the deletion and the rename can succeed. Both sides read past the caches of their mounts: see mount-cache.ts. A contender
+ * also gives up if the log has changed during its challenge, since a holder that has missed it may still be writing.
  *
  * A holder that was paused may have missed a challenge. So it trusts its claim only for a while after it has last looked for
  * one, and reads the holder file before it writes again.
@@ -19,12 +20,13 @@ import { systemPorts } from '../../../system/system-ports.ts'
 import { type Disk, errorCode, isOutOfDescriptors, nodeDisk, statFile } from '../disk.ts'
 import type { LockFiles } from '../layout.ts'
 import { type Holder, type OwnHolder, createHolderFile, judgeHolder, readHolder } from './lock-holder.ts'
+import { existsUncached, refreshDirectory, refreshFile } from './mount-cache.ts'
 
 /** A holder looks for a challenge this often. */
 const ANSWER_EVERY_MS = 1000
 /** A holder trusts its claim for this long after it has looked. */
 const LEASE_MS = 3000
-/** A contender waits this long for an answer: the lease, and a margin for the caches of a mount. */
+/** A contender waits this long for an answer: the lease, and a margin for a slow mount. */
 const CHALLENGE_MS = 5000
 const POLL_MS = 50
 
@@ -36,6 +38,7 @@ type Found = Holder | null | undefined
 export class FileClaim {
   readonly #holderPath: string
   readonly #challengePath: string
+  readonly #logDir: string | undefined
   readonly #own: OwnHolder
   /** By both clocks: on some systems the monotonic one stands still while the machine sleeps. */
   #leaseEnd: LeaseEnd = { monotonicMs: -Infinity, wallMs: -Infinity }
@@ -50,6 +53,7 @@ export class FileClaim {
   constructor(dir: string, files: LockFiles, own: OwnHolder) {
     this.#holderPath = join(dir, files.holder)
     this.#challengePath = join(dir, files.challenge)
+    this.#logDir = files.log && join(dir, files.log)
     this.#own = own
   }
 
@@ -58,11 +62,12 @@ export class FileClaim {
    * `CHALLENGE_MS`. False if the directory is in use.
    */
   async outlastHolder(): Promise<boolean> {
-    let holder = await readHolder(this.#holderPath)
+    let holder = await readUncached(this.#holderPath)
     if (holder !== undefined && this.#isGone(holder)) {
       // End the challenge of a contender elsewhere, or find that it has won.
+      await refreshFile(this.#challengePath)
       await remove(this.#challengePath)
-      holder = await readHolder(this.#holderPath)
+      holder = await readUncached(this.#holderPath)
     }
     if (holder === undefined) return true
     if (judgeHolder(holder, this.#own) === 'running') return false
@@ -95,7 +100,7 @@ export class FileClaim {
   async renew(disk: Disk = nodeDisk): Promise<boolean> {
     const leaseEnd = newLeaseEnd()
     try {
-      const isChallenged = (await (disk.stat ?? statFile)(this.#challengePath)) !== undefined
+      const isChallenged = await existsUncached(this.#challengePath, disk)
       if (isChallenged && (await this.read(disk)) !== 'other')
         await disk.unlink(this.#challengePath).catch(unlessMissing)
       if (isChallenged || !this.isFresh) await this.read(disk)
@@ -113,13 +118,14 @@ export class FileClaim {
    * is then lost if the file has changed while the lease had run out: a successor deletes it when it closes the directory.
    */
   async read(disk: Disk = nodeDisk): Promise<'own' | 'other' | 'missing'> {
+    if (!this.isFresh) await refreshFile(this.#holderPath, disk)
     const holder = await readHolder(this.#holderPath, disk).catch((error: unknown) => {
       if (isOutOfDescriptors(error)) return null
       throw error
     })
     const stamp = await this.#readStamp(disk)
     if (this.isFresh) this.#stamp = stamp
-    if (holder == null ? stamp !== this.#stamp : !this.#isOwn(holder)) this.#state = 'lost'
+    if (holder == null ? stamp !== this.#stamp : !this.isOwn(holder)) this.#state = 'lost'
     if (this.#state === 'lost') return 'other'
     return stamp === undefined ? 'missing' : 'own'
   }
@@ -148,12 +154,16 @@ export class FileClaim {
     }
     // A challenge that exists is that of another contender, which may have been killed. Its answer serves both.
     const isOwnChallenge = result === 'created'
-    let challenge = isOwnChallenge ? this.#own : await readHolder(this.#challengePath)
+    let challenge = isOwnChallenge ? this.#own : await readUncached(this.#challengePath)
+    const logStamp = await this.#readLogStamp()
     const endMs = clock.monotonicMs() + CHALLENGE_MS
     for (let isOver = false; !isOver;) {
       await sleep(clock, POLL_MS)
       isOver = clock.monotonicMs() >= endMs
-      const [pending, current] = [await readHolder(this.#challengePath), await readHolder(this.#holderPath)]
+      const [pending, current] = [
+        await readUncached(this.#challengePath),
+        await readUncached(this.#holderPath),
+      ]
       // A file that was still being written names a process by now.
       challenge ??= pending
       const hasEnded = current === undefined || this.#isGone(current)
@@ -164,7 +174,16 @@ export class FileClaim {
       }
       if (pending === undefined || (pending !== null && !isSame(pending, challenge))) return false
     }
-    return this.#replaceHolder(isOwnChallenge)
+    if ((await this.#readLogStamp()) === logStamp) return this.#replaceHolder(isOwnChallenge)
+    if (isOwnChallenge) await remove(this.#challengePath)
+    return false
+  }
+
+  /** Changes with every write to the log. The size alone does not: segments are allocated in advance. */
+  async #readLogStamp(): Promise<string> {
+    const paths = this.#logDir === undefined ? [] : await refreshDirectory(this.#logDir)
+    const files = await Promise.all(paths.map((path) => statFile(path)))
+    return files.map((file, i) => `${paths[i]} ${file?.bytes} ${file?.modifiedNs}`).join()
   }
 
   async #replaceHolder(isOwnChallenge: boolean): Promise<boolean> {
@@ -179,8 +198,8 @@ export class FileClaim {
       unlessMissing(error)
       return false
     }
-    const holder = await readHolder(this.#holderPath)
-    if (holder != null && !this.#isOwn(holder)) return false
+    const holder = await readUncached(this.#holderPath)
+    if (holder != null && !this.isOwn(holder)) return false
     await this.#hold(leaseEnd)
     return true
   }
@@ -204,12 +223,13 @@ export class FileClaim {
     })
   }
 
-  #isGone(holder: Holder | null): boolean {
-    return judgeHolder(holder, this.#own) === 'gone'
+  /** Whether the holder file was written for this claim, as opposed to another one of this process. */
+  isOwn(holder: Holder): boolean {
+    return isSame(holder, this.#own)
   }
 
-  #isOwn(holder: Holder): boolean {
-    return isSame(holder, this.#own)
+  #isGone(holder: Holder | null): boolean {
+    return judgeHolder(holder, this.#own) === 'gone'
   }
 }
 
@@ -222,6 +242,8 @@ const newLeaseEnd = (): LeaseEnd => ({
   monotonicMs: clock.monotonicMs() + LEASE_MS,
   wallMs: clock.wallMs() + LEASE_MS,
 })
+
+const readUncached = (path: string): Promise<Found> => refreshFile(path).then(() => readHolder(path))
 
 const isSame = (one: Found, other: Found): boolean => one?.claim?.id === other?.claim?.id
 

@@ -14,6 +14,7 @@ import { type SocketLock, takeSocketLock } from './socket-lock.ts'
 import { type KernelLock, lockFile } from './kernel-lock.ts'
 import { DATA_LOCK, type LockFiles } from '../layout.ts'
 import { type Holder, describeHolder, isThisProcess, newHolder, readHolder } from './lock-holder.ts'
+import { refreshDirectory } from './mount-cache.ts'
 
 export interface DirectoryLock {
   /**
@@ -95,8 +96,10 @@ export class SystemLock implements DirectoryLock {
       this.#claim = claim
       // Before the sockets: that of a holder behind another mount would look dead, and be replaced.
       if (!isCovered && !(await claim.outlastHolder())) throw await this.#inUse()
-      this.#socketLock = await takeSocketLock(this.#key, this.#files, this.#fd)
+      this.#socketLock = await takeSocketLock(this.#key, this.#dir, this.#files, this.#fd)
       if (this.#socketLock === undefined || !(await claim.take(isCovered))) throw await this.#inUse()
+      // A mount may have cached names and sizes from the time of the previous holder.
+      for (const part of this.#files.dataDirs) await refreshDirectory(join(this.#dir, part))
     } catch (error) {
       await this.release()
       throw error
@@ -177,7 +180,9 @@ export class SystemLock implements DirectoryLock {
 
   async #inUse(): Promise<ConcordError> {
     const holder = await readHolder(this.#holderPath)
-    return holder != null && isThisProcess(holder) ? alreadyOpenHere(this.#dir) : inUseBy(this.#dir, holder)
+    // This lock has written the file itself, and was then refused by another of its parts.
+    if (holder == null || this.#claim?.isOwn(holder) === true) return inUseBy(this.#dir, undefined)
+    return isThisProcess(holder) ? alreadyOpenHere(this.#dir) : inUseBy(this.#dir, holder)
   }
 }
 

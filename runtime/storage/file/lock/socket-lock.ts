@@ -7,7 +7,9 @@
  */
 import fs from 'node:fs'
 import { createServer, type Server } from 'node:net'
+import { join } from 'node:path'
 
+import { isForbidden } from '../../../../core/base/permission.ts'
 import { closeKeepingFile, isListening } from '../../../system/local-socket.ts'
 import { errorCode, isOutOfDescriptors, statFile } from '../disk.ts'
 import { type LockFiles, temporary } from '../layout.ts'
@@ -33,13 +35,14 @@ const WITHOUT_SOCKET: SocketLock = {
 }
 
 /**
- * Returns undefined if the directory is in use.
+ * Returns undefined if the directory is in use. Rejects with `EACCES` if the socket in it belongs to another user.
  *
  * @param key identifies the directory on this machine.
  * @param fd a descriptor of the directory, which stays open until the lock is released.
  */
 export async function takeSocketLock(
   key: string,
+  dir: string,
   files: LockFiles,
   fd: number | undefined,
 ): Promise<SocketLock | undefined> {
@@ -59,6 +62,9 @@ export async function takeSocketLock(
   let isTaken = false
   try {
     isTaken = await local.retake()
+  } catch (error) {
+    // The path through the descriptor means nothing to the user.
+    throw isForbidden(error) ? Object.assign(error as Error, { path: join(dir, files.socket!) }) : error
   } finally {
     if (!isTaken) await release()
   }
@@ -135,8 +141,11 @@ function closeServer(server: Server | null): Promise<void> {
   })
 }
 
-/** After a process was killed, the kernel refuses the connection. Any other error leaves the socket to its owner. */
+/**
+ * After a process was killed, the kernel refuses the connection. A missing permission or descriptor says nothing about the
+ * owner, and is thrown. Any other error leaves the socket to its owner.
+ */
 function mayBeListening(error: unknown): boolean {
-  if (isOutOfDescriptors(error)) throw error
+  if (isOutOfDescriptors(error) || isForbidden(error)) throw error
   return !NOT_LISTENING.includes(errorCode(error))
 }

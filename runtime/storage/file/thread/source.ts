@@ -20,6 +20,7 @@ export interface ThreadCalls {
   rename(from: string, to: string): void
   unlink(path: string): void
   stat(path: string): FileStats
+  readdir(dir: string): string[]
   syncDir(dir: string): void
   /** Posts `expired` to the parent port, unless another call arrives within `ms`. */
   expireAfter(ms: number): void
@@ -63,6 +64,7 @@ const calls = {
     const { dev, ino, size, mtimeNs } = fs.statSync(path, { bigint: true })
     return { dev, ino, size, mtimeNs }
   },
+  readdir: (dir) => fs.readdirSync(dir),
   syncDir(dir) {
     const fd = fs.openSync(dir, 'r')
     try {

@@ -10,6 +10,7 @@ import {
   FILE_MODE,
   HAS_DIRECTORY_SYNC,
   HAS_DSYNC,
+  listDirectory,
   nodeDisk,
   openFlags,
   statFile,
@@ -65,6 +66,11 @@ export function threadDisk(syncsInBackground: boolean, direct?: DirectWrites): T
     async stat(path) {
       const thread = await main
       return statFile(path, thread && (() => thread.call('stat', path)))
+    },
+
+    async list(dir) {
+      const thread = await main
+      return listDirectory(dir, thread && (() => thread.call('readdir', dir)))
     },
 
     async syncDir(dir) {
