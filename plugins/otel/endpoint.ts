@@ -1,4 +1,5 @@
 /** Converts the config and the variables to options of the SDK: the endpoint and headers of exporters, and the resource. */
+import { randomUUID } from 'node:crypto'
 import { validateHeaderName, validateHeaderValue } from 'node:http'
 import type { Resource } from '@opentelemetry/resources'
 import { ConcordError } from '../../core/plugin.ts'
@@ -109,7 +110,13 @@ export async function exportOptions(
   return { ...options, metadata }
 }
 
-/** Resource attributes of spans and metrics: `service.name`, and those in `OTEL_RESOURCE_ATTRIBUTES`. */
+/**
+ * The default of `service.instance.id`, by which a backend tells the writers of a metric apart. The nodes of a process share
+ * their providers, and processes may share a `node.id`, so it is random, as the semantic conventions recommend.
+ */
+const INSTANCE_ID = randomUUID()
+
+/** Resource attributes of spans and metrics: `service.name`, `service.instance.id`, and those in `OTEL_RESOURCE_ATTRIBUTES`. */
 export function resourceOf(
   { defaultResource, resourceFromAttributes }: TracePackages['resources'],
   config: Pick<OtelConfig, 'serviceName'>,
@@ -118,5 +125,9 @@ export function resourceOf(
   const pairs = variables.parsed('OTEL_RESOURCE_ATTRIBUTES', 'pairs such as a=1,b=2', parsePairs) ?? []
   const attributes = Object.fromEntries(pairs)
   const name = config.serviceName ?? variables.text('OTEL_SERVICE_NAME') ?? attributes['service.name']
-  return defaultResource().merge(resourceFromAttributes({ ...attributes, 'service.name': name || 'concord' }))
+  const service = {
+    'service.name': name || 'concord',
+    'service.instance.id': attributes['service.instance.id'] || INSTANCE_ID,
+  }
+  return defaultResource().merge(resourceFromAttributes({ ...attributes, ...service }))
 }

@@ -223,6 +223,16 @@ test('the process is described by the config and the variables of OpenTelemetry'
   assert.deepEqual(of('shop', variables), ['shop', 'production'])
 })
 
+test('service.instance.id is a UUID, the same for spans and metrics, unless the variable has one', (t) => {
+  const id = () =>
+    resourceOf(resources, {}, new Variables({ warn: () => assert.fail() })).attributes['service.instance.id']
+  assert.match(id() as string, /^[\da-f-]{36}$/)
+  assert.equal(id(), id())
+  t.after(() => delete process.env['OTEL_RESOURCE_ATTRIBUTES'])
+  process.env['OTEL_RESOURCE_ATTRIBUTES'] = 'service.instance.id=pod-7'
+  assert.equal(id(), 'pod-7')
+})
+
 test('attributes of older conventions are added if the variable requests them', () => {
   const call = { operation: 'put', code: 'OK' } as never
   const request = { method: 'GET', route: '/a', headers: {}, scheme: 'http' } as never
