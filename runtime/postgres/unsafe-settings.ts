@@ -8,13 +8,15 @@ interface ServerFacts {
   readonly fullPageWrites: boolean
   readonly standbyNames: string
   readonly hasStatementTimeout: boolean
+  readonly hasNeonTimeline: boolean
 }
 
 const SETTINGS = `select
   current_setting('fsync')::bool as fsync,
   current_setting('full_page_writes')::bool as "fullPageWrites",
   current_setting('synchronous_standby_names') as "standbyNames",
-  current_setting('statement_timeout') <> '0' as "hasStatementTimeout"`
+  current_setting('statement_timeout') <> '0' as "hasStatementTimeout",
+  coalesce(current_setting('neon.timeline_id', true), '') <> '' as "hasNeonTimeline"`
 
 /**
  * By default every role sees the rows of `pg_stat_replication`, though not their details. Logical replication is connected
@@ -62,6 +64,18 @@ export async function unsafeSettings(db: Database, options?: QueryOptions): Prom
 
 function* ofServer(facts: ServerFacts, standbys: number): Generator<string> {
   const awaited = awaitedStandbys(facts.standbyNames)
+  if (!isNeon(facts)) yield* ofStorage(facts, awaited, standbys)
+  if (awaited > 0 && facts.hasStatementTimeout)
+    yield 'statement_timeout can end the wait for a synchronous standby, and processes then read a write that a failover can lose: set it to 0 for this role'
+}
+
+/**
+ * A server of Neon keeps nothing on its own disk, and no standby replaces it. A commit waits for `walproposer`, which
+ * stands for a quorum of Neon's storage nodes.
+ */
+const isNeon = (facts: ServerFacts): boolean => facts.hasNeonTimeline && facts.standbyNames === 'walproposer'
+
+function* ofStorage(facts: ServerFacts, awaited: number, standbys: number): Generator<string> {
   if (!facts.fsync) yield 'the server has fsync off: a power failure can lose acknowledged writes'
   if (!facts.fullPageWrites)
     yield 'the server has full_page_writes off: a power failure can corrupt the tables, unless its storage writes pages atomically'
@@ -69,8 +83,6 @@ function* ofServer(facts: ServerFacts, standbys: number): Generator<string> {
     yield 'the server replicates asynchronously (synchronous_standby_names is empty): a failover can lose acknowledged writes'
   if (awaited > 0 && standbys > awaited)
     yield `commits wait for ${awaited} of ${standbys} standbys (synchronous_standby_names): a failover can lose acknowledged writes, unless it promotes the most advanced one`
-  if (awaited > 0 && facts.hasStatementTimeout)
-    yield 'statement_timeout can end the wait for a synchronous standby, and processes then read a write that a failover can lose: set it to 0 for this role'
 }
 
 function* ofConnection({ isLocal, encryption, address }: Database): Generator<string> {

@@ -3,7 +3,14 @@ import { test } from 'node:test'
 import type { Database } from '../../../runtime/postgres/connection/database.ts'
 import { unsafeSettings } from '../../../runtime/postgres/unsafe-settings.ts'
 
-const SAFE = { fsync: true, fullPageWrites: true, standbyNames: '', standbys: 0, hasStatementTimeout: false }
+const SAFE = {
+  fsync: true,
+  fullPageWrites: true,
+  standbyNames: '',
+  standbys: 0,
+  hasStatementTimeout: false,
+  hasNeonTimeline: false,
+}
 
 async function reportOf(facts: Partial<typeof SAFE>, connection: Partial<Database> = {}): Promise<string> {
   const query = () => Promise.resolve([{ ...SAFE, ...facts }])
@@ -21,6 +28,20 @@ test('standbys for which a commit does not wait are reported', async () => {
 test('a statement timeout is unsafe only with a synchronous standby', async () => {
   assert.equal(await reportOf({ hasStatementTimeout: true }), '')
   assert.match(await reportOf({ hasStatementTimeout: true, standbyNames: 'a' }), /statement_timeout/)
+})
+
+test('fsync may be off on Neon, which needs both its timeline and its standby to be recognized', async () => {
+  const neon = {
+    fsync: false,
+    fullPageWrites: false,
+    standbyNames: 'walproposer',
+    standbys: 2,
+    hasNeonTimeline: true,
+  }
+  assert.equal(await reportOf(neon), '')
+  assert.match(await reportOf({ ...neon, hasStatementTimeout: true }), /statement_timeout/)
+  assert.match(await reportOf({ ...neon, hasNeonTimeline: false }), /fsync off/)
+  assert.match(await reportOf({ ...neon, standbyNames: '' }), /fsync off/)
 })
 
 test('plain text and unverified certificates are reported beyond loopback', async () => {
