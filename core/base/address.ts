@@ -31,6 +31,12 @@ export function addressOf(address: string, field: string): HostPort {
 export const formatAddress = (host: string, port: number): string =>
   host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`
 
+/**
+ * The `host` for `server.listen`. `::` becomes no host, with which Node.js listens on all addresses of both IP versions, and
+ * on those of IPv4 where the kernel has no IPv6.
+ */
+export const hostToBind = (host: string): string | undefined => (host === '::' ? undefined : host)
+
 /** Whether a host is certainly this machine. A name may resolve to any address, except `localhost`. */
 export function isLoopback(host: string): boolean {
   const plain = host.replace(/^::ffff:/i, '')

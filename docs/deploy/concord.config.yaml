@@ -3,12 +3,13 @@
 
 storage: { dir: /var/lib/concord/data }
 
-cluster: { name: concord, listen: '0.0.0.0:4100' }
+# `::` means all addresses, of IPv4 and of IPv6. It also works on a machine without IPv6.
+cluster: { name: concord, listen: '[::]:4100' }
 
 plugins:
   auth: true
-  http: { host: 0.0.0.0, port: 4000 } # plain HTTP: set `tls`, or use a proxy with TLS, if others share the network
-  prometheus: { host: 0.0.0.0, port: 9568 }
+  http: { host: '::', port: 4000 } # plain HTTP: set `tls`, or use a proxy with TLS, if others share the network
+  prometheus: { host: '::', port: 9568 }
   backup: true # into /var/lib/concord/data/backups, unless `dir` or `s3` says otherwise
   event-stream: true
   query: true

@@ -2,6 +2,7 @@
 import cluster from 'node:cluster'
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
+import { hostToBind } from '../../core/base/address.ts'
 import { ConcordError } from '../../core/plugin.ts'
 import { NAMES, type Names, type PrometheusConfig, wrongNames } from './options.ts'
 
@@ -39,7 +40,7 @@ export class MetricsServer {
     await new Promise<void>((resolve, reject) => {
       server.once('error', (error: NodeJS.ErrnoException) => reject(cannotListen(host, port, error)))
       // Workers of `node:cluster` would share the port, and the counters of their nodes would alternate in each series.
-      server.listen({ host, port, exclusive: true }, resolve)
+      server.listen({ host: hostToBind(host), port, exclusive: true }, resolve)
     })
     // If a connection cannot be accepted because there are no file descriptors left, the server and the process
     // continue.

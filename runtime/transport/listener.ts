@@ -9,7 +9,7 @@ import { createServer, type Server, type Socket } from 'node:net'
 import { ConcordError } from '../../core/errors.ts'
 import type { HandshakeInfo, Timer } from '../../core/ports.ts'
 import type { NodeId } from '../../core/raft/types.ts'
-import { formatAddress, type HostPort } from '../../core/base/address.ts'
+import { formatAddress, hostToBind, type HostPort } from '../../core/base/address.ts'
 import { ListeningHandshake, type HandshakeResult } from './handshake.ts'
 import type { DialFailure } from './dialled-connection.ts'
 import type { TransportContext } from './options.ts'
@@ -73,7 +73,7 @@ export class Listener {
         reject(new ConcordError(code, message, { cause, details: { field: 'cluster.listen', host, port } }))
       })
       // Exclusive: under node:cluster each process is a node of its own.
-      server.listen({ host, port, exclusive: true }, () => {
+      server.listen({ host: hostToBind(host), port, exclusive: true }, () => {
         const bound = server.address() as { address: string; port: number }
         // Out of file descriptors, say: the next connection is tried again by the kernel.
         server.removeAllListeners('error').on('error', () => {})

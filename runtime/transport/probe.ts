@@ -4,7 +4,7 @@
  */
 import { once } from 'node:events'
 import { connect, createServer } from 'node:net'
-import { addressOf } from '../../core/base/address.ts'
+import { addressOf, hostToBind } from '../../core/base/address.ts'
 
 /** Why this process cannot listen there; undefined when it just could. */
 export function portProblem(address: string): Promise<string | undefined> {
@@ -12,7 +12,9 @@ export function portProblem(address: string): Promise<string | undefined> {
   const server = createServer()
   return new Promise((resolve) => {
     server.once('error', (error) => resolve(error.message))
-    server.listen({ host, port, exclusive: true }, () => server.close(() => resolve(undefined)))
+    server.listen({ host: hostToBind(host), port, exclusive: true }, () =>
+      server.close(() => resolve(undefined)),
+    )
   })
 }
 

@@ -8,6 +8,7 @@ import { createServer, type RequestListener, type Server as HttpServer, type Ser
 import { createServer as createTlsServer, type Server as HttpsServer } from 'node:https'
 import { Server as Listener, type AddressInfo, type ListenOptions, type Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
+import { hostToBind } from '../../../core/base/address.ts'
 import type { Clock, Log } from '../../../core/plugin.ts'
 import type { HttpConfig } from '../options.ts'
 import { envelopeOf, HttpError, problemOf } from '../problem.ts'
@@ -76,7 +77,7 @@ export class Listeners {
   async listen(isShared: boolean): Promise<AddressInfo> {
     const { host, port } = this.#owner.config
     const [first] = this.#servers
-    await listening(first!, { host, port, exclusive: !isShared })
+    await listening(first!, { host: hostToBind(host), port, exclusive: !isShared })
     const found = first!.address() as AddressInfo
     if (host === 'localhost') await this.#listenToOthers(found, isShared)
     return found

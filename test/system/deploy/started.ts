@@ -45,13 +45,13 @@ export async function machines(
       for (const port of PORTS) {
         const [host, free] = at(port).split(':')
         local = local
-          .replaceAll(`0.0.0.0:${port}`, at(port))
-          .replaceAll(`host: 0.0.0.0, port: ${port}`, `host: ${host}, port: ${free}`)
+          .replaceAll(`[::]:${port}`, at(port))
+          .replaceAll(`host: '::', port: ${port}`, `host: ${host}, port: ${free}`)
       }
       return local
     }
     const config = here(read('concord.config.yaml'))
-    assert.doesNotMatch(config, /0\.0\.0\.0/)
+    assert.doesNotMatch(config, /'\[?::/)
     await mkdir(join(cwd, 'lib'), { recursive: true })
     await writeFile(join(cwd, 'etc/concord.config.yaml'), config)
     const own = Object.fromEntries(Object.entries(env).map(([key, value]) => [key, here(value)]))
