@@ -11,9 +11,13 @@ RUN npm install --ignore-scripts --no-audit --no-fund --omit=dev \
 FROM node:24-bookworm-slim
 ENV NODE_ENV=production \
     CONCORD_CONFIG=/etc/concord/concord.config.yaml \
+    NPM_CONFIG_UPDATE_NOTIFIER=false \
     PATH=/opt/concord/node_modules/.bin:$PATH
 COPY --from=packages /opt/concord /opt/concord
 COPY concord.config.yaml /etc/concord/
+WORKDIR /opt/concord
+# Messages suggest `npx concord-kv`. npx ignores PATH: without this link, it would ask the registry outside of /opt/concord.
+RUN ln -s /opt/concord/node_modules/.bin/concord* /usr/local/bin/
 # A named volume takes over owner and mode. Group 0 may write as well, for platforms that choose the user.
 RUN install -d -o node -g 0 -m 770 /var/lib/concord
 VOLUME /var/lib/concord

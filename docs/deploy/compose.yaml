@@ -6,9 +6,9 @@
 
 name: concord
 
-x-node: &node
-  build: .
+x-node: &node # Only n1 builds the image: several builds of one tag at once can fail.
   image: concord
+  pull_policy: never
   restart: unless-stopped
   stop_grace_period: 60s
   read_only: true
@@ -34,6 +34,7 @@ x-environment: &environment
 services:
   n1:
     <<: *node
+    build: .
     environment: { <<: *environment, CONCORD_NODE_ID: n1 }
     ports: ['127.0.0.1:4001:4000']
     volumes: ['n1:/var/lib/concord']

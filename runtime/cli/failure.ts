@@ -7,7 +7,10 @@ import { inShell, inTurn } from '../../core/base/hints.ts'
 import { AbortError, ConcordError, type ErrorCode } from '../../core/errors.ts'
 import { boundMessage } from '../../core/base/quote.ts'
 
-/** Works in every project that has the package installed, and in the package itself. */
+/**
+ * The name of the command in all messages. npx finds it in a project that has the package, and among npm's global commands,
+ * where the shipped images and the instructions for systemd link it. Elsewhere npx would ask the registry.
+ */
 export const COMMAND = 'npx concord-kv'
 
 export const EXIT = {

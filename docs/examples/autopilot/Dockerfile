@@ -1,18 +1,20 @@
 # docker build -t app docs/examples/autopilot
 FROM node:24-bookworm-slim
-ENV NODE_ENV=production
+ENV NODE_ENV=production NPM_CONFIG_UPDATE_NOTIFIER=false
 WORKDIR /app
 # A package of your own, made by `npm pack` and copied beside this file, is installed instead of the released one.
 COPY concord.config.yaml concord-kv-*.tgz ./
 RUN echo '{ "type": "module" }' > package.json && npm install --ignore-scripts --no-audit --no-fund --omit=dev \
     "$(ls ./concord-kv-*.tgz 2>/dev/null || echo concord-kv@0.1)" express@5 express-session@1 re2js@2 \
-    @aws-sdk/client-s3@3 @aws-sdk/lib-storage@3
+    @aws-sdk/client-s3@3 @aws-sdk/lib-storage@3 --cache /tmp/npm && rm -r /tmp/npm
+# Messages suggest `npx concord-kv`. npx ignores PATH: without this link, it would ask the registry outside of /app.
+RUN ln -s /app/node_modules/.bin/concord* /usr/local/bin/
 COPY app.ts drain.ts ./
 RUN install -d -o node -g 0 -m 770 /var/lib/app /var/backups/app
 VOLUME /var/lib/app
 USER node
-# HTTP, peers
-EXPOSE 3000 4100
+# HTTP, peers, metrics
+EXPOSE 3000 4100 9568
 
 # Without npm or a shell in between, so that the application receives SIGTERM.
 CMD ["node", "app.ts"]

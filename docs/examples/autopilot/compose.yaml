@@ -18,6 +18,7 @@ services:
     read_only: true
     cap_drop: [ALL]
     security_opt: ['no-new-privileges:true']
+    mem_limit: 1g
     environment:
       # Docker's DNS answers the name of a service with the addresses of all its running containers.
       CONCORD_CLUSTER_DISCOVERY_DNS: app:4100

@@ -5,12 +5,17 @@ storage: { dir: /var/lib/app/data }
 # Without this section the variables have no effect, and each instance is a store of its own.
 cluster: { name: app }
 
+# The store's share of a container of 1 GiB: 256 MiB of data, and at most 128 MiB of log. The application needs the rest.
+limits: { memoryBytes: 268435456 }
+snapshot: { logBytes: 16777216 }
+
 # Why an instance waits, and each change of the members.
 log: { level: info }
 
 plugins:
   autopilot: true
   coordination: true
+  prometheus: { host: '::', port: 9568 } # all addresses, also on a machine without IPv6
   # If all instances are lost at once, the next ones start from the newest backup.
   # It keeps those of one day: the default of keepDays would keep 8,640.
   backup: { schedule: '*/5 * * * *', keepCount: 288, keepDays: 0 }

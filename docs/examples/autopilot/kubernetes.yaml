@@ -69,6 +69,7 @@ spec:
           ports:
             - { name: http, containerPort: 3000 }
             - { name: peers, containerPort: 4100 }
+            - { name: metrics, containerPort: 9568 }
           # The port opens when the node has read its log.
           startupProbe:
             httpGet: { path: /livez, port: http }
@@ -96,7 +97,7 @@ spec:
             capabilities: { drop: [ALL] }
           volumeMounts:
             - { name: data, mountPath: /var/lib/app }
-      # Outlives a crash of the container, so that it returns as the same member.
+      # Outlives a crash of the container, so that it returns as the same member. `kubectl drain` needs --delete-emptydir-data.
       volumes:
         - { name: data, emptyDir: {} }
 ---
@@ -148,6 +149,10 @@ spec:
             matchLabels: { app.kubernetes.io/name: app }
       ports: [{ port: peers }]
     - ports: [{ port: http }]
+    # Prometheus, in any namespace.
+    - from:
+        - namespaceSelector: {}
+      ports: [{ port: metrics }]
 ---
 apiVersion: v1
 kind: ServiceAccount

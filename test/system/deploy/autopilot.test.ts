@@ -59,3 +59,13 @@ test('each variable of the manifests takes effect, and the number of backups is 
     assert.partialDeepStrictEqual(plugins['backup'], { keepCount: 288, keepDays: 0 })
   }
 })
+
+test('the example has a quota within its container, and metrics that Prometheus may reach', async () => {
+  const { limits, plugins } = await configWith(podEnvironment())
+  const manifest = read('../examples/autopilot/kubernetes.yaml')
+  assert.ok(limits.memoryBytes! < Number(/limits: { memory: (\d+)Gi }/.exec(manifest)![1]) * 2 ** 29)
+  const { host, port } = plugins['prometheus'] as { host: string; port: number }
+  assert.equal(host, '::')
+  assert.ok(manifest.includes(`{ name: metrics, containerPort: ${port} }`))
+  assert.ok(manifest.includes('ports: [{ port: metrics }]'))
+})
