@@ -37,10 +37,12 @@ export const formatAddress = (host: string, port: number): string =>
  */
 export const hostToBind = (host: string): string | undefined => (host === '::' ? undefined : host)
 
+/** A server that listens on `::` sees a client of IPv4 as `::ffff:10.0.0.1`. Returns `10.0.0.1` for it, and other hosts as they are. */
+export const unmapped = (host: string): string => host.replace(/^::ffff:(?=\d+\.)/i, '')
+
 /** Whether a host is certainly this machine. A name may resolve to any address, except `localhost`. */
 export function isLoopback(host: string): boolean {
-  const plain = host.replace(/^::ffff:/i, '')
-  return host === 'localhost' || host === '::1' || /^127(?:\.\d{1,3}){3}$/.test(plain)
+  return host === 'localhost' || host === '::1' || /^127(?:\.\d{1,3}){3}$/.test(unmapped(host))
 }
 
 /**

@@ -9,6 +9,7 @@ import type {
   TelemetryEvents,
   Tracer,
 } from '../../core/plugin.ts'
+import { unmapped } from '../../core/base/address.ts'
 import { tokenOf, type Call } from './routes/route-call.ts'
 import type { TokenIdOf } from './server/client-key.ts'
 import { whenClosed } from './server/response-close.ts'
@@ -104,7 +105,9 @@ export class RequestSpans {
     if (tracer === undefined) return []
     return [
       (request, reply, done) => {
-        const { method, headers, ip: clientAddress, protocol: scheme, socket } = request
+        const { method, headers, ip, protocol: scheme, socket } = request
+        // A closed socket has no address.
+        const clientAddress = ip && unmapped(ip)
         const port = socket.localPort
         const span = tracer.request({ method, route, headers, scheme, clientAddress, port })
         if (span !== undefined) {
