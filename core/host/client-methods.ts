@@ -14,6 +14,8 @@ import { addPluginMethod } from '../store/store-methods.ts'
 import { CallOrder } from '../store/write/call-order.ts'
 import type { Log } from './context-types.ts'
 import type { ClientMethods, MethodContext } from './contract.ts'
+import type { AnyDefinition } from './definition.ts'
+import { withoutReplaced } from './operations/fallbacks.ts'
 
 /** Time limit of all `onClose` functions together: without a leader they must not hold up a shutdown. */
 const CLOSE_MS = 2000
@@ -259,6 +261,10 @@ export class MethodRunner {
     return methods[name]!({ store, clock, entropy, log, signal, onClose, onRestart }, ...(given as never[]))
   }
 }
+
+/** The sources of the methods of a node's plugins. */
+export const methodsOfPlugins = (all: readonly AnyDefinition[]): MethodSource[] =>
+  all.map((definition) => loadedMethods(definition.name, withoutReplaced(definition, all).methods))
 
 /** The source of methods whose code is loaded. */
 export const loadedMethods = (plugin: string, methods: ClientMethods = {}): MethodSource => ({

@@ -3,7 +3,7 @@
  * milliseconds. A misspelt option or a wrong type is refused, naming the option, what was found and what
  * was expected.
  */
-import { type LimitsRequest, REPORT_LIMITS } from './call-limits.ts'
+import { type LimitsRequest, REPORT_LIMITS } from '../base/call-limits.ts'
 import type { CallRecord } from './call-events.ts'
 import { copyArgument } from '../codec/copy-argument.ts'
 import { checkKey } from '../codec/index.ts'

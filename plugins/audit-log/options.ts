@@ -13,6 +13,8 @@ export interface AuditOptions {
    * Default 0.
    */
   readonly reads?: number | undefined
+  /** Logs each message of `publish`, with its channel as the key. Refused ones are always logged. Default false. */
+  readonly messages?: boolean | undefined
   /** Writes keys, and the users of manual entries, in plain text instead of as pseudonyms. Default false. */
   readonly plainKeys?: boolean | undefined
   /** The key that signs the entries. Default: none, and plain hashes, which an attacker can recompute. */
@@ -39,6 +41,7 @@ export interface AuditConfig {
   readonly rotateBytes: number
   readonly retentionDays: number
   readonly reads: number
+  readonly messages: boolean
   readonly plainKeys: boolean
   readonly key?: string | undefined
   readonly oldKeys: readonly string[]
@@ -86,6 +89,12 @@ export const options = optionsSchema<AuditOptions, AuditConfig>({
       minimum: 0,
       maximum: 1,
       default: 0,
+    },
+    messages: {
+      type: 'boolean',
+      description:
+        'Logs each message of `publish`, with its channel as the key. Refused ones are always logged.',
+      default: false,
     },
     plainKeys: {
       type: 'boolean',

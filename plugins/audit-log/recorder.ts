@@ -2,6 +2,7 @@
  * Creates entries from the events of calls. This runs on the node's thread, so it only collects the data, and sends it
  * to the writer in batches. Entries that do not fit are dropped and counted.
  */
+import { parseMessageKey } from '../../core/base/message-keys.ts'
 import type { Clock, TelemetryEvents, Timer } from '../../core/plugin.ts'
 import { BatchBuilder, type Extra, type Keys, type Kind, OWN, type Trace, shortened } from './writer/batch.ts'
 import type { LogQueue } from './writer/log-queue.ts'
@@ -37,10 +38,14 @@ const REFUSALS: ReadonlySet<string> = new Set([
 /** Reads that always have an entry, whatever `reads` is, because they return all keys and values. */
 const EXPORTS: ReadonlySet<string> = new Set(['backup.download'])
 
+const PUBLISHING: ReadonlySet<string> = new Set(['pubsub.publish', 'pubsub.send'])
+
 export interface RecorderOptions {
   readonly queue: LogQueue
   /** Fraction of the reads that is logged, 0 to 1. */
   readonly reads: number
+  /** Whether each published message is logged. */
+  readonly messages: boolean
   readonly clock: Clock
   readonly losses: Losses
   /** Returns the trace context of the call whose event is being handled. */
@@ -78,7 +83,9 @@ export class Recorder {
   }
 
   /** Records a call that has ended. */
-  finished(call: Finished): void {
+  finished(ended: Finished): void {
+    const call = this.#unlessMessage(ended)
+    if (call === undefined) return
     // The call has written its entry itself.
     if (call.operation === 'audit.log' && call.code === 'OK') return
     // A call in several parts has one entry: that of its last part, or of the part that fails.
@@ -101,6 +108,15 @@ export class Recorder {
     const metadata = sampled === 1 ? undefined : `{"sampled":${sampled}}`
     const extra = trace === undefined && metadata === undefined ? undefined : { trace, metadata }
     this.#append(kind, this.#endedAtMs, revision, keys, extra)
+  }
+
+  /** A message is logged by its write, with its channel as the key, and a failure by the call that publishes. */
+  #unlessMessage(call: Finished): Finished | undefined {
+    const { operation, within = '', code, keys } = call
+    if (PUBLISHING.has(operation)) return code === 'OK' ? undefined : call
+    if (!PUBLISHING.has(within)) return call
+    if (code !== 'OK' || !this.#options.messages) return undefined
+    return { ...call, operation: 'publish', within: undefined, keys: parseMessageKey(keys![0]!)!.channel }
   }
 
   /** Adds an entry that does not describe a call. */

@@ -142,6 +142,7 @@ export class AuditLog {
       queue: this.#queue,
       losses: this.#losses,
       reads: config.reads,
+      messages: config.messages,
       clock,
       trace: () => ctx.telemetry.tracer?.logFields(),
       catchUp,

@@ -1,6 +1,6 @@
 /**
  * Watches for committed changes of keys, for applications and other processes: `db.watch` and `db.mirror`; and the
- * earlier changes of a key: `db.history`, `db.revert` and `db.compactHistory`. It reads the node's change log, so
+ * earlier changes of a key: `db.history`, `db.revert` and `db.compactHistory`; and messages: `db.publish` and `db.subscribe`. It reads the node's change log, so
  * a watch can be resumed after a restart and on another node.
  */
 import { definePlugin, type Context } from '../../core/plugin.ts'
@@ -12,7 +12,12 @@ import type { CompactHistoryMethod, HistoryMethod, RevertMethod } from './histor
 import { watchRoutes } from './http/routes.ts'
 import { Tickets } from './http/tickets.ts'
 import type { WatchMethod } from './methods.ts'
-import { methods } from './mirror/mirror.ts'
+import { methods } from './client-methods.ts'
+import { checkReach } from './history/reach.ts'
+import { position, receive, subscribeOne } from './messages/receive.ts'
+import { publishOne, send } from './messages/send.ts'
+import { slice } from './messages/slice.ts'
+import type { PublishMethod, SubscribeMethod } from './messages/types.ts'
 import type { MirrorMethod } from './mirror/types.ts'
 import { EqualSelections } from './equal-selections.ts'
 import { OpenWatches } from './open-watches.ts'
@@ -31,6 +36,7 @@ export type {
   WatchSelection,
 } from './methods.ts'
 export type * from './history/types.ts'
+export type * from './messages/types.ts'
 export type * from './mirror/types.ts'
 export type { EventStream, EventStreamStats } from './service.ts'
 export type { Subscription } from './service.ts'
@@ -48,8 +54,15 @@ export const eventStream = definePlugin({
     history: whenCaughtUp(history),
     revert,
     compactHistory,
+    'pubsub.publish': publishOne,
+    'pubsub.subscribe': subscribeOne,
+    'pubsub.send': send,
+    'pubsub.position': position,
+    'pubsub.receive': receive,
   },
   methods,
+  slice,
+  checks: checkReach,
   setup(ctx: Context, { retainBytes, retainMs, watchesPerCaller }: EventStreamConfig): EventStream {
     const { changes, clock, log } = ctx
     ctx.keepChanges({ retainBytes, retainMs })
@@ -79,6 +92,8 @@ declare module '../../core/plugin.ts' {
   interface StoreOperations {
     watch: WatchMethod
     mirror: MirrorMethod
+    publish: PublishMethod
+    subscribe: SubscribeMethod
     history: HistoryMethod
     revert: RevertMethod
     compactHistory: CompactHistoryMethod

@@ -1,5 +1,6 @@
 /** Decides which changes a watch delivers, and which of its selections each change matches. */
 import { SELECTOR_LIMITS } from '../../core/base/key-patterns.ts'
+import { parseMessageKey } from '../../core/base/message-keys.ts'
 import {
   compileGlob,
   compileRegex,
@@ -35,7 +36,7 @@ export interface SelectionInput {
   readonly except?: string | undefined
 }
 
-type Selectable = Pick<Change, 'key' | 'type' | 'requestId'>
+type Selectable = Pick<Change, 'key' | 'type' | 'requestId'> & Partial<Pick<Change, 'revision'>>
 /** The names of the selections that a change matches; absent if the watch has no named selections. */
 export type Match = { readonly selections?: readonly string[] }
 
@@ -109,8 +110,9 @@ function read({
 }: SelectionInput): Selected {
   const single = { prefix, key, keys, glob, regex, pattern, types }
   if (except !== undefined) checkText('except', except)
-  const isIncluded = ({ requestId }: Selectable): boolean =>
-    except === undefined || requestId === undefined || !requestId.startsWith(except)
+  const isIncluded = ({ key: changed, requestId }: Selectable): boolean =>
+    (except === undefined || requestId === undefined || !requestId.startsWith(except)) &&
+    parseMessageKey(changed) === undefined
   if (selections === undefined) {
     const one = parseOne('', single)
     return {

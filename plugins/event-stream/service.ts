@@ -57,7 +57,7 @@ export interface EventStreamStats extends WatchStats {
   readonly published: number
 }
 
-type ServiceState = Watching & { readonly node: Pick<Context, 'state' | 'contactMs' | 'log'> }
+type ServiceState = Watching & { readonly node: Pick<Context, 'state' | 'contactMs' | 'log' | 'space'> }
 
 const all = new WeakMap<EventStream, ServiceState>()
 

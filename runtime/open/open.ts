@@ -11,7 +11,7 @@ import { type Endpoint, type RepairableEndpoint, openEndpoint } from '../server/
 import type { Sessions } from '../server/sessions.ts'
 import { NodeChangeLog } from '../../core/changes/change-log.ts'
 import { ConcordError } from '../../core/errors.ts'
-import { MethodRunner, loadedMethods } from '../../core/host/client-methods.ts'
+import { MethodRunner, methodsOfPlugins } from '../../core/host/client-methods.ts'
 import { valuePlugins } from '../../core/hooks/hooks.ts'
 import type { Machine } from '../../core/machine/index.ts'
 import { PluginHost } from '../../core/host/host.ts'
@@ -210,15 +210,12 @@ class NodeBuilder {
       stepTimeoutMs: config.pluginTimeoutMs,
       stepClock: system.stepClock,
     })
-    this.methods = new MethodRunner(
-      Object.values(config.definitions).map(({ name, methods }) => loadedMethods(name, methods)),
-      {
-        clock,
-        entropy: system.entropy,
-        shutdownMs: config.shutdownMs,
-        logOf: (plugin) => this.nodeLog.log.child({ plugin }),
-      },
-    )
+    this.methods = new MethodRunner(methodsOfPlugins(Object.values(config.definitions)), {
+      clock,
+      entropy: system.entropy,
+      shutdownMs: config.shutdownMs,
+      logOf: (plugin) => this.nodeLog.log.child({ plugin }),
+    })
     for (const { name, version, baseVersion } of this.host.slices) versions.set(name, baseVersion ?? version)
     for (const [option, plugin] of this.host.callOptions) pluginOptions.set(option, plugin)
   }

@@ -152,7 +152,11 @@ export class Shutdown {
       await finishing
       // Lets the writes that have waited for these operations reach the log.
       await replicatedLog.pause()
-      leftMs = timeLeft(leftMs, clock.monotonicMs() - fromMs)
+      // A short rest is what a job has left already, and is not granted in full a second time.
+      leftMs = Math.max(
+        leftMs - Math.floor(clock.monotonicMs() - fromMs),
+        timeLeft(Math.floor(leftMs / 4), leftMs),
+      )
     }
     await host.drain().catch(report)
     await replicatedLog.yieldLeadership(leftMs / 2).catch(report)

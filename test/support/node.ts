@@ -4,6 +4,9 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { TestContext } from 'node:test'
+import { CONTROL } from '../../core/store/internal.ts'
+import type { Store } from '../../core/plugin.ts'
+import type { OpenNode } from '../../runtime/open/embedded-node.ts'
 import { type Concord, type Config, open } from '../../runtime/index.ts'
 import { TIMEOUT_BY_CLOCK } from './deadlines.ts'
 
@@ -63,3 +66,6 @@ export async function fileNode(t: TestContext, dir: string, config: Config = {})
   atEnd(t, () => db.close())
   return db
 }
+
+/** A store of this node whose writes do not wait for the operations that the application has called before. */
+export const anotherCaller = (db: Concord): Store => (db as unknown as OpenNode)[CONTROL].forPlugins

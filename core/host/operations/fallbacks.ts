@@ -1,9 +1,10 @@
 /** Lets a plugin gain an operation without breaking the plugins that already use its name: see `Operation.isFallback`. */
+import { isFallbackMethod } from '../../base/fallback-methods.ts'
 import type { AnyDefinition } from '../definition.ts'
 import type { Operation } from './operation.ts'
 import { commandsOf, verbName } from '../verbs/operation-verb.ts'
 
-/** The definition without the fallback operations, and the verbs of such operations, whose names the others use. */
+/** The definition without the fallback operations and methods, and the verbs of such operations, whose names the others use. */
 export function withoutReplaced(definition: AnyDefinition, all: readonly AnyDefinition[]): AnyDefinition {
   const declared = Object.entries(definition.operations ?? {})
   if (!declared.some(([, { isFallback }]) => isFallback === true)) return definition
@@ -17,7 +18,10 @@ export function withoutReplaced(definition: AnyDefinition, all: readonly AnyDefi
     const isVerbTaken = verb !== undefined && verbs.some((other) => overlap(verb, other, ' '))
     return [[name, isVerbTaken ? { ...operation, verb: false } : operation]]
   })
-  return { ...definition, operations: Object.fromEntries(kept) }
+  const methods = Object.entries(definition.methods ?? {}).filter(
+    ([name, method]) => !isFallbackMethod(method) || !names.some((other) => overlap(name, other, '.')),
+  )
+  return { ...definition, operations: Object.fromEntries(kept), methods: Object.fromEntries(methods) }
 }
 
 /** Whether the names are equal, or one is the group of the other, such as `history` and `history.list`. */

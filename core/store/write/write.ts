@@ -7,6 +7,7 @@
  * (revocable-write.ts).
  */
 import type { Access, CallRequest, Write } from '../../api/hook-events.ts'
+import { channelOfWrites } from '../../base/message-keys.ts'
 import type { Key, PutResult } from '../../api/types.ts'
 import type { Writer } from '../../codec/bytes.ts'
 import { checkKey } from '../../codec/index.ts'
@@ -341,7 +342,13 @@ export const writeAccess = ({ op, key }: Write): Access => ({
 
 function accessOf(writes: readonly Write[], reads: readonly Access[]): readonly Access[] {
   const isOne = writes.length === 1 && reads.length === 0
-  return isOne ? [writeAccess(writes[0]!)] : [...writes.map(writeAccess), ...reads]
+  if (isOne) return [writeAccess(writes[0]!)]
+  // Grants apply to the name of a message's channel.
+  const channel = channelOfWrites(writes)
+  return [
+    ...(channel === undefined ? writes.map(writeAccess) : [{ permission: 'write', key: channel } as const]),
+    ...reads,
+  ]
 }
 
 /** Whether a write contains no object of the caller, and is too small to be compressed. A character takes up to three bytes. */

@@ -50,24 +50,21 @@ interface Waiter {
   readonly reject: (error: unknown) => void
 }
 
-/** The `methods` of the plugin. */
-export const methods = {
-  async mirror<T>(ctx: MethodContext, options: MirrorOptions<T>): Promise<Mirror<T>> {
-    const settings = settingsOf(options)
-    const { prefix, signal, call } = settings
-    if (signal?.aborted === true) throw new AbortError(signal.reason, 'not-applied')
-    const { timeoutMs = LOAD_MS } = call
-    const mirror = new LiveMirror(ctx, settings)
-    try {
-      await mirror.reached(0, { timeoutMs })
-      return mirror
-    } catch (cause) {
-      await mirror.close()
-      if (cause === mirror.error || !ConcordError.is(cause) || cause.code !== 'TIMEOUT') throw cause
-      const text = `mirror: the keys of ${JSON.stringify(prefix)} were not loaded within ${timeoutMs} ms`
-      throw new ConcordError('TIMEOUT', text, { outcome: 'not-applied' })
-    }
-  },
+export async function mirror<T>(ctx: MethodContext, options: MirrorOptions<T>): Promise<Mirror<T>> {
+  const settings = settingsOf(options)
+  const { prefix, signal, call } = settings
+  if (signal?.aborted === true) throw new AbortError(signal.reason, 'not-applied')
+  const { timeoutMs = LOAD_MS } = call
+  const live = new LiveMirror(ctx, settings)
+  try {
+    await live.reached(0, { timeoutMs })
+    return live
+  } catch (cause) {
+    await live.close()
+    if (cause === live.error || !ConcordError.is(cause) || cause.code !== 'TIMEOUT') throw cause
+    const text = `mirror: the keys of ${JSON.stringify(prefix)} were not loaded within ${timeoutMs} ms`
+    throw new ConcordError('TIMEOUT', text, { outcome: 'not-applied' })
+  }
 }
 
 class LiveMirror<T> implements Mirror<T> {

@@ -36,7 +36,7 @@ export function checkValuePlugins(members: readonly MemberStatus[]): CheckResult
 }
 
 /** The built-in plugins that have checks. */
-const WITH_CHECKS = ['backup']
+const WITH_CHECKS = ['backup', 'event-stream']
 
 /**
  * @param isRunning the checks then run on the node, whose user and environment may differ from those of the command.

@@ -17,7 +17,7 @@ import type {
 } from '../../../core/api/types.ts'
 import { copyOptions } from '../../../core/codec/copy-argument.ts'
 import { ConcordError } from '../../../core/errors.ts'
-import { MethodRunner, loadedMethods } from '../../../core/host/client-methods.ts'
+import { MethodRunner, methodsOfPlugins } from '../../../core/host/client-methods.ts'
 import type { OperationStream } from '../../../core/host/operations/operation-stream.ts'
 import { needsNewIncarnation, restartingError, stoppedError } from '../../../core/node/state-errors.ts'
 import type { Plugin, PluginName, ServiceOf } from '../../../core/plugin.ts'
@@ -76,10 +76,12 @@ class RestartingHandleState {
     const { definitions, shutdownMs, limits } = restarter.config
     const { clock, entropy } = restarter.system
     this.restarter = restarter
-    this.methods = new MethodRunner(
-      Object.values(definitions).map(({ name, methods }) => loadedMethods(name, methods)),
-      { clock, entropy, shutdownMs, logOf: (plugin) => restarter.log.child({ plugin }) },
-    )
+    this.methods = new MethodRunner(methodsOfPlugins(Object.values(definitions)), {
+      clock,
+      entropy,
+      shutdownMs,
+      logOf: (plugin) => restarter.log.child({ plugin }),
+    })
     this.waiting = new WaitingCalls({
       clock,
       maxCalls: MAX_WAITING,

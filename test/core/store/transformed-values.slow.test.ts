@@ -6,7 +6,7 @@ import { type Context, DryRun, type SliceChange, definePlugin } from '../../../c
 import { type Concord, type Config, type Store, connect } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { localCluster } from '../../support/local-cluster.ts'
-import { atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
+import { anotherCaller, atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
 import { fails } from '../../support/outcome.ts'
 import { until } from '../../support/until.ts'
 
@@ -282,7 +282,7 @@ describe('values that no write was refused for', () => {
     let late: Promise<unknown> | undefined
     const writing = plugin('unsealing', (hooks) =>
       hooks.read.tap((value) => {
-        late ??= db.put('user/ada', seal(ADA))
+        late ??= anotherCaller(db).put('user/ada', seal(ADA))
         return unseal(value)
       }),
     )

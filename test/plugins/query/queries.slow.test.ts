@@ -9,7 +9,7 @@ import type { Query } from '../../../plugins/query/index.ts'
 import type { Concord, Config } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { stopSystemClock } from '../../support/clock.ts'
-import { memoryNode } from '../../support/node.ts'
+import { anotherCaller, memoryNode } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 import { fails } from '../../support/outcome.ts'
 
@@ -297,7 +297,7 @@ describe('deleteWhere', () => {
     const told = await db.deleteWhere<{ n: number }>({
       prefix: 'n/',
       where: ({ n }, { key }) => {
-        if (changed.includes(key)) puts.push(db.put(key, 'changed'))
+        if (changed.includes(key)) puts.push(anotherCaller(db).put(key, 'changed'))
         return n !== 1000
       },
     })
@@ -321,7 +321,7 @@ describe('deleteWhere', () => {
     const others = keys.filter((_, n) => n % 2 === 1)
     let changing: Promise<unknown> | undefined
     const where = (): boolean => {
-      changing ??= db.putMany(others.map((key) => ({ key, value: { n: -1 } })))
+      changing ??= anotherCaller(db).putMany(others.map((key) => ({ key, value: { n: -1 } })))
       return true
     }
     assert.equal((await db.deleteWhere({ prefix: 'n/', where })).deleted, 200)

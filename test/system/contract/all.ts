@@ -4,6 +4,7 @@ import { errorTests } from './errors.ts'
 import { guardTests } from './guards.ts'
 import { historyTests } from './history.ts'
 import { lockTests } from './locks.ts'
+import { messageTests } from './messages.ts'
 import { methodTests } from './methods.ts'
 import { mirrorTests } from './mirrors.ts'
 import { optionTests } from './options.ts'
@@ -16,6 +17,7 @@ import type { Subject, Surface } from './surfaces.ts'
 export function contractTests(subject: Subject, surface: Surface): void {
   if (surface.api === 'full') methodTests(subject)
   if (surface.api === 'full') mirrorTests(subject)
+  if (surface.api === 'full') messageTests(subject)
   if (surface.api === 'full') lockTests(subject)
   if (surface.api === 'full') rateLimitTests(subject)
   if (surface.api === 'full') argumentTests(subject)

@@ -48,6 +48,8 @@ async function backup(db: Store): Promise<{ name: string }> {
   return { name: (await backups.get(db)!).name }
 }
 
+let publishers = 0
+
 const ARGUMENTS: Readonly<Record<string, Arguments>> = {
   'audit.log': (_, id) => [{ operation: id }],
   'audit.query': none,
@@ -73,6 +75,17 @@ const ARGUMENTS: Readonly<Record<string, Arguments>> = {
     return [granted]
   },
   canI: (_, key) => [{ permission: 'read', key }],
+
+  publish: async (db, id) => (await db.publish(id, 0), [id, 1]),
+  subscribe: (_, id) => [id, nothing],
+  'pubsub.publish': async (db, channel) => (await db.publish(channel, 0), [{ channel, message: 1 }]),
+  'pubsub.subscribe': (_, channel) => [{ channel }],
+  'pubsub.send': async (db, id) => (
+    await db.publish(id, 0),
+    [{ publisher: `${++publishers}`, previous: 0, messages: [[1, id, 1]] }]
+  ),
+  'pubsub.position': (_, channel) => [{ channel }],
+  'pubsub.receive': (_, id) => [{ channels: [id], prefixes: [] }],
 
   'backup.create': none,
   'backup.list': none,
@@ -157,6 +170,7 @@ const LIVE_METHODS = [
   'schedule',
   'schedules.runAndWait',
   'mirror',
+  'subscribe',
 ]
 /** The runner of a schedule writes its record in the background, for as long as it lives. */
 const UNORDERED_METHODS = ['schedule', 'schedules.runAndWait']

@@ -1,5 +1,4 @@
 /** Tells code that makes several calls in place of one which deadline and signal a store gives to a call. */
-import type { Store } from '../api/store.ts'
 
 export interface CallLimits {
   readonly timeoutMs: number
@@ -14,9 +13,9 @@ export interface LimitsRequest {
 }
 
 /** `timeoutMs` is 0 for a lazy client that has never had a node: its calls have waited for their whole deadline. */
-export function limitsOf(store: Store): CallLimits {
+export function limitsOf(store: { with(defaults: object): unknown }): CallLimits {
   let limits: CallLimits = { timeoutMs: 0, signal: undefined }
   const request: LimitsRequest = { [REPORT_LIMITS]: (reported) => void (limits = reported) }
-  store.with(request as object)
+  store.with(request)
   return limits
 }

@@ -1,0 +1,8 @@
+/** Lets a built-in plugin gain a method whose name other plugins may have used: theirs then replaces it. */
+
+/** Registered, because two copies of the package may meet in one config. */
+const FALLBACK = Symbol.for('concord.fallbackMethod')
+
+export const asFallback = <F extends object>(method: F): F => Object.assign(method, { [FALLBACK]: true })
+
+export const isFallbackMethod = (method: object): boolean => FALLBACK in method

@@ -1,0 +1,7 @@
+/** The `methods` of the plugin. Clients load only this module. */
+import { asFallback } from '../../core/base/fallback-methods.ts'
+import { publish } from './messages/publisher.ts'
+import { subscribe } from './messages/subscribe.ts'
+import { mirror } from './mirror/mirror.ts'
+
+export const methods = { mirror, publish: asFallback(publish), subscribe: asFallback(subscribe) }

@@ -1,0 +1,42 @@
+/** The check of `concord doctor`: how far back the history reaches, once the retention has deleted some of it. */
+import type { CheckResult, ChecksCall } from '../../../core/plugin.ts'
+import type { EventStreamConfig } from '../options.ts'
+import { type EventStream, watchingOf } from '../service.ts'
+
+/** With a shorter history, a mistake is seldom noticed in time to revert it. */
+const LEAST_MS = 3_600_000
+/** The share of the history above which a position counts as far from being deleted. */
+const FAR = 0.5
+
+export async function checkReach({
+  service,
+  options,
+  signal,
+}: ChecksCall<EventStreamConfig, EventStream>): Promise<CheckResult[]> {
+  if (service === undefined) return []
+  const { changes } = watchingOf(service)
+  const { oldest, newest, clusterTimeNow } = changes.range
+  const { isKept } = await changes.lastBatch(newest)
+  if (!isKept) return []
+  const reading = changes.read({ after: oldest, needsPrefix: () => false, signal })
+  const { value: first } = await reading.next().finally(() => reading.return?.())
+  const reachMs = clusterTimeNow - (first?.clusterTime ?? clusterTimeNow)
+  // A young store, a restore and `compactHistory` leave a short history, too, but not a full one.
+  const isShort = reachMs < LEAST_MS && oldest > 0 && changes.left(oldest) < FAR
+  return [
+    {
+      check: 'history',
+      result: isShort ? 'warning' : 'ok',
+      found: `reaches back ${durationText(reachMs)}, to revision ${oldest}`,
+      expected: 'at least an hour, or all changes',
+      next: `changes and messages share ${options.retainBytes} bytes: raise plugins.event-stream.retainBytes to keep the history of keys for longer`,
+    },
+  ]
+}
+
+function durationText(ms: number): string {
+  const minutes = Math.floor(ms / 60_000)
+  if (minutes < 2) return `${Math.floor(ms / 1000)} s`
+  if (minutes < 120) return `${minutes} min`
+  return minutes < 2880 ? `${Math.floor(minutes / 60)} h` : `${Math.floor(minutes / 1440)} days`
+}

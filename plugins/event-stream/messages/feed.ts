@@ -1,0 +1,205 @@
+/**
+ * One stream of messages, for many subscribers. It starts at the lowest of their positions, and each skips what it has got before.
+ * A client resumes the stream by itself; the loop here is for the errors that end one, also on a node in this process.
+ */
+import { decodedBytes } from '../../../core/base/to-array.ts'
+import {
+  Backoff,
+  ConcordError,
+  type ErrorCode,
+  LogThrottle,
+  type MethodContext,
+  type Revision,
+  sleep,
+  type Store,
+  untraced,
+} from '../../../core/plugin.ts'
+import { ChannelIndex, type ChannelPattern } from './channel-index.ts'
+import { coverOf } from './cover.ts'
+import { type MessageBatch, pubsubOf } from './protocol.ts'
+import type { Subscriber } from './subscriber.ts'
+
+/** Memory of a queued message, besides its content. */
+const OVERHEAD_BYTES = 128
+/** A new stream would fail in the same way. Every other error is waited out. */
+const FINAL: ReadonlySet<ErrorCode> = new Set(['UNAUTHORIZED', 'INVALID_ARGUMENT', 'INVALID_OPTION'])
+
+export interface FeedOwner {
+  /** @param served the subscribers that have new messages in their queues. */
+  received(feed: Feed, revision: Revision, served: ReadonlySet<Subscriber>): void
+  /** The store has lost writes, so that positions mean nothing any more. Its history now continues after `revision`. */
+  historyReplaced(revision: Revision): void
+}
+
+export class Feed {
+  readonly subscribers = new Set<Subscriber>()
+  readonly #ctx: Pick<MethodContext, 'clock' | 'entropy' | 'log'>
+  readonly #store: Store
+  readonly #owner: FeedOwner
+  readonly #index = new ChannelIndex<Subscriber>()
+  /** The open stream, what it asks for, and the revision up to which it has served all subscribers. */
+  #stream:
+    | { readonly ended: AbortController; readonly cover: ChannelIndex<true>; position: Revision }
+    | undefined
+  /** The last position that came with a mark. */
+  #marked: { readonly revision: Revision; readonly mark: string } | undefined
+  #isScheduled = false
+  /** The caller's grants are narrower than the prefixes that cover its channels. */
+  #isExact = false
+  readonly #backoff = new Backoff(100, 2000)
+  readonly #lines: LogThrottle
+
+  constructor({ clock, entropy, log }: MethodContext, store: Store, owner: FeedOwner) {
+    this.#ctx = { clock, entropy, log }
+    this.#store = store
+    this.#owner = owner
+    this.#lines = new LogThrottle(clock)
+  }
+
+  positionOf({ position }: Subscriber): Revision {
+    return Math.max(position, this.#stream?.position ?? 0)
+  }
+
+  add(subscriber: Subscriber): void {
+    const stream = this.#stream
+    const isServed =
+      stream?.cover.covers(subscriber.pattern) === true && stream.position <= subscriber.position
+    if (!isServed) this.reopen()
+    this.subscribers.add(subscriber)
+    this.#index.add(subscriber.pattern, subscriber)
+  }
+
+  remove(subscriber: Subscriber): void {
+    subscriber.position = this.positionOf(subscriber)
+    this.subscribers.delete(subscriber)
+    this.#index.delete(subscriber.pattern, subscriber)
+    if (this.subscribers.size === 0) this.#close()
+  }
+
+  /** Ends the stream, and opens the next one soon: once for all subscribers that are added together. */
+  reopen(): void {
+    this.#close()
+    if (this.#isScheduled) return
+    this.#isScheduled = true
+    this.#ctx.clock.soon(() => {
+      this.#isScheduled = false
+      if (this.subscribers.size > 0) untraced(() => void this.#read())
+    })
+  }
+
+  #close(): void {
+    if (this.#stream === undefined) return
+    for (const subscriber of this.subscribers) subscriber.position = this.positionOf(subscriber)
+    this.#stream.ended.abort()
+    this.#stream = undefined
+  }
+
+  /** Never rejects. */
+  async #read(): Promise<void> {
+    const patterns = this.#patterns()
+    const asked = this.#isExact ? patterns : coverOf(patterns)
+    const stream = { ended: new AbortController(), cover: new ChannelIndex<true>(), position: Infinity }
+    for (const pattern of asked) stream.cover.add(pattern, true)
+    for (const { position } of this.subscribers) stream.position = Math.min(stream.position, position)
+    this.#stream = stream
+    const { signal } = stream.ended
+    const { position: after } = stream
+    const namesOf = (isPrefix: boolean): string[] =>
+      asked.filter((one) => one.isPrefix === isPrefix).map(({ name }) => name)
+    const afterMark = this.#marked?.revision === after ? this.#marked.mark : undefined
+    const input = {
+      channels: namesOf(false),
+      prefixes: namesOf(true),
+      after,
+      afterMark,
+      marks: true,
+      signal,
+    } as const
+    try {
+      for await (const batch of pubsubOf(this.#store).receive(input)) {
+        if (signal.aborted) return
+        if (batch.revision > stream.position) this.#distribute(stream, batch)
+      }
+    } catch (error) {
+      if (!signal.aborted) await this.#handle(error as Error, asked !== patterns, signal)
+    }
+    const { clock, entropy } = this.#ctx
+    await sleep(clock, Backoff.jitter(this.#backoff.next(), entropy), { signal }).catch(() => undefined)
+    if (!signal.aborted) this.reopen()
+  }
+
+  /** Without duplicates. */
+  #patterns(): ChannelPattern[] {
+    const all = Array.from(
+      this.subscribers,
+      ({ pattern }) => [`${pattern.isPrefix} ${pattern.name}`, pattern] as const,
+    )
+    return [...new Map(all).values()]
+  }
+
+  /** Queues all messages before any handler runs, since a handler may subscribe or close. */
+  #distribute(stream: { position: Revision }, { revision, messages, isMissed, mark }: MessageBatch): void {
+    const served = new Set<Subscriber>()
+    if (isMissed === true) {
+      const notice = {
+        revision,
+        bytes: OVERHEAD_BYTES,
+        channel: undefined,
+        message: undefined,
+        isShared: false,
+      }
+      for (const subscriber of this.subscribers) if (subscriber.position < revision) served.add(subscriber)
+      for (const subscriber of served) subscriber.push(notice)
+    }
+    for (const { channel, revision: at, message } of messages) {
+      const receivers = this.#index.find(channel).filter(({ position }) => position < at)
+      if (receivers.length === 0) continue
+      const bytes = OVERHEAD_BYTES + channel.length + decodedBytes(message)
+      const delivery = { revision: at, bytes, channel, message, isShared: receivers.length > 1 }
+      for (const subscriber of receivers) {
+        subscriber.push(delivery)
+        served.add(subscriber)
+      }
+    }
+    stream.position = revision
+    this.#marked = mark === undefined ? undefined : { revision, mark }
+    this.#backoff.reset()
+    this.#owner.received(this, revision, served)
+  }
+
+  /** @param isWidened the stream has asked for more than its subscribers want. */
+  async #handle(error: Error, isWidened: boolean, signal: AbortSignal): Promise<void> {
+    const code = ConcordError.is(error) ? error.code : undefined
+    const isOtherCluster = code === 'CANNOT_CONNECT' && !(error as ConcordError).retryable
+    if (code === undefined || FINAL.has(code) || isOtherCluster) {
+      for (const subscriber of Array.from(this.subscribers)) subscriber.end(error)
+    } else if (code === 'FORBIDDEN') {
+      if (isWidened) this.#isExact = true
+      else await this.#endForbidden(signal)
+    } else if (code === 'REVISION_UNKNOWN') {
+      const [{ pattern }] = this.subscribers as Iterable<Subscriber> as [Subscriber]
+      const revision = await this.#currentRevision(pattern, signal).catch(() => undefined)
+      if (revision === undefined || signal.aborted) return
+      this.#marked = undefined
+      this.#owner.historyReplaced(revision)
+    } else if (this.#lines.add() > 0) {
+      this.#ctx.log.warn({ err: error }, 'the stream of subscriptions has ended, and is opened again')
+    }
+  }
+
+  /** Finds out which subscribers have lost their permission. */
+  async #endForbidden(signal: AbortSignal): Promise<void> {
+    const check = (subscriber: Subscriber): Promise<unknown> =>
+      this.#currentRevision(subscriber.pattern, signal).catch((error: unknown) => {
+        if (ConcordError.is(error) && error.code === 'FORBIDDEN') subscriber.end(error)
+      })
+    await Promise.all(Array.from(this.subscribers, check))
+  }
+
+  #currentRevision({ name, isPrefix }: ChannelPattern, signal: AbortSignal): Promise<Revision> {
+    return pubsubOf(this.#store.with({ signal })).position({
+      [isPrefix ? 'prefix' : 'channel']: name,
+      after: undefined,
+    })
+  }
+}

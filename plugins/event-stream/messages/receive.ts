@@ -1,0 +1,275 @@
+/**
+ * The operations that read messages: `pubsub.position` and `pubsub.receive` for `db.subscribe`, and `pubsub.subscribe` for HTTP and
+ * the command line. A stream of messages is a watch of their keys, whose batches are joined.
+ */
+import { MESSAGE_PREFIX, parseMessageKey } from '../../../core/base/message-keys.ts'
+import { decodedBytes } from '../../../core/base/to-array.ts'
+import {
+  type Access,
+  ConcordError,
+  invalidArgument,
+  isFromReadTap,
+  operation,
+  type OperationCall,
+  type Revision,
+} from '../../../core/plugin.ts'
+import { checkMark } from '../marks.ts'
+import type { WatchBatch } from '../methods.ts'
+import type { Selected } from '../selection.ts'
+import { type EventStream, watchingOf } from '../service.ts'
+import { type Beginning, WatchStream } from '../watch-stream.ts'
+import { ChannelIndex } from './channel-index.ts'
+import { type ChannelSet, type MessageBatch, checkChannel } from './protocol.ts'
+
+type Call = OperationCall<EventStream>
+
+/** Most channels and prefixes of one stream. */
+const MAX_NAMES = 65_536
+/** A record ends with the message that takes it beyond this size. Each message counts with its overhead. */
+const RECORD_BYTES = 128 * 1024
+const MESSAGE_OVERHEAD_BYTES = 128
+/** Above the largest value, so that a watch delivers every message. */
+const MAX_BATCH_BYTES = 64 * 1024 * 1024
+
+const ONE = {
+  channel: { type: 'string', optional: true, description: 'the name of the channel' },
+  prefix: { type: 'string', optional: true, description: 'all channels that start with this' },
+  after: {
+    type: 'integer',
+    minimum: 0,
+    optional: true,
+    description: 'start after this revision; default: now',
+  },
+} as const
+
+const HEARTBEAT = {
+  type: 'integer',
+  minimum: 100,
+  maximum: 2_147_483_647,
+  optional: true,
+  description: 'send an empty record after this many milliseconds without one',
+} as const
+
+interface StreamOptions {
+  readonly after?: Revision | undefined
+  readonly afterMark?: string | undefined
+  readonly marks?: boolean | undefined
+  readonly heartbeatMs?: number | undefined
+}
+
+function setOf({
+  channel,
+  prefix,
+}: {
+  readonly channel?: string | undefined
+  readonly prefix?: string | undefined
+}): ChannelSet {
+  if ((channel === undefined) === (prefix === undefined))
+    throw invalidArgument('channel', channel, 'either a channel or a prefix', { prefix: 'subscribe' })
+  return channel === undefined ? { channels: [], prefixes: [prefix!] } : { channels: [channel], prefixes: [] }
+}
+
+function readAccess({ channels, prefixes }: ChannelSet): Access[] {
+  const count = channels.length + prefixes.length
+  if (count === 0 || count > MAX_NAMES)
+    throw invalidArgument('channels', count, `1 to ${MAX_NAMES} channels and prefixes`, {
+      prefix: 'subscribe',
+    })
+  return [
+    ...channels.map((name): Access => ({
+      permission: 'read',
+      key: checkChannel('subscribe', 'channel', name),
+    })),
+    ...prefixes.map((name): Access => ({
+      permission: 'read',
+      prefix: checkChannel('subscribe', 'prefix', name),
+    })),
+  ]
+}
+
+export const position = operation({
+  summary: 'the current revision, from which a subscription starts',
+  input: ONE,
+  access: (input) => readAccess(setOf(input)),
+  effect: 'read',
+  isFallback: true,
+  verb: false,
+  route: false,
+  run: (call: Call, { after }) => currentRevision(call, after),
+})
+
+export const receive = operation({
+  summary: 'the messages of many channels',
+  input: {
+    channels: { type: 'array', items: { type: 'string' } },
+    prefixes: { type: 'array', items: { type: 'string' } },
+    after: ONE.after,
+    afterMark: { type: 'string', optional: true },
+    marks: { type: 'boolean', optional: true },
+    heartbeatMs: HEARTBEAT,
+  },
+  access: readAccess,
+  effect: 'read',
+  stream: true,
+  resumable: true,
+  isFallback: true,
+  verb: false,
+  route: false,
+  run: (call: Call, input) => open(call, input, input),
+})
+
+export const subscribeOne = operation({
+  summary: 'the messages of a channel, in order, as they are committed',
+  input: { ...ONE, heartbeatMs: HEARTBEAT },
+  access: (input) => readAccess(setOf(input)),
+  effect: 'read',
+  stream: true,
+  resumable: true,
+  isFallback: true,
+  target: ['channel', 'prefix'],
+  verb: { name: 'subscribe', arguments: ['channel'] },
+  route: { path: '/subscribe', tag: 'Messages' },
+  run: (call: Call, input) => open(call, setOf(input), input),
+})
+
+/** @throws `REVISION_UNKNOWN` - `after` is above it. */
+async function currentRevision(call: Call, after: Revision | undefined): Promise<Revision> {
+  await call.space.get('barrier', { consistency: 'leader' })
+  const { newest } = watchingOf(call.service).changes.range
+  if (after === undefined || after <= newest) return newest
+  throw new ConcordError(
+    'REVISION_UNKNOWN',
+    `subscribe: after: found ${after}, expected at most the newest revision, ${newest}: this is another store, or its data was replaced`,
+    { details: { field: 'after', newest } },
+  )
+}
+
+async function open(
+  call: Call,
+  set: ChannelSet,
+  options: StreamOptions,
+): Promise<AsyncIterable<MessageBatch>> {
+  const { after, afterMark } = options
+  const { changes, node } = watchingOf(call.service)
+  // A node may only be behind its leader. One that has just started may also have missed a compaction of the history.
+  if (after !== undefined && (after > changes.range.newest || node.contactMs() === Infinity))
+    await currentRevision(call, after)
+  if (after !== undefined && afterMark !== undefined) await checkMark(changes, after, afterMark)
+  return records(call, new MessageSelection(set), after ?? call.calledAt, options)
+}
+
+/** A gap ends a watch, and a new one continues after it. */
+async function* records(
+  call: Call,
+  selection: MessageSelection,
+  first: Revision,
+  { marks, heartbeatMs }: StreamOptions,
+): AsyncGenerator<MessageBatch> {
+  const watching = watchingOf(call.service)
+  const { actor, signal, memory } = call
+  const options = { snapshot: false, previous: false, maxBatchBytes: MAX_BATCH_BYTES, marks, heartbeatMs }
+  for (let after = first, isMissed = false; ; isMissed = true) {
+    const begin = (): Beginning => beginningAt(after)
+    const parts = { watching, selected: selection, options, actor, signal, memory, calledAt: after }
+    const watch = new WatchStream({ ...parts, beginning: begin(), snapshot: begin })
+    const joiner = new Joiner(call, watch)
+    try {
+      for (let record = await joiner.next(); record !== undefined; record = await joiner.next()) {
+        yield isMissed ? { ...record, isMissed: true } : record
+        isMissed = false
+      }
+      return
+    } catch (error) {
+      // A message that a plugin refuses to read must not stop the later ones.
+      if (isFromReadTap(error)) after = selection.lastMatched
+      else if (ConcordError.is(error) && error.code === 'COMPACTED')
+        after = error.details!['oldest'] as Revision
+      else throw error
+    } finally {
+      await watch.return()
+    }
+  }
+}
+
+async function* beginningAt(revision: Revision): Beginning {
+  yield { revision, clusterTime: 0, changes: [] }
+  return revision
+}
+
+/** Joins the batches that a watch has ready into one record. */
+class Joiner {
+  readonly #call: Call
+  readonly #watch: WatchStream
+  /** An error that came after the messages of the last record. */
+  #failure: { readonly error: unknown } | undefined
+
+  constructor(call: Call, watch: WatchStream) {
+    this.#call = call
+    this.#watch = watch
+  }
+
+  async next(): Promise<MessageBatch | undefined> {
+    if (this.#failure !== undefined) throw this.#failure.error
+    const first = this.#watch.take() ?? (await this.#watch.next()).value
+    if (first === undefined) return undefined
+    const messages: MessageBatch['messages'][number][] = []
+    let last = first
+    let bytes = 0
+    for (let batch: WatchBatch | undefined = first; batch?.changes[0] !== undefined;) {
+      const { key, value, revision } = batch.changes[0]
+      const message = (this.#call.memory.open(value) as readonly unknown[] | null)?.[0]
+      messages.push({ channel: parseMessageKey(key)!.channel, revision, message })
+      last = batch
+      bytes += MESSAGE_OVERHEAD_BYTES + key.length + decodedBytes(message)
+      batch = bytes < RECORD_BYTES ? this.#take() : undefined
+    }
+    const { revision, mark, leaderlessMs } = last
+    return {
+      revision,
+      messages,
+      ...(mark !== undefined && { mark }),
+      ...(leaderlessMs !== undefined && { leaderlessMs }),
+    }
+  }
+
+  #take(): WatchBatch | undefined {
+    try {
+      return this.#watch.take()
+    } catch (error) {
+      this.#failure = { error }
+      return undefined
+    }
+  }
+}
+
+let selections = 0
+const MATCH = {}
+
+/** Selects the puts of the messages of some channels. */
+class MessageSelection implements Selected {
+  readonly access = []
+  readonly prefix = MESSAGE_PREFIX
+  readonly keys = undefined
+  /** Equal to no other, so that `match` is called for each message. */
+  readonly signature = `messages ${++selections}`
+  readonly hasRegex = false
+  lastMatched: Revision = 0
+  readonly #index = new ChannelIndex<true>()
+
+  constructor({ channels, prefixes }: ChannelSet) {
+    for (const name of channels) this.#index.add({ name, isPrefix: false }, true)
+    for (const name of prefixes) this.#index.add({ name, isPrefix: true }, true)
+  }
+
+  async compile(): Promise<void> {}
+
+  /** A restore of some keys removes no message. */
+  readonly overlaps = (): boolean => false
+
+  match({ type, key, revision }: Parameters<Selected['match']>[0]): typeof MATCH | undefined {
+    const channel = type === 'put' ? parseMessageKey(key)?.channel : undefined
+    if (channel === undefined || !this.#index.covers({ name: channel, isPrefix: false })) return undefined
+    this.lastMatched = revision!
+    return MATCH
+  }
+}

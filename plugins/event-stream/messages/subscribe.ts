@@ -1,0 +1,78 @@
+/** `db.subscribe`: checks the call, fixes the position at which the subscription starts, and adds it to the streams of its caller. */
+import { limitsOf } from '../../../core/base/call-limits.ts'
+import {
+  AbortError,
+  addAbortListener,
+  checkFields,
+  invalidArgument,
+  type MethodContext,
+  optionsCheck,
+  removeAbortListener,
+} from '../../../core/plugin.ts'
+import type { ChannelPattern } from './channel-index.ts'
+import { Hub } from './hub.ts'
+import { checkChannel, pubsubOf } from './protocol.ts'
+import { Subscriber } from './subscriber.ts'
+import type { MessageInfo, MessageSubscription, SubscribeOptions } from './types.ts'
+
+const checkOptions = optionsCheck({
+  rules: {
+    after: { minimum: 0, maximum: Number.MAX_SAFE_INTEGER },
+    onMissed: 'function',
+    onError: 'function',
+  },
+  others: ['timeoutMs', 'signal', 'token'],
+})
+
+export async function subscribe(
+  ctx: MethodContext,
+  channel: string | { readonly prefix: string },
+  handler: (message: unknown, info: MessageInfo) => unknown,
+  options: SubscribeOptions = {},
+): Promise<MessageSubscription> {
+  const pattern = patternOf(channel)
+  if (typeof handler !== 'function')
+    throw invalidArgument('handler', handler, 'a function', { prefix: 'subscribe' })
+  checkOptions(options, 'subscribe')
+  const { after, onMissed, onError, ...call } = options
+  const store = ctx.store.with(call)
+  const newest = await pubsubOf(store).position({
+    [pattern.isPrefix ? 'prefix' : 'channel']: pattern.name,
+    after,
+  })
+  const { signal } = limitsOf(store)
+  ctx.signal.throwIfAborted()
+  if (signal?.aborted === true) throw new AbortError(signal.reason, 'not-applied')
+
+  const hub = Hub.of(ctx, store)
+  const subscriber = new Subscriber(
+    pattern,
+    after ?? newest,
+    { handler, onMissed, onError, log: ctx.log },
+    hub,
+  )
+  const close = (): void => subscriber.end()
+  const signals = [ctx.signal, signal]
+  for (const each of signals) addAbortListener(each, close)
+  subscriber.onEnd = () => {
+    for (const each of signals) removeAbortListener(each, close)
+  }
+  hub.add(subscriber, newest)
+  return {
+    get revision() {
+      return subscriber.handledRevision
+    },
+    get error() {
+      return subscriber.error
+    },
+    close: async () => close(),
+    [Symbol.asyncDispose]: async () => close(),
+  }
+}
+
+function patternOf(given: unknown): ChannelPattern {
+  if (typeof given !== 'object' || given === null || Array.isArray(given))
+    return { name: checkChannel('subscribe', 'channel', given), isPrefix: false }
+  checkFields(given, ['prefix'], 'channel', { prefix: 'subscribe' })
+  return { name: checkChannel('subscribe', 'prefix', (given as { prefix?: unknown }).prefix), isPrefix: true }
+}
