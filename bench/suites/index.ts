@@ -48,6 +48,10 @@ export const SUITES: Readonly<Record<string, ListedSuite>> = {
     about: 'a write to up to 200 mirrors, beside PUBLISH of Redis',
     load: async () => (await import('./mirrors.ts')).mirrorsSuite,
   },
+  messages: {
+    about: 'publish and subscribe, beside PUBLISH of Redis; builds dist/',
+    load: async () => (await import('./messages.ts')).messagesSuite,
+  },
   query: { about: 'pages by prefix and by index', load: async () => (await import('./query.ts')).querySuite },
   indexes: {
     about: 'what indexes cost a put',

@@ -19,19 +19,38 @@ export const MESSAGE_PREFIX = '\0message '
 /** Leaves room for the rest of the key. */
 export const MAX_CHANNEL_BYTES = 900
 
-const ID = /^(\d{1,20}) (\d{1,15}) (\d{1,15}) $/
+const ID = new RegExp(`${MESSAGE_PREFIX}\\d{1,20} \\d{1,15} \\d{1,15} `, 'y')
+const SPACE = 32
+const ZERO = 48
 
 export const messageKey = ({ publisher, number, previous }: MessageId, channel: string): string =>
   `${MESSAGE_PREFIX}${publisher} ${number} ${previous} ${channel}`
 
 /** Undefined for any other key. */
 export function parseMessageKey(key: string): (MessageId & { readonly channel: string }) | undefined {
-  if (key.charCodeAt(0) !== 0 || !key.startsWith(MESSAGE_PREFIX)) return undefined
-  let channelAt = MESSAGE_PREFIX.length
-  for (let field = 0; field < 3 && channelAt > 0; field++) channelAt = key.indexOf(' ', channelAt) + 1
-  const id = ID.exec(key.slice(MESSAGE_PREFIX.length, channelAt))
-  if (id === null) return undefined
-  return { publisher: id[1]!, number: Number(id[2]), previous: Number(id[3]), channel: key.slice(channelAt) }
+  const channel = channelOfKey(key)
+  if (channel === undefined) return undefined
+  const numberAt = key.indexOf(' ', MESSAGE_PREFIX.length) + 1
+  const previousAt = key.indexOf(' ', numberAt) + 1
+  return {
+    publisher: key.slice(MESSAGE_PREFIX.length, numberAt - 1),
+    number: numberIn(key, numberAt),
+    previous: numberIn(key, previousAt),
+    channel,
+  }
+}
+
+/** Undefined for a key that names no message. */
+export function channelOfKey(key: string): string | undefined {
+  ID.lastIndex = 0
+  return key.charCodeAt(0) === 0 && ID.test(key) ? key.slice(ID.lastIndex) : undefined
+}
+
+/** The digits up to the next space. */
+function numberIn(key: string, from: number): number {
+  let number = 0
+  for (let at = from; key.charCodeAt(at) !== SPACE; at++) number = number * 10 + (key.charCodeAt(at) - ZERO)
+  return number
 }
 
 /** The channel, if these writes are one message. */
@@ -41,5 +60,5 @@ export function channelOfWrites(
   const [put, removal] = writes
   const isPair =
     writes.length === 2 && put!.op === 'put' && removal!.op === 'delete' && put!.key === removal!.key
-  return isPair ? parseMessageKey(put!.key)?.channel : undefined
+  return isPair ? channelOfKey(put!.key) : undefined
 }

@@ -2,7 +2,7 @@
  * Creates entries from the events of calls. This runs on the node's thread, so it only collects the data, and sends it
  * to the writer in batches. Entries that do not fit are dropped and counted.
  */
-import { parseMessageKey } from '../../core/base/message-keys.ts'
+import { channelOfKey } from '../../core/base/message-keys.ts'
 import type { Clock, TelemetryEvents, Timer } from '../../core/plugin.ts'
 import { BatchBuilder, type Extra, type Keys, type Kind, OWN, type Trace, shortened } from './writer/batch.ts'
 import type { LogQueue } from './writer/log-queue.ts'
@@ -116,7 +116,7 @@ export class Recorder {
     if (PUBLISHING.has(operation)) return code === 'OK' ? undefined : call
     if (!PUBLISHING.has(within)) return call
     if (code !== 'OK' || !this.#options.messages) return undefined
-    return { ...call, operation: 'publish', within: undefined, keys: parseMessageKey(keys![0]!)!.channel }
+    return { ...call, operation: 'publish', within: undefined, keys: channelOfKey(keys![0]!) }
   }
 
   /** Adds an entry that does not describe a call. */

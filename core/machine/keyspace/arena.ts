@@ -69,6 +69,8 @@ interface Size {
   left: number
   /** Index of the first candidate in the next search for a sparse slab. */
   next: number
+  /** A first slab that has become empty: a value that comes and goes, like a message, would otherwise allocate one each time. */
+  spare: Slab | undefined
 }
 
 export interface Arena {
@@ -181,7 +183,20 @@ function close(size: Size, slab: Slab): void {
 
 // ------------------------------------------------------------------------------------------------ slabs
 
-const createSize = (): Size => ({ cells: 0, used: 0, open: [], leaving: undefined, left: 0, next: 0 })
+const createSize = (): Size => ({
+  cells: 0,
+  used: 0,
+  open: [],
+  leaving: undefined,
+  left: 0,
+  next: 0,
+  spare: undefined,
+})
+
+function allocate(length: number): Pick<Slab, 'bytes' | 'view'> {
+  const bytes = Buffer.allocUnsafeSlow(length)
+  return { bytes, view: new DataView(bytes.buffer) }
+}
 
 function addSlab(arena: Arena, size: Size, sizeAt: number): Slab {
   const cellBytes = SIZES[sizeAt]!
@@ -189,8 +204,8 @@ function addSlab(arena: Arena, size: Size, sizeAt: number): Slab {
   const cells = Math.max(2, Math.floor(wanted / cellBytes))
   const id = arena.freeIds.pop() ?? arena.slabs.length
   assert(id < MAX_SLABS, 'an arena holds at most 64 GiB')
-  const bytes = Buffer.allocUnsafeSlow(cells * cellBytes)
-  const view = new DataView(bytes.buffer)
+  const { bytes, view } = size.spare?.cells === cells ? size.spare : allocate(cells * cellBytes)
+  size.spare = undefined
   const slab: Slab = { id, size: sizeAt, cellBytes, cells, bytes, view, used: 0, end: 0, free: 0, at: -1 }
   arena.slabs[id] = slab
   arena.heldBytes += bytes.length
@@ -200,6 +215,7 @@ function addSlab(arena: Arena, size: Size, sizeAt: number): Slab {
 }
 
 function dropSlab(arena: Arena, size: Size, slab: Slab): void {
+  if (slab.bytes.length <= FIRST_SLAB_BYTES) size.spare = slab
   if (slab.at >= 0) close(size, slab)
   if (size.leaving === slab) size.leaving = undefined
   arena.slabs[slab.id] = undefined

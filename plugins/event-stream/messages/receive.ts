@@ -2,7 +2,7 @@
  * The operations that read messages: `pubsub.position` and `pubsub.receive` for `db.subscribe`, and `pubsub.subscribe` for HTTP and
  * the command line. A stream of messages is a watch of their keys, whose batches are joined.
  */
-import { MESSAGE_PREFIX, parseMessageKey } from '../../../core/base/message-keys.ts'
+import { MESSAGE_PREFIX, channelOfKey } from '../../../core/base/message-keys.ts'
 import { decodedBytes } from '../../../core/base/to-array.ts'
 import {
   type Access,
@@ -218,7 +218,7 @@ class Joiner {
     for (let batch: WatchBatch | undefined = first; batch?.changes[0] !== undefined;) {
       const { key, value, revision } = batch.changes[0]
       const message = (this.#call.memory.open(value) as readonly unknown[] | null)?.[0]
-      messages.push({ channel: parseMessageKey(key)!.channel, revision, message })
+      messages.push({ channel: channelOfKey(key)!, revision, message })
       last = batch
       bytes += MESSAGE_OVERHEAD_BYTES + key.length + decodedBytes(message)
       batch = bytes < RECORD_BYTES ? this.#take() : undefined
@@ -267,7 +267,7 @@ class MessageSelection implements Selected {
   readonly overlaps = (): boolean => false
 
   match({ type, key, revision }: Parameters<Selected['match']>[0]): typeof MATCH | undefined {
-    const channel = type === 'put' ? parseMessageKey(key)?.channel : undefined
+    const channel = type === 'put' ? channelOfKey(key) : undefined
     if (channel === undefined || !this.#index.covers({ name: channel, isPrefix: false })) return undefined
     this.lastMatched = revision!
     return MATCH
