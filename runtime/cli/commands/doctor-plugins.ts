@@ -37,6 +37,8 @@ export function checkValuePlugins(members: readonly MemberStatus[]): CheckResult
 
 /** The built-in plugins that have checks. */
 const WITH_CHECKS = ['backup', 'event-stream']
+/** Their checks only give advice. One that cannot run, as without a token, has no row. */
+const ADVISING: ReadonlySet<string> = new Set(['event-stream'])
 
 /**
  * @param isRunning the checks then run on the node, whose user and environment may differ from those of the command.
@@ -96,6 +98,7 @@ async function checkPlugin(
     const results = await within(clock, deadline, isRunning ? onNode() : here(), late)
     return results.map((result) => Object.assign({}, result, { check: `${name} ${result.check}` }))
   } catch (error) {
+    if (ADVISING.has(name)) return []
     const about = { check: name, found: messageOf(error) }
     if (ConcordError.is(error) && (error.code === 'FORBIDDEN' || error.code === 'UNAUTHORIZED'))
       return [{ ...about, result: 'warning', expected: 'the permission admin', next: WITH_TOKEN }]
