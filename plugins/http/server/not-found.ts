@@ -39,11 +39,13 @@ export const OWNERS: Readonly<Record<string, string>> = {
   indexes: 'query',
   limits: 'coordination',
   locks: 'coordination',
+  publish: 'event-stream',
   query: 'query',
   'query-page': 'query',
   revert: 'event-stream',
   roles: 'auth',
   schedules: 'coordination',
+  subscribe: 'event-stream',
   tokens: 'auth',
   watch: 'event-stream',
 }

@@ -97,6 +97,8 @@ export async function fill(db: Store, keys = 10): Promise<Fixture> {
   await db.indexes.create({ name: 'group', path: 'group' })
   await db.indexes.create({ name: 'rank', path: 'rank' })
   await putAll(db, users('app/user/', keys))
+  // The first message activates the slice, by a write of its own.
+  await db.publish('app/news', 0)
   const { name } = await db.backup.create()
   // Written after the backup, so that a restore shows.
   const [written] = await db.putMany(['app/k', 'app/n'].map((key) => ({ key, value: 1 })))

@@ -25,6 +25,7 @@ const OF_NODE =
   /^(?:revision|createRevision|clusterTime|wallTime|time|wallMs|ttl|id|node|leader|clusterId|incarnation|memory|audit-log|backup|console|\w*Index|index)$/
 
 function comparable(name: string, result: unknown): string {
+  if (name === 'pubsub.position' && typeof result === 'number') return 'a revision'
   const isStatus = /status|members/.test(name)
   const isLeftOut = (field: string): boolean =>
     (OF_NODE.test(field) && (isStatus || field !== 'index')) || (name === 'history' && field === 'current')

@@ -2,10 +2,17 @@
 // are generated from this list, which comes from the declarations: an operation without an example fails them.
 
 import assert from 'node:assert/strict'
-import type { Access, Operation, Permission, Store } from '../../../core/plugin.ts'
+import {
+  type Access,
+  ConcordError,
+  type Operation,
+  type Permission,
+  type Store,
+} from '../../../core/plugin.ts'
 import type { AnyDefinition } from '../../../core/host/definition.ts'
 import type { Effect } from '../../../core/api/operations.ts'
 import { storeOperations } from '../../../core/store/store-methods.ts'
+import type { SendOutcome } from '../../../plugins/event-stream/messages/protocol.ts'
 import { builtins } from '../../../plugins/index.ts'
 import type { Fixture } from './fixture.ts'
 
@@ -31,6 +38,7 @@ const ofNode = (one: Example): Example => ({ ...one, scope: 'node' })
 
 const KEY = 'app/k'
 const NUMBER = 'app/n'
+const CHANNEL = 'app/news'
 const ON_LIMIT: readonly Access[] = [{ permission: 'write', prefix: 'limits/app/' }]
 const ON_LOCK = on('read', 'write', 'delete').map((access) => ({ ...access, prefix: 'locks/app/job/' }))
 const ON_SCHEDULE = on('read', 'delete').map((access) => ({ ...access, prefix: 'schedules/app/job/' }))
@@ -107,6 +115,11 @@ const EXAMPLES: Readonly<Record<string, Example | readonly Example[]>> = {
   history: example(on('read'), { key: KEY }),
   revert: { needs: on('read', 'write'), args: ({ revision }) => [{ key: KEY, revision }] },
   compactHistory: { ...admin({}), scope: 'log' },
+  'pubsub.publish': example(on('write'), { channel: CHANNEL, message: 1 }),
+  'pubsub.send': example(on('write'), { publisher: '1', previous: 0, messages: [[1, CHANNEL, 1]] }),
+  'pubsub.position': example(on('read'), { channel: CHANNEL }),
+  'pubsub.subscribe': example(on('read'), { prefix: 'app/' }),
+  'pubsub.receive': example(on('read'), { channels: [CHANNEL], prefixes: ['app/rooms/'] }),
 
   'console.keys': [example(on('read'), {}), example(on('read'), { search: '1' })],
 
@@ -225,12 +238,20 @@ export async function resultOf(
   records = 1,
 ): Promise<unknown> {
   const started = call.start(store, fixture)
+  if (call.name === 'pubsub.send') return revisionOf((await started) as readonly SendOutcome[])
   if (!call.isStream) return started
   const found: unknown[] = []
   for await (const record of started as AsyncIterable<{ readonly snapshot?: string }>) {
-    if (found.push(record) === records || record.snapshot === 'end') break
+    if (found.push(record) === records || record.snapshot === 'end' || call.name.startsWith('pubsub.')) break
   }
   return found
+}
+
+/** `pubsub.send` has the error of each message in its result. */
+function revisionOf([outcome]: readonly SendOutcome[]): { readonly revision: number | null | undefined } {
+  if (typeof outcome === 'object' && outcome !== null)
+    throw new ConcordError(outcome.code, outcome.message, outcome)
+  return { revision: outcome }
 }
 
 export async function recordsOf<T>(stream: AsyncIterable<T>): Promise<T[]> {
