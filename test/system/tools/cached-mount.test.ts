@@ -24,6 +24,13 @@ const PROGRAM = `
     await db.close()
   }`
 
+/** bindfs cannot cache listings, as sshfs and virtiofs do. This program sees the listing from before any challenge. */
+const WITH_OLD_LISTINGS = `
+  import fs from 'node:fs'
+  const { readdir } = fs.promises
+  fs.promises.readdir = async (...args) => (await readdir(...args)).filter((name) => name !== '.lock.challenge')
+  ${PROGRAM}`
+
 function canMount(): boolean {
   return spawnSync('sh', ['-c', ': <> /dev/fuse']).status === 0
 }
@@ -42,8 +49,8 @@ async function views(t: TestContext) {
   return { disk: join(root, 'disk', 'data'), mount: mount('one'), 'another mount': mount('two') }
 }
 
-async function start(t: TestContext, dir: string) {
-  const child = spawn(process.execPath, ['--input-type=module', '-e', PROGRAM, dir], {
+async function start(t: TestContext, dir: string, program = PROGRAM) {
+  const child = spawn(process.execPath, ['--input-type=module', '-e', program, dir], {
     cwd: import.meta.dirname,
     stdio: ['pipe', 'pipe', 'inherit'],
   })
@@ -82,6 +89,14 @@ suite('a mount with caches', { concurrency: true, skip: !canMount() && 'needs FU
       await holder.kill()
       assert.equal(await (await start(t, dirs[second])).increment(), '3')
     })
+
+  test('an idle holder keeps its directory if its mount also caches listings', async (t) => {
+    const dirs = await views(t)
+    const holder = await start(t, dirs.mount, WITH_OLD_LISTINGS)
+    assert.equal(await holder.increment(), '1')
+    for (let i = 0; i < 2; i++) assert.equal((await start(t, dirs.disk)).result, 'DIRECTORY_LOCKED')
+    assert.equal(await holder.increment(), '2')
+  })
 
   test('a paused holder writes nothing after another process has used and closed the directory', async (t) => {
     useRealClock(t)

@@ -11,7 +11,7 @@
  * one, and reads the holder file before it writes again.
  */
 import fs from 'node:fs'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 
 import { retryWhileBusy } from '../../../../core/base/busy-files.ts'
 import { sleep, untilBeat } from '../../../../core/base/time.ts'
@@ -20,7 +20,13 @@ import { systemPorts } from '../../../system/system-ports.ts'
 import { type Disk, errorCode, isOutOfDescriptors, nodeDisk, statFile } from '../disk.ts'
 import type { LockFiles } from '../layout.ts'
 import { type Holder, type OwnHolder, createHolderFile, judgeHolder, readHolder } from './lock-holder.ts'
-import { existsUncached, refreshDirectory, refreshFile } from './mount-cache.ts'
+import {
+  existsByLookup,
+  existsUncached,
+  mayCacheListings,
+  refreshDirectory,
+  refreshFile,
+} from './mount-cache.ts'
 
 /** A holder looks for a challenge this often. */
 const ANSWER_EVERY_MS = 1000
@@ -47,6 +53,7 @@ export class FileClaim {
   #predecessor: Found
   /** Size and time of the holder file when it could not be that of a successor; undefined if it was missing. */
   #stamp: string | undefined
+  #mayCacheListings: boolean | undefined
   #timer: Timer | undefined
   #answering: Promise<unknown> | undefined
 
@@ -97,10 +104,14 @@ export class FileClaim {
   }
 
   /** Answers a challenge, and extends the lease. False if another process has taken the directory. Never rejects. */
-  async renew(disk: Disk = nodeDisk): Promise<boolean> {
+  renew(disk: Disk = nodeDisk): Promise<boolean> {
+    return this.#renew(disk, () => existsUncached(this.#challengePath, disk))
+  }
+
+  async #renew(disk: Disk, findChallenge: () => Promise<boolean>): Promise<boolean> {
     const leaseEnd = newLeaseEnd()
     try {
-      const isChallenged = await existsUncached(this.#challengePath, disk)
+      const isChallenged = await findChallenge()
       if (isChallenged && (await this.read(disk)) !== 'other')
         await disk.unlink(this.#challengePath).catch(unlessMissing)
       if (isChallenged || !this.isFresh) await this.read(disk)
@@ -219,8 +230,15 @@ export class FileClaim {
   #answerLater(): void {
     if (this.#state !== 'held') return
     this.#timer = clock.after(untilBeat(clock, ANSWER_EVERY_MS), () => {
-      this.#answering = this.renew().then(() => this.#answerLater())
+      this.#answering = this.#renew(nodeDisk, () => this.#pollChallenge()).then(() => this.#answerLater())
     })
+  }
+
+  /** No write waits for this, so it may use the thread pool. Other mounts are spared the lookup, which waits while a file system is frozen. */
+  async #pollChallenge(): Promise<boolean> {
+    const path = this.#challengePath
+    this.#mayCacheListings ??= await mayCacheListings(dirname(path))
+    return (this.#mayCacheListings && (await existsByLookup(path))) || existsUncached(path, nodeDisk)
   }
 
   /** Whether the holder file was written for this claim, as opposed to another one of this process. */

@@ -6,7 +6,10 @@
 import fs from 'node:fs'
 import { basename, dirname, join } from 'node:path'
 
-import { type Disk, nodeDisk, statFile } from '../disk.ts'
+import { type Disk, errorCode, nodeDisk, statFile } from '../disk.ts'
+
+/** The type that `statfs` reports on Linux for FUSE, including sshfs and virtiofs. */
+const FUSE = 0x65735546
 
 /** Whether the file exists. Lists the directory, and writes nothing. */
 export async function existsUncached(path: string, disk: Disk): Promise<boolean> {
@@ -15,6 +18,19 @@ export async function existsUncached(path: string, disk: Disk): Promise<boolean>
   lookUp(path)
   return (await (disk.stat ?? statFile)(path)) !== undefined
 }
+
+/** Whether the mount may also answer a listing from its cache, so that `existsUncached` misses a new file. */
+export async function mayCacheListings(dir: string): Promise<boolean> {
+  if (process.platform !== 'linux') return false
+  return (await fs.promises.statfs(dir).catch(() => undefined))?.type === FUSE
+}
+
+/** Whether the file exists, by the lookup alone: see `lookUp`. Asynchronous, because no listing shows that the mount answers. */
+export const existsByLookup = (path: string): Promise<boolean> =>
+  fs.promises.link(dirname(path), path).then(
+    () => false,
+    (error: unknown) => errorCode(error) === 'EEXIST',
+  )
 
 /** Makes the next call on the path see the file that is there now, or that none is. */
 export async function refreshFile(path: string, disk: Disk = nodeDisk): Promise<void> {
