@@ -213,7 +213,7 @@ export class EndpointClient implements Links {
     return this.#usable ?? (await this.#connected(deadline, undefined, (connection) => connection))
   }
 
-  /** Calls that wait for a connection go first. */
+  /** The open connection, or undefined while earlier calls still wait for it, so that none overtakes them. */
   get #usable(): Connection | undefined {
     return this.#attempt === undefined ? this.#open : undefined
   }

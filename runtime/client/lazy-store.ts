@@ -167,7 +167,7 @@ class LazyClientStore extends StoreMethods {
     const direct = isEarly ? undefined : this.#direct
     if (direct !== undefined) return direct[INVOKE_METHOD](name, given)
     const plugin = earlyMethods.owners[name]
-    // It starts at once, because only the method knows where its deadline and its signal are.
+    // Call the method before there is a connection: only it knows which arguments are its deadline and signal.
     return plugin === undefined ? undefined : earlyMethods.call(name, this.#forMethod(name, plugin), given)
   }
 

@@ -1,4 +1,7 @@
-/** What the config and the state of a node require of the processes that share it. */
+/**
+ * Succession is the choice of the process that runs a shared node next. This file derives what the config and the state of the
+ * node require of those processes.
+ */
 import type { PluginHost } from '../../core/host/host.ts'
 import { type Machine, activeSlice, pluginSpace, requiredSlices } from '../../core/machine/index.ts'
 import type { Clock } from '../../core/ports.ts'

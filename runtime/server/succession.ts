@@ -1,6 +1,6 @@
 /**
- * Decides which of the processes that share a node runs it next, whether the node closes for one of them, and whether they agree
- * on the settings of its slices.
+ * Succession: decides which of the processes that share a node runs it next, whether the node closes for one of them, and whether
+ * they agree on the settings of its slices.
  *
  * The settings in effect change when all processes request the same (core/node/agreement/slice-agreement.ts). Until then a plugin
  * keeps to them, and refuses what only its own options would allow. It runs only in the node, so the node can serve a process that

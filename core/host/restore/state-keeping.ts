@@ -3,7 +3,10 @@ import type { RightsRevision } from '../../machine/index.ts'
 import type { PluginSpace } from '../context-types.ts'
 import type { RestoreOptions, RestoreResult, StateKeeper } from './whole-state-types.ts'
 
-/** A keeper, and what it needs of its plugin. Neither waits for the first state. */
+/**
+ * The keeper, which stores the state outside the cluster so that it survives the loss of all members, and what it needs of its
+ * plugin. Neither waits for the first state.
+ */
 export interface KeepingPlugin {
   readonly keeper: StateKeeper
   readonly space: PluginSpace

@@ -1,6 +1,7 @@
 /**
  * The mechanism behind `ctx.membership`, on a node whose config has a plugin that manages the members: the view, the plugin's
- * steps, and the rules that hold whatever the plugin decides. Presence is in own-presence.ts and presence-table.ts.
+ * steps, and the rules that hold whatever the plugin decides. A member's presence, what it reports of itself to the
+ * leader (its zone, whether it is ready or leaving), is in own-presence.ts and presence-table.ts.
  */
 import { invalidArgument } from '../../base/arguments.ts'
 import { within } from '../../base/deadline.ts'

@@ -1,6 +1,6 @@
 /**
- * A member's side of managed membership: tells the leader its presence while it waits for a verdict, that is, until it is
- * confirmed as ready, and while it leaves.
+ * A member's side of managed membership: tells the leader its presence (its zone, and whether it is ready or leaving) while it
+ * waits for a verdict, that is, until it is confirmed as ready, and while it leaves.
  */
 import { within } from '../../base/deadline.ts'
 import { ConcordError } from '../../errors.ts'
@@ -112,7 +112,7 @@ export class OwnPresence {
   stay(): void {
     const details = { reason: 'withdrawn' }
     this.#departure?.reject(
-      new ConcordError('CHANGE_REFUSED', 'this node is not leaving any more', { details }),
+      new ConcordError('CHANGE_REFUSED', 'the request to leave the cluster was withdrawn', { details }),
     )
     this.#departure = undefined
     this.#isReleased = false

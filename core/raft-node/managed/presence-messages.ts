@@ -5,7 +5,7 @@
 import { MalformedError } from '../../codec/bytes.ts'
 import type { NodeId, Term } from '../../raft/index.ts'
 
-/** What a member says of itself. */
+/** A member's presence: what it reports of itself to the leader. */
 export interface Presence {
   readonly id: NodeId
   /** The member's term. From now on it ignores the verdicts of earlier leaders. */

@@ -1,6 +1,7 @@
 /**
- * The leader's side of managed membership: the presence of each member in this term. It is kept in memory only. A leader asks
- * each member before it promotes it, because an earlier leader may have told the member that it may go (H105).
+ * The leader's side of managed membership: the presence of each member, that is, what it has reported of itself in this term. It
+ * is kept in memory only. A leader asks each member before it promotes it, because an earlier leader may have told the member
+ * that it may go (H105).
  */
 import { type NodeId, isMembershipSettled, status } from '../../raft/index.ts'
 import type { RaftNode } from '../node.ts'

@@ -1,4 +1,7 @@
-/** Answers a node that asks whether it is still a member. The asking side is runtime/open/managed/removal-watch.ts. */
+/**
+ * Answers a node that asks for its standing, that is, whether it is still a member. The asking side is
+ * runtime/open/managed/removal-watch.ts.
+ */
 import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import type { NodeId } from '../../raft/index.ts'
 import type { ConsensusView } from '../log-status.ts'

@@ -1,4 +1,6 @@
 /**
+ * Succession: what happens to the records of a node when a new incarnation takes its name.
+ *
  * The records in the store are kept by a node's name. A node with the same name and an empty disk is a new incarnation, whose
  * log begins a new chain: the anchor and the key record of its predecessor say nothing about that.
  *

@@ -1,4 +1,7 @@
-/** Answers the questions of a node by `decide`: reads the evidence, and takes the steps until there is an answer. */
+/**
+ * The keeper: tells a node from the backups which state is current, and whether its cluster has ended. It reads the evidence for
+ * `decide`, and takes the steps until there is an answer.
+ */
 import type { DiskCall, DiskVerdict, EndCall, EndKeeper } from '../../../core/plugin.ts'
 import {
   type Answer,

@@ -1,5 +1,6 @@
 /**
- * Finds out whether the cluster of this node has ended while the node was away; see `EndKeeper`.
+ * Finds out whether the cluster of this node has ended while the node was away; see `EndKeeper`. The keeper is the part of a plugin,
+ * such as `backup`, that stores the state outside the cluster, and records there that the cluster has ended.
  *
  * A node that starts on its data takes part in no election until the keeper has judged that data, and the last voter not until
  * the keeper has taken the end back. Any node that has been without a leader for a while asks for the end. If the cluster has

@@ -1,6 +1,7 @@
 /**
  * Keeps empty instances from founding a cluster beside a last voter that has just returned, and that DNS does not list yet.
- * They tell the keeper first. A last voter that comes later then gives way; for one that was earlier, they wait until DNS lists it.
+ * They first tell the keeper, the part of a plugin that stores the state outside the cluster. A last voter that comes later then
+ * gives way; for one that was earlier, they wait until DNS lists it.
  */
 import { messageOf } from '../../../core/errors.ts'
 import type { EndKeeper } from '../../../core/host/restore/whole-state-types.ts'

@@ -1,4 +1,7 @@
-/** The last voter saves the state while it closes, and marks that as the end of its cluster. end-watch.ts reads the mark. */
+/**
+ * The last voter saves the state while it closes, and marks that as the end of its cluster. It does both through the keeper, the
+ * part of a plugin that stores the state outside the cluster. end-watch.ts reads the mark.
+ */
 import { within } from '../../../core/base/deadline.ts'
 import { Backoff, sleep, withDeadline } from '../../../core/base/time.ts'
 import { ConcordError, messageOf } from '../../../core/errors.ts'

@@ -214,7 +214,7 @@ test('with auth on, an operation needs the same permission on every surface', as
     assert.equal(await outcome('peek', { key: 'orders/tea' }, reader), 'OK')
   })
 
-  await t.test('or none, if it is public', async () => {
+  await t.test('a public operation needs no token', async () => {
     assert.equal(await outcome('about', {}), 'OK')
   })
 

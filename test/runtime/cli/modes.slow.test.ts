@@ -32,7 +32,7 @@ for (const options of [{}, { thread: true }, { shared: true }]) {
   })
 }
 
-test('concord start warns about a near miss of the mode', async (t) => {
+test('concord start warns that `env.prod` is ignored in mode `production`', async (t) => {
   const node = await startNode(t, await project(t, { env }), ['--env', 'production'])
   await until('the warning is logged', () => IGNORED.test(node.stderr()))
 })
