@@ -1,6 +1,7 @@
 /**
  * The performance targets of Concord: ratios to a floor or a peer in the same run, and a few absolute figures. P12, the
- * time of a failover, is measured by `npm run chaos`.
+ * time of a failover, is measured by `npm run chaos`. A run prints which are met. Many are not met yet: the limits that detect a
+ * regression come from baseline.json.
  */
 import type { Ratio } from './ratios.ts'
 
@@ -103,6 +104,10 @@ export const TARGETS: readonly Target[] = [
   single('S6', 'start from a snapshot', 'time', 2.5),
   single('S7', 'start from a snapshot', 'memory per key', 1.6),
   single('S8', 'putMany of 500 in the process', 'CPU time', 1.5),
+  single('S9', 'idle member', 'CPU time', 2.3, 'the floor'),
+  single('S9', 'idle member with plugins', 'CPU time', 3.2, 'the floor'),
+  single('S10', 'put at the leader', 'writing system calls', 1.8, 'the floor'),
+  single('S11', 'get by socket with plugins', 'CPU time', 1.4, 'no plugins'),
   target('C1', 'mirror.get', 'Map', 'mirror.get / Map.get', atLeast(0.5)),
   target('C2', 'uncontended lock', 'commands', 'commands per uncontended lock', atMost(2)),
   target('C2', 'release, 1000 waiters', 'wakeups', 'wakeups per release, 1000 waiters', atMost(1)),
@@ -150,9 +155,9 @@ function cost(number: string, what: string, against: string, ratio: string, most
   return target(number, `CPU time of ${what}`, against, `CPU time: ${ratio}`, atMost(most))
 }
 
-/** A figure of the suite `single`. */
-function single(number: string, what: string, figure: string, most: number): Target {
-  return target(number, `${what}: ${figure}`, 'Redis', `${what}: ${figure} / Redis`, atMost(most))
+/** A figure of the suites `single`, `overhead` and `messages`. */
+function single(number: string, what: string, figure: string, most: number, peer = 'Redis'): Target {
+  return target(number, `${what}: ${figure}`, peer, `${what}: ${figure} / ${peer}`, atMost(most))
 }
 
 function busyHost(number: string, where: string, most: number): Target {

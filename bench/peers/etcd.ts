@@ -14,12 +14,17 @@ const MAX_TXN_OPS = 500
 /** Every put adds a revision, and nothing compacts them. */
 const QUOTA_BYTES = 8 * 2 ** 30
 
+interface Etcd extends Peer {
+  readonly pids: readonly number[]
+}
+
 /** Starts `size` members, and calls the leader. Undefined, with the reason on stderr, when etcd is not installed. */
-export async function etcdPeer(stack: AsyncDisposableStack, size: number): Promise<Peer | undefined> {
+export async function etcdPeer(stack: AsyncDisposableStack, size: number): Promise<Etcd | undefined> {
   if (versionOfServer('etcd') === undefined) return skipped('etcd', 'etcd is not installed')
   const etcd3 = await importIfPresent('etcd', () => import('etcd3'))
   if (etcd3 === undefined) return undefined
-  const clients = (await startMembers(stack, size)).map((hosts) =>
+  const { clientUrls, pids } = await startMembers(stack, size)
+  const clients = clientUrls.map((hosts) =>
     stack.adopt(new etcd3.Etcd3({ hosts, grpcOptions: { 'grpc.enable_http_proxy': 0 } }), (each) =>
       each.close(),
     ),
@@ -27,6 +32,7 @@ export async function etcdPeer(stack: AsyncDisposableStack, size: number): Promi
   const { kv } = await leaderOf(clients)
   return {
     name: 'etcd',
+    pids,
     put: (key, value) => kv.put(encode({ key, value })),
     async putMany(items) {
       const { responses } = await kv.txn({ success: items.map((item) => ({ request_put: encode(item) })) })
@@ -43,8 +49,10 @@ const encode = ({ key, value }: Item): { key: Buffer; value: Buffer } => ({
   value: Buffer.from(value),
 })
 
-/** Resolves with the URLs for clients. */
-async function startMembers(stack: AsyncDisposableStack, size: number): Promise<string[]> {
+async function startMembers(
+  stack: AsyncDisposableStack,
+  size: number,
+): Promise<{ clientUrls: string[]; pids: number[] }> {
   const { dir } = stack.use(await temporaryDirectory())
   const urls = (await freePorts(2 * size)).map((port) => `http://127.0.0.1:${port}`)
   const [clientUrls, peerUrls] = [urls.slice(0, size), urls.slice(size)]
@@ -63,8 +71,7 @@ async function startMembers(stack: AsyncDisposableStack, size: number): Promise<
     const args = Object.entries(settings).map(([name, value]) => `--${name}=${value}`)
     return startServer(stack, 'etcd', args, /ready to serve client requests/)
   })
-  await Promise.all(starting)
-  return clientUrls
+  return { clientUrls, pids: await Promise.all(starting) }
 }
 
 async function leaderOf(clients: readonly Etcd3[]): Promise<Etcd3> {

@@ -11,23 +11,25 @@ import { startNode, startThree } from './nodes.ts'
 import { type Caller, type Counts, oneAtATime } from './rounds.ts'
 
 const KEYS = randomKeys(1024)
-const VALUES = randomStrings(100, 1024)
+export const VALUES = randomStrings(100, 1024)
 const WINDOW = 600
 const BATCH = 500
 const COUNT = `local n = redis.call('INCR', KEYS[1]) if n == 1 then redis.call('EXPIRE', KEYS[1], ${WINDOW}) end return {n, redis.call('PTTL', KEYS[1])}`
 const RELEASE = `if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end return 0`
 
-const countsOf = ({ quick, plan }: Settings, warm: number, calls: number): Counts =>
+export const countsOf = ({ quick, plan }: Settings, warm: number, calls: number): Counts =>
   quick ? { warm: 10, calls: 10, rounds: 2 } : { warm, calls, rounds: 2 * plan.rounds + 1 }
 
-const getFrom = (store: Store | Redis) => async (n: number) => {
+export const getFrom = (store: Store | Redis) => async (n: number) => {
   const found: unknown = await store.get(pick(KEYS, n))
   expect(found === pick(VALUES, n), 'get', found)
 }
-const putTo = (db: Store) => async (n: number) => {
+export const putTo = (db: Store) => async (n: number) => {
   const { revision } = await db.put(pick(KEYS, n), pick(VALUES, n))
   expect(revision > 0, 'put', revision)
 }
+/** Stores the values that `getFrom` expects. */
+export const fillByPuts = (db: Store): Promise<unknown> => Promise.all(KEYS.map((_, n) => putTo(db)(n)))
 const setIn = (redis: Redis) => async (n: number) => {
   const answer = await redis.set(pick(KEYS, n), pick(VALUES, n))
   expect(answer === 'OK', 'SET', answer)
@@ -54,7 +56,7 @@ export const durableCalls: Suite = async (settings, say) => {
   {
     await using own = new AsyncDisposableStack()
     const { db, pids } = await startNode(own)
-    await Promise.all(KEYS.flatMap((_, n) => [putTo(db)(n), setIn(redis)(n)]))
+    await Promise.all([fillByPuts(db), ...KEYS.map((_, n) => setIn(redis)(n))])
     await measure('get by socket', { call: getFrom(db), pids }, getFrom(redis), 8000, 500)
     await measure('durable put by socket', { call: putTo(db), pids }, setIn(redis), 5000, 150)
   }

@@ -1,5 +1,5 @@
 /** Nodes as operators run them: `concord start` of `dist/`, in a process of its own. */
-import { spawn } from 'node:child_process'
+import { execFileSync, spawn } from 'node:child_process'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -19,8 +19,13 @@ export interface Started {
   readonly pids: readonly number[]
 }
 
+/** Builds `dist/`, which the nodes run. */
+export function build(): void {
+  execFileSync(process.execPath, [fileURLToPath(new URL('../../scripts/build.ts', import.meta.url))])
+}
+
 /**
- * Resolves when the node has answered a read. It is killed with the stack.
+ * Resolves when the node has answered a read. It is killed with the stack. Its client has the bootstrap token, if there is one.
  *
  * @param home keeps the config and the data. Default: a new directory.
  */
@@ -35,10 +40,12 @@ export async function startNode(
   await writeFile(join(cwd, 'concord.config.json'), JSON.stringify(whole))
   const child = spawn(process.execPath, [COMMAND, 'start'], { cwd, stdio: 'ignore' })
   killWith(stack, child)
+  const auth = config.plugins?.auth
+  const token = typeof auth === 'object' ? auth.bootstrapToken : undefined
   const deadlineMs = performance.now() + TIMEOUT_MS
   for (;;) {
     try {
-      const db = stack.use(await connect(dir))
+      const db = stack.use(await connect(dir, { token }))
       await db.get('none')
       return { db, pids: [child.pid!] }
     } catch (error) {
@@ -48,13 +55,20 @@ export async function startNode(
   }
 }
 
-export async function startThree(stack: AsyncDisposableStack): Promise<Started> {
-  const members = Object.fromEntries(
-    (await freePorts(3)).map((port, at) => [`n${at + 1}`, `127.0.0.1:${port}`]),
-  )
+/** @param configOf the further config of each member, which gets a free port for it. */
+export async function startThree(
+  stack: AsyncDisposableStack,
+  configOf: (freePort: number) => Config = () => ({}),
+): Promise<Started> {
+  const ports = await freePorts(6)
+  const members = Object.fromEntries(ports.slice(3).map((port, at) => [`n${at + 1}`, `127.0.0.1:${port}`]))
   const nodes = await Promise.all(
-    Object.entries(members).map(([id, listen]) =>
-      startNode(stack, { node: { id }, cluster: { name: 'bench', members, listen } }),
+    Object.entries(members).map(([id, listen], at) =>
+      startNode(stack, {
+        ...configOf(ports[at]!),
+        node: { id },
+        cluster: { name: 'bench', members, listen },
+      }),
     ),
   )
   const roles = await Promise.all(nodes.map(async ({ db }) => (await db.status()).role))

@@ -23,6 +23,10 @@ export function usedBy(pids: readonly number[]): Used {
   return { cpuMicros, wakeups }
 }
 
+/** System calls that write to a file, a socket or another thread. Other load does not change their number. */
+export const writesBy = (pids: readonly number[]): number =>
+  pids.reduce((sum, pid) => sum + numberIn(`/proc/${pid}/io`, 'syscw'), 0)
+
 export const residentBytes = (pid: number): number => numberIn(`/proc/${pid}/status`, 'VmRSS') * 1024
 
 const numberIn = (file: string, field: string): number =>

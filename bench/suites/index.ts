@@ -32,6 +32,11 @@ export const SUITES: Readonly<Record<string, ListedSuite>> = {
     about: 'one call at a time, a start with 1,000,000 keys, and idling, beside Redis; builds dist/',
     load: async () => (await import('./single.ts')).singleSuite,
   },
+  overhead: {
+    about:
+      'an idle member and one put, beside the floor of a cluster; a get with the plugins of production; builds dist/',
+    load: async () => (await import('./overhead.ts')).overheadSuite,
+  },
   setups: {
     about: 'puts in one process, by socket, in a cluster and on PostgreSQL, in turns',
     load: async () => (await import('./setups.ts')).setupsSuite,

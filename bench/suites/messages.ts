@@ -2,14 +2,12 @@
  * What a message costs with 64 in flight, beside PUBLISH of Redis without a log, through plain ioredis: the CPU time of all threads of the server and of this
  * process, which has the publisher and the subscriber on a Unix socket each. Needs Linux, for the figures of /proc.
  */
-import { execFileSync } from 'node:child_process'
-import { fileURLToPath } from 'node:url'
 import { connect } from '../../runtime/index.ts'
 import { expect } from '../measure.ts'
 import { skipped } from '../peers/peer.ts'
 import { startRedis } from '../peers/redis.ts'
 import { versionOfServer } from '../servers.ts'
-import { startNode } from '../single/nodes.ts'
+import { build, startNode } from '../single/nodes.ts'
 import { type Figures, resultOf } from '../single/rounds.ts'
 import { usedBy } from '../single/usage.ts'
 import { temporaryDirectory } from '../stores.ts'
@@ -34,7 +32,7 @@ export const messagesSuite: Suite = async ({ plan, quick }, say) => {
     return merge([])
   }
   say('building')
-  execFileSync(process.execPath, [fileURLToPath(new URL('../../scripts/build.ts', import.meta.url))])
+  build()
   await using stack = new AsyncDisposableStack()
   const { dir } = stack.use(await temporaryDirectory())
   const { db, pids } = await startNode(stack, { plugins: { 'event-stream': true } }, dir)

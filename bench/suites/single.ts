@@ -1,10 +1,9 @@
 /** What one call at a time, one start and one idle second cost, beside Redis. Needs Linux, for the figures of /proc. */
-import { execFileSync } from 'node:child_process'
-import { fileURLToPath } from 'node:url'
 import { skipped } from '../peers/peer.ts'
 import { versionOfServer } from '../servers.ts'
 import { durableCalls, limitCalls } from '../single/calls.ts'
 import { idling } from '../single/idling.ts'
+import { build } from '../single/nodes.ts'
 import { starts } from '../single/starts.ts'
 import { inSequence, merge, type Suite } from '../suite.ts'
 
@@ -14,6 +13,6 @@ export const singleSuite: Suite = async (settings, say) => {
     return merge([])
   }
   say('building')
-  execFileSync(process.execPath, [fileURLToPath(new URL('../../scripts/build.ts', import.meta.url))])
+  build()
   return inSequence([durableCalls, limitCalls, idling, starts])(settings, say)
 }
