@@ -7,11 +7,14 @@ import { fileURLToPath } from 'node:url'
 import type { Ratio } from './ratios.ts'
 import { ratiosOf, RESULTS, type Run } from './report.ts'
 
+type Stored = Omit<Ratio, 'id' | 'of' | 'against'>
+
 interface Baseline {
   readonly format: 1
+  /** The newest run that was stored, and its machine. */
   readonly takenAt: string
   readonly on: string
-  readonly ratios: Readonly<Record<string, Omit<Ratio, 'id' | 'of' | 'against'>>>
+  readonly ratios: Readonly<Record<string, Stored>>
 }
 
 const BASELINE = fileURLToPath(new URL('./baseline.json', import.meta.url))
@@ -31,6 +34,7 @@ export async function readRun(path?: string): Promise<Run> {
   return JSON.parse(await readFile(path ?? `${RESULTS}/${newest}`, 'utf8')) as Run
 }
 
+/** The ratios that the run lacks stay in the baseline. */
 export async function storeBaseline(run: Run): Promise<string> {
   if (run.settings.quick) throw new Error('a quick run has no meaningful figures, and cannot be the baseline')
   const { cpu, cores, node } = run.environment
@@ -41,10 +45,34 @@ export async function storeBaseline(run: Run): Promise<string> {
     }),
   )
   const on = `${cpu}, ${cores} cores, Node.js ${node}`
-  const baseline: Baseline = { format: 1, takenAt: run.startedAt, on, ratios }
+  const baseline: Baseline = {
+    format: 1,
+    takenAt: run.startedAt,
+    on,
+    ratios: { ...(await readBaseline()).ratios, ...ratios },
+  }
   await writeFile(BASELINE, `${JSON.stringify(baseline, undefined, 2)}\n`)
   return BASELINE
 }
+
+const readBaseline = async (): Promise<Baseline> => JSON.parse(await readFile(BASELINE, 'utf8')) as Baseline
+
+/** By the id of a ratio, the worst figure that does not count as worse than the baseline. */
+export type Limits = ReadonlyMap<string, { readonly ratio: number; readonly lowerIsBetter: boolean }>
+
+export async function readLimits(): Promise<Limits> {
+  const limits = Object.entries((await readBaseline()).ratios).map(([id, stored]) => {
+    const lowerIsBetter = stored.lowerIsBetter === true
+    const { least, most } = unchangedFrom(stored)
+    return [id, { ratio: lowerIsBetter ? most : least, lowerIsBetter }] as const
+  })
+  return new Map(limits)
+}
+
+const unchangedFrom = ({ ratio, low, high }: Stored): { least: number; most: number } => ({
+  least: Math.min(low, ratio * (1 - TOLERANCE)),
+  most: Math.max(high, ratio / (1 - TOLERANCE)),
+})
 
 const comparable = (run: Run): Ratio[] => ratiosOf(run).filter(({ absolute }) => absolute !== true)
 
@@ -64,16 +92,13 @@ export interface Moved {
  * rounds.
  */
 export async function compareWithBaseline(run: Run): Promise<readonly Moved[]> {
-  const text = await readFile(BASELINE, 'utf8').catch(() => undefined)
-  if (text === undefined)
-    throw new Error(`no baseline: run "npm run bench -- baseline" to store the newest run as one`)
-  const { ratios } = JSON.parse(text) as Baseline
+  const { ratios } = await readBaseline()
   return comparable(run).map(({ id, ratio: now }) => {
     const known = ratios[id]
     if (known === undefined) return { id, before: NaN, now, change: NaN, verdict: 'new' }
     const change = known.lowerIsBetter === true ? known.ratio / now : now / known.ratio
-    const isOutside = now < known.low || now > known.high
-    const hasMoved = isOutside && Math.abs(Math.log(change)) > -Math.log(1 - TOLERANCE)
+    const { least, most } = unchangedFrom(known)
+    const hasMoved = now < least || now > most
     const verdict = !hasMoved ? 'same' : change > 1 ? 'better' : 'worse'
     return { id, before: known.ratio, now, change, verdict }
   })

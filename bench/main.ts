@@ -20,8 +20,8 @@ const QUICK = { rounds: 2, roundMs: 40 }
 const USAGE = `npm run bench                      all suites
 npm run bench -- SUITE ...         only these
 npm run bench -- compare [FILE]    compares the newest run, or the one in a file, with bench/baseline.json
-npm run bench -- baseline [FILE]   stores a run as the baseline
-npm run bench -- publish [FILE]    writes the suites of a run into docs/internals/performance.md, its chart,
+npm run bench -- baseline [FILE]   stores the ratios of a run in the baseline
+npm run bench -- publish [FILE]    writes a run into docs/internals/performance.md, its chart,
                                    bench/README.md, and the pages that repeat their figures
 npm run bench -- quote             only copies the figures of performance.md to the pages that repeat them
 

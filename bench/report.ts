@@ -73,7 +73,7 @@ function verdictOf(target: Target, found: Ratio): string {
   return isMet(target, found) ? 'met' : 'not met'
 }
 
-export function wantedBy({ atLeast, atMost }: Target): string {
+function wantedBy({ atLeast, atMost }: Target): string {
   if (atLeast !== undefined) return `at least ${plain(atLeast)}`
   return atMost === undefined ? 'none' : `at most ${plain(atMost)}`
 }

@@ -2,6 +2,12 @@
  * The performance targets of Concord: ratios to a floor or a peer in the same run, and a few absolute figures. P12, the
  * time of a failover, is measured by `npm run chaos`. A run prints which are met. Many are not met yet: the limits that detect a
  * regression come from baseline.json.
+ *
+ * Further aims, which no run checks:
+ * - `events`: 100,000 events per second to each of 10 watches; 0.95 of the puts without the plugin; an event within 50 µs of its
+ *   response; bounded memory for a watch that is not read.
+ * - `plugins`: 0.9 of the puts with each plugin. `auth`: 0.9 of the puts in memory.
+ * - `indexes`: 0.99 of the puts without an index, 0.93 with an index of a field that stays, 0.75 of one that changes.
  */
 import type { Ratio } from './ratios.ts'
 

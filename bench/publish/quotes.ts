@@ -63,7 +63,7 @@ function figureAt(page: string, [row, column]: Cell): string {
   )
 }
 
-export const cellsOf = (line: string): string[] =>
+const cellsOf = (line: string): string[] =>
   line
     .split('|')
     .slice(1, -1)

@@ -1,22 +1,18 @@
-/** The measured figures that pages repeat are those of performance.md, and publishing a run renews those of its suites. */
+/** The measured figures that pages repeat are those of performance.md, and publishing a run replaces them all. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { BY_SOCKET, ON_POSTGRES, SETUPS, THROUGHPUT } from '../../../bench/publish/comparisons.ts'
 import { withRun } from '../../../bench/publish/publish.ts'
-import { type Pages, PERFORMANCE, readPages, withQuotes } from '../../../bench/publish/quotes.ts'
+import { PERFORMANCE, readPages, withQuotes } from '../../../bench/publish/quotes.ts'
 import type { Run } from '../../../bench/report.ts'
+import { resultOf } from '../../../bench/single/rounds.ts'
 import type { SuiteResult } from '../../../bench/suite.ts'
+import { TARGETS } from '../../../bench/targets.ts'
 
 const CHART = 'docs/internals/performance.svg'
 const pages = readPages()
 
-function linesOnlyIn(some: Pages, others: Pages, path: string): string[] {
-  const known = new Set(others.get(path)!.split('\n'))
-  return some
-    .get(path)!
-    .split('\n')
-    .filter((line) => !known.has(line))
-}
+const limits = new Map([['a message, 64 in flight: CPU time / Redis', { ratio: 3.3, lowerIsBetter: true }]])
 
 const quotesIn = (page: string): Record<string, string> =>
   Object.fromEntries(
@@ -51,6 +47,7 @@ const run: Run = {
   startedAt: '2030-01-02T03:04:05Z',
   environment: {
     concord: '0.1.0',
+    commit: 'abcd1234',
     node: 'v24',
     v8: '13',
     platform: 'linux',
@@ -64,10 +61,7 @@ const run: Run = {
   },
   settings: { quick: false, full: false, plan: { rounds: 5, roundMs: 500 }, processes: 1 },
   suites: {
-    peers: suiteOf(
-      THROUGHPUT.map(([, id]) => id),
-      100,
-    ),
+    peers: suiteOf([...THROUGHPUT.map(([, id]) => id), `Redis: ${THROUGHPUT[1]![1]}`], 100),
     postgres: suiteOf(
       ON_POSTGRES.map(([, id]) => id),
       200,
@@ -85,7 +79,8 @@ const run: Run = {
     ),
     mirrors: { ...empty, facts: mirrors },
     scenarios: empty,
-    http: empty,
+    messages: resultOf('a message, 64 in flight', [[{ 'CPU time, µs': 30 }, { 'CPU time, µs': 10 }]]),
+    overhead: empty,
   },
 }
 
@@ -98,8 +93,8 @@ test('every page repeats the figures of performance.md', () => {
   )
 })
 
-test('publishing a run renews the repeated figures and the targets', () => {
-  const published = withRun(pages, run)
+test('publishing a run renews the repeated figures and the chart', () => {
+  const published = withRun(pages, run, limits)
   assert.deepEqual(quotesIn(published.get('docs/choosing.md')!), {
     'put-1': '500',
     'put-256': '501',
@@ -116,48 +111,38 @@ test('publishing a run renews the repeated figures and the targets', () => {
     'mirrors-200': '402',
   })
   assert.deepEqual(quotesIn(published.get('README.md')!), { 'memory-1m': '301' })
-  assert.match(published.get('bench/README.md')!, /^\| P13: .* \| 1\.5 \(1 to 2\) \| 2030-01-02 \|$/m)
-  assert.match(published.get(CHART)!, /Run of 2030-01-02/)
+  assert.match(published.get(CHART)!, />101<\/text>/)
 })
 
-test('a run of some suites renews only their figures, with its date', () => {
-  const get = {
-    id: 'CPU time: HTTP GET: concord / fastify',
-    of: '',
-    against: '',
-    ratio: 1.6,
-    low: 1,
-    high: 2,
-  }
-  const facts = { ...mirrors, '200 mirrors: single writes, per second': 502 }
-  const suites = { http: { ...empty, ratios: [get] }, mirrors: { ...empty, facts } }
-  const later = { ...run, startedAt: '2031-01-01T00:00:00Z', suites }
-  const before = withRun(pages, run)
-  const after = withRun(before, later)
-  const added = (path: string): string[] => linesOnlyIn(after, before, path)
-  assert.deepEqual(added('bench/README.md'), [
-    '| P16: CPU time of an HTTP GET / bare fastify | at most 1.55 | **1.6** (1 to 2) | 2031-01-01 |',
+test('bench/README.md gets the results of the run with their regression limits, and no others', () => {
+  const page = withRun(pages, run, limits).get('bench/README.md')!
+  assert.deepEqual(page.match(/^\| [A-Z]\d+: .*/gm), [
+    '| P13: restart with 1,000,000 keys / in s | 1.5 (1 to 2) |  |',
+    '| C7: a message, 64 in flight: CPU time / Redis | 3 | at most 3.3 |',
   ])
-  const [described, ...figures] = added(PERFORMANCE)
-  assert.match(described!, /^A later run of `http`, `mirrors`: 2031-01-01, 5 rounds; a CPU/)
-  assert.deepEqual(figures, [
-    '| single writes, per second | 401 | 502 |',
-    'Measured on 2031-01-01.',
-    '| CPU time of an HTTP GET, relative to bare fastify | 1.6 | 2031-01-01 |',
-  ])
-  assert.deepEqual(quotesIn(after.get('docs/choosing.md')!), {
-    ...quotesIn(before.get('docs/choosing.md')!),
-    'mirrors-200': '502',
-  })
-  assert.match(after.get(PERFORMANCE)!, /^The whole run: /m)
-  assert.equal(after.get(CHART), before.get(CHART))
-  assert.deepEqual(withRun(after, later), after)
+})
+
+test('performance.md gets one run, and keeps no figure of a suite that the run lacks or has skipped', () => {
+  const page = withRun(pages, run, limits).get(PERFORMANCE)!
+  assert.deepEqual(page.match(/commit \w{8}|\d{4}-\d\d-\d\d/g), ['commit abcd1234', '2030-01-02'])
+  assert.match(page, /^\| a message, 64 in flight: CPU time, µs \| 30 \| 10 \| 3 \|$/m)
+  for (const name of ['single', 'overhead'])
+    assert.match(page, new RegExp(`<!-- bench: ${name} -->\\s+Not part of this run;.*\\s+<!-- /bench -->`))
+  assert.doesNotMatch(page, /^\| CPU time of an HTTP GET/m)
+})
+
+test('a run without the suites of the chart and of the repeated figures is refused', () => {
+  const { growth: _, ...suites } = run.suites
+  assert.throws(() => withRun(pages, { ...run, suites }, limits), /the run lacks growth: expected/)
 })
 
 test('every published result belongs to a current target', () => {
-  const republished = withRun(pages, { ...run, suites: {} })
-  for (const path of ['bench/README.md', PERFORMANCE])
-    assert.deepEqual(linesOnlyIn(pages, republished, path), [], path)
+  const titles = TARGETS.map(({ number, what, against }) => `${number}: ${what} / ${against}`)
+  const published = pages.get('bench/README.md')!.match(/(?<=^\| )[A-Z]\d+: .*?(?= \|)/gm)!
+  assert.deepEqual(
+    published.filter((title) => !titles.includes(title)),
+    [],
+  )
 })
 
 test('a figure that cannot be filled is refused', () => {
