@@ -35,6 +35,7 @@ const ENTRIES = {
   './adapters/keyv': 'runtime/adapters/keyv.ts',
   './adapters/openfeature': 'runtime/adapters/openfeature.ts',
   './adapters/rate-limiter-flexible': 'runtime/adapters/rate-limiter-flexible.ts',
+  './adapters/socket.io': 'runtime/adapters/socket.io.ts',
   './adapters/unstorage': 'runtime/adapters/unstorage.ts',
   './testing': 'runtime/testing/index.ts',
 } as const

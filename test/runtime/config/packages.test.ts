@@ -105,7 +105,8 @@ test('the storage and the built-in plugins declare every optional peer', async (
   )
   const manifest = readFileSync(new URL('../../../package.json', import.meta.url), 'utf8')
   assert.deepEqual(
-    names.sort(),
+    // No config asks for the package of an adapter.
+    [...names, 'socket.io-adapter'].sort(),
     Object.keys((JSON.parse(manifest) as { peerDependencies: object }).peerDependencies),
   )
   assert.deepEqual(

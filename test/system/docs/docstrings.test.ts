@@ -24,6 +24,7 @@ const ENTRIES = [
   'runtime/adapters/keyv.ts',
   'runtime/adapters/openfeature.ts',
   'runtime/adapters/rate-limiter-flexible.ts',
+  'runtime/adapters/socket.io.ts',
   'runtime/adapters/unstorage.ts',
   'plugins/audit-log/index.ts',
   'plugins/auth/index.ts',

@@ -1,0 +1,102 @@
+/** `concord-kv/adapters/socket.io`: joins the Socket.IO servers of several processes, with `db.publish` and `db.subscribe`. */
+import '../../core/base/supported-node.cts'
+import * as nodeModule from 'node:module'
+import type * as Library from 'socket.io-adapter'
+import { ConcordError } from '../../core/errors.ts'
+import { systemPorts } from '../system/system-ports.ts'
+import { type StoreSource, checkOptions, checkPrefix, checkStore } from './arguments.ts'
+import { type Namespace, adapterClass } from './socket.io/adapter.ts'
+import { Link } from './socket.io/link.ts'
+
+/** Options of `createAdapter`. */
+export interface SocketIoAdapterOptions {
+  /**
+   * The beginning of the adapter's channels and keys: at most 256 bytes, ending in `/` or `:`. Default `socket.io/`. Servers with
+   * the same prefix form one cluster.
+   */
+  readonly prefix?: string | undefined
+  /**
+   * How often a server renews its key, in ms, 100 to 600,000. Default 5000. For three times as long after a server was killed, the
+   * others still wait for its answers.
+   */
+  readonly heartbeatInterval?: number | undefined
+  /** Gets each failure, such as that of an event that could not be sent to the other servers. Default: a warning of the process. */
+  readonly onError?: ((error: Error) => unknown) | undefined
+}
+
+/** The argument of `io.adapter()`. It does not name Socket.IO's types, so that a program compiles without them. */
+// oxlint-disable-next-line typescript/no-explicit-any
+export type SocketIoAdapterFactory = (namespace: unknown) => any
+
+/** By default, the same failure is not reported again within this time. */
+const QUIET_MS = 10_000
+
+/**
+ * An adapter for Socket.IO 4.8. Needs the plugin `event-stream`, and with auth `read,write,delete` on the prefix.
+ *
+ * @throws `INVALID_ARGUMENT` or `INVALID_OPTION`. `PLUGIN_FAILED` - the package `socket.io-adapter` is missing or too old.
+ *
+ * @example
+ * ```ts
+ * io.adapter(createAdapter(db))
+ * ```
+ */
+export function createAdapter(db: StoreSource, options: SocketIoAdapterOptions = {}): SocketIoAdapterFactory {
+  checkStore(db)
+  checkOptions(options, ['prefix'], {
+    heartbeatInterval: { minimum: 100, maximum: 600_000 },
+    onError: 'function',
+  })
+  const { prefix = 'socket.io/', heartbeatInterval = 5000, onError } = options
+  const settings = {
+    db,
+    prefix: checkPrefix(prefix),
+    heartbeatMs: heartbeatInterval,
+    report: reporter(onError),
+  }
+  const library = loadLibrary()
+  const Adapter = adapterClass(library)
+  const links = new WeakMap<Namespace['server'], Link>()
+  // Socket.IO calls it with `new`, which an arrow function refuses.
+  return function (namespace) {
+    const { server } = namespace as Namespace
+    let link = links.get(server)
+    if (link === undefined || link.isClosed) {
+      const recoveryMs = server._opts.connectionStateRecovery?.maxDisconnectionDuration
+      links.set(server, (link = new Link({ ...settings, recoveryMs }, library.MessageType)))
+    }
+    return new Adapter(namespace as Namespace, link)
+  }
+}
+
+/** `createAdapter` is synchronous, and this entry must load without the package. */
+function loadLibrary(): typeof Library {
+  const needed =
+    'the adapter for Socket.IO needs socket.io-adapter 2.5.5 or later: install socket.io-adapter@2'
+  let library: Partial<typeof Library>
+  try {
+    // A bundle in CommonJS has no `import.meta.url`.
+    library = nodeModule.createRequire(import.meta.url ?? __filename)('socket.io-adapter') as typeof library
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code !== 'MODULE_NOT_FOUND') throw error
+    throw new ConcordError('PLUGIN_FAILED', needed, { cause: error })
+  }
+  if (library.MessageType === undefined) throw new ConcordError('PLUGIN_FAILED', needed)
+  return library as typeof Library
+}
+
+function reporter(onError: SocketIoAdapterOptions['onError']): (what: string, cause: unknown) => void {
+  let last = { text: '', ms: 0 }
+  const warn = (error: unknown): void => {
+    const now = { text: String(error), ms: systemPorts.clock.monotonicMs() }
+    if (now.text === last.text && now.ms - last.ms < QUIET_MS) return
+    last = now
+    process.emitWarning(error instanceof Error ? error : now.text)
+  }
+  return (what, cause) => {
+    const reason = cause instanceof Error ? cause.message : String(cause)
+    const error = new Error(`Socket.IO adapter: ${what}: ${reason}`, { cause })
+    if (onError === undefined) warn(error)
+    else (async () => onError(error))().catch(warn)
+  }
+}

@@ -1,0 +1,211 @@
+/**
+ * The adapter of one namespace. Socket.IO's `ClusterAdapter` matches requests with their answers; this class gives it a transport,
+ * and decides when the server's own clients are served:
+ * - without recovery at once, so that they do not wait for the store;
+ * - with recovery in the order of the log, because an offset must mean that the client has all earlier events.
+ */
+import type * as Library from 'socket.io-adapter'
+import type { BroadcastOptions, ClusterMessage, ClusterResponse, Session } from 'socket.io-adapter'
+import { decode } from './encoding.ts'
+import type { Link, Message, Receiver } from './link.ts'
+import { type Packet, Recovery, type Socket, isRecoverable, withOffset } from './recovery.ts'
+
+/** What the adapter uses of a namespace. */
+export interface Namespace {
+  readonly name: string
+  readonly sockets: ReadonlyMap<string, Socket>
+  readonly server: {
+    readonly _opts: { readonly connectionStateRecovery?: { readonly maxDisconnectionDuration?: number } }
+  }
+}
+
+/** The answer to `serverSideEmit` of a server that does not have the namespace. */
+const ABSENT = Symbol('absent')
+
+export function adapterClass(
+  library: typeof Library,
+): new (namespace: Namespace, link: Link) => Library.Adapter {
+  const { MessageType } = library
+  /** The methods that act on this server alone. */
+  const local = library.Adapter.prototype
+
+  return class ConcordAdapter extends library.ClusterAdapter implements Receiver {
+    readonly #namespace: Namespace
+    readonly #link: Link
+    readonly #recovery: Recovery | undefined
+    /** The other servers, as of the last request. */
+    #others: ReadonlySet<string> = new Set()
+
+    constructor(namespace: Namespace, link: Link) {
+      super(namespace)
+      // Answers are addressed to the server, not to the namespace.
+      Object.assign(this, { uid: link.id })
+      this.#namespace = namespace
+      this.#link = link
+      const { recoveryMs } = link.settings
+      if (recoveryMs !== undefined)
+        this.#recovery = new Recovery(link, MessageType, namespace.name, recoveryMs)
+      link.add(namespace.name, this)
+    }
+
+    override close(): Promise<void> {
+      return this.#link.remove(this.#namespace.name, this)
+    }
+
+    protected async doPublish(message: ClusterMessage): Promise<string> {
+      this.#link.send(message)
+      // Only events have an offset, and they do not come this way.
+      return ''
+    }
+
+    protected async doPublishResponse(requester: string, response: ClusterResponse): Promise<void> {
+      this.#link.send(response, requester)
+    }
+
+    receive(message: Message, revision: number): void {
+      if (message.type === 'takeover') return this.#dropSocket(message.sid)
+      if (message.type === MessageType.BROADCAST && message.data.requestId === undefined) {
+        const { packet, opts } = message.data
+        const audience = { rooms: new Set(opts.rooms), except: new Set(opts.except), flags: opts.flags }
+        return this.#emit(packet as Packet, audience, revision)
+      }
+      const isCounted =
+        message.type === MessageType.FETCH_SOCKETS_RESPONSE ||
+        message.type === MessageType.SERVER_SIDE_EMIT_RESPONSE
+      // A server that has just started would take the place of one whose answer is awaited.
+      if (isCounted && !this.#others.has(message.uid)) return
+      if (message.type === MessageType.SERVER_SIDE_EMIT_RESPONSE && message.absent)
+        message.data.packet = ABSENT
+      this.onMessage(message as ClusterMessage)
+    }
+
+    /** The clients connect again, and learn from `recovered` that they have missed events. */
+    missed(): void {
+      if (this.#recovery === undefined) return
+      for (const socket of this.#namespace.sockets.values()) socket.conn.close()
+    }
+
+    heartbeat(): void {
+      this.#recovery?.saveAll()
+    }
+
+    /** Socket.IO does not handle a rejection. With an infinite count, its request ends with a timeout. */
+    override async serverCount(): Promise<number> {
+      try {
+        this.#others = await this.#link.others()
+        return this.#others.size + 1
+      } catch (error) {
+        this.#link.settings.report('the servers could not be counted', error)
+        return Infinity
+      }
+    }
+
+    override async broadcast(packet: Packet, opts: BroadcastOptions): Promise<void> {
+      this.#everywhere(MessageType.BROADCAST, opts, { packet }, (data, revision) =>
+        this.#emit(data.packet, opts, revision),
+      )
+    }
+
+    override async addSockets(opts: BroadcastOptions, rooms: string[]): Promise<void> {
+      this.#everywhere(MessageType.SOCKETS_JOIN, opts, { rooms }, (data) =>
+        local.addSockets.call(this, opts, data.rooms),
+      )
+    }
+
+    override async delSockets(opts: BroadcastOptions, rooms: string[]): Promise<void> {
+      this.#everywhere(MessageType.SOCKETS_LEAVE, opts, { rooms }, (data) =>
+        local.delSockets.call(this, opts, data.rooms),
+      )
+    }
+
+    override async disconnectSockets(opts: BroadcastOptions, close: boolean): Promise<void> {
+      this.#everywhere(MessageType.DISCONNECT_SOCKETS, opts, { close }, () =>
+        local.disconnectSockets.call(this, opts, close),
+      )
+    }
+
+    override fetchSockets(opts: BroadcastOptions): Promise<unknown[]> {
+      return opts.flags?.local ? local.fetchSockets.call(this, opts) : super.fetchSockets(opts)
+    }
+
+    override serverSideEmit(packet: unknown[]): Promise<unknown> {
+      const acknowledge = packet.at(-1)
+      if (typeof acknowledge !== 'function') return super.serverSideEmit(packet)
+      const withoutAbsent = (error: unknown, answers: unknown[]): unknown =>
+        acknowledge(
+          error,
+          answers.filter((answer) => answer !== ABSENT),
+        )
+      return super.serverSideEmit(packet.with(-1, withoutAbsent))
+    }
+
+    override addAll(sid: string, rooms: Set<string>): void {
+      void super.addAll(sid, rooms)
+      const held = this.#recovery?.joined(sid, rooms, this.#namespace.sockets.get(sid)) ?? []
+      for (const packet of held) local.broadcast.call(this, packet, { rooms: new Set([sid]) })
+    }
+
+    override del(sid: string, room: string): void {
+      void super.del(sid, room)
+      this.#recovery?.left(sid, room)
+    }
+
+    override delAll(sid: string): void {
+      super.delAll(sid)
+      this.#recovery?.ended(sid)
+    }
+
+    override persistSession({ sid }: Pick<Session, 'sid'>): void {
+      this.#recovery?.disconnected(sid)
+    }
+
+    override async restoreSession(pid: string, offset: string): Promise<Session> {
+      const session = await this.#recovery
+        ?.restore(pid, offset, (sid) => this.#dropSocket(sid))
+        .catch((error: unknown) => this.#link.settings.report('a session was not recovered', error))
+      // Socket.IO's type leaves out that there may be none.
+      return session as Session
+    }
+
+    /** The client has noticed before this server that its connection is lost. */
+    #dropSocket(sid: string): void {
+      this.#recovery?.forget(sid)
+      this.#namespace.sockets.get(sid)?.disconnect()
+    }
+
+    #emit(packet: Packet, opts: BroadcastOptions, revision: number | undefined): void {
+      if (this.#recovery !== undefined && isRecoverable(packet, opts)) {
+        packet = withOffset(packet, revision ?? this.#link.revision)
+        this.#recovery.hold(packet, opts)
+      }
+      local.broadcast.call(this, packet, opts)
+    }
+
+    /** Sends a command to the other servers, and runs it here, also if it cannot be sent. */
+    #everywhere<Data extends object>(
+      type: Library.MessageType,
+      { rooms, except = new Set(), flags }: BroadcastOptions,
+      data: Data,
+      run: (data: Data, revision?: number) => void,
+    ): void {
+      const link = this.#link
+      const nsp = this.#namespace.name
+      if (!flags?.local) {
+        const opts = { rooms: [...rooms], except: [...except], flags }
+        const message = { uid: link.id, nsp, type, data: { ...data, opts } } as Message
+        if (this.#recovery === undefined) link.send(message)
+        else {
+          const envelope = link.envelopeOf(message)
+          // The caller may change its objects meanwhile, so the command runs with the copy.
+          if (envelope !== undefined)
+            return link.sendInOrder(envelope, nsp, (at) => run(decode<{ data: Data }>(envelope).data, at))
+        }
+      }
+      try {
+        run(data)
+      } catch (error) {
+        link.settings.report('a message was not delivered', error)
+      }
+    }
+  }
+}
