@@ -62,8 +62,10 @@ const pages = [
   'docs/compression.md',
   'docs/console.md',
   'docs/guides/feature-flags.md',
+  'docs/guides/from-redis.md',
   'docs/guides/leader-election.md',
   'docs/guides/locks.md',
+  'docs/guides/messages.md',
   'docs/guides/rate-limits.md',
   'docs/guides/schedules.md',
   'docs/guides/service-discovery.md',
@@ -89,6 +91,7 @@ const DEPENDENCIES = [
   'fastify',
   'keyv',
   'pino',
+  'socket.io',
   'unstorage',
   'zod',
 ]
