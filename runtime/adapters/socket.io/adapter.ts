@@ -21,6 +21,15 @@ export interface Namespace {
 
 /** The answer to `serverSideEmit` of a server that does not have the namespace. */
 const ABSENT = Symbol('absent')
+/** Socket.IO's default for a request. */
+const REQUEST_TIMEOUT_MS = 5000
+
+/** A `fetchSockets` or `serverSideEmit` that waits for the answers of the servers in `missing`. */
+interface Request {
+  readonly answerType: Library.MessageType
+  readonly missing: Set<string>
+  readonly timer: NodeJS.Timeout
+}
 
 export function adapterClass(
   library: typeof Library,
@@ -35,6 +44,8 @@ export function adapterClass(
     readonly #recovery: Recovery | undefined
     /** The other servers, as of the last request. */
     #others: ReadonlySet<string> = new Set()
+    /** By request id. `ClusterAdapter` only counts answers, whoever gives them. */
+    readonly #requests = new Map<string, Request>()
 
     constructor(namespace: Namespace, link: Link) {
       super(namespace)
@@ -53,6 +64,14 @@ export function adapterClass(
     }
 
     protected async doPublish(message: ClusterMessage): Promise<string> {
+      if (message.type === MessageType.FETCH_SOCKETS)
+        this.#expect(
+          message.data.requestId,
+          MessageType.FETCH_SOCKETS_RESPONSE,
+          message.data.opts.flags?.timeout,
+        )
+      if (message.type === MessageType.SERVER_SIDE_EMIT && message.data.requestId !== undefined)
+        this.#expect(message.data.requestId, MessageType.SERVER_SIDE_EMIT_RESPONSE, undefined)
       this.#link.send(message)
       // Only events have an offset, and they do not come this way.
       return ''
@@ -73,7 +92,7 @@ export function adapterClass(
         message.type === MessageType.FETCH_SOCKETS_RESPONSE ||
         message.type === MessageType.SERVER_SIDE_EMIT_RESPONSE
       // A server that has just started would take the place of one whose answer is awaited.
-      if (isCounted && !this.#others.has(message.uid)) return
+      if (isCounted && !this.#takeAnswer(message.data.requestId, message.uid)) return
       if (message.type === MessageType.SERVER_SIDE_EMIT_RESPONSE && message.absent)
         message.data.packet = ABSENT
       this.onMessage(message as ClusterMessage)
@@ -83,6 +102,13 @@ export function adapterClass(
     missed(): void {
       if (this.#recovery === undefined) return
       for (const socket of this.#namespace.sockets.values()) socket.conn.close()
+    }
+
+    left(server: string): void {
+      for (const [requestId, { answerType: type }] of this.#requests) {
+        const data = { requestId, sockets: [] }
+        this.receive({ uid: server, nsp: this.#namespace.name, type, data, absent: true } as Message, 0)
+      }
     }
 
     heartbeat(): void {
@@ -165,6 +191,25 @@ export function adapterClass(
         .catch((error: unknown) => this.#link.settings.report('a session was not recovered', error))
       // Socket.IO's type leaves out that there may be none.
       return session as Session
+    }
+
+    #expect(requestId: string, answerType: Library.MessageType, timeoutMs: number | undefined): void {
+      const timer = setTimeout(
+        () => this.#requests.delete(requestId),
+        timeoutMs || REQUEST_TIMEOUT_MS,
+      ).unref()
+      this.#requests.set(requestId, { answerType, missing: new Set(this.#others), timer })
+    }
+
+    /** False if the request does not wait for that server. */
+    #takeAnswer(requestId: string, server: string): boolean {
+      const request = this.#requests.get(requestId)
+      if (request?.missing.delete(server) !== true) return false
+      if (request.missing.size === 0) {
+        clearTimeout(request.timer)
+        this.#requests.delete(requestId)
+      }
+      return true
     }
 
     /** The client has noticed before this server that its connection is lost. */

@@ -31,6 +31,12 @@ export interface Takeover {
   readonly sid: string
 }
 
+/** Says that the sender has closed, and answers no more requests. It is for all namespaces. */
+interface Farewell {
+  readonly type: 'farewell'
+  readonly nsp: ''
+}
+
 /** `absent` marks the answer of a server that does not have the namespace. */
 export type Message = ClusterMessage | (ClusterResponse & { readonly absent?: true }) | Takeover
 
@@ -42,6 +48,8 @@ export interface Receiver {
   receive(message: Message, revision: number): void
   /** Messages were lost. */
   missed(): void
+  /** Another server has closed. */
+  left(server: string): void
   heartbeat(): void
 }
 
@@ -100,7 +108,7 @@ export class Link {
     this.#closed.abort()
     await Promise.allSettled(this.#writes)
     // If the store is closed or down, the key expires.
-    await this.store.then((db) => db.delete(this.#key('servers'))).catch(() => undefined)
+    await this.#leave().catch(() => undefined)
     await Promise.all([this.#events?.close(), this.#answers?.close()])
   }
 
@@ -119,7 +127,7 @@ export class Link {
   }
 
   /** Undefined if the message cannot be encoded, which is reported. */
-  envelopeOf(message: Message): Envelope | undefined {
+  envelopeOf(message: Message | Farewell): Envelope | undefined {
     try {
       return { ...encode(message), from: this.id, number: ++this.#lastNumber }
     } catch (error) {
@@ -148,6 +156,12 @@ export class Link {
     const prefix = `${this.settings.prefix}servers/`
     const entries = await (await this.store).entries({ prefix }).toArray()
     return new Set(entries.map(({ key }) => key.slice(prefix.length)).filter((id) => id !== this.id))
+  }
+
+  async #leave(): Promise<void> {
+    const db = await this.store
+    await db.delete(this.#key('servers'))
+    await db.publish(`${this.settings.prefix}all`, this.envelopeOf({ type: 'farewell', nsp: '' })!)
   }
 
   #key(folder: string): string {
@@ -196,7 +210,8 @@ export class Link {
 
   #receive(envelope: Envelope, revision: number): void {
     if (envelope.from === this.id) return this.#deliver(envelope.number, revision)
-    const message = decode<Message>(envelope)
+    const message = decode<Message | Farewell>(envelope)
+    if (message.type === 'farewell') return this.#receivers.forEach((each) => each.left(envelope.from))
     const receiver = this.#receivers.get(message.nsp)
     if (receiver === undefined) this.#answerAsAbsent(message)
     else receiver.receive(message, revision)

@@ -121,6 +121,26 @@ describe('the adapter for Socket.IO', () => {
     assert.equal(await a.io.sockets.adapter.serverCount(), 1)
   })
 
+  test('a request does not wait for a server that closes meanwhile', async (t) => {
+    const [a, b] = await pair(t, await store(t))
+    b.io.on('ask', () => void b.io.close())
+    assert.deepEqual(await a.io.serverSideEmitWithAck('ask'), [])
+  })
+
+  test('a token needs only grants on the prefix', async (t) => {
+    const node = await memoryNode(t, { plugins: { 'event-stream': true, auth: { embedded: 'trusted' } } })
+    const grants = [{ prefix: 'socket.io/', permissions: ['read', 'write', 'delete'] as const }]
+    const { token } = await node.tokens.create({ name: 'chat', grants })
+    const [a, b] = await pair(t, node.with({ token }), RECOVERY)
+    const user = await client(t, a.port)
+    b.io.emit('seen')
+    await user.upTo('seen')
+    await user.drop()
+    await user.moveTo(b.port)
+    assert.equal((await a.io.fetchSockets()).length, 1)
+    assert.deepEqual([user.socket.recovered, ...a.errors, ...b.errors], [true])
+  })
+
   test('namespaces cost no writes', async (t) => {
     const db = await store(t)
     const [a] = await pair(t, db)
