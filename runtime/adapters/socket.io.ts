@@ -62,7 +62,7 @@ export function createAdapter(db: StoreSource, options: SocketIoAdapterOptions =
     const { server } = namespace as Namespace
     let link = links.get(server)
     if (link === undefined || link.isClosed) {
-      const recoveryMs = server._opts.connectionStateRecovery?.maxDisconnectionDuration
+      const recoveryMs = server.opts.connectionStateRecovery?.maxDisconnectionDuration
       links.set(server, (link = new Link({ ...settings, recoveryMs }, library.MessageType)))
     }
     return new Adapter(namespace as Namespace, link)
@@ -71,9 +71,8 @@ export function createAdapter(db: StoreSource, options: SocketIoAdapterOptions =
 
 /** `createAdapter` is synchronous, and this entry must load without the package. */
 function loadLibrary(): typeof Library {
-  const needed =
-    'the adapter for Socket.IO needs socket.io-adapter 2.5.5 or later: install socket.io-adapter@2'
-  let library: Partial<typeof Library>
+  const needed = 'the adapter for Socket.IO needs a recent socket.io-adapter: install socket.io-adapter@2'
+  let library: typeof Library
   try {
     // A bundle in CommonJS has no `import.meta.url`.
     library = nodeModule.createRequire(import.meta.url ?? __filename)('socket.io-adapter') as typeof library
@@ -82,7 +81,7 @@ function loadLibrary(): typeof Library {
     throw new ConcordError('PLUGIN_FAILED', needed, { cause: error })
   }
   if (library.MessageType === undefined) throw new ConcordError('PLUGIN_FAILED', needed)
-  return library as typeof Library
+  return library
 }
 
 function reporter(onError: SocketIoAdapterOptions['onError']): (what: string, cause: unknown) => void {

@@ -15,7 +15,7 @@ export interface Namespace {
   readonly name: string
   readonly sockets: ReadonlyMap<string, Socket>
   readonly server: {
-    readonly _opts: { readonly connectionStateRecovery?: { readonly maxDisconnectionDuration?: number } }
+    readonly opts: { readonly connectionStateRecovery?: { readonly maxDisconnectionDuration?: number } }
   }
 }
 
@@ -162,7 +162,7 @@ export function adapterClass(
           error,
           answers.filter((answer) => answer !== ABSENT),
         )
-      return super.serverSideEmit(packet.with(-1, withoutAbsent))
+      return super.serverSideEmit([...packet.slice(0, -1), withoutAbsent])
     }
 
     override addAll(sid: string, rooms: Set<string>): void {

@@ -1,6 +1,6 @@
 /** The adapter for Socket.IO in three processes that share a store, whose owner is killed. */
 import assert from 'node:assert/strict'
-import { spawn } from 'node:child_process'
+import { spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import { type TestContext, test } from 'node:test'
 import { cleanEnvironment } from '../../support/cli/command.ts'
@@ -72,4 +72,20 @@ test('no client misses an event when a server that also owns the store is killed
     )
   await until('the killed server is forgotten', async () => (await ask('servers')) === 2)
   assert.deepEqual(new Set((await ask('sockets')) as string[]), ids)
+})
+
+test('without its optional package, the entry loads, and createAdapter says what to install', () => {
+  const program = `
+    require('node:module').registerHooks({
+      resolve: (name, context, next) => next(name === 'socket.io-adapter' ? 'not-installed' : name, context),
+    })
+    const { createAdapter } = require('concord-kv/adapters/socket.io')
+    try { createAdapter(new Promise(() => {})) } catch (error) { console.log(error.code, error.message) }`
+  const options = {
+    cwd: new URL('../../..', import.meta.url),
+    env: cleanEnvironment(),
+    encoding: 'utf8',
+  } as const
+  const { stdout } = spawnSync(process.execPath, ['--input-type=commonjs', '-e', program], options)
+  assert.match(stdout, /^PLUGIN_FAILED .* install socket\.io-adapter@2$/m)
 })

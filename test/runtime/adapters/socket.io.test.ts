@@ -158,7 +158,7 @@ describe('the adapter for Socket.IO', () => {
       const reported = (pattern: RegExp): Promise<unknown> =>
         until(`the error ${pattern}`, () => errors.some(({ message }) => pattern.test(message)))
       const cycle: Record<string, unknown> = { bytes: Buffer.of(1) }
-      cycle.self = cycle
+      cycle['self'] = cycle
       io.emit('cycle', cycle)
       await reported(/was not sent to the other servers: Converting circular/)
       io.emit('large', 'x'.repeat(2 ** 21))
