@@ -6,6 +6,7 @@
  */
 import type * as Library from 'socket.io-adapter'
 import type { BroadcastOptions, ClusterMessage, ClusterResponse, Session } from 'socket.io-adapter'
+import { systemPorts } from '../../system/system-ports.ts'
 import { decode } from './encoding.ts'
 import type { Link, Message, Receiver } from './link.ts'
 import { type Packet, Recovery, type Socket, isRecoverable, withOffset } from './recovery.ts'
@@ -28,7 +29,7 @@ const REQUEST_TIMEOUT_MS = 5000
 interface Request {
   readonly answerType: Library.MessageType
   readonly missing: Set<string>
-  readonly timer: NodeJS.Timeout
+  readonly timer: ReturnType<typeof systemPorts.clock.after>
 }
 
 export function adapterClass(
@@ -194,10 +195,9 @@ export function adapterClass(
     }
 
     #expect(requestId: string, answerType: Library.MessageType, timeoutMs: number | undefined): void {
-      const timer = setTimeout(
-        () => this.#requests.delete(requestId),
-        timeoutMs || REQUEST_TIMEOUT_MS,
-      ).unref()
+      const timer = systemPorts.clock.after(timeoutMs || REQUEST_TIMEOUT_MS, () =>
+        this.#requests.delete(requestId),
+      )
       this.#requests.set(requestId, { answerType, missing: new Set(this.#others), timer })
     }
 
@@ -206,7 +206,7 @@ export function adapterClass(
       const request = this.#requests.get(requestId)
       if (request?.missing.delete(server) !== true) return false
       if (request.missing.size === 0) {
-        clearTimeout(request.timer)
+        systemPorts.clock.cancel(request.timer)
         this.#requests.delete(requestId)
       }
       return true

@@ -245,7 +245,7 @@ export class Recovery {
   /** The changes of one turn of the event loop take one write. */
   #saveSoon(sid: string): void {
     if (this.#changed.size === 0) {
-      setImmediate(() => {
+      systemPorts.clock.after(0, () => {
         for (const id of this.#changed) {
           const tracked = this.#tracked.get(id)
           if (tracked !== undefined) this.#save(tracked, this.#link.id)
