@@ -18,6 +18,7 @@ import type { WatchChecker } from '../../support/watches/watch-checker.ts'
 import { type Counters, createCounters } from './counters.ts'
 import { DurableLog } from './durable-log.ts'
 import { History } from './history.ts'
+import { Messages } from './message-checker.ts'
 import type { Plan, Profile } from './plan.ts'
 
 export interface Member {
@@ -55,6 +56,8 @@ export interface SimulatedCluster {
   /** Undefined if the plugin `coordination` is off in this run. */
   readonly coordination: CoordinationChecker | undefined
   readonly schedule: ScheduleChecker
+  /** Undefined if no application publishes in this run. */
+  readonly messages: Messages | undefined
   /**
    * Streams of these applications. Those of killed processes end with the run, because a pending stream is
    * kept until it ends.
@@ -125,6 +128,7 @@ export function createCluster(plan: Plan, trace?: (line: string) => void): Simul
     watchers: [],
     coordination: profile.hasCoordination ? new CoordinationChecker() : undefined,
     schedule: new ScheduleChecker(),
+    messages: profile.hasMessages ? new Messages() : undefined,
     streams: new Set(),
     counters,
     states: new Map(),

@@ -74,6 +74,9 @@ export function createCounters() {
     runsAborted: 0,
     runGuardsFailed: 0,
     schedulesCompleted: 0,
+    messagesPublished: 0,
+    messagesReceived: 0,
+    messagesMissed: 0,
   }
 }
 
@@ -136,4 +139,6 @@ export const expected: Partial<Record<Counter, number>> = {
   mirrorsCompared: 1200,
   runsStarted: 80,
   schedulesCompleted: 5,
+  messagesPublished: 600,
+  messagesReceived: 3000,
 }

@@ -10,6 +10,7 @@ import { DIRECTORY } from '../../../runtime/testing/computer.ts'
 import { Violation } from '../raft/invariants.ts'
 import { startWorkload } from './coordination.ts'
 import { LostTail } from './durable-log.ts'
+import { startMessages } from './messages.ts'
 import { observerOf } from './observer.ts'
 import { addressOf, fail, type Member, log, type SimulatedCluster } from './cluster.ts'
 
@@ -27,6 +28,7 @@ export function start(cluster: SimulatedCluster, member: Member): void {
       if (cluster.wounded === name && !member.isReplaced) cluster.wounded = undefined
       cluster.counters.restarts++
       startWorkload(cluster, member, node)
+      startMessages(cluster, member, node)
       void node.closed.then(({ error }) => ended(cluster, member, error))
     },
     (error: unknown) => {

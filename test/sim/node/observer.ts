@@ -1,6 +1,7 @@
 /**
  * The plugin on every node: it reports to the checks what the node applies, and has a slice that may throw.
  */
+import { parseMessageKey } from '../../../core/base/message-keys.ts'
 import { MalformedError } from '../../../core/codec/bytes.ts'
 import type { AppliedBatch } from '../../../core/api/hook-events.ts'
 import type { AnyDefinition } from '../../../core/host/definition.ts'
@@ -12,6 +13,7 @@ import { isPastItsLife } from './call.ts'
 import { readChanges } from './change-reader.ts'
 import { textOf, type ReportedChange, reportedChangeOf } from './history.ts'
 import { checkBadges } from './indexed.ts'
+import type { Message } from './message-checker.ts'
 import { attempt, type Member, log, type SimulatedCluster } from './cluster.ts'
 
 /** The service of the plugin. */
@@ -74,7 +76,13 @@ function hear(cluster: SimulatedCluster, name: string, batch: AppliedBatch): voi
   if (cluster.coordination) for (const each of observeSchedule(batch)) cluster.schedule.observe(each)
   if (replay) cluster.counters.replayedBatches++
   for (let at = 0; at < changes.length;) {
-    const { revision } = changes[at]!
+    const { revision, key: first, value } = changes[at]!
+    // A message is a put and a delete, and no part of the history of keys.
+    if (parseMessageKey(first) !== undefined) {
+      cluster.messages!.apply(revision, first, value as [Message])
+      at += 2
+      continue
+    }
     const sameRevision: ReportedChange[] = []
     for (; changes[at]?.revision === revision; at++) {
       const { type, key, previous, expiresAt } = changes[at]!

@@ -30,14 +30,16 @@ export interface Profile {
   readonly retainBytes: number
   /** Applications use locks, limits and mirrors, in place of most other operations. */
   readonly hasCoordination: boolean
+  /** Every process publishes and subscribes. */
+  readonly hasMessages: boolean
   /** The run ends with lock-failover.ts, which takes as many events again. */
   readonly hasLockFailover: boolean
   /** The operation of history-changes.ts that replaces half of the commands of the slice. */
   readonly historyChange: 'restore' | 'compactHistory' | undefined
 }
 
-/** With `--directed`, every seed has `hasCoordination`, or also `hasLockFailover`, or this `historyChange`. */
-export const DIRECTIONS = ['coordination', 'lock-failover', 'restore', 'compactHistory'] as const
+/** With `--directed`, every seed has `hasCoordination`, or also `hasLockFailover`, or this `historyChange`, or `hasMessages`. */
+export const DIRECTIONS = ['coordination', 'lock-failover', 'restore', 'compactHistory', 'messages'] as const
 
 export type OperationKind = (typeof OPERATIONS)[number]
 
@@ -130,7 +132,9 @@ function drawProfile(options: PlanOptions, swarm: Stream): Profile {
     entryBytes: swarm.chance(0.5) ? 1 << 20 : Math.floor(swarm.scaled(1024, 8192)),
     valueBytes: swarm.chance(0.7) ? 8 : Math.floor(swarm.scaled(8, 2000)),
     retainBytes: history.chance(0.5) ? 1 << 26 : Math.floor(history.scaled(4096, 65_536)),
-    hasCoordination: (directed !== undefined && !isOfHistory) || coordination < 0.2,
+    hasCoordination:
+      (directed !== undefined && !isOfHistory && directed !== 'messages') || coordination < 0.2,
+    hasMessages: directed === 'messages' || new Stream(options.seed, 'messages').chance(0.2),
     hasLockFailover: directed === 'lock-failover' || coordination < 0.04,
     historyChange: isOfHistory ? directed : drawnChange,
   }

@@ -14,6 +14,7 @@ import type { Counters } from './counters.ts'
 import { applyFault, repair } from './faults.ts'
 import { requireAnswers, requireProgress } from './liveness.ts'
 import { requireLockFailover } from './lock-failover.ts'
+import { endMessages } from './messages.ts'
 import { hasOlderCopy, requireOlderCopyNoticed } from './older-copy.ts'
 import { passes, step } from './passing.ts'
 import type { Plan } from './plan.ts'
@@ -41,6 +42,7 @@ export async function run(plan: Plan, trace?: (line: string) => void): Promise<O
     await endWorkloads(cluster)
     await requireProgress(cluster)
     await requireAnswers(cluster)
+    await endMessages(cluster)
     checkCoordination(cluster)
     if (plan.profile.hasLockFailover) await requireLockFailover(cluster)
     await look(cluster)

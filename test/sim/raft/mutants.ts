@@ -10,6 +10,7 @@ import { deployMutants } from './mutants/deploys.ts'
 import { forwardMutants } from './mutants/forwarding.ts'
 import { hunt, huntByTest } from './mutants/hunt.ts'
 import type { Mutant, NamedTest } from './mutants/mutant.ts'
+import { messageMutants } from './mutants/messages.ts'
 import { coreMutants, nodeMutants } from './mutants/numbered.ts'
 import { olderCopyMutants } from './mutants/older-copy.ts'
 import { otherMutants } from './mutants/others.ts'
@@ -39,6 +40,7 @@ const wanted = [
   ...otherMutants,
   ...nodeMutants,
   ...forwardMutants,
+  ...messageMutants,
   ...changeMutants,
   ...coordinationMutants,
   ...scheduleMutants,

@@ -10,6 +10,7 @@ import { changeMutants } from './mutants/changes.ts'
 import { coordinationMutants } from './mutants/coordination.ts'
 import { deployMutants } from './mutants/deploys.ts'
 import { forwardMutants } from './mutants/forwarding.ts'
+import { messageMutants } from './mutants/messages.ts'
 import { coreMutants, nodeMutants } from './mutants/numbered.ts'
 import { otherMutants } from './mutants/others.ts'
 import { scheduleMutants } from './mutants/schedules.ts'
@@ -79,6 +80,7 @@ test('each of the 24 numbered bugs is in the table, and each patch still matches
     ...otherMutants,
     ...nodeMutants,
     ...forwardMutants,
+    ...messageMutants,
     ...changeMutants,
     ...coordinationMutants,
     ...scheduleMutants,

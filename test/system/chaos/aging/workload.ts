@@ -70,6 +70,7 @@ export class Workload {
     const index = { name: 'team', prefix: 'user/', path: 'team' }
     await persist('an index', () => db.indexes.create(index))
     await persist('a mirror', () => db.mirror({ prefix: 'user/' }))
+    await persist('a subscription', () => db.subscribe({ prefix: 'news/' }, () => {}, { onMissed: () => {} }))
     await persist('an election', () => db.elect('leader', { onLeader: () => {} }))
     await persist('a registration', () => db.register('application', { address: this.#around.name }))
     await persist('a schedule', () => db.schedule('tick', '* * * * * *', () => {}, { onError: () => {} }))
@@ -124,6 +125,8 @@ export class Workload {
         return db.count({ prefix: 'user/', where: { path: 'team', eq: user % 10 } })
       case 7:
         return db.getMany([`visits/${user}`, `document/${user % 10}`], { consistency: 'strong', signal })
+      case 8:
+        return db.publish(`news/${user}`, n)
       default:
         return db.get(`user/${user}`)
     }
@@ -145,7 +148,8 @@ export class Workload {
       const client = await connect(target, { token, ...PATIENCE })
       try {
         await use(client, name, signal)
-        // These two end only with their client.
+        // These three end only with their client.
+        await client.subscribe({ prefix: 'news/' }, () => {})
         await client.mirror({ prefix: 'user/' })
         await client.watch({ prefix: 'user/', snapshot: true })[Symbol.asyncIterator]().next()
       } finally {
@@ -194,6 +198,14 @@ async function use(db: Store, name: string, signal: AbortSignal): Promise<void> 
   for await (const _ of db.watch({ prefix: 'user/', snapshot: true, signal })) break
   for await (const _ of db.entries({ prefix: 'user/', signal })) break
   await (await db.mirror({ prefix: 'user/', signal })).close()
+  const { promise: received, resolve } = Promise.withResolvers<unknown>()
+  const subscription = await db.subscribe(name, resolve, { signal, onMissed: resolve, onError: resolve })
+  try {
+    await db.publish(name, 1)
+    await received
+  } finally {
+    await subscription.close()
+  }
   await db.lock(name, { signal }, ({ guard }) => db.put(`visit/${name}`, 1, { guard, ttl: 10 }))
   await db.history({ key: `visit/${name}`, limit: 1 })
   await db.txn(async (tx) => {
