@@ -5,6 +5,7 @@
 import type { CallRequest, Write } from '../../api/hook-events.ts'
 import type { Effect } from '../../api/operations.ts'
 import type { Key, TxnRequest, TxnResult } from '../../api/types.ts'
+import { channelOfWrites } from '../../base/message-keys.ts'
 import { type CommandResult, type TxnDone, encodeTxn } from '../../machine/index.ts'
 import { revisionIn } from '../call-events.ts'
 import { type Call, withGrace } from '../call-options.ts'
@@ -15,7 +16,7 @@ import { admitRead, appliedEntry, entryOf, readAccess, readMany } from '../read.
 import { toTxn } from '../results.ts'
 import { type ViewRevision, notingRevision } from '../scan/view-revision.ts'
 import type { Encode } from '../write/bare-command.ts'
-import { write } from '../write/write.ts'
+import { write, writeAccess } from '../write/write.ts'
 import { type CheckedTxn, checkTxn, checkTxnSize, isReadOnly } from './conditions.ts'
 import type { TxnFunction } from './key-locks.ts'
 import { type OptimisticStore, runTransaction } from './optimistic.ts'
@@ -92,6 +93,8 @@ function writeTxn(backend: Backend, operation: string, txn: CheckedTxn, call: Ca
     return result
   }
   const access = reads.map(({ key }) => readAccess(key))
+  // A put and a delete in different branches are no message, and need the permissions on their key.
+  if (txn.failure.length > 0 && channelOfWrites(writes) !== undefined) access.push(...writes.map(writeAccess))
   return write(backend, operation, writes, call, encodeRewritten(txn), map, access, checkLimits)
 }
 
