@@ -41,7 +41,7 @@ export class Feed {
   #stream:
     | { readonly ended: AbortController; readonly cover: ChannelIndex<true>; position: Revision }
     | undefined
-  /** The last position that came with a mark. */
+  /** The highest position that came with a mark, by which a node notices that it has another history. */
   #marked: { readonly revision: Revision; readonly mark: string } | undefined
   #isScheduled = false
   /** The caller's grants are narrower than the prefixes that cover its channels. */
@@ -87,6 +87,12 @@ export class Feed {
     })
   }
 
+  /** Like `reopen`, on a store that has another history. */
+  restart(): void {
+    this.#marked = undefined
+    this.reopen()
+  }
+
   #close(): void {
     if (this.#stream === undefined) return
     for (const subscriber of this.subscribers) subscriber.position = this.positionOf(subscriber)
@@ -106,7 +112,8 @@ export class Feed {
     const { position: after } = stream
     const namesOf = (isPrefix: boolean): string[] =>
       asked.filter((one) => one.isPrefix === isPrefix).map(({ name }) => name)
-    const afterMark = this.#marked?.revision === after ? this.#marked.mark : undefined
+    const marked = this.#marked
+    const afterMark = marked?.revision === after ? marked.mark : undefined
     const input = {
       channels: namesOf(false),
       prefixes: namesOf(true),
@@ -116,9 +123,16 @@ export class Feed {
       signal,
     } as const
     try {
-      for await (const batch of pubsubOf(this.#store).receive(input)) {
+      const pubsub = pubsubOf(this.#store)
+      // The stream goes back for one subscriber. The positions of the others must still be in the node's history.
+      if (marked !== undefined && marked.revision > after)
+        for await (const _ of pubsub.receive({ ...input, after: marked.revision, afterMark: marked.mark }))
+          break
+      for await (const batch of pubsub.receive(input)) {
         if (signal.aborted) return
-        if (batch.revision > stream.position) this.#distribute(stream, batch)
+        const { revision, mark } = batch
+        if (mark !== undefined && revision >= (this.#marked?.revision ?? 0)) this.#marked = { revision, mark }
+        if (revision > stream.position) this.#distribute(stream, batch)
       }
     } catch (error) {
       if (!signal.aborted) await this.#handle(error as Error, asked !== patterns, signal)
@@ -138,7 +152,7 @@ export class Feed {
   }
 
   /** Queues all messages before any handler runs, since a handler may subscribe or close. */
-  #distribute(stream: { position: Revision }, { revision, messages, isMissed, mark }: MessageBatch): void {
+  #distribute(stream: { position: Revision }, { revision, messages, isMissed }: MessageBatch): void {
     const served = new Set<Subscriber>()
     if (isMissed === true) {
       const notice = {
@@ -162,7 +176,6 @@ export class Feed {
       }
     }
     stream.position = revision
-    this.#marked = mark === undefined ? undefined : { revision, mark }
     this.#backoff.reset()
     this.#owner.received(this, revision, served)
   }
@@ -180,7 +193,6 @@ export class Feed {
       const [{ pattern }] = this.subscribers as Iterable<Subscriber> as [Subscriber]
       const revision = await this.#currentRevision(pattern, signal).catch(() => undefined)
       if (revision === undefined || signal.aborted) return
-      this.#marked = undefined
       this.#owner.historyReplaced(revision)
     } else if (this.#lines.add() > 0) {
       this.#ctx.log.warn({ err: error }, 'the stream of subscriptions has ended, and is opened again')

@@ -79,7 +79,7 @@ export class Hub implements SubscriberOwner, FeedOwner {
 
   historyReplaced(revision: Revision): void {
     this.#newest = revision
-    for (const feed of [this.#current, this.#behind]) feed.reopen()
+    for (const feed of [this.#current, this.#behind]) feed.restart()
     const all = [...this.#feeds.keys()]
     for (const subscriber of all) {
       subscriber.push({ revision, bytes: 0, channel: undefined, message: undefined, isShared: false })
