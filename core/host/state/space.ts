@@ -25,6 +25,7 @@ import { MAX_VALUE_BYTES } from '../../codec/format.ts'
 import { checkKey, openStored } from '../../codec/index.ts'
 import { ConcordError } from '../../errors.ts'
 import { stoppedError } from '../../node/state-errors.ts'
+import { IS_SLICE_ACTIVE } from '../../base/active-slice.ts'
 import { invalidArgument } from '../../base/arguments.ts'
 import { retireCommand } from '../../base/hints.ts'
 import {
@@ -300,6 +301,10 @@ export class PluginState implements PluginSpace {
       true,
     )
     return done.space
+  }
+
+  get [IS_SLICE_ACTIVE](): boolean {
+    return this.#activeSlice(this.#sliceVersion ?? Infinity) !== undefined
   }
 
   /** The id of the space, if its slice is active at this version or above, and every member needs it. */

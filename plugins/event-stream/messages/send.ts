@@ -1,4 +1,5 @@
 /** The operations that write messages: `pubsub.send` for `db.publish`, and `pubsub.publish` for HTTP and the command line. */
+import { isSliceActive } from '../../../core/base/active-slice.ts'
 import {
   MESSAGE_PREFIX,
   type MessageId,
@@ -15,7 +16,7 @@ import {
 } from '../../../core/plugin.ts'
 import { type EventStream, watchingOf } from '../service.ts'
 import { MAX_BATCH, type SendOutcome, type SentMessage, checkChannel, errorOfMessage } from './protocol.ts'
-import { ACTIVE, OUT_OF_ORDER, REPEATED, publisherKey } from './slice.ts'
+import { OUT_OF_ORDER, REPEATED, publisherKey } from './slice.ts'
 import type { PublishResult } from './types.ts'
 
 type Call = OperationCall<EventStream>
@@ -88,7 +89,7 @@ function checkMessages(found: unknown): readonly SentMessage[] {
 
 function whenActive<R>(call: Call, work: () => Promise<R>): Promise<R> {
   const { space } = watchingOf(call.service).node
-  return space.local.revision(ACTIVE) > 0 ? work() : activate(call).then(work)
+  return isSliceActive(space) ? work() : activate(call).then(work)
 }
 
 async function activate(call: Call): Promise<void> {
@@ -129,8 +130,6 @@ async function writeAll(
   )
   const { space } = watchingOf(call.service).node
   const lastRevision = space.local.revision(publisherKey(publisher))
-  // The slice has not seen the message, so an operator has retired it. The next call activates it again.
-  if (lastRevision === 0 && results[0]!.status === 'fulfilled') await space.delete(ACTIVE)
   const firstRepeated = results.findIndex((result) => refusalOf(result) === REPEATED)
   const revisions =
     firstRepeated < 0

@@ -9,8 +9,6 @@ import { MESSAGE_PREFIX, parseMessageKey } from '../../../core/base/message-keys
 import type { Slice } from '../../../core/plugin.ts'
 import { MAX_RETRY_MS } from './protocol.ts'
 
-/** The key that says that the slice has been activated. */
-export const ACTIVE = 'messages'
 /** The reasons for a refusal. */
 export const REPEATED = 'the message has been applied already'
 export const OUT_OF_ORDER = 'the message before it has not been applied'
@@ -22,10 +20,8 @@ export const slice: Slice<null, undefined> = {
   applyVersion: 6,
   prefix: MESSAGE_PREFIX,
   storedValues: true,
-  apply(space) {
-    if (space.get(ACTIVE) === undefined) space.put(ACTIVE, true)
-    return undefined
-  },
+  // The only command is that which activates the slice.
+  apply: () => undefined,
   change(space, { type, key }) {
     const id = type === 'put' ? parseMessageKey(key) : undefined
     if (id === undefined || id.number === 0) return undefined

@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { messageKey } from '../../../core/base/message-keys.ts'
 import { definePlugin, operation } from '../../../core/plugin.ts'
 import { coverOf } from '../../../plugins/event-stream/messages/cover.ts'
 import { type Concord, type MissedMessages, connect } from '../../../runtime/index.ts'
@@ -155,6 +156,17 @@ test('grants apply to the name of the channel, and a subscription ends with its 
   assert.equal((orders.error as { code?: string }).code, 'UNAUTHORIZED')
 })
 
+test('the grant of a channel does not let a transaction store the key of a message', async (t) => {
+  const db = await memoryNode(t, { plugins: { ...ON, auth: { embedded: 'trusted' } } })
+  const { token } = await db.tokens.create({
+    name: 'narrow',
+    grants: [{ permissions: ['write'], prefix: 'a' }],
+  })
+  const key = messageKey({ publisher: '0', number: 0, previous: 0 }, 'a')
+  const request = { success: [{ op: 'put', key, value: 1 }], failure: [{ op: 'delete', key }] } as const
+  assert.equal(await codeOf(db.txn(request, { token })), 'FORBIDDEN')
+})
+
 test('no unique index refuses a message, and messages take no request ids', async (t) => {
   const db = await memoryNode(t, { requests: { max: 1 }, plugins: { ...ON, query: true } })
   await db.indexes.create({ name: 'email', prefix: '', paths: ['email'], unique: true })
@@ -174,9 +186,9 @@ for (const messages of [false, true]) {
     const { token } = await db.tokens.create({ name: 'nobody' })
     await Promise.all(['a', 'b', 'c'].map((channel) => db.publish(channel, 1)))
     await codeOf(db.publish('d', 1, { token }))
-    const entries = (await db.audit.query({}).toArray()).filter(({ operation }) => /pub|txn/.test(operation))
+    const entries = (await db.audit.query({}).toArray()).filter((entry) => /pub|txn/.test(entry.operation))
     assert.deepEqual(
-      entries.map(({ operation, code = 'ok', key }) => `${operation} ${code} ${key}`).toSorted(),
+      entries.map(({ operation: name, code = 'ok', key }) => `${name} ${code} ${key}`).toSorted(),
       [
         ...(messages ? ['publish ok a', 'publish ok b', 'publish ok c'] : []),
         'pubsub.send FORBIDDEN undefined',
@@ -240,4 +252,10 @@ test('publish is refused with the reason while a member cannot hide messages', a
   })
   await cluster.start('n3')
   await cluster.node('n1').db.publish('a', 1, { timeoutMs: 20_000 })
+
+  // After the slice is retired, a member may return with an earlier version.
+  await cluster.node('n1').db.cluster.retire('event-stream')
+  await cluster.stop('n3')
+  await cluster.leader()
+  await assert.rejects(cluster.node('n1').db.publish('a', 2), { code: 'NOT_READY', message: /n3/ })
 })
