@@ -15,6 +15,7 @@ export interface PublishResult {
 
 /** `db.publish`. */
 export interface PublishMethod {
+  // COMPAT(wire, e3792eb9)
   /**
    * Sends a message to the subscribers of a channel, in every process. Resolves when it is committed. After a lost connection or
    * leader it retries by itself, until its deadline and for at most 5 minutes; the message is still committed only once. The messages of
