@@ -29,7 +29,9 @@ export default {
   project: ['{core,plugins,runtime,bench,test,scripts}/**/*.{ts,tsx}'],
   ignore: ['test/**/fixtures/**'],
   ignoreBinaries: [
+    'bindfs',
     'chromium',
+    'fusermount',
     'gcc',
     'ip',
     'knip',
