@@ -37,9 +37,9 @@ export class InFlight {
     )
   }
 
-  /** When the oldest message in flight was sent; undefined when there is none. */
+  /** When the oldest entries in flight were sent; undefined when there are none. The receipt for other messages may take long. */
   get sinceMs(): number | undefined {
-    return this.#sent[0]?.atMs
+    return this.#sent.find(({ through }) => through > 0)?.atMs
   }
 
   add(message: Message, bytes: number, atMs: number): void {

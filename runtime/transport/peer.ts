@@ -1,7 +1,7 @@
 /**
  * A peer that this node keeps connected to, over two connections that it dials: `control` for votes, heartbeats,
- * results and small calls, `bulk` for entries, snapshots and large calls, so that the first never wait behind
- * megabytes of the second (H10). The peer does the same in the other direction.
+ * and small calls, `bulk` for entries, snapshots and large calls, so that the first never wait behind
+ * megabytes of the second (H10). The peer does the same in the other direction. A result returns where its request came.
  */
 import type { ConcordError } from '../../core/errors.ts'
 import type { PeerAddress, PeerStats } from '../../core/ports.ts'

@@ -75,6 +75,20 @@ export class Registry {
     return this.#of(id).findLast((session) => session.lane === lane && !session.dialled && session.isOpen)
   }
 
+  /** The connection on which the peer's entries or heartbeat arrived last, unless a result would be delayed there. */
+  askedOn(id: NodeId): PeerSession | undefined {
+    let last: PeerSession | undefined
+    for (const session of this.#of(id)) {
+      if (session.isOpen && session.askedAtMs > (last?.askedAtMs ?? -Infinity)) last = session
+    }
+    return last?.isPrompt === true ? last : undefined
+  }
+
+  /** See `PeerSession.confirmEntries`. */
+  confirmEntries(id: NodeId): void {
+    for (const session of this.#of(id)) session.confirmEntries()
+  }
+
   /** See `PeerSession.finish`. */
   async finish(why: ConcordError): Promise<void> {
     await Promise.all([...this.#sessions.values()].flat().map((session) => session.finish(why)))

@@ -28,6 +28,8 @@ const CALL_ROOM_BYTES = 16
  */
 const PROMPT_BYTES = 64 * 1024
 const PROMPT_MS = 20
+/** A receipt waits for a message or a pong to travel with, until it is owed for this many bytes. */
+const RECEIPT_BYTES = 16 * 1024
 /** How long a connection that is to end waits for its calls, and for its last answer to leave. */
 const RETIRE_MS = 5000
 const FLUSH_MS = 1000
@@ -58,6 +60,8 @@ export class PeerSession implements PeerSessionFacts {
   /** A ping has arrived since the last check. */
   #wasPinged = false
   dropped = 0
+  /** When the last entries or heartbeat arrived: a leader waits for their result. */
+  askedAtMs = -Infinity
   readonly #context: TransportContext
   readonly #wire: FramedSocket
   readonly #calls: Calls
@@ -68,7 +72,9 @@ export class PeerSession implements PeerSessionFacts {
   #sentStarts: readonly TermStart[] | undefined
   #receivedStarts: readonly TermStart[] | undefined
   #received = 0
-  #owesReceived = false
+  /** What has arrived since the last receipt. */
+  #owedBytes = 0
+  #owesForEntries = false
   #pings = 0
   #pingedAtMs = 0
   #timer: Timer
@@ -126,6 +132,10 @@ export class PeerSession implements PeerSessionFacts {
     const { bytes, sinceMs } = this.#inFlight
     if (bytes > PROMPT_BYTES || this.#wire.queuedBytes > PROMPT_BYTES) return false
     return sinceMs === undefined || this.#context.clock.monotonicMs() - sinceMs < PROMPT_MS
+  }
+
+  get hasEntriesInFlight(): boolean {
+    return this.#inFlight.sinceMs !== undefined
   }
 
   close(cause: Closing['cause'], error?: Error): void {
@@ -191,11 +201,17 @@ export class PeerSession implements PeerSessionFacts {
       return false
     }
     this.#sentStarts = starts
+    this.#sendReceipt()
     this.#inFlight.add(message, frame.bytes, this.#context.clock.monotonicMs())
     // Votes and results go before calls; large messages keep their order.
     if (this.lane === 'control') this.#wire.sendSoon(frame)
     else this.#wire.send(frame)
     return true
+  }
+
+  /** The peer sends no entries again before it has their receipt (in-flight.ts). */
+  confirmEntries(): void {
+    if (this.#owesForEntries) this.#sendReceipt()
   }
 
   /** On the control lane, messages have as much space again as calls, so that calls never displace them. */
@@ -256,6 +272,7 @@ export class PeerSession implements PeerSessionFacts {
         this.#calls.answered(reader)
         return this.#endIfIdle()
       case KIND.ping:
+        this.#sendReceipt()
         this.#wasPinged = true
         this.#reply(
           this.#context.frames.frame(KIND.pong, (writer) => writer.varint(reader.varint())),
@@ -270,19 +287,26 @@ export class PeerSession implements PeerSessionFacts {
   }
 
   #message(reader: Reader): void {
+    const bytes = reader.remaining
     const message = readMessage(reader, this.#receivedStarts)
     this.#receivedStarts = termStartsIn(message) ?? this.#receivedStarts
     this.#received++
-    if (!this.#owesReceived) {
-      this.#owesReceived = true
-      atEndOfTick(() => this.#reportReceived())
+    const wasDue = this.#owedBytes >= RECEIPT_BYTES
+    this.#owedBytes += bytes
+    if (!wasDue && this.#owedBytes >= RECEIPT_BYTES) atEndOfTick(() => this.#sendReceipt())
+    if (message.type === 'appendEntries') {
+      const hasEntries = message.entries.length > 0
+      this.#owesForEntries ||= hasEntries
+      if (hasEntries || message.round > 0) this.askedAtMs = this.#wire.heardAtMs
     }
     if (this.isMember) this.#context.handlers.message(this.id, message)
   }
 
-  /** One report for all messages that have arrived with one read of the socket. */
-  #reportReceived(): void {
-    this.#owesReceived = false
+  /** One receipt for all messages that have arrived since the last one. */
+  #sendReceipt(): void {
+    if (this.#owedBytes === 0) return
+    this.#owedBytes = 0
+    this.#owesForEntries = false
     this.#reply(
       this.#context.frames.frame(KIND.received, (writer) => writer.varint(this.#received)),
       true,

@@ -178,9 +178,20 @@ class TcpTransport implements Transport {
 
   send(to: NodeId, message: Message): void {
     const peer = this.#peers.get(to)
-    const session = this.#sessionFor(to, peer, message)
+    const back = message.type === 'appendEntriesResult' ? this.#prepareResult(to) : undefined
+    const session = back ?? this.#sessionFor(to, peer, message)
     if (session !== undefined) session.send(message)
     else if (peer !== undefined) peer.dropped++
+  }
+
+  /**
+   * A result may make the leader send entries again, so their receipt leaves first. Returns the connection on which the
+   * leader has asked: there both share one write.
+   */
+  #prepareResult(to: NodeId): PeerSession | undefined {
+    const registry = this.#running?.registry
+    registry?.confirmEntries(to)
+    return registry?.askedOn(to)
   }
 
   #sessionFor(to: NodeId, peer: Peer | undefined, message: Message): PeerSession | undefined {
@@ -188,8 +199,10 @@ class TcpTransport implements Transport {
     const bulk = this.#open(to, peer, 'bulk')
     if (lane === 'bulk') return bulk ?? (isSmall(message) ? this.#open(to, peer, 'control') : undefined)
     // A heartbeat that overtakes entries makes them look lost, so it uses the same connection while nothing
-    // delays it there.
-    if (message.type === 'appendEntries' && bulk?.isPrompt === true) return bulk
+    // delays it there. Only the receipt for entries shows a delay, so without any the heartbeat stays on its own lane.
+    if (message.type === 'appendEntries' && bulk?.isPrompt === true) {
+      if (message.round === 0 || bulk.hasEntriesInFlight) return bulk
+    }
     return this.#open(to, peer, 'control') ?? bulk
   }
 
