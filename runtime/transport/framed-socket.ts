@@ -85,6 +85,11 @@ export class FramedSocket {
     return this.#closing === undefined && !this.#closed
   }
 
+  /** When the last write began, by the monotonic clock. */
+  get wroteAtMs(): number {
+    return this.#progressAtMs
+  }
+
   /** How long the write in progress has sent nothing; 0 when there is none. */
   stalledForMs(nowMs: number): number {
     return this.#writing ? nowMs - this.#progressAtMs : 0

@@ -19,7 +19,7 @@ export interface TcpOptions {
    */
   readonly controlQueueBytes?: number | undefined
   readonly bulkQueueBytes?: number | undefined
-  /** Interval of pings, and the silence after which a connection counts as dead. Defaults 500, 2000. */
+  /** Interval of the checks that ping a silent connection, and the silence after which it counts as dead. Defaults 500, 2000. */
   readonly pingMs?: number | undefined
   readonly deadMs?: number | undefined
   /** How long a write to a slow peer may make no progress. Default 60,000. */

@@ -33,6 +33,13 @@ const RECEIPT_BYTES = 16 * 1024
 /** How long a connection that is to end waits for its calls, and for its last answer to leave. */
 const RETIRE_MS = 5000
 const FLUSH_MS = 1000
+/**
+ * The silence after which a connection is pinged, in units of `pingMs`. The side that has accepted it waits longer, so
+ * that usually only one side pings.
+ */
+const SILENT_CHECKS = { dialled: 1.5, accepted: 2.5 } as const
+/** The side that has dialled measures the round trip at least once in so many checks. */
+const ROUND_TRIP_CHECKS = 10
 
 export interface PeerSessionFacts {
   readonly id: NodeId
@@ -57,8 +64,6 @@ export class PeerSession implements PeerSessionFacts {
   /** Called once, when all its calls have ended. */
   closed: (closing: Closing) => void = () => {}
   rttMs: number | null = null
-  /** A ping has arrived since the last check. */
-  #wasPinged = false
   dropped = 0
   /** When the last entries or heartbeat arrived: a leader waits for their result. */
   askedAtMs = -Infinity
@@ -76,7 +81,7 @@ export class PeerSession implements PeerSessionFacts {
   #owedBytes = 0
   #owesForEntries = false
   #pings = 0
-  #pingedAtMs = 0
+  #pingedAtMs = -Infinity
   #timer: Timer
   /** How many checks in a row have found the peer silent for too long. */
   #silent = 0
@@ -273,7 +278,6 @@ export class PeerSession implements PeerSessionFacts {
         return this.#endIfIdle()
       case KIND.ping:
         this.#sendReceipt()
-        this.#wasPinged = true
         this.#reply(
           this.#context.frames.frame(KIND.pong, (writer) => writer.varint(reader.varint())),
           true,
@@ -357,7 +361,7 @@ export class PeerSession implements PeerSessionFacts {
 
   // ------------------------------------------------------------------------------------ signs of life
 
-  /** Checks that data arrives from the peer, and that data for it is sent. Also sends a sign of life. */
+  /** Checks that data arrives from the peer, and that data for it is sent. Also pings a silent connection. */
   #checkLiveness(): void {
     const { clock, settings } = this.#context
     const now = clock.monotonicMs()
@@ -368,11 +372,17 @@ export class PeerSession implements PeerSessionFacts {
     // Only after the second check: this process may have been paused itself, and still has to read what was
     // sent in the meantime (H08).
     else if (this.#silent++ > 0) return this.close('timeout')
-    // A pong is a sign of life, too; and only the side that has dialled reports the round trip.
-    if (this.dialled || !this.#wasPinged) this.#ping(now)
-    this.#wasPinged = false
+    if (this.#needsPing(now)) this.#ping(now)
     const delayMs = this.#silent > 0 ? settings.pingMs : untilBeat(clock, settings.pingMs)
     this.#timer = clock.after(delayMs, () => this.#checkLiveness())
+  }
+
+  /** Every frame is a sign of life. Both directions count: the peer's own ping may wait behind a large frame. */
+  #needsPing(now: number): boolean {
+    const { pingMs } = this.#context.settings
+    const silenceMs = now - Math.min(this.#wire.heardAtMs, this.#wire.wroteAtMs)
+    if (!this.dialled) return silenceMs >= SILENT_CHECKS.accepted * pingMs
+    return silenceMs >= SILENT_CHECKS.dialled * pingMs || now - this.#pingedAtMs >= ROUND_TRIP_CHECKS * pingMs
   }
 
   #ping(now: number): void {
