@@ -12,6 +12,7 @@ import {
   hasReady,
   nextDeadline,
   propose,
+  quietUntilMs,
   releasedIndex,
   setAbstaining,
   setRoom,
@@ -262,6 +263,7 @@ export function tick(node: RaftNode): void {
     node.memberQueries.agreement.maybeAgree()
     node.memberQueries.sliceAgreement.maybeAgree()
     node.peerQueries.pollReports()
+    node.steadyBeat.maybeAsk()
     node.memory.check()
     node.sliceFailures.maybeRecord()
     node.installs.closeIdleReader()
@@ -276,15 +278,16 @@ export function tick(node: RaftNode): void {
 }
 
 /**
- * Until when a node without calls needs no tick: a follower until its election timeout, a single node until a key is due.
- * A leader of others sends heartbeats, and managed members watch each other at every tick.
+ * Until when a node without calls needs no tick: a follower until its election timeout, a leader until a key is due.
+ * A leader of others rests only while it is quiet, because its ticks send the heartbeats.
  */
 export function restsUntilMs(node: RaftNode): number {
-  if (!node.isIdle || !node.leader.isReady || node.managed !== undefined) return -Infinity
+  if (!node.isIdle || !node.leader.isReady || node.managed?.needsTicks === true) return -Infinity
   if (!node.leader.isHere) return nextDeadline(node.raft)
   const { voters, learners, outgoing } = node.membership
-  if (voters.length + learners.length + outgoing.length > 1) return -Infinity
-  return node.nowMs() + nextDue(node.machine) - node.clusterTimeNow()
+  const beatMs = voters.length + learners.length + outgoing.length > 1 ? quietUntilMs(node.raft) : Infinity
+  if (beatMs === -Infinity) return beatMs
+  return Math.min(beatMs, node.nowMs() + nextDue(node.machine) - node.clusterTimeNow())
 }
 
 function noLeaderError(node: RaftNode, what: string): ConcordError {

@@ -49,6 +49,7 @@ import { type SnapshotDone, Snapshots } from '../node/snapshots.ts'
 import { CommitTimes, ReplicationTimes } from './entry-times.ts'
 import { figuresOf } from '../node/figures.ts'
 import { type ConsensusView, consensusViewOf, leaderContactMs, logStatus } from './log-status.ts'
+import { SteadyBeat } from './steady-beat.ts'
 import { Ticker } from '../node/ticker.ts'
 import { type TurnCause, Turns } from '../node/turns.ts'
 
@@ -75,6 +76,7 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
   readonly peerQueries = new PeerQueries(this)
   readonly memberQueries: MemberQueries
   readonly divergence = new Divergence(this)
+  readonly steadyBeat = new SteadyBeat(this)
   readonly turns: Turns
   readonly ticker: Ticker
   readonly commitTimes: CommitTimes

@@ -6,7 +6,7 @@
 import { assert } from '../base/assert.ts'
 import { AbortError, type ConcordError } from '../errors.ts'
 import { find, revisionAt, spaceOf } from '../machine/index.ts'
-import { type NodeId, type Ready, leaseRead, status } from '../raft/index.ts'
+import { type NodeId, type Ready, leaseRead, noteUse, status } from '../raft/index.ts'
 import type { Consistency } from '../api/types.ts'
 import type { TelemetryEvent, TelemetryEvents } from '../telemetry.ts'
 import { retryExpiry, type DueKey } from '../node/expiry.ts'
@@ -70,8 +70,10 @@ export class RaftReader {
 
   canReadNow(consistency: Consistency): boolean {
     const node = this.#node
-    if (consistency === 'strong' || node.stopCause !== undefined) return false
+    if (node.stopCause !== undefined) return false
     if (consistency === 'eventual') return true
+    noteUse(node.raft)
+    if (consistency === 'strong') return false
     const index = leaseRead(node.raft, node.now)
     return index !== undefined && index <= node.machine.appliedIndex
   }
@@ -92,7 +94,13 @@ export class RaftReader {
    * The point for a read on another node, which waits until its own machine has reached it. It may be ahead
    * of this node's machine, so a slow disk of the leader does not delay reads on other nodes.
    */
-  async pointForPeer(level: 'leader' | 'strong', deadline: CallDeadline): Promise<ReadPoint> {
+  pointForPeer(level: 'leader' | 'strong', deadline: CallDeadline): Promise<ReadPoint> {
+    noteUse(this.#node.raft)
+    return this.routinePoint(level, deadline)
+  }
+
+  /** Like `pointForPeer`, for a check that members repeat for ever: the leader may stay quiet. */
+  async routinePoint(level: 'leader' | 'strong', deadline: CallDeadline): Promise<ReadPoint> {
     const refusal = this.#node.refusal
     if (refusal !== undefined) throw refusal
     const index = level === 'leader' ? leaseRead(this.#node.raft, this.#node.now) : undefined

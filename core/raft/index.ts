@@ -15,6 +15,7 @@ import { isJoint } from './membership.ts'
 import type { MembershipChange } from './membership.ts'
 import type { CurrentMembership } from './next-membership.ts'
 import { membershipDue as membershipDueIn, promotable as promotableIn } from './promotion.ts'
+import { quietUntilMs as quietUntilMsOf } from './quiet.ts'
 import { recoverRaft as recover } from './raft.ts'
 import type { RaftState, Room } from './raft.ts'
 import { leaseRead as leaseReadIn } from './read.ts'
@@ -225,6 +226,24 @@ export function takeReady(raft: Raft): Ready {
 /** Monotonic milliseconds of the earliest timer; Infinity when there is none. */
 export function nextDeadline(raft: Raft): number {
   return nextDeadlineOf(inside(raft))
+}
+
+export { UNUSED_MS } from './quiet.ts'
+
+/** Until when a tick may be later than `nextDeadline`; -Infinity unless this node is a quiet leader. See quiet.ts. */
+export function quietUntilMs(raft: Raft): number {
+  return quietUntilMsOf(inside(raft))
+}
+
+/** See `RaftConfig.quietMs`. */
+export function quietMs(raft: Raft): number | undefined {
+  return inside(raft).config.quietMs
+}
+
+/** Keeps a leader from being quiet, so that its lease is renewed in time. New entries do so by themselves. */
+export function noteUse(raft: Raft): void {
+  const { role } = inside(raft)
+  if (role.kind === 'leader') role.quiet.isUsed = true
 }
 
 /**

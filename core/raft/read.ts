@@ -16,6 +16,7 @@ import { isSoleVoter } from './membership.ts'
 import type { AppendEntriesResult } from './message.ts'
 import { send } from './outbox.ts'
 import type { Peer } from './progress.ts'
+import { updateQuiet } from './quiet.ts'
 import { quorumValue } from './quorum.ts'
 import type { RaftState } from './raft.ts'
 import { isEstablished, leaderOf, countLapse } from './role.ts'
@@ -49,6 +50,7 @@ export function confirmReads(raft: RaftState, leader: Leader): void {
  */
 export function beginRound(raft: RaftState, leader: Leader): void {
   const { time, config } = raft
+  updateQuiet(raft, leader)
   leader.round++
   leader.samples.push({ round: leader.round, time })
   leader.heartbeatDeadlineMs = time.monotonicMs + config.heartbeatMs

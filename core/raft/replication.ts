@@ -53,6 +53,7 @@ export function appendOwn(raft: RaftState, leader: Leader, contents: readonly Co
     return membership === undefined ? entry : { ...entry, membership }
   })
   append(log, entries)
+  leader.quiet.isUsed = true
   if (entries.some((entry) => entry.membership !== undefined)) {
     // The new voters have promised nothing yet, or less: the lease starts anew with the next round that they
     // confirm.

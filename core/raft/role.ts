@@ -9,6 +9,8 @@ import type { CampaignReason } from './message.ts'
 import { dropInstall, raiseTerm, setVote } from './outbox.ts'
 import { createPeer } from './progress.ts'
 import type { Peer } from './progress.ts'
+import { initialQuiet } from './quiet.ts'
+import type { Quiet } from './quiet.ts'
 import type { RaftState } from './raft.ts'
 import { initialDiskDelay } from './slow-disk.ts'
 import type { DiskDelay } from './slow-disk.ts'
@@ -100,6 +102,7 @@ export interface Leader {
   /** TimeoutNow was sent in this term: another leader may be elected at any moment, so there is no lease. */
   timeoutNowSent: boolean
   readonly disk: DiskDelay
+  readonly quiet: Quiet
 }
 
 export type Role = Follower | PreCandidate | Candidate | Leader
@@ -187,13 +190,15 @@ export function becomeLeader(raft: RaftState): Leader {
     transfer: null,
     timeoutNowSent: false,
     disk: initialDiskDelay(raft),
+    quiet: initialQuiet(time.monotonicMs),
   }
   raft.role = role
   return role
 }
 
 /** Counts a lease that has expired while its leader still leads. Called before a lease is renewed or dropped. */
-export function countLapse(raft: RaftState, { leaseFrom, leaseMs }: Leader): void {
+export function countLapse(raft: RaftState, { leaseFrom, leaseMs, quiet }: Leader): void {
   if (leaseFrom === null || raft.time.monotonicMs - leaseFrom.monotonicMs < leaseMs) return
+  if (leaseFrom.monotonicMs <= quiet.roundAtMs) return
   if (!isSoleVoter(effectiveMembership(raft.log).membership, raft.config.id)) raft.leaseLapseCount++
 }

@@ -113,6 +113,8 @@ export interface RaftConfig {
   readonly electionTimeoutMs: number
   /** Interval of a leader's heartbeats; well below `electionTimeoutMs`. */
   readonly heartbeatMs: number
+  /** The longest time between the heartbeats of a quiet leader (quiet.ts); well below `electionTimeoutMs`. Default: it is never quiet. */
+  readonly quietMs?: number | undefined
   /**
    * How long the leader may answer reads without asking others after a confirmed round of heartbeats (6.4.1).
    */

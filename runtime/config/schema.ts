@@ -496,7 +496,7 @@ const raft = {
     },
     heartbeatMs: {
       type: 'integer',
-      description: 'Time between the heartbeats of an idle leader; each renews its lease.',
+      description: 'Time between heartbeats; each renews the lease. An unused leader waits up to 250 ms.',
       default: 50,
       minimum: 5,
       maximum: 10_000,

@@ -279,7 +279,7 @@ export interface RaftOptions {
    */
   readonly electionTimeoutMs?: number | undefined
   /**
-   * Time between the heartbeats of an idle leader; each renews its lease. (default 50; 5 to 10 000; milliseconds)
+   * Time between heartbeats; each renews the lease. An unused leader waits up to 250 ms. (default 50; 5 to 10 000; milliseconds)
    */
   readonly heartbeatMs?: number | undefined
   /**
@@ -590,7 +590,7 @@ export interface RaftConfig {
    */
   readonly electionTimeoutMs: number
   /**
-   * Time between the heartbeats of an idle leader; each renews its lease. (default 50; 5 to 10 000; milliseconds)
+   * Time between heartbeats; each renews the lease. An unused leader waits up to 250 ms. (default 50; 5 to 10 000; milliseconds)
    */
   readonly heartbeatMs: number
   /**

@@ -203,6 +203,14 @@ export class ManagedMembers implements ManagedMembership {
     return this.#own.isLeaving
   }
 
+  /** Members come or go, or one is out of reach: the node does not rest. */
+  get needsTicks(): boolean {
+    const own = this.#own
+    return (
+      own.awaitsVerdict || own.isLeaving || this.#presences.isChanging || this.#unconnectedSinceMs.size > 0
+    )
+  }
+
   leave(deadline: CallDeadline): Promise<LeaveOutcome> {
     this.#reportSoon()
     return this.#own.leave(deadline)

@@ -65,6 +65,10 @@ export class OwnPresence {
     return this.#confirmedAtMs !== undefined
   }
 
+  get awaitsVerdict(): boolean {
+    return !this.isConfirmed || this.#departure !== undefined || this.#answeredSequence !== this.#sequence
+  }
+
   get readyMs(): number {
     return this.#confirmedAtMs === undefined ? 0 : Math.floor(this.#node.nowMs() - this.#confirmedAtMs)
   }
@@ -123,14 +127,13 @@ export class OwnPresence {
     if (isLeaving !== this.isLeaving) this.#sequence++
     this.isLeaving = isLeaving
     this.tellLeader(true)
+    this.#node.ticker.reschedule()
   }
 
   /** @param isUrgent something has changed that the verdict depends on. */
   tellLeader(isUrgent: boolean): void {
     const node = this.#node
-    const waits =
-      !this.isConfirmed || this.#departure !== undefined || this.#answeredSequence !== this.#sequence
-    if (!waits || node.isStopped) return
+    if (!this.awaitsVerdict || node.isStopped) return
     if (node.leads) return this.#accept(this.#sequence, this.#judge(this.presence))
     const leader = node.leader.otherId
     if (leader === null || (this.#call?.leader === leader && this.#call.sequence === this.#sequence)) return

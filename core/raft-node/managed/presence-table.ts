@@ -60,6 +60,14 @@ export class PresenceTable {
     return askedAtMs === undefined ? undefined : this.#node.nowMs() - askedAtMs
   }
 
+  /** A member is leaving, or has not told its presence yet. */
+  get isChanging(): boolean {
+    for (const { presence } of this.#rows.values()) {
+      if (presence === undefined || presence?.isLeaving === true) return true
+    }
+    return false
+  }
+
   noteQuestion(id: NodeId): void {
     this.#dropEarlierTerm()
     this.#rowOf(id).askedAtMs = this.#node.nowMs()

@@ -17,7 +17,7 @@ type Standing = boolean | 'removing' | null
 export interface WatchedNode {
   readonly leads: boolean
   readonly consensus: Pick<ConsensusView, 'membership' | 'isSettled'>
-  readonly reader: Pick<RaftReader, 'pointForPeer'>
+  readonly reader: Pick<RaftReader, 'routinePoint'>
   readonly managed: { noteQuestion(id: NodeId): void } | undefined
   readPoint: ReplicatedLog['readPoint']
   status(): { readonly leader: NodeId | null }
@@ -43,7 +43,7 @@ export async function answerStanding(
     const deadline = { deadlineMs: node.nowMs() + ASK_MS }
     if (node.leads) {
       // This node may be a former leader that was paused together with the other. Unlike a read, this does not wait for its disk.
-      await node.reader.pointForPeer('leader', deadline)
+      await node.reader.routinePoint('leader', deadline)
       if (isListed()) {
         node.managed?.noteQuestion(from)
         return true

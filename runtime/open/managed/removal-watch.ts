@@ -79,7 +79,7 @@ export class RemovalWatch {
   async #askQuorum(node: WatchedNode): Promise<void> {
     const askedAtMs = this.#parts.clock.monotonicMs()
     try {
-      await node.reader.pointForPeer('leader', { deadlineMs: askedAtMs + ASK_MS })
+      await node.reader.routinePoint('leader', { deadlineMs: askedAtMs + ASK_MS })
       this.#confirm(askedAtMs)
     } catch {
       // The next round asks again.

@@ -14,6 +14,7 @@ import type { Entropy, Founding, IdentityStore } from '../../../core/ports.ts'
 import { createRaft, recoverRaft, status } from '../../../core/raft/index.ts'
 import type { Membership, NodeId, Raft, RaftConfig } from '../../../core/raft/index.ts'
 import { DRIFT_MS, type ResolvedConfig } from '../../config/index.ts'
+import { longestPollMs } from '../../config/storage.ts'
 import { IN_DOUBT, isInDoubt } from '../accept-loss.ts'
 import { agreeOnSettings, differing, wantedSettings } from '../agreed-settings.ts'
 import { type LogParts, type OpenedLog, nodeLimits } from './log-parts.ts'
@@ -26,6 +27,8 @@ const READY_BYTES = 64 * 1024
 const PERSIST_BYTES = 4 * 1024 * 1024
 /** Applied entries stay in memory up to this many of the largest size: four times what is in flight to a follower. */
 const CACHED_ENTRIES = 16
+/** The longest delay between the heartbeats of a quiet leader: just above a resting node's ticks, which then send them. */
+const QUIET_MS = 250
 /** A founder waits at least this many election timeouts for the first election of its cluster. */
 const FIRST_ELECTION_TIMEOUTS = 10
 
@@ -233,7 +236,7 @@ function cacheBytesOf({ config, peers, storage }: LogParts): number {
 
 /** @param promisedMs the longest lease that this node may have granted before it restarted, in ms. */
 function raftConfig(
-  { raft, limits, snapshot }: ResolvedConfig,
+  { raft, limits, snapshot, plugins }: ResolvedConfig,
   id: string,
   promisedMs: number,
   entropy: Entropy,
@@ -242,6 +245,8 @@ function raftConfig(
     id,
     electionTimeoutMs: raft.electionTimeoutMs,
     heartbeatMs: raft.heartbeatMs,
+    // A quarter of the silence after which a follower campaigns, or refuses tokens.
+    quietMs: Math.min(QUIET_MS, raft.electionTimeoutMs / 4, longestPollMs(plugins) / 2),
     leaseMs: raft.leaseMs,
     promisedMs,
     driftMs: DRIFT_MS,
