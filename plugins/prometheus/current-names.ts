@@ -155,7 +155,7 @@ export const store = {
 export const node = {
   eventLoop: summary(
     'concord_event_loop_delay_seconds',
-    'Delay of the event loop over the last one to two minutes; quantile 1 is the longest delay.',
+    'Delay of the event loop over one to two minutes, sampled every 200 ms; quantile 1 is the longest.',
   ),
   stalls: counter(
     'concord_event_loop_stalls_total',

@@ -7,12 +7,13 @@ import type { EventStream } from '../event-stream/index.ts'
 import { Calls } from './calls.ts'
 import { Clients } from './clients.ts'
 import { type Sources, writeCurrent } from './current-page.ts'
+import { EventLoopDelay, ROTATE_MS } from './event-loop-delay.ts'
 import { MemberStates } from './member-states.ts'
 import { NodeEvents, PluginEvents } from './node-events.ts'
 import type { Names, PrometheusConfig } from './options.ts'
 import { Page, type Format } from './page.ts'
 import { withoutCollisions, writePluginMetrics } from './plugin-metrics.ts'
-import { EventLoopDelay, ProcessMetrics, ROTATE_MS } from './process-metrics.ts'
+import { ProcessMetrics } from './process-metrics.ts'
 import { RecentQuantiles, WINDOW_MS } from './recent.ts'
 import { writeSeed } from './seed-page.ts'
 
@@ -37,7 +38,7 @@ export class Exporter {
   readonly #recent: RecentQuantiles
   readonly #members: MemberStates
   readonly #process = new ProcessMetrics()
-  readonly #eventLoop = new EventLoopDelay()
+  readonly #eventLoop: EventLoopDelay
   readonly #watches: EventStream | undefined
   readonly #timers = new Map<() => unknown, Timer>()
   #pluginMetrics: readonly DeclaredMetric[]
@@ -58,6 +59,8 @@ export class Exporter {
     ])
     this.#pluginMetrics = ctx.metrics.subscribe()
     this.#watches = ctx.plugin('event-stream', { optional: true })
+    this.#eventLoop = new EventLoopDelay(ctx.clock)
+    ctx.telemetry.on('node.stall', ({ durationMs }) => this.#eventLoop.noteDelay(durationMs))
   }
 
   /** Called when the node is ready. */

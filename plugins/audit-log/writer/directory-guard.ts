@@ -4,6 +4,7 @@
  */
 import { readdir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
+import { untilBeat } from '../../../core/base/time.ts'
 import {
   ConcordError,
   withDeadline,
@@ -77,7 +78,7 @@ export class DirectoryGuard {
       if (hasChanged && !signal.aborted) changed()
       this.watch(end, changed)
     }
-    this.#timer = clock.after(CHECK_MS, () => void check())
+    this.#timer = clock.after(untilBeat(clock, CHECK_MS), () => void check())
   }
 
   stop(): void {

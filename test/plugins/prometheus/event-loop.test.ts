@@ -1,67 +1,51 @@
-// The delay of the event loop, without that of the timer that measures it, and only that of the last minutes.
+// The delay of the event loop: that of the last minutes, measured without keeping an idle process awake.
 
 import assert from 'node:assert/strict'
-import { monitorEventLoopDelay } from 'node:perf_hooks'
 import { test } from 'node:test'
-import { setTimeout as sleep } from 'node:timers/promises'
-import { testCluster } from '../../../runtime/testing/index.ts'
-import { EventLoopDelay } from '../../../plugins/prometheus/process-metrics.ts'
+import { open } from '../../../runtime/index.ts'
+import { EventLoopDelay } from '../../../plugins/prometheus/event-loop-delay.ts'
+import type { Clock } from '../../../core/plugin.ts'
 import { until } from '../../support/until.ts'
 import { read, valueOf } from './page.ts'
 import { useRealClock } from '../../support/clock.ts'
 
-test('idle delay is under 2 ms; a stall shows for two windows', async (t) => {
-  useRealClock(t)
-  const delay = new EventLoopDelay()
-  t.after(() => delay.stop())
-  const quantile = (wanted: number): number => delay.quantiles.find(([one]) => one === wanted)![1]
-  assert.equal(quantile(1), 0)
-  await until('the median is low', () => {
-    const median = quantile(0.5)
-    // Other processes have delayed this one: what comes next is measured anew.
-    if (median >= 0.002) delay.rotate()
-    return median > 0 && median < 0.002
-  })
+test('samples fall on the beat of a resting node; a delay shows for two windows', () => {
+  let nowMs = 30
+  let next = { dueMs: 0, run: (): void => undefined }
+  const after = (delayMs: number, run: () => void) => (next = { dueMs: nowMs + delayMs, run })
+  const delay = new EventLoopDelay({ monotonicMs: () => nowMs, after } as unknown as Clock)
+  const seconds = (): number[] => delay.quantiles.map(([, value]) => value)
+  assert.deepEqual(seconds(), [0, 0, 0])
 
-  await block(300)
-  await until('the stall is measured', () => quantile(1) > 0.28)
-  const later = monitorEventLoopDelay({ resolution: 10 })
-  later.enable()
+  const dueTimes = [1, 1, 300, 1, 1].map((lateMs) => {
+    const { dueMs, run } = next
+    nowMs = dueMs + lateMs
+    run()
+    return dueMs
+  })
+  assert.deepEqual(dueTimes, [200, 400, 600, 1000, 1200])
+  assert.deepEqual(seconds(), [0.001, 0.3, 0.3])
   delay.rotate()
-  assert.ok(quantile(1) > 0.28, 'a second scraper sees it, too')
+  assert.deepEqual(seconds(), [0.001, 0.3, 0.3], 'a second scraper sees it, too')
   delay.rotate()
-  await sleep(30)
-  later.disable()
-  // Other processes may have delayed this one for as long since then.
-  assert.ok(quantile(1) < 0.28 || later.max / 1e6 > 270, `${quantile(1)} s`)
+  assert.deepEqual(seconds(), [0, 0, 0])
 })
 
-test('a stall appears in the next scrape, then ages out', async (t) => {
+test('a stall that begins long before the next sample shows in its length', async (t) => {
   useRealClock(t)
-  const cluster = await testCluster({ nodes: 1, config: { plugins: { prometheus: { listen: false } } } })
-  t.after(() => cluster.close())
-  const { db } = await cluster.leader()
+  const db = await open({
+    storage: 'memory',
+    log: { level: 'silent' },
+    plugins: { prometheus: { listen: false } },
+  })
+  t.after(() => db.close())
   const longest = async (): Promise<number> => {
-    const metrics = read(await cluster.settle(db.plugin('prometheus').text({ names: 'current' })))
+    const metrics = read(await db.plugin('prometheus').text({ names: 'current' }))
     return valueOf(metrics, 'concord_event_loop_delay_seconds', { quantile: '1' })
   }
-  await block(300)
-  // The timer of the monitor detects the block in the next turn.
-  await sleep(30)
-  assert.ok((await longest()) > 0.28)
-  // If it is still there, another delay of a busy machine is the cause.
-  await until('the stall has left the window', async () => {
-    await cluster.advance(150_000)
-    return (await longest()) < 0.28
-  })
-})
-
-/** A monitor measures from its first tick on, so this waits until those that have started before have had theirs. */
-async function block(ms: number): Promise<void> {
-  const latest = monitorEventLoopDelay({ resolution: 10 })
-  latest.enable()
-  await until('a new monitor has measured', () => latest.count > 0)
-  latest.disable()
-  const end = performance.now() + ms
+  await until('a sample has just been taken', () => performance.now() % 200 < 60)
+  const end = performance.now() + 400
   while (performance.now() < end);
-}
+  // The next tick of a node that does not rest is due within 50 ms.
+  await until('the stall is measured', async () => (await longest()) > 0.34)
+})
