@@ -3,6 +3,7 @@
  * milliseconds. A misspelt option or a wrong type is refused, naming the option, what was found and what
  * was expected.
  */
+import { TOKEN_HOLDER } from '../base/token-holder.ts'
 import { type LimitsRequest, REPORT_LIMITS } from '../base/call-limits.ts'
 import type { CallRecord } from './call-events.ts'
 import { copyArgument } from '../codec/copy-argument.ts'
@@ -309,6 +310,8 @@ export function checkDefaults(rules: CallRules, current: StoreDefaults, given: S
   const outer = given?.guard === undefined ? NO_DEFAULTS : { guard: current.guard }
   const { options } = checkCall(rules, outer, given, OPTIONS.with)
   const merged = mergeOptions(current, options)
+  // A store that is made from the options of a call keeps the holder of that call.
+  if ('token' in options && !(TOKEN_HOLDER in options)) Object.assign(merged, { [TOKEN_HOLDER]: {} })
   // The store was made for a caller whose token is missing, and must not count as the application, which may be trusted.
   const isTokenMissing =
     'token' in merged && merged['token'] === undefined && rules.pluginOptions.has('token')

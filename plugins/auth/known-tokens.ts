@@ -3,12 +3,14 @@
  *
  * The permissions of a token are computed once and cached, with the revision of every key from which they were read.
  * The cached result is used only while these revisions are unchanged and none of the keys has expired, so it always
- * equals a new computation. The cache does not contain the secret, only its hash from the state.
+ * equals a new computation. The cache does not contain the secret, only its hash from the state. A secret is kept only
+ * with the connection or the store that presented it, and is removed together with that.
  */
+import { TOKEN_HOLDER } from '../../core/base/token-holder.ts'
 import type { Key, PluginSpace, Revision } from '../../core/plugin.ts'
 import { PREDEFINED, type Role, type Ruling, rulingsOf } from './policy.ts'
 import { ENDS, HAD, OLD, ROLES, type RoleRecord, TOKENS, type TokenRecord } from './records.ts'
-import { hashOf, isSameHash, parseToken } from './token.ts'
+import { hashOf, isSameHash, isSameText, parseToken } from './token.ts'
 
 /**
  * Maximum number of cached tokens. The one that was read first is removed first, and is read again at its next call.
@@ -45,6 +47,8 @@ export class KnownTokens {
   readonly #cache = new Map<Key, CachedToken>()
   /** By the options object of a call that contains the token; removed together with that object. */
   readonly #byOptions = new WeakMap<object, CachedToken>()
+  /** The token that was last accepted from a connection or a store, by its `TOKEN_HOLDER`. */
+  readonly #byHolder = new WeakMap<object, { readonly text: string; readonly token: CachedToken }>()
 
   constructor(local: PluginSpace['local']) {
     this.#local = local
@@ -56,15 +60,20 @@ export class KnownTokens {
   }
 
   /**
-   * Like `find`, for the `token` in a call's options. For frozen options, which a store reuses for all of its calls,
-   * the token is hashed only once.
+   * Like `find`, for the `token` in a call's options. The token is hashed only once for frozen options, which a store
+   * reuses for all of its calls, and for consecutive calls of one connection or store.
    */
-  findIn(options: { readonly token: string }): KnownToken | undefined {
+  findIn(options: { readonly token: string; readonly [TOKEN_HOLDER]?: object }): KnownToken | undefined {
     const before = this.#byOptions.get(options)
     if (before !== undefined && this.#isCurrent(before)) return before
-    const found = this.#find(options.token)
-    if (found !== undefined && Object.isFrozen(options)) this.#byOptions.set(options, found)
-    return found
+    const { token: text, [TOKEN_HOLDER]: holder } = options
+    const last = holder && this.#byHolder.get(holder)
+    const isLast = last !== undefined && isSameText(text, last.text) && this.#isCurrent(last.token)
+    const token = isLast ? last.token : this.#find(text)
+    if (token === undefined) return undefined
+    if (Object.isFrozen(options)) this.#byOptions.set(options, token)
+    else if (holder !== undefined && !isLast) this.#byHolder.set(holder, { text, token })
+    return token
   }
 
   /** The keys on which the permissions of the token with this text depend. */

@@ -64,3 +64,11 @@ export function isSameHash(found: Uint8Array, expected: Uint8Array | undefined):
   const isSame = crypto.timingSafeEqual(found, expected ?? NO_HASH)
   return isSame && expected !== undefined
 }
+
+/** The time does not depend on where the texts differ: one connection may carry the tokens of several callers. */
+export function isSameText(found: string, expected: string): boolean {
+  if (found.length !== expected.length) return false
+  let difference = 0
+  for (let at = 0; at < found.length; at++) difference |= found.charCodeAt(at) ^ expected.charCodeAt(at)
+  return difference === 0
+}

@@ -105,11 +105,10 @@ export class RemoteCalls {
     const { client } = this
     const options = optionsToSend(call, isWrite)
     const trace = traceFields()
-    const plain: RequestHead = { method, ...(hasObject(fields) ? copyArgument(fields) : fields) }
-    const head =
-      trace === undefined && options === undefined
-        ? plain
-        : { ...plain, ...trace, ...(options && { options }) }
+    const head: RequestHead = { method, ...(hasObject(fields) ? copyArgument(fields) : fields) }
+    // Added in place, because V8 is slow to copy an object into one with more fields.
+    if (trace !== undefined) Object.assign(head, trace)
+    if (options !== undefined) (head as { options?: RequestHead['options'] }).options = options
     const values = given.length === 0 ? given : client.values.encodeAll(given, carriesRecords(method))
     const { deadlineMs, signal, requestId } = call
     const hasSeveralGuards = isWrite && areSeveral(call.guard, sending.inputGuard)

@@ -1,5 +1,5 @@
 /**
- * Writes and reads the most common heads: records of a few scalars, with known names. Their bytes are those of any other
+ * Writes and reads the most common heads: records of a few scalars, with known names, and with no option but a token. Their bytes are those of any other
  * envelope, but the general codec, which has to expect every kind of value, would take a tenth of a small call.
  */
 import { type Reader, Writer, latin1Of } from '../../core/codec/bytes.ts'
@@ -21,12 +21,18 @@ interface Layout {
   readonly read: (reader: Reader) => object
 }
 
-function layout(names: readonly string[], read: Layout['read']): Layout {
+function startOfRecord(names: readonly string[]): Uint8Array {
   const writer = new Writer(64)
   writer.u8(TAG_OBJECT)
   writeNames(writer, names)
+  return writer.take()
+}
+
+const START_OF_OPTIONS = startOfRecord(['token'])
+
+function layout(names: readonly string[], read: Layout['read']): Layout {
   const isTimed = names[0] === 'timeoutMs'
-  return { isTimed, names: names.slice(isTimed ? 1 : 0), bytes: writer.take(), read }
+  return { isTimed, names: names.slice(isTimed ? 1 : 0), bytes: startOfRecord(names), read }
 }
 
 const LAYOUTS: readonly Layout[] = [
@@ -49,7 +55,34 @@ const LAYOUTS: readonly Layout[] = [
   })),
   layout(['revision'], (from) => ({ revision: scalar(from) })),
   layout(['result'], (from) => ({ result: scalar(from) })),
+  layout(['timeoutMs', 'method', 'key', 'options'], (from) => ({
+    timeoutMs: scalar(from),
+    method: word(from),
+    key: scalar(from),
+    options: onlyToken(from),
+  })),
+  layout(['timeoutMs', 'method', 'key', 'value', 'options'], (from) => ({
+    timeoutMs: scalar(from),
+    method: word(from),
+    key: scalar(from),
+    value: scalar(from),
+    options: onlyToken(from),
+  })),
+  layout(['timeoutMs', 'method', 'name', 'effect', 'options'], (from) => ({
+    timeoutMs: scalar(from),
+    method: word(from),
+    name: word(from),
+    effect: word(from),
+    options: onlyToken(from),
+  })),
 ]
+
+/** Whether the options of a request consist of a token, as those of most calls do when auth is on. */
+export function isOnlyToken(options: unknown): options is { readonly token: string } {
+  if (typeof options !== 'object' || options === null) return false
+  for (const name in options) if (name !== 'token') return false
+  return typeof (options as { readonly token?: unknown }).token === 'string'
+}
 
 /**
  * Writes the envelope of `{ timeoutMs, ...head }`, or of the head alone.
@@ -66,7 +99,11 @@ export function writeCommonHead(writer: Writer, head: object, timeoutMs: number 
   writer.bytes(found.bytes)
   if (timeoutMs !== undefined) writeNumber(writer, timeoutMs)
   for (const name of names) {
-    const field = (head as Record<string, unknown>)[name]
+    let field = (head as Record<string, unknown>)[name]
+    if (name === 'options' && isOnlyToken(field)) {
+      writer.bytes(START_OF_OPTIONS)
+      field = field.token
+    }
     if (typeof field === 'number') writeNumber(writer, field)
     else if (typeof field === 'string' && field.length <= MAX_TEXT_UNITS) writeString(writer, field)
     else {
@@ -97,17 +134,26 @@ function layoutOf(given: readonly string[], isTimed: boolean): Layout | undefine
  */
 export function readCommonHead(reader: Reader): object | undefined {
   if (reader.varint() !== reader.remaining) return undefined
-  const { buffer, offset, remaining } = reader
   for (const { bytes, read } of LAYOUTS) {
-    if (bytes.length >= remaining) continue
-    let at = 0
-    while (at < bytes.length && bytes[at] === buffer[offset + at]) at++
-    if (at < bytes.length) continue
-    reader.offset += at
+    if (!skipStart(reader, bytes)) continue
     const head = read(reader)
     return reader.remaining === 0 ? head : undefined
   }
   return undefined
+}
+
+/** Moves the reader past the start of a record, if it is at these bytes and a field follows them. */
+function skipStart(reader: Reader, bytes: Uint8Array): boolean {
+  const { buffer, offset, remaining } = reader
+  if (bytes.length >= remaining) return false
+  for (let at = 0; at < bytes.length; at++) if (bytes[at] !== buffer[offset + at]) return false
+  reader.offset += bytes.length
+  return true
+}
+
+function onlyToken(reader: Reader): object {
+  if (!skipStart(reader, START_OF_OPTIONS)) reader.offset = reader.end + 1
+  return { token: scalar(reader) }
 }
 
 function scalar(reader: Reader): Scalar | undefined {

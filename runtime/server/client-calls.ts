@@ -1,8 +1,10 @@
 /** Turns the requests of one client into calls of its node, with the iterators and the locks that the client holds there. */
+import { TOKEN_HOLDER } from '../../core/base/token-holder.ts'
 import { MalformedError } from '../../core/codec/bytes.ts'
 import { FOR_ANOTHER_CALLER, KEY_LOCKS } from '../../core/store/internal.ts'
 import { MEMORY, type ReadMemory } from '../../core/store/read-memory.ts'
 import type { Tracer } from '../../core/tracing.ts'
+import { isOnlyToken } from '../protocol/common-heads.ts'
 import {
   type Answer,
   type ClientTransaction,
@@ -57,6 +59,7 @@ export class ClientCalls {
   readonly #iterators: Iterators
   readonly #locks: ClientLocks
   readonly #push: Push
+  readonly #tokenHolder = {}
   /** The client is a process that shares the node. */
   isStandby = false
 
@@ -91,7 +94,7 @@ export class ClientCalls {
       const profile = this.#options.admitStandby(candidacyIn(head['candidacy']))
       return Promise.resolve({ head: typeof profile === 'string' ? null : profile, values: [] })
     }
-    const options = optionsOf(head, abort, memory)
+    const options = optionsOf(head, abort, memory, this.#tokenHolder)
     const request = {
       node: this.#node,
       isLocal,
@@ -122,12 +125,23 @@ export class ClientCalls {
 }
 
 /** For the store: the options of the client, its deadline, and the signal and the memory of the request. */
-function optionsOf(head: RequestHead, { signal }: AbortController, memory: ReadMemory): object {
+function optionsOf(
+  head: RequestHead,
+  { signal }: AbortController,
+  memory: ReadMemory,
+  tokenHolder: object,
+): object {
   const { options, timeoutMs } = head
   const own: Record<string | symbol, unknown> = timeoutMs === undefined ? { signal } : { timeoutMs, signal }
   if (WITH_VALUES.has(head.method)) own[MEMORY] = memory
+  if (options === undefined) return own
+  if (options['token'] !== undefined) own[TOKEN_HOLDER] = tokenHolder
+  if (isOnlyToken(options)) {
+    own['token'] = options.token
+    return own
+  }
   // A `signal` from the client is not an AbortSignal, and the store refuses it.
-  return options === undefined ? own : { ...options, ...own, signal: options['signal'] ?? signal }
+  return { ...options, ...own, signal: options['signal'] ?? signal }
 }
 
 function runInTrace(tracer: Tracer | undefined, request: Request): Promise<Answer> {

@@ -71,6 +71,9 @@ describe('a common head', () => {
     { timeoutMs: 1, method: 'operation', name: 'limit', effect: 'write' },
     { revision: 1 },
     { result: 0 },
+    { timeoutMs: 1, method: 'get', key: 'k', options: { token: 't' } },
+    { timeoutMs: 1, method: 'put', key: 'k', value: 0, options: { token: 't' } },
+    { timeoutMs: 1, method: 'operation', name: 'limit', effect: 'write', options: { token: 't' } },
   ]
 
   test('has the bytes of any other envelope', () => {
@@ -99,6 +102,12 @@ describe('a common head', () => {
           assertSameBytes({ ...shape, [name]: field })
       }
     }
+  })
+
+  test('has the same bytes with any options', () => {
+    const tokens = ['', '€', 'x'.repeat(1025), 1, null, undefined, {}].map((token) => ({ token }))
+    for (const options of [...tokens, { token: 't', ttl: 1 }, { ttl: 1, token: 't' }, { taken: 't' }, ['t']])
+      assertSameBytes({ timeoutMs: 1, method: 'get', key: 'k', options })
   })
 
   test('has the same bytes wherever a length needs one more', () => {
