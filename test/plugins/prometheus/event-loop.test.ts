@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { open } from '../../../runtime/index.ts'
 import { EventLoopDelay } from '../../../plugins/prometheus/event-loop-delay.ts'
 import type { Clock } from '../../../core/plugin.ts'
@@ -39,13 +40,16 @@ test('a stall that begins long before the next sample shows in its length', asyn
     plugins: { prometheus: { listen: false } },
   })
   t.after(() => db.close())
-  const longest = async (): Promise<number> => {
-    const metrics = read(await db.plugin('prometheus').text({ names: 'current' }))
-    return valueOf(metrics, 'concord_event_loop_delay_seconds', { quantile: '1' })
-  }
+  const scrape = async () => read(await db.plugin('prometheus').text({ names: 'current' }))
+  const stalls = async (): Promise<number> => valueOf(await scrape(), 'concord_event_loop_stalls_total')
+  const before = await stalls()
   await until('a sample has just been taken', () => performance.now() % 200 < 60)
   const end = performance.now() + 400
   while (performance.now() < end);
-  // The next tick of a node that does not rest is due within 50 ms.
-  await until('the stall is measured', async () => (await longest()) > 0.34)
+  // The overdue timers fire before this one.
+  await sleep(1)
+  await until('the node has reported the stall', async () => (await stalls()) > before)
+  // The next tick of a node that does not rest was due within 50 ms.
+  const longest = valueOf(await scrape(), 'concord_event_loop_delay_seconds', { quantile: '1' })
+  assert.ok(longest > 0.34, `${longest} s`)
 })
