@@ -8,8 +8,8 @@ import type * as Library from 'socket.io-adapter'
 import type { BroadcastOptions, ClusterMessage, ClusterResponse, Session } from 'socket.io-adapter'
 import { systemPorts } from '../../system/system-ports.ts'
 import { decode } from './encoding.ts'
-import type { Link, Message, Receiver } from './link.ts'
-import { type Packet, Recovery, type Socket, isRecoverable, withOffset } from './recovery.ts'
+import type { Envelope, Link, Message, Receiver } from './link.ts'
+import { type Audience, type Packet, Recovery, type Socket, isRecoverable, withOffset } from './recovery.ts'
 
 /** What the adapter uses of a namespace. */
 export interface Namespace {
@@ -47,6 +47,8 @@ export function adapterClass(
     #others: ReadonlySet<string> = new Set()
     /** By request id. `ClusterAdapter` only counts answers, whoever gives them. */
     readonly #requests = new Map<string, Request>()
+    /** With recovery, by socket id: the events of `socket.emit` that wait for their turn in the log. */
+    readonly #unsent = new Map<string, Set<Envelope>>()
 
     constructor(namespace: Namespace, link: Link) {
       super(namespace)
@@ -89,6 +91,12 @@ export function adapterClass(
         const audience = { rooms: new Set(opts.rooms), except: new Set(opts.except), flags: opts.flags }
         return this.#emit(packet as Packet, audience, revision)
       }
+      if (
+        message.type === MessageType.SOCKETS_JOIN ||
+        message.type === MessageType.SOCKETS_LEAVE ||
+        message.type === MessageType.DISCONNECT_SOCKETS
+      )
+        this.#recovery?.interrupt(message.data.opts)
       const isCounted =
         message.type === MessageType.FETCH_SOCKETS_RESPONSE ||
         message.type === MessageType.SERVER_SIDE_EMIT_RESPONSE
@@ -102,6 +110,7 @@ export function adapterClass(
     /** The clients connect again, and learn from `recovered` that they have missed events. */
     missed(): void {
       if (this.#recovery === undefined) return
+      this.#recovery.interrupt({ rooms: [] })
       for (const socket of this.#namespace.sockets.values()) socket.conn.close()
     }
 
@@ -168,8 +177,11 @@ export function adapterClass(
 
     override addAll(sid: string, rooms: Set<string>): void {
       void super.addAll(sid, rooms)
-      const held = this.#recovery?.joined(sid, rooms, this.#namespace.sockets.get(sid)) ?? []
-      for (const packet of held) local.broadcast.call(this, packet, { rooms: new Set([sid]) })
+      if (this.#recovery === undefined) return
+      const socket = this.#namespace.sockets.get(sid)
+      if (socket !== undefined && !this.#unsent.has(sid)) this.#flushBeforeDisconnect(socket)
+      for (const packet of this.#recovery.joined(sid, rooms, socket))
+        local.broadcast.call(this, packet, { rooms: new Set([sid]) })
     }
 
     override del(sid: string, room: string): void {
@@ -179,6 +191,7 @@ export function adapterClass(
 
     override delAll(sid: string): void {
       super.delAll(sid)
+      this.#unsent.delete(sid)
       this.#recovery?.ended(sid)
     }
 
@@ -212,6 +225,28 @@ export function adapterClass(
       return true
     }
 
+    /**
+     * `socket.disconnect()` tells the client before it tells the adapter, so it is wrapped. The events may overtake the log,
+     * because the session ends.
+     */
+    #flushBeforeDisconnect(socket: Socket): void {
+      const unsent = new Set<Envelope>()
+      this.#unsent.set(socket.id, unsent)
+      const disconnect = socket.disconnect.bind(socket)
+      socket.disconnect = (close) => {
+        for (const envelope of unsent) {
+          unsent.delete(envelope)
+          const { packet, opts } = decode<{ data: { packet: Packet; opts: Audience } }>(envelope).data
+          // Other sockets in the room of this one get the event at its turn.
+          const except = new Set(this.rooms.get(socket.id))
+          except.delete(socket.id)
+          const sent = isRecoverable(packet, opts) ? withOffset(packet, this.#link.revision) : packet
+          local.broadcast.call(this, sent, { rooms: new Set([socket.id]), except })
+        }
+        return disconnect(close)
+      }
+    }
+
     /** The client has noticed before this server that its connection is lost. */
     #dropSocket(sid: string): void {
       this.#recovery?.forget(sid)
@@ -231,19 +266,30 @@ export function adapterClass(
       type: Library.MessageType,
       { rooms, except = new Set(), flags }: BroadcastOptions,
       data: Data,
-      run: (data: Data, revision?: number) => void,
+      runLocally: (data: Data, revision?: number) => void,
     ): void {
       const link = this.#link
       const nsp = this.#namespace.name
+      const isEvent = type === MessageType.BROADCAST
+      const run: typeof runLocally = (...args) => {
+        if (!isEvent) this.#recovery?.interrupt({ rooms, except })
+        runLocally(...args)
+      }
       if (!flags?.local) {
         const opts = { rooms: [...rooms], except: [...except], flags }
         const message = { uid: link.id, nsp, type, data: { ...data, opts } } as Message
         if (this.#recovery === undefined) link.send(message)
         else {
           const envelope = link.envelopeOf(message)
-          // The caller may change its objects meanwhile, so the command runs with the copy.
-          if (envelope !== undefined)
-            return link.sendInOrder(envelope, nsp, (at) => run(decode<{ data: Data }>(envelope).data, at))
+          if (envelope !== undefined) {
+            const isForOneRoom = isEvent && rooms.size === 1 && except.size === 0
+            const unsent = isForOneRoom ? this.#unsent.get(opts.rooms[0]!)?.add(envelope) : undefined
+            return link.sendInOrder(envelope, nsp, (revision) => {
+              unsent?.delete(envelope)
+              // The caller may change its objects meanwhile, so the command runs with the copy.
+              run(decode<{ data: Data }>(envelope).data, revision)
+            })
+          }
         }
       }
       try {

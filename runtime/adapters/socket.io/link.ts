@@ -11,6 +11,7 @@ import { randomBytes } from 'node:crypto'
 import type { ClusterMessage, ClusterResponse, MessageType } from 'socket.io-adapter'
 import type { Store } from '../../../core/api/store.ts'
 import { sleep } from '../../../core/base/time.ts'
+import { ConcordError } from '../../../core/errors.ts'
 import { systemPorts } from '../../system/system-ports.ts'
 import type { StoreSource } from '../arguments.ts'
 import { type Encoded, decode, encode } from './encoding.ts'
@@ -58,6 +59,8 @@ type Subscription = Awaited<ReturnType<Store['subscribe']>>
 const BEATS_TO_LIVE = 3
 /** The pause after a failed heartbeat, unless the interval is shorter. */
 const RETRY_MS = 1000
+/** How many writes may wait for the subscriptions. Afterwards the bounds of the store apply. */
+const MAX_WAITING = 10_000
 
 export class Link {
   readonly id = randomBytes(8).toString('hex')
@@ -73,6 +76,7 @@ export class Link {
   #subscribed: Promise<Store>
   #events: Subscription | undefined
   #answers: Subscription | undefined
+  #isSubscribing = false
   #lastNumber = 0
 
   constructor(settings: LinkSettings, types: typeof MessageType) {
@@ -114,7 +118,11 @@ export class Link {
 
   /** Runs `write` after the earlier ones have begun. Reports its failure, and resolves with whether it has succeeded. */
   write(failure: string, write: (db: Store) => Promise<unknown>): Promise<boolean> {
-    const result = this.store.then(write).then(
+    const isFull = this.#isSubscribing && this.#writes.size >= MAX_WAITING
+    const store = isFull
+      ? Promise.reject(new ConcordError('OVERLOADED', `${MAX_WAITING} writes already wait for the store`))
+      : this.store
+    const result = store.then(write).then(
       () => true,
       (error: unknown) => {
         this.settings.report(failure, error)
@@ -187,8 +195,13 @@ export class Link {
     }
   }
 
+  #subscribe(): Promise<Store> {
+    this.#isSubscribing = true
+    return this.#openSubscriptions().finally(() => (this.#isSubscribing = false))
+  }
+
   /** Goes on where an earlier subscription has ended. */
-  async #subscribe(): Promise<Store> {
+  async #openSubscriptions(): Promise<Store> {
     const { prefix, report } = this.settings
     const db = await this.settings.db
     const receive = (envelope: Envelope, { revision }: { readonly revision: number }): void =>

@@ -20,7 +20,7 @@ export interface Socket {
   readonly pid: string
   readonly data: unknown
   readonly conn: { close(): unknown }
-  disconnect(): unknown
+  disconnect(close?: boolean): unknown
 }
 
 export interface Packet {
@@ -52,6 +52,8 @@ interface Tracked {
   readonly rooms: Rooms
   /** Undefined until the socket has connected. */
   socket?: Socket
+  /** It has missed a message while it was recovering, so it is not saved. */
+  isInterrupted?: true
   /** Of the last write, unless that has failed. */
   saved?: { readonly digest: string; readonly ms: number } | undefined
 }
@@ -87,7 +89,7 @@ export class Recovery {
   /** These three by socket id. */
   readonly #tracked = new Map<string, Tracked>()
   readonly #changed = new Set<string>()
-  /** The events for a recovered socket that is not connected yet; undefined after too many. */
+  /** The events for a recovered socket that is not connected yet; undefined after too many, or after `interrupt`. */
   readonly #held = new Map<string, Packet[] | undefined>()
 
   constructor(link: Link, types: typeof MessageType, namespace: string, recoveryMs: number) {
@@ -145,6 +147,19 @@ export class Recovery {
     for (const [sid, held] of this.#held) {
       if (held === undefined || !isFor(this.#tracked.get(sid)!.rooms, audience, Number.MAX_VALUE)) continue
       if (held.push(packet) > MAX_EVENTS) this.#held.set(sid, undefined)
+    }
+  }
+
+  /**
+   * A command to join, leave or disconnect does not reach a socket that is still recovering. Its client connects again, and the
+   * replay then finds the command, and refuses the session.
+   */
+  interrupt(audience: Audience): void {
+    for (const sid of this.#held.keys()) {
+      const tracked = this.#tracked.get(sid)!
+      if (!isFor(tracked.rooms, audience, Number.MAX_VALUE)) continue
+      tracked.isInterrupted = true
+      this.#held.set(sid, undefined)
     }
   }
 
@@ -258,7 +273,7 @@ export class Recovery {
 
   #save(tracked: Tracked, server: string | null): void {
     const { socket, saved: last } = tracked
-    if (socket === undefined) return
+    if (socket === undefined || tracked.isInterrupted) return
     const link = this.#link
     const failure = 'a session was not saved for recovery'
     let encoded: Encoded | undefined

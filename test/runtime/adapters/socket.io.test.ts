@@ -121,6 +121,18 @@ describe('the adapter for Socket.IO', () => {
     assert.equal(await a.io.sockets.adapter.serverCount(), 1)
   })
 
+  test('only a bounded number of events wait for a store that does not open', async (t) => {
+    const db = await store(t)
+    const opened = Promise.withResolvers<Store>()
+    const { io, errors } = await server(t, opened.promise)
+    for (let n = 0; n < 10_000; n++) io.emit('early')
+    await setImmediate()
+    const reported = errors.map(({ cause }) => (cause as { code: string }).code)
+    await db.close()
+    opened.resolve(db)
+    assert.deepEqual(reported, ['OVERLOADED'])
+  })
+
   test('a request does not wait for a server that closes meanwhile', async (t) => {
     const [a, b] = await pair(t, await store(t))
     b.io.on('ask', () => void b.io.close())
@@ -211,6 +223,44 @@ describe('connection state recovery', () => {
     assert.deepEqual([user.socket.recovered, user.socket.id], [true, id])
     assert.deepEqual(b.io.sockets.sockets.get(id)!.data, { user: 'ada' })
     assert.deepEqual([...a.errors, ...b.errors], [])
+  })
+
+  for (const close of [false, true]) {
+    test(`the events of a socket arrive before its disconnect(${close})`, async (t) => {
+      const { io, port } = await server(t, await store(t), RECOVERY)
+      const user = await client(t, port)
+      const socket = io.sockets.sockets.get(user.socket.id!)!
+      socket.emit('seen')
+      await user.upTo('seen')
+      socket.emit('reason')
+      socket.emit('bye')
+      socket.disconnect(close)
+      await until('the client is disconnected', () => user.socket.disconnected)
+      assert.deepEqual(names(user.events), ['seen', 'reason', 'bye'])
+    })
+  }
+
+  test('a client that is removed from a room while it recovers gets no more of its events', async (t) => {
+    const [a, b] = await pair(t, await store(t), { connectionStateRecovery: { skipMiddlewares: false } })
+    const user = await client(t, a.port)
+    a.io.socketsJoin('room')
+    a.io.emit('seen')
+    await user.upTo('seen')
+    await user.drop()
+    await until('the server has noticed', () => a.io.sockets.sockets.size === 0)
+    b.io.use((socket, next) => {
+      if (!socket.recovered) return next()
+      b.io.once('passed', () => next())
+      a.io.socketsLeave('room')
+      a.io.to('room').emit('secret')
+      a.io.serverSideEmit('passed')
+    })
+    user.socket.io.reconnection(true).reconnectionDelay(1)
+    await user.moveTo(b.port)
+    a.io.to('room').emit('secret')
+    a.io.emit('end')
+    assert.deepEqual(names(await user.upTo('end')), ['seen', 'end'])
+    assert.equal(user.socket.recovered, false)
   })
 
   test('a server that still has the earlier socket drops it', async (t) => {
