@@ -155,8 +155,17 @@ function protectsLeader(raft: RaftState, reason: CampaignReason): boolean {
   if (reason === 'transfer') return false
   if (raft.role.kind === 'leader' || time.monotonicMs < raft.votesFromMs) return true
   if (raft.abstains) return true
-  const least = reason === 'leaderLost' ? config.leaseMs + config.driftMs : config.electionTimeoutMs
+  const least = reason === 'leaderLost' ? lostLeaderSilenceMs(raft) : config.electionTimeoutMs
   return time.monotonicMs - raft.leaderHeardAtMs < least
+}
+
+/**
+ * The silence after which a voter believes that the leader is lost. The heartbeats of a quiet leader are further apart than a
+ * lease lasts, so a voter that is still connected waits for the next one: else one broken link would depose the leader.
+ */
+function lostLeaderSilenceMs({ config, time, leaderLostUntilMs }: RaftState): number {
+  const quietMs = time.monotonicMs < leaderLostUntilMs ? 0 : (config.quietMs ?? 0)
+  return Math.max(config.leaseMs, quietMs) + config.driftMs
 }
 
 /** 9.6. Changes no state: neither the term, the vote, the timers nor the leader (H03). */

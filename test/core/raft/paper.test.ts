@@ -527,6 +527,24 @@ describe('elections', () => {
     assert.deepEqual(node.hear('n3', asks), [{ type: 'preVoteResult', term: 1, round: 1, granted: true }])
   })
 
+  test('a voter protects a leader between its quiet heartbeats, unless it has lost the connection too', () => {
+    const { leaseMs, driftMs } = DEFAULTS
+    const quietMs = leaseMs + 100
+    const grantsAfter = (silenceMs: number, hasLost: boolean): boolean => {
+      const node = new Lone({ options: { quietMs } })
+      node.hear('n2', append({ term: 1 }))
+      node.cluster.advance(silenceMs)
+      if (hasLost) node.cluster.step('n1', { type: 'peerLost', peer: 'n2' })
+      return node
+        .hear('n3', { type: 'preVote', term: 2, round: 1, lastIndex: 0, lastTerm: 0, reason: 'leaderLost' })
+        .some((answer) => answer.type === 'preVoteResult' && answer.granted)
+    }
+    assert.equal(grantsAfter(quietMs + driftMs - 1, false), false)
+    assert.equal(grantsAfter(quietMs + driftMs, false), true)
+    assert.equal(grantsAfter(leaseMs + driftMs - 1, true), false)
+    assert.equal(grantsAfter(leaseMs + driftMs, true), true)
+  })
+
   test('6.2: a leader steps down exactly when its quorum has been silent for an election timeout', () => {
     const node = new Lone()
     node.lead()

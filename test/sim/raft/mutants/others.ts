@@ -97,7 +97,7 @@ export const otherMutants: readonly Mutant[] = [
     edits: [
       edit(
         'election.ts',
-        "reason === 'leaderLost' ? config.leaseMs + config.driftMs :",
+        "reason === 'leaderLost' ? lostLeaderSilenceMs(raft) :",
         "reason === 'leaderLost' ? 0 :",
       ),
     ],
