@@ -88,7 +88,7 @@ function readAccess({ channels, prefixes }: ChannelSet): Access[] {
 }
 
 export const position = operation({
-  summary: 'the current revision, from which a subscription starts',
+  summary: 'find the revision at which a subscription starts',
   input: ONE,
   access: (input) => readAccess(setOf(input)),
   effect: 'read',
@@ -99,13 +99,13 @@ export const position = operation({
 })
 
 export const receive = operation({
-  summary: 'the messages of many channels',
+  summary: 'read the messages of many channels',
   input: {
-    channels: { type: 'array', items: { type: 'string' } },
-    prefixes: { type: 'array', items: { type: 'string' } },
+    channels: { type: 'array', items: { type: 'string' }, description: 'names of channels' },
+    prefixes: { type: 'array', items: { type: 'string' }, description: 'beginnings of such names' },
     after: ONE.after,
-    afterMark: { type: 'string', optional: true },
-    marks: { type: 'boolean', optional: true },
+    afterMark: { type: 'string', optional: true, description: 'the mark of that revision, as in a watch' },
+    marks: { type: 'boolean', optional: true, description: 'add a mark to each position' },
     heartbeatMs: HEARTBEAT,
   },
   access: readAccess,
@@ -119,7 +119,7 @@ export const receive = operation({
 })
 
 export const subscribeOne = operation({
-  summary: 'the messages of a channel, in order, as they are committed',
+  summary: 'read the messages of a channel, in order, as they are committed',
   input: { ...ONE, heartbeatMs: HEARTBEAT },
   access: (input) => readAccess(setOf(input)),
   effect: 'read',

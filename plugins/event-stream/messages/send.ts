@@ -62,9 +62,13 @@ export const publishOne = operation({
 export const send = operation({
   summary: 'commit the next messages of a publisher, each once',
   input: {
-    publisher: { type: 'string' },
-    previous: { type: 'integer', minimum: 0 },
-    messages: { type: 'value' },
+    publisher: { type: 'string', description: 'its random id, in digits' },
+    previous: {
+      type: 'integer',
+      minimum: 0,
+      description: 'the number of the message that must be applied first, or 0',
+    },
+    messages: { type: 'value', description: 'a list of [number, channel, message]' },
   },
   access: ({ publisher, messages }) => {
     if (!/^\d{1,20}$/.test(publisher)) throw invalidArgument('publisher', publisher, '1 to 20 digits')
