@@ -21,6 +21,7 @@
  * - `STOPPED`: this node has stopped; `cause` says why.
  * - `AbortError`: the signal aborted; `outcome` as above.
  */
+import type { FallbackMethods } from '../base/fallback-methods.ts'
 import type {
   CallOptions,
   ConditionalResult,
@@ -79,7 +80,7 @@ export interface StoreDefaults {
 }
 
 /** The store. Every value that it returns is a copy. Methods of plugins are in `StoreOperations`. */
-export interface Store extends StoreOperations {
+export interface Store extends StoreOperations, Omit<FallbackMethods, keyof StoreOperations> {
   /**
    * Sets `key` to `value`. When the promise resolves, the write is committed, the node that served the call has
    * applied it, and every later linearizable read sees it. With files and the default `storage.fsync`, a quorum has

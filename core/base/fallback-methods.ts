@@ -1,5 +1,9 @@
 /** Lets a built-in plugin gain a method whose name other plugins may have used: theirs then replaces it. */
 
+/** The types of these methods. A plugin's own declaration of the name in `StoreOperations` replaces one. */
+// oxlint-disable-next-line typescript/no-empty-object-type
+export interface FallbackMethods {}
+
 /** Registered, because two copies of the package may meet in one config. */
 const FALLBACK = Symbol.for('concord.fallbackMethod')
 

@@ -92,10 +92,15 @@ declare module '../../core/plugin.ts' {
   interface StoreOperations {
     watch: WatchMethod
     mirror: MirrorMethod
-    publish: PublishMethod
-    subscribe: SubscribeMethod
     history: HistoryMethod
     revert: RevertMethod
     compactHistory: CompactHistoryMethod
+  }
+}
+
+declare module '../../core/base/fallback-methods.ts' {
+  interface FallbackMethods {
+    publish: PublishMethod
+    subscribe: SubscribeMethod
   }
 }

@@ -129,7 +129,9 @@ async function operationsOf(name: string): Promise<Operations> {
 }
 
 function storeMethods(source: Source, operations: Operations): Method[] {
-  const typed = source.additionsTo('StoreOperations').flatMap((one) => addedMethods('db', one, operations))
+  const typed = ['StoreOperations', 'FallbackMethods']
+    .flatMap((name) => source.additionsTo(name))
+    .flatMap((one) => addedMethods('db', one, operations))
   const untyped = Object.entries(operations)
     .filter(([name]) => !typed.some(({ path }) => path === `db.${name}`))
     .map(([name, { summary }]) => {
