@@ -81,6 +81,8 @@ const CALLS: Readonly<Record<string, Call>> = {
   'limits.take': (db, { key, options }) => db.limit(key, { limit: 5, window: 3600, ...options }),
   'limits.count': (db, { key, options }) => db.limits.count({ key, by: 1, ttl: 3600, ...options }),
   'limits.reset': (db, { key, options }) => db.resetLimit(`${key}/counted`, options),
+  'pubsub.publish': (db, { key, options }) =>
+    db.pubsub.publish({ channel: key, message: large(), ...options }),
   'orders.place': (db, { key, options }) => ofOrders(db).place({ key, ...options }),
   'orders.note': (db, { key, options }) => ofOrders(db).note({ key, ...options }),
 }
@@ -104,6 +106,7 @@ const ROUTES: Readonly<Record<string, (attempt: Attempt) => { body?: unknown; he
   'POST /limits/take': ({ key }) => ({ body: { key, limit: 5, window: 3600 } }),
   'POST /limits/count': ({ key }) => ({ body: { key, by: 1, ttl: 3600 } }),
   'POST /limits/reset': ({ key }) => ({ body: { key: `${key}/counted` } }),
+  'POST /publish': ({ key }) => ({ body: { channel: key, message: large().text } }),
   'POST /orders/place': ({ key }) => ({ body: { key } }),
   'POST /orders/note': ({ key }) => ({ body: { key } }),
 }
