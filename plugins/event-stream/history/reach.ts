@@ -19,8 +19,13 @@ export async function checkReach({
   const { isKept } = await changes.lastBatch(newest)
   if (!isKept) return []
   const reading = changes.read({ after: oldest, needsPrefix: () => false, signal })
-  const { value: first } = await reading.next().finally(() => reading.return?.())
-  const reachMs = clusterTimeNow - (first?.clusterTime ?? clusterTimeNow)
+  let reachMs: number
+  try {
+    const { value: first } = await reading.next()
+    reachMs = clusterTimeNow - (first?.clusterTime ?? clusterTimeNow)
+  } finally {
+    await reading.return?.()
+  }
   // A young store, a restore and `compactHistory` leave a short history, too, but not a full one.
   const isShort = reachMs < LEAST_MS && oldest > 0 && changes.left(oldest) < FAR
   return [
