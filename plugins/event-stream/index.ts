@@ -11,13 +11,12 @@ import { revert } from './history/revert.ts'
 import type { CompactHistoryMethod, HistoryMethod, RevertMethod } from './history/types.ts'
 import { watchRoutes } from './http/routes.ts'
 import { Tickets } from './http/tickets.ts'
-import type { WatchMethod } from './methods.ts'
+import type { PublishMethod, SubscribeMethod, WatchMethod } from './methods.ts'
 import { methods } from './client-methods.ts'
 import { checkReach } from './history/reach.ts'
 import { position, receive, subscribeOne } from './messages/receive.ts'
 import { publishOne, send } from './messages/send.ts'
 import { slice } from './messages/slice.ts'
-import type { PublishMethod, SubscribeMethod } from './messages/types.ts'
 import type { MirrorMethod } from './mirror/types.ts'
 import { EqualSelections } from './equal-selections.ts'
 import { OpenWatches } from './open-watches.ts'
@@ -27,16 +26,8 @@ import { SnapshotLimiter } from './snapshot.ts'
 import { watch } from './watch.ts'
 import { LeaderContact } from './watching.ts'
 
-export type {
-  Watch,
-  WatchBatch,
-  WatchedChange,
-  WatchMethod,
-  WatchOptions,
-  WatchSelection,
-} from './methods.ts'
+export type * from './methods.ts'
 export type * from './history/types.ts'
-export type * from './messages/types.ts'
 export type * from './mirror/types.ts'
 export type { EventStream, EventStreamStats } from './service.ts'
 export type { Subscription } from './service.ts'

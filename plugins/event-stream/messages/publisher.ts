@@ -28,7 +28,7 @@ import {
   errorOfMessage,
   pubsubOf,
 } from './protocol.ts'
-import type { PublishResult, PublishOptions } from './types.ts'
+import type { PublishResult, PublishOptions } from '../methods.ts'
 
 /** Bound of the messages that are not committed yet. Each counts with its overhead. */
 const MAX_PENDING_BYTES = 64 * 1024 * 1024

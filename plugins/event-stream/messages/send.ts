@@ -17,7 +17,7 @@ import {
 import { type EventStream, watchingOf } from '../service.ts'
 import { MAX_BATCH, type SendOutcome, type SentMessage, checkChannel, errorOfMessage } from './protocol.ts'
 import { OUT_OF_ORDER, REPEATED, publisherKey } from './slice.ts'
-import type { PublishResult } from './types.ts'
+import type { PublishResult } from '../methods.ts'
 
 type Call = OperationCall<EventStream>
 

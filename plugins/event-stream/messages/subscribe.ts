@@ -13,7 +13,7 @@ import type { ChannelPattern } from './channel-index.ts'
 import { Hub } from './hub.ts'
 import { checkChannel, pubsubOf } from './protocol.ts'
 import { Subscriber } from './subscriber.ts'
-import type { MessageInfo, MessageSubscription, SubscribeOptions } from './types.ts'
+import type { MessageInfo, MessageSubscription, SubscribeOptions } from '../methods.ts'
 
 const checkOptions = optionsCheck({
   rules: {

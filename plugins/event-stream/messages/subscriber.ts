@@ -3,7 +3,7 @@ import { isDate, isMap, isSet, isUint8Array } from 'node:util/types'
 import { isThenable } from '../../../core/base/guards.ts'
 import type { Log, Revision } from '../../../core/plugin.ts'
 import type { ChannelPattern } from './channel-index.ts'
-import type { MessageInfo, SubscribeOptions } from './types.ts'
+import type { MessageInfo, SubscribeOptions } from '../methods.ts'
 
 interface Functions extends Pick<SubscribeOptions, 'onMissed' | 'onError'> {
   readonly handler: (message: unknown, info: MessageInfo) => unknown
