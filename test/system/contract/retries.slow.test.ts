@@ -29,6 +29,8 @@ const three = (key: string): string[] => [key, `${key}/2`, `${key}/3`]
 const isOne = (value: unknown): boolean => value === 1
 const ofOrders = (db: Store): Record<'place' | 'note', (input: object) => Promise<unknown>> =>
   (db as unknown as { orders: never }).orders
+const ofPubsub = (db: Store): Record<'publish', (input: object) => Promise<unknown>> =>
+  (db as unknown as { pubsub: never }).pubsub
 
 /** By the name of the operation, and after a space its form. */
 const CALLS: Readonly<Record<string, Call>> = {
@@ -82,7 +84,7 @@ const CALLS: Readonly<Record<string, Call>> = {
   'limits.count': (db, { key, options }) => db.limits.count({ key, by: 1, ttl: 3600, ...options }),
   'limits.reset': (db, { key, options }) => db.resetLimit(`${key}/counted`, options),
   'pubsub.publish': (db, { key, options }) =>
-    db.pubsub.publish({ channel: key, message: large(), ...options }),
+    ofPubsub(db).publish({ channel: key, message: large(), ...options }),
   'orders.place': (db, { key, options }) => ofOrders(db).place({ key, ...options }),
   'orders.note': (db, { key, options }) => ofOrders(db).note({ key, ...options }),
 }
