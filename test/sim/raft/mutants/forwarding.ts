@@ -57,6 +57,6 @@ export const forwardMutants: readonly Mutant[] = [
     FORWARD,
     'call.mayBeSkipped = true',
     'call.mayBeSkipped = false',
-    /snapshot/,
+    /may be in a snapshot/,
   ),
 ]
