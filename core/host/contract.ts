@@ -216,7 +216,7 @@ export interface PluginDefinition<
    */
   readonly managesMembers?: boolean | undefined
   /**
-   * What the plugin keeps among the users' keys, whoever writes it. `write` and `read` taps do not see these records, and a store
+   * The plugin's records in the users' key space, from any writer. `write` and `read` taps do not see these records, and a store
    * at its memory quota still accepts them, up to a 32nd of the quota. Default: nothing.
    */
   readonly records?: readonly RecordKind[] | undefined

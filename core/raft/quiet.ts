@@ -1,5 +1,5 @@
 /**
- * A leader is quiet while nobody uses it and every peer has its whole log. Its driver may then delay the next tick, and
+ * A leader is quiet while it gets no requests and every peer has its whole log. Its driver may then delay the next tick, and
  * with it the next heartbeat, for up to `quietMs`. No deadline moves: to the rest of the core that is a late tick. So a
  * lease ends when it always does, and the next read begins a round of its own.
  */
@@ -17,7 +17,7 @@ export interface Quiet {
   usedAtMs: number
   /** The leader was quiet when the last round began. */
   isQuiet: boolean
-  /** When the last such round began. The end of its lease is intended, and is no lapse. */
+  /** When the last such round began. The leader lets that round's lease expire on purpose. */
   roundAtMs: number
 }
 

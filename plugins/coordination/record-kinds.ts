@@ -1,4 +1,4 @@
-/** What the plugin keeps among the users' keys: tickets (locks/queue.ts), instances (registry.ts) and schedules (schedules/record.ts). */
+/** The plugin's records in the users' key space: tickets (locks/queue.ts), instances (registry.ts) and schedules (schedules/record.ts). */
 import type { RecordKind } from '../../core/plugin.ts'
 import { LOCKS } from './locks/queue.ts'
 import { hasFormat, SCHEDULES } from './schedules/record.ts'

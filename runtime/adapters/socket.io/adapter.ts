@@ -45,7 +45,7 @@ export function adapterClass(
     readonly #recovery: Recovery | undefined
     /** The other servers, as of the last request. */
     #others: ReadonlySet<string> = new Set()
-    /** By request id. `ClusterAdapter` only counts answers, whoever gives them. */
+    /** By request id. `ClusterAdapter` counts answers without checking which server sent them. */
     readonly #requests = new Map<string, Request>()
     /** With recovery, by socket id: the events of `socket.emit` that wait for their turn in the log. */
     readonly #unsent = new Map<string, Set<Envelope>>()

@@ -49,7 +49,7 @@ for (const [kind, options] of Object.entries({ fixed: {}, managed: AUTOPILOT }))
 
       cluster.slowDisk(name, HANG_MS)
       await writeFor(cluster, other, 4000)
-      assert.equal((await db.status()).ready, true, 'a short delay is no lag')
+      assert.equal((await db.status()).ready, true, 'the node stays ready during a short delay')
       assert.equal(await writeFor(cluster, other, 3000), 2)
       await assertLags(db)
       await assert.rejects(db.ready({ timeoutMs: 500 }), { code: 'NOT_READY', message: /its disk/ })
@@ -79,7 +79,7 @@ test('a majority stays ready while all disks are slow', async (t) => {
   assert.ok((await writeFor(cluster, db, 40_000)) >= 2)
 })
 
-test('a stall of the process is no lag of its disk', async (t) => {
+test('a node does not count a stall of its process as disk lag', async (t) => {
   const cluster = await start(t, { nodes: 1 })
   const { name, db } = cluster.nodes[0]!
   cluster.slowDisk(name, HANG_MS)

@@ -32,7 +32,7 @@ export const existsByLookup = (path: string): Promise<boolean> =>
     (error: unknown) => errorCode(error) === 'EEXIST',
   )
 
-/** Makes the next call on the path see the file that is there now, or that none is. */
+/** Refreshes the mount's cached lookup of the path, so that the next call sees its current state. */
 export async function refreshFile(path: string, disk: Disk = nodeDisk): Promise<void> {
   await list(dirname(path), disk)
   lookUp(path)
