@@ -2,7 +2,7 @@
  * Admits calls: runs the taps of plugins that authorize calls, and that rewrite the values of writes and reads.
  * The fast paths skip it when `hasNoWriteTaps` or `hasNoReadTaps` is set.
  */
-import { WriteOrder } from './write/write-order.ts'
+import { PostponedWrites } from './write/postponed-writes.ts'
 import { Writer } from '../codec/bytes.ts'
 import type { Call } from './call-options.ts'
 import { MEMORY, memoryIn } from './read-memory.ts'
@@ -59,7 +59,7 @@ export class Admission {
   /** No plugin taps `authorize` or `write`. Known once the hooks are sealed. */
   readonly hasNoWriteTaps: boolean
   /** The order of writes that are not ready yet. */
-  readonly writeOrder: WriteOrder
+  readonly postponedWrites: PostponedWrites
   /** The order of writes that were admitted by rights that may change. */
   readonly rightsOrder: RightsOrder
   /** Reused to encode commands without a header. */
@@ -99,7 +99,7 @@ export class Admission {
     this.#hooks = hooks
     this.#machine = machine
     this.replay = replay
-    this.writeOrder = new WriteOrder(limitBytes)
+    this.postponedWrites = new PostponedWrites(limitBytes)
     this.rightsOrder = new RightsOrder(limitBytes)
     this.authorizes = hooks.authorize.isUsed()
     this.hasNoWriteTaps = !hooks.authorize.isUsed() && !hooks.write.isUsed()

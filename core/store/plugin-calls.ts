@@ -8,7 +8,7 @@ import type { Admission, Admitted } from './admission.ts'
 import type { Call, CallRules, ReportedStart } from './call-options.ts'
 import type { ScanParts } from './scan/key-scan.ts'
 import type { PluginMethod } from './store-methods.ts'
-import type { CallOrder } from './write/call-order.ts'
+import type { CallOrder } from './order/call-order.ts'
 import type { HoldAnswer } from './write/held-answers.ts'
 
 /** What a store needs of the host. */

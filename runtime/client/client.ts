@@ -17,7 +17,7 @@ import { CallsInProgress } from '../../core/base/calls-in-progress.ts'
 import { withPluginsOf } from './known-hello.ts'
 import { WaitingCalls } from '../waiting/waiting-calls.ts'
 import { RequestValues } from './request-values.ts'
-import { WriteOrder } from './write-order.ts'
+import { SendOrder } from './send-order.ts'
 import type { NodeHello, RequestHead } from '../protocol/messages.ts'
 import type { Candidacy, ClosingNotice, HelloToStandby } from '../protocol/standby.ts'
 import { addAbortListener, removeAbortListener } from '../../core/base/abort-listeners.ts'
@@ -73,7 +73,7 @@ export class EndpointClient implements Links {
   /** Key locks of this client's transactions. */
   readonly locks: KeyLocks
   readonly values = new RequestValues()
-  readonly writeOrder: WriteOrder
+  readonly sendOrder: SendOrder
   /**
    * The node queues the transactions of its clients: a transaction waits there once it holds the lock in this
    * client.
@@ -127,7 +127,7 @@ export class EndpointClient implements Links {
     this.#entropy = entropy
     this.clock = clock
     this.locks = new KeyLocks(clock)
-    this.writeOrder = new WriteOrder(clock)
+    this.sendOrder = new SendOrder(clock)
     this.#waiting = new WaitingCalls({
       clock,
       maxCalls: MAX_WAITING,

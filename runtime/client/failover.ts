@@ -10,7 +10,7 @@ import { isTransformRefusal } from '../../core/hooks/tap-errors.ts'
 import { sleep } from '../../core/base/time.ts'
 import { restoredBetween } from './cluster-binding.ts'
 import type { ClientRequest, Link, Links, Reply } from './request.ts'
-import type { WriteOrder } from './write-order.ts'
+import type { SendOrder } from './send-order.ts'
 
 /** The pause after all endpoints have failed. */
 const PAUSE_MS = 100
@@ -29,11 +29,11 @@ export const LOST = codesOf(['connectionLost'], { also: ['STOPPED'] })
 interface FailoverLinks extends Links {
   /** `link` waits until there is a node again. */
   readonly isLazy?: boolean | undefined
-  readonly writeOrder?: WriteOrder | undefined
+  readonly sendOrder?: SendOrder | undefined
 }
 
 export async function sendWithFailover(links: FailoverLinks, request: ClientRequest): Promise<Reply> {
-  const order = request.isOrdered === true ? links.writeOrder : undefined
+  const order = request.isOrdered === true ? links.sendOrder : undefined
   const turn = order?.begin()
   let isUnknown = false
   let lastError: ConcordError | undefined

@@ -16,7 +16,7 @@ export interface ClientRequest {
   readonly values: readonly unknown[]
   /** Whether it may change something. This decides the outcome when it is lost. */
   readonly isWrite: boolean
-  /** A write that keeps its place among the writes of its client: see `WriteOrder`. */
+  /** A write that keeps its place among the writes of its client: see `SendOrder`. */
   readonly isOrdered?: boolean | undefined
   /** With a request id, a retry is safe. */
   readonly hasRequestId?: boolean | undefined

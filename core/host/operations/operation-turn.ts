@@ -18,7 +18,7 @@ import {
   type SharedPatience,
   type Turn,
   hasRunTooLong,
-} from '../../store/write/call-order.ts'
+} from '../../store/order/call-order.ts'
 import type { Operation } from './operation.ts'
 
 /** What the calls so far have shown of the operations that declare no order. One for each node. */

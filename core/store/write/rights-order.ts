@@ -7,7 +7,7 @@
 import { inMicrotask } from '../../base/deferred.ts'
 import { ConcordError } from '../../errors.ts'
 import type { RightsRevision } from '../../machine/index.ts'
-import { asPromise } from './write-order.ts'
+import { asPromise } from './postponed-writes.ts'
 
 /** Memory of a waiting write, besides its command. */
 const WAITING_BYTES = 512

@@ -3,7 +3,7 @@
  * command once, directly into the log entry that is being filled. `put` is the fast path through both steps.
  *
  * A command that cannot be proposed at once is encoded without its header (bare-command.ts), and later writes to its keys
- * wait for it (write-order.ts). A write whose permissions may change before it is applied has a rights revision
+ * wait for it (postponed-writes.ts). A write whose permissions may change before it is applied has a rights revision
  * (revocable-write.ts).
  */
 import type { Access, CallRequest, Write } from '../../api/hook-events.ts'
@@ -37,7 +37,7 @@ import {
 } from './revocable-write.ts'
 import { enableGuards, mustEnableGuards, withGuardAccess } from './guard.ts'
 import { type RequestedWrite, orFirstResult } from './retried-write.ts'
-import { asPromise } from './write-order.ts'
+import { asPromise } from './postponed-writes.ts'
 import { PostponedProposal } from '../../node/replicated-log.ts'
 
 /** Memory of a waiting call, and of each of its writes, besides keys and values. */
@@ -61,7 +61,7 @@ export function put(
   checkKey(key)
   const { admission } = backend
   const isPlain = admission.hasNoWriteTaps && call.requestId === undefined
-  if (isPlain && admission.writeOrder.isIdle && !mustEnableGuards(backend.log, call.guard))
+  if (isPlain && admission.postponedWrites.isIdle && !mustEnableGuards(backend.log, call.guard))
     return proposePut(backend, call, key, value, ttlMs, observer)
   return observe(write(backend, 'put', [{ op: 'put', key, value, ttlMs }], call, encodeOne), observer)
 }
@@ -123,7 +123,7 @@ function attempt<R>(backend: Backend, requested: RequestedWrite<R>, call: Call):
     ? afterEnablingGuards(backend, admitting, call)
     : admitting
   const isReady = !admission.needsWriteHooks(writes) && !(admitted instanceof Promise)
-  return isReady && admission.writeOrder.isTurnOf(call.options.token, writes)
+  return isReady && admission.postponedWrites.isTurnOf(call.options.token, writes)
     ? propose(backend, admitted, writes, call, encode, map)
     : writeInOrder(backend, operation, admitted, writes, call, encode, map)
 }
@@ -182,7 +182,7 @@ function writeInOrder<R>(
       ? writes.then((late) => compress(admitted, late))
       : compress(admitted, writes)
   }
-  return admission.writeOrder.inOrder(
+  return admission.postponedWrites.inOrder(
     { token: call.options.token, keys, bytes },
     () => (admitting instanceof Promise ? admitting.then(prepare) : prepare(admitting)),
     (turn) => log.within(turn, withGrace(original)),
@@ -273,7 +273,7 @@ function proposeWhenReady<R>(
     bytes: HELD_CALL_BYTES + bytes,
   }
   const deadline = <T>(work: Promise<T>): Promise<T> => log.within(work, withGrace(call))
-  return asPromise(() => admission.writeOrder.inOrder(pending, () => ready, deadline, proposeReady))
+  return asPromise(() => admission.postponedWrites.inOrder(pending, () => ready, deadline, proposeReady))
 }
 
 /** The last command in `writer`, from `start` on, and the call that it belongs to. */

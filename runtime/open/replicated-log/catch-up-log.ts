@@ -18,7 +18,7 @@ import {
   PostponedProposal,
 } from '../../../core/node/replicated-log.ts'
 import { type Observer, observe } from '../../../core/node/waiters.ts'
-import { asPromise } from '../../../core/store/write/write-order.ts'
+import { asPromise } from '../../../core/store/write/postponed-writes.ts'
 import type { Consistency, Member, MemberStatus } from '../../../core/api/types.ts'
 
 export class CatchUpLog implements ReplicatedLog {

@@ -3,13 +3,13 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { WriteOrder } from '../../../core/store/write/write-order.ts'
+import { PostponedWrites } from '../../../core/store/write/postponed-writes.ts'
 import { rejection } from '../../support/outcome.ts'
 
 const ever = <T>(work: Promise<T>): Promise<T> => work
 
 function world(limitBytes = 1024 * 1024) {
-  const arrivals = new WriteOrder(limitBytes)
+  const arrivals = new PostponedWrites(limitBytes)
   const gone: string[] = []
   const arrive = (token: string, keys: string[], ready: string | Promise<string>, bytes = 10) =>
     arrivals.inOrder(

@@ -15,7 +15,7 @@ export interface PendingWrite {
   readonly bytes: number
 }
 
-export class WriteOrder {
+export class PostponedWrites {
   readonly #limitBytes: number
   /** Memory of the writes that are not proposed yet, and of abandoned ones that a plugin is still processing. */
   #heldBytes = 0

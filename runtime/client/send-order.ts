@@ -22,7 +22,7 @@ export interface Turn {
   wake: (() => void) | undefined
 }
 
-export class WriteOrder {
+export class SendOrder {
   readonly #clock: Clock
   #count = 0
   #last: Turn | undefined
