@@ -132,6 +132,7 @@ export type {
   Scan,
   ScannedRecord,
   StatusReader,
+  Touched,
 } from './api/operations.ts'
 
 // Contract: replicated state (slices, indexes, the change log, backups)

@@ -166,3 +166,15 @@ export interface Scan<T> extends AsyncIterable<readonly T[]> {
   /** With `memory`: releases the last page now, for a reader that waits for something else before it requests the next. */
   releasePage(): void
 }
+
+/** A key, or all keys with a prefix, that a call of an operation reads or writes. It has exactly one of the two. */
+export interface Touched {
+  /** One key. */
+  readonly key?: Key | undefined
+  /** All keys that begin with this; `''` for all of the space. */
+  readonly prefix?: string | undefined
+  /** Any name for state of the plugin, usually the plugin's own name. Default: the keys of the application. */
+  readonly space?: string | undefined
+  /** The call only reads it, and so does not overlap other readers. Default false. */
+  readonly isRead?: boolean | undefined
+}

@@ -203,7 +203,7 @@ export class MethodRunner {
         if (!isStep) this.#throwIfClosed()
         return this.#start(loaded, name, store, given, release)
       }
-      return await this.order.inTurn(NO_DEADLINE, given, start, prepared)
+      return await this.order.inTurn(NO_DEADLINE, given, start, { prepared })
     } finally {
       release()
     }

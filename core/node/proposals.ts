@@ -25,7 +25,7 @@ import {
   type Waiter,
   deliver,
   expireIn,
-  observe,
+  relay,
   overwritten,
   rejectWaiter,
   skippedBySnapshot,
@@ -61,7 +61,7 @@ export function propose<R>(
   try {
     start = encodeInto(writer, encode)
   } catch (error) {
-    if (error instanceof PostponedProposal) return observe(error.instead(), observer) as Promise<R>
+    if (error instanceof PostponedProposal) return relay(error.instead(), observer) as Promise<R>
     return rejected(error, observer)
   }
   if (mayUseReserve) return addWaiter(node, start, deadline, map, observer)

@@ -33,6 +33,22 @@ export function observe<R>(answer: Promise<R>, observer: Observer | undefined): 
   return answer
 }
 
+/** Like `observe`, but returns a new promise, so that a rejection which the caller does not handle is still reported. */
+export function relay<R>(answer: Promise<R>, observer: Observer | undefined): Promise<R> {
+  if (observer === undefined) return answer
+  return answer.then(
+    (result) => {
+      observer.done(result)
+      observer.flush?.()
+      return result
+    },
+    (error: unknown) => {
+      observer.failed(error)
+      throw error
+    },
+  )
+}
+
 export interface Waiter {
   resolve: (result: unknown) => void
   /** Monotonic milliseconds. */

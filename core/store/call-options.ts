@@ -88,6 +88,8 @@ export interface Call {
   readonly record?: CallRecord | undefined
   /** See `CallRequest`. */
   readonly isDryRun?: boolean | undefined
+  /** For a step of an operation that reads before it commits: makes each commit in the order of the operation's caller. */
+  readonly inOrder?: (<R>(commit: () => Promise<R>) => Promise<R>) | undefined
 }
 
 /** A call that events report, before its options are validated. */

@@ -20,12 +20,12 @@ import type {
   Value,
 } from '../api/types.ts'
 import { nameKeyIn } from '../base/arguments.ts'
-import { copyArgument, copyOptions } from '../codec/copy-argument.ts'
+import { copyOptions } from '../codec/copy-argument.ts'
 import { checkKey } from '../codec/index.ts'
 import type { ConcordError } from '../errors.ts'
 import { openAt, recordAt } from '../machine/index.ts'
 import type { ReplicatedLog } from '../node/replicated-log.ts'
-import { observe } from '../node/waiters.ts'
+import { type Observer, observe } from '../node/waiters.ts'
 import type { CoreEvent } from '../telemetry.ts'
 import type { FollowedCall } from '../tracing.ts'
 import { type Admission, type Admitted, admitLinearizably } from './admission.ts'
@@ -41,9 +41,9 @@ import {
   mergeOptions,
 } from './call-options.ts'
 import { wantsEntries } from './entry-reads.ts'
-import { get, getEntry, isWritingTxn, put, txn } from './key-operations.ts'
+import { get, getEntry, put } from './key-operations.ts'
 import type { Backend, StoreOperation } from './operation.ts'
-import type { CalledStore, MethodCalls, PluginCalls, Step, StepObserver } from './plugin-calls.ts'
+import type { CalledStore, MethodCalls, PluginCalls } from './plugin-calls.ts'
 import { ABSENT, entryAt, localReads, readAccess, readEntries, slotFor, slotNow } from './read.ts'
 import { memoryIn } from './read-memory.ts'
 import { type CalledOn, ReportedCall, isInvalidCall } from './reported-call.ts'
@@ -54,6 +54,9 @@ import type { KeyLocks } from './txn/key-locks.ts'
 import { linearizable } from './txn/txn.ts'
 import { BufferRules } from './write/buffer-rules.ts'
 import type { CallOrder } from './order/call-order.ts'
+import { type CallScope, runInOrder } from './order/store-calls.ts'
+import { type Steps, type WriteStep, waitToRead } from './order/steps.ts'
+import type { UnfinishedCalls } from './unfinished-calls.ts'
 import type { HoldAnswer } from './write/held-answers.ts'
 import { put as runPut } from './write/write.ts'
 import { callerKeyOf } from './caller-key.ts'
@@ -71,7 +74,6 @@ import {
 import type { ReadHooks } from './read-hooks-of.ts'
 
 const ENTRIES = { name: 'entries', effect: 'read' } as const
-const CONDITIONAL: ReadonlySet<string> = new Set(['putIf', 'deleteIf', 'txn'])
 
 export interface KvParts extends Omit<Backend, 'buffers'> {
   readonly rules: CallRules
@@ -88,6 +90,8 @@ export interface KvParts extends Omit<Backend, 'buffers'> {
   readonly localRefusal?: (() => Error | undefined) | undefined
   /** Delays the results of calls that may write. */
   readonly hold?: HoldAnswer | undefined
+  /** Counts the calls of this store for a closing node. Default: it does not wait for them. */
+  readonly unfinished?: UnfinishedCalls | undefined
 }
 
 /** What distinguishes a store that was created for an operation. */
@@ -96,7 +100,7 @@ interface Scope {
   readonly onChange: () => void
   /** The name of the operation. */
   readonly within: string
-  readonly steps: StepObserver | undefined
+  readonly steps: Steps | undefined
 }
 
 function backendOf({ log, clock, admission, monitor, iterators, keyLocks, status, leave }: KvParts): Backend {
@@ -219,12 +223,16 @@ export class Kv extends StoreMethods {
     if (span !== undefined || this.#onChange !== undefined || order?.mustWait === true)
       return this.#call(span, put, key, value, options) as never
     const report = this.#startReport(put, this.#events.put, key, options)
+    const direct = order?.direct
+    if (report !== undefined) report.next = direct
+    const observer = report ?? direct
+    direct?.begin(typeof key === 'string' ? key : [])
     let result: Promise<PutResult>
     try {
-      result = runPut(this.#backend, this.#checkReported(put, options, report), key, value, report)
-      if (order !== undefined) order.lastWrite = result
+      result = runPut(this.#backend, this.#checkReported(put, options, report), key, value, observer)
+      if (!this.#admission.postponedWrites.isIdle) result = this.#unfinished?.write(result) ?? result
     } catch (error) {
-      result = rejectCall(error, key, report)
+      result = rejectCall(error, key, observer)
     }
     return this.#parts.hold === undefined ? result : this.#parts.hold(result)
   }
@@ -244,8 +252,8 @@ export class Kv extends StoreMethods {
     options: ReadOptions | undefined,
   ): Promise<unknown> {
     const span = this.#startSpan(operation.name)
-    if (span !== undefined) return this.#call(span, operation, key, options)
-    this.#scope?.steps?.began('read')
+    if (span !== undefined || waitToRead(this.#scope?.steps) !== undefined)
+      return this.#call(span, operation, key, options)
     const report = this.#startReport(operation, own, key, options)
     try {
       const given =
@@ -286,7 +294,6 @@ export class Kv extends StoreMethods {
     options: EntriesOptions | undefined,
     viewRevision: ViewRevision,
   ): AsyncGenerator<Entry<T>, undefined, undefined> {
-    this.#scope?.steps?.began('read')
     const span = this.#startSpan('entries')
     const record = callRecord(ENTRIES, this.#caller, this.#scope?.within)
     const hasListeners = span !== undefined || this.#events.isWanted()
@@ -296,6 +303,8 @@ export class Kv extends StoreMethods {
     try {
       const call = this.#check(options, OPTIONS.entries, { record })
       record.consistency = call.consistency
+      const waiting = waitToRead(this.#scope?.steps)
+      if (waiting !== undefined) await waiting
       for await (const entry of readEntries(this.#backend, call, viewRevision)) {
         records++
         yield entry as Entry<T>
@@ -332,16 +341,22 @@ export class Kv extends StoreMethods {
     second?: unknown,
     third?: unknown,
   ): Promise<unknown> {
+    const steps = this.#scope?.steps
+    const scope: CallScope = { order: this.#order, unfinished: this.#unfinished, steps, write: undefined }
     const result =
       span === undefined
-        ? this.#invoke(operation, first, second, third)
-        : span.run(() => this.#invoke(operation, first, second, third, span))
+        ? this.#invoke(scope, operation, first, second, third)
+        : span.run(() => this.#invoke(scope, operation, first, second, third, span))
     if (operation.effect === 'read') return result
     const held = this.#parts.hold === undefined ? result : this.#parts.hold(result)
-    return this.#onChange === undefined ? held : reportChange(held, this.#onChange)
+    if (this.#onChange === undefined) return held
+    const reported = reportChange(held, this.#onChange, scope.write)
+    if (scope.write !== undefined) scope.write.promise = reported
+    return reported
   }
 
   #invoke(
+    scope: CallScope,
     operation: StoreOperation,
     first: unknown,
     second: unknown,
@@ -349,54 +364,20 @@ export class Kv extends StoreMethods {
     span?: FollowedCall,
   ): Promise<unknown> {
     const { arity } = operation
-    const step = stepOf(operation, first)
-    const order = step === 'read' ? undefined : this.#order
-    const mustWait = order?.mustWait === true
-    const given = (arity === 0 ? first : arity === 1 ? second : third) as object | undefined
-    const options = mustWait ? copyOptions(given) : given
+    const options = (arity === 0 ? first : arity === 1 ? second : third) as object | undefined
     const own = operation.event === undefined ? undefined : this.#events.own(operation.event)
     const report = this.#startReport(operation, own, first, options, span)
     try {
       const call = this.#checkReported(operation, options, report)
-      const result = mustWait
-        ? this.#runInTurn(order, operation, call, copyArgument(first), copyArgument(second), step)
-        : this.#run(operation, call, first, second, step)
-      return observe(result, report)
+      return observe(runInOrder(scope, { backend: this.#backend, operation, call, first, second }), report)
     } catch (error) {
       return rejectCall(error, operation.keys?.(first as never), report)
     }
   }
 
-  #run(operation: StoreOperation, call: Call, first: unknown, second: unknown, step: Step): Promise<unknown> {
-    const steps = this.#scope?.steps
-    steps?.began(step)
-    const returned = operation.run(this.#backend, call, first as never, second as never)
-    const result = returned instanceof Promise ? returned : Promise.resolve(returned)
-    if (step === 'read') return result
-    // These read before they write, and wait for functions of the application, which may themselves wait for an operation.
-    const { condition, expected } = call.options
-    const takesLocks = typeof first === 'function' || condition !== undefined || expected !== undefined
-    if (takesLocks) return result
-    steps?.proposed(result)
-    if (this.#order !== undefined) this.#order.lastWrite = result
-    return result
-  }
-
-  #runInTurn(
-    order: CallOrder,
-    operation: StoreOperation,
-    call: Call,
-    first: unknown,
-    second: unknown,
-    step: Step,
-  ): Promise<unknown> {
-    return order.inTurn(call, [first, second], () => {
-      try {
-        return this.#run(operation, call, first, second, step)
-      } catch (error) {
-        throw nameKeyIn(error, operation.keys?.(first as never))
-      }
-    })
+  /** The steps of an operation are counted with it. */
+  get #unfinished(): UnfinishedCalls | undefined {
+    return this.#scope === undefined ? this.#parts.unfinished : undefined
   }
 
   /** Reports the start of a call, if its events have listeners or it is traced. */
@@ -425,7 +406,6 @@ export class Kv extends StoreMethods {
 
   /** An operation of a plugin. */
   override [INVOKE_PLUGIN](name: string, method: PluginMethod, given: unknown): unknown {
-    this.#scope?.steps?.began('read')
     this.#called ??= this.#asCalled()
     return this.#parts.operations.invoke(name, method, copyOptions(given), this.#called)
   }
@@ -465,6 +445,8 @@ export class Kv extends StoreMethods {
         return new Kv(this.#parts, undefined, merged, this.#backend, { onChange, within, steps })
       },
       order: this.#order,
+      steps: this.#scope?.steps,
+      unfinished: this.#unfinished,
       changed: this.#onChange,
       within: this.#scope?.within,
       hold: this.#parts.hold,
@@ -540,30 +522,30 @@ export class Kv extends StoreMethods {
   }
 }
 
-function stepOf(operation: StoreOperation, first: unknown): Step {
-  if ((operation.reportedAs?.(first as never) ?? operation).effect !== 'write') return 'read'
-  if (operation === txn && !isWritingTxn(first)) return 'read'
-  return CONDITIONAL.has(operation.name) ? 'conditional-write' : 'write'
-}
-
 function rejectCall(
   error: unknown,
   keys: Key | readonly Key[] | undefined,
-  report: ReportedCall | undefined,
+  observer: Observer | undefined,
 ): Promise<never> {
   const named = nameKeyIn(error, keys)
-  report?.failed(named)
+  observer?.failed(named)
   return Promise.reject(named)
 }
 
 /** Calls `changed` if the call has written something, or may have. */
-async function reportChange(result: Promise<unknown>, changed: () => void): Promise<unknown> {
+async function reportChange(
+  result: Promise<unknown>,
+  changed: () => void,
+  write?: WriteStep,
+): Promise<unknown> {
   try {
     const done = await result
     changed()
+    write?.done()
     return done
   } catch (error) {
     if ((error as Partial<ConcordError> | undefined)?.outcome === 'unknown') changed()
+    write?.failed()
     throw error
   }
 }

@@ -9,6 +9,8 @@ import type { Call, CallRules, ReportedStart } from './call-options.ts'
 import type { ScanParts } from './scan/key-scan.ts'
 import type { PluginMethod } from './store-methods.ts'
 import type { CallOrder } from './order/call-order.ts'
+import type { Steps } from './order/steps.ts'
+import type { UnfinishedCalls } from './unfinished-calls.ts'
 import type { HoldAnswer } from './write/held-answers.ts'
 
 /** What a store needs of the host. */
@@ -29,16 +31,6 @@ export interface MethodCalls {
   call(name: string, store: Store, given: readonly unknown[], isStep?: boolean): Promise<unknown> | undefined
 }
 
-/** A call that an operation makes. `read` also stands for a call of another operation. */
-export type Step = 'read' | 'write' | 'conditional-write'
-
-/** Follows the calls that an operation makes, for its place among the writes of its caller. */
-export interface StepObserver {
-  began(step: Step): void
-  /** A write has its place in the log, before those that are made from now on. */
-  proposed(result: Promise<unknown>): void
-}
-
 /** What a store provides for the operations that are called on it. */
 export interface CalledStore {
   readonly caller: Caller
@@ -48,9 +40,13 @@ export interface CalledStore {
   readonly admission: Admission
   readonly monitor: AccessMonitor
   /** Creates the store for `run` of an operation. `changed` is called when it has written something, or may have. */
-  scopedStore(operation: string, defaults: StoreDefaults, changed: () => void, steps?: StepObserver): Store
+  scopedStore(operation: string, defaults: StoreDefaults, changed: () => void, steps?: Steps): Store
   /** The order of the caller's writes. Undefined for plugins, which serve many callers, and within an operation. */
   readonly order: CallOrder | undefined
+  /** For a store that `scopedStore` created: orders the steps of its operation. */
+  readonly steps: Steps | undefined
+  /** Undefined if a closing node does not wait for the calls of this store. */
+  readonly unfinished: UnfinishedCalls | undefined
   /** For a store that `scopedStore` created: the operation that uses it. */
   readonly within: string | undefined
   /** Delays the results of calls that may write. */
@@ -63,7 +59,7 @@ export interface CalledStore {
   revision(): Revision
   /** Like `OperationCall.scan`, for this plugin, for a store with these defaults. */
   scan<T>(
-    parts: Pick<ScanParts, 'plugin' | 'clock' | 'onAdmitted'>,
+    parts: Pick<ScanParts, 'plugin' | 'clock' | 'onAdmitted' | 'steps'>,
     defaults: StoreDefaults,
     range: KeyRange,
     pick: (record: ScannedRecord) => T | undefined,

@@ -26,6 +26,8 @@ export class ReportedCall implements Observer {
   readonly record: CallRecord
   /** Monotonic time. */
   readonly startedMs: number
+  /** Receives the outcome too. */
+  next: Observer | undefined
   readonly #operation: StoreOperation
   readonly #own: CoreEvent<object> | undefined
   readonly #store: CalledOn
@@ -69,6 +71,7 @@ export class ReportedCall implements Observer {
     // The user's value may have a field `revision`; transaction functions report the revision themselves.
     const isOfUser = this.#operation.result === 'value' || this.#operation.result === 'values'
     if (!isOfUser) this.record.revision = revisionIn(result)
+    this.next?.done(result)
     this.#end(undefined)
   }
 
@@ -76,6 +79,7 @@ export class ReportedCall implements Observer {
     const { record } = this
     if (isInvalidCall(error)) record.actor ??= this.#store.actorOf(record.operation, this.#options)
     record.revision = undefined
+    this.next?.failed(error)
     this.#end(error)
     this.flush()
   }

@@ -55,6 +55,7 @@ export const operations = {
     access: [],
     effect: 'write',
     order: 'pipelined',
+    touches: () => [],
     guard: false,
     verb: false,
     route: { path: '/audit', tag, method: 'POST' },

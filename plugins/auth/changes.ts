@@ -16,7 +16,7 @@ import {
   type WriteOptions,
 } from '../../core/plugin.ts'
 import { type Decided, Draft } from './draft.ts'
-import { EPOCH } from './records.ts'
+import { EPOCH, ROLES, TOKENS, type TokenRecord } from './records.ts'
 
 /** Maximum number of changes in progress on a node. */
 const MAX_PENDING = 65_536
@@ -36,6 +36,8 @@ export interface Caller {
   readonly sources: readonly Key[]
   /** Aborts when the call has ended; the application has none. */
   readonly signal?: AbortSignal
+  /** See `OperationCall`; the application has none. */
+  readonly nextWriteIsLast?: () => void
 }
 
 /** Called again when the state has changed in the meantime, so it must have no effects. */
@@ -63,6 +65,7 @@ export class Changes {
   /** Resolves when the last queue that has asked for a turn has had it. */
   #lastTurn: Promise<void> = Promise.resolve()
   #turnsWanted = 0
+  #rolesOfTokens: { readonly epoch: number; readonly names: ReadonlySet<string> } | undefined
 
   constructor(ctx: Pick<Context, 'space' | 'clock'>) {
     this.#ctx = ctx
@@ -74,7 +77,44 @@ export class Changes {
    * @param subject the key that the change is about.
    * @throws `OVERLOADED` - too many changes are in progress. Otherwise like `decide`, or like a write.
    */
-  async make<R>(caller: Caller, subject: Key, decide: Decide<R>): Promise<R> {
+  make<R>(caller: Caller, subject: Key, decide: Decide<R>): Promise<R> {
+    return this.#whenCurrent(caller, subject, () => this.#enqueue(caller, decide))
+  }
+
+  /**
+   * Like `make`, for a new token or role. An operation gets a command of its own: a shared one would pass the writes that were
+   * called between its changes.
+   */
+  create<R>(caller: Caller, subject: Key, decide: Decide<R>): Promise<R> {
+    const { nextWriteIsLast } = caller
+    if (nextWriteIsLast === undefined) return this.make(caller, subject, decide)
+    return this.#whenCurrent(caller, subject, async () => {
+      const { space } = this.#ctx
+      const draft = new Draft(space, space.local.revision(EPOCH))
+      const decided = await decide(draft)
+      draft.add(decided)
+      // Later writes may need the permissions that the role gives to existing tokens.
+      if (!this.#isRoleOfToken(subject)) nextWriteIsLast()
+      const { succeeded } = await caller.space.txn(draft.request()!)
+      return succeeded ? decided.result : this.#enqueue(caller, decide)
+    })
+  }
+
+  /** Whether tokens name a role that does not exist. Only its deletion causes that, so they are read once in an epoch. */
+  #isRoleOfToken(key: Key): boolean {
+    if (!key.startsWith(ROLES)) return false
+    const { local } = this.#ctx.space
+    const epoch = local.revision(EPOCH)
+    if (this.#rolesOfTokens?.epoch !== epoch) {
+      const names = new Set<string>()
+      for (const { value } of local.scan<TokenRecord>({ prefix: TOKENS }))
+        for (const name of value.roles) names.add(name)
+      this.#rolesOfTokens = { epoch, names }
+    }
+    return this.#rolesOfTokens.names.has(key.slice(ROLES.length))
+  }
+
+  async #whenCurrent<R>(caller: Caller, subject: Key, change: () => Promise<R>): Promise<R> {
     if (this.#pending >= MAX_PENDING) {
       const text = `${MAX_PENDING} changes of tokens and roles are in progress, which is the limit; try again later`
       throw new ConcordError('OVERLOADED', text)
@@ -83,12 +123,16 @@ export class Changes {
     try {
       // After a linearizable read this node has applied everything acknowledged earlier, so a draft reads locally.
       await caller.space.get(subject)
-      const { promise, resolve, reject } = Promise.withResolvers<unknown>()
-      this.#add({ caller, decide, resolve, reject })
-      return (await promise) as R
+      return await change()
     } finally {
       this.#pending--
     }
+  }
+
+  #enqueue<R>(caller: Caller, decide: Decide<R>): Promise<R> {
+    return new Promise<unknown>((resolve, reject) =>
+      this.#add({ caller, decide, resolve, reject }),
+    ) as Promise<R>
   }
 
   #add(change: Change): void {

@@ -18,11 +18,12 @@ export const serviceFor = (call: Call): AuthService => factories.get(call.servic
 /** The application's own code, which needs no rights. */
 export const applicationIn = ({ space }: Context): Caller => ({ space, key: '', sources: [] })
 
-const callerOf = ({ space, store, signal, token }: Call, known: KnownTokens): Caller => ({
+const callerOf = ({ space, store, signal, token, nextWriteIsLast }: Call, known: KnownTokens): Caller => ({
   space,
   key: callerKey(store),
   sources: token === undefined ? [] : known.sourcesOf(token),
   signal,
+  nextWriteIsLast,
 })
 
 export function reportingService(

@@ -42,7 +42,7 @@ export const roleOperations = {
     input: { name: { type: 'string', description: 'name of the role' }, grants },
     access: admin,
     effect: 'write',
-    order: 'grouped',
+    touches: ({ name }) => [{ space: 'roles', key: name }],
     isAdminChange: true,
     target: ['name'],
     result: roleSchema,

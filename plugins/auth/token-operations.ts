@@ -49,7 +49,7 @@ export const tokenOperations = {
     },
     access: admin,
     effect: 'write',
-    order: 'grouped',
+    touches: (input) => (input.roles ?? []).map((key) => ({ space: 'roles', key, isRead: true })),
     isAdminChange: true,
     target: ['name'],
     result: shownOnceSchema,

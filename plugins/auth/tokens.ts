@@ -34,7 +34,7 @@ export class Tokens {
     checkSeconds(ttl, 'ttl')
     const plain = await this.#recordOf(token, given, by)
     const record: TokenRecord = ttl === undefined ? plain : { ...plain, expires: true }
-    await this.#change(token.id, async (draft) => {
+    await this.#changes.create(this.#caller, TOKENS + token.id, async (draft) => {
       if (draft.get(TOKENS + token.id) !== undefined)
         throw changeRefused('a token with this id already exists')
       for (const role of record.roles) checkRoleExists(draft, this.#ctx.space, role)

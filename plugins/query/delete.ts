@@ -114,7 +114,7 @@ async function checkPattern(pattern: unknown): Promise<void> {
 }
 
 export async function deleteWhere(
-  call: Call & Pick<OperationCall, 'store'>,
+  call: Call & Pick<OperationCall, 'store' | 'nextWriteIsLast'>,
   input: DeletionInput,
 ): Promise<Deletion> {
   await checkIsIntended(input)
@@ -127,10 +127,14 @@ export async function deleteWhere(
     search.matches > offset ? { key, revision } : undefined,
   )
   try {
+    // One page behind the scan, to know which batch is the last.
+    let previous: readonly Candidate[] = []
     for await (const page of scan) {
       for (const { key } of page) report.add(key)
-      await batches.delete(page)
+      await batches.delete(previous)
+      previous = page
     }
+    await batches.delete(previous, call.nextWriteIsLast)
   } catch (error) {
     throw withDeletedCount(error, batches.deleted)
   } finally {
@@ -182,9 +186,10 @@ class Batches {
     this.#unchanged = readUnchanged
   }
 
-  async delete(keys: readonly Candidate[]): Promise<void> {
+  async delete(keys: readonly Candidate[], beforeLast?: () => void): Promise<void> {
     for (let at = 0; at < keys.length;) {
       const batch = keys.slice(at, at + this.#size)
+      if (at + batch.length === keys.length) beforeLast?.()
       try {
         await this.#deleteUnchanged(batch)
         at += batch.length

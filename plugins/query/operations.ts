@@ -183,6 +183,9 @@ export const operations = {
     },
     access: deleteAccess,
     effect: 'write',
+    // A long deletion must not time out the writes to its prefix. It spares the keys that they change.
+    order: 'exclusive',
+    touches: (input) => [{ prefix: boundsOf(input).prefix, isRead: input.dryRun }],
     strict: true,
     result: deletionSchema,
     verb: { ...verb, confirm: 'Delete all keys that match? --dry-run shows which.' },
@@ -200,8 +203,10 @@ function deleteInTurn(
   call: PluginCall,
   input: Parameters<typeof deleteWhere>[1],
 ): ReturnType<typeof deleteWhere> {
-  const { service, signal, store } = call
+  const { service, signal, store, nextWriteIsLast } = call
   if (!deletions.has(service)) deletions.set(service, new OneAtATime())
   const key = inspect(input, { depth: null })
-  return deletions.get(service)!.run(key, signal, () => deleteWhere({ ...searchCallOf(call), store }, input))
+  return deletions
+    .get(service)!
+    .run(key, signal, () => deleteWhere({ ...searchCallOf(call), store, nextWriteIsLast }, input))
 }

@@ -12,6 +12,8 @@ import { CallEvents } from '../../core/store/call-events.ts'
 import { AccessMonitor } from '../../core/store/access-monitor.ts'
 import { Admission } from '../../core/store/admission.ts'
 import { holdingAnswers } from '../../core/store/write/held-answers.ts'
+import { OrderWarnings } from '../../core/host/operations/order-warnings.ts'
+import { UnfinishedCalls } from '../../core/store/unfinished-calls.ts'
 import { CallOrder } from '../../core/store/order/call-order.ts'
 import { KeyLocks } from '../../core/store/txn/key-locks.ts'
 import { ConcordError } from '../../core/errors.ts'
@@ -138,6 +140,7 @@ export interface NodeControl {
   readonly forPlugins: Kv
   /** For plugins that call as the application does, on behalf of many callers. */
   readonly asApplication: Kv
+  readonly orderWarnings: OrderWarnings
   /** For clients in other processes. */
   readonly forClients: EndpointNode
   /** The error for clients in other processes, if they are refused, as far as is known yet. */
@@ -192,7 +195,9 @@ export class OpenNode extends Kv implements Concord {
     const { tokenPlugin } = config
     const isForgotten = tokenPlugin !== undefined && config.plugins[tokenPlugin] === undefined
     const events = new CallEvents(parts.telemetry, rules.nowMs)
-    const operations = new OperationCalls(host.operations, events, parts.clock, parts.reads)
+    const orderWarnings = new OrderWarnings(parts.nodeLog.log)
+    const operations = new OperationCalls(host.operations, events, parts.clock, parts.reads, orderWarnings)
+    const unfinished = new UnfinishedCalls()
     const iterators = createBudget(config.limits.iteratorBytes)
     const isOnPostgres = postgresIn(config) !== undefined
     const hasOthers = config.cluster !== undefined || isOnPostgres
@@ -232,7 +237,7 @@ export class OpenNode extends Kv implements Concord {
       replicatedLog.readPoint('strong', 0, { deadlineMs: rules.nowMs() + rules.timeoutMs })
     // Arguments take more memory than the commands that are encoded from them.
     const order = new CallOrder(parts.clock, 2 * queueBytes, reachLog)
-    super({ ...shared, refusal: () => this.#refusal() }, order)
+    super({ ...shared, unfinished, refusal: () => this.#refusal() }, order)
     const forPlugins = new Kv({
       ...shared,
       rules: { ...rules, caller: 'plugin' },
@@ -242,11 +247,12 @@ export class OpenNode extends Kv implements Concord {
       {
         ...shared,
         rules: { ...rules, caller: 'client' },
+        unfinished,
         refusal: () => this.#refusal(),
       },
       order.another(),
     )
-    this.#control = OpenNode.#controlOf(this, forPlugins, withVerbs(forClients, host))
+    this.#control = OpenNode.#controlOf(this, forPlugins, withVerbs(forClients, host), orderWarnings)
     const limits = memoryLimits(config, memoryOfProcess())
     this.#readers = new OpenReaders(parts.clock, iterators, () => replicatedLog.machine, limits)
     this.#parts = parts
@@ -261,6 +267,7 @@ export class OpenNode extends Kv implements Concord {
       replicatedLog,
       storage,
       operations,
+      unfinished,
       onStopping: (why) => parts.run?.stopping(this, why) === true,
       closeReaders: () => {
         this.#readers.close()
@@ -323,8 +330,14 @@ export class OpenNode extends Kv implements Concord {
     return this.#control
   }
 
-  static #controlOf(node: OpenNode, forPlugins: Kv, forClients: EndpointNode): NodeControl {
+  static #controlOf(
+    node: OpenNode,
+    forPlugins: Kv,
+    forClients: EndpointNode,
+    orderWarnings: OrderWarnings,
+  ): NodeControl {
     return {
+      orderWarnings,
       forPlugins,
       asApplication: node[FOR_ANOTHER_CALLER](false),
       forClients,

@@ -8,6 +8,7 @@ import type { ManagedParts } from './managed/managed-parts.ts'
 import type { ManagedLog } from '../../core/node/replicated-log.ts'
 import { stoppedError } from '../../core/node/state-errors.ts'
 import type { Clock, Failure, Timer } from '../../core/ports.ts'
+import type { UnfinishedCalls } from '../../core/store/unfinished-calls.ts'
 import type { ResolvedConfig } from '../config/index.ts'
 import type { Sessions } from '../server/sessions.ts'
 import type { Endpoint } from '../server/socket-server.ts'
@@ -28,6 +29,7 @@ export interface ShutdownParts {
   readonly storage: NodeStorage
   readonly managed?: ManagedParts | undefined
   readonly operations: OperationCalls
+  readonly unfinished: UnfinishedCalls
   /** See `NodeRun.stopping`. */
   readonly onStopping: (why: Closed) => boolean
   /** Ends the iterators and streams that are still open. */
@@ -146,12 +148,10 @@ export class Shutdown {
     this.#parts.managed?.stop()
     let leftMs = Math.min(methods.shutdownLeftMs, this.#handleMethods?.shutdownLeftMs ?? Infinity)
     // Before the plugins drain: the further steps of an operation need them.
-    const finishing = why.error === undefined ? operations.finish(leftMs) : undefined
+    const finishing = why.error === undefined ? this.#parts.unfinished.finish(clock, leftMs) : undefined
     if (finishing !== undefined) {
       const fromMs = clock.monotonicMs()
       await finishing
-      // Lets the writes that have waited for these operations reach the log.
-      await replicatedLog.pause()
       // A short rest is what a job has left already, and is not granted in full a second time.
       leftMs = Math.max(
         leftMs - Math.floor(clock.monotonicMs() - fromMs),

@@ -12,7 +12,7 @@ import type { Clock } from '../../ports.ts'
 import type { Monitoring } from '../../store/access-monitor.ts'
 import type { Admitted } from '../../store/admission.ts'
 import type { Call } from '../../store/call-options.ts'
-import type { CalledStore, StepObserver } from '../../store/plugin-calls.ts'
+import type { CalledStore } from '../../store/plugin-calls.ts'
 import type { ReadBudget } from '../../store/read-budget.ts'
 import { ReadMemory } from '../../store/read-memory.ts'
 import { fingerprintOf } from '../../store/write/copied-values.ts'
@@ -22,6 +22,7 @@ import type { CallerState, WriteAuthority } from '../state/space.ts'
 import { CallRights } from './call-rights.ts'
 import type { OperationCall } from './operation.ts'
 import type { Registered } from './operation-calls.ts'
+import type { OperationTurn } from './operation-turn.ts'
 import type { CallSignals } from './running-calls.ts'
 import { TappedMemory } from './tapped-memory.ts'
 
@@ -49,8 +50,8 @@ export class AdmittedCall implements WriteAuthority, FieldMaker<OperationCall> {
   readonly call: Call
   readonly input: object
   readonly rights: CallRights
-  /** Set before `run`. */
-  steps: StepObserver | undefined
+  /** Set before `run`, if the call is ordered. */
+  steps: OperationTurn | undefined
   readonly #checked: CheckedCall
   readonly #admitted: Admitted | undefined
   readonly #admittedMs: number
@@ -99,9 +100,11 @@ export class AdmittedCall implements WriteAuthority, FieldMaker<OperationCall> {
         scan: LAZY,
         memory: LAZY,
         pause: LAZY,
+        nextWriteIsLast: LAZY,
       },
       this,
     )
+    if (this.steps !== undefined) return this.steps.run(call, this.input)
     return registered.operation.run(call as never, this.input as never)
   }
 
@@ -130,6 +133,8 @@ export class AdmittedCall implements WriteAuthority, FieldMaker<OperationCall> {
         return this.#beforeWriteHooks.bind(this)
       case 'pause':
         return newPause(clock, this.#admittedMs)
+      case 'nextWriteIsLast':
+        return () => this.steps?.nextWriteIsLast()
       default:
         throw new TypeError(`${registered.name}: call.${name} is not lazy`)
     }
@@ -224,7 +229,12 @@ export class AdmittedCall implements WriteAuthority, FieldMaker<OperationCall> {
     const { registered, store, clock } = this.#checked
     const onAdmitted = (admitted: Admitted): void => this.rights.onScan(admitted)
     const counted = range.memory instanceof TappedMemory ? { ...range, memory: range.memory.counted } : range
-    return store.scan({ plugin: registered.plugin, clock, onAdmitted }, this.#storeDefaults(), counted, pick)
+    return store.scan(
+      { plugin: registered.plugin, clock, onAdmitted, steps: this.steps },
+      this.#storeDefaults(),
+      counted,
+      pick,
+    )
   }
 
   #afterReadHooks(stored: Parameters<OperationCall['afterReadHooks']>[0]): unknown {

@@ -4,8 +4,6 @@
  * call the store's method, which calls this.
  */
 import { describe } from '../../base/arguments.ts'
-import { within } from '../../base/deadline.ts'
-import { withDeadline } from '../../base/time.ts'
 import { AbortError, ConcordError, messageOf } from '../../errors.ts'
 import { AdmittedCall, type CheckedCall, newPause } from './admitted-call.ts'
 import type { Access } from '../../api/hook-events.ts'
@@ -14,10 +12,13 @@ import type { CalledStore, PluginCalls } from '../../store/plugin-calls.ts'
 import { type Fields, type Operation, targetIn } from './operation.ts'
 import { checkDefined, checkInput, refuseLocalFields, toleratedFields } from './operation-input.ts'
 import { acceptsGuard } from './operation-guard.ts'
-import { OperationTurn, type SeenWrites, takesTurn } from './operation-turn.ts'
+import { takesTurn } from './operation-order.ts'
+import { OperationTurn } from './operation-turn.ts'
+import type { OrderWarnings } from './order-warnings.ts'
+import { waitToRead } from '../../store/order/steps.ts'
 import { OpenStreams, StreamSource } from './open-streams.ts'
-import { type CallSignals, RunningCall, RunningCalls, timedOut } from './running-calls.ts'
-import { CallsInProgress } from '../../base/calls-in-progress.ts'
+import { type CallSignals, RunningCall, RunningCalls } from './running-calls.ts'
+import type { CallsInProgress } from '../../base/calls-in-progress.ts'
 import type { Clock } from '../../ports.ts'
 import {
   type BegunCall,
@@ -55,8 +56,6 @@ export interface Registered {
 export const BESIDE_INPUT: ReadonlySet<string> = new Set([...OPTIONS.read, 'requestId'])
 const WITH_REQUEST_ID: ReadonlySet<string> = new Set([...OPTIONS.with, 'requestId'])
 const NO_FIELDS = {}
-/** How long a closing node waits for operations that only read. One that takes longer may be waiting for a change. */
-const READS_AT_CLOSE_MS = 1000
 
 /** A call of an operation, as it was made. */
 interface Called {
@@ -67,6 +66,8 @@ interface Called {
   readonly isReported: boolean
   /** Only for a stream. */
   readonly monitoring: Monitoring | undefined
+  /** Set once the input is valid, if the call is ordered. */
+  turn: OperationTurn | undefined
 }
 
 /** All operations of the plugins of one node. */
@@ -79,16 +80,16 @@ export class OperationCalls implements PluginCalls {
   readonly #streams = new OpenStreams()
   /** Calls in progress that return a promise. */
   readonly #running: RunningCalls
-  readonly #seenWrites: SeenWrites = new Map()
-  /** The calls that `finish` waits for. */
-  readonly #unfinished = { reads: new CallsInProgress(), writes: new CallsInProgress() }
+  readonly #warnings: OrderWarnings
 
   constructor(
     operations: ReadonlyMap<string, Registered>,
     events: CallEvents,
     clock: Clock,
     reads: ReadBudget,
+    warnings: OrderWarnings,
   ) {
+    this.#warnings = warnings
     this.#reads = reads
     this.#operations = operations
     this.#events = events
@@ -103,24 +104,6 @@ export class OperationCalls implements PluginCalls {
   close(error: ConcordError, scope: 'others' | 'all'): void {
     if (scope === 'all') this.#running.close(error)
     this.#streams.end(error, (caller) => scope === 'all' || caller !== 'plugin')
-  }
-
-  /** Resolves when the calls in progress have ended, at the latest after `limitMs`. Undefined if there are none. */
-  finish(limitMs: number): Promise<unknown> | undefined {
-    const { reads, writes } = this.#unfinished
-    if (limitMs === 0 || reads.size + writes.size === 0) return undefined
-    return Promise.all([
-      withDeadline(this.#clock, Math.min(limitMs, READS_AT_CLOSE_MS), reads.idle(), () => undefined),
-      withDeadline(this.#clock, limitMs, writes.idle(), () => undefined),
-    ])
-  }
-
-  /** Undefined for a call that a closing node ends: one of a plugin, a long read, and a long call of another process. */
-  #countOf({ effect, timeoutMs }: Operation, store: CalledStore): CallsInProgress | undefined {
-    const { caller } = store
-    if (caller === 'plugin' || store.within !== undefined) return undefined
-    if (effect === 'read') return timeoutMs === undefined ? this.#unfinished.reads : undefined
-    return timeoutMs === undefined || caller === 'application' ? this.#unfinished.writes : undefined
   }
 
   whileAuthorized<T>(source: AsyncIterable<T>, admitted: Admitted, store: CalledStore): AsyncIterable<T> {
@@ -157,6 +140,7 @@ export class OperationCalls implements PluginCalls {
             record,
             isReported: begun !== undefined,
             monitoring: undefined,
+            turn: undefined,
           })
     if (begun !== undefined) {
       result.then(
@@ -191,32 +175,26 @@ export class OperationCalls implements PluginCalls {
     const calledAt = store.revision()
     const running = new RunningCall(one.name)
     const startedMs = this.#clock.monotonicMs()
-    const { order } = store
-    const turn =
-      order && takesTurn(one.operation)
-        ? new OperationTurn(order, one.name, one.operation, this.#seenWrites)
-        : undefined
-    const unfinished = this.#countOf(one.operation, store)
+    const unfinished = countOf(one.operation, store)
     unfinished?.begin()
     let admitted: AdmittedCall
     try {
+      const asStep = waitAsStep(one.operation, store)
       // Awaited even if the call is admitted at once: `run` never begins within the caller's own code.
       admitted = await this.#admit(one, called, running, startedMs)
-      const waiting = turn?.wait(admitted.call)
+      const waiting = called.turn?.waitToStart() ?? asStep
       if (waiting !== undefined) await waiting
-      const earlierWrite = turn?.begin()
-      if (earlierWrite !== undefined) await afterWrite(this.#clock, earlierWrite, admitted.call, one.name)
     } catch (error) {
-      turn?.end(false)
+      called.turn?.end()
       unfinished?.end()
       throw error
     }
+    const { turn } = called
     admitted.steps = turn
     this.#running.begin(running, admitted.call)
     let failure: unknown
     try {
       const returned = admitted.run(calledAt)
-      turn?.returned()
       const returnedMs = this.#clock.monotonicMs()
       const pending = this.#running.wait(running, returned, returnedMs)
       const result = pending === undefined ? returned : await pending
@@ -237,7 +215,7 @@ export class OperationCalls implements PluginCalls {
     } finally {
       this.#running.end(running, failure)
       admitted.detachMemory()
-      turn?.end(failure === undefined)
+      turn?.end()
       unfinished?.end()
     }
   }
@@ -261,12 +239,14 @@ export class OperationCalls implements PluginCalls {
       const source = new StreamSource(begun?.ended)
       this.#streams.add(record, stream, store.caller, source.dropped)
       monitoring = store.monitor.start(stream)
+      const asStep = waitAsStep(one.operation, store)
       const admitted = await this.#admit(
         one,
-        { given, store, record, isReported: true, monitoring },
+        { given, store, record, isReported: true, monitoring, turn: undefined },
         { real: signal, light: signal },
         this.#clock.monotonicMs(),
       )
+      if (asStep !== undefined) await asStep
       const { call, input, rights } = admitted
       stream.endWith(call.signal)
       let isOpened = false
@@ -307,10 +287,11 @@ export class OperationCalls implements PluginCalls {
    */
   #admit(
     one: Registered,
-    { given, store, record, isReported, monitoring }: Called,
+    called: Called,
     signals: CallSignals,
     nowMs: number,
   ): AdmittedCall | Promise<AdmittedCall> {
+    const { given, store, record, isReported, monitoring } = called
     const { name, operation } = one
     const { options, input: fields } = splitGiven(
       name,
@@ -351,6 +332,8 @@ export class OperationCalls implements PluginCalls {
       isDryRun: (input as { readonly dryRun?: unknown }).dryRun === true,
     }
     const access = accessOf(operation, input)
+    if (store.order !== undefined && takesTurn(operation) && operation.stream !== true)
+      called.turn = new OperationTurn(store.order, one, call, input, this.#warnings)
     // The calls that `run` makes are authorized, but the events of this call name its caller, too.
     if (access === undefined) record.actor = store.actorOf(name, options)
     const admitting =
@@ -373,10 +356,18 @@ export class OperationCalls implements PluginCalls {
   }
 }
 
-/** Resolves when an earlier write has ended, whatever its outcome. */
-function afterWrite(clock: Clock, write: Promise<unknown>, call: Call, name: string): Promise<unknown> {
-  return within(clock, call, Promise.allSettled([write]), () => timedOut(name))
+/** Undefined for a call that a closing node ends: one of a plugin, a long read, and a long call of another process. */
+function countOf(
+  { effect, timeoutMs }: Operation,
+  { unfinished, caller }: CalledStore,
+): CallsInProgress | undefined {
+  if (effect === 'read') return timeoutMs === undefined ? unfinished?.reads : undefined
+  return timeoutMs === undefined || caller === 'application' ? unfinished?.writes : undefined
 }
+
+/** An operation that another one calls has no turn of its own: it waits like a read and a write of that one. */
+const waitAsStep = ({ effect }: Operation, { steps }: CalledStore): Promise<void> | undefined =>
+  waitToRead(steps) ?? (effect === 'read' ? undefined : steps?.waitToWrite())
 
 async function admittedLater(checked: CheckedCall, admitting: Promise<Admitted>): Promise<AdmittedCall> {
   return new AdmittedCall(checked, await admitting, checked.clock.monotonicMs())

@@ -3,6 +3,7 @@ import { checkFields, isPlainObject, invalid, CORE_FLAGS, CORE_VERBS } from '../
 import type { OperationNames } from '../contract.ts'
 import type { AnyDefinition } from '../definition.ts'
 import { checkInput } from './operation-input.ts'
+import { checkOrder } from './operation-order.ts'
 import { type Field, type Fields, isRequired, kebab } from './operation.ts'
 import { PERMISSIONS } from '../routes/routes.ts'
 
@@ -15,6 +16,7 @@ const FIELDS = [
   'isFallback',
   'passes',
   'order',
+  'touches',
   'target',
   'isPart',
   'isRefusal',
@@ -36,7 +38,6 @@ const FIELD_NAME = /^[a-z][a-zA-Z0-9]*$/
 const VERB = /^[a-z][a-z0-9-]*( [a-z][a-z0-9-]*)*$/
 const FIELDS_OF_INPUT = 'names of fields of its input'
 const ITEMS: readonly unknown[] = ['string', 'number', 'integer']
-const ORDERS: readonly unknown[] = ['exclusive', 'pipelined', 'grouped']
 const EFFECTS: readonly unknown[] = ['read', 'write', 'cluster']
 
 /** The keywords of each type of field, besides `description` and `optional`. */
@@ -87,11 +88,12 @@ export function checkOperations(plugin: string, operations: unknown): void {
       throw invalid(plugin, `${at}.summary`, summary, 'a sentence for the help')
     if (!EFFECTS.includes(effect)) throw invalid(plugin, `${at}.effect`, effect, EFFECTS.join(', '))
     if (typeof run !== 'function') throw invalid(plugin, `${at}.run`, run, 'a function')
-    const { timeoutMs, isPart, isRefusal, passes, order } = operation
+    const { timeoutMs, isPart, isRefusal, passes, order, touches } = operation
     if (isRefusal !== undefined && typeof isRefusal !== 'function')
       throw invalid(plugin, `${at}.isRefusal`, isRefusal, 'a function of the result')
-    if (order !== undefined && !ORDERS.includes(order))
-      throw invalid(plugin, `${at}.order`, order, ORDERS.join(', '))
+    if (typeof order !== 'function') checkOrder(plugin, name, order, touches)
+    if (touches !== undefined && typeof touches !== 'function')
+      throw invalid(plugin, `${at}.touches`, touches, 'a function of the input')
     if (isPart !== undefined && typeof isPart !== 'function')
       throw invalid(plugin, `${at}.isPart`, isPart, 'a function of the input')
     if (timeoutMs !== undefined && !(Number.isSafeInteger(timeoutMs) && (timeoutMs as number) > 0))

@@ -1,114 +1,191 @@
 /**
- * The place of one call of an operation among the writes of its caller.
+ * Follows the reads and writes of one call of an operation, and tells the order of its caller (store/order/call-order.ts) when
+ * later writes may proceed:
  *
- *   exclusive   `run` begins when the earlier writes are applied, so its reads see them. Later writes wait until it has ended.
- *   pipelined   `run` begins when the earlier writes are proposed. Later ones follow the write with which it begins, so all
- *               of them share entries of the log.
- *   grouped     like exclusive, but adjacent calls of the operation run together, and its plugin keeps their order.
- *
- * An operation that declares none is exclusive until a call has shown that it consists of one unconditional write, and for
- * good once a call has done anything else. Two exceptions keep it from delaying its caller again and again. It is pipelined
- * while its calls overlap, once a call behind one of them has waited for a second. And it is pipelined for good once a call has
- * lost its turn and written nothing through `call`: it writes through the store of its caller, and so has waited for itself.
+ *   - when the call has ended;
+ *   - when the write after `call.nextWriteIsLast()` is proposed;
+ *   - when the writes are proposed that `run` has begun before it returned, if it is `pipelined` or has returned its only write.
  */
-import type { Deadline } from '../../base/time.ts'
-import type { Step, StepObserver } from '../../store/plugin-calls.ts'
-import {
-  type CallOrder,
-  type SharedPatience,
-  type Turn,
-  hasRunTooLong,
-} from '../../store/order/call-order.ts'
-import type { Operation } from './operation.ts'
+import type { Touched } from '../../api/operations.ts'
+import type { Key } from '../../api/types.ts'
+import { isThenable } from '../../base/guards.ts'
+import type { Call } from '../../store/call-options.ts'
+import type { CallOrder } from '../../store/order/call-order.ts'
+import type { Touches } from '../../store/order/overlaps.ts'
+import { type Steps, type WriteStep, startingCall } from '../../store/order/steps.ts'
+import { withGuards } from '../../store/order/touches.ts'
+import type { Step, Turn } from '../../store/order/turn.ts'
+import type { Registered } from './operation-calls.ts'
+import { declaredTouches, rulesOf } from './operation-order.ts'
+import type { OrderWarnings } from './order-warnings.ts'
 
-/** What the calls so far have shown of the operations that declare no order. One for each node. */
-export type SeenWrites = Map<Operation, 'single' | 'several' | 'outside'>
-
-/** Renewals pass other calls, and long operations would hold them back. */
-export const takesTurn = ({ effect, passes, timeoutMs }: Operation): boolean =>
-  effect === 'write' && passes !== 'all' && timeoutMs === undefined
-
-export class OperationTurn implements StepObserver {
+export class OperationTurn implements Steps {
   readonly #order: CallOrder
   readonly #turn: Turn
-  readonly #operation: Operation
-  readonly #seen: SeenWrites
-  /** Undefined if the operation declares its order. */
-  readonly #patience: SharedPatience | undefined
-  #hasReturned = false
-  #hasWritten = false
-  #isPipelined = false
-  #steps = 0
-  #isSingleWrite = false
-  /** Writes that have begun, and are not proposed yet. */
+  readonly #registered: Registered
+  readonly #call: Call
+  readonly #warnings: OrderWarnings
+  readonly #declared: readonly Touched[] | undefined
+  #isDeclaredKey: ((key: Key) => boolean) | undefined
+  /** The wait of a step. Later steps share it, and so keep their order. */
+  #waiting: Promise<void> | undefined
+  #isNextWriteLast = false
+  #lastWrite: Write | undefined
+  #latestWrite: Write | undefined
+  /** Later calls wait only for the writes that have begun. */
+  #hasBegunAllWrites = false
+  /** An undeclared `run` has returned a promise other than that of its only write. */
+  #holdsAllWrites = false
+  /** Its writes in progress: all, those that are not proposed, and those that may be repeated. */
+  #writes = 0
   #unproposed = 0
+  #repeatable = 0
 
-  constructor(order: CallOrder, name: string, operation: Operation, seen: SeenWrites) {
+  /** `end` must follow. @throws like `declaredTouches`. */
+  constructor(order: CallOrder, one: Registered, call: Call, input: object, warnings: OrderWarnings) {
     this.#order = order
-    this.#operation = operation
-    this.#patience = this.#declared === undefined ? order.patienceOf(name).join() : undefined
-    this.#turn = order.take(operation.order === 'grouped' ? name : undefined, this.#patience)
-    this.#seen = seen
+    this.#registered = one
+    this.#call = call
+    this.#warnings = warnings
+    this.#declared = declaredTouches(one, input)
+    this.#turn = order.take(rulesOf(one, input), withGuards(this.#declared, call.guard), one.name)
   }
 
-  /** Resolves when all earlier calls have had their turn; undefined if they have. See `CallOrder.wait`. */
-  wait(deadline: Deadline): Promise<void> | undefined {
-    return this.#order.wait(this.#turn, deadline)
+  /** Resolves when `run` may start; undefined if it may now. See `CallOrder.wait`. */
+  waitToStart(): Promise<void> | undefined {
+    return this.#order.wait(this.#turn, 'start', this.#call)
   }
 
-  /** After `wait`: the write that has to be applied before `run` begins, if any. */
-  begin(): Promise<unknown> | undefined {
-    this.#isPipelined = this.#declared ?? (this.#givesWay || this.#seen.get(this.#operation) === 'single')
-    return this.#isPipelined ? undefined : this.#order.lastWrite
-  }
-
-  /** Whether the operation is declared as pipelined; undefined if its calls have to show that. */
-  get #declared(): boolean | undefined {
-    const { order, passes } = this.#operation
-    if (order !== undefined) return order === 'pipelined'
-    return passes === undefined ? undefined : true
-  }
-
-  /** Whether one of the two exceptions applies. */
-  get #givesWay(): boolean {
-    return this.#patience?.isUsedUp === true || this.#seen.get(this.#operation) === 'outside'
-  }
-
-  /** `run` has returned its result, or a promise. */
-  returned(): void {
-    this.#hasReturned = true
-    if (this.#declared === undefined && !this.#isSingleWrite) this.#isPipelined = this.#givesWay
-    this.#passIfProposed()
-  }
-
-  began(step: Step): void {
-    this.#isSingleWrite = ++this.#steps === 1 && step === 'write' && !this.#hasReturned
-    if (step !== 'read') {
-      this.#unproposed++
-      this.#hasWritten = true
+  /** Calls `run` of the operation. */
+  run(operationCall: object, input: object): unknown {
+    const { rules, isUnordered } = this.#turn
+    let returned: unknown
+    if (rules.afterApplied === 'read') startingCall.steps = this
+    try {
+      returned = this.#registered.operation.run(operationCall as never, input as never)
+    } finally {
+      startingCall.steps = undefined
     }
-    if (this.#isSingleWrite || this.#declared !== undefined) return
-    if (this.#hasWritten || this.#seen.get(this.#operation) !== 'outside')
-      this.#seen.set(this.#operation, 'several')
-  }
-
-  proposed(result: Promise<unknown>): void {
-    if (this.#turn.state !== 'ended') this.#order.lastWrite = result
-    this.#unproposed--
-    this.#passIfProposed()
+    const isOnlyWrite = this.#writes === 1 && returned === this.#latestWrite!.promise
+    // A declared `exclusive` or `grouped` promises that later writes wait for the end of the call.
+    const isBatched = isOnlyWrite && (rules.isUndeclared === true || this.#declared !== undefined)
+    this.#hasBegunAllWrites = isBatched || isUnordered || rules.afterApplied === undefined
+    this.#holdsAllWrites =
+      rules.isUndeclared === true && isThenable(returned) && (!isBatched || this.#repeatable > 0)
+    if (isUnordered) this.#order.proposed(this.#turn)
+    this.#update()
+    return returned
   }
 
   /** However the call ends. */
-  end(hasSucceeded: boolean): void {
-    if (hasSucceeded && this.#declared === undefined) {
-      if (this.#isSingleWrite && !this.#seen.has(this.#operation)) this.#seen.set(this.#operation, 'single')
-      if (!this.#hasWritten && hasRunTooLong(this.#turn)) this.#seen.set(this.#operation, 'outside')
-    }
-    this.#patience?.leave()
+  end(): void {
+    const { later, runTicks } = this.#turn
+    if (this.#holdsAllWrites && (later !== undefined || runTicks > 0))
+      this.#warnings.delayedWrites(this.#registered)
     this.#order.end(this.#turn)
   }
 
-  #passIfProposed(): void {
-    if (this.#isPipelined && this.#hasReturned && this.#unproposed <= 0) this.#order.end(this.#turn)
+  // ------------------------------------------------------------------------------------ the steps of `run`
+
+  nextWriteIsLast(): void {
+    this.#isNextWriteLast = true
   }
+
+  waitToRead(): Promise<void> | undefined {
+    return this.#turn.rules.afterApplied === 'read' ? this.#waitTo('read') : undefined
+  }
+
+  waitToWrite(): Promise<void> | undefined {
+    return this.#waitTo('write')
+  }
+
+  #waitTo(step: Step): Promise<void> | undefined {
+    if (this.#waiting !== undefined) return this.#waiting
+    this.#waiting = this.#order.wait(this.#turn, step, this.#call)
+    // A rejected wait stays, and so refuses all further steps.
+    this.#waiting?.then(
+      () => (this.#waiting = undefined),
+      () => undefined,
+    )
+    return this.#waiting
+  }
+
+  askMembers<R>(work: Promise<R>): Promise<R> {
+    return this.#order.askMembers(this.#turn, work)
+  }
+
+  checkWrite(touches: () => Touches): void {
+    // A pipelined call is left out for its speed.
+    if (this.#declared === undefined || this.#turn.rules.afterApplied === undefined) return
+    const isDeclared = (this.#isDeclaredKey ??= writtenKeysOf(this.#declared))
+    if (touches()?.some((one) => typeof one === 'string' && !isDeclared(one)))
+      this.#warnings.undeclaredWrite(this.#registered)
+  }
+
+  beginWrite(mayRepeat: boolean): WriteStep {
+    const write = (this.#latestWrite = new Write(this, mayRepeat))
+    if (this.#isNextWriteLast) this.#lastWrite = write
+    this.#isNextWriteLast = false
+    this.#writes++
+    this.#unproposed++
+    if (mayRepeat) this.#repeatable++
+    return write
+  }
+
+  writeProposed(write: Write, result: Promise<unknown> | undefined): void {
+    if (result !== undefined && this.#turn.state !== 'proposed') this.#order.wrote(result)
+    if (write.isProposed) return
+    write.isProposed = true
+    this.#unproposed--
+    this.#update()
+  }
+
+  writeEnded({ isProposed, mayRepeat }: Write): void {
+    this.#writes--
+    if (!isProposed) this.#unproposed--
+    if (mayRepeat) this.#repeatable--
+    this.#update()
+  }
+
+  #update(): void {
+    const order = this.#order
+    const turn = this.#turn
+    if (this.#unproposed > 0) return
+    if (this.#hasBegunAllWrites && this.#writes === 0) order.end(turn)
+    else if (this.#hasBegunAllWrites && this.#repeatable === 0) order.proposed(turn)
+    else if (this.#hasBegunAllWrites || this.#lastWrite?.isProposed === true) order.finishes(turn)
+    else if (this.#writes > 0) order.continues(turn)
+  }
+}
+
+class Write implements WriteStep {
+  promise: Promise<unknown> | undefined
+  isProposed = false
+  readonly mayRepeat: boolean
+  readonly #turn: OperationTurn
+
+  constructor(turn: OperationTurn, mayRepeat: boolean) {
+    this.#turn = turn
+    this.mayRepeat = mayRepeat
+  }
+
+  proposed(result: Promise<unknown> | undefined): void {
+    this.#turn.writeProposed(this, result)
+  }
+
+  failed(): void {
+    this.done()
+  }
+
+  done(): void {
+    this.#turn.writeEnded(this)
+  }
+}
+
+/** Tests whether a key of the application is declared as written. */
+function writtenKeysOf(declared: readonly Touched[]): (key: Key) => boolean {
+  const written = declared.filter(({ space = '', isRead }) => space === '' && isRead !== true)
+  const keys = new Set(written.map(({ key }) => key))
+  const prefixes = written.flatMap(({ prefix }) => prefix ?? [])
+  return (key) => keys.has(key) || prefixes.some((prefix) => key.startsWith(prefix))
 }

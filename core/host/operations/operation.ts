@@ -8,7 +8,7 @@ import type { PluginSpace, ProposeOptions } from '../context-types.ts'
 import type { JsonSchema } from '../contract.ts'
 import type { CommandArgument, CommandCall, PluginCommand } from '../verbs/plugin-command.ts'
 import type { RouteExample, RouteResponse } from '../routes/routes.ts'
-import type { Effect, KeyRange, ResultMemory, Scan, ScannedRecord } from '../../api/operations.ts'
+import type { Effect, KeyRange, ResultMemory, Scan, ScannedRecord, Touched } from '../../api/operations.ts'
 import type { Store } from '../../api/store.ts'
 import type { CallOptions, Consistency, Guard, Key, Revision } from '../../api/types.ts'
 
@@ -172,7 +172,14 @@ export interface OperationCall<Service = unknown, Command = unknown, Result = un
    * for 5 ms. Returns undefined before that.
    */
   pause(): Promise<void> | undefined
+  /**
+   * Says that the next write through `store`, `space` or `propose` is the last one of this call, unless a conflict makes `run`
+   * repeat it. Once it is proposed, only the calls that overlap this one still wait for it. Has no effect without `touches`.
+   */
+  readonly nextWriteIsLast: () => void
 }
+
+type Order = 'exclusive' | 'pipelined' | 'grouped'
 
 /**
  * The permissions that a caller needs; a function returns those for an input. `store`: only those that `call.store`
@@ -254,17 +261,26 @@ export interface OperationDeclaration<F extends Fields, Input> {
    */
   readonly passes?: 'all' | 'reads' | undefined
   /**
-   * How a call with the effect `write` keeps its place among the writes of its caller.
-   * - `exclusive`: `run` begins when the earlier writes are applied. Later ones wait until it has ended, or has run for about 1 s.
-   * - `pipelined`: later writes wait only for those that `run` begins before its first `await`, so concurrent calls are batched.
-   *   Its reads may miss earlier writes.
-   * - `grouped`: like `exclusive`, but consecutive calls of this operation run together. For a plugin that
-   *   queues and batches them itself.
+   * All that a call with the effect `write` reads or writes. Two calls overlap if one writes what the other touches. `run` starts
+   * when the caller's earlier writes that overlap it are applied. Its writes follow all earlier ones, and later ones wait for its
+   * end, or for the write after `call.nextWriteIsLast()`. After about 1 s only those that overlap it still wait.
    *
-   * Default: `pipelined` with `passes`, and while all calls at this node have consisted of one unconditional write; else `exclusive`,
-   * except that once a call behind one has waited for 1 s, its overlapping calls are `pipelined` until none is left.
+   * Default: everything. An operation without `order` and `passes` then loses its order once it has delayed a write for 1 s. Its
+   * calls are batched only if `run` returns the promise of its only write. For that, a `run` that is not `async` and does not
+   * mention `local` starts when the earlier writes are proposed, and its reads wait until they are applied.
    */
-  readonly order?: 'exclusive' | 'pipelined' | 'grouped' | undefined
+  readonly touches?: ((input: Input) => readonly Touched[]) | undefined
+  /**
+   * Changes how a call with the effect `write` is ordered; a function chooses by the input. Calls keep their order in a backlog.
+   * - `exclusive`: `run` starts when the earlier writes that overlap it are applied. Once it has run for about 1 s, no write waits for it.
+   * - `pipelined`: later writes wait only for those that `run` begins before its first `await`, so concurrent calls are batched,
+   *   also on one key. Its reads may miss earlier writes.
+   * - `grouped`: like `exclusive`, but consecutive calls of this operation run together. For a plugin that
+   *   queues and batches them itself. It cannot have `touches`.
+   *
+   * Default: `pipelined` with `passes`; otherwise see `touches`.
+   */
+  readonly order?: Order | ((input: Input) => Exclude<Order, 'grouped'> | undefined) | undefined
   /**
    * The string fields of the input that identify the object of a call: the id of a token, the name of a role. They appear in
    * telemetry and in the audit log, so they must contain neither a value nor a secret. The `id` of the result, if there is

@@ -25,6 +25,7 @@ import { MAX_VALUE_BYTES } from '../../codec/format.ts'
 import { checkKey, openStored } from '../../codec/index.ts'
 import { ConcordError } from '../../errors.ts'
 import { stoppedError } from '../../node/state-errors.ts'
+import { relay } from '../../node/waiters.ts'
 import { IS_SLICE_ACTIVE } from '../../base/active-slice.ts'
 import { invalidArgument } from '../../base/arguments.ts'
 import { retireCommand } from '../../base/hints.ts'
@@ -57,7 +58,7 @@ import {
 } from '../../machine/index.ts'
 import { Writer } from '../../codec/bytes.ts'
 import type { StoreDefaults } from '../../api/store.ts'
-import type { Step, StepObserver } from '../../store/plugin-calls.ts'
+import { type Steps, type WriteStep, waitToRead } from '../../store/order/steps.ts'
 import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import type {
   DeleteResult,
@@ -81,8 +82,8 @@ const SCAN_STEP = 256
 
 /** The caller for whom an operation writes to its plugin's space and slice. */
 export interface WriteAuthority {
-  /** Undefined if the operation has no place among the writes of its caller. */
-  readonly steps?: StepObserver | undefined
+  /** Undefined if the operation is not ordered among the writes of its caller. */
+  readonly steps?: Steps | undefined
   /** The signal, the remaining time and the guard of the operation. */
   defaults(): Pick<StoreDefaults, 'signal' | 'timeoutMs' | 'guard'>
   /** Authorizes the caller by this node's current state; undefined for a public operation. Throws if it is refused. */
@@ -165,8 +166,10 @@ export class PluginState implements PluginSpace {
   }
 
   async getEntry<T = unknown>(key: Key, options?: ReadOptions): Promise<Entry<T> | undefined> {
-    const call = this.#check(options, OPTIONS.read, 'read')
+    const call = this.#check(options, OPTIONS.read)
     checkKey(key)
+    const waiting = waitToRead(this.#authority?.steps)
+    if (waiting !== undefined) await waiting
     const { clusterTime } = await this.#log().readPoint(call.consistency, call.minRevision, call)
     // Written again in the meantime, the key may be due again.
     while (call.consistency !== 'eventual' && this.#isDue(key, clusterTime)) {
@@ -182,42 +185,55 @@ export class PluginState implements PluginSpace {
     return slot !== -1 && dueAt(space!, slot, clusterTime)
   }
 
-  async txn(
+  txn(
     request: Pick<TxnRequest, 'compare' | 'success'>,
     options?: WriteOptions,
   ): Promise<{ readonly succeeded: boolean; readonly revision: Revision }> {
-    const call = this.#check(options, OPTIONS.write, 'conditional-write')
-    const txn = checkTxn(copyArgument(request), this.#log().machine.settings.batch)
-    const space = await this.#space(call)
-    const { succeeded, revision } = await this.#propose<TxnDone>(call, (writer, origin, maxBytes) =>
-      encodeTxn(writer, headerOf(space, call, origin), txn, maxBytes),
-    )
-    if (succeeded) this.#authority?.changed()
-    return { succeeded, revision }
+    return this.#write(async (step) => {
+      const call = this.#check(options, OPTIONS.write)
+      const txn = checkTxn(copyArgument(request), this.#log().machine.settings.batch)
+      const space = await this.#space(call)
+      const { succeeded, revision } = await this.#propose<TxnDone>(call, step, (writer, origin, maxBytes) =>
+        encodeTxn(writer, headerOf(space, call, origin), txn, maxBytes),
+      )
+      if (succeeded) this.#authority?.changed()
+      return { succeeded, revision }
+    })
   }
 
-  async put(key: Key, given: Value, options?: PutOptions): Promise<PutResult> {
-    const value = copyArgument(given)
-    const call = this.#check(options, OPTIONS.put, 'write')
-    checkKey(key)
-    const ttlMs = checkTtl(call.options.ttl)
-    const space = await this.#space(call)
-    const done = await this.#propose<PutResult>(call, (writer, origin, maxBytes) =>
-      encodePut(writer, headerOf(space, call, origin), key, value, ttlMs, maxBytes),
-    )
-    this.#authority?.changed()
-    return done
+  put(key: Key, given: Value, options?: PutOptions): Promise<PutResult> {
+    return this.#write(async (step) => {
+      const value = copyArgument(given)
+      const call = this.#check(options, OPTIONS.put)
+      checkKey(key)
+      const ttlMs = checkTtl(call.options.ttl)
+      const space = await this.#space(call)
+      const done = await this.#propose<PutResult>(call, step, (writer, origin, maxBytes) =>
+        encodePut(writer, headerOf(space, call, origin), key, value, ttlMs, maxBytes),
+      )
+      this.#authority?.changed()
+      return done
+    })
   }
 
-  async delete(key: Key, options?: WriteOptions): Promise<DeleteResult> {
-    const call = this.#check(options, OPTIONS.write, 'write')
-    checkKey(key)
-    const space = await this.#space(call)
-    const done = await this.#propose<DeleteResult>(call, (writer, origin) =>
-      encodeDelete(writer, headerOf(space, call, origin), key),
-    )
-    if (done.deleted) this.#authority?.changed()
-    return done
+  delete(key: Key, options?: WriteOptions): Promise<DeleteResult> {
+    return this.#write(async (step) => {
+      const call = this.#check(options, OPTIONS.write)
+      checkKey(key)
+      const space = await this.#space(call)
+      const done = await this.#propose<DeleteResult>(call, step, (writer, origin) =>
+        encodeDelete(writer, headerOf(space, call, origin), key),
+      )
+      if (done.deleted) this.#authority?.changed()
+      return done
+    })
+  }
+
+  /** Makes a write a step of the operation, if that is ordered. */
+  #write<R>(write: (step: WriteStep | undefined) => Promise<R>): Promise<R> {
+    const step = this.#authority?.steps?.beginWrite(false)
+    if (step === undefined) return write(undefined)
+    return (step.promise = relay(write(step), step))
   }
 
   scan<T = unknown>(options: ScanOptions = {}): AsyncGenerator<{ key: Key; value: T }, void, undefined> {
@@ -225,6 +241,8 @@ export class PluginState implements PluginSpace {
   }
 
   async *#scan<T>(options: ScanOptions): AsyncGenerator<{ key: Key; value: T }, void, undefined> {
+    const waiting = waitToRead(this.#authority?.steps)
+    if (waiting !== undefined) await waiting
     let { after } = options
     let left = options.limit ?? Infinity
     while (left > 0) {
@@ -239,17 +257,27 @@ export class PluginState implements PluginSpace {
   }
 
   /** Proposes a command to the plugin's slice, which becomes part of the state with its first command. */
-  async proposeSlice(given: unknown, options?: ProposeOptions): Promise<unknown> {
+  proposeSlice(given: unknown, options?: ProposeOptions): Promise<unknown> {
+    return this.#write((step) => this.#proposeSlice(given, options, step))
+  }
+
+  async #proposeSlice(
+    given: unknown,
+    options: ProposeOptions | undefined,
+    step: WriteStep | undefined,
+  ): Promise<unknown> {
     const command = copyArgument(given)
     if (this.#sliceVersion === undefined)
       throw new ConcordError('PLUGIN_INVALID', `plugin "${this.#plugin}" has no slice`)
-    const checked = this.#check(options, PROPOSE_OPTIONS, 'write')
+    const checked = this.#check(options, PROPOSE_OPTIONS)
     const version = options?.version === undefined ? this.#sliceVersion : this.#checkVersion(options.version)
     const call = options?.freesMemory === true ? { ...checked, freesMemory: true } : checked
+    const waiting = this.#authority?.steps?.waitToWrite()
+    if (waiting !== undefined) await waiting
     // Awaited even if the slice is active, like the space of a `put`: commands are proposed in the order of their calls.
     const space = await (this.#activeSlice(version) ?? this.#registerSlice(version, call))
     try {
-      const done = await this.#propose<SliceDone>(call, (writer, origin, maxBytes) =>
+      const done = await this.#propose<SliceDone>(call, step, (writer, origin, maxBytes) =>
         encodeSlice(writer, headerOf(space, call, origin), version, command, maxBytes),
       )
       this.#authority?.proposed()
@@ -270,6 +298,8 @@ export class PluginState implements PluginSpace {
 
   /** See `OperationCall.firstResult`. */
   async firstResult(call: Call, fingerprint: string | undefined): Promise<FirstResult | undefined> {
+    const waiting = waitToRead(this.#authority?.steps)
+    if (waiting !== undefined) await waiting
     const result = await recordedResult(this.#log(), call, () => this.#actor(), [fingerprint])
     if (result === undefined || !('revision' in result)) return undefined
     return { revision: result.revision, ...('answer' in result && { answer: result.answer }) }
@@ -287,18 +317,18 @@ export class PluginState implements PluginSpace {
     )
   }
 
-  #check(options: object | undefined, allowed: ReadonlySet<string>, step: Step): Call {
-    this.#authority?.steps?.began(step)
+  #check(options: object | undefined, allowed: ReadonlySet<string>): Call {
     return checkCall(this.#rules, this.#authority?.defaults() ?? {}, options, allowed)
   }
 
   async #space(call: Call): Promise<number> {
+    // First, because an earlier call may create the space.
+    const waiting = this.#authority?.steps?.waitToWrite()
+    if (waiting !== undefined) await waiting
     const known = this.#keyspace()
     if (known !== undefined) return known.id
-    const done = await this.#propose<SpaceDone>(
-      call,
-      (writer, origin) => encodeSpace(writer, { space: USERS, ...origin }, this.#plugin),
-      true,
+    const done = await this.#propose<SpaceDone>(call, undefined, (writer, origin) =>
+      encodeSpace(writer, { space: USERS, ...origin }, this.#plugin),
     )
     return done.space
   }
@@ -318,39 +348,42 @@ export class PluginState implements PluginSpace {
   }
 
   async #registerSlice(version: number, call: Call): Promise<number> {
-    await this.#log().confirmSlice(this.#plugin, version, call)
+    await this.#askMembers(this.#log().confirmSlice(this.#plugin, version, call))
     const known = this.#activeSlice(version)
     if (known !== undefined) return known
-    const done = await this.#propose<SpaceDone>(
-      call,
-      (writer, origin) => encodeSliceRegister(writer, { space: USERS, ...origin }, this.#plugin, version),
-      true,
+    const done = await this.#propose<SpaceDone>(call, undefined, (writer, origin) =>
+      encodeSliceRegister(writer, { space: USERS, ...origin }, this.#plugin, version),
     )
     return done.space
+  }
+
+  #askMembers(work: Promise<void>): Promise<void> {
+    return this.#authority?.steps?.askMembers(work) ?? work
   }
 
   /**
    * If rights have changed before the command is applied, it is authorized and proposed again, until the deadline.
    *
-   * @param isPreparation the command only creates the space or the slice for the caller's write.
+   * @param step undefined if the write is not ordered, or only creates the space or the slice for the caller's write.
    */
   async #propose<R extends CommandResult>(
     call: Call,
+    step: WriteStep | undefined,
     encode: EncodeCommand,
-    isPreparation = false,
   ): Promise<R> {
     const log = this.#log()
     for (;;) {
       const entering = this.#authority?.admit()
       const admitted = entering instanceof Promise ? await entering : entering
-      if (mustEnableGuards(log, call.guard)) await log.within(enableGuards(log, call), withGrace(call))
+      if (mustEnableGuards(log, call.guard))
+        await this.#askMembers(log.within(enableGuards(log, call), withGrace(call)))
       const origin = { actor: admitted?.request.actor, rights: admitted?.rights }
       try {
         const result = log.propose<R>(
           (writer) => encode(writer, origin, log.machine.settings.valueBytes),
           call,
         )
-        if (!isPreparation) this.#authority?.steps?.proposed(result)
+        step?.proposed(result)
         return await result
       } catch (error) {
         if (ConcordError.is(error) && error.code === 'RIGHTS_CHANGED') continue

@@ -1,83 +1,90 @@
 /**
- * Keeps the writes of one caller in the order of their calls when a call cannot write at once: an operation that is authorized
- * or reads first, or a method whose code is loading. Such a call takes a turn, and later writes queue behind it. While there is
- * no turn, a write passes without any cost.
+ * Keeps the writes of one caller in the order of their calls. Calls read side by side, and write in order.
  *
- * A call that runs for long loses its turn: it may be waiting for one of the writes behind it. One with a
- * `SharedPatience` also loses it when the next call has waited that long in all, so that a backlog times out no write behind it.
+ * A call that cannot propose at once takes a turn in a queue: an operation, a method whose code is loading, and every write
+ * behind one of them. Only the first of the queue proposes. A call that reads first starts earlier, as soon as the earlier
+ * writes that overlap it are applied.
+ *
+ *   queued ──┬───────────────┬──▶ proposed ──▶ ended
+ *            ├─▶ finishing ──┤
+ *            └─▶ aside ──────┘
+ *
+ *   state       the call                                                  what waits for it
+ *   queued      has writes to make                                        all later writes
+ *   finishing   has proposed its last write, but may repeat it            later calls that overlap it
+ *   aside       waits for all members, has delayed others for a second,   the same, and they are set aside too
+ *               or overlaps a call that is aside
+ *   proposed    makes no further write                                    the reads of later calls that overlap it
  */
+import { assert } from '../../base/assert.ts'
+import { LinkedList } from '../../base/linked-list.ts'
+import type { Clock, Deadline } from '../../base/time.ts'
 import { decodedBytes } from '../../base/to-array.ts'
-import type { Clock, Deadline, Timer } from '../../base/time.ts'
-import { AbortError, ConcordError } from '../../errors.ts'
+import { ConcordError } from '../../errors.ts'
+import { DirectWrites } from './direct-writes.ts'
+import { Overlaps, type Touches } from './overlaps.ts'
+import { type Step, Turn, type TurnRules } from './turn.ts'
+import { WaitingCalls } from './waiting-calls.ts'
 
-/** Interval at which the deadlines and signals of all waiting calls are checked. */
-const TICK_MS = 50
-/** The ticks for which a running call may hold back others. Ticks, not time: a stall of the process counts as one. */
+/** One second. Ticks, not time: a stall of the process counts as one, and so does the time without a leader. */
 const PATIENCE_TICKS = 20
+/** How long a call that waits for all members stays in the queue. A healthy cluster answers sooner. */
+const MEMBERS_TICKS = 2
 /** Memory of a waiting write, besides its arguments. */
 const WAITING_BYTES = 128
-const KEEP_ALIVE = { keepAlive: true } as const
 
-/** Whether the overlapping calls of one operation may still hold back others. */
-export class SharedPatience {
-  isUsedUp = false
-  #calls = 0
+const WRITE: TurnRules = { afterApplied: undefined, hasTimeLimit: false }
+/** Starts after the earlier calls, but holds back no later one. */
+const OPTIMISTIC: TurnRules = { ...WRITE }
 
-  /** A call begins. `leave` must follow, when the call has ended. */
-  join(): this {
-    this.#calls++
-    return this
-  }
-
-  leave(): void {
-    if (--this.#calls === 0) this.isUsedUp = false
-  }
-}
-
-/** The place of a call in the queue. */
-export interface Turn {
-  earlier: Turn | undefined
-  later: Turn | undefined
-  /** Adjacent turns of one group run at the same time. The running turns are always the first ones. */
-  readonly group: string | undefined
-  state: 'preparing' | 'waiting' | 'running' | 'ended'
-  /** Defined while it is `waiting`. */
-  waiter: (PromiseWithResolvers<void> & { deadline?: Deadline }) | undefined
-  /** The counted ticks for which it has run, and the count of the order when it took its place. */
-  ticks: number
-  readonly takenAtTick: number
-  readonly shared: SharedPatience | undefined
+/** A call of `inTurn`. */
+export interface QueuedCall {
+  /** Awaited in the turn, before the call starts. */
+  readonly prepared?: PromiseLike<unknown>
+  readonly touches?: Touches
+  /** It runs a function of the application before it writes, and that function may wait for later calls. */
+  readonly isOptimistic?: boolean
 }
 
 export class CallOrder {
-  /** The result of the latest write that was proposed. The earlier ones are applied before it. */
-  lastWrite: Promise<unknown> | undefined
+  /** Observes the writes that are made while `mustWait` is false. */
+  direct = new DirectWrites()
   readonly #clock: Clock
   readonly #limitBytes: number
   readonly #reachLog: (() => Promise<unknown>) | undefined
-  readonly #patiences = new Map<string, SharedPatience>()
-  #first: Turn | undefined
-  #last: Turn | undefined
+  readonly #queue = new LinkedList<Turn>()
+  readonly #waiting: WaitingCalls
+  /** What the calls touch that have not ended, and those in two of the states. */
+  readonly #unapplied = new Overlaps()
+  readonly #finishing = new Overlaps()
+  readonly #aside = new Overlaps()
+  /** The calls with a time limit that have started. */
+  readonly #limited = new Set<Turn>()
+  /** The calls that wait for all members. */
+  #asking = 0
+  readonly #toAdvance: Turn[] = []
+  #lastWrite: unknown
   #heldBytes = 0
   #ticks = 0
-  #timer: Timer
-  /** The owner of the first turn is on the stack. */
+  /** A `start` of `inTurn` is on the stack. */
   #isInTurn = false
   #isCounting = false
 
   /**
    * @param limitBytes bound of the arguments of all waiting writes.
-   * @param reachLog settles when the log answers. Time without a leader does not count against a running call.
+   * @param reachLog settles when the log answers.
    */
   constructor(clock: Clock, limitBytes: number, reachLog?: () => Promise<unknown>) {
     this.#clock = clock
     this.#limitBytes = limitBytes
     this.#reachLog = reachLog
+    this.#waiting = new WaitingCalls(clock, () => void this.#countTick())
   }
 
-  /** Whether a write would overtake an earlier call. */
+  /** Whether a write might overtake an earlier call. */
   get mustWait(): boolean {
-    return this.#first !== undefined && !this.#isInTurn
+    const isIdle = this.#queue.first === undefined && this.#finishing.isEmpty && this.#aside.isEmpty
+    return !isIdle && !this.#isInTurn
   }
 
   /** An empty order with the same limits, for another caller. */
@@ -85,149 +92,221 @@ export class CallOrder {
     return new CallOrder(this.#clock, this.#limitBytes, this.#reachLog)
   }
 
-  patienceOf(operation: string): SharedPatience {
-    let patience = this.#patiences.get(operation)
-    if (patience === undefined) this.#patiences.set(operation, (patience = new SharedPatience()))
-    return patience
-  }
-
-  /** Gives a new call its place. `end` must follow. */
-  take(group?: string, shared?: SharedPatience): Turn {
-    const earlier = this.#last
-    const turn: Turn = {
-      earlier,
-      later: undefined,
-      group,
-      state: 'preparing',
-      waiter: undefined,
-      ticks: 0,
-      takenAtTick: this.#ticks,
-      shared,
+  /** Adds a call to the queue. `end` must follow. */
+  take(rules: TurnRules, touches: Touches, operation?: string): Turn {
+    const turn = new Turn(rules, touches, operation, this.#ticks)
+    if (rules.afterApplied !== undefined) {
+      if (!this.direct.isIdle) this.#holdDirectWrites()
+      turn.unappliedWait = this.#waitIn(this.#unapplied, turn)
     }
-    if (earlier === undefined) this.#first = turn
-    else {
-      earlier.later = turn
-      this.#timer ??= this.#clock.after(TICK_MS, this.#tick, KEEP_ALIVE)
-    }
-    return (this.#last = turn)
+    if (rules !== OPTIMISTIC) turn.unappliedHold = this.#unapplied.hold(touches)
+    this.#queue.push(turn)
+    if (turn.earlier === undefined) this.#becomeFirst(turn)
+    return turn
   }
 
   /**
-   * Resolves when all earlier turns have ended; undefined if they have already.
+   * Resolves when the call may take the step; undefined if it may now. A turn has one wait at a time.
    *
    * @throws `TIMEOUT`, `AbortError` - with the outcome `not-applied`.
    */
-  wait(turn: Turn, deadline: Deadline): Promise<void> | undefined {
-    if (mayRun(turn)) {
-      turn.state = 'running'
-      return wakeFrom(turn.later)
-    }
-    turn.state = 'waiting'
-    turn.waiter = Promise.withResolvers<void>()
-    turn.waiter.deadline = deadline
-    return turn.waiter.promise
+  wait(turn: Turn, step: Step, deadline: Deadline): Promise<void> | undefined {
+    assert(turn.waiting === undefined, 'a turn has one wait at a time')
+    if (turn.may(step)) return this.#start(turn)
+    turn.waitsTo = step
+    turn.waiting = this.#waiting.add(deadline)
+    return turn.waiting.outcome.promise
   }
 
-  /** Lets the next call begin. May be called again. */
+  /** A call has proposed a write with this result. */
+  wrote(result: Promise<unknown>): void {
+    this.#lastWrite = result
+  }
+
+  /** A call has proposed all the writes that it has begun, and may begin more. */
+  continues(turn: Turn): void {
+    if (this.#isOverdue(turn)) this.#giveWay(turn, 'aside')
+  }
+
+  /** A call has proposed its last write, and repeats it after a conflict. */
+  finishes(turn: Turn): void {
+    this.#giveWay(turn, 'finishing')
+  }
+
+  /** Waits for work of a call that needs an answer of every member. */
+  async askMembers<R>(turn: Turn, work: Promise<R>): Promise<R> {
+    if (turn.asksSinceTick !== undefined) return work
+    // An earlier call that still waits for them has been set aside already.
+    if (this.#asking++ > 0) this.#giveWay(turn, 'aside')
+    turn.asksSinceTick = this.#ticks
+    try {
+      return await work
+    } finally {
+      this.#asking--
+      turn.asksSinceTick = undefined
+    }
+  }
+
+  /** A call makes no further write. May be called again. */
+  proposed(turn: Turn): void {
+    const { state } = turn
+    if (state === 'proposed') return
+    turn.state = 'proposed'
+    if (turn.rules.hasTimeLimit) this.#limited.delete(turn)
+    if (state === 'queued') this.#leaveQueue(turn)
+    else (state === 'aside' ? this.#aside : this.#finishing).release(turn.unproposedHold)
+  }
+
+  /** No call waits for this one any more. May be called again. */
   end(turn: Turn): void {
-    if (turn.state === 'ended') return
-    const { earlier, later } = turn
-    turn.state = 'ended'
-    turn.earlier = turn.later = turn.waiter = undefined
-    if (later === undefined) this.#last = earlier
-    else later.earlier = earlier
-    if (earlier !== undefined) earlier.later = later
-    else this.#first = later
-    wakeFrom(later)
-    if (this.#first !== this.#last || this.#timer === undefined) return
-    this.#clock.cancel(this.#timer)
-    this.#timer = undefined
+    this.#unapplied.release(turn.unappliedWait)
+    this.#finishing.release(turn.finishingWait)
+    this.#aside.release(turn.asideWait)
+    this.#resume(turn)
+    this.proposed(turn)
+    this.#unapplied.release(turn.unappliedHold)
   }
 
   /**
    * Calls `start` after all earlier calls. The writes that it makes before it returns do not wait.
    *
    * @param held the arguments that the call keeps meanwhile.
-   * @param prepared awaited in the turn, before `start` is called.
    * @throws `OVERLOADED` - too much waits already. The errors of `wait`.
    */
   async inTurn<R>(
     deadline: Deadline,
     held: unknown,
     start: () => R,
-    prepared?: PromiseLike<unknown>,
+    { prepared, touches, isOptimistic = false }: QueuedCall = {},
   ): Promise<Awaited<R>> {
     if (this.#heldBytes > this.#limitBytes) throw tooManyWait()
     const bytes = WAITING_BYTES + sizeOf(held)
-    const turn = this.take()
-    let result: R
+    const turn = this.take(isOptimistic ? OPTIMISTIC : WRITE, touches)
     this.#heldBytes += bytes
     try {
-      if (prepared !== undefined) await prepared
-      await this.wait(turn, deadline)
-      this.#isInTurn = true
-      result = start()
+      let result: R
+      try {
+        if (prepared !== undefined) await prepared
+        await this.wait(turn, 'start', deadline)
+        this.#isInTurn = !isOptimistic
+        result = start()
+      } finally {
+        this.#isInTurn = false
+        this.#heldBytes -= bytes
+      }
+      if (touches !== undefined && !isOptimistic) this.#lastWrite = result
+      this.proposed(turn)
+      return await result
     } finally {
-      this.#isInTurn = false
-      this.#heldBytes -= bytes
       this.end(turn)
     }
-    return await result
   }
 
-  readonly #tick = (): void => {
-    const nowMs = this.#clock.monotonicMs()
-    for (let turn = this.#last; turn !== undefined;) {
-      const { earlier, waiter, state } = turn
-      const error = state === 'waiting' ? reasonToGiveUp(waiter!.deadline!, nowMs) : undefined
-      if (error !== undefined) {
-        this.end(turn)
-        waiter!.reject(error)
-      }
-      turn = earlier
+  // ------------------------------------------------------------------------------------ moving through the queue
+
+  #holdDirectWrites(): void {
+    const hold = this.#unapplied.hold(this.direct.touches)
+    this.#lastWrite = this.direct.ended().then(() => this.#unapplied.release(hold))
+    this.direct = new DirectWrites()
+  }
+
+  #waitIn(holds: Overlaps, turn: Turn): ReturnType<Overlaps['wait']> {
+    return holds.isEmpty ? undefined : holds.wait(turn.touches, () => this.#advance(turn))
+  }
+
+  /** All calls that are `finishing` or `aside` now are earlier ones, because only the first of the queue gives way. */
+  #becomeFirst(turn: Turn): void {
+    turn.hasBeenFirst = true
+    if (turn.isRunning) this.continues(turn)
+    if (turn.hasStarted) return
+    const isOptimistic = turn.rules === OPTIMISTIC
+    turn.finishingWait = this.#waitIn(this.#finishing, turn)
+    // A transaction function names no keys, so it would wait for every slow call.
+    if (!isOptimistic || turn.touches !== undefined) turn.asideWait = this.#waitIn(this.#aside, turn)
+    if (turn.may('start')) return
+    if (isOptimistic) this.proposed(turn)
+    else if (turn.asideWait !== undefined || this.#isOverdue(turn)) this.#giveWay(turn, 'aside')
+  }
+
+  /** Does nothing for a call that overlaps everything: no write could pass it. */
+  #giveWay(turn: Turn, state: 'finishing' | 'aside'): void {
+    if (turn !== this.#queue.first || turn.touches === undefined) return
+    turn.state = state
+    turn.unproposedHold = (state === 'aside' ? this.#aside : this.#finishing).hold(turn.touches)
+    this.#leaveQueue(turn)
+  }
+
+  #leaveQueue(turn: Turn): void {
+    const { later } = turn
+    this.#queue.remove(turn)
+    this.#advance(later)
+  }
+
+  /** Lets a call go on if it can. Without recursion, because one call may free thousands. */
+  #advance(next: Turn | undefined): void {
+    if (next === undefined || this.#toAdvance.push(next) > 1) return
+    for (const turn of this.#toAdvance) {
+      if (turn === this.#queue.first && !turn.hasBeenFirst) this.#becomeFirst(turn)
+      if (turn.waiting === undefined || !turn.may(turn.waitsTo)) continue
+      this.#resume(turn)
+      this.#start(turn)
     }
-    this.#timer = undefined
-    if (this.#first === this.#last) return
-    this.#timer = this.#clock.after(TICK_MS, this.#tick, KEEP_ALIVE)
-    if (this.#first!.state === 'running' && !this.#isCounting) void this.#countTick()
+    this.#toAdvance.length = 0
   }
 
-  /** A tick counts once the log has answered: until then the writes behind the call could not proceed either. */
+  #resume(turn: Turn): void {
+    if (turn.waiting !== undefined) this.#waiting.end(turn.waiting)
+    turn.waiting = undefined
+  }
+
+  #start(turn: Turn): undefined {
+    if (turn.hasStarted) return
+    turn.hasStarted = true
+    if (turn.rules.hasTimeLimit) this.#limited.add(turn)
+    if (turn.rules.isGrouped) this.#advance(turn.later)
+  }
+
+  // ------------------------------------------------------------------------------------ time limits
+
+  #isOverdue({ takenAtTick }: Turn): boolean {
+    return this.#ticks - takenAtTick >= PATIENCE_TICKS
+  }
+
+  /** A tick counts once the log has answered: until then the waiting writes could not proceed either. */
   async #countTick(): Promise<void> {
-    const running: Turn[] = []
-    for (let turn = this.#first; turn?.state === 'running'; turn = turn.later) running.push(turn)
-    const next = running.at(-1)!.later
+    if (this.#isCounting) return
     this.#isCounting = true
-    await Promise.allSettled([this.lastWrite, this.#reachLog?.()])
+    const running = [...this.#limited].filter(({ isRunning }) => isRunning)
+    await Promise.allSettled([this.#lastWrite, this.#reachLog?.()])
     this.#isCounting = false
     this.#ticks++
-    const isNextOverdue = next !== undefined && this.#ticks - next.takenAtTick >= PATIENCE_TICKS
+    const { first } = this.#queue
+    if (first?.rules.isUndeclared && first.later !== undefined && this.#isOverdue(first.later)) {
+      this.#giveUpOrder(first)
+      if (running.includes(first) && first.isRunning) this.end(first)
+    }
     for (const turn of running) {
-      if (isNextOverdue && turn.shared !== undefined) turn.shared.isUsedUp = true
-      turn.ticks++
-      if (hasRunTooLong(turn) || turn.shared?.isUsedUp === true) this.end(turn)
+      const isTooLong = ++turn.runTicks >= PATIENCE_TICKS && turn.state !== 'proposed'
+      if (isTooLong && turn.earlier === undefined) this.end(turn)
+    }
+    this.#setSlowCallAside()
+  }
+
+  /** Lets the calls of an undeclared operation behind this one run side by side, so that their backlog times out no write. */
+  #giveUpOrder({ operation, later }: Turn): void {
+    for (let turn = later; turn !== undefined; turn = turn.later) {
+      if (turn.operation !== operation) continue
+      turn.isUnordered = true
+      this.#unapplied.release(turn.unappliedWait)
     }
   }
-}
 
-/** Whether the call has lost its turn by its own duration. */
-export const hasRunTooLong = ({ ticks }: Turn): boolean => ticks >= PATIENCE_TICKS
-
-const mayRun = ({ earlier, group }: Turn): boolean =>
-  earlier === undefined || (group !== undefined && earlier.group === group && earlier.state === 'running')
-
-function wakeFrom(first: Turn | undefined): undefined {
-  for (let turn = first; turn?.state === 'waiting' && mayRun(turn); turn = turn.later) {
-    turn.state = 'running'
-    turn.waiter!.resolve()
+  #setSlowCallAside(): void {
+    const { first } = this.#queue
+    if (first === undefined) return
+    const lacksMembers = this.#ticks - (first.asksSinceTick ?? Infinity) >= MEMBERS_TICKS
+    if (lacksMembers || this.#isOverdue(first)) this.#giveWay(first, 'aside')
   }
-}
-
-function reasonToGiveUp({ deadlineMs, signal }: Deadline, nowMs: number): Error | undefined {
-  if (signal?.aborted === true) return new AbortError(signal.reason, 'not-applied')
-  if (nowMs < deadlineMs) return undefined
-  const text = 'the earlier calls of this store have not ended in time; nothing was written'
-  return new ConcordError('TIMEOUT', text, { outcome: 'not-applied', retryable: true })
 }
 
 /** A cycle has no size, and is refused when the write is made. */

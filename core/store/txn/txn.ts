@@ -48,7 +48,10 @@ export function optimisticStore(backend: Backend, operation: string, call: Call)
       if (operation === 'txn') recordKeys(call, 'read', keys)
       return readMany(backend, operation, keys, fresh, entryOf)
     },
-    commit: (request) => commitTxn(backend, operation, request, call),
+    commit: (request) => {
+      const commit = (): Promise<TxnResult> => commitTxn(backend, operation, request, call)
+      return call.inOrder?.(commit) ?? commit()
+    },
     within: (work) => log.within(work, withGrace(call)),
     untilLocked: (lock) => log.within(lock, call),
     leftMs: () => call.deadlineMs - log.nowMs(),

@@ -21,7 +21,7 @@ import {
   encodeTouch,
   encodeUnder,
 } from '../../machine/index.ts'
-import { type Observer, observe } from '../../node/waiters.ts'
+import { type Observer, observe, relay } from '../../node/waiters.ts'
 import type { Admission, Admitted } from '../admission.ts'
 import { recordTtl } from '../call-events.ts'
 import { type Call, checkTtl, withGrace } from '../call-options.ts'
@@ -63,7 +63,8 @@ export function put(
   const isPlain = admission.hasNoWriteTaps && call.requestId === undefined
   if (isPlain && admission.postponedWrites.isIdle && !mustEnableGuards(backend.log, call.guard))
     return proposePut(backend, call, key, value, ttlMs, observer)
-  return observe(write(backend, 'put', [{ op: 'put', key, value, ttlMs }], call, encodeOne), observer)
+  const result = write<PutResult>(backend, 'put', [{ op: 'put', key, value, ttlMs }], call, encodeOne)
+  return call.record === undefined ? relay(result, observer) : observe(result, observer)
 }
 
 /** `propose` for one put, without the objects that hooks need. */

@@ -1,5 +1,11 @@
 /** The operations of rate limits. They check their input, and propose at most one command of the slice. */
-import { type Access, invalidArgument, operation, type OperationCall } from '../../../core/plugin.ts'
+import {
+  type Access,
+  invalidArgument,
+  operation,
+  type OperationCall,
+  type Touched,
+} from '../../../core/plugin.ts'
 import { checkName } from '../input.ts'
 import { listCounters, pageText, resetCounters } from './by-prefix.ts'
 import { mayCreate } from './count.ts'
@@ -20,6 +26,7 @@ const key = { type: 'string', minLength: 1, description: 'what is limited, such 
 const access = (input: { readonly key: string }): readonly Access[] => [
   { permission: 'write', key: `limits/${input.key}` },
 ]
+const touches = (input: { readonly key: string }): readonly Touched[] => [{ space: 'limits', key: input.key }]
 const accessToPrefix =
   (permission: 'read' | 'write') =>
   ({ prefix }: { readonly prefix: string }): readonly Access[] => [{ permission, prefix: `limits/${prefix}` }]
@@ -67,6 +74,7 @@ export const limitOperations = {
     effect: 'write',
     requestId: true,
     order: 'pipelined',
+    touches,
     target: ['key'],
     isRefusal,
     result: {
@@ -135,6 +143,7 @@ export const limitOperations = {
     effect: 'write',
     requestId: true,
     order: 'pipelined',
+    touches,
     target: ['key'],
     isRefusal,
     result: {
@@ -174,6 +183,7 @@ export const limitOperations = {
     effect: 'write',
     requestId: true,
     order: 'pipelined',
+    touches,
     target: ['key'],
     result: {
       type: 'object',

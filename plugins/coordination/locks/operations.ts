@@ -14,6 +14,7 @@ import {
   type OperationCall,
   type Revision,
   type ScannedRecord,
+  type Touched,
   isFromReadTap,
 } from '../../../core/plugin.ts'
 import { checkName, checkTtl, DEFAULT_TTL } from '../input.ts'
@@ -70,6 +71,8 @@ function accessTo(method: string, name: string): Access[] {
   return (['read', 'write', 'delete'] as const).map((permission) => ({ permission, prefix }))
 }
 
+const touches = ({ name }: { readonly name: string }): Touched[] => [{ prefix: prefixOf(name) }]
+
 const keyOf = (method: string, { name, id }: { readonly name: string; readonly id: string }): Key =>
   prefixOf(name) + checkId(method, id)
 
@@ -87,6 +90,7 @@ const enqueue = operation({
   access: ({ name }) => accessTo('locks.enqueue', name),
   effect: 'write',
   order: 'pipelined',
+  touches,
   route: false,
   verb: false,
   // Refusals after the write are results: an error would have an unknown outcome.
@@ -226,13 +230,18 @@ const release = operation({
   access: ({ name }) => accessTo('locks.release', name),
   effect: 'write',
   passes: 'reads',
+  // With a token it reads the ticket first.
+  order: ({ fencingToken }) => (fencingToken === undefined ? 'pipelined' : 'exclusive'),
+  touches,
   result: { type: 'object', required: ['released'], properties: { released: { type: 'boolean' } } },
   route: { tag: 'Locks', examples: [{ summary: 'an unknown id', body: { name: 'report', id: 'unknown' } }] },
   verb: false,
-  async run({ store }: Call, input): Promise<{ released: boolean }> {
+  async run(call: Call, input): Promise<{ released: boolean }> {
+    const { store } = call
     const key = keyOf('locks.release', input)
     if (input.fencingToken === undefined) return { released: (await store.delete(key)).deleted }
     const condition = (_: unknown, entry: Entry): boolean => entry.createRevision === input.fencingToken
+    call.nextWriteIsLast()
     return { released: (await store.deleteIf(key, { condition })).ok }
   },
 })

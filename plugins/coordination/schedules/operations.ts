@@ -12,7 +12,7 @@ import {
   type OperationCall,
   type Revision,
   type ScannedRecord,
-  type Store,
+  type Touched,
 } from '../../../core/plugin.ts'
 import { checkName, checkTtl } from '../input.ts'
 import { tableText, timeText } from '../table-text.ts'
@@ -34,6 +34,11 @@ type Call = OperationCall<{ readonly clock: Clock }>
 
 const tag = 'Schedules'
 const NAME = { type: 'string', minLength: 1, description: 'the name of the schedule' } as const
+
+const touches = ({ name }: { readonly name: string }): Touched[] => [
+  { key: stateKey(name) },
+  { key: runKey(name), isRead: true },
+]
 
 const accessTo =
   (call: string, ...permissions: readonly ('read' | 'write' | 'delete')[]) =>
@@ -107,6 +112,7 @@ const remove = operation({
   input: { name: NAME },
   access: accessTo('schedules.remove', 'read', 'delete'),
   effect: 'write',
+  touches,
   target: ['name'],
   result: { type: 'object', required: ['removed'], properties: { removed: { type: 'boolean' } } },
   route: {
@@ -114,7 +120,7 @@ const remove = operation({
     responses: { 409: { description: '`CONFLICT`: a run is in progress.' } },
     examples: [{ summary: 'an unknown name', body: { name: 'old-report' } }],
   },
-  async run({ store }: OperationCall, { name }): Promise<{ removed: boolean }> {
+  async run({ store, nextWriteIsLast }: OperationCall, { name }): Promise<{ removed: boolean }> {
     const key = stateKey(name)
     for (;;) {
       const entries = await getManyAsEntries(store, [key, runKey(name)], { consistency: 'strong' })
@@ -123,6 +129,7 @@ const remove = operation({
         const text = `the schedule ${JSON.stringify(name)} has a run in progress; close it in every process first`
         throw new ConcordError('CONFLICT', text, { details: { name } })
       }
+      nextWriteIsLast()
       const { succeeded } = await store.txn({
         compare: [{ key, revision: state?.revision ?? 0 }],
         success: [{ op: 'delete', key }],
@@ -134,13 +141,14 @@ const remove = operation({
 
 /** Replaces the record, unless `change` returns it as it is. Resolves with the record before the change. */
 async function update(
-  store: Store,
+  { store, nextWriteIsLast }: Call,
   name: string,
   change: (record: ScheduleRecord, origin: Revision) => ScheduleRecord,
 ): Promise<ScheduleRecord> {
   for (;;) {
     const { value: record, revision, createRevision } = await recordOf(store, name)
     const changed = change(record, createRevision)
+    nextWriteIsLast()
     if (changed === record || (await store.putIf(stateKey(name), changed, { ifRevision: revision })).ok)
       return record
   }
@@ -156,6 +164,9 @@ const run = operation({
   },
   access: accessTo('schedules.run', 'read', 'write'),
   effect: 'write',
+  // With `wait` it waits for later writes to the record.
+  order: 'exclusive',
+  touches,
   target: ['name'],
   result: {
     type: 'object',
@@ -164,9 +175,10 @@ const run = operation({
   },
   route: { tag, examples: UNKNOWN_NAME },
   verb: { exitCode: (result) => (((result as { run?: RunInfo }).run?.outcome ?? 'ok') === 'ok' ? 0 : 1) },
-  async run({ store, service, signal }: Call, { name, wait }): Promise<{ plannedMs: number; run?: RunInfo }> {
+  async run(call: Call, { name, wait }): Promise<{ plannedMs: number; run?: RunInfo }> {
+    const { store, service, signal } = call
     let plannedMs = 0
-    await update(store, name, (record, origin) => {
+    await update(call, name, (record, origin) => {
       const { attempts = [], lastManual } = record
       const waiting = attempts.find(
         (one) => one.origin === origin && one.attempt === 1 && one.runId === undefined,
@@ -195,15 +207,15 @@ const pausing = (verb: 'pause' | 'resume', summary: string) =>
     input: { name: NAME },
     access: accessTo(`schedules.${verb}`, 'read', 'write'),
     effect: 'write',
-    order: 'exclusive',
+    touches,
     target: ['name'],
     result: { type: 'object', required: ['changed'], properties: { changed: { type: 'boolean' } } },
     route: { tag, examples: UNKNOWN_NAME },
-    async run({ store, service }: Call, { name }): Promise<{ changed: boolean }> {
+    async run(call: Call, { name }): Promise<{ changed: boolean }> {
       const isPaused = verb === 'pause'
       const differs = (record: ScheduleRecord): boolean => (record.isPaused === true) !== isPaused
-      const resumed = isPaused ? {} : { resumedMs: Math.floor(service.clock.wallMs()) }
-      const before = await update(store, name, (one) =>
+      const resumed = isPaused ? {} : { resumedMs: Math.floor(call.service.clock.wallMs()) }
+      const before = await update(call, name, (one) =>
         differs(one) ? { ...one, isPaused, ...resumed } : one,
       )
       return { changed: differs(before) }

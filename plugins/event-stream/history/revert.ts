@@ -41,7 +41,7 @@ export const revert = operation({
     { permission: 'write', key },
   ],
   effect: 'write',
-  order: 'exclusive',
+  touches: ({ key }) => [{ key }],
   isFallback: true,
   requestId: true,
   result: {
@@ -76,6 +76,7 @@ export const revert = operation({
         ttl: ttl ?? earlier.ttl ?? undefined,
         requestId,
       })
+    call.nextWriteIsLast()
     try {
       return await write(ifRevision ?? current ?? 0)
     } catch (error) {

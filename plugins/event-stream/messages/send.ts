@@ -21,6 +21,8 @@ import type { PublishResult } from '../methods.ts'
 
 type Call = OperationCall<EventStream>
 
+/** The messages of a caller keep their order across channels. */
+const MESSAGES = [{ space: 'messages', prefix: '' }] as const
 const UNNUMBERED: MessageId = { publisher: '0', number: 0, previous: 0 }
 /** The revisions that the first search for repeated messages reads. Each further one reads eight times as many. */
 const FIRST_SEARCH = 512
@@ -39,6 +41,7 @@ export const publishOne = operation({
   access: ({ channel }) => [writeAccess(channel)],
   effect: 'write',
   order: 'pipelined',
+  touches: () => MESSAGES,
   isFallback: true,
   requestId: true,
   target: ['channel'],
@@ -76,6 +79,7 @@ export const send = operation({
   },
   effect: 'write',
   order: 'pipelined',
+  touches: () => MESSAGES,
   isFallback: true,
   verb: false,
   route: false,

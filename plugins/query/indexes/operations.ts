@@ -1,5 +1,11 @@
 /** The operations of `db.indexes`. methods.ts in this folder has the types of their methods. */
-import { operation, type Field, type OperationCall, type SliceIndex } from '../../../core/plugin.ts'
+import {
+  operation,
+  type Field,
+  type OperationCall,
+  type SliceIndex,
+  type Touched,
+} from '../../../core/plugin.ts'
 import { createdSchema, droppedSchema, indexesSchema, pathSchema, rebuiltSchema } from '../schemas.ts'
 import type { QueryService } from '../service.ts'
 import type { NewIndex } from './definition.ts'
@@ -18,6 +24,8 @@ function textOptions({ options: { path } }: { readonly options: Readonly<Record<
   const isList = typeof path === 'string' && path.startsWith('[')
   return isList ? {} : { path }
 }
+
+const touches = (input: { readonly name: string }): Touched[] => [{ space: 'indexes', key: input.name }]
 
 export const operations = {
   'indexes.create': operation({
@@ -42,6 +50,8 @@ export const operations = {
     },
     access: admin,
     effect: 'write',
+    order: 'exclusive',
+    touches: (input) => [...touches(input), { prefix: input.prefix, isRead: true }],
     isAdminChange: true,
     strict: true,
     result: createdSchema,
@@ -70,6 +80,8 @@ export const operations = {
     input: { name },
     access: admin,
     effect: 'write',
+    order: 'pipelined',
+    touches,
     isAdminChange: true,
     result: droppedSchema,
     verb: {
@@ -87,6 +99,8 @@ export const operations = {
     input: { name },
     access: admin,
     effect: 'write',
+    order: 'exclusive',
+    touches,
     isAdminChange: true,
     result: rebuiltSchema,
     route: { method: 'POST', path: '/indexes/:name/rebuild', tag },

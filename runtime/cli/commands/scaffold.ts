@@ -148,6 +148,9 @@ const plugin = definePlugin({
       input: { sequence: { type: 'string', description: 'the name of the sequence' } },
       access: ({ sequence }) => [{ permission: 'write', key: \`${name}/\${sequence}\` }],
       effect: 'write',${verb}
+      // It begins with its only write, so concurrent calls are batched, and delay no other write.
+      order: 'pipelined',
+      touches: ({ sequence }) => [{ space: '${name}', key: sequence }],
       async run(call, { sequence }) {
         const next = await call.propose({ sequence })
         if (next !== undefined) return next

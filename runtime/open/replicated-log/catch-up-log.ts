@@ -17,7 +17,7 @@ import {
   type ReplicatedLog,
   PostponedProposal,
 } from '../../../core/node/replicated-log.ts'
-import { type Observer, observe } from '../../../core/node/waiters.ts'
+import { type Observer, relay } from '../../../core/node/waiters.ts'
 import { asPromise } from '../../../core/store/write/postponed-writes.ts'
 import type { Consistency, Member, MemberStatus } from '../../../core/api/types.ts'
 
@@ -85,7 +85,7 @@ export class CatchUpLog implements ReplicatedLog {
       command = this.#bytes.take()
       if (this.#held.size > 0 && this.#heldBytes + command.length > this.#maxBytes) throw this.#overloaded()
     } catch (error) {
-      if (error instanceof PostponedProposal) return observe(error.instead(), observer) as Promise<R>
+      if (error instanceof PostponedProposal) return relay(error.instead(), observer) as Promise<R>
       observer?.failed(error)
       throw error
     }

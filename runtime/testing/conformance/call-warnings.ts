@@ -2,7 +2,9 @@
 import type { Store } from '../../../core/api/store.ts'
 import type { Value } from '../../../core/api/types.ts'
 import { withDeadline } from '../../../core/base/time.ts'
-import { takesTurn } from '../../../core/host/operations/operation-turn.ts'
+import { takesTurn } from '../../../core/host/operations/operation-order.ts'
+import { CONTROL } from '../../../core/store/internal.ts'
+import type { OpenNode } from '../../open/embedded-node.ts'
 import { resolveConfig } from '../../config/index.ts'
 import { openResolved } from '../../open/open.ts'
 import { systemPorts } from '../../system/system-ports.ts'
@@ -48,12 +50,14 @@ export async function warningsAboutCalls(
   const samples = samplesOf(life, steps, methods)
   if (samples.length === 0) return []
   const warnings: ConformanceWarning[] = []
+  const declarations: ReadonlyMap<string, string>[] = []
   const opened: Subject[] = []
   const open = async (limits?: { readonly memoryBytes: number }): Promise<Subject> => {
     const { definition } = life
     const config = { ...configWith(life, definition), limits: { ...life.config.limits, ...limits } }
     const resolved = await resolveConfig(config, { builtins: builtinsWith(life, definition) })
     const db = await openResolved(resolved, { openEndpoint: undefined })
+    declarations.push((db as OpenNode)[CONTROL].orderWarnings.messages)
     opened.push({ name: 'a node', db, close: () => db.close() })
     await db.ready()
     for (const step of steps)
@@ -82,6 +86,8 @@ export async function warningsAboutCalls(
   await run('close', () => checkClose(open, samples))
   await run('order', async () => checkOrder(await open(), samples))
   await run('full-store', async () => checkFullStore(await open({ memoryBytes: QUOTA_BYTES }), samples))
+  for (const [name, message] of new Map(declarations.flatMap((ofNode) => [...ofNode])))
+    if (life.definition.operations?.[name] !== undefined) warnings.push({ promise: 'order', message })
   return warnings
 }
 

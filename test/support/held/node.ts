@@ -1,4 +1,5 @@
 /** A node with a test clock, and with a log whose writes a test can hold back, fail or release. */
+import { OrderWarnings } from '../../../core/host/operations/order-warnings.ts'
 import { OperationCalls } from '../../../core/host/operations/operation-calls.ts'
 import { CallEvents } from '../../../core/store/call-events.ts'
 import { createTelemetry } from '../../../core/telemetry.ts'
@@ -250,7 +251,13 @@ export function storeOn(raftNode: RaftNode, clock: HeldClock): Kv {
     monitor: new AccessMonitor(clock, admission),
     rules: { nowMs: () => clock.nowMs, timeoutMs: 5000, consistency: 'leader', pluginOptions: new Map() },
     events,
-    operations: new OperationCalls(new Map(), events, clock, new ReadBudget(clock, () => MIB)),
+    operations: new OperationCalls(
+      new Map(),
+      events,
+      clock,
+      new ReadBudget(clock, () => MIB),
+      new OrderWarnings({ warn() {} }),
+    ),
     iterators: createBudget(MIB),
     keyLocks: new KeyLocks(clock),
     refusal: () => undefined,

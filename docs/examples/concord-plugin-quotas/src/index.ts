@@ -68,6 +68,8 @@ const plugin = definePlugin({
       effect: 'write',
       isAdminChange: true,
       target: ['tenant'],
+      order: 'pipelined',
+      touches: ({ tenant: name }) => [{ space: 'quotas', key: name }],
       async run(call, { tenant: name }) {
         checkTenant(name)
         const result = await call.propose({ kind: 'remove', tenant: name }, { freesMemory: true })

@@ -1,0 +1,29 @@
+/** A doubly linked list whose items carry their own links, so that adding and removing one allocates nothing. */
+
+export interface Linked<T> {
+  earlier: T | undefined
+  later: T | undefined
+}
+
+export class LinkedList<T extends Linked<T>> {
+  first: T | undefined
+  last: T | undefined
+
+  push(item: T): void {
+    item.earlier = this.last
+    if (this.last === undefined) this.first = item
+    else this.last.later = item
+    this.last = item
+  }
+
+  /** Does nothing if the item is in no list. */
+  remove(item: T): void {
+    const { earlier, later } = item
+    if (earlier !== undefined) earlier.later = later
+    else if (this.first === item) this.first = later
+    else return
+    if (later === undefined) this.last = earlier
+    else later.earlier = earlier
+    item.earlier = item.later = undefined
+  }
+}

@@ -1,0 +1,78 @@
+/** Reads from the declaration of an operation how its calls are ordered. No earlier call has a part in that. */
+import type { Touched } from '../../api/operations.ts'
+import type { TurnRules } from '../../store/order/turn.ts'
+import { invalid, isPlainObject } from '../definition-checks.ts'
+import type { Operation } from './operation.ts'
+import type { Registered } from './operation-calls.ts'
+
+const RULES = {
+  /** With `touches` and no `order`. */
+  overlapping: { afterApplied: 'start', hasTimeLimit: false },
+  exclusive: { afterApplied: 'start', hasTimeLimit: true },
+  grouped: { afterApplied: 'start', hasTimeLimit: true, isGrouped: true },
+  pipelined: { afterApplied: undefined, hasTimeLimit: true },
+  pipelinedWithTouches: { afterApplied: undefined, hasTimeLimit: false },
+  undeclared: { afterApplied: 'start', hasTimeLimit: true, isUndeclared: true },
+  undeclaredEarly: { afterApplied: 'read', hasTimeLimit: true, isUndeclared: true },
+} as const satisfies Record<string, TurnRules>
+
+const ORDERS: readonly unknown[] = ['exclusive', 'pipelined', 'grouped']
+const TOUCHED_TYPES: Readonly<Record<string, string>> = {
+  key: 'string',
+  prefix: 'string',
+  space: 'string',
+  isRead: 'boolean',
+}
+
+/** Renewals pass other calls, and long operations would hold them back. */
+export const takesTurn = ({ effect, passes, timeoutMs }: Operation): boolean =>
+  effect === 'write' && passes !== 'all' && timeoutMs === undefined
+
+/** @throws `PLUGIN_INVALID` */
+export function checkOrder(plugin: string, operation: string, order: unknown, touches: unknown): void {
+  if (order !== undefined && !ORDERS.includes(order))
+    throw invalid(plugin, `operations.${operation}.order`, order, ORDERS.join(', '))
+  if (order === 'grouped' && touches !== undefined)
+    throw invalid(
+      plugin,
+      `operations.${operation}.order`,
+      order,
+      'exclusive or pipelined, because it has touches',
+    )
+}
+
+export function rulesOf({ plugin, name, operation }: Registered, input: object): TurnRules {
+  const { touches, passes } = operation
+  let { order } = operation
+  if (typeof order === 'function') checkOrder(plugin, name, (order = order(input as never)), touches)
+  order ??= passes && 'pipelined'
+  if (order === 'pipelined' && touches !== undefined) return RULES.pipelinedWithTouches
+  if (order !== undefined) return RULES[order]
+  if (touches !== undefined) return RULES.overlapping
+  return mayStartEarly(operation) ? RULES.undeclaredEarly : RULES.undeclared
+}
+
+/**
+ * Whether an undeclared `run` starts before the earlier writes are applied, so that it is batched if it returns its only write.
+ * Its reads wait for them instead. An `async` function cannot return that promise, and reads of `local` cannot wait.
+ */
+const mayStartEarly = ({ run }: Operation): boolean =>
+  run.constructor.name !== 'AsyncFunction' && !/\blocal\b/.test(String(run))
+
+/** Undefined: everything. @throws `PLUGIN_INVALID`, and the errors of the plugin's function. */
+export function declaredTouches(one: Registered, input: object): readonly Touched[] | undefined {
+  const { plugin, name, operation } = one
+  if (operation.touches === undefined) return undefined
+  const touches: unknown = operation.touches(input as never)
+  if (Array.isArray(touches) && touches.every(isTouched)) return touches
+  const found = Array.isArray(touches) ? touches.find((item) => !isTouched(item)) : touches
+  const expected = 'a list of { key } or { prefix } as its result, each with an optional space and isRead'
+  throw invalid(plugin, `operations.${name}.touches`, found, expected)
+}
+
+function isTouched(item: unknown): item is Touched {
+  if (!isPlainObject(item) || (item['key'] === undefined) === (item['prefix'] === undefined)) return false
+  for (const field in item)
+    if (item[field] !== undefined && typeof item[field] !== TOUCHED_TYPES[field]) return false
+  return true
+}

@@ -1,0 +1,36 @@
+/** Tells the author of a plugin, once for each operation, what its declaration lacks. */
+import type { Log } from '../context-types.ts'
+import type { Registered } from './operation-calls.ts'
+
+export class OrderWarnings {
+  /** By operation. `pluginConformance` reports them. */
+  readonly messages = new Map<string, string>()
+  readonly #log: Pick<Log, 'warn'>
+
+  constructor(log: Pick<Log, 'warn'>) {
+    this.#log = log
+  }
+
+  delayedWrites(one: Registered): void {
+    this.#warn(
+      one,
+      'has delayed other writes, because it does not declare what it touches. Add "touches: (input) => [{ key: … }]" ' +
+        'to the operation, and "call.nextWriteIsLast()" before its last write. ' +
+        `If it begins with its only write, add "order: 'pipelined'" instead of that call`,
+    )
+  }
+
+  undeclaredWrite(one: Registered): void {
+    this.#warn(
+      one,
+      'has written a key that its "touches" does not list as written, so a later call may miss that write. Add the key or its prefix',
+    )
+  }
+
+  #warn({ plugin, name }: Registered, text: string): void {
+    if (this.messages.has(name)) return
+    const message = `${name} ${text}`
+    this.messages.set(name, message)
+    this.#log.warn({ plugin, operation: name }, message)
+  }
+}

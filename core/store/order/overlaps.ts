@@ -1,0 +1,166 @@
+/**
+ * Finds the calls that overlap a later one: they touch the same key, and at least one of them writes it.
+ *
+ * A call holds what it touches, and a later call waits until all holds that overlap it are released. Both join queues:
+ *
+ *   k + key      the holds of this key
+ *   p + prefix   the holds of this prefix
+ *   b + prefix   the holds of anything that begins with this prefix
+ *
+ * A wait leaves a queue when it is the first in it, so the cost of a call does not depend on how many others it overlaps. Holds
+ * join their queues only once a wait needs them: most are released before that.
+ */
+import type { Touched } from '../../api/operations.ts'
+import type { Key } from '../../api/types.ts'
+import { assert } from '../../base/assert.ts'
+import { type Linked, LinkedList } from '../../base/linked-list.ts'
+
+/** A string is a key of the application that is written. Undefined: everything. */
+export type Touches = readonly (Key | Touched)[] | undefined
+
+/** A key or prefix behind the name of its space. */
+interface Range {
+  readonly path: string
+  readonly kind: 'k' | 'p'
+  readonly mode: 'r' | 'w'
+}
+
+interface QueueItem extends Linked<QueueItem> {
+  readonly queue: string
+  readonly claim: Claim
+}
+
+/** A hold or a wait. */
+export class Claim implements Linked<Claim> {
+  earlier: Claim | undefined
+  later: Claim | undefined
+  items: QueueItem[] | undefined
+  /** For a wait: the number of queues in which it still waits. */
+  blockedIn = 0
+  readonly number: number
+  readonly touches: Touches
+  /** Undefined for a hold. */
+  readonly onFree: (() => void) | undefined
+
+  constructor(number: number, touches: Touches, onFree?: () => void) {
+    this.number = number
+    this.touches = touches
+    this.onFree = onFree
+  }
+}
+
+const EVERYTHING: readonly Range[] = [{ path: '', kind: 'p', mode: 'w' }]
+/** Overlaps only `EVERYTHING`. */
+const NOTHING: readonly Range[] = [{ path: '', kind: 'k', mode: 'r' }]
+const CONFLICTING_MODES = { r: ['w'], w: ['w', 'r'] } as const
+/** Stands for the queues `k` and `p` among the lengths of the queues `b`. */
+const WHOLE_PATH = -1
+
+export class Overlaps {
+  readonly #holds = new LinkedList<Claim>()
+  readonly #queues = new Map<string, LinkedList<QueueItem>>()
+  /** By the length of a path: the number of the last hold that has joined the queues for that length. */
+  readonly #indexedUpTo = new Map<number, number>()
+  /** The lengths of the paths of the queues `p`. */
+  readonly #prefixLengths = new Set<number>()
+  #count = 0
+
+  get isEmpty(): boolean {
+    return this.#holds.first === undefined
+  }
+
+  /** `release` must follow. */
+  hold(touches: Touches): Claim {
+    const hold = new Claim(++this.#count, touches)
+    this.#holds.push(hold)
+    return hold
+  }
+
+  /** Calls `onFree` when the holds that overlap these touches now have been released. Undefined if there are none. */
+  wait(touches: Touches, onFree: () => void): Claim | undefined {
+    if (this.isEmpty) return undefined
+    const wait = new Claim(0, touches, onFree)
+    for (const queue of this.#overlappingQueues(touches)) this.#join(queue, wait)
+    wait.blockedIn = wait.items?.length ?? 0
+    return wait.blockedIn === 0 ? undefined : wait
+  }
+
+  /** Ends a hold, or cancels a wait. May be called again. */
+  release(claim: Claim | undefined): void {
+    if (claim === undefined) return
+    this.#holds.remove(claim)
+    const { items } = claim
+    if (items === undefined) return
+    claim.items = undefined
+    claim.blockedIn = 0
+    const freed: Claim[] = []
+    for (const item of items) this.#leave(item, freed)
+    if (this.isEmpty) {
+      assert(this.#queues.size === 0, 'no call waits without a hold')
+      this.#prefixLengths.clear()
+      this.#indexedUpTo.clear()
+    }
+    for (const { onFree } of freed) onFree!()
+  }
+
+  #overlappingQueues(touches: Touches): string[] {
+    const found: string[] = []
+    const look = (queue: string): unknown => this.#queues.has(queue) && found.push(queue)
+    if (touches !== undefined) this.#index(WHOLE_PATH)
+    for (const { path, kind, mode } of rangesOf(touches)) {
+      if (kind === 'p') this.#index(path.length)
+      for (const other of CONFLICTING_MODES[mode]) {
+        look((kind === 'p' ? 'b' : 'k') + other + path)
+        for (const length of this.#prefixLengths)
+          if (length <= path.length) look(`p${other}${path.slice(0, length)}`)
+      }
+    }
+    return found
+  }
+
+  /** Adds the new holds to the queues for one length. */
+  #index(length: number): void {
+    const upTo = this.#indexedUpTo.get(length) ?? 0
+    this.#indexedUpTo.set(length, this.#count)
+    for (let hold = this.#holds.last; hold !== undefined && hold.number > upTo; hold = hold.earlier) {
+      for (const { path, kind, mode } of rangesOf(hold.touches)) {
+        if (length === WHOLE_PATH) {
+          if (kind === 'p') this.#prefixLengths.add(path.length)
+          this.#join(kind + mode + path, hold)
+        } else if (length <= path.length) this.#join(`b${mode}${path.slice(0, length)}`, hold)
+      }
+    }
+  }
+
+  #join(name: string, claim: Claim): void {
+    let queue = this.#queues.get(name)
+    if (queue === undefined) this.#queues.set(name, (queue = new LinkedList()))
+    if (queue.last?.claim === claim) return
+    const item: QueueItem = { earlier: undefined, later: undefined, queue: name, claim }
+    queue.push(item)
+    ;(claim.items ??= []).push(item)
+  }
+
+  #leave(item: QueueItem, freed: Claim[]): void {
+    const queue = this.#queues.get(item.queue)
+    if (queue === undefined) return
+    queue.remove(item)
+    while (queue.first?.claim.onFree !== undefined) {
+      const { claim } = queue.first
+      queue.remove(queue.first)
+      if (--claim.blockedIn === 0) freed.push(claim)
+    }
+    if (queue.first === undefined) this.#queues.delete(item.queue)
+  }
+}
+
+function rangesOf(touches: Touches): readonly Range[] {
+  if (touches === undefined) return EVERYTHING
+  return touches.length === 0 ? NOTHING : touches.map(rangeOf)
+}
+
+function rangeOf(touched: Key | Touched): Range {
+  if (typeof touched === 'string') return { path: `\0${touched}`, kind: 'k', mode: 'w' }
+  const { space = '', key, prefix, isRead } = touched
+  return { path: `${space}\0${key ?? prefix}`, kind: key === undefined ? 'p' : 'k', mode: isRead ? 'r' : 'w' }
+}

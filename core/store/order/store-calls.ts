@@ -1,0 +1,114 @@
+/** Runs a call of the store in the order of its caller: at once if it can, and otherwise later, with copies of its arguments. */
+import { nameKeyIn } from '../../base/arguments.ts'
+import { copyArgument } from '../../codec/copy-argument.ts'
+import { relay } from '../../node/waiters.ts'
+import type { Call } from '../call-options.ts'
+import { isWritingTxn, txn } from '../key-operations.ts'
+import type { Backend, StoreOperation } from '../operation.ts'
+import type { UnfinishedCalls } from '../unfinished-calls.ts'
+import { mustEnableGuards } from '../write/guard.ts'
+import type { CallOrder } from './call-order.ts'
+import { type Steps, type WriteStep, waitToRead } from './steps.ts'
+import { touchesOf, withGuards } from './touches.ts'
+
+/** Where one call is made. */
+export interface CallScope {
+  /** On the store of the application or of a client. */
+  readonly order: CallOrder | undefined
+  readonly unfinished: UnfinishedCalls | undefined
+  /** On the store of an operation. */
+  readonly steps: Steps | undefined
+  /** Set if the call is a write of that operation. The store ends it. */
+  write: WriteStep | undefined
+}
+
+/** A call whose options are valid. */
+interface StoreCall {
+  readonly backend: Backend
+  readonly operation: StoreOperation
+  readonly call: Call
+  readonly first: unknown
+  readonly second: unknown
+}
+
+/** May throw. */
+export function runInOrder(scope: CallScope, given: StoreCall): Promise<unknown> {
+  const { order, unfinished, steps } = scope
+  if (!isWrite(given)) return runAfter(waitToRead(steps), given)
+  if (steps !== undefined) return runAsStep(scope, steps, given)
+  const { backend, operation, call, first } = given
+  const isOptimistic = readsFirst(given)
+  let result: Promise<unknown>
+  if (order?.mustWait === true) {
+    const own = copyOf(given)
+    const touches = withGuards(touchesOf(operation, first), call.guard)
+    result = order.inTurn(call, [own.first, own.second], () => runLate(own), { touches, isOptimistic })
+  } else if (isOptimistic) result = runAfter(waitToRead(undefined), given)
+  else {
+    result = run(given)
+    order?.direct.begin(touchesOf(operation, first))
+    result = relay(result, order?.direct)
+    if (backend.admission.postponedWrites.isIdle) return result
+  }
+  return unfinished?.write(result) ?? result
+}
+
+function runAsStep(scope: CallScope, steps: Steps, given: StoreCall): Promise<unknown> {
+  const { backend, operation, call, first } = given
+  const isOptimistic = readsFirst(given)
+  const write = (scope.write = steps.beginWrite(isOptimistic))
+  steps.checkWrite(() => touchesOf(operation, first))
+  const proposed = <R>(result: Promise<R>): Promise<R> => {
+    const needsMembers = mustEnableGuards(backend.log, call.guard)
+    write.proposed(needsMembers ? undefined : result)
+    return needsMembers ? steps.askMembers(result) : result
+  }
+  if (isOptimistic) {
+    const inOrder: Call['inOrder'] = async (commit) => {
+      await steps.waitToWrite()
+      return proposed(commit())
+    }
+    return runAfter(steps.waitToRead(), { ...given, call: { ...call, inOrder } })
+  }
+  const waiting = steps.waitToWrite()
+  if (waiting === undefined) return proposed(run(given))
+  const own = copyOf(given)
+  return waiting.then(() => proposed(runLate(own)))
+}
+
+function runAfter(waiting: Promise<void> | undefined, given: StoreCall): Promise<unknown> {
+  if (waiting === undefined) return run(given)
+  const own = copyOf(given)
+  return waiting.then(() => runLate(own))
+}
+
+const run = ({ backend, operation, call, first, second }: StoreCall): Promise<unknown> =>
+  Promise.resolve(operation.run(backend, call, first as never, second as never))
+
+/** Names the key in an error, as the store does for a call that runs at once. */
+function runLate(own: StoreCall): Promise<unknown> {
+  try {
+    return run(own)
+  } catch (error) {
+    throw nameKeyIn(error, own.operation.keys?.(own.first as never))
+  }
+}
+
+/** The caller may change its objects while the call waits. Of the options, only `expected` is not copied yet. */
+function copyOf({ backend, operation, call, first, second }: StoreCall): StoreCall {
+  const { options } = call
+  const { expected } = options
+  const own =
+    typeof expected === 'object'
+      ? { ...call, options: { ...options, expected: copyArgument(expected) } }
+      : call
+  return { backend, operation, call: own, first: copyArgument(first), second: copyArgument(second) }
+}
+
+const isWrite = ({ operation, first }: StoreCall): boolean =>
+  (operation.reportedAs?.(first as never) ?? operation).effect === 'write' &&
+  (operation !== txn || isWritingTxn(first))
+
+/** A transaction function, or a write with a condition on the value. */
+const readsFirst = ({ call: { options }, first }: StoreCall): boolean =>
+  typeof first === 'function' || options['condition'] !== undefined || options['expected'] !== undefined

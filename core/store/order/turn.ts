@@ -1,0 +1,71 @@
+/** One call in the order of its caller. Only `CallOrder` changes it. */
+import type { Linked } from '../../base/linked-list.ts'
+import type { Claim, Touches } from './overlaps.ts'
+import type { WaitingCall } from './waiting-calls.ts'
+
+/** How a call is ordered. */
+export interface TurnRules {
+  /** What waits until the earlier writes that overlap the call are applied: its start, its reads, or nothing. */
+  readonly afterApplied: 'start' | 'read' | undefined
+  /** It loses its order once it has run for a second: it may be waiting for a later write. */
+  readonly hasTimeLimit: boolean
+  /** It also loses its order in a backlog of its operation. */
+  readonly isUndeclared?: true
+  /** It runs together with the call before it, if that is of the same operation. */
+  readonly isGrouped?: true
+}
+
+/** What a call may have to wait for. */
+export type Step = 'start' | 'read' | 'write'
+
+export class Turn implements Linked<Turn> {
+  /** Its neighbours in the queue. */
+  earlier: Turn | undefined
+  later: Turn | undefined
+  readonly rules: TurnRules
+  readonly touches: Touches
+  readonly operation: string | undefined
+  readonly takenAtTick: number
+  /** See the diagram in call-order.ts. */
+  state: 'queued' | 'finishing' | 'aside' | 'proposed' = 'queued'
+  hasStarted = false
+  hasBeenFirst = false
+  /** An undeclared call in a backlog: it waits for no write to be applied, and later calls wait only for its start. */
+  isUnordered = false
+  /** The ticks for which it has run. */
+  runTicks = 0
+  /** Set while it waits for all members. */
+  asksSinceTick: number | undefined
+  waiting: WaitingCall | undefined
+  waitsTo: Step = 'start'
+  unappliedHold: Claim | undefined
+  /** Its hold while it is `finishing` or `aside`. */
+  unproposedHold: Claim | undefined
+  unappliedWait: Claim | undefined
+  finishingWait: Claim | undefined
+  asideWait: Claim | undefined
+
+  constructor(rules: TurnRules, touches: Touches, operation: string | undefined, tick: number) {
+    this.rules = rules
+    this.touches = touches
+    this.operation = operation
+    this.takenAtTick = tick
+  }
+
+  /** Whether no earlier call prevents the step. */
+  may(step: Step): boolean {
+    const { rules, earlier } = this
+    if (step === 'read') return isFree(this.unappliedWait)
+    if (step === 'write') return earlier === undefined || rules.isGrouped === true
+    if (rules.isGrouped && earlier?.hasStarted === true && earlier.operation === this.operation) return true
+    if (rules.afterApplied === 'start' && !this.isUnordered) return isFree(this.unappliedWait)
+    return this.hasBeenFirst && isFree(this.finishingWait) && isFree(this.asideWait)
+  }
+
+  /** It waits for no earlier call. */
+  get isRunning(): boolean {
+    return this.hasStarted && this.waiting === undefined
+  }
+}
+
+const isFree = (wait: Claim | undefined): boolean => wait === undefined || wait.blockedIn === 0
