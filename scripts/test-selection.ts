@@ -32,7 +32,7 @@ export const TESTED_SLOWLY: Readonly<Record<string, readonly string[]>> = {
   'core/raft-node/': [CLUSTER, 'test/sim/node/'],
   'core/node/': [CONTRACT, 'test/sim/node/'],
   'core/machine/': ['test/system/model/'],
-  'core/store/': [CONTRACT, 'test/system/model/'],
+  'core/store/': [CONTRACT, 'test/system/model/', 'test/system/neighbours/'],
   'plugins/auth/': ['test/system/rights/'],
   'plugins/autopilot/': [`${CLUSTER}managed/`, 'test/runtime/rejoin/', 'test/sim/node/deploys/'],
   'plugins/backup/': tools('seaweedfs'),
