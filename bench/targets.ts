@@ -100,6 +100,7 @@ export const TARGETS: readonly Target[] = [
   ),
   cost('P27', "a plugin's operation that does nothing", 'a durable put', 'an empty operation / a put', 0.25),
   cost('P28', 'a process that opens a store in memory', 'an empty process', 'open() / an empty process', 6),
+  single('P29', 'put beside operations', 'latency', 2, 'put alone'),
   single('S1', 'get by socket', 'latency', 1.5),
   single('S2', 'durable put by socket', 'latency', 1.5),
   single('S2', 'durable put by socket', 'wake-ups', 1.2),
@@ -161,7 +162,7 @@ function cost(number: string, what: string, against: string, ratio: string, most
   return target(number, `CPU time of ${what}`, against, `CPU time: ${ratio}`, atMost(most))
 }
 
-/** A figure of the suites `single`, `overhead` and `messages`. */
+/** A figure of the suites `single`, `overhead`, `messages` and `neighbours`. */
 function single(number: string, what: string, figure: string, most: number, peer = 'Redis'): Target {
   return target(number, `${what}: ${figure}`, peer, `${what}: ${figure} / ${peer}`, atMost(most))
 }

@@ -27,6 +27,10 @@ export const SUITES: Readonly<Record<string, ListedSuite>> = {
     about: 'the latency of a put in a busy application, beside Redis',
     load: async () => (await import('./busy.ts')).busySuite,
   },
+  neighbours: {
+    about: 'the latency of a put beside operations on other keys, on three members',
+    load: async () => (await import('./neighbours.ts')).neighboursSuite,
+  },
   client: { about: 'connect() beside ioredis', load: async () => (await import('./client.ts')).clientSuite },
   single: {
     about: 'one call at a time, a start with 1,000,000 keys, and idling, beside Redis; builds dist/',
