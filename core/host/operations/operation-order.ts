@@ -1,5 +1,6 @@
 /** Reads from the declaration of an operation how its calls are ordered. No earlier call has a part in that. */
 import type { Touched } from '../../api/operations.ts'
+import { ConcordError, messageOf } from '../../errors.ts'
 import type { TurnRules } from '../../store/order/turn.ts'
 import { invalid, isPlainObject } from '../definition-checks.ts'
 import type { Operation } from './operation.ts'
@@ -41,10 +42,12 @@ export function checkOrder(plugin: string, operation: string, order: unknown, to
     )
 }
 
-export function rulesOf({ plugin, name, operation }: Registered, input: object): TurnRules {
+export function rulesOf(one: Registered, input: object): TurnRules {
+  const { plugin, name, operation } = one
   const { touches, passes } = operation
   let { order } = operation
-  if (typeof order === 'function') checkOrder(plugin, name, (order = order(input as never)), touches)
+  if (typeof order === 'function')
+    checkOrder(plugin, name, (order = resultOf(one, 'order', order, input)), touches)
   order ??= passes && 'pipelined'
   if (order === 'pipelined' && touches !== undefined) return RULES.pipelinedWithTouches
   if (order !== undefined) return RULES[order]
@@ -59,15 +62,30 @@ export function rulesOf({ plugin, name, operation }: Registered, input: object):
 const mayStartEarly = ({ run }: Operation): boolean =>
   run.constructor.name !== 'AsyncFunction' && !/\blocal\b/.test(String(run))
 
-/** Undefined: everything. @throws `PLUGIN_INVALID`, and the errors of the plugin's function. */
+/** Undefined: everything. @throws `PLUGIN_INVALID`, `PLUGIN_FAILED` */
 export function declaredTouches(one: Registered, input: object): readonly Touched[] | undefined {
   const { plugin, name, operation } = one
   if (operation.touches === undefined) return undefined
-  const touches: unknown = operation.touches(input as never)
+  const touches: unknown = resultOf(one, 'touches', operation.touches, input)
   if (Array.isArray(touches) && touches.every(isTouched)) return touches
   const found = Array.isArray(touches) ? touches.find((item) => !isTouched(item)) : touches
   const expected = 'a list of { key } or { prefix } as its result, each with an optional space and isRead'
   throw invalid(plugin, `operations.${name}.touches`, found, expected)
+}
+
+/** Calls a function of the declaration. A `ConcordError` refuses the input; any other is a fault of the plugin. */
+function resultOf<R>({ plugin, name }: Registered, field: string, fn: (input: never) => R, input: object): R {
+  try {
+    return fn(input as never)
+  } catch (cause) {
+    if (ConcordError.is(cause)) throw cause
+    const text = `plugin "${plugin}": operations.${name}.${field} failed: ${messageOf(cause)}`
+    throw new ConcordError('PLUGIN_FAILED', text, {
+      outcome: 'not-applied',
+      cause,
+      details: { plugin, operation: name },
+    })
+  }
 }
 
 function isTouched(item: unknown): item is Touched {

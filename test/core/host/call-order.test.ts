@@ -5,7 +5,8 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { type TestContext, describe, test } from 'node:test'
 import { setTimeout } from 'node:timers/promises'
-import type { MethodContext, OperationCall } from '../../../core/plugin.ts'
+import { pino } from 'pino'
+import type { Context, MethodContext, OperationCall } from '../../../core/plugin.ts'
 import { type ConcordError, type Config, type Store, connect } from '../../../runtime/index.ts'
 import { openParty } from '../../runtime/shared/parties.ts'
 import { stopSystemClock } from '../../support/clock.ts'
@@ -98,6 +99,18 @@ for (const [name, openIn] of Object.entries(KINDS)) {
       assert.deepEqual(await db.get('k'), { n: 1 })
     })
 
+    test('close() finishes a transaction function, and writes with a condition on the value', async (t) => {
+      const db = await opened(t)
+      await db.putMany(['a', 'b', 'c'].map((key) => ({ key, value: 1 })))
+      const [sum, put, deleted] = await Promise.all([
+        db.txn((tx) => tx.increment('a')),
+        db.putIf('b', 2, { expected: 1 }),
+        db.deleteIf('c', { condition: (value) => value === 1 }),
+        db.close(),
+      ])
+      assert.deepEqual([sum, put.ok, deleted.ok], [2, true, true])
+    })
+
     test('close() finishes operations and methods of several steps, and the writes behind them', async (t) => {
       const db = await opened(t)
       const calls = Promise.all([db.put('n', 1), call(db, 'nested'), db.increment('n'), call(db, 'steps')])
@@ -183,19 +196,71 @@ test('overlapping calls of a slow operation take turns for a second in all, and 
   assert.equal(await db.get('last'), 'put')
 })
 
-test('an operation that writes through the store of its caller waits for itself only once', async (t) => {
+test('an operation that writes through the store of its caller ends, at once if it is pipelined', async (t) => {
   const clock = stopSystemClock(t)
-  const outer = writing(async () => {
+  const run = async () => {
     await db.get('k')
     await db.increment('k')
+  }
+  const db: Store = await nodeWith(t, {
+    outer: writing(run),
+    pipelined: writing(run, { order: 'pipelined' }),
   })
-  const db: Store = await nodeWith(t, { outer })
   const first = call(db, 'outer')
   while ((await db.get('k', { consistency: 'strong' })) === undefined) await clock.advance(50)
   await first
   // The clock stands still, so this call cannot lose its turn.
-  await call(db, 'outer')
+  await call(db, 'pipelined')
   assert.equal(await db.get('k'), 2)
+})
+
+test('the node logs once which operation has delayed writes, or has written more than it declares', async (t) => {
+  const lines: string[] = []
+  const logger = pino({ level: 'warn' }, { write: (line) => void lines.push(JSON.parse(line).msg) })
+  const single = writing(({ store }) => store.put('n', 1))
+  const wrong = { ...operations.double, touches: () => [{ key: 'n', isRead: true }] }
+  const right = { ...operations.double, touches: () => [{ prefix: 'n' }] }
+  const db = await nodeWith(t, { ...operations, single, wrong, right }, { log: { logger } })
+  lines.length = 0
+  await call(db, 'twice')
+  for (const name of ['single', 'right', 'double', 'double', 'wrong', 'wrong'])
+    await Promise.all([call(db, name), db.put('k', 1)])
+  assert.equal(lines.length, 2)
+  assert.match(lines[0]!, /^double has delayed other writes.* Add "touches: /)
+  assert.match(lines[1]!, /^wrong has written a key that its "touches" does not list/)
+})
+
+test('an invalid declaration names its field, and holds up no write', async (t) => {
+  assert.throws(() => pluginOf({ bad: writing(() => 1, { touches: [] }) }), /bad\.touches.*a function/)
+  assert.throws(
+    () => pluginOf({ bad: writing(() => 1, { touches: () => [], order: 'grouped' }) }),
+    /bad\.order/,
+  )
+  let touches: unknown
+  const db = await nodeWith(t, {
+    bad: writing(() => 1, { touches: () => touches }),
+    throws: writing(() => 1, { touches: () => JSON.parse('[') }),
+  })
+  for (touches of [
+    undefined,
+    ['k'],
+    [{}],
+    [{ key: 1 }],
+    [{ key: 'k', prefix: '' }],
+    [{ key: 'k', read: true }],
+  ])
+    await assert.rejects(call(db, 'bad'), { code: 'PLUGIN_INVALID', message: /bad\.touches.*a list of/ })
+  await assert.rejects(call(db, 'throws'), { code: 'PLUGIN_FAILED', outcome: 'not-applied' })
+  await db.put('k', 1)
+})
+
+test('close() finishes a put that waits for a hook', async (t) => {
+  const setup = ({ hooks }: Context) => hooks.write.tapPromise((request) => setTimeout(20, request))
+  const db = await nodeWith(t, {}, {
+    use: [pluginOf({}, 'slow', { setup })],
+    plugins: { slow: true },
+  } as Config)
+  assert.deepEqual((await Promise.all([db.put('k', 1), db.close()]))[0], { revision: 1 })
 })
 
 test('changes of roles keep their order among themselves and the puts', async (t) => {

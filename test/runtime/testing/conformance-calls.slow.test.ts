@@ -14,7 +14,12 @@ const writing = (run: (call: OperationCall<{ store: Store }>) => unknown) =>
   declared({ effect: 'write', run })
 
 const operations = {
-  sound: writing(async ({ space }) => space.put('n', ((await space.get<number>('n')) ?? 0) + 1)),
+  undeclared: writing(async ({ space }) => space.put('n', ((await space.get<number>('n')) ?? 0) + 1)),
+  declared: declared({
+    effect: 'write',
+    touches: () => [{ space: 'sample', key: 'm' }],
+    run: async ({ space }: OperationCall) => space.put('m', 1),
+  }),
   outside: writing(({ service }) => service.store.delete('absent')),
   large: writing(({ store }) => store.put(`large/${clock.monotonicMs()}`, 'x'.repeat(1000))),
 }
@@ -51,6 +56,13 @@ test('each broken promise is a warning that names the call', async (t) => {
   assert.deepEqual(findings, [])
   assert.deepEqual(
     warnings.map(({ promise, message }) => `${promise} ${message.split(' ')[0]}`),
-    ['stall impatient', 'close outside', 'order readsFirst', 'full-store large'],
+    [
+      'stall impatient',
+      'close outside',
+      'order readsFirst',
+      'full-store large',
+      'order undeclared',
+      'order outside',
+    ],
   )
 })

@@ -1,0 +1,207 @@
+// What `touches`, `order` and `nextWriteIsLast` do to the calls of one store, on a follower of a simulated cluster.
+
+import assert from 'node:assert/strict'
+import { type TestContext, test } from 'node:test'
+import { type Context, type OperationCall, sleep } from '../../../core/plugin.ts'
+import type { Store } from '../../../runtime/index.ts'
+import { testCluster } from '../../../runtime/testing/index.ts'
+import { atEnd } from '../../support/node.ts'
+import { seededIntegers, seeds } from '../../support/seeds.ts'
+import { call, declared, pluginOf } from './surfaces.ts'
+
+type Call = OperationCall<Context>
+interface Input {
+  key: string
+  from: string
+  ms: number
+}
+
+const input = {
+  key: { type: 'string' },
+  from: { type: 'string', default: 'none' },
+  ms: { type: 'integer', default: 0 },
+}
+const touches = ({ key, from }: Input) => [{ key }, { key: from, isRead: true }]
+const writing = (more: object, run: (call: Call, input: Input) => unknown) =>
+  declared({ effect: 'write', access: 'store', input, run, ...more })
+const next = (value: unknown = 0) => (value as number) + 1
+
+async function copy({ store, service, nextWriteIsLast }: Call, { key, from, ms }: Input) {
+  const value = await store.get(from)
+  if (ms > 0) await sleep(service.clock, ms)
+  nextWriteIsLast()
+  return store.put(key, next(value))
+}
+
+/** Each writes the successor of `from` to `key`. */
+const copies = {
+  copy: writing({ touches }, copy),
+  exclusive: writing({ order: 'exclusive' }, copy),
+  limited: writing({ touches, order: 'exclusive' }, copy),
+  undeclared: writing({}, copy),
+  chained: writing({}, (own, given) => copy(own, given)),
+  local: writing({}, ({ store }, { key, from }) => store.put(key, next((store as any).local.get(from)))),
+  byService: writing({}, ({ service }, { key, from }) =>
+    service.store.get(from).then((value) => service.store.put(key, next(value))),
+  ),
+  nested: writing({ touches }, ({ store }, given) => call(store, 'copy', given)),
+  twice: writing({ touches }, async (own, given) => {
+    const value = await own.store.get(given.from)
+    await own.store.put(given.key, -1)
+    own.nextWriteIsLast()
+    return own.store.put(given.key, next(value))
+  }),
+  inTxn: writing({ touches }, ({ store }, { key, from }) =>
+    store.txn(async (tx) => tx.put(key, next(await tx.get(from)))),
+  ),
+}
+const operations = {
+  ...copies,
+  zero: writing({}, ({ store }, { key }) => store.put(key, 0)),
+  one: writing({ touches, order: 'pipelined' }, async ({ store }, { key }) => store.put(key, 1)),
+}
+const sample = pluginOf(operations, 'sample', { setup: (ctx: Context) => ctx })
+
+async function start(t: TestContext, more: object = {}, seed = 1) {
+  const plugins = { sample: true, query: true, coordination: true, ...more }
+  const cluster = await testCluster({ nodes: 3, seed, config: { use: [sample], plugins } as never })
+  atEnd(t, () => cluster.close())
+  const leader = await cluster.leader()
+  const [follower, third] = cluster.nodes.filter(({ name }) => name !== leader.name)
+  for (const { name } of cluster.nodes) cluster.slowDisk(name, 1)
+  const timeOf = async (work: Promise<unknown>) => {
+    const from = cluster.now
+    await work
+    return cluster.now - from
+  }
+  return { cluster, db: follower!.db, third: third!, timeOf }
+}
+
+for (const seed of seeds(40, 4)) {
+  test(`calls that are not awaited have the effect of the same calls one after another, seed ${seed}`, async (t) => {
+    const { cluster, db } = await start(t, seed % 2 === 0 ? { auth: { embedded: 'trusted' } } : {}, seed)
+    const below = seededIntegers(seed)
+    const keyOf = () => `${'abc'[below(3)]}/${below(2)}`
+    const names = Object.keys(copies)
+    const model = new Map<string, number>()
+    const anyCall = (): Promise<unknown> => {
+      const [key, from, kind] = [keyOf(), keyOf(), below(12)]
+      const set = (value: number, made: Promise<unknown>) => (model.set(key, value), made)
+      if (kind === 0) return set(0, call(db, 'zero', { key }))
+      if (kind === 1) return set(1, call(db, 'one', { key }))
+      if (kind === 2) return set(100, db.put(key, 100))
+      if (kind === 3) return set(next(model.get(key)), db.increment(key))
+      if (kind === 4) return set(50, db.txn({ success: [{ op: 'put', key, value: 50 }] }))
+      if (kind === 5) return below(2) ? db.putMany([]) : assert.rejects(db.put(key, (() => {}) as never))
+      if (kind > 6)
+        return set(next(model.get(from)), call(db, names[below(names.length)]!, { key, from, ms: below(6) }))
+      for (const last of '01') model.delete(key.slice(0, 2) + last)
+      return db.deleteWhere({ prefix: key.slice(0, 2) })
+    }
+    for (let round = 0; round < 80; round++) {
+      const calls: Promise<unknown>[] = []
+      for (let left = 2 + below(10); left > 0; left--) {
+        calls.push(anyCall())
+        if (below(5) === 0) await cluster.advance(below(4))
+      }
+      const revisions = (await Promise.all(calls)).flatMap((result) => Object(result).revision ?? [])
+      assert.deepEqual(
+        revisions,
+        revisions.toSorted((a, b) => a - b),
+      )
+      const entries = await Array.fromAsync(db.entries())
+      assert.deepEqual(new Map(entries.map(({ key, value }) => [key, value])), model, `round ${round}`)
+    }
+  })
+}
+
+test('calls on different keys read side by side', async (t) => {
+  const { db, timeOf } = await start(t)
+  const calls = Array.from({ length: 500 }, (_, n) => call(db, 'copy', { key: `k${n}`, ms: 100 }))
+  assert.ok((await timeOf(Promise.all(calls))) < 150)
+})
+
+for (const name of ['copy', 'limited', 'exclusive']) {
+  test(`a backlog on one key keeps its order or times out: ${name}`, async (t) => {
+    const { db } = await start(t)
+    const calls = Array.from({ length: 300 }, () => call(db, name, { key: 'n', from: 'n', ms: 20 }))
+    const last = db.increment('n', { by: 1000, timeoutMs: 10_000 })
+    const errors = (await Promise.allSettled(calls)).flatMap((one) => ('reason' in one ? [one.reason] : []))
+    const unknown = errors.filter(({ outcome }) => outcome === 'unknown').length
+    await last
+    const surplus = (await db.get<number>('n'))! - 1000 - (calls.length - errors.length)
+    assert.ok(errors.length > 0 && errors.length < 150, `${errors.length} failed`)
+    assert.ok(surplus >= 0 && surplus <= unknown, `${surplus} more than succeeded`)
+    assert.deepEqual([errors.at(-1).code, errors.at(-1).outcome], ['TIMEOUT', 'not-applied'])
+  })
+}
+
+test('a backlog delays unrelated writes for a second, once', async (t) => {
+  const { db, timeOf } = await start(t)
+  const add = () => call(db, 'copy', { key: 'n', from: 'n', ms: 30 })
+  const calls = Array.from({ length: 100 }, add)
+  const firstMs = await timeOf(db.put('other', 1))
+  assert.ok(firstMs >= 1000 && firstMs < 1200, `${firstMs} ms`)
+  calls.push(add())
+  assert.ok((await timeOf(db.put('other', 2))) < 20)
+  assert.ok((await timeOf(db.txn((tx) => tx.increment('other')))) < 20)
+  await Promise.all(calls)
+  assert.equal(await db.get('n'), 101)
+})
+
+test('a slow call keeps the order of its keys, unless it is exclusive', async (t) => {
+  const { db } = await start(t)
+  for (const key of ['copy', 'limited'])
+    await Promise.all([call(db, key, { key, ms: 3000 }), db.put(key, 'put')])
+  assert.deepEqual(await db.getMany(['copy', 'limited']), ['put', 1])
+})
+
+test('a lock is not released before a slow call that it guards has written', async (t) => {
+  const { db } = await start(t)
+  const lock = await db.lock('l')
+  await Promise.all([call(db, 'copy', { key: 'k', ms: 1500, guard: lock.guard }), lock.release()])
+  assert.equal(await db.get('k'), 1)
+})
+
+test('a transaction function and a condition see the last write of an earlier operation', async (t) => {
+  const { db } = await start(t)
+  const [, seen, , { ok }] = await Promise.all([
+    call(db, 'copy', { key: 'a' }),
+    db.txn((tx) => tx.get('a')),
+    call(db, 'copy', { key: 'b' }),
+    db.putIf('b', 2, { expected: 1 }),
+  ])
+  assert.deepEqual([seen, ok], [1, true])
+})
+
+test('a put stays behind all batches of a deletion, which frees its unique value', async (t) => {
+  const { db } = await start(t)
+  await db.indexes.create({ name: 'n', prefix: 'u/', path: 'n', unique: true })
+  await Promise.all(Array.from({ length: 1100 }, (_, n) => db.put(`u/old/${1000 + n}`, { n })))
+  const [{ deleted }] = await Promise.all([
+    db.deleteWhere({ prefix: 'u/old/' }),
+    db.put('u/new', { n: 1099 }),
+  ])
+  assert.equal(deleted, 1100)
+})
+
+test('a write may use the permissions that an earlier call gives to its token', async (t) => {
+  const { db } = await start(t, { auth: { embedded: 'trusted' } })
+  const create = () => db.roles.create({ name: 'r', grants: [{ prefix: '', permissions: ['write'] }] })
+  const [, { token }] = await Promise.all([create(), db.tokens.create({ name: 't', roles: ['r'] })])
+  await db.roles.delete({ role: 'r' })
+  await Promise.all([create(), db.put('k', 1, { token })])
+  assert.equal(await db.get('k'), 1)
+})
+
+test('unrelated writes pass the calls that wait for a silent member', async (t) => {
+  const { cluster, db, third, timeOf } = await start(t)
+  cluster.partition([third.name])
+  const limit = (store: Store, key: string) =>
+    assert.rejects(store.limit(key, { limit: 1, window: 60, blockFor: 60 }), { code: 'NOT_READY' })
+  const calls = [limit(db, 'a')]
+  assert.ok((await timeOf(db.put('k', 1))) < 200)
+  calls.push(limit(db, 'a'), limit(db, 'b'))
+  assert.ok((await timeOf(db.put('k', 2))) < 20)
+  await Promise.all(calls)
+})
