@@ -1,12 +1,12 @@
 /** The calls with which `messages/` was written. README.md describes how. */
 import { pubsubOf } from '../../plugins/event-stream/messages/protocol.ts'
-import type { Concord } from '../../runtime/index.ts'
+import type { Concord, Value } from '../../runtime/index.ts'
 
 /** The ids of two publishers, by the part that has their message. */
 export const PUBLISHERS = { snapshot: '1', log: '2' }
 export type Part = keyof typeof PUBLISHERS
 
-export const messagesOf = (part: Part): unknown[] => [part, { at: new Date(0), bytes: Buffer.from(part) }]
+export const messagesOf = (part: Part): Value[] => [part, { at: new Date(0), bytes: Buffer.from(part) }]
 
 /** Sends a publisher's first message, as `publish` does at each attempt. */
 export const sendFirst = (db: Concord, part: Part): Promise<unknown> =>
