@@ -1,6 +1,6 @@
 /** The calls and messages that a node exchanges with its peers. */
 import { ConcordError } from '../errors.ts'
-import type { PeerStats, Transport } from '../ports.ts'
+import type { ConfirmedVersions, PeerStats, Transport } from '../ports.ts'
 import type { NodeId } from '../raft/index.ts'
 import type { AuthorizedCall } from './replicated-log.ts'
 
@@ -15,6 +15,12 @@ export interface Network extends Pick<Transport, 'send' | 'call'> {
   readonly abstains?: boolean
   /** The node must not campaign. Default false. */
   readonly staysFollower?: boolean
+  /** What is known of the other members' runs (core/raft-node/cluster/member-history.ts). Absent without peers. */
+  readonly history?: {
+    runOf(id: NodeId): string | undefined
+    versionsOf(id: NodeId): ConfirmedVersions | undefined
+    confirmed(id: NodeId, run: string, versions: ConfirmedVersions): void
+  }
   /** For `status().unsafe`. */
   readonly unsafe?: readonly string[]
   /** Why a peer has refused this node's data since its last new connection, in words. */

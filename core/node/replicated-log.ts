@@ -93,7 +93,7 @@ export interface ReplicatedLog {
   /**
    * Resolves when every member has confirmed that it has this slice, at this version or above: only then may
    * it become part of the state, since a member without it could not continue. A slice with settings becomes
-   * part of the state by this call.
+   * part of the state by this call. A member that is down counts with what it has confirmed in its last known run.
    *
    * @throws `SLICE_MISSING`, `NOT_READY` - a member lacks it, has other settings, or could not be asked.
    */

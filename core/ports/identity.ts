@@ -32,6 +32,14 @@ export interface Failure {
   readonly at: number
 }
 
+/** The versions that a member has confirmed. They cannot change during one of its runs. */
+export interface ConfirmedVersions {
+  /** The newest that it supports; 0: unknown. */
+  readonly applyVersion: number
+  /** It has each of these slices, at this version or above. */
+  readonly slices: readonly (readonly [name: string, version: number])[]
+}
+
 /** What is known of a member's data, which stays true for good. */
 export interface MemberRecord {
   readonly id: NodeId
@@ -41,6 +49,8 @@ export interface MemberRecord {
   readonly run: string
   /** The second run was started from the data of the first. The latest are last; at most 8. */
   readonly runs: readonly (readonly [before: string, after: string])[]
+  /** Those of `run`. Absent if they are unknown, or the member has started again since. */
+  readonly versions?: ConfirmedVersions | undefined
 }
 
 /** The identity of a node, on stable storage. */

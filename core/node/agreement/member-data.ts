@@ -1,6 +1,7 @@
 /** Checks data from other members: they may run another version. */
 import { MalformedError } from '../../codec/bytes.ts'
 import type { MemberState } from '../../api/types.ts'
+import type { ConfirmedVersions } from '../../ports.ts'
 
 const NUMBERS = ['term', 'commitIndex', 'appliedIndex', 'lastIndex', 'snapshotIndex', 'revision'] as const
 const MEMORY_LIMITS = ['quotaBytes', 'heapQuotaBytes', 'capacityBytes'] as const
@@ -36,6 +37,13 @@ const isSize = (bytes: unknown): boolean => Number.isSafeInteger(bytes) && (byte
 
 const areTexts = (urls: unknown): boolean =>
   typeof urls === 'object' && urls !== null && Object.values(urls).every((url) => typeof url === 'string')
+
+export function areConfirmedVersions(value: unknown): boolean {
+  const { applyVersion, slices } = (value ?? {}) as Partial<ConfirmedVersions>
+  const isSlice = (pair: unknown): boolean =>
+    Array.isArray(pair) && typeof pair[0] === 'string' && Number.isSafeInteger(pair[1])
+  return Number.isSafeInteger(applyVersion) && Array.isArray(slices) && slices.every(isSlice)
+}
 
 /** Values of replicated settings, by their names. */
 export type SettingValues = Readonly<Record<string, number>>

@@ -7,7 +7,7 @@
  *
  * A plugin that every member must run is activated in the same way (core/host/every-member.ts).
  *
- * Members can turn an active slice off again while it is unused (core/machine/slices/unused-slices.ts). So they are asked once
+ * Members can turn an active slice off again while it is unused (core/machine/slices/unused-slices.ts). So it is checked once
  * more before its first command.
  */
 import { within } from '../../base/deadline.ts'

@@ -5,6 +5,7 @@
 import type { MemberState, MemberStatus } from '../../api/types.ts'
 import { ConcordError } from '../../errors.ts'
 import { type SettingBounds, checkSettings } from '../../machine/settings.ts'
+import type { ConfirmedVersions } from '../../ports.ts'
 import type { Index } from '../../raft/index.ts'
 import type { CallDeadline } from '../replicated-log.ts'
 import type { SettingValues } from './member-data.ts'
@@ -82,6 +83,18 @@ function objectionToSettings({ bounds, settings }: Support, values: SettingValue
   if (lack !== undefined) return lack.message
   const other = Object.keys(values).find((name) => name !== 'applyVersion' && settings[name] !== values[name])
   return other === undefined ? '' : `its config has ${other} ${String(settings[other] ?? 'not set')}`
+}
+
+/**
+ * Whether a member that has confirmed these versions agrees. They settle no question about options: a member is often down
+ * because its config is being changed.
+ */
+export function isConfirmedBy(versions: ConfirmedVersions, question: Question): boolean {
+  if (question.kind === 'slice')
+    return versions.slices.some(([name, version]) => name === question.name && version >= question.version)
+  if (question.kind !== 'settings') return false
+  const { applyVersion = Infinity, ...others } = question.values
+  return Object.keys(others).length === 0 && applyVersion <= versions.applyVersion
 }
 
 /** @throws `SLICE_MISSING`, `NOT_READY` - a member has objected, or could not be asked. Nothing was done. */

@@ -3,8 +3,12 @@
  * recognized (H44) even after a change of leader: the last committed entry that a member has acknowledged,
  * and which of its runs was started from the data of which earlier one. Both stay true permanently. The leader
  * learns them, and sends them to the others (history-sync.ts).
+ *
+ * The records also carry the versions that a member has confirmed (peer-queries.ts), so a node that starts while the member is down
+ * learns them from the others. A confirmation holds for one run: the next one may be rolled back, or lack a plugin. It ends when
+ * this node admits another run of the member, or gets the record of a later one.
  */
-import type { Hello, MemberRecord } from '../../ports.ts'
+import type { ConfirmedVersions, Hello, MemberRecord } from '../../ports.ts'
 import type { EntryId, NodeId } from '../../raft/index.ts'
 
 type Run = Pick<Hello, 'runId' | 'previousRunId'>
@@ -18,11 +22,16 @@ export class MemberHistory {
   readonly #admitted = new Map<NodeId, Hello>()
   /** The run of each member that was last checked again: once is enough. */
   readonly #doubted = new Map<NodeId, string>()
+  /** The latest known run of each member, and what that run has confirmed. */
+  readonly #latest = new Map<NodeId, Pick<MemberRecord, 'run' | 'versions'>>()
   /** Changes whenever the records change. */
   version = 0
 
   get records(): readonly MemberRecord[] {
-    return [...this.#records.values()]
+    return [...this.#records.values()].map((record) => {
+      const latest = this.#latest.get(record.id)
+      return latest?.run === record.run ? { ...record, ...latest } : record
+    })
   }
 
   /** Members that have been admitted since this node started. */
@@ -47,6 +56,19 @@ export class MemberHistory {
 
   admitted(id: NodeId, hello: Hello): void {
     this.#admitted.set(id, hello)
+    if (this.#latest.get(id)?.run !== hello.runId) this.#latest.set(id, { run: hello.runId })
+  }
+
+  /** What the latest known run of a member has confirmed. */
+  versionsOf(id: NodeId): ConfirmedVersions | undefined {
+    return this.#latest.get(id)?.versions
+  }
+
+  /** Records the versions, unless the member has started again since `run`. */
+  confirmed(id: NodeId, run: string, versions: ConfirmedVersions): void {
+    if (this.#latest.get(id)?.run !== run) return
+    this.#latest.set(id, { run, versions })
+    this.version++
   }
 
   /** Called by the leader: the member has stored the committed `entry`. `run` is given if the member is this node. */
@@ -62,7 +84,10 @@ export class MemberHistory {
    * they must be checked again.
    */
   learn(records: readonly MemberRecord[]): readonly NodeId[] {
-    return records.filter((record) => this.#merge(record) && this.#isDoubtful(record.id)).map(({ id }) => id)
+    const doubtful = records.filter((record) => this.#merge(record) && this.#isDoubtful(record.id))
+    for (const { id, run, versions } of records)
+      if (versions !== undefined && this.versionsOf(id) === undefined) this.confirmed(id, run, versions)
+    return doubtful.map(({ id }) => id)
   }
 
   /** Another run was started from the same data before, and has acknowledged entries to a leader. */
@@ -84,7 +109,7 @@ export class MemberHistory {
 
   /** Only members count: ids are never used again. */
   keep(isMember: (id: NodeId) => boolean): void {
-    for (const map of [this.#records, this.#admitted, this.#doubted]) {
+    for (const map of [this.#records, this.#admitted, this.#doubted, this.#latest]) {
       for (const id of map.keys()) if (!isMember(id)) map.delete(id)
     }
   }
@@ -109,8 +134,24 @@ export class MemberHistory {
     if (!isLater && more.length === 0) return false
     const { id, entry, run } = isLater ? update : known
     this.#records.set(id, { id, entry, run, runs: runs.slice(-MAX_RUNS) })
+    if (this.#isNewRun(id, run, known?.run, runs)) this.#latest.set(id, { run })
     this.version++
     return true
+  }
+
+  /**
+   * Whether the recorded `run` follows the latest known one. `runs` omits those that no leader has seen, so it also counts that the
+   * record has moved on from that run.
+   */
+  #isNewRun(
+    id: NodeId,
+    run: string,
+    recordedBefore: string | undefined,
+    runs: MemberRecord['runs'],
+  ): boolean {
+    const latest = this.#latest.get(id)?.run
+    if (latest === undefined) return true
+    return !isSince(runs, latest, run) && (latest === recordedBefore || isSince(runs, run, latest))
   }
 }
 

@@ -1,4 +1,9 @@
-/** Asks the other members over the network: for their objections, their status and their memory quotas. */
+/**
+ * Asks the other members over the network: for their objections, their status and their memory quotas.
+ *
+ * Each run of a member is asked for its versions as soon as it connects, and not again at the first use of a feature. So that use
+ * needs only a quorum, and nothing is in the log before it. A member that loses the feature while it is away stops when it returns.
+ */
 import type { MemberState, MemberStatus, MemoryLimits } from '../../api/types.ts'
 import { retry } from '../../base/retry.ts'
 import { type Membership, type NodeId, quorumValue } from '../../raft/index.ts'
@@ -6,8 +11,14 @@ import type { LeaderView, NodePorts, NodeState } from '../../node/node-state.ts'
 import { decodeObjection, decodeState } from '../peers/peer-answers.ts'
 import { type PeerCall, encodeCall } from '../peers/peer-calls.ts'
 import type { CallDeadline } from '../../node/replicated-log.ts'
+import type { ConfirmedVersions } from '../../ports.ts'
 import type { Ticker } from '../../node/ticker.ts'
-import type { Objection, OtherMembers, Question } from '../../node/agreement/support-check.ts'
+import {
+  type Objection,
+  type OtherMembers,
+  type Question,
+  isConfirmedBy,
+} from '../../node/agreement/support-check.ts'
 
 /** A member that has not answered within this time counts as an objection, or is listed as unreachable. */
 const ANSWER_MS = 1000
@@ -31,8 +42,9 @@ interface Report {
   nextPollMs: number
   /** The member has to load the state within these when it returns. */
   limits: MemoryLimits | undefined
-  /** 0: unknown. */
-  maxApplyVersion: number
+  /** The run of the member that was polled last, and the last one that has answered the questions for its versions. */
+  polledRun?: string | undefined
+  confirmedRun?: string
 }
 
 export class PeerQueries implements OtherMembers {
@@ -44,7 +56,9 @@ export class PeerQueries implements OtherMembers {
   }
 
   async objections(question: Question, deadline: CallDeadline): Promise<Objection[]> {
-    const others = Object.entries(this.#node.membership.members).filter(([id]) => id !== this.#node.id)
+    const others = Object.entries(this.#node.membership.members).filter(
+      ([id]) => id !== this.#node.id && !this.#hasConfirmed(id, question),
+    )
     const isFirstUse = question.kind === 'slice' && question.isFirstUse === true
     // Managed members come and go all the time, and each is silent for a moment as it does.
     const waits = this.#node.managed !== undefined && !isFirstUse && question.kind !== 'retired'
@@ -53,14 +67,14 @@ export class PeerQueries implements OtherMembers {
         (waits ? this.#askUntilAnswered(id, question, deadline) : this.#call(id, question, deadline)).then(
           (answer): Objection => ({ member, reason: decodeObjection(answer), isAnswer: true }),
           (error: Error): Objection => {
-            const isSettled = this.#hasReportedSupport(id, question) || (waits && !this.#isMember(id))
+            const isSettled = this.#hasConfirmed(id, question) || (waits && !this.#isMember(id))
             return { member, reason: isSettled ? '' : error.message, isAnswer: false }
           },
         ),
       ),
     )
     const silent = new Set(others.filter((_, at) => !all[at]!.isAnswer).map(([id]) => id))
-    // A silent member has had the plugin. If it returns without it, it stops, and the quorum that has answered goes on.
+    // A silent member has had the plugin. If it returns without it, it stops, and the quorum that has confirmed it goes on.
     const ignoresSilent =
       isFirstUse && quorumValue(this.#node.membership, (id) => Number(!silent.has(id))) === 1
     return all.filter(({ reason, isAnswer }) => reason !== '' && (isAnswer || !ignoresSilent))
@@ -74,7 +88,7 @@ export class PeerQueries implements OtherMembers {
       node.ports.clock,
       { ...deadline, deadlineMs },
       () => this.#call(id, question, deadline),
-      () => node.refusal === undefined && this.#isMember(id) && !this.#hasReportedSupport(id, question),
+      () => node.refusal === undefined && this.#isMember(id) && !this.#hasConfirmed(id, question),
     )
   }
 
@@ -82,14 +96,9 @@ export class PeerQueries implements OtherMembers {
     return Object.hasOwn(this.#node.membership.members, id)
   }
 
-  /**
-   * Whether the last report of a member that does not answer shows that it supports an apply version. No other question is
-   * settled by a report: its answer depends on the member's config, which may be changing while the member is down.
-   */
-  #hasReportedSupport(id: NodeId, question: Question): boolean {
-    if (question.kind !== 'settings') return false
-    const { applyVersion = Infinity, ...others } = question.values
-    return Object.keys(others).length === 0 && applyVersion <= (this.#reports.get(id)?.maxApplyVersion ?? 0)
+  #hasConfirmed(id: NodeId, question: Question): boolean {
+    const versions = this.#node.ports.network.history?.versionsOf(id)
+    return versions !== undefined && isConfirmedBy(versions, question)
   }
 
   /** Whether a majority of these members, which may include this node, answers a new request. Never rejects. */
@@ -130,29 +139,42 @@ export class PeerQueries implements OtherMembers {
     }
     for (const [id, { name }] of Object.entries(members)) {
       if (id === this.#node.id) continue
-      const report = this.#reports.get(id) ?? {
-        name,
-        nextPollMs: nowMs,
-        limits: undefined,
-        maxApplyVersion: 0,
-      }
+      const report: Report = this.#reports.get(id) ?? { name, nextPollMs: nowMs, limits: undefined }
       this.#reports.set(id, report)
-      if (nowMs >= report.nextPollMs) void this.#poll(id, report, nowMs)
+      const run = this.#node.ports.network.history?.runOf(id)
+      if (nowMs >= report.nextPollMs || run !== report.polledRun) void this.#poll(id, run, report, nowMs)
     }
   }
 
-  async #poll(id: NodeId, report: Report, nowMs: number): Promise<void> {
+  async #poll(id: NodeId, run: string | undefined, report: Report, nowMs: number): Promise<void> {
+    report.polledRun = run
     report.nextPollMs = nowMs + ANSWER_MS
     try {
       const answer = await this.#call(id, { kind: 'state' }, { deadlineMs: report.nextPollMs })
       const { memory, maxApplyVersion = 0 } = decodeState(answer)
       report.limits = memory
-      report.maxApplyVersion = maxApplyVersion
-      report.nextPollMs = nowMs + POLL_MS
       this.#passQuotasOn()
+      if (run !== undefined && run !== report.confirmedRun) {
+        const versions = { applyVersion: maxApplyVersion, slices: await this.#confirmedSlices(id) }
+        this.#node.ports.network.history?.confirmed(id, run, versions)
+        report.confirmedRun = run
+      }
+      report.nextPollMs = nowMs + POLL_MS
     } catch {
       // The next poll asks again.
     }
+  }
+
+  /** Asks a member for each slice of this node: at its newest version, and failing that at its base version. */
+  async #confirmedSlices(id: NodeId): Promise<ConfirmedVersions['slices']> {
+    const asked = [...this.#node.machine.slices].map(async ([name, slice]) => {
+      for (const version of new Set([slice.version, slice.baseVersion ?? slice.version])) {
+        const answer = await this.#call(id, { kind: 'slice', name, version }, { deadlineMs: Infinity })
+        if (decodeObjection(answer) === '') return [[name, version] as const]
+      }
+      return []
+    })
+    return (await Promise.all(asked)).flat()
   }
 
   #passQuotasOn(): void {

@@ -3,15 +3,24 @@
  * it, and nothing depends on the answer. COMPAT(wire, b806cff)
  */
 import { MalformedError } from '../../codec/bytes.ts'
+import { areConfirmedVersions } from '../../node/agreement/member-data.ts'
 import type { MemberRecord } from '../../ports.ts'
 import { MAX_RUNS } from '../cluster/member-history.ts'
 import { decodeMessage, encodeMessage } from './value-message.ts'
 
 const MAX_RECORDS = 128
 const MAX_ID = 1024
+/** Most confirmed slices in all records together, so that they fit into a message. */
+const MAX_SLICES = 2048
 
 export function encodeHistory(records: readonly MemberRecord[]): Uint8Array {
-  return encodeMessage('history', records.slice(0, MAX_RECORDS))
+  let slices = 0
+  const sent = records.slice(0, MAX_RECORDS).map((record) => {
+    const { versions, ...rest } = record
+    slices += versions?.slices.length ?? 0
+    return slices > MAX_SLICES ? rest : record
+  })
+  return encodeMessage('history', sent)
 }
 
 /** Throws `MalformedError`. */
@@ -27,9 +36,10 @@ function isRecords(value: unknown): value is readonly MemberRecord[] {
 
 function isRecord(value: unknown): value is MemberRecord {
   if (typeof value !== 'object' || value === null) return false
-  const { id, entry, run, runs } = value as Partial<MemberRecord>
+  const { id, entry, run, runs, versions } = value as Partial<MemberRecord>
   if (!isId(id) || !isId(run) || typeof entry !== 'object' || entry === null) return false
   if (!Number.isSafeInteger(entry.index) || !Number.isSafeInteger(entry.term)) return false
+  if (versions !== undefined && !areConfirmedVersions(versions)) return false
   return Array.isArray(runs) && runs.length <= MAX_RUNS && runs.every(isPair)
 }
 

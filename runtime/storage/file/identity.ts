@@ -5,6 +5,7 @@
  * a damaged identity is refused and never recreated.
  */
 import { crc32 } from '../../../core/codec/crc32.ts'
+import { areConfirmedVersions } from '../../../core/node/agreement/member-data.ts'
 import type { ConcordError } from '../../../core/errors.ts'
 import type { Failure, Founding, NodeDescriptor, MemberRecord } from '../../../core/ports.ts'
 import { isSameBoot } from '../../system/boot.ts'
@@ -149,6 +150,7 @@ const RECORD: Record<keyof MemberRecord, Check> = {
   entry: (value) => holds(value, { index: isNumber, term: isNumber }),
   run: isText,
   runs: (value) => isListOf(value, (pair) => isListOf(pair, isText)),
+  versions: (value) => value === undefined || areConfirmedVersions(value),
 }
 const IDENTITY: Record<keyof Identity, Check> = {
   clusterId: isText,

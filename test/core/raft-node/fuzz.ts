@@ -115,6 +115,13 @@ const samples: readonly Sample[] = [
   ...samplesOf(join.encodeError, join.decodeConfirmation, refusal),
   ...samplesOf(encodeHistory, decodeHistory, [
     { id: 'n1/a', entry: { index: 3, term: 1 }, run: 'r', runs: [['q', 'r']] },
+    {
+      id: 'n2/b',
+      entry: { index: 3, term: 1 },
+      run: 's',
+      runs: [],
+      versions: { applyVersion: 7, slices: [['hall', 2]] },
+    },
   ]),
   ...samplesOf(
     (value) => encodeMessage('standing', value),

@@ -288,6 +288,15 @@ test('a process that was taken for dead stops at a slice that it lacks', async (
   assert.equal(codeOf((await old.closed).error), 'SLICE_MISSING')
 })
 
+test('the first command of a slice does not wait for a silent process that has it', async (t) => {
+  const store = newStore(t)
+  const db = await store.start('new', withCounter(counter))
+  await stopServerClock(t)
+  await store.leaveRow('silent', 'new', 20_000)
+  assert.equal(await db.plugin(counter).count(), 1)
+  assert.partialDeepStrictEqual(await db.cluster.status(), [{ name: 'silent', reachable: false }])
+})
+
 test('a silent process is removed only by one that has reached the database meanwhile', async (t) => {
   const store = newStore(t)
   const db = await store.start('new', withCounter(counter))
