@@ -49,6 +49,7 @@ export function activateSlice(machine: Machine, space: number, slice: ActiveSlic
   const { name, version, settings } = slice
   sliceCodeOf(machine, slice)
   machine.active.set(space, slice)
+  machine.retiredSlices.delete(name)
   setFact(machine, SLICE + name, version, revision)
   if (settings !== undefined) setFact(machine, SLICE_SETTINGS + name, settings.text, revision)
   observeChanges(machine)
@@ -57,6 +58,7 @@ export function activateSlice(machine: Machine, space: number, slice: ActiveSlic
 /** Its space and keys stay; its indexes and settings are dropped. */
 export function retireSlice(machine: Machine, name: string): void {
   machine.active.delete(machine.spaceIds.get(name)!)
+  machine.retiredSlices.add(name)
   removeFact(machine, SLICE + name)
   if (find(machine.facts, SLICE_SETTINGS + name) >= 0) removeFact(machine, SLICE_SETTINGS + name)
   dropIndexesOf(machine, name)

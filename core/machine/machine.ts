@@ -61,6 +61,8 @@ export interface Machine {
   readonly unmarked: ReadonlyMap<string, Slice>
   /** Index of the last entry that retired a slice; 0 if none has since the state was loaded. Not replicated. */
   retiredIndex: number
+  /** The slices that were retired since the state was loaded, and are not active again. Not replicated. */
+  readonly retiredSlices: Set<string>
   /**
    * Set when a restore has taken its staged parts out of this machine: the hash from before. The machine can still be read,
    * but must get no entry, and must not be saved as a snapshot.
@@ -94,6 +96,7 @@ export function createMachine(slices: readonly Slice[] = []): Machine {
     slices: byName(slices.filter((slice) => slice.unmarkedSettings === undefined)),
     unmarked: byName(slices.filter((slice) => slice.unmarkedSettings !== undefined)),
     retiredIndex: 0,
+    retiredSlices: new Set(),
     hashWithParts: undefined,
     calledSlices: new Set(),
   }

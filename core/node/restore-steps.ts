@@ -33,7 +33,7 @@ function* afterSnapshot(
   history: SliceHistory | undefined,
 ): RestoreSteps {
   const { machine } = node
-  const { appliedIndex, retiredIndex, calledSlices } = machine
+  const { appliedIndex, retiredIndex, retiredSlices, calledSlices } = machine
   // Keep the snapshot open, so that one from the leader does not get it deleted.
   const opening: Promise<SnapshotReader | undefined> = node.snapshots
     .coverApplied()
@@ -46,7 +46,7 @@ function* afterSnapshot(
     if (restored.machine.hashWithParts === undefined) return restored
     const slices = [...machine.slices.values(), ...machine.unmarked.values()]
     const loaded = yield* resultOf(loadMachine(saved.chunks(), appliedIndex, slices, node.ports))
-    return { ...restored, machine: Object.assign(loaded, { retiredIndex, calledSlices }) }
+    return { ...restored, machine: Object.assign(loaded, { retiredIndex, retiredSlices, calledSlices }) }
   } finally {
     opening.then((saved) => saved?.close()).catch(() => undefined)
   }

@@ -123,8 +123,8 @@ export function* copied(machine: Machine): Generator<void, Machine> {
       loader.push(chunk)
       yield
     }
-    const { retiredIndex, calledSlices } = machine
-    return Object.assign(loader.finish(), { retiredIndex, calledSlices })
+    const { retiredIndex, retiredSlices, calledSlices } = machine
+    return Object.assign(loader.finish(), { retiredIndex, retiredSlices, calledSlices })
   } finally {
     source.close()
   }

@@ -97,6 +97,8 @@ export class PeerQueries implements OtherMembers {
   }
 
   #hasConfirmed(id: NodeId, question: Question): boolean {
+    // Ask again for a retired slice: a member that is down is probably being restarted without it.
+    if (question.kind === 'slice' && this.#node.machine.retiredSlices.has(question.name)) return false
     const versions = this.#node.ports.network.history?.versionsOf(id)
     return versions !== undefined && isConfirmedBy(versions, question)
   }

@@ -153,3 +153,21 @@ test('history is sent once, and again after a loss or restart', async () => {
   assert.deepEqual(await later(), ['n2/b 3'], 'a node that has just started may lack records')
   news.stop()
 })
+
+test('a late answer or record of an earlier run does not bring its confirmed versions back', () => {
+  const history = new MemberHistory()
+  const versions = { applyVersion: 7, slices: [] }
+  history.admitted(ID, hello('b', 'a', { index: 9, term: 1 }))
+  history.had(ID, { index: 7, term: 1 })
+  history.confirmed(ID, 'a', versions)
+  history.learn([{ id: ID, entry: { index: 9, term: 1 }, run: 'a', runs: [], versions }])
+  assert.equal(history.versionsOf(ID), undefined)
+})
+
+test('a message leaves out the confirmed versions that do not fit, and no record', () => {
+  const slices = Array.from({ length: 64 }, (_, at) => [String(at).padStart(40, 'p'), 1] as const)
+  const record = { id: ID, entry: { index: 1, term: 1 }, run: 'a', runs: [] }
+  const whole = { ...record, versions: { applyVersion: 7, slices } }
+  const received = decodeHistory(encodeHistory(Array.from({ length: 128 }, () => whole)))
+  assert.deepEqual([received.length, received[0], received.at(-1)], [128, whole, record])
+})

@@ -244,13 +244,15 @@ test('publish is refused with the reason while a member cannot hide messages', a
   const cluster = await testCluster({ config: { plugins: ON } })
   t.after(() => cluster.close())
   await cluster.stop('n3')
+  await (await cluster.start('n3', {}, { plugins: { 'event-stream': false } })).db.ready()
+  await cluster.stop('n3')
   await cluster.leader()
   await assert.rejects(cluster.node('n1').db.publish('a', 1), {
     code: 'NOT_READY',
     outcome: 'not-applied',
     message: /n3/,
   })
-  await cluster.start('n3')
+  await cluster.start('n3', {}, { plugins: ON })
   await cluster.node('n1').db.publish('a', 1, { timeoutMs: 20_000 })
 
   // After the slice is retired, a member may return with an earlier version.
