@@ -5,9 +5,14 @@
  * a damaged identity is refused and never recreated.
  */
 import { crc32 } from '../../../core/codec/crc32.ts'
-import { areConfirmedVersions } from '../../../core/node/agreement/member-data.ts'
 import type { ConcordError } from '../../../core/errors.ts'
-import type { Failure, Founding, NodeDescriptor, MemberRecord } from '../../../core/ports.ts'
+import type {
+  ConfirmedVersions,
+  Failure,
+  Founding,
+  NodeDescriptor,
+  MemberRecord,
+} from '../../../core/ports.ts'
 import { isSameBoot } from '../../system/boot.ts'
 import { corrupted, newerFormat } from './errors.ts'
 import type { FsyncMode } from './log/log-store.ts'
@@ -145,12 +150,16 @@ const FOUNDING: Record<keyof Founding, Check> = {
   awaitsState: (value) => value === undefined || value === true,
 }
 const FAILURE: Record<keyof Failure, Check> = { code: isText, message: isText, at: isNumber }
+const VERSIONS: Record<keyof ConfirmedVersions, Check> = {
+  applyVersion: isNumber,
+  slices: (value) => isListOf(value, (pair) => Array.isArray(pair) && isText(pair[0]) && isNumber(pair[1])),
+}
 const RECORD: Record<keyof MemberRecord, Check> = {
   id: isText,
   entry: (value) => holds(value, { index: isNumber, term: isNumber }),
   run: isText,
   runs: (value) => isListOf(value, (pair) => isListOf(pair, isText)),
-  versions: (value) => value === undefined || areConfirmedVersions(value),
+  versions: (value) => value === undefined || holds(value, VERSIONS),
 }
 const IDENTITY: Record<keyof Identity, Check> = {
   clusterId: isText,

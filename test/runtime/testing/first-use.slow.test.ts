@@ -18,7 +18,11 @@ const hall = hallAt(2)
 const log = { level: 'silent' } as const
 const plugins = { 'event-stream': true, coordination: true, hall: true }
 const NEW: Config = { log, use: [hall], plugins }
-const OLD: Config = { log, use: [hallAt(1)], plugins: { hall: true } }
+const OLD: Config = {
+  log,
+  use: [hallAt(1)],
+  plugins: { ...plugins, 'event-stream': false, coordination: false },
+}
 const UNCONFIRMED = { code: 'NOT_READY', outcome: 'not-applied', message: /has to confirm .*; n3: / }
 /** Time for the members to ask each other, and to pass the answers on. */
 const EXCHANGE_MS = 2000
