@@ -255,7 +255,7 @@ test('an invalid declaration names its field, and holds up no write', async (t) 
 })
 
 test('close() finishes a put that waits for a hook', async (t) => {
-  const setup = ({ hooks }: Context) => hooks.write.tapPromise((request) => setTimeout(20, request))
+  const setup = ({ hooks }: Context) => hooks.write.tap(async () => void (await setTimeout(20)))
   const db = await nodeWith(t, {}, {
     use: [pluginOf({}, 'slow', { setup })],
     plugins: { slow: true },

@@ -40,7 +40,7 @@ const copies = {
   limited: writing({ touches, order: 'exclusive' }, copy),
   undeclared: writing({}, copy),
   chained: writing({}, (own, given) => copy(own, given)),
-  local: writing({}, ({ store }, { key, from }) => store.put(key, next((store as any).local.get(from)))),
+  fromLocal: writing({}, ({ store }, { key, from }) => store.put(key, next((store as any).local.get(from)))),
   byService: writing({}, ({ service }, { key, from }) =>
     service.store.get(from).then((value) => service.store.put(key, next(value))),
   ),
