@@ -16,7 +16,7 @@ import {
   type WriteOptions,
 } from '../../core/plugin.ts'
 import { type Decided, Draft } from './draft.ts'
-import { EPOCH, ROLES, TOKENS, type TokenRecord } from './records.ts'
+import { BOOTSTRAP, EPOCH, ROLES, TOKENS, type TokenRecord } from './records.ts'
 
 /** Maximum number of changes in progress on a node. */
 const MAX_PENDING = 65_536
@@ -82,10 +82,10 @@ export class Changes {
   }
 
   /**
-   * Like `make`, for a new token or role. An operation gets a command of its own: a shared one would pass the writes that were
-   * called between its changes.
+   * Like `make`, for a change that only adds permissions. An operation gets a command of its own: a shared one would pass the
+   * writes that were called between its changes.
    */
-  create<R>(caller: Caller, subject: Key, decide: Decide<R>): Promise<R> {
+  add<R>(caller: Caller, subject: Key, decide: Decide<R>): Promise<R> {
     const { nextWriteIsLast } = caller
     if (nextWriteIsLast === undefined) return this.make(caller, subject, decide)
     return this.#whenCurrent(caller, subject, async () => {
@@ -93,11 +93,17 @@ export class Changes {
       const draft = new Draft(space, space.local.revision(EPOCH))
       const decided = await decide(draft)
       draft.add(decided)
-      // Later writes may need the permissions that the role gives to existing tokens.
-      if (!this.#isRoleOfToken(subject)) nextWriteIsLast()
+      // Later writes may need the permissions that a token gets, and `touches` cannot name these tokens.
+      if (!this.#isRoleOfToken(subject) && !this.#isFirstToken(subject)) nextWriteIsLast()
       const { succeeded } = await caller.space.txn(draft.request()!)
       return succeeded ? decided.result : this.#enqueue(caller, decide)
     })
+  }
+
+  /** The first token may come from the config, and its text then lacks its id. */
+  #isFirstToken(key: Key): boolean {
+    const first = this.#ctx.space.local.get<{ readonly id: string }>(BOOTSTRAP)
+    return first !== undefined && key === TOKENS + first.id
   }
 
   /** Whether tokens name a role that does not exist. Only its deletion causes that, so they are read once in an epoch. */
@@ -131,11 +137,11 @@ export class Changes {
 
   #enqueue<R>(caller: Caller, decide: Decide<R>): Promise<R> {
     return new Promise<unknown>((resolve, reject) =>
-      this.#add({ caller, decide, resolve, reject }),
+      this.#join({ caller, decide, resolve, reject }),
     ) as Promise<R>
   }
 
-  #add(change: Change): void {
+  #join(change: Change): void {
     const { key } = change.caller
     const known = this.#queues.get(key)
     if (known !== undefined) return void known.add(change)

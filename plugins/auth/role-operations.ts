@@ -18,6 +18,7 @@ import {
 import { grantsText } from './policy.ts'
 import { doneSchema, roleSchema, rolesSchema } from './schemas.ts'
 import { serviceFor } from './reporting-service.ts'
+import { idIn, textOf } from './token.ts'
 
 const shownRole = ({ name, grants: given }: Role) => ({ name, grants: grantsText(given) })
 
@@ -94,7 +95,10 @@ export const roleOperations = {
     input: { role, id },
     access: admin,
     effect: 'write',
-    order: 'grouped',
+    touches: (input) => [
+      { space: 'roles', key: input.role, isRead: true },
+      { space: 'tokens', prefix: textOf({ id: idIn(input.id), secret: '' }) },
+    ],
     isAdminChange: true,
     target: tokenTarget,
     verb: { name: 'role grant' },

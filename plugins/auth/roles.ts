@@ -23,7 +23,7 @@ export class Roles {
   async create(name: string, grants: readonly Grant[]): Promise<Role> {
     const key = ROLES + checkName(name, 'name')
     const record: RoleRecord = { grants: checkGrants(grants, 'grants') }
-    return this.#changes.create(this.#caller, key, async (draft) => {
+    return this.#changes.add(this.#caller, key, async (draft) => {
       if (draft.role(name) !== undefined) throw changeRefused(`the role ${name} already exists`)
       const result = { name, grants: record.grants }
       return { seen: [absent(key)], writes: [put(key, record)], removesPermissions: false, result }

@@ -34,7 +34,7 @@ export class Tokens {
     checkSeconds(ttl, 'ttl')
     const plain = await this.#recordOf(token, given, by)
     const record: TokenRecord = ttl === undefined ? plain : { ...plain, expires: true }
-    await this.#changes.create(this.#caller, TOKENS + token.id, async (draft) => {
+    await this.#changes.add(this.#caller, TOKENS + token.id, async (draft) => {
       if (draft.get(TOKENS + token.id) !== undefined)
         throw changeRefused('a token with this id already exists')
       for (const role of record.roles) checkRoleExists(draft, this.#ctx.space, role)
@@ -126,10 +126,10 @@ export class Tokens {
     rightsAfter: (before: Rights, draft: Draft) => Partial<Rights>,
   ): Promise<void> {
     const id = idIn(given)
-    await this.#change(id, async (draft) => {
+    await this.#changes[removesPermissions ? 'make' : 'add'](this.#caller, TOKENS + id, async (draft) => {
       const { record, ttl, seen } = await mustFindToken(draft, given)
       const changed = { ...record, ...rightsAfter(record, draft) }
-      if (!force) this.#lastAdmin.check(draft, { token: id, as: changed })
+      if (removesPermissions && !force) this.#lastAdmin.check(draft, { token: id, as: changed })
       return {
         seen,
         writes: [put(TOKENS + id, changed, ttl ?? undefined)],

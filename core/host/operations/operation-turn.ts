@@ -13,7 +13,7 @@ import type { Call } from '../../store/call-options.ts'
 import type { CallOrder } from '../../store/order/call-order.ts'
 import type { Touches } from '../../store/order/overlaps.ts'
 import { type Steps, type WriteStep, startingCall } from '../../store/order/steps.ts'
-import { withGuards } from '../../store/order/touches.ts'
+import { touchesOfCall } from '../../store/order/touches.ts'
 import type { Step, Turn } from '../../store/order/turn.ts'
 import type { Registered } from './operation-calls.ts'
 import { declaredTouches, rulesOf } from './operation-order.ts'
@@ -48,7 +48,7 @@ export class OperationTurn implements Steps {
     this.#call = call
     this.#warnings = warnings
     this.#declared = declaredTouches(one, input)
-    this.#turn = order.take(rulesOf(one, input), withGuards(this.#declared, call.guard), one.name)
+    this.#turn = order.take(rulesOf(one, input), touchesOfCall(this.#declared, call), one.name)
   }
 
   /** Resolves when `run` may start; undefined if it may now. See `CallOrder.wait`. */

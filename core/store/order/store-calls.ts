@@ -9,7 +9,7 @@ import type { UnfinishedCalls } from '../unfinished-calls.ts'
 import { mustEnableGuards } from '../write/guard.ts'
 import type { CallOrder } from './call-order.ts'
 import { type Steps, type WriteStep, waitToRead } from './steps.ts'
-import { touchesOf, withGuards } from './touches.ts'
+import { touchesOf, touchesOfCall } from './touches.ts'
 
 /** Where one call is made. */
 export interface CallScope {
@@ -41,7 +41,7 @@ export function runInOrder(scope: CallScope, given: StoreCall): Promise<unknown>
   let result: Promise<unknown>
   if (order?.mustWait === true) {
     const own = copyOf(given)
-    const touches = withGuards(touchesOf(operation, first), call.guard)
+    const touches = touchesOfCall(touchesOf(operation, first), call)
     result = order.inTurn(call, [own.first, own.second], () => runLate(own), { touches, isOptimistic })
   } else if (isOptimistic) result = runAfter(waitToRead(undefined), given)
   else {

@@ -1,16 +1,23 @@
 /** What a call reads or writes, as far as its order depends on it. */
 import type { Touched } from '../../api/operations.ts'
 import type { Key } from '../../api/types.ts'
-import { type Guards, listGuards } from '../../machine/index.ts'
+import { listGuards } from '../../machine/index.ts'
+import type { Call } from '../call-options.ts'
 import { txn } from '../key-operations.ts'
 import type { StoreOperation } from '../operation.ts'
 import type { Touches } from './overlaps.ts'
 
-/** A guarded call reads the keys of its guards, so the release of a lock does not pass it. */
-export const withGuards = (touches: Touches, guard: Guards | undefined): Touches =>
-  touches === undefined || guard === undefined
-    ? touches
-    : [...touches, ...listGuards(guard).map(({ key }) => ({ key, isRead: true }))]
+/**
+ * Adds what every call reads: the keys of its guards, so that the release of a lock does not pass it, and its token, so that it
+ * follows a call that gives the token rights.
+ */
+export function touchesOfCall(touches: Touches, { guard, options: { token } }: Call): Touches {
+  if (touches === undefined || (guard === undefined && token === undefined)) return touches
+  const all = [...touches]
+  if (typeof token === 'string') all.push({ space: 'tokens', key: token, isRead: true })
+  if (guard !== undefined) for (const { key } of listGuards(guard)) all.push({ key, isRead: true })
+  return all
+}
 
 /** What a write of the store touches. Its argument is not validated yet; an invalid one writes nothing. */
 export function touchesOf(operation: StoreOperation, first: unknown): Touches {

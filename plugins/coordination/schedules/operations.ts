@@ -123,7 +123,7 @@ const remove = operation({
   async run({ store, nextWriteIsLast }: OperationCall, { name }): Promise<{ removed: boolean }> {
     const key = stateKey(name)
     for (;;) {
-      const entries = await getManyAsEntries(store, [key, runKey(name)], { consistency: 'strong' })
+      const entries = await getManyAsEntries(store, [key, runKey(name)])
       const { state, run } = storedIn(entries)
       if (run !== undefined) {
         const text = `the schedule ${JSON.stringify(name)} has a run in progress; close it in every process first`
@@ -146,7 +146,8 @@ async function update(
   change: (record: ScheduleRecord, origin: Revision) => ScheduleRecord,
 ): Promise<ScheduleRecord> {
   for (;;) {
-    const { value: record, revision, createRevision } = await recordOf(store, name)
+    // Later writes wait for this read, and a `strong` one takes as long as a commit.
+    const { value: record, revision, createRevision } = await recordOf(store, name, 'leader')
     const changed = change(record, createRevision)
     nextWriteIsLast()
     if (changed === record || (await store.putIf(stateKey(name), changed, { ifRevision: revision })).ok)

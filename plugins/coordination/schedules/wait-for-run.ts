@@ -25,8 +25,12 @@ import type { RunInfo } from './types.ts'
 const OUTAGE_MS = 60_000
 
 /** @throws `INVALID_ARGUMENT` - the schedule has no record. */
-export async function recordOf(store: Store, name: string): Promise<Entry<ScheduleRecord>> {
-  const { state } = storedIn([await store.getEntry(stateKey(name), { consistency: 'strong' })])
+export async function recordOf(
+  store: Store,
+  name: string,
+  consistency: 'strong' | 'leader' = 'strong',
+): Promise<Entry<ScheduleRecord>> {
+  const { state } = storedIn([await store.getEntry(stateKey(name), { consistency })])
   if (state !== undefined) return state
   throw invalidArgument('name', name, 'a schedule that a process has started; "schedules list" shows them')
 }

@@ -67,7 +67,7 @@ export const revert = operation({
     const first = await call.firstResult()
     if (first !== undefined) return { ok: true, revision: first.revision }
     // A node that is behind would not know the revision.
-    const current = await revisionOf(call, key, 'strong')
+    const current = await revisionOf(call, key, 'leader')
     const earlier = await valueAt(call, key, revision)
     const write = (expected: Revision): Promise<ConditionalResult> =>
       store.putIf(key, memory.open(earlier.value) as Value, {

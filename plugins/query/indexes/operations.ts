@@ -61,9 +61,11 @@ export const operations = {
       tag,
       examples: [{ summary: 'Users by e-mail', body: { name: 'email', prefix: 'user/', path: 'email' } }],
     },
-    run: async (call: Call, input) => ({
-      created: await indexingOf(call.service).create(call, input as NewIndex),
-    }),
+    async run(call: Call, input) {
+      // A unique index takes further commands to build.
+      if (!input.unique) call.nextWriteIsLast()
+      return { created: await indexingOf(call.service).create(call, input as NewIndex) }
+    },
   }),
 
   'indexes.list': operation({

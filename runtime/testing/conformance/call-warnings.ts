@@ -4,7 +4,6 @@ import type { Value } from '../../../core/api/types.ts'
 import { withDeadline } from '../../../core/base/time.ts'
 import { takesTurn } from '../../../core/host/operations/operation-order.ts'
 import { CONTROL } from '../../../core/store/internal.ts'
-import type { OpenNode } from '../../open/embedded-node.ts'
 import { resolveConfig } from '../../config/index.ts'
 import { openResolved } from '../../open/open.ts'
 import { systemPorts } from '../../system/system-ports.ts'
@@ -57,7 +56,7 @@ export async function warningsAboutCalls(
     const config = { ...configWith(life, definition), limits: { ...life.config.limits, ...limits } }
     const resolved = await resolveConfig(config, { builtins: builtinsWith(life, definition) })
     const db = await openResolved(resolved, { openEndpoint: undefined })
-    declarations.push((db as OpenNode)[CONTROL].orderWarnings.messages)
+    declarations.push(db[CONTROL].orderWarnings.messages)
     opened.push({ name: 'a node', db, close: () => db.close() })
     await db.ready()
     for (const step of steps)

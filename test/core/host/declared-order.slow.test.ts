@@ -191,11 +191,16 @@ test('a write may use the permissions that an earlier call gives to its token', 
   const [, { token }] = await Promise.all([create(), db.tokens.create({ name: 't', roles: ['r'] })])
   await db.roles.delete({ role: 'r' })
   await Promise.all([create(), db.put('k', 1, { token })])
-  assert.equal(await db.get('k'), 1)
+  const other = await db.tokens.create({ name: 'other' })
+  await Promise.all([db.roles.grant({ role: 'r', id: other.id }), db.put('l', 2, { token: other.token })])
+  assert.deepEqual(await db.getMany(['k', 'l']), [1, 2])
 })
 
 test('unrelated writes pass the calls that wait for a silent member', async (t) => {
   const { cluster, db, third, timeOf } = await start(t)
+  // Without the plugin it cannot confirm the slice.
+  await cluster.stop(third.name)
+  await (await cluster.start(third.name, {}, { plugins: { coordination: false } })).db.ready()
   cluster.partition([third.name])
   const limit = (store: Store, key: string) =>
     assert.rejects(store.limit(key, { limit: 1, window: 60, blockFor: 60 }), { code: 'NOT_READY' })

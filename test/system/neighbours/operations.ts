@@ -25,6 +25,7 @@ const STANDS_ALONE: Readonly<Record<string, string>> = {
   'cluster.leave': CHANGES_MEMBERS,
   'cluster.transferLeadership': 'No write is committed between two leaders.',
   'cluster.retire': 'It removes the whole slice of a plugin, which exists once.',
+  'indexes.create unique': 'It is built by several commands, each of which depends on the one before.',
   'backup.create': 'It copies the whole store, and a node creates one backup at a time.',
   'backup.upload': 'A node accepts four uploads at a time, and the parts of each follow one another.',
   'backup.restore': 'It can replace any key, and a cluster runs one restore at a time.',
@@ -100,7 +101,7 @@ export const operations: readonly TestedOperation[] = declared.flatMap(({ name, 
       title,
       plugin,
       prepareCall,
-      standsAlone: name in STANDS_ALONE,
+      standsAlone: name in STANDS_ALONE || title in STANDS_ALONE,
     }
   }),
 )

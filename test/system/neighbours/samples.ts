@@ -347,6 +347,11 @@ export const SAMPLES: Readonly<Record<string, Sample>> = {
   explain: { prepare: onPrefix, check: is('matches', 1) },
   deleteWhere: { check: is('deleted', 1) },
   'indexes.create': { maxCalls: MAX_INDEXES, check: is('created') },
+  'indexes.create unique': {
+    maxCalls: MAX_INDEXES,
+    prepare: (_, id) => [{ name: id, prefix: id, path: 'n', unique: true }],
+    check: is('created'),
+  },
   'indexes.list': {
     prepare: after(createIndex)(() => []),
     check: is('length', 1),
