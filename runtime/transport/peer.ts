@@ -69,7 +69,7 @@ export class Peer {
       },
       down: (session, closing) => {
         this.#remember(session)
-        // A peer that is dead on one connection is dead on the other, which would notice it much later.
+        // A peer that is dead on one connection is dead on the other, which would notice it later.
         if (closing.cause === 'timeout') this.#bulk.session?.close('timeout')
         owner.down(session, closing)
       },

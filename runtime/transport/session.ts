@@ -366,15 +366,22 @@ export class PeerSession implements PeerSessionFacts {
     const { clock, settings } = this.#context
     const now = clock.monotonicMs()
     if (this.#wire.stalledForMs(now) > settings.stallMs) return this.close('timeout')
-    const isSlowLane = this.lane === 'bulk' && this.dialled
-    const silenceMs = now - this.#wire.heardAtMs
-    if (silenceMs < (isSlowLane ? settings.stallMs : settings.deadMs)) this.#silent = 0
+    if (now - this.#wire.heardAtMs < this.#maxSilenceMs) this.#silent = 0
     // Only after the second check: this process may have been paused itself, and still has to read what was
     // sent in the meantime (H08).
     else if (this.#silent++ > 0) return this.close('timeout')
     if (this.#needsPing(now)) this.#ping(now)
     const delayMs = this.#silent > 0 ? settings.pingMs : untilBeat(clock, settings.pingMs)
     this.#timer = clock.after(delayMs, () => this.#checkLiveness())
+  }
+
+  /**
+   * The silence after which the connection is dead. While a large frame crosses a slow link, its sender gets no receipt and no
+   * pong, only the pings of the peer. So for the sender on the bulk lane, `deadMs` counts from when the next of those is due.
+   */
+  get #maxSilenceMs(): number {
+    const { deadMs, pingMs } = this.#context.settings
+    return this.lane === 'bulk' && this.dialled ? deadMs + SILENT_CHECKS.accepted * pingMs : deadMs
   }
 
   /** Every frame is a sign of life. Both directions count: the peer's own ping may wait behind a large frame. */

@@ -175,8 +175,12 @@ export interface Proxy {
   /** Passes nothing on, without closing the connections. */
   silent: boolean
   readonly sockets: Set<Socket>
-  /** Called with all data for the node behind the proxy. */
-  watch: (chunk: Buffer) => void
+  /** Nothing that arrives on these sockets is passed on. Neither side learns when the other closes such a connection. */
+  readonly muted: Set<Socket>
+  /** In both directions of all connections. */
+  passedBytes: number
+  /** Called with all data for the node behind the proxy, and the sockets to its sender and to that node. */
+  watch: (chunk: Buffer, ends: { readonly near: Socket; readonly far: Socket }) => void
   /** Closes all connections. */
   cut(): void
   /** Stops listening. */
@@ -195,9 +199,14 @@ export async function proxyTo(t: TestContext, address: string): Promise<Proxy> {
     ] as const) {
       sockets.add(from)
       from.setNoDelay(true)
-      from.on('error', () => {}).on('close', () => (sockets.delete(from), to.destroy()))
+      from
+        .on('error', () => {})
+        .on(
+          'close',
+          () => (sockets.delete(from), proxy.muted.has(from) || proxy.muted.has(to) || to.destroy()),
+        )
       from.on('data', (chunk: Buffer) => {
-        if (from === near) proxy.watch(chunk)
+        if (from === near) proxy.watch(chunk, { near, far })
         void pass(from, to, chunk)
       })
     }
@@ -205,13 +214,14 @@ export async function proxyTo(t: TestContext, address: string): Promise<Proxy> {
   async function pass(from: Socket, to: Socket, chunk: Buffer): Promise<void> {
     from.pause()
     for (let at = 0; at < chunk.length; at += SLICE) {
-      if (proxy.silent || to.destroyed) break
+      if (proxy.silent || proxy.muted.has(from) || to.destroyed) break
       const slice = chunk.subarray(at, at + SLICE)
       if (proxy.bytesPerSecond !== undefined) {
         const delayMs = (1000 * slice.length) / proxy.bytesPerSecond
         await new Promise((resolve) => setTimeout(resolve, delayMs))
       }
       to.write(slice)
+      proxy.passedBytes += slice.length
     }
     from.resume()
   }
@@ -224,6 +234,8 @@ export async function proxyTo(t: TestContext, address: string): Promise<Proxy> {
     bytesPerSecond: undefined,
     silent: false,
     sockets,
+    muted: new Set(),
+    passedBytes: 0,
     watch: () => {},
     cut: () => {
       for (const socket of sockets) resetSocket(socket)
