@@ -5,8 +5,11 @@
  * send them again (core/raft/progress.ts). On a connection that keeps order and loses nothing, entries in
  * flight need not be sent twice: on a slow link that would be several copies of the same megabytes. It is
  * always allowed to omit a message; when the connection breaks, nothing is in flight any more.
+ *
+ * The same holds for the chunks of a snapshot, which the leader sends again after an election timeout without progress. On a
+ * slow link the copies would delay the next new chunk, and so cause further copies without end.
  */
-import type { AppendEntries, Message } from '../../core/raft/message.ts'
+import type { AppendEntries, InstallSnapshot, Message } from '../../core/raft/message.ts'
 import type { Index, Term } from '../../core/raft/types.ts'
 
 interface Sent {
@@ -16,6 +19,8 @@ interface Sent {
   readonly through: Index
   /** How many times the leader had rewound its next index when this message was sent. */
   readonly era: number
+  /** Identifies the chunk of a snapshot that it carries. */
+  readonly chunk: string | undefined
 }
 
 export class InFlight {
@@ -28,8 +33,12 @@ export class InFlight {
   #era = 0
   bytes = 0
 
-  /** Whether all entries of the message are already in flight. */
+  /** Whether all entries of the message, or its chunk, are already in flight. */
   covers(message: Message): boolean {
+    if (message.type === 'installSnapshot') {
+      const chunk = chunkOf(message)
+      return this.#sent.some((sent) => sent.chunk === chunk)
+    }
     if (message.type !== 'appendEntries' || message.entries.length === 0 || this.#sent.length === 0)
       return false
     return (
@@ -45,7 +54,8 @@ export class InFlight {
   add(message: Message, bytes: number, atMs: number): void {
     const hasEntries = message.type === 'appendEntries' && message.entries.length > 0
     if (hasEntries) this.#extend(message)
-    this.#sent.push({ bytes, atMs, through: hasEntries ? lastOf(message) : 0, era: this.#era })
+    const chunk = message.type === 'installSnapshot' ? chunkOf(message) : undefined
+    this.#sent.push({ bytes, atMs, through: hasEntries ? lastOf(message) : 0, era: this.#era, chunk })
     this.bytes += bytes
   }
 
@@ -73,5 +83,8 @@ export class InFlight {
     return true
   }
 }
+
+const chunkOf = ({ term, meta, offset, data }: InstallSnapshot): string =>
+  `${term} ${meta.index} ${offset} ${data.length}`
 
 const lastOf = ({ prevIndex, entries }: AppendEntries): Index => prevIndex + entries.length

@@ -214,7 +214,7 @@ export class PeerSession implements PeerSessionFacts {
     return true
   }
 
-  /** The peer sends no entries again before it has their receipt (in-flight.ts). */
+  /** The peer sends no entries or chunks of a snapshot again before it has their receipt (in-flight.ts). */
   confirmEntries(): void {
     if (this.#owesForEntries) this.#sendReceipt()
   }
@@ -302,7 +302,7 @@ export class PeerSession implements PeerSessionFacts {
       const hasEntries = message.entries.length > 0
       this.#owesForEntries ||= hasEntries
       if (hasEntries || message.round > 0) this.askedAtMs = this.#wire.heardAtMs
-    }
+    } else if (message.type === 'installSnapshot') this.#owesForEntries = true
     if (this.isMember) this.#context.handlers.message(this.id, message)
   }
 

@@ -82,6 +82,33 @@ test('H10: entries are not sent again while they are under way', async (t) => {
   )
 })
 
+test('H10: the chunks of a snapshot are sent again only after they have arrived', async (t) => {
+  const { a, b, proxy } = await slowPair(t)
+  const data = Buffer.alloc(64 * 1024)
+  const send = (offset: number, index = 9, term = 3): void =>
+    a.transport.send(b.id, {
+      type: 'installSnapshot',
+      term,
+      meta: { index, term: 3 },
+      offset,
+      data,
+      done: false,
+      clusterTime: 0,
+    })
+  /** The call follows the chunks on their connection. */
+  const arrived = async (): Promise<number> => {
+    await a.transport.call(b.id, data, inTime())
+    return b.messages.length
+  }
+  for (let again = 0; again < 5; again++) for (const n of [1, 2]) send(n * data.length)
+  send(data.length, 10)
+  send(data.length, 9, 4)
+  proxy.bytesPerSecond = undefined
+  assert.equal(await arrived(), 4, 'two chunks, one of another snapshot, and one of another term')
+  send(data.length)
+  assert.equal(await arrived(), 5)
+})
+
 test('on a fast connection, heartbeats do not overtake entries', async (t) => {
   // No time passes, so the connection is fast on any machine.
   const clock = new ManualClock()
