@@ -1,7 +1,7 @@
 /**
  * A leader is quiet while it gets no requests and every peer has its whole log. Its driver may then delay the next tick, and
- * with it the next heartbeat, for up to `quietMs`. No deadline moves: to the rest of the core that is a late tick. So a
- * lease ends when it always does, and the next read begins a round of its own.
+ * with it the next heartbeat, for up to `quietMs`. Only `quorumDeadline` allows for that: to the rest of the core it is a late
+ * tick. So a lease ends when it always does, and the next read begins a round of its own.
  */
 import { lastIndex } from './log.ts'
 import type { RaftState } from './raft.ts'

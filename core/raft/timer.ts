@@ -19,9 +19,15 @@ export function armElectionTimer(raft: RaftState): void {
   raft.electionDeadlineMs = time.monotonicMs + least * (1 + value)
 }
 
-/** CheckQuorum (6.2): a leader steps down when no quorum has responded to it for an election timeout. */
+/**
+ * CheckQuorum (6.2): a leader steps down when no quorum has responded to it for an election timeout. A quiet leader asks nothing
+ * while it rests, so one rest after the last response does not count. The lease does not depend on this deadline.
+ */
 export function quorumDeadline(raft: RaftState, leader: Leader): number {
-  return Math.max(quorumHeardAtMs(raft, leader) + raft.config.electionTimeoutMs, leader.quorumGraceUntilMs)
+  const { electionTimeoutMs, quietMs = 0 } = raft.config
+  const heardAtMs = quorumHeardAtMs(raft, leader)
+  const restedUntilMs = Math.min(heardAtMs, leader.quiet.roundAtMs) + quietMs
+  return Math.max(Math.max(heardAtMs, restedUntilMs) + electionTimeoutMs, leader.quorumGraceUntilMs)
 }
 
 /** A quorum has responded since this time. Infinity: this node is a quorum by itself. */

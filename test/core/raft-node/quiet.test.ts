@@ -100,6 +100,42 @@ test('a leader is not quiet while a member is silent', async (t) => {
   assertBetween(await longestSilenceMs(), 0, 70)
 })
 
+test('a quiet leader does not step down after a stall that is shorter than the election timeout', async (t) => {
+  const { cluster, leader, follower, context } = await idle(t)
+  const { term } = context(leader).figures().raft
+  const followers = ['n1', 'n2', 'n3'].filter((name) => name !== leader)
+  // The followers cannot elect another leader, so only its own decision can end the term.
+  for (let restedMs = 20; restedMs < 200; restedMs += 20) {
+    await cluster.advance(2000)
+    while (Math.abs(context(follower).contactMs() - restedMs) > 1) await cluster.advance(1)
+    cluster.pause(leader)
+    cluster.partition([followers[0]!], [followers[1]!])
+    await cluster.advance(920)
+    cluster.resume(leader)
+    cluster.heal()
+    await cluster.node(leader).db.put('k', restedMs)
+    assert.equal(context(leader).figures().raft.term, term, `after a rest of ${restedMs} ms`)
+  }
+})
+
+test('a quiet leader that is cut off serves no read after its lease, and steps down an election timeout after its rest', async (t) => {
+  for (const reads of [false, true]) {
+    const { cluster, leader, follower, context } = await idle(t)
+    const { db } = cluster.node(leader)
+    while (Math.abs(context(follower).contactMs() - 160) > 1) await cluster.advance(1)
+    const heardAtMs = cluster.now - 160
+    cluster.partition(
+      [leader],
+      ['n1', 'n2', 'n3'].filter((name) => name !== leader),
+    )
+    if (reads)
+      await assert.rejects(db.get('k', { consistency: 'leader', timeoutMs: 100 }), { code: 'NO_LEADER' })
+    while ((await db.status()).role === 'leader' && cluster.now - heardAtMs < 2000) await cluster.advance(5)
+    // The longest rest is 250 ms.
+    assertBetween(cluster.now - heardAtMs, 1230, 1270)
+  }
+})
+
 test('a short election timeout or auth.staleMs shortens the delay', async (t) => {
   const auth = { bootstrapToken: `sk_concord_${'a1b2'.repeat(10)}`, staleMs: 400 }
   const short = await idle(t, { raft: { electionTimeoutMs: 400 } })

@@ -9,6 +9,7 @@
 import {
   type Entry,
   leaseRead,
+  noteUse,
   propose,
   type ReadAnswer,
   type RefusedRead,
@@ -134,6 +135,7 @@ function read(cluster: SimulatedCluster, node: Node, kind: 'read' | 'lease-read'
 /** Reads on this node: at once by its lease, or after a round of heartbeats. */
 function readHere(cluster: SimulatedCluster, node: Node, pending: PendingRead, byLease: boolean): void {
   const time = timeOf(cluster, node)
+  noteUse(node.raft!)
   const index = byLease ? leaseRead(node.raft!, time) : undefined
   if (index !== undefined) {
     resolveRead(cluster, node, pending, index)

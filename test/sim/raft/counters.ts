@@ -64,6 +64,10 @@ export function createCounters() {
     entryReadsOutlived: 0,
     restarts: 0,
     lateTimers: 0,
+    /** Ticks of a quiet leader that has peers. */
+    rests: 0,
+    /** A rest and a stall lasted for an election timeout together, but the stall alone did not. */
+    restsWithStall: 0,
     transfers: 0,
     transfersEnded: 0,
     transfersDone: 0,
@@ -131,6 +135,8 @@ export const expected: Partial<Record<Counter, number>> = {
   entryReadsOutlived: 5,
   restarts: 2500,
   lateTimers: 700,
+  rests: 450,
+  restsWithStall: 7,
   transfersDone: 200,
   membershipsJoint: 400,
   leadersRemoved: 100,

@@ -5,6 +5,7 @@
  * Swarm testing: each seed turns each class of fault on or off and chooses its rates. With all faults at
  * once, no run would reach the deeper states.
  */
+import { UNUSED_MS } from '../../../core/raft/index.ts'
 import { type Direction, direct } from './directed.ts'
 import { drawFaults } from './draw-faults.ts'
 import { Stream } from '../../../runtime/testing/prng.ts'
@@ -26,6 +27,8 @@ export interface Profile {
   readonly heartbeatMs: number
   readonly leaseMs: number
   readonly driftMs: number
+  /** How long an unused leader rests between heartbeats. Without it, no leader rests and the clients take no breaks. */
+  readonly quietMs?: number
   readonly lossRate: number
   readonly duplicateRate: number
   readonly delayMs: number
@@ -157,7 +160,39 @@ export function drawPlan(options: Options): Plan {
     operations: drawOperations(options.seed, swarm, horizonMs),
     horizonMs,
   }
-  return options.directed === undefined ? plan : direct(plan, options.directed)
+  return options.directed === undefined ? withRests(plan) : direct(plan, options.directed)
+}
+
+/** In one seed of four, the clients take breaks in which the leader becomes quiet. The longest rest outlasts a lease. */
+function withRests(plan: Plan): Plan {
+  const stream = new Stream(plan.options.seed, 'rests')
+  if (!stream.chance(0.25)) return plan
+  const workMs = stream.between(200, 1500)
+  const periodMs = workMs + UNUSED_MS + stream.between(800, 2500)
+  const { electionTimeoutMs } = plan.profile
+  const faults = [...plan.faults]
+  // Random faults seldom meet a resting leader, so towards the end of each break it stalls or is cut off.
+  for (let endMs = periodMs; endMs < plan.horizonMs; endMs += periodMs) {
+    const at = endMs - electionTimeoutMs * stream.between(1, 2)
+    faults.push(
+      stream.chance(0.7)
+        ? { at, kind: 'pause', target: 'leader', forMs: electionTimeoutMs * stream.between(0.6, 1) }
+        : {
+            at,
+            kind: 'partition',
+            shape: 'isolate',
+            target: 'leader',
+            bits: 0,
+            forMs: 3 * electionTimeoutMs,
+          },
+    )
+  }
+  return {
+    ...plan,
+    faults: faults.toSorted((a, b) => a.at - b.at),
+    profile: { ...plan.profile, quietMs: stream.pick([75, 120, 200]) },
+    operations: plan.operations.filter(({ at }) => at % periodMs < workMs),
+  }
 }
 
 function drawProfile(options: Options, swarm: Stream): Profile {

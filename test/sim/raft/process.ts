@@ -13,6 +13,8 @@ import {
   type Input,
   nextDeadline,
   type Persist,
+  quietMs,
+  quietUntilMs,
   type Raft,
   type RaftConfig,
   setRoom,
@@ -27,7 +29,7 @@ import { suspendMachine, readClocks, trueTimeOf } from '../../../runtime/testing
 import { compactLog, termOnDisk } from './disk.ts'
 import { mix } from './hash.ts'
 import { checkCommitIndex, checkState } from './commit-invariants.ts'
-import { chainEnd, chainOf, Violation } from './invariants.ts'
+import { chainEnd, chainOf, claim, Violation } from './invariants.ts'
 import { modelFrom } from './model.ts'
 import { linkOf, resetConnection } from './network.ts'
 import { finishPersist, fits, resetForPersist, storeSnapshot } from './store.ts'
@@ -102,6 +104,7 @@ function configOf(cluster: SimulatedCluster, node: Node): RaftConfig {
     leaseMs,
     promisedMs: node.promisedMs,
     driftMs: profile.driftMs,
+    quietMs: profile.quietMs && (profile.quietMs * electionTimeoutMs) / profile.electionTimeoutMs,
     maxMessageBytes: profile.maxMessageBytes,
     inflightBytes: profile.inflightBytes,
     maxPersistBytes: profile.maxReadyBytes,
@@ -243,9 +246,29 @@ export function wake(cluster: SimulatedCluster, node: Node): void {
   for (const work of works) perform(cluster, node, work)
   if (node.timerIsDue) {
     node.timerIsDue = false
-    step(raft, timeOf(cluster, node), { type: 'tick' })
+    tick(cluster, node, raft)
   }
   drain(cluster, node, raft)
+}
+
+/** Checks that a leader whose peers have all responded during its rest still leads for an election timeout after it. */
+function tick(cluster: SimulatedCluster, node: Node, raft: Raft): void {
+  const time = timeOf(cluster, node)
+  const restEndMs = quietUntilMs(raft)
+  const peers = restEndMs === -Infinity ? [] : status(raft).peers
+  step(raft, time, { type: 'tick' })
+  if (peers.length === 0) return
+  cluster.counters.rests++
+  const { electionTimeoutMs } = timersOf(cluster, node)
+  const heardAtMs = Math.min(...peers.map((peer) => peer.heardAtMs))
+  const lateMs = time.monotonicMs - restEndMs
+  if (heardAtMs < restEndMs - quietMs(raft)! || lateMs >= electionTimeoutMs) return
+  if (time.monotonicMs - heardAtMs >= electionTimeoutMs) cluster.counters.restsWithStall++
+  claim(
+    status(raft).role === 'leader',
+    'a rest does not count as silence of the followers',
+    () => `${node.id} steps down ${lateMs.toFixed(1)} ms after its rest`,
+  )
 }
 
 function perform(cluster: SimulatedCluster, node: Node, work: Work): void {
@@ -282,7 +305,7 @@ function drain(cluster: SimulatedCluster, node: Node, raft: Raft): void {
 }
 
 function setTimer(cluster: SimulatedCluster, node: Node, raft: Raft): void {
-  const deadline = nextDeadline(raft)
+  const deadline = Math.max(nextDeadline(raft), quietUntilMs(raft))
   if (deadline === Infinity) return
   const at = Math.max(cluster.now, trueTimeOf(node.clocks, deadline)) + 0.001
   if (at >= node.timerAt) return

@@ -7,6 +7,7 @@ import { runBatch } from './batch.ts'
 import { simulator } from './core.ts'
 import { hunt } from './mutants/hunt.ts'
 import { coreMutants } from './mutants/numbered.ts'
+import { otherMutants } from './mutants/others.ts'
 
 test('sixty seeds with faults violate no invariant, and the cluster recovers after each', async () => {
   const tally = await runBatch(simulator, {
@@ -27,6 +28,7 @@ test('sixty seeds with faults violate no invariant, and the cluster recovers aft
     leaseReads,
     snapshotsInstalled,
     crashesWhilePersisting,
+    rests: tally.counters.rests,
   }
   for (const [what, count] of Object.entries(reached)) assert.ok(count > 0, `${what} never happened`)
 })
@@ -39,9 +41,9 @@ for (const direction of ['late-answers', 'forgetful-voter', 'false-alarm', 'blin
   })
 }
 
-// H01, H14: two mutants that are detected quickly, so they run each time.
-for (const id of ['M02', 'M05']) {
-  const mutant = coreMutants.find((one) => one.id === id)!
+// H01, H14, and a leader that rests: mutants that are detected quickly, so they run each time.
+for (const id of ['M02', 'M05', 'N24']) {
+  const mutant = [...coreMutants, ...otherMutants].find((one) => one.id === id)!
   test(`the simulator detects a core that ${mutant.name} (${id})`, () => {
     const verdict = hunt(mutant, 1, 500)
     assert.ok(verdict.caught, `${id} lives after ${verdict.seeds} seeds`)

@@ -241,6 +241,18 @@ export const otherMutants: readonly Mutant[] = [
     ],
   },
   {
+    id: 'N24',
+    name: 'counts the rest of a quiet leader as silence of its followers',
+    edits: [edit('timer.ts', 'Math.max(heardAtMs, restedUntilMs)', 'heardAtMs')],
+  },
+  {
+    id: 'N25',
+    name: 'keeps its lease for as long as it is quiet',
+    edits: [
+      edit('read.ts', 'passedMs >= role.leaseMs ||', '(passedMs >= role.leaseMs && !role.quiet.isQuiet) ||'),
+    ],
+  },
+  {
     id: 'F01',
     name: 'elects itself at once when an uncommitted membership makes it the only voter',
     edits: [
