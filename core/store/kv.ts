@@ -252,7 +252,8 @@ export class Kv extends StoreMethods {
     options: ReadOptions | undefined,
   ): Promise<unknown> {
     const span = this.#startSpan(operation.name)
-    if (span !== undefined || waitToRead(this.#scope?.steps) !== undefined)
+    const steps = this.#scope?.steps
+    if (span !== undefined || steps?.isChecked === true || waitToRead(steps) !== undefined)
       return this.#call(span, operation, key, options)
     const report = this.#startReport(operation, own, key, options)
     try {

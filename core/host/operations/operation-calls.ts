@@ -332,7 +332,7 @@ export class OperationCalls implements PluginCalls {
       isDryRun: (input as { readonly dryRun?: unknown }).dryRun === true,
     }
     const access = accessOf(operation, input)
-    if (store.order !== undefined && takesTurn(operation) && operation.stream !== true)
+    if (store.order !== undefined && takesTurn(operation))
       called.turn = new OperationTurn(store.order, one, call, input, this.#warnings)
     // The calls that `run` makes are authorized, but the events of this call name its caller, too.
     if (access === undefined) record.actor = store.actorOf(name, options)

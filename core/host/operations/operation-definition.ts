@@ -3,7 +3,7 @@ import { checkFields, isPlainObject, invalid, CORE_FLAGS, CORE_VERBS } from '../
 import type { OperationNames } from '../contract.ts'
 import type { AnyDefinition } from '../definition.ts'
 import { checkInput } from './operation-input.ts'
-import { checkOrder } from './operation-order.ts'
+import { checkOrder, takesTurn } from './operation-order.ts'
 import { type Field, type Fields, isRequired, kebab } from './operation.ts'
 import { PERMISSIONS } from '../routes/routes.ts'
 
@@ -94,6 +94,11 @@ export function checkOperations(plugin: string, operations: unknown): void {
     if (typeof order !== 'function') checkOrder(plugin, name, order, touches)
     if (touches !== undefined && typeof touches !== 'function')
       throw invalid(plugin, `${at}.touches`, touches, 'a function of the input')
+    if (touches !== undefined && !takesTurn(operation as never)) {
+      const expected =
+        "none: only an operation with effect: 'write' is ordered, unless it has stream, timeoutMs or passes: 'all'"
+      throw invalid(plugin, `${at}.touches`, touches, expected)
+    }
     if (isPart !== undefined && typeof isPart !== 'function')
       throw invalid(plugin, `${at}.isPart`, isPart, 'a function of the input')
     if (timeoutMs !== undefined && !(Number.isSafeInteger(timeoutMs) && (timeoutMs as number) > 0))

@@ -1,4 +1,4 @@
-/** Reads from the declaration of an operation how its calls are ordered. No earlier call has a part in that. */
+/** Reads from the declaration of an operation how its calls are ordered. */
 import type { Touched } from '../../api/operations.ts'
 import { ConcordError, messageOf } from '../../errors.ts'
 import type { TurnRules } from '../../store/order/turn.ts'
@@ -7,8 +7,7 @@ import type { Operation } from './operation.ts'
 import type { Registered } from './operation-calls.ts'
 
 const RULES = {
-  /** With `touches` and no `order`. */
-  overlapping: { afterApplied: 'start', hasTimeLimit: false },
+  withTouches: { afterApplied: 'start', hasTimeLimit: false },
   exclusive: { afterApplied: 'start', hasTimeLimit: true },
   grouped: { afterApplied: 'start', hasTimeLimit: true, isGrouped: true },
   pipelined: { afterApplied: undefined, hasTimeLimit: true },
@@ -25,9 +24,9 @@ const TOUCHED_TYPES: Readonly<Record<string, string>> = {
   isRead: 'boolean',
 }
 
-/** Renewals pass other calls, and long operations would hold them back. */
-export const takesTurn = ({ effect, passes, timeoutMs }: Operation): boolean =>
-  effect === 'write' && passes !== 'all' && timeoutMs === undefined
+/** Renewals pass other calls, and streams and long operations would hold them back. */
+export const takesTurn = ({ effect, passes, timeoutMs, stream }: Operation): boolean =>
+  effect === 'write' && passes !== 'all' && timeoutMs === undefined && stream !== true
 
 /** @throws `PLUGIN_INVALID` */
 export function checkOrder(plugin: string, operation: string, order: unknown, touches: unknown): void {
@@ -51,7 +50,7 @@ export function rulesOf(one: Registered, input: object): TurnRules {
   order ??= passes && 'pipelined'
   if (order === 'pipelined' && touches !== undefined) return RULES.pipelinedWithTouches
   if (order !== undefined) return RULES[order]
-  if (touches !== undefined) return RULES.overlapping
+  if (touches !== undefined) return RULES.withTouches
   return mayStartEarly(operation) ? RULES.undeclaredEarly : RULES.undeclared
 }
 

@@ -26,11 +26,12 @@ export class OperationTurn implements Steps {
   readonly #call: Call
   readonly #warnings: OrderWarnings
   readonly #declared: readonly Touched[] | undefined
-  #isDeclaredKey: ((key: Key) => boolean) | undefined
+  #mayRead: ((key: Key) => boolean) | undefined
+  #mayWrite: ((key: Key) => boolean) | undefined
   /** The wait of a step. Later steps share it, and so keep their order. */
   #waiting: Promise<void> | undefined
   #isNextWriteLast = false
-  #lastWrite: Write | undefined
+  #markedWrite: Write | undefined
   #latestWrite: Write | undefined
   /** Later calls wait only for the writes that have begun. */
   #hasBegunAllWrites = false
@@ -67,7 +68,7 @@ export class OperationTurn implements Steps {
       startingCall.steps = undefined
     }
     const isOnlyWrite = this.#writes === 1 && returned === this.#latestWrite!.promise
-    // A declared `exclusive` or `grouped` promises that later writes wait for the end of the call.
+    // Without `touches`, `exclusive` and `grouped` promise that later writes wait for the end of the call.
     const isBatched = isOnlyWrite && (rules.isUndeclared === true || this.#declared !== undefined)
     this.#hasBegunAllWrites = isBatched || isUnordered || rules.afterApplied === undefined
     this.#holdsAllWrites =
@@ -114,17 +115,22 @@ export class OperationTurn implements Steps {
     return this.#order.askMembers(this.#turn, work)
   }
 
-  checkWrite(touches: () => Touches): void {
-    // A pipelined call is left out for its speed.
-    if (this.#declared === undefined || this.#turn.rules.afterApplied === undefined) return
-    const isDeclared = (this.#isDeclaredKey ??= writtenKeysOf(this.#declared))
-    if (touches()?.some((one) => typeof one === 'string' && !isDeclared(one)))
-      this.#warnings.undeclaredWrite(this.#registered)
+  /** Pipelined calls are not checked, to keep them fast. */
+  get isChecked(): boolean {
+    return this.#declared !== undefined && this.#turn.rules.afterApplied !== undefined
+  }
+
+  check(touches: Touches, isRead: boolean): void {
+    const mayRead = (this.#mayRead ??= keysOf(this.#declared!))
+    const mayWrite = (this.#mayWrite ??= keysOf(this.#declared!.filter((one) => one.isRead !== true)))
+    const isDeclared = (one: Key | Touched): boolean =>
+      typeof one === 'string' ? (isRead ? mayRead : mayWrite)(one) : mayRead(one.key!)
+    if (touches?.every(isDeclared) === false) this.#warnings.undeclaredKey(this.#registered)
   }
 
   beginWrite(mayRepeat: boolean): WriteStep {
     const write = (this.#latestWrite = new Write(this, mayRepeat))
-    if (this.#isNextWriteLast) this.#lastWrite = write
+    if (this.#isNextWriteLast) this.#markedWrite = write
     this.#isNextWriteLast = false
     this.#writes++
     this.#unproposed++
@@ -153,7 +159,7 @@ export class OperationTurn implements Steps {
     if (this.#unproposed > 0) return
     if (this.#hasBegunAllWrites && this.#writes === 0) order.end(turn)
     else if (this.#hasBegunAllWrites && this.#repeatable === 0) order.proposed(turn)
-    else if (this.#hasBegunAllWrites || this.#lastWrite?.isProposed === true) order.finishes(turn)
+    else if (this.#hasBegunAllWrites || this.#markedWrite?.isProposed === true) order.finishes(turn)
     else if (this.#writes > 0) order.continues(turn)
   }
 }
@@ -182,10 +188,10 @@ class Write implements WriteStep {
   }
 }
 
-/** Tests whether a key of the application is declared as written. */
-function writtenKeysOf(declared: readonly Touched[]): (key: Key) => boolean {
-  const written = declared.filter(({ space = '', isRead }) => space === '' && isRead !== true)
-  const keys = new Set(written.map(({ key }) => key))
-  const prefixes = written.flatMap(({ prefix }) => prefix ?? [])
+/** Tests whether a key of the application is among these. */
+function keysOf(declared: readonly Touched[]): (key: Key) => boolean {
+  const own = declared.filter(({ space = '' }) => space === '')
+  const keys = new Set(own.map(({ key }) => key))
+  const prefixes = own.flatMap(({ prefix }) => prefix ?? [])
   return (key) => keys.has(key) || prefixes.some((prefix) => key.startsWith(prefix))
 }

@@ -14,16 +14,16 @@ export class OrderWarnings {
   delayedWrites(one: Registered): void {
     this.#warn(
       one,
-      'has delayed other writes, because it does not declare what it touches. Add "touches: (input) => [{ key: … }]" ' +
-        'to the operation, and "call.nextWriteIsLast()" before its last write. ' +
+      'has delayed other writes, because it does not declare what it touches. Add "touches: (input) => [{ key: … }, { key: …, isRead: true }]" ' +
+        'with every key that it writes or reads, and "call.nextWriteIsLast()" before its last write. ' +
         `If it begins with its only write, add "order: 'pipelined'" instead of that call`,
     )
   }
 
-  undeclaredWrite(one: Registered): void {
+  undeclaredKey(one: Registered): void {
     this.#warn(
       one,
-      'has written a key that its "touches" does not list as written, so a later call may miss that write. Add the key or its prefix',
+      'has used a key that its "touches" does not list, or has written one that it lists with isRead, so calls may miss earlier writes. Add the key or its prefix',
     )
   }
 

@@ -2,8 +2,8 @@
  * Keeps the writes of one caller in the order of their calls. Calls read side by side, and write in order.
  *
  * A call that cannot propose at once takes a turn in a queue: an operation, a method whose code is loading, and every write
- * behind one of them. Only the first of the queue proposes. A call that reads first starts earlier, as soon as the earlier
- * writes that overlap it are applied.
+ * behind one of them. In the queue only the first call, or the first group, proposes. A call that reads first starts as soon as
+ * the earlier writes that overlap it are applied.
  *
  *   queued ──┬───────────────┬──▶ proposed ──▶ ended
  *            ├─▶ finishing ──┤
@@ -11,7 +11,7 @@
  *
  *   state       the call                                                  what waits for it
  *   queued      has writes to make                                        all later writes
- *   finishing   has proposed its last write, but may repeat it            later calls that overlap it
+ *   finishing   has proposed its last write, and has not ended            later calls that overlap it
  *   aside       waits for all members, has delayed others for a second,   the same, and they are set aside too
  *               or overlaps a call that is aside
  *   proposed    makes no further write                                    the reads of later calls that overlap it
@@ -26,7 +26,7 @@ import { Overlaps, type Touches } from './overlaps.ts'
 import { type Step, Turn, type TurnRules } from './turn.ts'
 import { WaitingCalls } from './waiting-calls.ts'
 
-/** One second. Ticks, not time: a stall of the process counts as one, and so does the time without a leader. */
+/** One second in ticks of 50 ms. A stall of the process, or a time without a leader, counts as one tick. */
 const PATIENCE_TICKS = 20
 /** How long a call that waits for all members stays in the queue. A healthy cluster answers sooner. */
 const MEMBERS_TICKS = 2
@@ -34,7 +34,7 @@ const MEMBERS_TICKS = 2
 const WAITING_BYTES = 128
 
 const WRITE: TurnRules = { afterApplied: undefined, hasTimeLimit: false }
-/** Starts after the earlier calls, but holds back no later one. */
+/** Starts after the earlier calls, but holds back no later one. Compared by identity. */
 const OPTIMISTIC: TurnRules = { ...WRITE }
 
 /** A call of `inTurn`. */
@@ -54,7 +54,7 @@ export class CallOrder {
   readonly #reachLog: (() => Promise<unknown>) | undefined
   readonly #queue = new LinkedList<Turn>()
   readonly #waiting: WaitingCalls
-  /** What the calls touch that have not ended, and those in two of the states. */
+  /** What is touched by all calls that have not ended, by the finishing ones, and by those that are aside. */
   readonly #unapplied = new Overlaps()
   readonly #finishing = new Overlaps()
   readonly #aside = new Overlaps()
@@ -128,7 +128,7 @@ export class CallOrder {
     if (this.#isOverdue(turn)) this.#giveWay(turn, 'aside')
   }
 
-  /** A call has proposed its last write, and repeats it after a conflict. */
+  /** A call has proposed its last write, which it may repeat after a conflict. */
   finishes(turn: Turn): void {
     this.#giveWay(turn, 'finishing')
   }

@@ -1,7 +1,8 @@
 /**
  * Finds the calls that overlap a later one: they touch the same key, and at least one of them writes it.
  *
- * A call holds what it touches, and a later call waits until all holds that overlap it are released. Both join queues:
+ * A call holds what it touches, and a later call waits until all holds that overlap it are released. Both join queues, of
+ * which there is one for readers and one for writers:
  *
  *   k + key      the holds of this key
  *   p + prefix   the holds of this prefix
@@ -76,7 +77,7 @@ export class Overlaps {
     return hold
   }
 
-  /** Calls `onFree` when the holds that overlap these touches now have been released. Undefined if there are none. */
+  /** Calls `onFree` once the current overlapping holds are released. Undefined if there are none. */
   wait(touches: Touches, onFree: () => void): Claim | undefined {
     if (this.isEmpty) return undefined
     const wait = new Claim(0, touches, onFree)

@@ -9,8 +9,10 @@ export interface Steps {
   waitToWrite(): Promise<void> | undefined
   /** @param mayRepeat the write is made again after a conflict. */
   beginWrite(mayRepeat: boolean): WriteStep
-  /** Compares what a write of the store touches with the declaration. */
-  checkWrite(touches: () => Touches): void
+  /** Whether `check` is wanted. */
+  readonly isChecked: boolean
+  /** Compares what a call of the store touches with the declaration. */
+  check(touches: Touches, isRead: boolean): void
   /** Waits for work that needs an answer of every member. Unrelated writes may pass meanwhile. */
   askMembers<R>(work: Promise<R>): Promise<R>
 }

@@ -34,9 +34,11 @@ interface StoreCall {
 /** May throw. */
 export function runInOrder(scope: CallScope, given: StoreCall): Promise<unknown> {
   const { order, unfinished, steps } = scope
-  if (!isWrite(given)) return runAfter(waitToRead(steps), given)
-  if (steps !== undefined) return runAsStep(scope, steps, given)
   const { backend, operation, call, first } = given
+  const isRead = !isWrite(given)
+  if (steps?.isChecked === true) steps.check(touchesOf(operation, first), isRead)
+  if (isRead) return runAfter(waitToRead(steps), given)
+  if (steps !== undefined) return runAsStep(scope, steps, given)
   const isOptimistic = readsFirst(given)
   let result: Promise<unknown>
   if (order?.mustWait === true) {
@@ -54,10 +56,9 @@ export function runInOrder(scope: CallScope, given: StoreCall): Promise<unknown>
 }
 
 function runAsStep(scope: CallScope, steps: Steps, given: StoreCall): Promise<unknown> {
-  const { backend, operation, call, first } = given
+  const { backend, call } = given
   const isOptimistic = readsFirst(given)
   const write = (scope.write = steps.beginWrite(isOptimistic))
-  steps.checkWrite(() => touchesOf(operation, first))
   const proposed = <R>(result: Promise<R>): Promise<R> => {
     const needsMembers = mustEnableGuards(backend.log, call.guard)
     write.proposed(needsMembers ? undefined : result)

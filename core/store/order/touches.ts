@@ -19,7 +19,7 @@ export function touchesOfCall(touches: Touches, { guard, options: { token } }: C
   return all
 }
 
-/** What a write of the store touches. Its argument is not validated yet; an invalid one writes nothing. */
+/** What a call of the store touches. Its argument is not validated yet; an invalid one touches nothing. */
 export function touchesOf(operation: StoreOperation, first: unknown): Touches {
   if (operation === txn) {
     const { compare, success, failure } = Object(first) as Record<string, unknown>

@@ -106,9 +106,11 @@ export const operations = {
     isAdminChange: true,
     result: rebuiltSchema,
     route: { method: 'POST', path: '/indexes/:name/rebuild', tag },
-    run: async (call: Call, input) => ({
-      rebuilt: await indexingOf(call.service).rebuild(call, input.name),
-    }),
+    async run(call: Call, input) {
+      const indexing = indexingOf(call.service)
+      if (!indexing.all.list().some((one) => one.name === input.name && one.unique)) call.nextWriteIsLast()
+      return { rebuilt: await indexing.rebuild(call, input.name) }
+    },
   }),
 }
 

@@ -36,7 +36,8 @@ const CODES: Readonly<Record<ConformanceWarning['promise'], readonly string[]>> 
 const ADVICE: Readonly<Record<ConformanceWarning['promise'], string>> = {
   stall: 'Use no shorter time limit than the deadline of the call',
   close: 'Use call.store in an operation, and declare timeoutMs only if it waits for long',
-  order: 'Read and write in one operation, which awaits its writes and is not pipelined',
+  order:
+    'Read and write in one operation, which awaits its writes, is not pipelined, and calls nextWriteIsLast() only before the last one',
   'full-store':
     "Unless it stores the application's data, keep its keys in the plugin's space, or declare them in records",
 }

@@ -214,20 +214,22 @@ test('an operation that writes through the store of its caller ends, at once if 
   assert.equal(await db.get('k'), 2)
 })
 
-test('the node logs once which operation has delayed writes, or has written more than it declares', async (t) => {
+test('the node logs once which operation has delayed writes, or has used more than it declares', async (t) => {
   const lines: string[] = []
   const logger = pino({ level: 'warn' }, { write: (line) => void lines.push(JSON.parse(line).msg) })
   const single = writing(({ store }) => store.put('n', 1))
   const wrong = { ...operations.double, touches: () => [{ key: 'n', isRead: true }] }
+  const unread = writing(({ store }) => store.get('n'), { touches: () => [] })
   const right = { ...operations.double, touches: () => [{ prefix: 'n' }] }
-  const db = await nodeWith(t, { ...operations, single, wrong, right }, { log: { logger } })
+  const db = await nodeWith(t, { ...operations, single, wrong, unread, right }, { log: { logger } })
   lines.length = 0
   await call(db, 'twice')
-  for (const name of ['single', 'right', 'double', 'double', 'wrong', 'wrong'])
+  for (const name of ['single', 'right', 'double', 'double', 'wrong', 'wrong', 'unread'])
     await Promise.all([call(db, name), db.put('k', 1)])
-  assert.equal(lines.length, 2)
+  assert.equal(lines.length, 3)
+  assert.match(lines[2]!, /^unread has used a key/)
   assert.match(lines[0]!, /^double has delayed other writes.* Add "touches: /)
-  assert.match(lines[1]!, /^wrong has written a key that its "touches" does not list/)
+  assert.match(lines[1]!, /^wrong has used a key that its "touches" does not list/)
 })
 
 test('an invalid declaration names its field, and holds up no write', async (t) => {
@@ -235,6 +237,10 @@ test('an invalid declaration names its field, and holds up no write', async (t) 
   assert.throws(
     () => pluginOf({ bad: writing(() => 1, { touches: () => [], order: 'grouped' }) }),
     /bad\.order/,
+  )
+  assert.throws(
+    () => pluginOf({ bad: writing(() => 1, { touches: () => [], timeoutMs: 9000 }) }),
+    /bad\.touches.*timeoutMs/,
   )
   let touches: unknown
   const db = await nodeWith(t, {
