@@ -58,8 +58,8 @@ export interface ReadOptions extends CallOptions {
  * Guards add up: a write needs its own and that of each `with` from which its store was derived, at most 16.
  *
  * The first guarded write of a cluster checks the version of every member, and so does the first with several guards. It rejects
- * with `UNSUPPORTED` while a member lacks the feature, and with `NOT_READY` while one is down that this node has not seen since its
- * start. With `coordination` on at every member, the first check happens when they first run together.
+ * with `UNSUPPORTED` while a member lacks the feature, and with `NOT_READY` while one is down that has not confirmed its
+ * version. With `coordination` on at every member, the first check happens when they first run together.
  */
 export interface Guard {
   /** One of the users' keys. The caller needs the permission `read` for it. */

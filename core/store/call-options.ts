@@ -26,6 +26,7 @@ import type {
   PutOptions,
   ReadOptions,
   TouchItem,
+  TxnRequest,
 } from '../api/types.ts'
 import { abridge, quote } from '../base/quote.ts'
 
@@ -88,8 +89,17 @@ export interface Call {
   readonly record?: CallRecord | undefined
   /** See `CallRequest`. */
   readonly isDryRun?: boolean | undefined
-  /** For a step of an operation that reads before it commits: makes each commit in the order of the operation's caller. */
-  readonly inOrder?: (<R>(commit: () => Promise<R>) => Promise<R>) | undefined
+  /** For a call that reads before it commits, if it has earlier calls to wait for. */
+  readonly order?: OptimisticOrder | undefined
+}
+
+/** Orders the reads and commits of a transaction function, or of a write with a condition on the value. */
+export interface OptimisticOrder {
+  /** Each is undefined if there is nothing to wait for. */
+  waitToRead?(keys: readonly Key[]): Promise<void> | undefined
+  waitToCommit(request: TxnRequest): Promise<void> | undefined
+  /** Returns the result for the caller. */
+  proposed?<R>(result: Promise<R>): Promise<R>
 }
 
 /** A call that events report, before its options are validated. */

@@ -20,6 +20,7 @@ import type {
   Value,
 } from '../api/types.ts'
 import { nameKeyIn } from '../base/arguments.ts'
+import { IS_FIRST_IN_ORDER } from '../base/first-in-order.ts'
 import { copyOptions } from '../codec/copy-argument.ts'
 import { checkKey } from '../codec/index.ts'
 import type { ConcordError } from '../errors.ts'
@@ -152,6 +153,10 @@ export class Kv extends StoreMethods {
   /** For transactions whose functions run in a client. */
   get [KEY_LOCKS](): KeyLocks {
     return this.#parts.keyLocks
+  }
+
+  get [IS_FIRST_IN_ORDER](): boolean {
+    return this.#scope?.steps?.mayWrite !== false
   }
 
   get local(): LocalReads {

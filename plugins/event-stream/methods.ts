@@ -234,7 +234,8 @@ export interface PublishMethod {
    * @param channel 1 to 900 bytes of UTF-8.
    * @param message any value that the store can hold, of less than `limits.valueBytes`.
    * @throws `SLICE_MISSING` - a member has an earlier version, or has the plugin off. `NOT_READY` - before the first message of a
-   *   cluster, a member does not answer. `OVERLOADED` - 64 MiB of this store's messages are waiting. Otherwise like `db.put`.
+   *   cluster, a member is down that has not confirmed its version. `OVERLOADED` - 64 MiB of this store's messages are waiting.
+   *   Otherwise like `db.put`.
    *
    * @example
    * ```ts

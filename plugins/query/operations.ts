@@ -1,5 +1,6 @@
 /** The operations of the plugin. methods.ts has the types of their methods. */
 import { inspect } from 'node:util'
+import { isFirstInOrder } from '../../core/base/first-in-order.ts'
 import { OneAtATime } from '../../core/base/one-at-a-time.ts'
 import {
   operation,
@@ -204,9 +205,11 @@ function deleteInTurn(
   input: Parameters<typeof deleteWhere>[1],
 ): ReturnType<typeof deleteWhere> {
   const { service, signal, store, nextWriteIsLast } = call
+  const run = (): ReturnType<typeof deleteWhere> =>
+    deleteWhere({ ...searchCallOf(call), store, nextWriteIsLast }, input)
+  // Two callers could otherwise each hold the deletion that the other has to make first.
+  if (!isFirstInOrder(store)) return run()
   if (!deletions.has(service)) deletions.set(service, new OneAtATime())
   const key = inspect(input, { depth: null })
-  return deletions
-    .get(service)!
-    .run(key, signal, () => deleteWhere({ ...searchCallOf(call), store, nextWriteIsLast }, input))
+  return deletions.get(service)!.run(key, signal, run)
 }

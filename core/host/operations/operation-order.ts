@@ -54,12 +54,18 @@ export function rulesOf(one: Registered, input: object): TurnRules {
   return mayStartEarly(operation) ? RULES.undeclaredEarly : RULES.undeclared
 }
 
+const NAMES_WRITE = /\b(?:(?:store|space)\s*\.\s*(?:put|delete|touch|increment|txn)\w*|propose)\s*\(/
+
 /**
- * Whether an undeclared `run` starts before the earlier writes are applied, so that it is batched if it returns its only write.
- * Its reads wait for them instead. An `async` function cannot return that promise, and reads of `local` cannot wait.
+ * Whether an undeclared `run` starts before the earlier writes are applied, so that it shares their batch if it returns its only
+ * write. Its reads wait for them instead. This has to be decided before `run` is called, and in doubt it starts late: an `async`
+ * function cannot return the promise of a write, reads of `local` cannot wait, and a helper or a service may make such reads.
  */
-const mayStartEarly = ({ run }: Operation): boolean =>
-  run.constructor.name !== 'AsyncFunction' && !/\blocal\b/.test(String(run))
+function mayStartEarly({ run }: Operation): boolean {
+  if (run.constructor.name === 'AsyncFunction') return false
+  const source = String(run)
+  return NAMES_WRITE.test(source) && !/\blocal\b/.test(source)
+}
 
 /** Undefined: everything. @throws `PLUGIN_INVALID`, `PLUGIN_FAILED` */
 export function declaredTouches(one: Registered, input: object): readonly Touched[] | undefined {

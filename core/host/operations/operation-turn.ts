@@ -26,8 +26,8 @@ export class OperationTurn implements Steps {
   readonly #call: Call
   readonly #warnings: OrderWarnings
   readonly #declared: readonly Touched[] | undefined
-  #mayRead: ((key: Key) => boolean) | undefined
-  #mayWrite: ((key: Key) => boolean) | undefined
+  #isListed: ((key: Key) => boolean) | undefined
+  #isListedAsWritten: ((key: Key) => boolean) | undefined
   /** The wait of a step. Later steps share it, and so keep their order. */
   #waiting: Promise<void> | undefined
   #isNextWriteLast = false
@@ -35,7 +35,7 @@ export class OperationTurn implements Steps {
   #latestWrite: Write | undefined
   /** Later calls wait only for the writes that have begun. */
   #hasBegunAllWrites = false
-  /** An undeclared `run` has returned a promise other than that of its only write. */
+  /** It is undeclared, and is not batched. */
   #holdsAllWrites = false
   /** Its writes in progress: all, those that are not proposed, and those that may be repeated. */
   #writes = 0
@@ -71,8 +71,9 @@ export class OperationTurn implements Steps {
     // Without `touches`, `exclusive` and `grouped` promise that later writes wait for the end of the call.
     const isBatched = isOnlyWrite && (rules.isUndeclared === true || this.#declared !== undefined)
     this.#hasBegunAllWrites = isBatched || isUnordered || rules.afterApplied === undefined
-    this.#holdsAllWrites =
-      rules.isUndeclared === true && isThenable(returned) && (!isBatched || this.#repeatable > 0)
+    const sharesBatch = isBatched && rules.afterApplied === 'read' && this.#repeatable === 0
+    this.#holdsAllWrites = rules.isUndeclared === true && isThenable(returned) && !sharesBatch
+    this.#warnOfDelay()
     if (isUnordered) this.#order.proposed(this.#turn)
     this.#update()
     return returned
@@ -80,10 +81,14 @@ export class OperationTurn implements Steps {
 
   /** However the call ends. */
   end(): void {
+    this.#warnOfDelay()
+    this.#order.end(this.#turn)
+  }
+
+  #warnOfDelay(): void {
     const { later, runTicks } = this.#turn
     if (this.#holdsAllWrites && (later !== undefined || runTicks > 0))
       this.#warnings.delayedWrites(this.#registered)
-    this.#order.end(this.#turn)
   }
 
   // ------------------------------------------------------------------------------------ the steps of `run`
@@ -98,6 +103,10 @@ export class OperationTurn implements Steps {
 
   waitToWrite(): Promise<void> | undefined {
     return this.#waitTo('write')
+  }
+
+  get mayWrite(): boolean {
+    return this.#turn.may('write')
   }
 
   #waitTo(step: Step): Promise<void> | undefined {
@@ -121,8 +130,10 @@ export class OperationTurn implements Steps {
   }
 
   check(touches: Touches, isRead: boolean): void {
-    const mayRead = (this.#mayRead ??= keysOf(this.#declared!))
-    const mayWrite = (this.#mayWrite ??= keysOf(this.#declared!.filter((one) => one.isRead !== true)))
+    const mayRead = (this.#isListed ??= keysOf(this.#declared!))
+    const mayWrite = (this.#isListedAsWritten ??= keysOf(
+      this.#declared!.filter((one) => one.isRead !== true),
+    ))
     const isDeclared = (one: Key | Touched): boolean =>
       typeof one === 'string' ? (isRead ? mayRead : mayWrite)(one) : mayRead(one.key!)
     if (touches?.every(isDeclared) === false) this.#warnings.undeclaredKey(this.#registered)

@@ -267,8 +267,9 @@ export interface OperationDeclaration<F extends Fields, Input> {
    * with `timeoutMs`, `stream` and `passes: 'all'`, which are not ordered.
    *
    * Default: everything. An operation without `order` and `passes` then loses its order once it has delayed a write for 1 s. Its
-   * calls are batched only if `run` returns the promise of its only write. For that, a `run` that is not `async` and does not
-   * mention `local` starts when the earlier writes are proposed, and its reads wait until they are applied.
+   * calls are batched only if `run` returns the promise of its only write. For that, a `run` that is not `async`, writes to
+   * `store`, `space` or `propose` in its own body, and does not mention `local`, starts when the earlier writes are proposed. Its
+   * asynchronous reads wait until they are applied.
    */
   readonly touches?: ((input: Input) => readonly Touched[]) | undefined
   /**

@@ -16,7 +16,7 @@ export class OrderWarnings {
       one,
       'has delayed other writes, because it does not declare what it touches. Add "touches: (input) => [{ key: … }, { key: …, isRead: true }]" ' +
         'with every key that it writes or reads, and "call.nextWriteIsLast()" before its last write. ' +
-        `If it begins with its only write, add "order: 'pipelined'" instead of that call`,
+        `If it begins with its only write, add "order: 'pipelined'" instead of that call. Read and write only through call`,
     )
   }
 

@@ -30,6 +30,8 @@ import { WaitingCalls } from './waiting-calls.ts'
 const PATIENCE_TICKS = 20
 /** How long a call that waits for all members stays in the queue. A healthy cluster answers sooner. */
 const MEMBERS_TICKS = 2
+/** How many calls of the queue may read ahead. Without a bound, the first call of a burst would end with the last. */
+const READ_AHEAD = 1024
 /** Memory of a waiting write, besides its arguments. */
 const WAITING_BYTES = 128
 
@@ -53,6 +55,9 @@ export class CallOrder {
   readonly #limitBytes: number
   readonly #reachLog: (() => Promise<unknown>) | undefined
   readonly #queue = new LinkedList<Turn>()
+  /** The number of calls near its front, and the first one behind them. */
+  #nearFront = 0
+  #firstBehind: Turn | undefined
   readonly #waiting: WaitingCalls
   /** What is touched by all calls that have not ended, by the finishing ones, and by those that are aside. */
   readonly #unapplied = new Overlaps()
@@ -101,6 +106,9 @@ export class CallOrder {
     }
     if (rules !== OPTIMISTIC) turn.unappliedHold = this.#unapplied.hold(touches)
     this.#queue.push(turn)
+    turn.isNearFront = this.#nearFront < READ_AHEAD
+    if (turn.isNearFront) this.#nearFront++
+    else this.#firstBehind ??= turn
     if (turn.earlier === undefined) this.#becomeFirst(turn)
     return turn
   }
@@ -116,6 +124,14 @@ export class CallOrder {
     turn.waitsTo = step
     turn.waiting = this.#waiting.add(deadline)
     return turn.waiting.outcome.promise
+  }
+
+  /** Like `wait`, for the calls that are aside and overlap these touches. */
+  waitForAside(touches: Touches, deadline: Deadline): Promise<void> | undefined {
+    const wait = this.#aside.wait(touches, () => this.#waiting.end(waiting))
+    if (wait === undefined) return undefined
+    const waiting = this.#waiting.add(deadline)
+    return waiting.outcome.promise.finally(() => this.#aside.release(wait))
   }
 
   /** A call has proposed a write with this result. */
@@ -150,9 +166,9 @@ export class CallOrder {
   /** A call makes no further write. May be called again. */
   proposed(turn: Turn): void {
     const { state } = turn
+    if (turn.rules.hasTimeLimit) this.#limited.delete(turn)
     if (state === 'proposed') return
     turn.state = 'proposed'
-    if (turn.rules.hasTimeLimit) this.#limited.delete(turn)
     if (state === 'queued') this.#leaveQueue(turn)
     else (state === 'aside' ? this.#aside : this.#finishing).release(turn.unproposedHold)
   }
@@ -221,11 +237,18 @@ export class CallOrder {
     if (turn.hasStarted) return
     const isOptimistic = turn.rules === OPTIMISTIC
     turn.finishingWait = this.#waitIn(this.#finishing, turn)
-    // A transaction function names no keys, so it would wait for every slow call.
+    // A transaction function names no keys, so it would wait for every slow call. It uses `waitForAside`.
     if (!isOptimistic || turn.touches !== undefined) turn.asideWait = this.#waitIn(this.#aside, turn)
     if (turn.may('start')) return
     if (isOptimistic) this.proposed(turn)
-    else if (turn.asideWait !== undefined || this.#isOverdue(turn)) this.#giveWay(turn, 'aside')
+    else if (this.#isOverdue(turn)) this.#letOthersPass(turn)
+    else if (turn.asideWait !== undefined) this.#giveWay(turn, 'aside')
+  }
+
+  /** An undeclared call that waits for a slow one goes on waiting, but loses its order towards later writes. */
+  #letOthersPass(first: Turn): void {
+    if (first.rules.isUndeclared && (first.asideWait?.blockedIn ?? 0) > 0) this.proposed(first)
+    else this.#giveWay(first, 'aside')
   }
 
   /** Does nothing for a call that overlaps everything: no write could pass it. */
@@ -238,8 +261,15 @@ export class CallOrder {
 
   #leaveQueue(turn: Turn): void {
     const { later } = turn
+    const movesUp = turn.isNearFront ? this.#firstBehind : undefined
+    if (movesUp !== undefined) {
+      movesUp.isNearFront = true
+      this.#firstBehind = movesUp.later
+    } else if (turn.isNearFront) this.#nearFront--
+    else if (turn === this.#firstBehind) this.#firstBehind = later
     this.#queue.remove(turn)
     this.#advance(later)
+    this.#advance(movesUp)
   }
 
   /** Lets a call go on if it can. Without recursion, because one call may free thousands. */
@@ -286,7 +316,7 @@ export class CallOrder {
       if (running.includes(first) && first.isRunning) this.end(first)
     }
     for (const turn of running) {
-      const isTooLong = ++turn.runTicks >= PATIENCE_TICKS && turn.state !== 'proposed'
+      const isTooLong = ++turn.runTicks >= PATIENCE_TICKS && this.#limited.has(turn)
       if (isTooLong && turn.earlier === undefined) this.end(turn)
     }
     this.#setSlowCallAside()
@@ -305,7 +335,7 @@ export class CallOrder {
     const { first } = this.#queue
     if (first === undefined) return
     const lacksMembers = this.#ticks - (first.asksSinceTick ?? Infinity) >= MEMBERS_TICKS
-    if (lacksMembers || this.#isOverdue(first)) this.#giveWay(first, 'aside')
+    if (lacksMembers || this.#isOverdue(first)) this.#letOthersPass(first)
   }
 }
 

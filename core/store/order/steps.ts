@@ -7,6 +7,8 @@ export interface Steps {
   waitToRead(): Promise<void> | undefined
   /** Resolves when all earlier calls have proposed their writes. */
   waitToWrite(): Promise<void> | undefined
+  /** Whether they have. */
+  readonly mayWrite: boolean
   /** @param mayRepeat the write is made again after a conflict. */
   beginWrite(mayRepeat: boolean): WriteStep
   /** Whether `check` is wanted. */

@@ -2,7 +2,7 @@
 import { nameKeyIn } from '../../base/arguments.ts'
 import { copyArgument } from '../../codec/copy-argument.ts'
 import { relay } from '../../node/waiters.ts'
-import type { Call } from '../call-options.ts'
+import type { Call, OptimisticOrder } from '../call-options.ts'
 import { isWritingTxn, txn } from '../key-operations.ts'
 import type { Backend, StoreOperation } from '../operation.ts'
 import type { UnfinishedCalls } from '../unfinished-calls.ts'
@@ -42,7 +42,7 @@ export function runInOrder(scope: CallScope, given: StoreCall): Promise<unknown>
   const isOptimistic = readsFirst(given)
   let result: Promise<unknown>
   if (order?.mustWait === true) {
-    const own = copyOf(given)
+    const own = copyOf(isOptimistic ? behindSlowCalls(order, given) : given)
     const touches = touchesOfCall(touchesOf(operation, first), call)
     result = order.inTurn(call, [own.first, own.second], () => runLate(own), { touches, isOptimistic })
   } else if (isOptimistic) result = runAfter(waitToRead(undefined), given)
@@ -55,6 +55,21 @@ export function runInOrder(scope: CallScope, given: StoreCall): Promise<unknown>
   return unfinished?.write(result) ?? result
 }
 
+/** A transaction function names its keys only as it runs, so each of its steps looks for the slow calls that it overlaps. */
+function behindSlowCalls(callOrder: CallOrder, given: StoreCall): StoreCall {
+  const { call, first } = given
+  if (typeof first !== 'function') return given
+  const order: OptimisticOrder = {
+    waitToRead: (keys) =>
+      callOrder.waitForAside(
+        keys.map((key) => ({ key, isRead: true })),
+        call,
+      ),
+    waitToCommit: (request) => callOrder.waitForAside(touchesOf(txn, request), call),
+  }
+  return { ...given, call: { ...call, order } }
+}
+
 function runAsStep(scope: CallScope, steps: Steps, given: StoreCall): Promise<unknown> {
   const { backend, call } = given
   const isOptimistic = readsFirst(given)
@@ -65,11 +80,8 @@ function runAsStep(scope: CallScope, steps: Steps, given: StoreCall): Promise<un
     return needsMembers ? steps.askMembers(result) : result
   }
   if (isOptimistic) {
-    const inOrder: Call['inOrder'] = async (commit) => {
-      await steps.waitToWrite()
-      return proposed(commit())
-    }
-    return runAfter(steps.waitToRead(), { ...given, call: { ...call, inOrder } })
+    const order: OptimisticOrder = { waitToCommit: () => steps.waitToWrite(), proposed }
+    return runAfter(steps.waitToRead(), { ...given, call: { ...call, order } })
   }
   const waiting = steps.waitToWrite()
   if (waiting === undefined) return proposed(run(given))

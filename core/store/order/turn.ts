@@ -30,6 +30,8 @@ export class Turn implements Linked<Turn> {
   state: 'queued' | 'finishing' | 'aside' | 'proposed' = 'queued'
   hasStarted = false
   hasBeenFirst = false
+  /** It is among the first calls of the queue, which may read ahead. */
+  isNearFront = false
   /** An undeclared call in a backlog: it waits for no write to be applied, and later calls wait only for its start. */
   isUnordered = false
   /** The ticks for which it has run. */
@@ -58,7 +60,8 @@ export class Turn implements Linked<Turn> {
     if (step === 'read') return isFree(this.unappliedWait)
     if (step === 'write') return earlier === undefined || rules.isGrouped === true
     if (rules.isGrouped && earlier?.hasStarted === true && earlier.operation === this.operation) return true
-    if (rules.afterApplied === 'start' && !this.isUnordered) return isFree(this.unappliedWait)
+    if (rules.afterApplied === 'start' && !this.isUnordered)
+      return this.isNearFront && isFree(this.unappliedWait)
     return this.hasBeenFirst && isFree(this.finishingWait) && isFree(this.asideWait)
   }
 

@@ -38,7 +38,7 @@ export interface OptimisticStore {
    * @param owner of the locks, if the node is to lock the keys for the transaction, too.
    */
   read(keys: readonly Key[], owner: LockOwner): Promise<readonly (Entry | undefined)[]>
-  commit(request: TxnRequest): Promise<TxnResult>
+  commit(request: TxnRequest, owner: LockOwner): Promise<TxnResult>
   /** Waits for the caller's own function, until the call ends. */
   within<R>(work: PromiseLike<R>): Promise<R>
   /** Waits for a lock, outside of that function: until the deadline, to the millisecond. */
@@ -95,7 +95,7 @@ export async function writeIfPermitted(
       const refusal = precondition(entry)
       if (refusal !== undefined) return refusal
       const compare = [{ key, revision: entry === undefined ? 0 : entry.revision }]
-      const { succeeded, revision } = await owner.during(store.commit({ compare, success: [write] }))
+      const { succeeded, revision } = await owner.during(store.commit({ compare, success: [write] }, owner))
       if (succeeded) return { ok: true, revision }
       owner.conflicted(key)
       checkTime(store, owner)
@@ -286,7 +286,9 @@ class Attempt implements Transaction {
     await this.#reading
     if (this.#writes.length === 0) return true
     const compare = [...this.#read].map(([key, entry]) => ({ key, revision: entry?.revision ?? 0 }))
-    const { succeeded } = await this.#owner.during(this.#store.commit({ compare, success: this.#writes }))
+    const { succeeded } = await this.#owner.during(
+      this.#store.commit({ compare, success: this.#writes }, this.#owner),
+    )
     if (!succeeded) this.#owner.conflicted(compare[0]!.key)
     return succeeded
   }

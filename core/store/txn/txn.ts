@@ -18,7 +18,7 @@ import { type ViewRevision, notingRevision } from '../scan/view-revision.ts'
 import type { Encode } from '../write/bare-command.ts'
 import { write, writeAccess } from '../write/write.ts'
 import { type CheckedTxn, checkTxn, checkTxnSize, isReadOnly } from './conditions.ts'
-import type { TxnFunction } from './key-locks.ts'
+import type { LockOwner, TxnFunction } from './key-locks.ts'
 import { type OptimisticStore, runTransaction } from './optimistic.ts'
 
 export function commitTxn(
@@ -43,15 +43,27 @@ export function runTxnFunction<R>(backend: Backend, call: Call, run: TxnFunction
 export function optimisticStore(backend: Backend, operation: string, call: Call): OptimisticStore {
   const { log } = backend
   const fresh = linearizable(call)
+  const { order } = call
+  const after = <R>(
+    waiting: Promise<void> | undefined,
+    owner: LockOwner,
+    step: () => Promise<R>,
+  ): Promise<R> => {
+    if (waiting === undefined) return step()
+    // The earlier calls may need its locks.
+    backend.keyLocks.release(owner)
+    return waiting.then(step)
+  }
   return {
-    read: (keys) => {
+    read: (keys, owner) => {
       if (operation === 'txn') recordKeys(call, 'read', keys)
-      return readMany(backend, operation, keys, fresh, entryOf)
+      return after(order?.waitToRead?.(keys), owner, () => readMany(backend, operation, keys, fresh, entryOf))
     },
-    commit: (request) => {
-      const commit = (): Promise<TxnResult> => commitTxn(backend, operation, request, call)
-      return call.inOrder?.(commit) ?? commit()
-    },
+    commit: (request, owner) =>
+      after(order?.waitToCommit(request), owner, () => {
+        const result = commitTxn(backend, operation, request, call)
+        return order?.proposed?.(result) ?? result
+      }),
     within: (work) => log.within(work, withGrace(call)),
     untilLocked: (lock) => log.within(lock, call),
     leftMs: () => call.deadlineMs - log.nowMs(),

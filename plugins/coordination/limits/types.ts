@@ -152,7 +152,7 @@ export interface LimitMethods {
    * @param key 1 to 512 bytes of UTF-8.
    * @throws `INVALID_ARGUMENT` - the key or an option is invalid.
    * @throws `MEMORY_FULL` - a new counter has no room, and `whenFull` is `error`.
-   * @throws `SLICE_MISSING`, `NOT_READY` - at the store's first call with `blockFor`, a member is too old for it, or does not answer.
+   * @throws `SLICE_MISSING`, `NOT_READY` - at the store's first call with `blockFor`, a member is too old for it, or is down and has not confirmed its version.
    *
    * @example
    * ```ts
@@ -173,7 +173,7 @@ export interface LimitMethods {
      * Changes or reads a counter that has no limit, in one command: for a library that compares counts with its own limits.
      *
      * @throws `INVALID_ARGUMENT`, and the errors of a write. `MEMORY_FULL` - a new counter has no room, and `mode` is `set` or
-     *   `limitsWhenFull` is `error`. `SLICE_MISSING`, `NOT_READY` - at the store's first call, a member is too old, or does not answer.
+     *   `limitsWhenFull` is `error`. `SLICE_MISSING`, `NOT_READY` - at the store's first call, a member is too old, or is down and has not confirmed its version.
      */
     count(input: LimitCountOptions): Promise<LimitCountResult>
     /** See `resetLimit`. */

@@ -309,3 +309,19 @@ test('limits, locks and operations of one write share entries of the log with th
   const written = (await entries()) - before
   assert.ok(written < 10, `${written} entries`)
 })
+
+test('two clients that delete the same prefixes in opposite order do not wait for each other', async (t) => {
+  // No time limit could end such a wait.
+  stopSystemClock(t)
+  const dir = await temporary(t)
+  await fileNode(t, dir, { plugins: { query: true } })
+  const [one, other] = [await connect(join(dir, 'data')), await connect(join(dir, 'data'))]
+  atEnd(t, () => Promise.all([one.close(), other.close()]))
+  await one.putMany(['x/0', 'y/0'].map((key) => ({ key, value: 1 })))
+  const calls = (db: Store, ...prefixes: string[]) => [
+    db.put(`${prefixes[0]}1`, 1),
+    ...prefixes.map((prefix) => db.deleteWhere({ prefix })),
+  ]
+  await Promise.all([...calls(one, 'x/', 'y/'), ...calls(other, 'y/', 'x/')])
+  assert.deepEqual(await Array.fromAsync(one.entries()), [])
+})

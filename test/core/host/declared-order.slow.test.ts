@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import { type Context, type OperationCall, sleep } from '../../../core/plugin.ts'
-import type { Store } from '../../../runtime/index.ts'
+import type { Concord, Store } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { atEnd } from '../../support/node.ts'
 import { seededIntegers, seeds } from '../../support/seeds.ts'
@@ -33,14 +33,20 @@ async function copy({ store, service, nextWriteIsLast }: Call, { key, from, ms }
   return store.put(key, next(value))
 }
 
+const copyLocal = ({ store }: Call, { key, from }: Input) =>
+  store.put(key, next((store as Concord).local.get(from)))
+
 /** Each writes the successor of `from` to `key`. */
 const copies = {
   copy: writing({ touches }, copy),
   exclusive: writing({ order: 'exclusive' }, copy),
   limited: writing({ touches, order: 'exclusive' }, copy),
   undeclared: writing({}, copy),
-  chained: writing({}, (own, given) => copy(own, given)),
-  fromLocal: writing({}, ({ store }, { key, from }) => store.put(key, next((store as any).local.get(from)))),
+  chained: writing({}, ({ store }, { key, from }) =>
+    store.get(from).then((value) => store.put(key, next(value))),
+  ),
+  byHelper: writing({}, (own, given) => copyLocal(own, given)),
+  fromLocal: writing({}, copyLocal),
   byService: writing({}, ({ service }, { key, from }) =>
     service.store.get(from).then((value) => service.store.put(key, next(value))),
   ),
@@ -209,4 +215,39 @@ test('unrelated writes pass the calls that wait for a silent member', async (t) 
   calls.push(limit(db, 'a'), limit(db, 'b'))
   assert.ok((await timeOf(db.put('k', 2))) < 20)
   await Promise.all(calls)
+})
+
+test('a transaction function follows a put that waits for a slow call', async (t) => {
+  const { db } = await start(t)
+  const earlier = ['a', 'b'].flatMap((key) => [call(db, 'copy', { key, ms: 2000 }), db.put(key, 100)])
+  await Promise.all([...earlier, db.txn((tx) => tx.increment('a')), db.txn((tx) => tx.put('b', 7))])
+  assert.deepEqual(await db.getMany(['a', 'b']), [101, 7])
+})
+
+test('a transaction in an operation does not keep the lock that an earlier one needs', async (t) => {
+  const { db, timeOf } = await start(t)
+  const calls = [db.put('a', 1), call(db, 'inTxn', { key: 'a' }), call(db, 'inTxn', { key: 'b' })]
+  assert.ok((await timeOf(Promise.all(calls))) < 50)
+})
+
+test('an undeclared call behind a slow one sees its write, and delays others for a second', async (t) => {
+  const { db, timeOf } = await start(t)
+  const calls = [call(db, 'copy', { key: 'a', ms: 3000 }), call(db, 'undeclared', { key: 'b', from: 'a' })]
+  assert.ok((await timeOf(db.put('other', 1))) < 1200)
+  await Promise.all(calls)
+  assert.equal(await db.get('b'), 2)
+})
+
+test('the first calls of a burst end before the last ones start, also if others give up', async (t) => {
+  const { db, timeOf } = await start(t)
+  const calls = Array.from({ length: 3000 }, (_, n) =>
+    n % 3 === 1
+      ? assert.rejects(call(db, 'copy', { key: `k${n}`, ms: 100, signal: AbortSignal.abort() }))
+      : call(db, 'copy', { key: `k${n}`, ms: 100 }),
+  )
+  const times = await Promise.all(calls.map(timeOf))
+  assert.deepEqual(
+    [times[0]!, times.at(-1)!].map((ms) => Math.floor(ms / 100)),
+    [1, 2],
+  )
 })

@@ -43,7 +43,7 @@ function keeping(result: unknown = new Promise(() => undefined)) {
 
 const PARTS =
   `service store space propose mayRead afterReadHooks beforeWriteHooks token actor requestId guard firstResult calledAt signal
-  scan memory pause`.split(/\s+/)
+  scan memory pause nextWriteIsLast`.split(/\s+/)
 
 describe('the call of an operation', () => {
   const copies: Readonly<Record<string, (given: OperationCall) => OperationCall>> = {
