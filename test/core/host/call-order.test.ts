@@ -12,7 +12,7 @@ import { openParty } from '../../runtime/shared/parties.ts'
 import { stopSystemClock } from '../../support/clock.ts'
 import { atEnd, fileNode, temporary } from '../../support/node.ts'
 import { rejection } from '../../support/outcome.ts'
-import { call, declared, nodeWith, pluginOf } from './surfaces.ts'
+import { all, call, declared, nodeWith, pluginOf } from './surfaces.ts'
 
 const RULE = { limit: 1000, window: 600 }
 const writing = (run: (call: OperationCall) => unknown, more?: object) =>
@@ -323,5 +323,5 @@ test('two clients that delete the same prefixes in opposite order do not wait fo
     ...prefixes.map((prefix) => db.deleteWhere({ prefix })),
   ]
   await Promise.all([...calls(one, 'x/', 'y/'), ...calls(other, 'y/', 'x/')])
-  assert.deepEqual(await Array.fromAsync(one.entries()), [])
+  assert.deepEqual(await all(one.entries()), [])
 })

@@ -7,7 +7,7 @@ import type { Concord, Store } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { atEnd } from '../../support/node.ts'
 import { seededIntegers, seeds } from '../../support/seeds.ts'
-import { call, declared, pluginOf } from './surfaces.ts'
+import { all, call, declared, pluginOf } from './surfaces.ts'
 
 type Call = OperationCall<Context>
 interface Input {
@@ -115,7 +115,7 @@ for (const seed of seeds(40, 4)) {
         revisions,
         revisions.toSorted((a, b) => a - b),
       )
-      const entries = await Array.fromAsync(db.entries())
+      const entries = await all(db.entries())
       assert.deepEqual(new Map(entries.map(({ key, value }) => [key, value])), model, `round ${round}`)
     }
   })
