@@ -321,7 +321,8 @@ export function checkDefaults(rules: CallRules, current: StoreDefaults, given: S
   }
   const outer = given?.guard === undefined ? NO_DEFAULTS : { guard: current.guard }
   const { options } = checkCall(rules, outer, given, OPTIONS.with)
-  const merged = mergeOptions(current, options)
+  // `checkCall` has copied them already.
+  const merged = current === NO_DEFAULTS && given !== undefined ? options : mergeOptions(current, options)
   // A store that is made from the options of a call keeps the holder of that call.
   if ('token' in options && !(TOKEN_HOLDER in options)) Object.assign(merged, { [TOKEN_HOLDER]: {} })
   // The store was made for a caller whose token is missing, and must not count as the application, which may be trusted.

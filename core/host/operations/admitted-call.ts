@@ -191,7 +191,9 @@ export class AdmittedCall implements WriteAuthority, FieldMaker<OperationCall> {
   /** Hooks get these as the options of the calls that `run` makes. */
   #storeDefaults(): StoreDefaults {
     const { options, signals, call, store } = this.#checked
-    const { requestId: _, ...defaults }: Record<string, unknown> = options
+    // A loop, because adding fields to the rest of an object is slow.
+    const defaults: Record<string, unknown> = {}
+    for (const name of Object.keys(options)) if (name !== 'requestId') defaults[name] = options[name]
     const timeoutMs = this.#timeoutAt(this.#admittedMs)
     // Without taps only core sees the signal. To make and abort a real one costs more than a small write.
     defaults['signal'] = store.admission.hasNoTaps ? signals.light : signals.real

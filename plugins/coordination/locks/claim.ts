@@ -67,6 +67,17 @@ type State =
       readonly firstAttempt?: Promise<unknown>
     }
 
+const LOST = Symbol('lost')
+
+/** Node.js makes a signal when it is first read, which is costly for a short lock. So is a new getter for each lock. */
+const LAZY_SIGNAL: PropertyDescriptor = {
+  enumerable: true,
+  configurable: true,
+  get(this: { readonly [LOST]: AbortController }): AbortSignal {
+    return this[LOST].signal
+  },
+}
+
 export class Claim {
   readonly id: string
   token: Revision = 0
@@ -107,16 +118,10 @@ export class Claim {
 
   get lock(): HeldLock {
     const guard = Object.freeze({ key: this.#key, createRevision: this.token })
-    const lost = this.#lost
-    return {
-      name: this.#request.name,
-      token: this.token,
-      guard,
-      // Node.js makes the signal when it is first read, which is costly for a short lock.
-      get signal() {
-        return lost.signal
-      },
-    }
+    const lock = Object.defineProperty({ name: this.#request.name, token: this.token, guard }, LOST, {
+      value: this.#lost,
+    })
+    return Object.defineProperty(lock, 'signal', LAZY_SIGNAL) as HeldLock
   }
 
   /** The error once the ticket is lost; looks at the clock. */
