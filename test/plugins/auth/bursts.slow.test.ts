@@ -23,13 +23,30 @@ async function guarded(t: TestContext, config = {}) {
   return { node, auth, first, db, create }
 }
 
-test('each kind of change takes few commands for 100 calls at once', async (t) => {
+test('additions of rights share few entries of the log for 100 calls at once', async (t) => {
   const { db, create } = await guarded(t)
   const tokens = await create(100, 'editor')
   const grants = [{ prefix: 'a/', permissions: ['read'] }] as const
   const kinds = {
+    'tokens.create': () => db.tokens.create({ name: 'one' }),
     'roles.create': (at: number) => db.roles.create({ name: `r${at}`, grants }),
-    'roles.grant': (at: number) => db.roles.grant({ role: `r${at}`, id: tokens[0]!.id }),
+    'roles.grant': (at: number) => db.roles.grant({ role: `r${at}`, id: tokens[at]!.id }),
+  }
+  for (const [name, call] of Object.entries(kinds)) {
+    const before = await db.status()
+    await times<unknown>(100, call)
+    const entries = (await db.status()).stateHash.index - before.stateHash.index
+    assert.ok(entries >= 1 && entries <= 3, `${name}: ${entries} entries`)
+  }
+})
+
+test('each kind of removal takes few commands for 100 calls at once', async (t) => {
+  const { db, create } = await guarded(t)
+  const tokens = await create(100, 'editor')
+  const grants = [{ prefix: 'a/', permissions: ['read'] }] as const
+  await times(100, (at) => db.roles.create({ name: `r${at}`, grants }))
+  await times(100, (at) => db.roles.grant({ role: `r${at}`, id: tokens[0]!.id }))
+  const kinds = {
     'roles.revoke': (at: number) => db.roles.revoke({ role: 'editor', id: tokens[at]!.id }),
     'roles.delete': (at: number) => db.roles.delete({ role: `r${at}` }),
     'tokens.grant': (at: number) => db.tokens.grant({ id: tokens[at]!.id, grants }),
@@ -93,8 +110,8 @@ test('when three members revoke all admins at once, exactly one remains', async 
   assert.equal((await auths[1]!.listTokens()).length, 1)
 })
 
-test('a follower keeps writing while 40 tokens rotate themselves at the leader', async (t) => {
-  const cluster = await testCluster({ seed: 4, config: { plugins: { auth: true } } })
+async function writesDuringRotations(t: TestContext, seed: number): Promise<number> {
+  const cluster = await testCluster({ seed, config: { plugins: { auth: true } } })
   t.after(() => cluster.close())
   const leader = await cluster.leader()
   const create = () => leader.db.plugin('auth').createToken({ name: 'boss', roles: ['admin'] })
@@ -110,7 +127,15 @@ test('a follower keeps writing while 40 tokens rotate themselves at the leader',
   let writes = 0
   for (; !burst.isOver; writes++) await writer.put('a', writes)
   await ended
-  assert.ok(writes >= 10, `${writes} writes`)
+  return writes
+}
+
+test('a follower keeps writing while 40 tokens rotate themselves at the leader', async (t) => {
+  // The mean, because the number of one run depends on its seed.
+  const runs = 12
+  let writes = 0
+  for (let seed = 1; seed <= runs; seed++) writes += await writesDuringRotations(t, seed)
+  assert.ok(writes / runs >= 10, `${writes / runs} writes`)
 })
 
 /** A measure of work that does not depend on the machine: a scan creates promises for each record. */
