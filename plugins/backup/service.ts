@@ -415,7 +415,7 @@ export class Backups {
     isTemporary = false,
   ): Promise<Received> {
     const journal = isTemporary ? this.temporary : this.#journal
-    const to = { place: this.place, journal, spool: this.spool, keyring: this.#keyring }
+    const to = { place: this.place, journal, spool: this.spool, keyring: this.#keyring, isTemporary }
     return receive(to, name, content, signal)
   }
 

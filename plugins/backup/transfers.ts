@@ -1,11 +1,12 @@
 /** Downloads and uploads of backup files. */
 import { createReadStream } from 'node:fs'
-import { statfs } from 'node:fs/promises'
+import { stat, statfs } from 'node:fs/promises'
 import { volumeSpace } from '../../core/base/volume-space.ts'
 import { ConcordError, quote } from '../../core/plugin.ts'
 import { SUFFIX } from './catalogue.ts'
 import { usersKeys } from './format/contents.ts'
 import type { Keyring } from './format/keyring.ts'
+import { recordUpload } from './history/uploads.ts'
 import type { BackupPlace } from './targets/place.ts'
 import { readBackup } from './format/read-file.ts'
 import type { Spool } from './spool.ts'
@@ -26,6 +27,8 @@ interface Destination {
   readonly journal: Pick<WriteJournal, 'write'>
   readonly spool: Spool
   readonly keyring: Keyring
+  /** The journal keeps the file on the node, for one restore. */
+  readonly isTemporary: boolean
 }
 
 /** Whether a new backup can have this name. */
@@ -45,7 +48,7 @@ export function checkNewName(name: string): void {
  * @throws `CORRUPTED`, `INVALID_ARGUMENT`, `STORAGE_FULL`
  */
 export async function receive(
-  { place, journal, spool, keyring }: Destination,
+  { place, journal, spool, keyring, isTemporary }: Destination,
   name: string,
   content: AsyncIterable<Uint8Array>,
   signal: AbortSignal,
@@ -59,6 +62,8 @@ export async function receive(
   return spool.with(withinFreeSpace(content, spool.dir), signal, async (file) => {
     const { header, state } = await readBackup(createReadStream(file), keyring)
     for await (const _ of usersKeys(header, state)) signal.throwIfAborted()
+    if (!isTemporary)
+      await recordUpload({ place, spool }, { name, sizeBytes: (await stat(file)).size }, signal)
     await journal.write(name, file, signal)
     return { name, keys: header.keys }
   })

@@ -21,10 +21,13 @@ import {
 
 /** A backup, by its header, which is not authenticated yet. */
 export interface Backup
-  extends Point, Descent, Pick<Header, 'clusterName'>, Pick<KeptFile, 'name' | 'modifiedMs'> {}
+  extends Point, Descent, Pick<Header, 'clusterName'>, Pick<KeptFile, 'name' | 'modifiedMs'> {
+  /** It was uploaded through Concord, so it may be of another deployment. */
+  readonly isUploaded?: boolean
+}
 
 /** A backup whose writes cannot be restored. `createdMs` is NaN if neither its header nor its name tells it. */
-export interface Damaged {
+export interface Damaged extends Pick<Backup, 'isUploaded'> {
   readonly name: string
   readonly createdMs: number
   readonly problem: string
@@ -134,7 +137,7 @@ const endOf = (cluster: string): Point => ({
   clusterTime: Infinity,
 })
 
-function historyOf(
+export function historyOf(
   evidence: Evidence,
   clusterName: string | undefined,
   disk?: Omit<Descent, 'createdMs'>,
@@ -237,39 +240,6 @@ export function forkIn(
     return `an operator has given up this cluster for cluster ${choice.chosen}. Stop it, or choose it: \`${choose(running)} --over ${choice.chosen}\``
   const heads = headsOf(history)
   return heads.length > 1 ? forkText(heads) : undefined
-}
-
-/**
- * The choice that gives up all other clusters of the same name.
- *
- * @param over one of them. Needed if the chosen cluster has no backup, or another has written on from its newest: that may have
- *   happened since the operator was told its id.
- * @returns the argument that is refused, and what was expected instead.
- */
-export function choiceOf(
-  evidence: Evidence,
-  chosen: string,
-  over: string | undefined,
-): Choice | { readonly field: 'cluster' | 'over'; readonly expected: string } {
-  const idsOf = (backups: readonly Backup[]): string[] => [...new Set(backups.map(({ cluster }) => cluster))]
-  const named = evidence.backups.filter(({ clusterName }) => typeof clusterName === 'string')
-  const found = named.find(({ cluster }) => cluster === (over ?? chosen))
-  if (found === undefined) {
-    const expected = `the id of a cluster with backups: ${idsOf(named).join(', ') || 'there is none'}`
-    return { field: over === undefined ? 'cluster' : 'over', expected }
-  }
-  const { own, lineage } = historyOf(evidence, found.clusterName ?? undefined)
-  const others = own.filter(({ cluster }) => cluster !== chosen)
-  const next = others.find(
-    (other) =>
-      other.isUnchanged !== true && own.every((one) => one.cluster !== chosen || lineage.isAfter(other, one)),
-  )
-  if (over === undefined && next !== undefined)
-    return {
-      field: 'cluster',
-      expected: `${next.cluster}, which has continued it; to give that one up, add --over ${next.cluster}`,
-    }
-  return { chosen, givenUp: idsOf(others) }
 }
 
 /** The names of the former clusters' backups that retention may count and delete for `own`: none at or before a fork. */

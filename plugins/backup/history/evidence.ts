@@ -8,9 +8,11 @@ import { problemOf } from '../format/header.ts'
 import type { Spool } from '../spool.ts'
 import type { BackupPlace, KeptFile } from '../targets/place.ts'
 import { isTimeout } from '../targets/timeouts.ts'
-import { type Backup, type Choice, type Damaged, type Evidence, type Unreadable, choiceOf } from './decide.ts'
+import type { Backup, Choice, Damaged, Evidence, Unreadable } from './decide.ts'
+import { choiceOf } from './choice.ts'
 import { pointOf } from './lineage.ts'
 import { type Mark, markName, markNamed } from './marks.ts'
+import { uploadsIn } from './uploads.ts'
 
 const PARALLEL_READS = 16
 /** Bounds the wait of a node that starts on its disk. A cluster that has replaced its own has made the newest backups. */
@@ -47,14 +49,16 @@ export class EvidencePlace {
     const ids = new Set(files.map(idOf))
     for (const id of this.#known.keys()) if (!ids.has(id)) this.#known.delete(id)
     const [backups, damaged, unreadable]: [Backup[], Damaged[], Unreadable[]] = [[], [], []]
+    const wasUploaded = uploadsIn(all)
     const add = async (file: KeptFile): Promise<void> => {
-      const about = { name: file.name, createdMs: timeIn(file.name), modifiedMs: file.modifiedMs }
+      const isUploaded = wasUploaded(file)
+      const about = { name: file.name, createdMs: timeIn(file.name), modifiedMs: file.modifiedMs, isUploaded }
       if (file.unreadable !== undefined)
         return void unreadable.push({ ...about, problem: file.unreadable, hasFailed: false })
       try {
         const backup = this.#known.get(idOf(file)) ?? (await this.#backupIn(file))
         this.#known.set(idOf(file), backup)
-        backups.push(backup)
+        backups.push({ ...backup, isUploaded })
       } catch (error) {
         if (isTimeout(error)) throw error
         const code = ConcordError.is(error) ? error.code : undefined

@@ -9,10 +9,10 @@ import {
   type Choice,
   type Damaged,
   type Evidence,
-  choiceOf,
   forkIn,
   inheritedBy,
 } from '../../../plugins/backup/history/decide.ts'
+import { choiceOf } from '../../../plugins/backup/history/choice.ts'
 import { Keeper } from '../../../plugins/backup/history/keeper.ts'
 import { type Mark, type StoredMark, markName } from '../../../plugins/backup/history/marks.ts'
 
