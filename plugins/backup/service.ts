@@ -465,7 +465,9 @@ export class Backups {
       origin && inheritedBy({ cluster, ...descentOf(this.#ctx) }, await from.evidence.read(signal))
     const isContinued = ({ info }: Listed): boolean =>
       info.cluster === cluster || inherited?.has(info.name) === true
-    const managed = all.filter((listed) => own.some((one) => isManagedBy(one, listed))).filter(isContinued)
+    const managed = all
+      .filter((listed) => isManagedBy(listed.info.cluster ?? cluster, listed))
+      .filter(isContinued)
     const nowMs = clock.wallMs()
     let selection: Selection
     try {

@@ -1,7 +1,7 @@
 /** What `ctx.state` needs of the code that gives a new cluster its first state (runtime/open/managed/first-state.ts). */
 import type { RightsRevision } from '../../machine/index.ts'
 import type { PluginSpace } from '../context-types.ts'
-import type { RestoreOptions, RestoreResult, StateKeeper } from './whole-state-types.ts'
+import type { RestoreOptions, RestoreResult, StateKeeper, WholeState } from './whole-state-types.ts'
 
 /**
  * The keeper, which stores the state outside the cluster so that it survives the loss of all members, and what it needs of its
@@ -27,6 +27,7 @@ export interface StateKeeping {
   readonly origin: object | undefined
   /** See `WholeState.foundedMs`. */
   readonly foundedMs: number | undefined
+  readonly beganAs: WholeState['beganAs']
   /** Whether the keys of the users and of these plugins are as the restore at founding has left them. */
   isUnchanged(plugins: readonly string[]): boolean
 }

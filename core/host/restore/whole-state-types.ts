@@ -52,6 +52,11 @@ export interface WholeState {
   readonly origin: object | undefined
   /** When this cluster was founded or recovered, in ms since 1970 UTC; undefined unless a plugin manages its members. */
   readonly foundedMs: number | undefined
+  /**
+   * How this cluster got its first state. `empty`: the keeper found none. `requested`: none was looked for, as after `recover`.
+   * Undefined until this node knows, and unless a plugin manages the members.
+   */
+  readonly beganAs?: 'restored' | 'empty' | 'requested' | undefined
   /** `cluster.name` of the config; undefined without a `cluster` section. */
   readonly clusterName: string | undefined
 }
@@ -71,6 +76,8 @@ export interface StateKeeper {
   save(signal: AbortSignal): Promise<void>
   /** Default: none, so instances that return with their disks after a stop of all wait for the last voter. */
   readonly end?: EndKeeper | undefined
+  /** True if the config asks for an empty start: only `restore` is called, and any other keeper replaces this one. Default false. */
+  readonly startsEmpty?: boolean | undefined
 }
 
 /**

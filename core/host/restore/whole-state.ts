@@ -105,6 +105,10 @@ export class StateOfCluster implements WholeState {
     return this.#ports.first?.state.foundedMs
   }
 
+  get beganAs(): WholeState['beganAs'] {
+    return this.#ports.first?.state.beganAs
+  }
+
   get clusterName(): string | undefined {
     return this.#ports.clusterName
   }

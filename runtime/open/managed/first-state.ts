@@ -40,6 +40,8 @@ interface Progress {
   readonly origin?: object
   /** With `isDone` and `origin`: see `hashesOf`. */
   readonly hashes?: Readonly<Record<string, string>>
+  /** With `isDone`: the keeper has found no state. COMPAT(data, 37fcb066): never set by that build, so its empty starts count as requested. */
+  readonly foundNone?: true
   /** Why the last attempt has failed. */
   readonly problem?: string
 }
@@ -102,7 +104,8 @@ export class FirstState implements StateKeeping {
 
   keepWith(plugin: KeepingPlugin): boolean {
     if (!this.#ports.isManaged) return false
-    if (this.#plugin !== undefined)
+    if (this.hasKeeper && plugin.keeper.startsEmpty === true) return false
+    if (this.keeper !== undefined)
       throw new ConcordError('PLUGIN_INVALID', 'ctx.state.keepWith: another plugin keeps the state already')
     this.#plugin = plugin
     return true
@@ -113,7 +116,7 @@ export class FirstState implements StateKeeping {
   }
 
   get keeper(): StateKeeper | undefined {
-    return this.#plugin?.keeper
+    return this.#plugin?.keeper.startsEmpty === true ? undefined : this.#plugin?.keeper
   }
 
   get hasKeeper(): boolean {
@@ -139,6 +142,15 @@ export class FirstState implements StateKeeping {
     return this.#ports.identity.founding?.foundedAt
   }
 
+  get beganAs(): StateKeeping['beganAs'] {
+    const { clusterId, founding } = this.#ports.identity
+    if (!awaitsState(founding)) return clusterId === '' ? undefined : 'requested'
+    const progress = this.#progress
+    if (progress?.isDone !== true) return undefined
+    if (progress.origin !== undefined) return 'restored'
+    return progress.foundNone === true ? 'empty' : 'requested'
+  }
+
   isUnchanged(plugins: readonly string[]): boolean {
     const restored = this.origin && this.#progress?.hashes
     if (restored === undefined) return false
@@ -162,7 +174,7 @@ export class FirstState implements StateKeeping {
 
   /** For `status().unsafe`. */
   get unsafe(): string[] {
-    if (!this.#ports.isManaged || this.hasKeeper) return []
+    if (!this.#ports.isManaged || this.keeper !== undefined) return []
     return [`plugins.backup: no backup is restored at founding: ${AT_STAKE}. ${REMEDY}`]
   }
 
@@ -242,7 +254,10 @@ export class FirstState implements StateKeeping {
       )
     else origin = await this.#restoreBy(this.#plugin, signal)
     await this.#record(
-      { isDone: true, ...(origin && { origin, hashes: hashesOf(log().machine) }) },
+      {
+        isDone: true,
+        ...(origin ? { origin, hashes: hashesOf(log().machine) } : this.keeper && { foundNone: true }),
+      },
       this.#ownRevision!,
       signal,
     )
