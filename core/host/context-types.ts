@@ -256,8 +256,11 @@ export interface Context<Command = never, Result = never, Settings = unknown> {
    *   lost its data directory. `INVALID_ARGUMENT`, `STOPPED`, or the error of the file system.
    */
   lockDirectory(dir: string): Promise<LockedDirectory>
-  /** Only during `setup`: reports a setting that reduces safety, as text for the log and `status().unsafe`. */
-  unsafe(text: string): void
+  /**
+   * Only during `setup`: reports what reduces safety in `status().unsafe`. A text is also logged. A function is called for each
+   * status, and returns undefined while all is well; if it throws, that is reported, and the line is left out.
+   */
+  unsafe(text: string | (() => string | undefined)): void
   /**
    * Only during `setup`: adds data of this plugin to `reports` in `db.status()`. `fn` returns plain data and must not
    * throw.

@@ -104,8 +104,8 @@ export interface ContextHost {
   readonly guard: ObserverGuard
   readonly routes: Routes
   readonly metrics: MetricRegistry
-  /** Descriptions of settings that reduce safety, as reported by plugins. */
-  readonly unsafe: string[]
+  /** Each returns a plugin's line for `status().unsafe`, if it has one now. */
+  readonly unsafe: (() => string | undefined)[]
   readonly urls: Map<string, string>
   /** Called before the result of a call that may write is returned, which waits for their promises. */
   readonly holds: Hold[]
@@ -165,10 +165,10 @@ export function contextOf(plugin: Installed, host: ContextHost): Context<unknown
     membership: membershipOf(plugin, host),
     endpoint: ports.endpoint,
     lockDirectory: (dir: string) => plugin.directories.lock(dir),
-    unsafe: (text: string) => {
+    unsafe: (text: Parameters<Context['unsafe']>[0]) => {
       if (host.phase() !== 'setup') throw calledTooLate(name, 'unsafe', 'during setup')
-      host.unsafe.push(`plugins.${name}: ${text}`)
-      log.warn(text)
+      host.unsafe.push(() => unsafeLineOf(name, text, host))
+      if (typeof text !== 'function') log.warn(text)
     },
     reports: (fn: (reader: StatusReader) => object) => {
       if (host.phase() !== 'setup') throw calledTooLate(name, 'reports', 'during setup')
@@ -214,6 +214,21 @@ function statusReportOf(plugin: string, report: object, { guard }: ContextHost):
   if (!discardPromise(report)) return report
   guard.failed(plugin, 'reports', new Error(ASYNC_REPORT))
   return {}
+}
+
+function unsafeLineOf(
+  plugin: string,
+  text: Parameters<Context['unsafe']>[0],
+  { guard }: ContextHost,
+): string | undefined {
+  try {
+    const line = typeof text === 'function' ? text() : text
+    if (discardPromise(line)) throw new Error(ASYNC_REPORT)
+    return line === undefined ? undefined : `plugins.${plugin}: ${line}`
+  } catch (error) {
+    guard.failed(plugin, 'unsafe', error)
+    return undefined
+  }
 }
 
 /** Members exchange their states every few seconds, and on PostgreSQL they store them. */

@@ -87,7 +87,7 @@ export class PluginHost {
   readonly #guard: ObserverGuard
   readonly #routes = new Routes()
   /** Descriptions of plugin settings that reduce safety. */
-  readonly unsafe: string[] = []
+  readonly unsafe: (() => string | undefined)[] = []
   /** URLs of the plugins on this node, by plugin. */
   readonly urls = new Map<string, string>()
   /** Results of calls that may write wait for the promises of these functions. Complete after `setup`. */

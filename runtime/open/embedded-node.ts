@@ -435,7 +435,7 @@ export class OpenNode extends Kv implements Concord {
         ...unsafeSettings(config),
         ...(this.#storage.unsafe === undefined ? [] : [this.#storage.unsafe]),
         ...(this.#replicatedLog.unsafe ?? []),
-        ...host.unsafe,
+        ...host.unsafe.flatMap((line) => line() ?? []),
         ...(firstState?.unsafe ?? []),
         ...this.#unauthenticatedClients(),
         ...(log.ready ? inactivePlugins(config, machine) : []),
