@@ -128,6 +128,7 @@ export class Applier {
     const node = this.#node
     const { events, snapshots } = node
     const { changeLog } = node.ports
+    if (restored?.isSkip === true) changeLog?.noteSkip(node.machine.revision, restored.machine.revision)
     if (restored !== undefined) node.machine = restored.machine
     if (restored?.prefix !== undefined) changeLog?.restored(entry, restored.prefix, node.machine.revision)
     const wantsChanges = events.wantsChanges()
@@ -160,7 +161,7 @@ export class Applier {
     if (node.proposals.settle(entry, results)) node.schedule('event')
     if (wantsChanges && changes.length > 0) events.applied(entry, node.machine.revision, changes, replay)
     if (restored !== undefined && 'restored' in restored.result)
-      events.restored?.({ ...restored.result, index, replay })
+      events.restored?.({ ...restored.result, index, replay }, restored.isSkip)
   }
 
   /** Puts off what the first call after a start does not need. */

@@ -176,8 +176,8 @@ export interface NodeListener {
   unreadableLog?(error: Error): void
   /** The state was replaced by a leader's snapshot: changes up to it were not seen one by one. */
   installed(installed: Installed): void
-  /** A backup has replaced keys: their changes are not reported one by one. */
-  restored?(restored: RestoredKeys): void
+  /** A backup has replaced keys: their changes are not reported one by one. `isSkip`: only revisions were skipped. */
+  restored?(restored: RestoredKeys, isSkip?: boolean): void
   /** A slice has failed, and the node continues. `count`: the failures of that slice since the start, with this one. */
   sliceFailed?(failure: SliceFailure, count: number): void
   /** The membership has changed; also called once at the start. */

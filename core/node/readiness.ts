@@ -11,7 +11,10 @@ import type { ManagedMembership } from './managed-membership.ts'
 import type { CallDeadline } from './replicated-log.ts'
 
 interface ReadyingNode {
-  readonly ports: { readonly clock: Clock; readonly network?: { readonly waitsFor: string | undefined } }
+  readonly ports: {
+    readonly clock: Clock
+    readonly network?: { readonly waitsFor: string | undefined; readonly isBelowFloor?: boolean }
+  }
   /** Why all calls are refused; undefined while the node runs. */
   readonly refusal: ConcordError | undefined
   readonly isStopped: boolean
@@ -48,7 +51,7 @@ export class Readiness {
     if (node.isStopped) return 'stopped'
     if (node.managed?.isLeaving === true) return 'leaving'
     if (!node.hasLeader) return 'no-leader'
-    if (!node.hasCaughtUp) return 'catching-up'
+    if (!node.hasCaughtUp || node.ports.network?.isBelowFloor === true) return 'catching-up'
     if (node.lag.awaited !== undefined) return 'lagging'
     if (this.owner?.awaitedState() !== undefined) return 'awaiting-state'
     return node.managed?.isConfirmed === false ? 'awaiting-vote' : 'ready'

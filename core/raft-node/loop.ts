@@ -79,6 +79,7 @@ export function turn(node: RaftNode): void {
 function appendProposals(node: RaftNode, time: Time): void {
   const { proposals, forwarding, leader } = node
   if (!proposals.hasUnplaced || proposals.hasPlacedBefore(leader.term)) return
+  if (node.isBelowFloor) return
   if (!leader.isHere) return forwarding.forward()
   if (!leader.isReady || forwarding.isInFlight) return
   const taken = proposals.take()

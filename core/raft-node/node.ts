@@ -298,6 +298,10 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
     return !this.isStopped && this.leader.ownTerm !== undefined
   }
 
+  get isBelowFloor(): boolean {
+    return this.ports.network.isBelowFloor === true
+  }
+
   get lacksSpace(): boolean {
     return this.isFull && this.ports.log.isOutOfFiles !== true
   }

@@ -129,8 +129,9 @@ export function nodeListener({
       log.info({ index, durationMs: Math.round(durationMs) }, text)
       if (installed.isWanted) installed.emit({ index, sizeBytes, durationMs })
     },
-    restored: (done) => {
+    restored: (done, isSkip) => {
       node()?.[CONTROL].stateReplaced()
+      if (isSkip === true) return
       log.info({ ...done }, 'keys restored from a backup')
       if (restored.isWanted) restored.emit(done)
     },

@@ -126,6 +126,18 @@ export type DiskVerdict =
   | {
       /** See `DiskVerdict`. */
       readonly data: 'current' | 'behind' | 'ended'
+      /**
+       * The saved state of this cluster name with the highest revision. A cluster below it skips revisions before it accepts a
+       * write, as a restore with this `revision`, and `createdMs` as `skipsSinceMs`, does. Default: none.
+       */
+      readonly highest?:
+        | {
+            /** `StateReading.revision`. */
+            readonly revision: Revision
+            /** When it was saved, in ms since 1970 UTC. */
+            readonly createdMs: number
+          }
+        | undefined
     }
   | {
       /** See `DiskVerdict`. */
@@ -152,9 +164,10 @@ export interface FoundingCall {
    *
    * @param origin a small value that says where the state is from, for `ctx.state.origin` on every member. Clients
    *   follow this cluster from those whose ids (at most 100) are in its `formerClusters`. Of two clusters that continue the same
-   *   one, they follow that with the higher `restoredMs`, in ms since 1970 UTC.
+   *   one, they follow that with the higher `restoredMs`, in ms since 1970 UTC. Default: none, as for a `state` without
+   *   bytes, which only skips revisions.
    */
-  restore(state: AsyncIterable<Uint8Array>, options: RestoreOptions, origin: object): Promise<RestoreResult>
+  restore(state: AsyncIterable<Uint8Array>, options: RestoreOptions, origin?: object): Promise<RestoreResult>
 }
 
 /** The options of `ctx.state.compactHistory`. */

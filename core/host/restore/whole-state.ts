@@ -292,7 +292,8 @@ export class StateOfCluster implements WholeState {
     const deadline = { deadlineMs: clock.monotonicMs() + timeoutMs, signal }
     const attempt = async (): Promise<RestoreDone> => {
       const admitted = token === undefined ? undefined : await admit(`${this.#plugin}.restore`, token)
-      const space = log.machine.spaceIds.get(this.#plugin)!
+      // A plugin that has staged no part may have no space.
+      const space = log.machine.spaceIds.get(this.#plugin) ?? USERS
       const header = { space, actor: actor ?? admitted?.request.actor, rights: fence ?? admitted?.rights }
       try {
         return await log.propose<RestoreDone>((writer) => encodeRestore(writer, header, plan), deadline)
@@ -350,7 +351,12 @@ function revisionToContinue(
       details: { field: 'revision', most: MAX_SAVED_REVISION },
     })
   }
-  const skippedMs = skipsSinceMs === undefined ? 0 : Math.max(0, Math.ceil(clock.wallMs() - skipsSinceMs))
-  const after = revision + LATER_REVISIONS + skippedMs * SKIPPED_PER_MS
+  const after = revisionAfter(revision, skipsSinceMs, clock)
   return after > machine.revision ? after : undefined
+}
+
+/** A revision above all that another cluster can have used, which was at `revision`. See `CheckOptions`. */
+export function revisionAfter(revision: number, skipsSinceMs: number | undefined, clock: Clock): number {
+  const skippedMs = skipsSinceMs === undefined ? 0 : Math.max(0, Math.ceil(clock.wallMs() - skipsSinceMs))
+  return revision + LATER_REVISIONS + skippedMs * SKIPPED_PER_MS
 }

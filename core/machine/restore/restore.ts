@@ -44,6 +44,8 @@ export interface Restored {
   readonly result: RestoreDone | Refused
   /** The users' keys that start with this were replaced. Undefined: none has changed. */
   readonly prefix?: string | undefined
+  /** It has only skipped revisions. */
+  readonly isSkip?: boolean
   /** As in `Applied`. */
   readonly sliceFailures?: readonly SliceFailure[] | undefined
 }
@@ -112,7 +114,8 @@ export function* restoring(
   const result = yield* restorePlanned(run, plan, staging, taken)
   const { sliceFailures } = run
   if ('refused' in result) return { machine, result, sliceFailures }
-  return { machine: copy, result, prefix: plan.prefix, sliceFailures }
+  const isSkip = plan.parts === 0 && plan.prefix === undefined && Object.keys(plan.spaces).length === 0
+  return { machine: copy, result, prefix: plan.prefix, isSkip, sliceFailures }
 }
 
 export function* copied(machine: Machine): Generator<void, Machine> {

@@ -64,7 +64,7 @@ export interface PeeringNode extends WatchedNode {
 }
 
 /** What a node knows of the end of its cluster (runtime/open/managed/end-watch.ts). */
-type ClusterEnd = Pick<Network, 'abstains' | 'staysFollower' | 'waitsFor'>
+type ClusterEnd = Pick<Network, 'abstains' | 'staysFollower' | 'isBelowFloor' | 'waitsFor'>
 
 export interface PeeringParts {
   readonly transport: Transport
@@ -204,6 +204,10 @@ export class Peering implements Network, TransportHandlers {
 
   get staysFollower(): boolean {
     return this.#end?.staysFollower === true
+  }
+
+  get isBelowFloor(): boolean {
+    return this.#end?.isBelowFloor === true
   }
 
   get unsafe(): readonly string[] {

@@ -38,6 +38,8 @@ const READ_TIMEOUT_MS = 1000
 export interface ServingNode {
   nowMs(): number
   readonly leads: boolean
+  /** See `Network.isBelowFloor`. */
+  readonly isBelowFloor?: boolean
   /**
    * Appends entries of commands; throws the reason when that is not possible, and then none of them is
    * appended.
@@ -83,6 +85,8 @@ async function answer(node: ServingNode, call: PeerCall): Promise<Uint8Array> {
     return encodePresenceAnswer(managedOf(node).answerPresenceRequest(call.chosen))
   if (!node.leads)
     throw new ConcordError('NOT_LEADER', 'the node that received the request is not the leader')
+  if (node.isBelowFloor === true && (call.kind === 'place' || call.kind === 'read'))
+    throw new ConcordError('NOT_LEADER', 'the leader has yet to reach the highest revision of the backups')
   switch (call.kind) {
     case 'place': {
       const append = (): EntryId => node.append(call.datas)

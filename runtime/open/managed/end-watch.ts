@@ -25,6 +25,7 @@ import {
 } from '../../../core/raft-node/peers/join-messages.ts'
 import type { FirstState } from './first-state.ts'
 import { FoundingClaim } from './founding-claim.ts'
+import { RevisionFloor } from './revision-floor.ts'
 
 /** A last voter that starts within this time of the others continues the cluster, which saves a restore. */
 const LEADERLESS_MS = 5000
@@ -35,6 +36,8 @@ const LONGEST_PAUSE_MS = 15_000
 const ANSWER_MS = 1000
 /** Without a verdict after this time, a member that has kept running is asked instead. */
 const JUDGE_MS = 2000
+const WITHOUT_KEEPER =
+  "plugins.backup.atFounding: 'empty' (with a config file: CONCORD_BACKUP_AT_FOUNDING=empty)"
 const NO_ANSWER = 'the place of the backups has not answered yet'
 
 export interface EndWatchParts {
@@ -55,6 +58,9 @@ export class EndWatch {
   readonly #parts: EndWatchParts
   readonly #stopping = new AbortController()
   #node!: RaftNode
+  #floor!: RevisionFloor
+  /** It has followed a leader without a verdict that names the floor, and that leader may not have skipped revisions yet. */
+  #lacksFloor = false
   #timer: Timer
   #mustResume = false
   /** The node has started on its data, and has known neither a leader nor a member that has known one. */
@@ -83,17 +89,21 @@ export class EndWatch {
   }
 
   get staysFollower(): boolean {
-    return this.#verdict?.data === 'behind'
+    return this.#verdict?.data === 'behind' || this.#lacksFloor
   }
 
-  /** Completes "waits for"; undefined while the node has a leader, and during an ordinary election. */
+  get isBelowFloor(): boolean {
+    return this.#floor.isBelow
+  }
+
+  /** Completes "waits for"; undefined while the node has a leader and is not below the floor, and during an ordinary election. */
   get waitsFor(): string | undefined {
     if (this.#verdict?.data === 'outdated') return `an operator, because ${this.#verdict.reason}`
     if (this.#mustResume)
-      return `the place of the backups to record that this last voter continues its cluster: ${this.#obstacle ?? NO_ANSWER}. If no other instance has run since it stopped, CONCORD_BACKUP_AT_FOUNDING=empty lets it continue without that; restart without it afterwards, or it makes no last backup`
-    if (this.#obstacle === undefined || this.#node.hasLeader) return undefined
-    if (this.#isUnjudged)
-      return `the place of the backups to show that its data is current: ${this.#obstacle}. If it is, CONCORD_BACKUP_AT_FOUNDING=empty lets the node continue without that; restart without it afterwards, or it makes no last backup`
+      return `the place of the backups to record that this last voter continues its cluster: ${this.#obstacle ?? NO_ANSWER}. If no other instance has run since it stopped, ${WITHOUT_KEEPER} lets it continue without that; restart without it afterwards, or it makes no last backup`
+    if (this.#obstacle === undefined || this.#node.hasLeader) return this.#floor.waitsFor
+    if (this.#isUnjudged || this.#lacksFloor)
+      return `the place of the backups to show that its data is current: ${this.#obstacle}. If it is, ${WITHOUT_KEEPER} lets the node continue without that; restart without it afterwards, or it makes no last backup`
     const { membership } = this.#node
     const voters = [...new Set([...membership.voters, ...membership.outgoing])]
     const names = voters.map((id) => id.split('/')[0]).join(', ')
@@ -117,6 +127,7 @@ export class EndWatch {
   attach(node: RaftNode): void {
     const { identity, firstState, logger } = this.#parts
     this.#node = node
+    this.#floor = new RevisionFloor(this.#parts, node)
     this.#isReturning = identity.clusterId !== '' && firstState.keeper?.end?.judge !== undefined
     // A leader begins its term with an entry, so a log that still ends in this term has no later write.
     if (identity.endTerm !== node.consensus.durable.term) return
@@ -150,6 +161,8 @@ export class EndWatch {
     )
     const clusterId = identity.clusterId || identity.formerClusterId
     if (this.#node.hasLeader || clusterId === undefined) {
+      this.#lacksFloor ||= this.abstains
+      if (this.#lacksFloor) void this.#confirmFloor()
       this.#mustResume = this.#isReturning = false
       this.#verdict = undefined
       this.#askAtMs = this.#claimAtMs = clock.monotonicMs() + LEADERLESS_MS
@@ -168,6 +181,17 @@ export class EndWatch {
     else {
       const { durable, lastTimes } = this.#node.consensus
       this.#run(() => this.#ask(keeper, { clusterId, term: durable.term, ...lastTimes, signal }))
+    }
+  }
+
+  /** A leader confirms a read only above its floor. */
+  async #confirmFloor(): Promise<void> {
+    const deadline = { deadlineMs: this.#parts.clock.monotonicMs() + CHECK_MS, signal: this.#stopping.signal }
+    try {
+      await this.#node.readPoint('leader', 0, deadline)
+      this.#lacksFloor = false
+    } catch {
+      // The next tick asks again.
     }
   }
 
@@ -230,6 +254,8 @@ export class EndWatch {
     const isBesideOther = otherClusters?.abstains === true
     this.#verdict = isBesideOther && verdict?.data !== 'outdated' ? undefined : verdict
     if (verdict?.data === 'outdated') throw new Error(verdict.reason)
+    if (verdict?.highest !== undefined) this.#floor.set(verdict.highest, call.signal)
+    this.#lacksFloor = false
     if (this.#mustResume && !isBesideOther) {
       if (!(await keeper.resume(call))) return true
       this.#mustResume = false

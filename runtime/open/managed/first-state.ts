@@ -132,6 +132,11 @@ export class FirstState implements StateKeeping {
     return !this.#isPresent
   }
 
+  /** The state is awaited, and no restore has taken effect: no new cluster gets past this revision without one. */
+  get awaitsRestore(): boolean {
+    return this.isAwaited && this.#ports.log().machine.revision <= LATER_REVISIONS
+  }
+
   get origin(): object | undefined {
     // `recover` founds another cluster on a state that has the key.
     const progress = awaitsState(this.#ports.identity.founding) ? this.#progress : undefined
@@ -268,7 +273,7 @@ export class FirstState implements StateKeeping {
     await plugin.keeper.restore({
       signal,
       restore: async (state, options, origin) => {
-        const revision = await this.#record({ origin }, this.#ownRevision!, signal)
+        const revision = await this.#record({ ...(origin && { origin }) }, this.#ownRevision!, signal)
         // The parts of an interrupted restore would count against the quota for hours.
         const parts = Array.from(plugin.space.local.scan({ prefix: STAGED_PREFIX }), ({ key }) => key)
         for (const key of parts) await plugin.space.delete(key, { signal })
