@@ -21,6 +21,8 @@ export interface KeepingPlugin {
 export interface StateKeeping {
   /** See `WholeState.keepWith`. */
   keepWith(plugin: KeepingPlugin): boolean
+  /** This node's state is not yet one that callers may see. */
+  readonly isAwaited: boolean
   /** See `WholeState.closeMs`. */
   readonly closeMs: number
   /** See `WholeState.origin`. */

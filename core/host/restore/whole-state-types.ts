@@ -12,6 +12,11 @@ export interface WholeState {
    */
   read(options?: ReadStateOptions): Promise<StateReading>
   /**
+   * A hash of what `read` would contain, as this node has applied it. It changes with any of those keys, their revisions and
+   * their TTLs. Reads no key, and contacts no other member. Undefined while a new cluster waits for its first state.
+   */
+  hash(options?: Pick<ReadStateOptions, 'leaveOut'>): string | undefined
+  /**
    * Replaces existing keys by a state from `read`, on every member at the same revision. First all of `state` is committed
    * as temporary values of this plugin's space: until then, and if the restore is refused, no key changes. Then every
    * member makes a copy of its keys and changes that; meanwhile writes and linearizable reads wait.
@@ -230,6 +235,8 @@ export interface StateReading extends AsyncIterable<Uint8Array> {
   readonly wallTime: number
   /** True if this cluster has restored a state at founding, and no key of this view has changed since. */
   readonly isUnchanged: boolean
+  /** What `ctx.state.hash` returned at the moment of this view. */
+  readonly hash: string
   /** Number of keys of the users. */
   readonly keys: number
   /** The plugins whose keys are included: by name, the id that `restore` needs. */

@@ -113,12 +113,17 @@ export class StateOfCluster implements WholeState {
     return this.#ports.clusterName
   }
 
+  hash({ leaveOut = [] }: Pick<ReadStateOptions, 'leaveOut'> = {}): string | undefined {
+    const { machine } = this.#ports.log()
+    if (this.#ports.first?.state.isAwaited === true) return undefined
+    return hashOf(machine, spacesToRead(machine, leaveOut).wanted)
+  }
+
   async read({ leaveOut = [], limitBytes, signal }: ReadStateOptions = {}): Promise<StateReading> {
     const log = this.#ports.log()
     await log.readPoint('leader', 0, { deadlineMs: log.nowMs() + CONFIRM_MS, signal })
     const { machine } = log
-    const spaces = restorable([...machine.spaceIds].filter(([name]) => !leaveOut.includes(name)))
-    const wanted = [USERS, FACTS, ...Object.values(spaces)]
+    const { spaces, wanted } = spacesToRead(machine, leaveOut)
     const source = snapshotSource(machine, limitBytes ?? DEFAULT_LIMIT_BYTES, wanted)
     const { revision, clusterTime, wallTime } = source
     return {
@@ -130,6 +135,7 @@ export class StateOfCluster implements WholeState {
       wallTime,
       spaces,
       keys: machine.users.count,
+      hash: hashOf(machine, wanted),
       isUnchanged: this.#ports.first?.state.isUnchanged(Object.keys(spaces)) === true,
       get share() {
         return source.share
@@ -313,6 +319,21 @@ export class StateOfCluster implements WholeState {
  */
 const restorable = (spaces: readonly (readonly [name: string, id: number])[]): Record<string, number> =>
   Object.fromEntries(spaces.filter(([name]) => isPluginSpace(name)))
+
+/** `spaces`: those of the plugins, by name. `wanted`: the ids of all. */
+function spacesToRead(
+  machine: Machine,
+  leaveOut: readonly string[],
+): { readonly spaces: Record<string, number>; readonly wanted: number[] } {
+  const spaces = restorable([...machine.spaceIds].filter(([name]) => !leaveOut.includes(name)))
+  return { spaces, wanted: [USERS, FACTS, ...Object.values(spaces)] }
+}
+
+const hashOf = ({ spaces }: Machine, ids: readonly number[]): string =>
+  ids
+    .toSorted((a, b) => a - b)
+    .map((id) => `${spaces.get(id)?.hashA}.${spaces.get(id)?.hashB}`)
+    .join()
 
 /** Wraps the error of a restore that may still be applied. */
 class UnknownOutcome extends Error {
