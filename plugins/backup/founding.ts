@@ -70,7 +70,7 @@ export async function keepState(ctx: Context, config: BackupConfig, backups: Bac
   const restore = (call: FoundingCall): Promise<void> =>
     restoreNewest(ctx, backups, keeper, call).catch(withRemedy)
   if (backups.isDrill) return void ctx.state.keepWith({ restore, save: async () => undefined })
-  const isKept = ctx.state.keepWith({
+  const isKept = backups.forks.keepWith({
     end: {
       mark: (call) => keeper.mark(call),
       judge: (call) => keeper.judge(call),

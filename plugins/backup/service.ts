@@ -6,16 +6,18 @@ import {
   ConcordError,
   type Context,
   type FoundingCall,
+  type StateKeeper,
   type Store,
   VERSION,
   quote,
 } from '../../core/plugin.ts'
 import { type Caller, isCancelled } from './caller.ts'
 import { Catalogue, type Listed, headerIn, mustFind, nameOf } from './catalogue.ts'
+import { forksOf } from './forks.ts'
 import { formatFor, type Header } from './format/header.ts'
 import { Keyring } from './format/keyring.ts'
 import { type Origin, descentOf, originOf } from './founding.ts'
-import { type Choice, forkIn, inheritedBy } from './history/decide.ts'
+import { type Choice, inheritedBy } from './history/decide.ts'
 import { EvidencePlace } from './history/evidence.ts'
 import type { BackupInfo, BackupReport, RestoreReport, RestoreRequest } from './methods.ts'
 import type { BackupConfig } from './options.ts'
@@ -68,7 +70,25 @@ export interface Cleaned {
   readonly removed: readonly string[]
 }
 
-/** What `db.plugin('backup')` returns. Its calls, except `choose`, are reported as calls of the operations, so the audit log has them. */
+/** See forks.ts. */
+export interface Forks {
+  readonly dataDir: string | undefined
+  /** Whether this node serves calls. */
+  isReady(): boolean
+  /** Like `ctx.state.keepWith`, and reports forks from then on. */
+  keepWith(keeper: StateKeeper): boolean
+  /** See `forkIn`; undefined also if no new cluster would restore a backup. */
+  check(signal: AbortSignal): Promise<string | undefined>
+  /** See `lossesOf`. */
+  losses(request: {
+    readonly chosen: string
+    readonly over?: string | undefined
+    readonly exists?: boolean | undefined
+  }): Promise<string[]>
+  choose(request: Parameters<Forks['losses']>[0], actor?: string): Promise<Choice>
+}
+
+/** What `db.plugin('backup')` returns. Its calls are reported as calls of the operations, so the audit log has them. */
 export interface BackupService extends Pick<Backups, 'place'> {
   list(): Promise<BackupInfo[]>
   verify(name: string): Promise<BackupReport>
@@ -87,7 +107,8 @@ export interface BackupService extends Pick<Backups, 'place'> {
    * other clusters of its name have are given up. Deletes nothing, and needs no leader.
    *
    * @param over the id of one of those; needed if the chosen cluster has no backup, or another has gone on from its newest.
-   * @throws `INVALID_ARGUMENT` - the place has no backup of `over`, or that is missing. The errors of the place.
+   * @throws `INVALID_ARGUMENT` - `over` is missing or has no backup, or neither this node nor a backup of its cluster name knows
+   *   `cluster`. The errors of the backup destination.
    */
   choose(cluster: string, over?: string): Promise<Choice>
   /** For the plugin's operations and verbs, whose calls the host reports. */
@@ -114,11 +135,7 @@ export function serviceOf(ctx: Context, backups: Backups): BackupService {
     receive: (name, content, signal, by) =>
       report('upload', by, { name }, () => backups.receive(name, content, signal)),
     cleanup: (given, by) => report('cleanup', by, {}, () => backups.cleanup({ ...given }, by?.signal)),
-    choose: async (cluster, over) => {
-      const choice = await backups.evidence.choose(cluster, over, ctx.signal)
-      ctx.log.warn(choice, 'an operator has chosen the history that continues')
-      return choice
-    },
+    choose: (chosen, over) => backups.forks.choose({ chosen, over }),
   }
 }
 
@@ -128,6 +145,7 @@ export class Backups {
   readonly spool: Spool
   readonly place: BackupPlace
   readonly evidence: EvidencePlace
+  readonly forks: Forks
   /** The config has `atFounding: 'drill'`, and the place refuses all changes. */
   readonly isDrill: boolean
   readonly #keyring: Keyring
@@ -155,6 +173,7 @@ export class Backups {
     this.#journal = new WriteJournal(ctx, place)
     const catalogue = new Catalogue(place, this.#keyring, ctx.clock)
     this.evidence = new EvidencePlace(place, this.spool)
+    this.forks = forksOf(ctx, this.evidence)
     this.isDrill = config.atFounding === 'drill'
     this.#configured = { place, catalogue, evidence: this.evidence, writer: this.#journal }
     this.#restorer = new Restorer(ctx, this.#keyring)
@@ -337,13 +356,6 @@ export class Backups {
     return catalogue.isVerified(file) ? null : (await catalogue.verify(file, this.#ctx.signal)).problem
   }
 
-  /** See `forkIn`; undefined also if no new cluster would restore a backup. */
-  async fork(signal: AbortSignal): Promise<string | undefined> {
-    if (this.saveTime === undefined) return undefined
-    const { state, store } = this.#ctx
-    return forkIn(await this.evidence.read(signal), state.clusterName, (await store.status()).clusterId)
-  }
-
   /** See `Restorer.restore`. */
   async restore(
     request: RestoreRequest,
@@ -459,7 +471,7 @@ export class Backups {
     const own = [cluster, ...(origin?.formerClusters ?? [])]
     const others = clusters.filter((one) => !own.includes(one))
     if (others.length > 0) log.info({ clusters: others }, 'retention keeps the backups of other clusters')
-    const fork = isConfigured ? await this.fork(signal) : undefined
+    const fork = isConfigured ? await this.forks.check(signal) : undefined
     if (fork !== undefined) log.error(`a new cluster would not restore this one's backups, because ${fork}`)
     const inherited =
       origin && inheritedBy({ cluster, ...descentOf(this.#ctx) }, await from.evidence.read(signal))

@@ -34,7 +34,7 @@ async function checkFork({
   signal,
 }: ChecksCall<BackupConfig, BackupService>): Promise<CheckResult[]> {
   // The check of the destination reports a place that fails.
-  const found = await service?.unreported.fork(signal).catch(() => undefined)
+  const found = await service?.unreported.forks.check(signal).catch(() => undefined)
   if (found === undefined) return []
   const next = 'run the command that it names: until then a new cluster restores no backup'
   return [{ check: 'history', result: 'failed', found, expected: 'one history in the backups', next }]

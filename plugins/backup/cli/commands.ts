@@ -4,6 +4,7 @@
  * part on the node, and takes no paths; standalone.ts has its part in the command line.
  */
 import type { CommandOption, PluginCommand } from '../../../core/plugin.ts'
+import { choose, chooseOnNode } from './choose.ts'
 import { fileCommands } from './file-commands.ts'
 import type { Choice } from '../history/decide.ts'
 import type { BackupInfo, BackupReport } from '../methods.ts'
@@ -121,12 +122,13 @@ export const commands: readonly PluginCommand<BackupService>[] = [
         summary:
           'id of a cluster that is given up; needed if that has continued the chosen one, or this has no backup',
       },
+      force: flag('accept the id of a cluster that neither a backup nor the node knows'),
       path,
     },
     confirm: 'This gives up the writes that only other clusters of this name have. Continue?',
-    run: ({ service, arguments: given, options }) =>
-      service.choose(given['cluster'] as string, options['over'] as string | undefined),
-    runStandalone: standalone.choose,
+    permission: 'public',
+    run: chooseOnNode,
+    runStandalone: choose,
     text: ({ chosen, givenUp }: Choice) =>
       `Cluster ${chosen} continues. Given up: ${givenUp.join(', ') || 'none'}. Waiting nodes go on within 15 s.`,
   },

@@ -4,15 +4,11 @@ import fs from 'node:fs/promises'
 import { join } from 'node:path'
 import { ConcordError, makeDirectory } from '../../../core/plugin.ts'
 import { SUFFIX } from '../catalogue.ts'
-import { EvidencePlace } from '../history/evidence.ts'
 import type { BackupInfo, RestoreReport, RestoreRequest } from '../methods.ts'
-import { type BackupConfig, DEFAULT_RETENTION } from '../options.ts'
+import { DEFAULT_RETENTION } from '../options.ts'
 import { checkRequest } from '../restorer.ts'
 import { type Retention, isManagedBy, removeOld, selectOld } from '../retention.ts'
 import type { Cleaned } from '../service.ts'
-import { Spool } from '../spool.ts'
-import { directoryPlace } from '../targets/directory-place.ts'
-import { placeOf } from '../targets/place.ts'
 import { downloadTo, pause, uploadFrom } from './file-commands.ts'
 import {
   type Call,
@@ -207,20 +203,4 @@ export async function cleanup(call: Call): Promise<unknown> {
   const unusable = all.filter(({ info }) => info.problem !== null)
   for (const { info } of unusable) call.hint(`Kept ${JSON.stringify(info.name)}: ${info.problem}`)
   return { removed: names } satisfies Cleaned
-}
-
-/** Writes to the place of the local config if there is one: a node that waits for the choice cannot check a token. */
-export async function choose(call: Call): Promise<unknown> {
-  await call.confirm()
-  const dir = await pathOf(call)
-  const { config, node } = dir === undefined ? await call.local() : {}
-  if (dir === undefined && config === undefined) return onNode(call, call.options)
-  const place =
-    dir === undefined ? await placeOf({ ...call, node: node! }, config as BackupConfig) : directoryPlace(dir)
-  const { over } = call.options as { readonly over?: string }
-  return new EvidencePlace(place, new Spool(undefined)).choose(
-    call.arguments['cluster'] as string,
-    over,
-    call.signal,
-  )
 }

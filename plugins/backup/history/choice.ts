@@ -1,4 +1,5 @@
 /** Checks the choice with which an operator ends a fork. */
+import { invalidArgument } from '../../../core/plugin.ts'
 import { type Backup, type Choice, type Evidence, historyOf } from './decide.ts'
 
 /**
@@ -33,3 +34,59 @@ export function choiceOf(
     }
   return { chosen, givenUp: idsOf(others) }
 }
+
+export interface ChoiceRequest {
+  readonly chosen: string
+  readonly over?: string | undefined
+  /** The chosen cluster is known to exist, even if the backup destination has no trace of it. */
+  readonly exists?: boolean | undefined
+  /** Of the node that is asked. It chooses only among the clusters of its name. */
+  readonly clusterName?: string | undefined
+}
+
+/**
+ * What the choice would give up: a sentence for each cluster.
+ *
+ * @throws `INVALID_ARGUMENT` - the choice is refused. `details.reason` is `unknownCluster` if `exists` would allow it.
+ */
+export function lossesOf(evidence: Evidence, { chosen, over, exists, clusterName }: ChoiceRequest): string[] {
+  const refuse = (field: 'cluster' | 'over', expected: string, reason = 'refusedChoice'): never => {
+    throw invalidArgument(field, field === 'over' ? over : chosen, expected, {
+      details: { field, expected, reason },
+    })
+  }
+  if (over === chosen) refuse('over', 'the id of another cluster than the chosen one')
+  const choice = choiceOf(evidence, chosen, over)
+  if ('field' in choice) return refuse(choice.field, choice.expected)
+  const name = nameOf(evidence, over ?? chosen)
+  if (clusterName !== undefined && name !== clusterName)
+    refuse(
+      over === undefined ? 'cluster' : 'over',
+      `the id of a cluster named "${clusterName}", not "${name}"`,
+    )
+  const { own, lineage, choice: earlier } = historyOf(evidence, name)
+  const known = new Set(own.flatMap(({ cluster }) => lineage.lineOf(cluster)))
+  if (exists !== true && !known.has(chosen))
+    refuse(
+      'cluster',
+      'an id that a waiting node has printed. No backup of this cluster name knows this one: if it is right, choose on a node that has its data, or add --force',
+      'unknownCluster',
+    )
+  const kept = own.filter(({ cluster }) => cluster === chosen)
+  // An earlier choice is replaced, also one of a cluster without backups.
+  const others = new Set([...choice.givenUp, earlier?.chosen ?? chosen])
+  others.delete(chosen)
+  return [...others].map((cluster) => {
+    const lost = own.filter(
+      (one) => one.cluster === cluster && !kept.some((state) => lineage.contains(state, one)),
+    )
+    const [newest] = lost
+    return newest === undefined
+      ? `cluster ${cluster}: any writes that are in none of its backups`
+      : `cluster ${cluster}: the writes that only it has, up to ${newest.name} (revision ${newest.revision}), and any later ones`
+  })
+}
+
+const nameOf = ({ backups }: Evidence, id: string): string | undefined =>
+  backups.find(({ cluster, clusterName }) => cluster === id && typeof clusterName === 'string')
+    ?.clusterName ?? undefined
