@@ -1,9 +1,11 @@
 /** Lists the backups in a storage place, from their first and last lines, and verifies them. */
+import { createHash } from 'node:crypto'
 import { isDesktopFile } from '../../core/base/desktop-files.ts'
 import { type Clock, ConcordError, abridge, quote } from '../../core/plugin.ts'
 import { usersKeys } from './format/contents.ts'
 import { type Header, LINE_BYTES_MAX, headerOf, problemOf, trailerOf } from './format/header.ts'
 import type { Keyring } from './format/keyring.ts'
+import { uploadsIn } from './history/uploads.ts'
 import type { BackupInfo, BackupReport } from './methods.ts'
 import type { BackupPlace, KeptFile } from './targets/place.ts'
 import { openedHeader, readBackup } from './format/read-file.ts'
@@ -18,13 +20,26 @@ const TRAILER_BYTES = 256
 const TOGETHER = 8
 
 export const NAME_PREFIX = 'concord_backup_'
+const RECENT_TAG = /(?<=Z)\.recent-[0-9a-f]{8}/
 
 /** `concord_backup_20260131T030000.000Z.backup`, so that the alphabetical order is the order of time. */
 export const nameOf = (createdMs: number): string =>
   `${NAME_PREFIX}${new Date(createdMs).toISOString().replaceAll(/[-:]/g, '')}${SUFFIX}`
 
-/** Reverses `nameOf`; NaN for another name. */
-export function timeIn(name: string): number {
+/**
+ * `concord_backup_20260131T030000.000Z.recent-1f0c44d2.backup`. A recent backup is written without the lock, and soon deleted by
+ * its name. So that name must differ from those of other backups and other clusters in the same millisecond.
+ */
+export function recentNameOf(createdMs: number, cluster: string): string {
+  const tag = createHash('sha256').update(cluster).digest('hex').slice(0, 8)
+  return nameOf(createdMs).replace(SUFFIX, `.recent-${tag}${SUFFIX}`)
+}
+
+export const isRecentName = (name: string): boolean => RECENT_TAG.test(name)
+
+/** Reverses `nameOf` and `recentNameOf`; NaN for another name. */
+export function timeIn(fileName: string): number {
+  const name = fileName.replace(RECENT_TAG, '')
   const stamp = name.slice(NAME_PREFIX.length, -SUFFIX.length)
   const createdMs = Date.parse(stamp.replace(/^(\d{4})(\d\d)(\d\dT\d\d)(\d\d)/, '$1-$2-$3:$4:'))
   return !Number.isNaN(createdMs) && nameOf(createdMs) === name ? createdMs : NaN
@@ -33,6 +48,9 @@ export function timeIn(name: string): number {
 export interface Listed {
   readonly file: KeptFile
   readonly info: BackupInfo
+  readonly isUploaded?: boolean
+  /** Absent if it cannot be read. */
+  readonly header?: Pick<Header, 'isLast' | 'isRecent' | 'clusterTime'>
 }
 
 /** Changes when the file is replaced. */
@@ -45,7 +63,7 @@ export class Catalogue {
   readonly #keyring: Keyring
   readonly #clock: Clock
   /** Backups whose first and last lines show no problem, by `idOf` their file. */
-  #known: ReadonlyMap<string, BackupInfo> = new Map()
+  #known: ReadonlyMap<string, Listed> = new Map()
   readonly verdicts: Verdicts
 
   constructor(place: BackupPlace, keyring: Keyring, clock: Clock) {
@@ -57,16 +75,18 @@ export class Catalogue {
 
   /** The newest backup first. */
   async list(): Promise<Listed[]> {
-    const files = (await this.#place.list()).filter(({ name }) => isBackupName(name))
+    const listing = await this.#place.list()
+    const wasUploaded = uploadsIn(listing)
+    const files = listing.filter(({ name }) => isBackupName(name))
     const found: Listed[] = []
     for (let at = 0; at < files.length; at += TOGETHER) {
       found.push(...(await Promise.all(files.slice(at, at + TOGETHER).map((file) => this.#find(file)))))
     }
     const sound = found.filter(({ info }) => info.problem === null)
-    this.#known = new Map(sound.map(({ file, info }) => [idOf(file), info]))
+    this.#known = new Map(sound.map((listed) => [idOf(listed.file), listed]))
     this.verdicts.keepOnly(files)
-    return found
-      .map((listed) => this.#withVerdict(listed))
+    return (await this.#withoutDeleted(found))
+      .map((listed) => ({ ...this.#withVerdict(listed), isUploaded: wasUploaded(listed.file) }))
       .toSorted((a, b) => Date.parse(b.info.createdAt) - Date.parse(a.info.createdAt))
   }
 
@@ -96,12 +116,21 @@ export class Catalogue {
 
   async #find(file: KeptFile): Promise<Listed> {
     const known = file.unreadable === undefined ? this.#known.get(idOf(file)) : undefined
-    return { file, info: known ?? (await infoOf(this.#place, file, this.#keyring)) }
+    return { ...(known ?? (await describe(this.#place, file, this.#keyring))), file }
   }
 
-  #withVerdict({ file, info }: Listed): Listed {
+  /** A recent backup may be deleted between the listing and its read, and must not be reported as damaged. */
+  async #withoutDeleted(found: readonly Listed[]): Promise<readonly Listed[]> {
+    const hasFailed = ({ file, header }: Listed): boolean => header === undefined && isRecentName(file.name)
+    if (!found.some(hasFailed)) return found
+    const present = new Set((await this.#place.list()).map(({ name }) => name))
+    return found.filter(({ file }) => present.has(file.name))
+  }
+
+  #withVerdict(listed: Listed): Listed {
+    const { file, info } = listed
     const problem = info.problem ?? this.verdicts.problemOf(file)
-    return { file, info: { ...info, problem } }
+    return { ...listed, info: { ...info, problem } }
   }
 }
 
@@ -126,18 +155,18 @@ export async function mustFind(place: BackupPlace, name: string): Promise<KeptFi
   throw new ConcordError('INVALID_ARGUMENT', text, { details: { field: 'name', found: abridge(name) } })
 }
 
-async function infoOf(place: BackupPlace, file: KeptFile, keyring: Keyring): Promise<BackupInfo> {
+async function describe(place: BackupPlace, file: KeptFile, keyring: Keyring): Promise<Omit<Listed, 'file'>> {
   const { name, sizeBytes, modifiedMs, unreadable } = file
   const unknown = { revision: null, keys: null, node: null, cluster: null, version: null, isEncrypted: false }
   const about = { name, sizeBytes, createdAt: new Date(modifiedMs).toISOString() }
-  if (unreadable !== undefined) return { ...about, ...unknown, problem: unreadable }
+  if (unreadable !== undefined) return { info: { ...about, ...unknown, problem: unreadable } }
   try {
     const { header } = await openedHeader(await firstLineOf(place, file), keyring)
     const { revision, keys, node, cluster = null, version, createdMs, encryption } = header
     const end = await bytesOf(place, name, Math.max(0, sizeBytes - TRAILER_BYTES), sizeBytes)
     const last = end.subarray(Math.max(0, end.lastIndexOf('{'))).toString('latin1')
     const isComplete = last.endsWith('\n') && trailerOf(last) !== undefined
-    return {
+    const info: BackupInfo = {
       ...about,
       createdAt: new Date(createdMs).toISOString(),
       revision,
@@ -148,9 +177,11 @@ async function infoOf(place: BackupPlace, file: KeptFile, keyring: Keyring): Pro
       isEncrypted: encryption !== undefined,
       problem: isComplete ? null : 'it is cut short',
     }
+    const { isLast, isRecent, clusterTime } = header
+    return { info, header: { isLast, isRecent, clusterTime } }
   } catch (error) {
     const isEncrypted = ConcordError.is(error) && error.details?.['keyId'] !== undefined
-    return { ...about, ...unknown, isEncrypted, problem: problemOf(error as Error) }
+    return { info: { ...about, ...unknown, isEncrypted, problem: problemOf(error as Error) } }
   }
 }
 

@@ -11,6 +11,7 @@ import type { BackupMethods } from './methods.ts'
 import { operations } from './operations.ts'
 import { type BackupConfig, options } from './options.ts'
 import { placeOf } from './targets/place.ts'
+import { AfterChange } from './recent/after-change.ts'
 import { routesOf } from './routes.ts'
 import { Schedule } from './schedule.ts'
 import { type BackupService, Backups, serviceOf } from './service.ts'
@@ -39,12 +40,23 @@ export const backup = definePlugin({
     const schedule =
       config.schedule === undefined || backups.isDrill ? undefined : await Schedule.of(ctx, backups, config)
     await keepState(ctx, config, backups)
+    const { afterChangeMs } = config
+    const afterChange =
+      afterChangeMs === undefined || backups.isDrill
+        ? undefined
+        : new AfterChange(ctx, backups, afterChangeMs)
     ctx.reports(() => {
       const next = schedule?.nextMs
       const planned =
         next === undefined ? {} : { next: new Date(next).toISOString(), skipped: schedule!.skipped }
       if (backups.isDrill) return { place: backups.place.name, isDrill: true, ...originReport(ctx) }
-      return { place: backups.place.name, ...backups.outcomes.report, ...planned, ...originReport(ctx) }
+      return {
+        place: backups.place.name,
+        ...backups.outcomes.report,
+        ...planned,
+        ...(afterChange && { afterChange: afterChange.report }),
+        ...originReport(ctx),
+      }
     })
     ctx.onReady(() => {
       void schedule?.begin()
@@ -53,6 +65,7 @@ export const backup = definePlugin({
       void untraced(() => backups.begin()).catch((error: unknown) => {
         if (!ctx.signal.aborted) ctx.log.warn({ err: error }, 'cannot list the backups')
       })
+      afterChange?.begin()
     })
     for (const route of routesOf(backups)) ctx.routes.add(route)
     ctx.onClose(() => {

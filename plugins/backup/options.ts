@@ -41,6 +41,8 @@ export interface BackupOptions {
   readonly schedule?: string | undefined
   /** Time zone of `schedule`, such as `Europe/Berlin`. Default UTC. */
   readonly timeZone?: string | undefined
+  /** Also makes a backup after each change, at most once in this many ms, and less often for a large store; three of them are kept. 100 to 300,000. Default: off. */
+  readonly afterChangeMs?: number | undefined
   /**
    * What a new cluster with `autopilot` begins with: the newest backup, for which it waits, or nothing. `drill` restores it too, and never changes the place. Default `restore`.
    */
@@ -154,6 +156,13 @@ export const options = optionsSchema<BackupOptions, BackupConfig>({
       ...text,
       description: 'Time zone of `schedule`, such as `Europe/Berlin`.',
       default: 'UTC',
+    },
+    afterChangeMs: {
+      type: 'integer',
+      description:
+        'Also makes a backup after each change, at most once in this many ms, and less often for a large store; three of them are kept. Default: off.',
+      minimum: 100,
+      maximum: 300_000,
     },
     atFounding: {
       type: 'string',

@@ -1,6 +1,6 @@
 /** Selects the old backups that may be deleted, and deletes them. */
 import { type Clock, ConcordError } from '../../core/plugin.ts'
-import { type Catalogue, type Listed, nameOf } from './catalogue.ts'
+import { type Catalogue, type Listed, nameOf, recentNameOf } from './catalogue.ts'
 import type { BackupReport } from './methods.ts'
 import type { BackupPlace, KeptFile } from './targets/place.ts'
 import { isTimeout } from './targets/timeouts.ts'
@@ -52,11 +52,12 @@ export function expendable(backups: readonly DatedBackup[], rules: Retention, no
 
 /**
  * Whether retention applies to the backup: this cluster created it under this name, and it is neither known to be damaged
- * nor in an archive. A copy under another name was put there to be kept.
+ * nor in an archive. A copy under another name was put there to be kept, and so was a recent backup that was uploaded again.
  */
-export const isManagedBy = (cluster: string, { file, info }: Listed): boolean =>
+export const isManagedBy = (cluster: string, { file, info, header, isUploaded }: Listed): boolean =>
   info.cluster === cluster &&
-  info.name === nameOf(Date.parse(info.createdAt)) &&
+  info.name === (header?.isRecent === true ? recentNameOf : nameOf)(Date.parse(info.createdAt), cluster) &&
+  !(header?.isRecent === true && isUploaded === true) &&
   info.problem === null &&
   file.isArchived !== true
 
@@ -86,6 +87,8 @@ interface Run {
  * reads each backup that `keepCount` keeps and that has no recent verification, and always at least one. One that a
  * scheduled run has no read left for is neither counted nor deleted.
  *
+ * Recent backups are not counted. Those that their writer has left are deleted together with a later backup.
+ *
  * @throws the error of a read: no backup is deleted while the place fails.
  */
 export async function selectOld(
@@ -95,9 +98,16 @@ export async function selectOld(
   { nowMs, signal, intervalMs = Infinity }: Run,
 ): Promise<Selection> {
   const { keepCount = 1 } = rules
-  const candidates = backups.map(({ file, info: { name, createdAt, revision } }) => {
-    return { file, name, createdMs: Date.parse(createdAt), revision: revision ?? 0 }
+  const all = backups.map(({ file, header, info: { name, createdAt, revision } }) => {
+    return {
+      file,
+      name,
+      createdMs: Date.parse(createdAt),
+      revision: revision ?? 0,
+      isRecent: header?.isRecent === true,
+    }
   })
+  const candidates = all.filter(({ isRecent }) => !isRecent)
   const names = new Set(expendable(candidates, rules, nowMs))
   const maxReads = readsPerRun(keepCount, intervalMs, names.size)
   const reports: BackupReport[] = []
@@ -124,6 +134,9 @@ export async function selectOld(
       else unusable.add(one)
     }
   }
+  const deleted = candidates.filter(({ name }) => names.has(name))
+  for (const { name, createdMs, revision } of all.filter(({ isRecent }) => isRecent))
+    if (deleted.some((one) => one.createdMs > createdMs && one.revision >= revision)) names.add(name)
   return { names: [...names], reports }
 }
 

@@ -12,8 +12,8 @@ import {
   quote,
 } from '../../core/plugin.ts'
 import { type Caller, isCancelled } from './caller.ts'
-import { Catalogue, type Listed, headerIn, mustFind, nameOf } from './catalogue.ts'
 import { forksOf } from './forks.ts'
+import { Catalogue, type Listed, isRecentName, mustFind, nameOf, recentNameOf } from './catalogue.ts'
 import { formatFor, type Header } from './format/header.ts'
 import { Keyring } from './format/keyring.ts'
 import { type Origin, descentOf, originOf } from './founding.ts'
@@ -33,10 +33,11 @@ import { TemporaryFiles } from './temporary-files.ts'
 import { type Received, receive } from './transfers.ts'
 import { withBackupLock } from './lock.ts'
 import { backupFile } from './format/write-file.ts'
+import { PART_BYTES } from './targets/s3-place.ts'
 import { WriteJournal } from './targets/write-journal.ts'
 
 /** Plugins whose keys are not part of a backup: anchors of the nodes' audit logs, and the notes of this plugin. */
-const LEFT_OUT = ['audit-log', 'backup']
+export const LEFT_OUT = ['audit-log', 'backup']
 
 /** Members that support this `applyVersion` can read backups with a stretched key. */
 const APPLY_VERSION_WITH_SCRYPT = 5
@@ -51,7 +52,23 @@ interface CleanupRequest extends Retention {
   readonly cluster?: string | undefined
 }
 
-type Creator = Caller & Pick<Header, 'isLast'>
+/** Has the `SavedState` of the latest scheduled or requested backup; only with `afterChangeMs`. */
+export const SAVED_KEY = 'saved'
+
+export interface SavedState {
+  /** See `StateReading.hash`. */
+  readonly hash: string
+  readonly revision: number
+}
+
+export interface Written extends SavedState, Pick<Header, 'clusterTime'> {
+  readonly info: BackupInfo
+}
+
+interface Creator extends Caller, Pick<Header, 'isLast' | 'isRecent'> {
+  /** Wraps the bytes of the file, to measure the work of making them. */
+  readonly measure?: (file: AsyncIterable<Uint8Array>) => AsyncIterable<Uint8Array>
+}
 
 interface Download {
   readonly sizeBytes: number
@@ -194,7 +211,10 @@ export class Backups {
     const own = [clusterId, ...(originOf(this.#ctx)?.formerClusters ?? [])]
     const good = all.filter(({ problem, cluster }) => problem === null && own.includes(cluster!))
     // A time in the future comes from a wall clock that was wrong, and would hide for long that backups fail.
-    const newest = good.map(({ createdAt }) => Date.parse(createdAt)).find((createdMs) => createdMs <= nowMs)
+    const newest = good
+      .filter(({ name }) => !isRecentName(name))
+      .map(({ createdAt }) => Date.parse(createdAt))
+      .find((createdMs) => createdMs <= nowMs)
     if (newest !== undefined) this.outcomes.found(newest)
   }
 
@@ -236,12 +256,15 @@ export class Backups {
 
   /** For callers that already hold the backup lock. */
   async createLocked(caller: Creator, isTemporary = false, to = this.#configured): Promise<BackupInfo> {
-    const { clock, log } = this.#ctx
+    const { clock, log, space } = this.#ctx
     try {
       const writer = isTemporary ? this.temporary : to.writer
-      const write = (): Promise<BackupInfo> => this.#write(caller, writer)
-      const saveTime = writer === this.#journal && caller.isLast !== true ? this.saveTime : undefined
-      const made = await (saveTime?.measure(write) ?? write())
+      const write = (): Promise<Written> => this.#write(caller, writer)
+      const isRecorded = writer === this.#journal && caller.isLast !== true
+      const saveTime = isRecorded ? this.saveTime : undefined
+      const { info: made, hash, revision } = await (saveTime?.measure(write) ?? write())
+      if (isRecorded && this.#config.afterChangeMs !== undefined)
+        await space.put(SAVED_KEY, { hash, revision } satisfies SavedState).catch(() => undefined)
       const place = isTemporary ? 'a file of the caller' : to.place.name
       this.outcomes.made(clock.wallMs())
       log.info({ name: made.name, keys: made.keys, sizeBytes: made.sizeBytes, place }, 'backup created')
@@ -252,10 +275,22 @@ export class Backups {
     }
   }
 
-  async #write({ signal, progress, isLast }: Creator, writer: Destination['writer']): Promise<BackupInfo> {
+  /** Takes no lock, and is not among the `outcomes`: it would hide that scheduled backups fail. */
+  createRecent(creator: Pick<Creator, 'signal' | 'measure'>): Promise<Written> {
+    const write: BackupPlace['write'] = async (name, file, signal) => {
+      // The journal costs two replicated writes, so it is used only where no listing shows what a killed write has left.
+      const { place, s3 } = this.#config
+      const needsJournal = place !== undefined || (s3 !== undefined && (await stat(file)).size > PART_BYTES)
+      await (needsJournal ? this.#journal : this.place).write(name, file, signal)
+    }
+    return this.#write({ ...creator, isRecent: true }, { write })
+  }
+
+  async #write(creator: Creator, writer: Destination['writer']): Promise<Written> {
+    const { signal, progress, isLast, isRecent, measure } = creator
     const { state, clock, node } = this.#ctx
     const { level } = this.#config
-    const { cipher, encryption } = (await this.#keyring.newCipher(await this.#scryptClusterId())) ?? {}
+    const { cipher, encryption } = (await this.#keyring.newCipher(await this.#scryptClusterId(creator))) ?? {}
     const endTerm = isLast && (await this.#termAsOnlyVoter())
     const createdMs = clock.wallMs()
     const reading = await state.read({ leaveOut: LEFT_OUT, signal })
@@ -269,6 +304,7 @@ export class Backups {
       ...descentOf(this.#ctx),
       isUnchanged: reading.isUnchanged || undefined,
       isLast,
+      isRecent,
       endTerm,
       createdMs,
       revision,
@@ -279,7 +315,7 @@ export class Backups {
       spaces,
       encryption,
     }
-    const name = nameOf(createdMs)
+    const name = isRecent === true ? recentNameOf(createdMs, cluster!) : nameOf(createdMs)
     const report = progress && ((bytes: number) => progress(bytes, reading.share))
     const file = backupFile(header, reading, { level, cipher, progress: report })
     const store = async (path: string): Promise<number> => {
@@ -288,8 +324,10 @@ export class Backups {
       return size
     }
     // The spool may fail before it reads anything, and then nothing else closes `reading`.
-    const sizeBytes = await this.spool.with(file, signal, store).finally(() => reading.close())
-    return {
+    const sizeBytes = await this.spool
+      .with(measure?.(file) ?? file, signal, store)
+      .finally(() => reading.close())
+    const info: BackupInfo = {
       name,
       sizeBytes,
       createdAt: new Date(createdMs).toISOString(),
@@ -301,6 +339,7 @@ export class Backups {
       isEncrypted: cipher !== undefined,
       problem: null,
     }
+    return { info, hash: reading.hash, revision, clusterTime }
   }
 
   async #termAsOnlyVoter(): Promise<number | undefined> {
@@ -312,10 +351,11 @@ export class Backups {
    * The cluster id that salts scrypt; undefined for a random key, and while a member could not read the result. A member
    * that does not respond is ignored: during an upgrade it is the one being replaced, and an outage must not weaken backups.
    */
-  async #scryptClusterId(): Promise<string | undefined> {
+  async #scryptClusterId({ isRecent }: Creator): Promise<string | undefined> {
     if (!this.#keyring.hasPassphrase) return undefined
     const { store, log } = this.#ctx
-    const older = (await store.cluster.status()).filter(
+    // A recent backup must not wait for a lost member, and every version that has its option can read it.
+    const older = (isRecent === true ? [] : await store.cluster.status()).filter(
       ({ state }) => state !== null && (state.maxApplyVersion ?? 0) < APPLY_VERSION_WITH_SCRYPT,
     )
     if (older.length === 0) return (await store.status()).clusterId
@@ -439,7 +479,7 @@ export class Backups {
     given: CleanupRequest = {},
     signal: AbortSignal = this.#ctx.signal,
     from = this.#configured,
-    select = async (managed: readonly Listed[]): Promise<readonly Listed[]> => managed,
+    select: (listed: Listed) => boolean = () => true,
     intervalMs?: number,
   ): Promise<Cleaned> {
     return this.#turns.run(`cleanup ${from.place.name}`, undefined, () =>
@@ -451,7 +491,7 @@ export class Backups {
     given: CleanupRequest,
     signal: AbortSignal,
     from: Destination,
-    select: (managed: readonly Listed[]) => Promise<readonly Listed[]>,
+    select: (listed: Listed) => boolean,
     intervalMs: number | undefined,
   ): Promise<Cleaned> {
     const { place, catalogue } = from
@@ -473,17 +513,11 @@ export class Backups {
     if (others.length > 0) log.info({ clusters: others }, 'retention keeps the backups of other clusters')
     const fork = isConfigured ? await this.forks.check(signal) : undefined
     if (fork !== undefined) log.error(`a new cluster would not restore this one's backups, because ${fork}`)
-    const inherited =
-      origin && inheritedBy({ cluster, ...descentOf(this.#ctx) }, await from.evidence.read(signal))
-    const isContinued = ({ info }: Listed): boolean =>
-      info.cluster === cluster || inherited?.has(info.name) === true
-    const managed = all
-      .filter((listed) => isManagedBy(listed.info.cluster ?? cluster, listed))
-      .filter(isContinued)
+    const managed = await this.#managedAmong(all, cluster, origin, from, signal)
     const nowMs = clock.wallMs()
     let selection: Selection
     try {
-      selection = await selectOld(catalogue, await select(managed), rules, { nowMs, signal, intervalMs })
+      selection = await selectOld(catalogue, managed.filter(select), rules, { nowMs, signal, intervalMs })
     } finally {
       // Also after a failed download, so that the earlier ones are not repeated.
       if (isConfigured) await this.#shareVerdicts()
@@ -497,6 +531,29 @@ export class Backups {
     if (removed.length > 0) log.info({ removed }, 'old backups deleted')
     if (errors.length > 0) throw errors[0]
     return { removed }
+  }
+
+  /** The backups that `cluster` may delete: its own, and with `origin` those of the history that it continues. */
+  async #managedAmong(
+    all: readonly Listed[],
+    cluster: string,
+    origin: Origin | undefined,
+    from: Destination,
+    signal: AbortSignal,
+  ): Promise<Listed[]> {
+    const inherited =
+      origin && inheritedBy({ cluster, ...descentOf(this.#ctx) }, await from.evidence.read(signal))
+    const isContinued = ({ info }: Listed): boolean =>
+      info.cluster === cluster || inherited?.has(info.name) === true
+    return all.filter((listed) => isManagedBy(listed.info.cluster ?? cluster, listed)).filter(isContinued)
+  }
+
+  /** The recent backups that this cluster, which has this id, may delete. */
+  async listRecent(cluster: string, signal: AbortSignal): Promise<Listed[]> {
+    const from = this.#configured
+    const all = await this.#turns.run('list', signal, () => from.catalogue.list())
+    const managed = await this.#managedAmong(all, cluster, originOf(this.#ctx), from, signal)
+    return managed.filter(({ header }) => header?.isRecent === true)
   }
 
   /**
@@ -516,15 +573,7 @@ export class Backups {
 
   /** Applies the rules to last backups alone: without a schedule, one that was requested stays until `cleanup`. */
   async removeOldLastBackups(): Promise<void> {
-    const { signal } = this.#ctx
-    await this.cleanup({}, signal, this.#configured, async (managed) => {
-      const last: Listed[] = []
-      for (const listed of managed) {
-        signal.throwIfAborted()
-        if ((await headerIn(this.place, listed.file)).isLast === true) last.push(listed)
-      }
-      return last
-    })
+    await this.cleanup({}, this.#ctx.signal, this.#configured, ({ header }) => header?.isLast === true)
   }
 
   /** Yields to other work for this many ms. */

@@ -87,6 +87,8 @@ export interface Header {
   readonly isUnchanged?: true | undefined
   /** True if the last voter made this backup while it closed; absent in requested and scheduled backups. */
   readonly isLast?: true | undefined
+  /** True in a backup that was made after a change; see recent/after-change.ts. */
+  readonly isRecent?: true | undefined
   /** With `isLast`, if the node was the only voter: its term. No log that ends in this term has a later write. */
   readonly endTerm?: number | undefined
   /** The revision of the store in the backup. */

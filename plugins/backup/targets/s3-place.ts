@@ -14,7 +14,7 @@ import { isName } from '../transfers.ts'
  * Size of a part, which stays in memory until it is uploaded. It is the minimum of all services; most accept 10,000
  * parts.
  */
-const PART_BYTES = 5 * 1024 * 1024
+export const PART_BYTES = 5 * 1024 * 1024
 const MAX_PARTS = 9000
 /** Storage classes whose objects can be read only while a restored copy exists. `GLACIER_IR` is always readable. */
 const ARCHIVED = new Set<string | undefined>(['GLACIER', 'DEEP_ARCHIVE'])

@@ -56,7 +56,7 @@ test('each variable of the manifests takes effect, and the number of backups is 
   for (const env of [podEnvironment(), composeEnvironment()]) {
     const { warnings, plugins } = await configWith(env)
     assert.deepEqual(warnings, [])
-    assert.partialDeepStrictEqual(plugins['backup'], { keepCount: 288, keepDays: 0 })
+    assert.partialDeepStrictEqual(plugins['backup'], { afterChangeMs: 5000, keepCount: 288, keepDays: 0 })
   }
 })
 

@@ -104,3 +104,18 @@ test('each scheduled time has one backup, however many processes run', async (t)
   const times = Math.floor(Date.now() / 1000) - Math.floor(startedMs / 1000)
   assert.ok(place.files.size <= times, `${place.files.size} backups for ${times} scheduled times`)
 })
+
+test('one process makes the backups after a change, and another takes over when it closes', async (t) => {
+  const place = memoryPlace()
+  const config = { plugins: { backup: { place: () => place, afterChangeMs: 100 } } }
+  const [a, b] = [await join(t, 'recent', config), await join(t, 'recent', config)]
+  const save = async (): Promise<void> => {
+    const { revision } = await b.put('k', 1)
+    await until('a backup', async () => (await b.backup.list()).some((one) => one.revision! >= revision))
+  }
+  for (let count = 0; count < 4; count++) await save()
+  assert.partialDeepStrictEqual((await b.status()).reports['backup'], { afterChange: { made: 0 } })
+  await a.close()
+  await save()
+  await until('three are left', () => place.files.size === 3)
+})

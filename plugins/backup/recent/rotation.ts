@@ -1,0 +1,154 @@
+/**
+ * Keeps the three newest recent backups, and deletes the others by name. An occasional listing, the sweep, finds those that
+ * this node does not know: of former leaders, of former clusters, and of uploads that seemed to fail.
+ *
+ * A backup is deleted only after this node has stored a later one of the same history, so a new cluster would not restore it.
+ * All of this runs in the background: no upload waits for it.
+ */
+import { Backoff, type Context, LogThrottle } from '../../../core/plugin.ts'
+import { recentNameOf, timeIn } from '../catalogue.ts'
+import { originOf } from '../founding.ts'
+import { removeOld } from '../retention.ts'
+import type { Backups, Written } from '../service.ts'
+import { PART } from '../targets/directory-place.ts'
+
+const KEPT = 3
+/** With more files than this, backups slow down: a new cluster has to read the header of each. */
+const BACKLOG = 100
+/** Bound of the known files. A later sweep finds the others again. */
+const MAX_KNOWN = 1000
+/** Time between two sweeps while backups are made. */
+const SWEEP_MS = 3_600_000
+const FIRST_RETRY_MS = 1000
+const LONGEST_RETRY_MS = 60_000
+
+interface Known {
+  readonly name: string
+  /** -1 for a former cluster, whose clock is another one. */
+  readonly clusterTime: number
+  readonly revision: number
+}
+
+/** The order in which a new cluster prefers the backups. It has no ties, so two writers agree on the newest. */
+const newestFirst = (a: Known, b: Known): number =>
+  b.clusterTime - a.clusterTime || b.revision - a.revision || timeIn(b.name) - timeIn(a.name)
+
+export class Rotation {
+  readonly #ctx: Context
+  readonly #backups: Backups
+  readonly #signal: AbortSignal
+  readonly #retries = new Backoff(FIRST_RETRY_MS, LONGEST_RETRY_MS)
+  readonly #failureLog: LogThrottle
+  /** See `removeOld`. */
+  readonly #undeleted = new Set<string>()
+  /** The newest first. */
+  #known: readonly Known[] = []
+  /** On the monotonic clock; Infinity while files are being deleted. */
+  #removeAtMs = -Infinity
+  #sweepAtMs = -Infinity
+  #isSweeping = false
+
+  constructor(ctx: Context, backups: Backups, signal: AbortSignal) {
+    this.#ctx = ctx
+    this.#backups = backups
+    this.#signal = signal
+    this.#failureLog = new LogThrottle(ctx.clock)
+  }
+
+  get hasBacklog(): boolean {
+    return this.#known.length > BACKLOG
+  }
+
+  /** Sweeps after the next backup. */
+  sweepSoon(): void {
+    this.#sweepAtMs = -Infinity
+  }
+
+  /** This node has stored a backup. */
+  add({ info: { name, cluster }, clusterTime, revision }: Written): void {
+    const stored: Known = { name, clusterTime, revision }
+    this.#include([stored])
+    if (!this.#isSweeping && this.#ctx.clock.monotonicMs() >= this.#sweepAtMs)
+      void this.#sweep(cluster!, stored)
+  }
+
+  /** Starts to delete, unless that is in progress, or has just failed. */
+  #removeSurplus(): void {
+    if (this.#known.length > KEPT && this.#ctx.clock.monotonicMs() >= this.#removeAtMs) void this.#remove()
+  }
+
+  #include(files: readonly Known[]): void {
+    const byName = new Map([...this.#known, ...files].map((file) => [file.name, file]))
+    this.#known = [...byName.values()].toSorted(newestFirst).slice(0, MAX_KNOWN)
+    this.#removeSurplus()
+  }
+
+  async #remove(): Promise<void> {
+    const { clock } = this.#ctx
+    this.#removeAtMs = Infinity
+    try {
+      while (this.#known.length > KEPT) {
+        const surplus = this.#known.slice(KEPT).map(({ name }) => name)
+        const { removed, errors } = await removeOld(
+          this.#backups.place,
+          surplus,
+          { clock, signal: this.#signal },
+          this.#undeleted,
+        )
+        this.#known = this.#known.filter(({ name }) => !removed.includes(name))
+        if (errors.length > 0) throw errors[0]
+      }
+      this.#retries.reset()
+      this.#removeAtMs = -Infinity
+    } catch (error) {
+      this.#removeAtMs = clock.monotonicMs() + this.#retries.next()
+      this.#warn(error)
+    }
+  }
+
+  async #sweep(cluster: string, stored: Known): Promise<void> {
+    const { clock } = this.#ctx
+    this.#isSweeping = true
+    this.#sweepAtMs = clock.monotonicMs() + SWEEP_MS
+    try {
+      const origin = originOf(this.#ctx)
+      const found = (await this.#backups.listRecent(cluster, this.#signal)).map(
+        ({ info, header }): Known => ({
+          name: info.name,
+          clusterTime: info.cluster === cluster ? header!.clusterTime : -1,
+          revision: info.revision!,
+        }),
+      )
+      // The backup that this cluster has restored stays: without a schedule, no other is known to be intact.
+      this.#include(found.filter((one) => newestFirst(stored, one) < 0 && one.name !== origin?.name))
+      await this.#removePartialFiles([cluster, ...(origin?.formerClusters ?? [])], timeIn(stored.name))
+    } catch (error) {
+      this.#sweepAtMs = clock.monotonicMs() + LONGEST_RETRY_MS
+      this.#warn(error)
+    } finally {
+      this.#isSweeping = false
+    }
+  }
+
+  /** Those that killed writers have left in a directory. The name proves whose they are, even if they are empty. */
+  async #removePartialFiles(clusters: readonly string[], beforeMs: number): Promise<void> {
+    const { place } = this.#backups
+    for (const file of (await place.list()).filter(({ name }) => name.endsWith(PART))) {
+      const name = file.name.slice(0, -PART.length)
+      const createdMs = timeIn(name)
+      if (createdMs < beforeMs && clusters.some((id) => name === recentNameOf(createdMs, id)))
+        await place.removeUnfinished?.(name, this.#signal)
+    }
+  }
+
+  #warn(error: unknown): void {
+    if (this.#signal.aborted || this.#failureLog.add() === 0) return
+    const effect = this.hasBacklog
+      ? '; until that works, a backup after a change is made only every five minutes'
+      : ''
+    this.#ctx.log.warn(
+      { err: error, files: this.#known.length },
+      `cannot delete older recent backups${effect}`,
+    )
+  }
+}

@@ -1,0 +1,88 @@
+// The option `afterChangeMs` on real nodes and directories: what a loss costs, the share of the CPU, and partial files.
+import assert from 'node:assert/strict'
+import { randomBytes } from 'node:crypto'
+import { readdirSync } from 'node:fs'
+import { writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { test } from 'node:test'
+
+import { CONTROL } from '../../../core/store/internal.ts'
+import type { Concord } from '../../../runtime/index.ts'
+import type { OpenNode } from '../../../runtime/open/embedded-node.ts'
+import { stopSystemClock } from '../../support/clock.ts'
+import { localCluster } from '../../support/local-cluster.ts'
+import { fileNode, temporary } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
+
+const madeBy = async (db: Concord): Promise<number> =>
+  ((await db.status()).reports['backup'] as { afterChange: { made: number } }).afterChange.made
+
+const fail = (node: Concord): Promise<unknown> =>
+  (node as OpenNode)[CONTROL].stop({ reason: 'failed', error: new Error('lost') })
+
+/** Writes the time to the key `at` for this long, and returns the last one. */
+async function writeFor(db: Concord, durationMs: number): Promise<number> {
+  const endMs = performance.now() + durationMs
+  let atMs = 0
+  await until('the end of the writes', async () => {
+    atMs = performance.now()
+    await db.put('at', atMs)
+    return atMs >= endMs
+  })
+  return atMs
+}
+
+test('with 1 MB, losing all nodes soon after their leader costs at most 3 s of writes', async (t) => {
+  const names = ['a', 'b', 'c']
+  const backup = { dir: await temporary(t), afterChangeMs: 1000 }
+  const cluster = await localCluster(t, names, { plugins: { autopilot: true, backup } })
+  const nodes = await cluster.startAll()
+  await Promise.all(Array.from({ length: 1000 }, (_, at) => nodes[0]!.put(`${at}`, randomBytes(1000))))
+  await writeFor(nodes[0]!, 1500)
+  const roles = await Promise.all(nodes.map(async (db) => (await db.status()).role))
+  await fail(nodes.splice(roles.indexOf('leader'), 1)[0]!)
+  const lastMs = await writeFor(nodes[0]!, 3500)
+  await Promise.all(nodes.map(fail))
+  for (const name of names) {
+    assert.doesNotMatch(cluster.logOf(name), /backup created|backups deleted/)
+    cluster.wipe(name)
+  }
+  const [db] = await cluster.startAll()
+  const lostMs = lastMs - (await db!.get<number>('at'))!
+  assert.ok(lostMs <= 3000, `${lostMs} ms`)
+})
+
+test('backups that need 3 s of CPU, as those of 100 MB do, take less than a tenth of the time', async (t) => {
+  const clock = stopSystemClock(t)
+  // Each file is made between two readings of the CPU time.
+  t.mock.method(process, 'cpuUsage', (before?: NodeJS.CpuUsage) => {
+    if (before !== undefined) clock.advance(3000)
+    return { user: 3_000_000, system: 0 }
+  })
+  const backup = { dir: await temporary(t), afterChangeMs: 1000 }
+  const db = await fileNode(t, await temporary(t), { plugins: { backup } })
+  const startedMs = clock.monotonicMs()
+  while ((await madeBy(db)) < 4) {
+    await db.put('a', 1)
+    clock.advance(250)
+  }
+  const elapsedMs = clock.monotonicMs() - startedMs
+  assert.ok(elapsedMs >= 10 * 4 * 3000, `${elapsedMs} ms`)
+})
+
+test('a single node deletes the partial files of its killed backups, and no others', async (t) => {
+  const [data, dir] = [await temporary(t), await temporary(t)]
+  const config = { plugins: { backup: { dir, afterChangeMs: 100, key: 'a passphrase for backups' } } }
+  const first = await fileNode(t, data, config)
+  await until('a backup', async () => (await madeBy(first)) > 0)
+  const { name } = (await first.backup.list())[0]!
+  assert.equal((await first.backup.verify({ name })).isValid, true)
+  await first.close()
+  const own = `${name.replace(/_\d{4}/, '_2020')}.concord.part`
+  const other = own.replace(/recent-\w+/, 'recent-00000000')
+  for (const part of [own, other]) await writeFile(join(dir, part), '')
+  const second = await fileNode(t, data, config)
+  await until('the partial file is deleted', () => !readdirSync(dir).includes(own))
+  await second.close()
+  assert.ok(readdirSync(dir).includes(other))
+})
