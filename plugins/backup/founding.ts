@@ -7,8 +7,10 @@ import { basename, dirname, isAbsolute, join, relative, resolve, sep } from 'nod
 import { ConcordError, type Context, type FoundingCall } from '../../core/plugin.ts'
 import { type Ancestry, type Header, problemOf } from './format/header.ts'
 import type { Damaged } from './history/decide.ts'
+import { skipRevisions } from './history/fencing.ts'
 import { Keeper } from './history/keeper.ts'
 import { MAX_LISTED } from './history/lineage.ts'
+import { Recorder, briefly } from './history/recorder.ts'
 import { removeLeftovers } from './leftovers.ts'
 import type { BackupConfig } from './options.ts'
 import { SaveTime } from './save-time.ts'
@@ -31,7 +33,7 @@ export interface Origin {
 
 const CLAIM_AGAIN_MS = 15_000
 const START_EMPTY =
-  'To start empty on purpose, start the instances with CONCORD_BACKUP_AT_FOUNDING=empty (plugins.backup.atFounding)'
+  "To start empty on purpose, start the instances with plugins.backup.atFounding: 'empty' (with a config file: CONCORD_BACKUP_AT_FOUNDING=empty)"
 
 export const originOf = ({ state }: Pick<Context, 'state'>): Origin | undefined =>
   state.origin as Origin | undefined
@@ -41,7 +43,8 @@ export function descentOf(ctx: Pick<Context, 'state'>): Pick<Header, 'formerClus
   const origin = originOf(ctx)
   const beganMs = ctx.state.foundedMs
   const none = { branches: [], passedOver: [] }
-  if (origin === undefined) return beganMs === undefined ? {} : { ancestry: { ...none, beganMs } }
+  const isUnasked = ctx.state.beganAs === 'empty' || undefined
+  if (origin === undefined) return beganMs === undefined ? {} : { ancestry: { ...none, beganMs, isUnasked } }
   const { formerClusters, ancestry = { ...none, beganMs: origin.createdMs } } = origin
   // The clock of the former cluster may have been ahead.
   const restoredMs = Math.max(origin.restoredMs, origin.createdMs)
@@ -62,18 +65,28 @@ export function originReport(ctx: Context): object {
 
 /** Only during `setup`. Does nothing unless a plugin manages the members, and the place outlives this instance. */
 export async function keepState(ctx: Context, config: BackupConfig, backups: Backups): Promise<void> {
-  if (config.atFounding === 'empty' || (await isInDataDirectory(ctx, config))) return
+  if (await isInDataDirectory(ctx, config)) return
   const keeper = keeperOf(ctx, backups)
+  const recorder = new Recorder(ctx, backups)
+  if (config.atFounding === 'empty') return startEmpty(ctx, backups, keeper, recorder)
   const withRemedy = (error: unknown): never => {
     throw new Error(`${backups.place.name}: ${(error as Error).message}. ${START_EMPTY}`, { cause: error })
   }
-  const restore = (call: FoundingCall): Promise<void> =>
-    restoreNewest(ctx, backups, keeper, call).catch(withRemedy)
+  const restore = async (call: FoundingCall): Promise<void> => {
+    const kind = await restoreNewest(ctx, backups, keeper, call).catch(withRemedy)
+    if (!backups.isDrill) await recorder.record(kind)
+  }
   if (backups.isDrill) return void ctx.state.keepWith({ restore, save: async () => undefined })
   const isKept = backups.forks.keepWith({
     end: {
       mark: (call) => keeper.mark(call),
-      judge: (call) => keeper.judge(call),
+      judge: async (call) => {
+        const verdict = await keeper.judge(call)
+        // `recover` founds a cluster without a call of `restore`.
+        if (verdict.data === 'current' && ctx.state.beganAs === 'requested')
+          await recorder.record('requested')
+        return verdict
+      },
       resume: (call) => keeper.resume(call),
       claim: (call) => keeper.claim(call),
       beforeFounding: (signal) => keeper.beforeFounding(signal).catch(withRemedy),
@@ -86,6 +99,7 @@ export async function keepState(ctx: Context, config: BackupConfig, backups: Bac
     },
   })
   if (!isKept) return
+  recorder.watch()
   backups.saveTime = new SaveTime(ctx)
   removeLeftovers(ctx, backups, keeper, () => originOf(ctx))
   if (config.schedule === undefined)
@@ -99,6 +113,25 @@ export async function keepState(ctx: Context, config: BackupConfig, backups: Bac
       if (origin !== undefined) set(ageSecondsOf(origin))
     },
   })
+}
+
+/** For `atFounding: 'empty'`. That is also the remedy for a backup destination that fails, so no failure holds it up. */
+function startEmpty(ctx: Context, backups: Backups, keeper: Keeper, recorder: Recorder): void {
+  const restore = async (call: FoundingCall): Promise<void> => {
+    const highest = await briefly(ctx, keeper.highest(call.signal)).catch((error: unknown) => {
+      ctx.log.warn(
+        { err: error },
+        'cannot read the backups: this cluster may issue their fencing tokens again',
+      )
+      return undefined
+    })
+    await skipRevisions(call, highest)
+    await recorder.record('requested')
+    ctx.log.warn('this node has founded an empty cluster, and restores no backup: atFounding is "empty"')
+  }
+  if (!ctx.state.keepWith({ startsEmpty: true, restore, save: async () => undefined })) return
+  recorder.watch()
+  removeLeftovers(ctx, backups, keeper, () => undefined, true)
 }
 
 function keeperOf(ctx: Context, backups: Backups): Keeper {
@@ -132,17 +165,20 @@ async function restoreNewest(
   backups: Backups,
   keeper: Keeper,
   call: FoundingCall,
-): Promise<void> {
+): Promise<'restored' | 'empty'> {
   const { log, clock, state } = ctx
   const place = backups.place.name
   const damaged = new Map<string, Damaged>()
   for (;;) {
     const answer = await keeper.firstState(damaged, call.signal)
-    if (answer.action !== 'restore')
-      return log.warn(
+    if (answer.action !== 'restore') {
+      if (answer.action === 'startEmpty') await skipRevisions(call, answer.highest)
+      log.warn(
         { place },
         `this new cluster starts empty: the place has no backup of a cluster named "${state.clusterName}"`,
       )
+      return 'empty'
+    }
     const { backup, formerClusters, ancestry, highest } = answer
     const { name, createdMs } = backup
     const origin: Origin = {
@@ -153,11 +189,15 @@ async function restoreNewest(
       formerClusters: formerClusters.slice(0, MAX_LISTED),
       ancestry,
     }
-    const claim = async (signal: AbortSignal): Promise<unknown> =>
-      backups.isDrill ? undefined : keeper.succeed(backup, signal).catch((error: unknown) => error)
+    const claim = (signal: AbortSignal): Promise<unknown> =>
+      keeper.succeed(backup, signal).catch((error: unknown) => error)
     let claimError: unknown
+    let isDownloaded = false
     // Claim the end only here, where the file has been found intact.
     const restore: FoundingCall['restore'] = async (...given) => {
+      isDownloaded = true
+      // The cluster that a drill copies may make backups faster than they are downloaded.
+      if (backups.isDrill) return call.restore(...given)
       const now = await keeper.firstState(damaged, call.signal)
       if (now.action !== 'restore' || now.backup.name !== name) throw new Error('a newer backup has appeared')
       claimError = await claim(call.signal)
@@ -169,8 +209,10 @@ async function restoreNewest(
       const after = { revision: highest.revision, skipsSinceMs: highest.createdMs }
       await backups.restoreFirst(name, { ...call, restore }, origin, after)
     } catch (error) {
-      if (!ConcordError.is(error) || error.code !== 'CORRUPTED')
+      if (!ConcordError.is(error) || error.code !== 'CORRUPTED') {
+        if (!isDownloaded && (await hasVanished(backups, name))) continue
         throw new Error(`${name}: ${(error as Error).message}`, { cause: error })
+      }
       damaged.set(name, { name, createdMs, problem: problemOf(error) })
       continue
     }
@@ -187,12 +229,17 @@ async function restoreNewest(
         'a backup is damaged: if it is the newer one, its writes are lost',
       )
     const ageSeconds = Math.round(ageSecondsOf(origin))
-    return log.warn(
+    log.warn(
       { name, place, ageSeconds },
       `this new cluster has restored a backup that is ${ageSeconds} s old: any later writes are lost`,
     )
+    return 'restored'
   }
 }
+
+/** Whether the file was deleted after it had been listed, as by the retention of a cluster that still runs. */
+const hasVanished = async ({ place }: Backups, name: string): Promise<boolean> =>
+  (await place.list()).every((file) => file.name !== name)
 
 /** Until it resolves without an error, or the node closes. */
 function repeatClaim({ clock, signal }: Context, claim: (signal: AbortSignal) => Promise<unknown>): void {

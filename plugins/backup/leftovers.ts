@@ -1,5 +1,5 @@
 /**
- * Deletes what stopped and lost clusters leave in the place: old last backups, their marks, and partial files that the journal does not know.
+ * Deletes what stopped and lost clusters leave in the place: old last backups, their marks and records, and partial files that the journal does not know.
  * The journal is lost with its cluster, and the last voter cannot record its last backup there.
  * The leader does this when it becomes ready: a closing node has no time to verify the backups that stay.
  */
@@ -16,22 +16,32 @@ import { ABANDONED_MS } from './targets/write-journal.ts'
 /** Longest time between two checks of whether the node is ready. */
 const MAX_POLL_MS = 2000
 
-/** Only during `setup`. */
+/** Rejects when the node closes. */
+export async function whenReady({ store, signal }: Context, backups: Backups): Promise<void> {
+  for (let waitMs = 20; !(await store.status()).ready; waitMs = Math.min(2 * waitMs, MAX_POLL_MS)) {
+    await backups.pause(waitMs)
+    signal.throwIfAborted()
+  }
+}
+
+/** Only during `setup`. @param startsEmpty the config has `atFounding: 'empty'`, so only records are deleted. */
 export function removeLeftovers(
   ctx: Context,
   backups: Backups,
   keeper: Keeper,
   origin: () => Origin | undefined,
+  startsEmpty = false,
 ): void {
   const { clock, log, node, signal, state } = ctx
   const startedMs = clock.wallMs()
   const remove = async (): Promise<void> => {
-    for (let waitMs = 20; !(await ctx.store.status()).ready; waitMs = Math.min(2 * waitMs, MAX_POLL_MS)) {
-      await backups.pause(waitMs)
-      signal.throwIfAborted()
-    }
+    await whenReady(ctx, backups)
     const { role, clusterId, term } = await ctx.store.status()
     if (role !== 'leader') return
+    await keeper.removeRecords({ clusterId, signal }).catch((error: unknown) => {
+      if (!signal.aborted) log.warn({ err: error }, 'cannot delete the records of earlier foundings')
+    })
+    if (startsEmpty) return
     const { formerClusters = [], restoredMs = -Infinity } = origin() ?? {}
     await keeper.tidy({ clusterId, term, signal }).catch((error: unknown) => {
       if (!signal.aborted) log.warn({ err: error }, 'cannot delete the marks of earlier stops')

@@ -5,8 +5,8 @@
  * The rule: never become ready on a state while the evidence shows later writes that the state lacks. So a missing mark makes
  * no old data current, and a fork waits for an operator's `Choice`. Only a damaged backup is passed over without one.
  */
+import { nameOf } from '../catalogue.ts'
 import type { Ancestry, Header, Point } from '../format/header.ts'
-import type { KeptFile } from '../targets/place.ts'
 import { type Descent, Lineage } from './lineage.ts'
 import {
   type Mark,
@@ -18,23 +18,26 @@ import {
   newestOf,
   openEnd,
 } from './marks.ts'
+import { tagOf } from './records.ts'
 
-/** A backup, by its header, which is not authenticated yet. */
-export interface Backup
-  extends Point, Descent, Pick<Header, 'clusterName'>, Pick<KeptFile, 'name' | 'modifiedMs'> {
-  /** It was uploaded through Concord, so it may be of another deployment. */
-  readonly isUploaded?: boolean
+/** It has no file time, so that a copy of the backup destination gives the same decision. */
+interface BackupFile {
+  readonly name: string
+  /** It was uploaded through Concord, so it may be of another deployment: see `isEvidence`. */
+  readonly isUploaded?: boolean | undefined
 }
 
+/** A backup, by its header, which is not authenticated yet. */
+export interface Backup extends BackupFile, Point, Descent, Pick<Header, 'clusterName'> {}
+
 /** A backup whose writes cannot be restored. `createdMs` is NaN if neither its header nor its name tells it. */
-export interface Damaged extends Pick<Backup, 'isUploaded'> {
-  readonly name: string
+export interface Damaged extends BackupFile {
   readonly createdMs: number
   readonly problem: string
 }
 
 /** A backup whose header cannot be read now. */
-export interface Unreadable extends Damaged, Pick<KeptFile, 'modifiedMs'> {
+export interface Unreadable extends Damaged {
   /** False if it is in an archive, or has a newer format. */
   readonly hasFailed: boolean
 }
@@ -45,6 +48,21 @@ export interface Choice {
   readonly givenUp: readonly string[]
 }
 
+/** A revision that a cluster had reached at that time. */
+export type Reached = Pick<Point, 'cluster' | 'revision' | 'createdMs'>
+
+/** A cluster has begun to serve, even if it has made no backup. */
+export interface FoundingRecord extends Reached {
+  /** `tagOf` its cluster name. */
+  readonly tag: string
+  /** See `WholeState.beganAs`. */
+  readonly kind: 'restored' | 'empty' | 'requested'
+}
+
+export interface StoredRecord extends FoundingRecord {
+  readonly name: string
+}
+
 /** What one listing of the place shows. */
 export interface Evidence {
   readonly backups: readonly Backup[]
@@ -52,6 +70,7 @@ export interface Evidence {
   readonly damaged: readonly Damaged[]
   readonly unreadable: readonly Unreadable[]
   readonly marks: readonly StoredMark[]
+  readonly records: readonly StoredRecord[]
   /** The oldest first. */
   readonly choices: readonly Choice[]
 }
@@ -86,10 +105,10 @@ export type Question = Asker & {
 }
 
 export type Answer =
-  /** `isBehind`: the disk lacks writes of its own cluster, so another member has to lead. */
-  | { readonly action: 'continue'; readonly isBehind?: boolean }
+  /** `isBehind`: the disk lacks writes of its own cluster, so another member has to lead. `highest`: see `Succession`. */
+  | { readonly action: 'continue'; readonly isBehind?: boolean; readonly highest?: Reached | undefined }
   | ({ readonly action: 'restore'; readonly backup: Backup } & Succession)
-  | { readonly action: 'startEmpty' }
+  | { readonly action: 'startEmpty'; readonly highest?: Reached | undefined }
   /** `isUnknown`: a backup that may have later writes cannot be read. */
   | { readonly action: 'wait'; readonly reason: string; readonly isUnknown?: boolean }
 
@@ -97,8 +116,8 @@ export type Answer =
 export interface Succession {
   readonly formerClusters: readonly string[]
   readonly ancestry: Ancestry
-  /** The backup of this cluster name with the highest revision, even a damaged one. */
-  readonly highest: Point
+  /** The highest revision of this cluster name: of a record or a backup, even one that is damaged or given up. */
+  readonly highest: Reached
 }
 
 /** To be taken before the question is asked again, with a new listing. */
@@ -127,6 +146,9 @@ interface History extends Evidence {
   /** Those of them that no operator has given up. */
   readonly counted: readonly Backup[]
   readonly choice: Choice | undefined
+  /** The uploaded backups of this cluster name, which the other fields leave out. */
+  readonly uploads: readonly Backup[]
+  readonly highest: Reached | undefined
 }
 
 /** Any state of the cluster is at or before this one. */
@@ -138,25 +160,50 @@ const endOf = (cluster: string): Point => ({
 })
 
 export function historyOf(
-  evidence: Evidence,
+  all: Evidence,
   clusterName: string | undefined,
   disk?: Omit<Descent, 'createdMs'>,
 ): History {
+  const evidence = withoutUploads(all)
+  const tag = tagOf(clusterName)
+  const records = all.records.filter((record) => record.tag === tag)
   // By id, because a member of an earlier version does not name the cluster in its backups. COMPAT(data, a02cb9ec)
   const ids = new Set(evidence.backups.flatMap((one) => (one.clusterName === clusterName ? one.cluster : [])))
   if (disk !== undefined) ids.add(disk.cluster)
   const own = evidence.backups
     .filter(({ cluster }) => ids.has(cluster))
     .toSorted((a, b) => b.revision - a.revision || b.clusterTime - a.clusterTime || b.createdMs - a.createdMs)
-  const lineage = new Lineage(disk === undefined ? own : [...own, { ...disk, createdMs: Infinity }])
+  // A leader may have failed after its record, and the next one decided otherwise.
+  const unasked = [...Map.groupBy(records, ({ cluster }) => cluster)].flatMap(([cluster, group]) =>
+    group.every(({ kind }) => kind === 'empty') ? cluster : [],
+  )
+  const lineage = new Lineage(disk === undefined ? own : [...own, { ...disk, createdMs: Infinity }], unasked)
   // A choice of a cluster of which nothing is left gives nothing up.
   const continued = new Set([...ids].flatMap((id) => lineage.lineOf(id)))
-  const last = evidence.choices.findLast(({ givenUp }) => givenUp.some((id) => ids.has(id)))
+  const last = evidence.choices.findLast(({ chosen, givenUp }) =>
+    [chosen, ...givenUp].some((id) => ids.has(id)),
+  )
   const choice = last !== undefined && continued.has(last.chosen) ? last : undefined
   const isGivenUp = (backup: Backup): boolean =>
     choice?.givenUp.includes(backup.cluster) === true && !lineage.isAfter(endOf(choice.chosen), backup)
-  return { ...evidence, lineage, own, counted: own.filter((backup) => !isGivenUp(backup)), choice }
+  const counted = own.filter((backup) => !isGivenUp(backup))
+  const uploads = all.backups.filter((one) => one.clusterName === clusterName && !isEvidence(one, all))
+  const [highest] = [...own, ...records].toSorted((a, b) => b.revision - a.revision)
+  return { ...evidence, records, lineage, own, counted, choice, uploads, highest }
 }
+
+/** An upload counts only if a mark or a record shows that it belongs here: then an operator has put it back. */
+const isEvidence = (file: Backup | Damaged, { marks, records }: Evidence): boolean =>
+  file.isUploaded !== true ||
+  marks.some(({ backupMs }) => backupMs === Math.trunc(file.createdMs)) ||
+  ('cluster' in file && records.some(({ cluster }) => cluster === file.cluster))
+
+const withoutUploads = (all: Evidence): Evidence => ({
+  ...all,
+  backups: all.backups.filter((one) => isEvidence(one, all)),
+  damaged: all.damaged.filter((one) => isEvidence(one, all)),
+  unreadable: all.unreadable.filter((one) => isEvidence(one, all)),
+})
 
 /** The newest state that supersedes all others, or else two sides of the fork. Empty without a usable backup. */
 function headsOf({ lineage, counted, damaged }: History): Backup[] {
@@ -187,45 +234,90 @@ const latestOf = (tips: readonly Backup[], lineage: Lineage): Backup[] =>
   )
 
 const choose = (cluster: string): string => `npx concord-kv backup choose ${cluster}`
+const WHERE = 'Without a config file, run the command beside a node, and add --data with its data directory'
 const describe = ({ cluster, name }: Backup): string => `cluster ${cluster}, up to ${name}`
 
 function forkText([first, second]: readonly Backup[]): string {
-  return `the history has forked: there are writes only in ${describe(first!)}, and only in ${describe(second!)}. Choose the one that continues, and give up the rest: \`${choose(first!.cluster)}\`, or the same with ${second!.cluster}`
+  return `the history has forked: there are writes only in ${describe(first!)}, and only in ${describe(second!)}. Choose the one that continues, and give up the rest: \`${choose(first!.cluster)}\`, or the same with ${second!.cluster}. ${WHERE}`
+}
+
+/** Undefined unless a choice has given up every backup. */
+function emptyChoiceText(history: History): string | undefined {
+  const { choice, counted, own } = history
+  if (choice === undefined || counted.length > 0) return undefined
+  const [other] = headsOf({ ...history, counted: own })
+  return (
+    other &&
+    `an operator has chosen cluster ${choice.chosen}, which has no backup. Start its instances with their data, and make one. Or continue with ${describe(other)}: \`${choose(other.cluster)}\`. ${WHERE}`
+  )
 }
 
 function forFounder(history: History): Answer {
-  const { lineage, backups, own, damaged, unreadable, marks } = history
+  const { lineage, backups, damaged, unreadable, highest } = history
   const heads = headsOf(history)
   const [backup] = heads
-  // Buckets archive their old files.
-  const compared = backup === undefined ? backups : heads
-  const archived = unreadable.find(
-    ({ hasFailed, modifiedMs }) => hasFailed || compared.every((one) => one.modifiedMs <= modifiedMs),
+  // Buckets archive their old files, and keys are retired. A file without a time in its name is somebody's copy.
+  const archived = unreadable.find(({ hasFailed, createdMs }) =>
+    backup === undefined
+      ? hasFailed || !backups.some((one) => one.createdMs > createdMs)
+      : heads.every((head) => head.createdMs <= createdMs),
   )
   if (archived !== undefined) return wait(`${archived.name}: ${archived.problem}`)
   if (heads.length > 1) return wait(forkText(heads))
-  if (backup === undefined) {
-    if (damaged[0] !== undefined)
-      return wait(`it has only damaged backups, such as ${damaged[0].name}: ${damaged[0].problem}`)
-    const unnamed = backups.find(({ clusterName }) => clusterName === undefined)
-    if (unnamed === undefined) return START_EMPTY
-    const remedy = 'If it is of this one, start empty, and run `npx concord-kv backup restore`'
-    return wait(`${unnamed.name} is of an earlier version, and does not name its cluster. ${remedy}`)
-  }
-  const damagedMs = damaged.map(({ createdMs }) => createdMs).filter(Number.isFinite)
-  const isPassedOver = ({ clusterId, backupMs }: Mark): boolean =>
-    backupMs > backup.createdMs &&
-    (clusterId === backup.cluster || damagedMs.map(Math.trunc).includes(backupMs))
-  const promised = marks.filter((mark) => mark.kind === 'replaced' && isPassedOver(mark))
+  const obstacle = backup === undefined ? obstacleToEmptyStart(history) : undefined
+  if (obstacle !== undefined) return wait(obstacle)
+  const promised = marksOfLostEnds(history, backup)
   if (promised.length > 0) {
     const names = promised.map(({ name }) => name).join(', ')
     return wait(
-      `the former cluster ended with a later backup, which is now damaged or missing. Its instances keep their data in the folder before-rejoin. Put that backup back, or delete ${names} to accept the loss`,
+      `the former cluster ended with a later backup, ${nameOf(promised[0]!.backupMs)}, which is now damaged or missing. Its instances keep their data, perhaps in the folder before-rejoin. Put that backup back, or delete ${names} to accept the loss`,
     )
   }
+  if (backup === undefined) return { ...START_EMPTY, highest }
+  const damagedMs = damaged.map(({ createdMs }) => createdMs).filter(Number.isFinite)
   const formerClusters = lineage.lineOf(backup.cluster)
   const ancestry = lineage.ancestryAfter(backup, damagedMs)
-  return { action: 'restore', backup, formerClusters, ancestry, highest: own[0]! }
+  return { action: 'restore', backup, formerClusters, ancestry, highest: highest! }
+}
+
+/** No cluster starts empty, unasked, beside backups that may be of its name. */
+function obstacleToEmptyStart(history: History): string | undefined {
+  const { backups, damaged, uploads } = history
+  const ofChoice = emptyChoiceText(history)
+  if (ofChoice !== undefined) return ofChoice
+  if (damaged[0] !== undefined)
+    return `it has only damaged backups, such as ${damaged[0].name}: ${damaged[0].problem}`
+  const unnamed = backups.find(({ clusterName }) => clusterName === undefined)
+  if (unnamed !== undefined)
+    return `${unnamed.name} is of an earlier version, and does not name its cluster. If it is of this one, start empty, and run \`npx concord-kv backup restore ${unnamed.name}\``
+  const [upload] = uploads.toSorted((a, b) => b.createdMs - a.createdMs)
+  return (
+    upload &&
+    `${upload.name} was uploaded, and no cluster of this name has made a backup here. To use it, start empty, and run \`npx concord-kv backup restore ${upload.name}\``
+  )
+}
+
+/** The marks of last backups that cannot be restored, and may have writes that `head` lacks. */
+function marksOfLostEnds(history: History, head: Backup | undefined): StoredMark[] {
+  const { lineage, own, records, damaged, marks, choice } = history
+  const clusters = new Set([...own, ...records].flatMap(({ cluster }) => lineage.lineOf(cluster)))
+  const points = Map.groupBy<string, Point>(
+    own.flatMap((backup) => [backup, ...(backup.ancestry?.branches ?? [])]),
+    ({ cluster }) => cluster,
+  )
+  // The founding of the head's cluster has settled the ends before it.
+  const settledMs = head?.ancestry?.restoredMs ?? head?.ancestry?.beganMs ?? head?.createdMs ?? NO_BACKUP
+  return marks.filter(({ clusterId, term, backupMs, kind }) => {
+    // A damaged backup is passed over, unless instances have given up their data for it.
+    if (damaged.some(({ createdMs }) => Math.trunc(createdMs) === backupMs))
+      return kind === 'replaced' && backupMs > (head?.createdMs ?? NO_BACKUP)
+    if (!clusters.has(clusterId) || choice?.givenUp.includes(clusterId) === true) return false
+    if (backupMs <= (clusterId === head?.cluster ? NO_BACKUP : settledMs)) return false
+    // Retention deletes a last backup once a later one has its writes. Another attempt at it has them too.
+    return !points
+      .get(clusterId)
+      ?.some(({ createdMs, endTerm = -1 }) => createdMs >= backupMs || endTerm >= term)
+  })
 }
 
 /** Why a new cluster would not go on from the backups of the `running` one, because of a fork; otherwise undefined. */
@@ -237,22 +329,41 @@ export function forkIn(
   const history = historyOf(evidence, clusterName)
   const { choice } = history
   if (running !== undefined && choice?.givenUp.includes(running) === true)
-    return `an operator has given up this cluster for cluster ${choice.chosen}. Stop it, or choose it: \`${choose(running)} --over ${choice.chosen}\``
+    return `an operator has given up this cluster for cluster ${choice.chosen}. Stop it, or choose it: \`${choose(running)} --over ${choice.chosen}\`. ${WHERE}`
   const heads = headsOf(history)
-  return heads.length > 1 ? forkText(heads) : undefined
+  return heads.length > 1 ? forkText(heads) : emptyChoiceText(history)
 }
 
 /** The names of the former clusters' backups that retention may count and delete for `own`: none at or before a fork. */
-export function inheritedBy(own: Omit<Descent, 'createdMs'>, { backups }: Evidence): Set<string> {
+export function inheritedBy(own: Omit<Descent, 'createdMs'>, evidence: Evidence): Set<string> {
+  const { backups, choices } = withoutUploads(evidence)
   const lineage = new Lineage([...backups, { ...own, createdMs: Infinity }])
   const isPast = (backup: Backup): boolean => lineage.isAfter(endOf(own.cluster), backup)
   const names = new Set<string>()
+  const choice = choices.findLast(({ chosen, givenUp }) => [chosen, ...givenUp].includes(own.cluster))
+  // A founder ignores the backups of a cluster that was given up, and may restore one of the former clusters'.
+  if (choice !== undefined && choice.chosen !== own.cluster) return names
   for (const cluster of own.formerClusters ?? []) {
     const all = backups.filter((backup) => backup.cluster === cluster)
-    if (all.some((backup) => !isPast(backup) && !lineage.hasPassedOver(own.cluster, backup))) break
+    if (all.some((backup) => !isPast(backup) && !lineage.hasPassedOver(own.cluster, backup))) return names
     for (const { name } of all.filter(isPast)) names.add(name)
   }
+  const givenUp = new Set(choices.flatMap((one) => one.givenUp))
+  for (const backup of backups)
+    if (!givenUp.has(backup.cluster) && lineage.isDistantPast(own.cluster, backup)) names.add(backup.name)
   return names
+}
+
+/** The records of other clusters that the record of the `running` one makes needless. */
+export function spentRecords({ records, backups }: Evidence, running: string): StoredRecord[] {
+  const own = records.find(({ cluster }) => cluster === running)
+  // COMPAT(data, 37fcb066): a member of that build does not say in its backups that the cluster started unasked.
+  const explains = ({ kind, cluster }: StoredRecord): boolean =>
+    kind === 'empty' && backups.some((one) => one.cluster === cluster && one.ancestry?.isUnasked !== true)
+  return records.filter(
+    (one) =>
+      one.tag === own?.tag && one.cluster !== running && one.revision <= own.revision && !explains(one),
+  )
 }
 
 // ------------------------------------------------------------------------------------------------------ marks
@@ -314,9 +425,13 @@ function forDisk(history: History, question: DiskQuestion): Answer | Step {
   const isGivenUp = history.choice?.givenUp.includes(cluster) === true
   const rival = (isGivenUp ? history.counted : lacked).find((backup) => backup.cluster !== cluster)
   if (rival !== undefined) return besideRival(history, question, rival)
+  const knownMs = history.own.reduce(
+    (latest, one) => (one.cluster === cluster ? Math.max(latest, one.createdMs) : latest),
+    disk.wallTime,
+  )
   const unknown = history.unreadable.find(
     ({ createdMs }) =>
-      !isEmpty && createdMs > disk.wallTime && !newest.some(({ backupMs }) => backupMs === createdMs),
+      !isEmpty && createdMs > knownMs && !newest.some(({ backupMs }) => backupMs === createdMs),
   )
   if (unknown !== undefined)
     return { action: 'wait', reason: `${unknown.name}: ${unknown.problem}`, isUnknown: true }
@@ -325,7 +440,8 @@ function forDisk(history: History, question: DiskQuestion): Answer | Step {
     later &&
     `this node's data is older than ${later.name}. Unless members with newer data return, empty its data directory, so that a new cluster restores that backup`
 
-  if (question.role === 'member') return { action: 'continue', isBehind: later !== undefined }
+  if (question.role === 'member')
+    return { action: 'continue', isBehind: later !== undefined, highest: history.highest }
   if (question.role === 'lastVoter')
     return behind === undefined ? forLastVoter(history, question) : wait(behind)
   // Tell the nodes with older logs: the last voter has gone on without this plugin, or with an earlier version.
@@ -372,7 +488,7 @@ function besideRival(history: History, question: DiskQuestion, rival: Backup): A
   }
   const other = head === undefined || head.cluster === cluster ? rival : head
   return wait(
-    `the history has forked: this node has the data of cluster ${cluster}, which lacks the writes of ${describe(other)}. To continue with this data, and give up those writes, run \`${choose(cluster)} --over ${other.cluster}\`. To continue with those, empty this node's data directory`,
+    `the history has forked: this node has the data of cluster ${cluster}, which lacks the writes of ${describe(other)}. To continue with this data, and give up those writes, run \`${choose(cluster)} --over ${other.cluster}\`. To continue with those, empty this node's data directory. ${WHERE}`,
   )
 }
 

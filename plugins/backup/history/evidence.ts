@@ -8,10 +8,11 @@ import { problemOf } from '../format/header.ts'
 import type { Spool } from '../spool.ts'
 import type { BackupPlace, KeptFile } from '../targets/place.ts'
 import { isTimeout } from '../targets/timeouts.ts'
-import type { Backup, Choice, Damaged, Evidence, Unreadable } from './decide.ts'
+import type { Backup, Choice, Damaged, Evidence, FoundingRecord, Unreadable } from './decide.ts'
 import { choiceOf } from './choice.ts'
 import { pointOf } from './lineage.ts'
 import { type Mark, markName, markNamed } from './marks.ts'
+import { recordName, recordNamed } from './records.ts'
 import { uploadsIn } from './uploads.ts'
 
 const PARALLEL_READS = 16
@@ -20,10 +21,16 @@ const RECENT = 256
 /** The number counts the choices in the place, so that no wall clock orders them. */
 const CHOICE = /^concord_choice_(\d+)\.[0-9a-z]+\.json$/
 const MAX_CHOICE_BYTES = 1024 * 1024
+/** Bounds the readings of a backup destination in which files keep vanishing. */
+const MAX_READINGS = 3
+const RECORD_TEXT =
+  'The name of this file records the founding of a Concord cluster. Keep it with the backups.\n'
 const MARK_TEXT =
   'The name of this file records an orderly stop of a Concord cluster. Keep it with the backups.\n'
 
 const numberOf = ({ name }: KeptFile): number => Number(CHOICE.exec(name)?.[1] ?? 0)
+/** By the name, because a copy has new file times. A file with another name may be the newest. */
+const timeOf = ({ name }: KeptFile): number => timeIn(name) || Number.MAX_SAFE_INTEGER
 const unique = (): string => randomBytes(4).toString('hex')
 
 export class EvidencePlace {
@@ -42,17 +49,30 @@ export class EvidencePlace {
    * @throws the errors of a listing, and a timeout.
    */
   async read(signal: AbortSignal, recentOf?: string): Promise<Evidence> {
-    const all = await this.#place.list()
+    let all = await this.#place.list()
+    for (let readings = 1; ; readings++) {
+      const evidence = await this.#evidenceIn(all, signal, recentOf)
+      const failed = evidence.unreadable.filter(({ hasFailed }) => hasFailed)
+      if (failed.length === 0 || readings === MAX_READINGS) return evidence
+      // Retention may have deleted a file since the listing, for a newer one that the listing lacks.
+      all = await this.#place.list()
+      const names = new Set(all.map(({ name }) => name))
+      if (failed.every(({ name }) => names.has(name))) return evidence
+    }
+  }
+
+  async #evidenceIn(all: readonly KeptFile[], signal: AbortSignal, recentOf?: string): Promise<Evidence> {
     const files = all
       .filter(({ name }) => isBackupName(name))
-      .sort((a, b) => b.modifiedMs - a.modifiedMs || (a.name < b.name ? 1 : -1))
+      .sort((a, b) => timeOf(b) - timeOf(a) || (a.name < b.name ? 1 : -1))
+    const undated = files.filter(({ name }) => Number.isNaN(timeIn(name))).length
     const ids = new Set(files.map(idOf))
     for (const id of this.#known.keys()) if (!ids.has(id)) this.#known.delete(id)
     const [backups, damaged, unreadable]: [Backup[], Damaged[], Unreadable[]] = [[], [], []]
     const wasUploaded = uploadsIn(all)
     const add = async (file: KeptFile): Promise<void> => {
       const isUploaded = wasUploaded(file)
-      const about = { name: file.name, createdMs: timeIn(file.name), modifiedMs: file.modifiedMs, isUploaded }
+      const about = { name: file.name, createdMs: timeIn(file.name), isUploaded }
       if (file.unreadable !== undefined)
         return void unreadable.push({ ...about, problem: file.unreadable, hasFailed: false })
       try {
@@ -72,8 +92,8 @@ export class EvidencePlace {
       signal.throwIfAborted()
       if (
         recentOf !== undefined &&
-        at >= RECENT &&
-        backups.some(({ clusterName }) => clusterName === recentOf)
+        at >= undated + RECENT &&
+        backups.some(({ clusterName, isUploaded }) => clusterName === recentOf && isUploaded !== true)
       )
         break
       await Promise.all(files.slice(at, at + PARALLEL_READS).map(add))
@@ -81,7 +101,15 @@ export class EvidencePlace {
     const choices: Choice[] = []
     for (const file of choicesAmong(all)) choices.push(...(await this.#choiceIn(file)))
     const marks = all.flatMap(({ name }) => markNamed(name) ?? [])
-    return { backups, damaged, unreadable, marks, choices }
+    const records = all.flatMap(({ name }) => recordNamed(name) ?? [])
+    return { backups, damaged, unreadable, marks, records, choices }
+  }
+
+  /** Writes nothing if the cluster has a record of this kind. */
+  async record(record: FoundingRecord, signal: AbortSignal): Promise<void> {
+    const present = (await this.#place.list()).flatMap(({ name }) => recordNamed(name) ?? [])
+    if (present.some(({ cluster, kind }) => cluster === record.cluster && kind === record.kind)) return
+    await this.#write(recordName(record, unique()), RECORD_TEXT, signal)
   }
 
   mark(mark: Mark, signal: AbortSignal): Promise<void> {
@@ -115,8 +143,8 @@ export class EvidencePlace {
     const header = await headerIn(this.#place, file)
     // COMPAT(data, b806cff): backups of that build have no id of their cluster.
     const { cluster = '', clusterName, formerClusters, ancestry } = header
-    const { name, modifiedMs } = file
-    return { ...pointOf({ ...header, cluster }), name, modifiedMs, clusterName, formerClusters, ancestry }
+    const { name } = file
+    return { ...pointOf({ ...header, cluster }), name, clusterName, formerClusters, ancestry }
   }
 
   /** A damaged file counts as no choice, so the fork shows again. */

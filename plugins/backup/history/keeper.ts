@@ -10,7 +10,10 @@ import {
   type Damaged,
   type Disk,
   type Evidence,
+  type Reached,
   decide,
+  historyOf,
+  spentRecords,
 } from './decide.ts'
 import { type Mark, NO_BACKUP, includes, newestOf, spentMarks } from './marks.ts'
 
@@ -45,7 +48,8 @@ export class Keeper implements EndKeeper {
 
   async judge(call: DiskCall): Promise<DiskVerdict> {
     const answer = await this.#ask(() => ({ role: 'member', disk: this.#disk(call) }), call.signal)
-    if (answer.action === 'continue') return { data: answer.isBehind === true ? 'behind' : 'current' }
+    if (answer.action === 'continue')
+      return { data: answer.isBehind === true ? 'behind' : 'current', highest: answer.highest }
     if (answer.action !== 'wait') return { data: 'ended' }
     if (answer.isUnknown === true) throw new Error(answer.reason)
     return { data: 'outdated', reason: answer.reason }
@@ -75,6 +79,12 @@ export class Keeper implements EndKeeper {
     return this.#askOrThrow(() => ({ role: 'founder' }), signal, damaged)
   }
 
+  /** The revision above which a cluster begins that starts empty on request. */
+  async highest(signal: AbortSignal): Promise<Reached | undefined> {
+    const { clusterName } = this.#parts
+    return historyOf(await this.#parts.read(signal, clusterName), clusterName).highest
+  }
+
   /** Completes the claim of the end that this intact backup belongs to, if any. */
   async succeed(backup: Backup, signal: AbortSignal): Promise<void> {
     await this.#ask(() => ({ role: 'successor', backup }), signal)
@@ -91,6 +101,14 @@ export class Keeper implements EndKeeper {
     for (const { name } of spentMarks(all, clusterId, parts.descent().formerClusters ?? [])) {
       signal.throwIfAborted()
       await parts.remove(name)
+    }
+  }
+
+  /** For the leader of a running cluster: deletes the records of the foundings below its own. */
+  async removeRecords({ clusterId, signal }: Omit<EndCall, 'term'>): Promise<void> {
+    for (const { name } of spentRecords(await this.#parts.read(signal), clusterId)) {
+      signal.throwIfAborted()
+      await this.#parts.remove(name)
     }
   }
 

@@ -29,9 +29,13 @@ const isAtOrBefore = (point: Point, other: Point): boolean =>
 
 export class Lineage {
   readonly #clusters = new Map<string, Descent>()
+  readonly #unasked: Set<string>
 
-  constructor(descents: readonly Descent[]) {
+  /** @param unasked the clusters whose record says that they started empty because they found no backup. */
+  constructor(descents: readonly Descent[], unasked: readonly string[] = []) {
+    this.#unasked = new Set(unasked)
     for (const one of descents) {
+      if (one.ancestry?.isUnasked === true) this.#unasked.add(one.cluster)
       const known = this.#clusters.get(one.cluster) ?? one
       this.#clusters.set(one.cluster, {
         cluster: one.cluster,
@@ -87,10 +91,39 @@ export class Lineage {
   /** Whether `state` has the writes of a backup, or its history has knowingly gone on without them. */
   supersedes(state: Point, backup: Point): boolean {
     if (this.contains(state, backup) || this.hasPassedOver(state.cluster, backup)) return true
-    const line = this.lineOf(state.cluster)
-    const isRelated = this.lineOf(backup.cluster).some((id) => line.includes(id))
-    // A history begins beside existing backups only at an operator's request: by `atFounding: 'empty'`, or by `recover`.
-    return !isRelated && backup.createdMs <= this.#beganMs(state.cluster)
+    if (this.isDistantPast(state.cluster, backup)) return true
+    // Only an operator's request gives up the histories that exist: `atFounding: 'empty'`, or `recover`.
+    return this.#isBeforeLine(state.cluster, backup) && !this.#isUnasked(state.cluster)
+  }
+
+  /**
+   * Whether the backup is of the same history, and older than all that its lists still name. A founder waits at a fork, so each
+   * founding since then has either had its writes, or an operator's choice.
+   */
+  isDistantPast(cluster: string, backup: Point): boolean {
+    return this.#isBeforeLine(cluster, backup) && this.#rootOf(cluster) === this.#rootOf(backup.cluster)
+  }
+
+  #isBeforeLine(cluster: string, backup: Point): boolean {
+    const line = new Set(this.lineOf(cluster))
+    return (
+      !this.lineOf(backup.cluster).some((id) => line.has(id)) && backup.createdMs <= this.#beganMs(cluster)
+    )
+  }
+
+  #isUnasked(cluster: string): boolean {
+    return this.lineOf(cluster).some((id) => this.#unasked.has(id))
+  }
+
+  /** The first cluster of the history. COMPAT(data, 37fcb066): that build records none, so follow the lists as far as they go. */
+  #rootOf(cluster: string): string {
+    const line = new Set([cluster])
+    for (const id of line) {
+      const { ancestry, formerClusters = [] } = this.#clusters.get(id) ?? {}
+      if (ancestry?.root !== undefined) return ancestry.root
+      for (const former of formerClusters) line.add(former)
+    }
+    return [...line].at(-1)!
   }
 
   hasPassedOver(cluster: string, { createdMs }: Point): boolean {
@@ -102,10 +135,12 @@ export class Lineage {
     const { cluster } = backup
     const { branches = [], passedOver = [] } = this.#clusters.get(cluster)?.ancestry ?? {}
     const kept = [pointOf(backup), ...branches].slice(0, MAX_LISTED)
-    // The clusters that drop out of the lists count as another, earlier history.
+    // The clusters that drop out of the lists lie before `beganMs`: see `isDistantPast`.
     const isCut = this.lineOf(cluster).length > MAX_LISTED
     return {
       beganMs: isCut ? kept.at(-1)!.createdMs : this.#beganMs(cluster),
+      root: this.#rootOf(cluster),
+      ...(this.#isUnasked(cluster) && { isUnasked: true }),
       branches: kept,
       passedOver: [...new Set([...passedOver, ...damagedMs])].slice(-MAX_LISTED),
     }

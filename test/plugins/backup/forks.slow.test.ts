@@ -164,7 +164,7 @@ test('a member that has kept running elects no leader once the place shows a lat
 
 test('a voter waits only for an unreadable backup that is later than its data', async (t) => {
   const { cluster, place, start, waits, first } = await fleetOf(t)
-  const [[name, bytes]] = [...place.files] as [[string, Buffer]]
+  const [name, bytes] = [...place.files].find(([file]) => file.endsWith('.backup'))!
   const dated = (year: number): string => name.replace(/_\d{4}/, `_${year}`)
   for (let year = 1700; year < 2000; year++) place.files.set(dated(year), bytes)
   await first.put('order', 'paid')

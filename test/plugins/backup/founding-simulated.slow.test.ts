@@ -194,8 +194,8 @@ test('a cluster that has only damaged backups waits until it is told to start em
   const node = await fleet.start()
   await fleet.waitsFor(node, /only damaged backups/)
   await fleet.cluster.stop(node.name)
-  const names = [...fleet.place.files.keys()].map((file) => file.replace(/^concord_end_.*\./, ''))
-  assert.deepEqual(names, [name, 'ended'])
+  const names = [...fleet.place.files.keys()].map((file) => file.replace(/^concord_(end|founding)_.*\./, ''))
+  assert.deepEqual(names, ['empty', name, 'ended'])
   await fleet.cluster.start(node.name, {}, { plugins: fleet.plugins({ atFounding: 'empty' }) })
   assert.equal(await node.db.get('a', LONG), undefined)
   assert.match((await node.db.status()).unsafe.join('\n'), /a new cluster starts empty/)
@@ -247,7 +247,8 @@ test('retention deletes the backups of the clusters that were restored, and of n
   assert.equal(await db.get('a'), 2)
   const { name } = await db.backup.create(LONG)
   assert.deepEqual((await db.backup.cleanup({ keepCount: 1, ...LONG })).removed, [second, first])
-  assert.deepEqual([...fleet.place.files.keys()], [abandoned, name])
+  const files = [...fleet.place.files.keys()].filter((file) => !file.startsWith('concord_founding_'))
+  assert.deepEqual(files, [abandoned, name])
 })
 
 /** The leader of a new cluster of three at a step of its restore of the key `a`, which is 1. */

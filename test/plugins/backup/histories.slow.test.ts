@@ -1,5 +1,7 @@
 // Every sequence of the events of history-model.ts, up to a depth: no cluster becomes ready on old data, ordinary events need no
-// operator, the printed command ends each fork, and retention deletes nothing across one.
+// operator, the printed command ends each fork, and retention deletes nothing across one. No cluster starts empty, unasked, beside
+// backups of its name, or is ready below a revision that they show. A founding waits for a missing backup that a mark names, and
+// retention keeps what a founder would restore.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { rounds } from '../../support/repeats.ts'
@@ -56,6 +58,6 @@ test('no sequence of events makes old data current', async (t) => {
     await explore(world, start, DEPTH, seen)
   }
   t.diagnostic(JSON.stringify(Object.fromEntries(seen)))
-  const answers = ['behind', 'current', 'empty', 'ended', 'fork', 'restore', 'sequences', 'wait']
+  const answers = ['behind', 'current', 'empty', 'ended', 'fork', 'missing', 'restore', 'sequences', 'wait']
   assert.deepEqual([...seen.keys()].sort(), answers)
 })

@@ -3,20 +3,24 @@
  * `Keeper` decides; the model knows which writes each state really has, and checks the answers against that.
  */
 import assert from 'node:assert/strict'
+import type { DiskVerdict } from '../../../core/plugin.ts'
 import type { Ancestry } from '../../../plugins/backup/format/header.ts'
 import {
   type Backup,
   type Choice,
   type Damaged,
   type Evidence,
+  type StoredRecord,
   forkIn,
   inheritedBy,
 } from '../../../plugins/backup/history/decide.ts'
 import { choiceOf } from '../../../plugins/backup/history/choice.ts'
 import { Keeper } from '../../../plugins/backup/history/keeper.ts'
 import { type Mark, type StoredMark, markName } from '../../../plugins/backup/history/marks.ts'
+import { tagOf } from '../../../plugins/backup/history/records.ts'
 
 const NAME = 'app'
+const TAG = tagOf(NAME)
 const { signal } = new AbortController()
 const OUTAGE = 'the place does not answer'
 /** Older disks than these do not return. */
@@ -42,11 +46,24 @@ interface SavedBackup extends Backup {
   readonly isDamaged?: true
 }
 
-type File = { readonly backup: SavedBackup } | { readonly mark: StoredMark } | { readonly choice: Choice }
+type File =
+  | { readonly backup: SavedBackup }
+  | { readonly mark: StoredMark }
+  | { readonly choice: Choice }
+  | { readonly record: StoredRecord }
+  | { readonly upload: Backup }
+
+/** As the core does: a state below the highest revision skips beyond it. */
+const raised = (disk: Disk, highest: { readonly revision: number } | undefined): Disk =>
+  highest === undefined || highest.revision <= disk.revision
+    ? disk
+    : { ...disk, revision: highest.revision + 100 }
 
 export class World {
   /** The oldest first. */
   files: readonly File[] = []
+  /** A backup that has not arrived, or was deleted by mistake. */
+  missing: SavedBackup | undefined
   running: Disk | undefined
   /** As each run has left its disk, the latest first: so an earlier one may be an older copy. */
   disks: readonly Disk[] = []
@@ -75,7 +92,24 @@ export class World {
   get evidence(): Evidence {
     const marks = this.files.flatMap((file) => ('mark' in file ? file.mark : []))
     const choices = this.files.flatMap((file) => ('choice' in file ? file.choice : []))
-    return { backups: this.backups, damaged: [], unreadable: [], marks, choices }
+    const backups = [...this.backups, ...this.files.flatMap((file) => ('upload' in file ? file.upload : []))]
+    return { backups, damaged: [], unreadable: [], marks, records: this.records, choices }
+  }
+
+  get records(): StoredRecord[] {
+    return this.files.flatMap((file) => ('record' in file ? file.record : []))
+  }
+
+  record(disk: Disk, kind: StoredRecord['kind']): Disk {
+    if (this.isDown || this.isEarlierBuild) return disk
+    const { cluster, revision } = disk
+    const record = { name: `r${cluster}`, tag: TAG, cluster, revision, createdMs: this.nowMs++, kind }
+    this.files = [...this.files, { record }]
+    return disk
+  }
+
+  remove(name: string): void {
+    this.files = this.files.filter((file) => (Object.values(file)[0] as { name?: string }).name !== name)
   }
 
   keeper(disk?: Disk): Keeper {
@@ -84,8 +118,7 @@ export class World {
       clusterName: NAME,
       read: async () => (answer(), this.evidence),
       mark: async (mark) => (answer(), this.mark(mark)),
-      remove: async (name) =>
-        void (this.files = this.files.filter((file) => !('mark' in file) || file.mark.name !== name)),
+      remove: async (name) => this.remove(name),
       problemWith: async (backup) => ((backup as SavedBackup).isDamaged ? 'damaged' : null),
       descent: () => disk ?? {},
     })
@@ -105,8 +138,8 @@ export class World {
   }
 
   /** A cluster that continues no other. */
-  root(writes: Writes): Disk {
-    const ancestry = { beganMs: this.nowMs++, branches: [], passedOver: [] }
+  root(writes: Writes, isUnasked?: true): Disk {
+    const ancestry = { beganMs: this.nowMs++, isUnasked, branches: [], passedOver: [] }
     return {
       cluster: `c${this.nowMs}`,
       ancestry,
@@ -123,7 +156,7 @@ export class World {
     const createdMs = this.nowMs++
     const recorded = this.isEarlierBuild ? {} : { ancestry, isUnchanged: isUnchanged || undefined, endTerm }
     if (this.isEarlierBuild) this.excuseBackupsBeside(writes)
-    const file = { name: `b${createdMs}`, modifiedMs: createdMs, createdMs }
+    const file = { name: `b${createdMs}`, createdMs }
     const backup = {
       ...file,
       clusterName: NAME,
@@ -140,7 +173,7 @@ export class World {
   }
 
   excuseBackupsBeside(writes: Writes): void {
-    for (const backup of this.backups) this.excused |= backup.writes & ~writes
+    for (const backup of [this.backups, this.missing ?? []].flat()) this.excused |= backup.writes & ~writes
   }
 
   end(disk: Disk): void {
@@ -156,8 +189,10 @@ export class World {
     return { ...disk, endTerm: disk.term, clusterTime: this.nowMs++ }
   }
 
-  /** The rule. */
-  requireCurrent({ cluster, writes }: Pick<Disk, 'cluster' | 'writes'>): void {
+  /** The rule; and no cluster is ready below a revision that the backup destination shows. */
+  requireCurrent({ cluster, writes, revision }: Disk): void {
+    for (const shown of [...this.backups, ...this.records])
+      assert.ok(revision >= shown.revision, `${cluster} is ready below the revision of ${shown.name}`)
     for (const { name, writes: shown, isDamaged } of this.backups)
       assert.ok(
         isDamaged || (shown & ~writes & ~this.excused) === 0,
@@ -172,7 +207,9 @@ export class World {
     await keeper.beforeFounding(signal)
     for (;;) {
       const answer = await keeper.firstState(damaged, signal)
-      if (answer.action !== 'restore') return this.root(0)
+      if (answer.action === 'startEmpty')
+        return this.record(raised(this.root(0, true), answer.highest), 'empty')
+      assert.ok(answer.action === 'restore')
       const backup = answer.backup as SavedBackup
       if (backup.isDamaged) {
         damaged.set(backup.name, { ...backup, problem: 'damaged' })
@@ -180,13 +217,14 @@ export class World {
       }
       await keeper.succeed(backup, signal)
       const ancestry = { ...answer.ancestry, restoredMs: this.nowMs }
-      return {
+      const disk = {
         ...this.root(backup.writes),
         formerClusters: answer.formerClusters,
         ancestry,
         revision: answer.highest.revision + 100,
         isUnchanged: true,
       }
+      return this.record(disk, 'restored')
     }
   }
 
@@ -210,7 +248,7 @@ export class World {
   }
 
   /** Rejects with the reason for which the voter waits. */
-  async judge(disk: Disk): Promise<'current' | 'behind' | 'ended'> {
+  async judge(disk: Disk): Promise<Exclude<DiskVerdict, { data: 'outdated' }>> {
     const keeper = this.keeper(disk)
     const call = {
       clusterId: disk.cluster,
@@ -221,14 +259,14 @@ export class World {
     }
     const verdict = await keeper.judge(call)
     if (verdict.data === 'outdated') throw new Error(verdict.reason)
-    if (verdict.data === 'ended' || disk.endTerm !== disk.term) return verdict.data
-    return (await keeper.resume(call)) ? 'current' : 'ended'
+    if (verdict.data === 'ended' || disk.endTerm !== disk.term) return verdict
+    return (await keeper.resume(call)) ? { ...verdict, data: 'current' } : { data: 'ended' }
   }
 
   choose(chosen: string, over?: string): void {
     const choice = choiceOf(this.evidence, chosen, over)
     assert.ok('givenUp' in choice, 'the printed command is refused')
-    const states = [...this.backups, ...this.disks, ...(this.running ? [this.running] : [])]
+    const states = [this.backups, this.disks, this.running ?? [], this.missing ?? []].flat()
     const kept = states.reduce((all, { cluster, writes }) => (cluster === chosen ? all & writes : all), -1)
     for (const { cluster, writes } of states) if (cluster !== chosen) this.excused |= writes & ~kept
     this.files = [...this.files, { choice }]
@@ -236,7 +274,9 @@ export class World {
 
   /** Checks that the wait is needed, and returns the cluster of the command that its reason prints. */
   waits({ message }: Error): string | undefined {
-    if (message !== OUTAGE) assert.ok(!this.isOrdinary, `an operator is needed: ${message}`)
+    const hasOnlyUploads = this.backups.length === 0 && this.evidence.backups.length > 0
+    if (message !== OUTAGE && !hasOnlyUploads)
+      assert.ok(!this.isOrdinary, `an operator is needed: ${message}`)
     const chosen = /backup choose (\w+)/.exec(message)?.[1]
     this.seen = chosen === undefined ? 'wait' : 'fork'
     return chosen
@@ -264,12 +304,37 @@ const stopped =
 const withDisk = (at: number, event: (world: World, disk: Disk) => unknown): Event =>
   stopped((world) => world.disks[at] !== undefined && event(world, world.disks[at]))
 
+/** Deletes the marks that a waiting founder names, in a copy of the world. */
+async function acceptLoss(world: World, { message }: Error): Promise<void> {
+  const names = /delete (.+) to accept the loss/.exec(message)?.[1]
+  if (names === undefined) return
+  world.seen = 'missing'
+  const after = world.clone()
+  for (const name of names.split(', ')) after.remove(name)
+  const next = await after.found().catch(failure)
+  if (next instanceof Error)
+    assert.ok(
+      after.backups.some(({ isDamaged }) => isDamaged),
+      next.message,
+    )
+}
+
+/** A founding waits for a missing backup that a mark names, if any file shows that the mark is of its cluster name. */
+function requireMarked(world: World, disk: Disk): void {
+  const { missing, evidence, excused } = world
+  if (missing === undefined || !evidence.marks.some(({ backupMs }) => backupMs === missing.createdMs)) return
+  const shown = [...world.backups, ...world.records].filter(({ cluster }) => cluster === missing.cluster)
+  // A later backup has replaced it, and is passed over only if it is damaged.
+  if (shown.length === 0 || shown.some(({ createdMs }) => createdMs > missing.createdMs)) return
+  assert.equal(missing.writes & ~disk.writes & ~excused, 0, `it does not wait for ${missing.name}`)
+}
+
 async function found(world: World): Promise<unknown> {
   if (world.isEarlierBuild) return !world.isDown && world.run(world.foundAsEarlierBuild())
   const disk = await world.found().catch(failure)
   if (disk instanceof Error) {
     const chosen = world.waits(disk)
-    if (chosen === undefined) return
+    if (chosen === undefined) return acceptLoss(world, disk)
     const after = world.clone()
     after.choose(chosen)
     const next = await after.found().catch(failure)
@@ -278,6 +343,9 @@ async function found(world: World): Promise<unknown> {
     return
   }
   world.requireCurrent(disk)
+  if (disk.formerClusters === undefined)
+    assert.equal(world.evidence.backups.length, 0, 'it starts empty, unasked, beside backups of its name')
+  requireMarked(world, disk)
   world.seen = disk.formerClusters === undefined ? 'empty' : 'restore'
   return world.run(disk)
 }
@@ -303,27 +371,28 @@ async function comeBack(world: World, disk: Disk): Promise<unknown> {
     after.choose(chosen, /--over (\w+)/.exec(verdict.message)![1])
     const next = await after.judge(disk).catch(failure)
     return assert.doesNotMatch(
-      next instanceof Error ? next.message : next,
+      next instanceof Error ? next.message : next.data,
       /forked/,
       'the printed command ends the fork',
     )
   }
-  world.seen = verdict
-  if (verdict === 'behind') return assert.ok(!world.isOrdinary, 'the only voter waits')
-  if (verdict === 'ended')
+  world.seen = verdict.data
+  if (verdict.data === 'behind') return assert.ok(!world.isOrdinary, 'the only voter waits')
+  if (verdict.data === 'ended')
     return assert.equal(
       disk.writes & ~world.saved & ~world.excused,
       0,
       'a disk is given up with the only copy of a write',
     )
-  world.requireCurrent(disk)
+  const continued = raised(disk, verdict.highest)
+  world.requireCurrent(continued)
   // No backup shows what a later run of this cluster has written, but its disk may return.
-  return continueUnasked(world, disk)
+  return continueUnasked(world, continued)
 }
 
 /** Two runs of one cluster from the same state cannot be told apart: the later one counts. */
 function continueUnasked(world: World, disk: Disk): void {
-  for (const { cluster, writes } of [...world.backups, ...world.disks])
+  for (const { cluster, writes } of [world.backups, world.disks, world.missing ?? []].flat())
     if (cluster === disk.cluster) world.excused |= writes & ~disk.writes
   world.disks = world.disks.filter(
     (one) => one.cluster !== disk.cluster || one.clusterTime <= disk.clusterTime,
@@ -331,10 +400,13 @@ function continueUnasked(world: World, disk: Disk): void {
   world.run(disk)
 }
 
-function byOperator(world: World, disk: Disk): void {
+async function byOperator(world: World, disk: Disk): Promise<void> {
   world.isOrdinary = false
   world.excused |= (2 ** world.writeCount - 1) & ~disk.writes
-  world.run(disk)
+  if (world.isDown || world.isEarlierBuild) return world.run(disk)
+  const begun = world.record(raised(disk, await world.keeper().highest(signal)), 'requested')
+  world.requireCurrent(begun)
+  world.run(begun)
 }
 
 function expire(world: World, isExpired: (file: File, at: number) => boolean): boolean {
@@ -344,9 +416,34 @@ function expire(world: World, isExpired: (file: File, at: number) => boolean): b
 }
 
 function chooseSide(world: World, at: number): boolean {
-  const chosen = [...(forkIn(world.evidence, NAME) ?? '').matchAll(/cluster (c\d+)/g)][at]?.[1]
+  const chosen = [...(forkIn(world.evidence, NAME) ?? '').matchAll(/cluster (c\d+), up to/g)][at]?.[1]
   if (chosen === undefined || world.isDown) return false
   world.choose(chosen)
+  return true
+}
+
+async function retain(world: World, disk: Disk): Promise<boolean> {
+  if (world.isDown || world.isEarlierBuild) return false
+  const before = world.files.length
+  const hadFork = forkIn(world.evidence, NAME) !== undefined
+  const expected = await world.clone().found().catch(failure)
+  await world.keeper(disk).removeRecords({ clusterId: disk.cluster, signal })
+  await world.keeper(disk).tidy({ clusterId: disk.cluster, term: disk.term, signal })
+  const inherited = inheritedBy(disk, world.evidence)
+  const isManaged = ({ cluster, name, isDamaged }: SavedBackup) =>
+    !isDamaged && (cluster === disk.cluster || inherited.has(name))
+  const old = world.backups.filter(isManaged).slice(0, -1)
+  for (const { name, writes } of old)
+    assert.equal(writes & ~disk.writes & ~world.excused, 0, `retention deletes the writes of ${name}`)
+  expire(world, (file) => 'backup' in file && old.includes(file.backup))
+  if (hadFork && world.excused === 0) assert.ok(forkIn(world.evidence, NAME), 'retention hides a fork')
+  if (world.files.length === before) return false
+  if (expected instanceof Error) return true
+  assert.equal(
+    (await world.clone().found()).writes,
+    expected.writes,
+    'retention deletes what a founder would restore',
+  )
   return true
 }
 
@@ -368,21 +465,15 @@ export const EVENTS: Readonly<Record<string, Event>> = {
     world.running = world.appended(locked)
     return true
   }),
-  retention: running(async (world, disk) => {
-    if (world.isDown || world.isEarlierBuild) return false
-    const before = world.files.length
-    const hadFork = forkIn(world.evidence, NAME) !== undefined
-    await world.keeper(disk).tidy({ clusterId: disk.cluster, term: disk.term, signal })
-    const inherited = inheritedBy(disk, world.evidence)
-    const isManaged = ({ cluster, name, isDamaged }: SavedBackup) =>
-      !isDamaged && (cluster === disk.cluster || inherited.has(name))
-    const old = world.backups.filter(isManaged).slice(0, -1)
-    for (const { name, writes } of old)
-      assert.equal(writes & ~disk.writes & ~world.excused, 0, `retention deletes the writes of ${name}`)
-    expire(world, (file) => 'backup' in file && old.includes(file.backup))
-    if (hadFork && world.excused === 0) assert.ok(forkIn(world.evidence, NAME), 'retention hides a fork')
-    return world.files.length !== before
-  }),
+  retention: running(retain),
+  /** A cluster that the others count as lost still runs. */
+  'retention by the other side': (world) => {
+    const { cluster } = world.running ?? world.disks[0] ?? {}
+    const other = world.disks.find((disk) => disk.cluster !== cluster)
+    if (other === undefined || other.endTerm === other.term) return false
+    world.isOrdinary = false
+    return retain(world, other)
+  },
   'orderly stop': running((world, disk) => world.end(world.stop(disk))),
   'loss of all': running((world, disk) => world.end(disk)),
   founding: stopped(found),
@@ -405,6 +496,32 @@ export const EVENTS: Readonly<Record<string, Event>> = {
   },
   'choose one side': (world) => chooseSide(world, 0),
   'choose the other side': (world) => chooseSide(world, 1),
+  'choose the old disk': withDisk(1, async (world, disk) => {
+    const verdict = await world.clone().judge(disk).catch(failure)
+    const over = verdict instanceof Error ? /--over (\w+)/.exec(verdict.message)?.[1] : undefined
+    world.isOrdinary = false
+    return over !== undefined && world.choose(disk.cluster, over)
+  }),
+  /** Its record stays at the wrong one; its backups reach the right one. */
+  'a founding at a wrong or late destination': stopped((world) => {
+    world.isOrdinary = false
+    return !world.isEarlierBuild && world.run(world.root(0, true))
+  }),
+  'a backup of another deployment is uploaded': running((world) => {
+    if (world.isDown || world.isEarlierBuild || world.files.some((file) => 'upload' in file)) return false
+    const point = { cluster: 'foreign', createdMs: world.nowMs++, revision: 10_000, clusterTime: 1 }
+    world.files = [
+      ...world.files,
+      { upload: { ...point, name: 'upload', clusterName: NAME, isUploaded: true } },
+    ]
+    return true
+  }),
+  'the newest backup is missing': stopped((world) => {
+    if (world.missing !== undefined) return false
+    world.isOrdinary = false
+    world.missing = world.backups.at(-1)
+    return world.missing !== undefined && world.remove(world.missing.name)
+  }),
   'start empty': stopped((world) => byOperator(world, world.root(0))),
   recover: withDisk(0, (world, disk) =>
     byOperator(world, { ...world.root(disk.writes), revision: disk.revision + 100 }),
@@ -413,8 +530,12 @@ export const EVENTS: Readonly<Record<string, Event>> = {
     world.isOrdinary = false
     continueUnasked(world, disk)
   }),
-  'the oldest file expires': (world) => expire(world, (_, at) => at === 0),
-  'the marks expire': (world) => expire(world, (file) => !('backup' in file)),
+  'the oldest file expires': (world) => {
+    // With the records before it, which would only use up the depth of the enumeration.
+    const oldest = world.files.findIndex((file) => !('record' in file))
+    return expire(world, (_, at) => at <= oldest)
+  },
+  'the marks expire': (world) => expire(world, (file) => !('backup' in file || 'upload' in file)),
   'the newest backup is damaged': stopped((world) => {
     const newest = world.backups.at(-1)
     if (newest === undefined || newest.isDamaged) return false

@@ -1,0 +1,234 @@
+// What a founding records, and what it makes of a backup destination that is late, incomplete, copied or read-only.
+import assert from 'node:assert/strict'
+import { extname } from 'node:path'
+import { Readable } from 'node:stream'
+import { type TestContext, test } from 'node:test'
+import type { BackupOptions } from '../../../plugins/backup/options.ts'
+import type { Concord } from '../../../runtime/index.ts'
+import { testCluster } from '../../../runtime/testing/index.ts'
+import { memoryPlace } from './memory-place.ts'
+
+/** Simulated time runs on while files are read, so only the test's own time limit counts. */
+const LONG = { timeoutMs: 2 ** 31 - 1 }
+const refuse = (): Promise<never> => Promise.reject(new Error('access denied'))
+
+/** Clusters of one instance each, in simulated time. */
+async function fleetOf(t: TestContext) {
+  const place = memoryPlace()
+  const cluster = await testCluster({ nodes: 0, discovery: { expect: 1 } })
+  t.after(() => cluster.close())
+  const until = (condition: () => boolean | Promise<boolean>) => cluster.until(condition, LONG.timeoutMs)
+  const start = async (name: string, backup: BackupOptions = {}): Promise<Concord> =>
+    (
+      await cluster.start(
+        name,
+        {},
+        { plugins: { autopilot: true, backup: { place: () => place, ...backup } } },
+      )
+    ).db
+  /** Resolves with the order, or with the reason for which the instance waits. */
+  const outcome = async (db: Concord): Promise<string> => {
+    let reason: string | undefined
+    await until(async () => {
+      const { ready, waitsFor } = await db.status(LONG)
+      reason = /to be restored: |has forked/.test(waitsFor ?? '') ? waitsFor! : undefined
+      return ready || reason !== undefined
+    })
+    return reason ?? `${await db.get<string>('order', LONG)}`
+  }
+  const retire = async (name: string): Promise<void> => {
+    await cluster.stop(name)
+    cluster.remove(name)
+  }
+  /** A cluster makes a backup of each order, and is lost. Resolves with their names. */
+  const lostWith = async (orders: readonly string[], backup?: BackupOptions): Promise<string[]> => {
+    const db = await start(orders[0]!, backup)
+    const names: string[] = []
+    for (const order of orders) {
+      await db.put('order', order, LONG)
+      names.push((await db.backup.create(LONG)).name)
+    }
+    cluster.remove(orders[0]!)
+    return names
+  }
+  const files = (kind: string): string[] =>
+    [...place.files.keys()].filter((name) => name.startsWith(`concord_${kind}_`))
+  const upload = (db: Concord, name: string, bytes: Buffer) =>
+    cluster.settle(db.plugin('backup').receive(name, Readable.from([bytes]), t.signal))
+  return { place, cluster, until, start, outcome, retire, lostWith, files, upload }
+}
+
+test('a founding is not ready before it has recorded how it began, and then deletes the earlier record', async (t) => {
+  const { place, cluster, until, start, retire, files } = await fleetOf(t)
+  for (const kind of ['empty', 'restored', 'requested']) {
+    const readiness: boolean[] = []
+    place.before = async (name) => {
+      if (extname(name) === `.${kind}`) readiness.push((await cluster.node(kind).db.status()).ready)
+    }
+    await (await start(kind, kind === 'requested' ? { atFounding: 'empty' } : {})).ready(LONG)
+    assert.deepEqual(readiness, [false])
+    await until(
+      () =>
+        files('founding')
+          .map((name) => extname(name))
+          .join() === `.${kind}`,
+    )
+    await retire(kind)
+  }
+})
+
+for (const atFounding of ['restore', 'empty'] as const) {
+  test(`with atFounding ${atFounding}, a cluster starts at a read-only destination, and is unsafe until it is recorded`, async (t) => {
+    const { place, until, start, outcome, lostWith, files } = await fleetOf(t)
+    await lostWith(['paid'])
+    place.before = refuse
+    const db = await start('next', { atFounding })
+    assert.equal(await outcome(db), atFounding === 'empty' ? 'undefined' : 'paid')
+    const { unsafe, clusterId } = await db.status()
+    assert.match(unsafe.join(), /not recorded in memory: .*access denied/)
+    place.before = () => undefined
+    await until(async () => !(await db.status()).unsafe.join().includes('not recorded'))
+    assert.ok(files('founding').some((name) => name.includes(clusterId)))
+  })
+}
+
+test('a requested empty start goes on beside a destination that never answers', async (t) => {
+  const { place, start } = await fleetOf(t)
+  place.list = () => new Promise(() => undefined)
+  const db = await start('next', { atFounding: 'empty' })
+  await db.ready({ timeoutMs: 60_000 })
+  assert.match((await db.status()).unsafe.join(), /not recorded in memory: no answer/)
+})
+
+test('a history that began at a wrong destination supersedes nothing, also after another founding and without records', async (t) => {
+  const { place, start, outcome, lostWith } = await fleetOf(t)
+  await lostWith(['paid'])
+  const wrong = memoryPlace()
+  await lostWith(['first'], { place: () => wrong })
+  const [name] = await lostWith(['second'], { place: () => wrong })
+  place.files.set(name!, wrong.files.get(name!)!)
+  assert.match(await outcome(await start('next')), /has forked/)
+})
+
+test('an upload holds up no restart, and is neither restored nor ignored by a founder that has nothing else', async (t) => {
+  const { place, cluster, start, outcome, lostWith, files, upload } = await fleetOf(t)
+  await (await start('moved')).put('order', 'paid', LONG)
+  cluster.crash('moved')
+  const there = memoryPlace()
+  const [name] = await lostWith(['open'], { place: () => there })
+  const moved = await start('moved')
+  await moved.ready(LONG)
+  await upload(moved, name!, there.files.get(name!)!)
+  cluster.crash('moved')
+  assert.equal(await outcome(await start('moved')), 'paid')
+  cluster.remove('moved')
+  const next = await start('next')
+  assert.match(await outcome(next), /was uploaded.*backup restore concord_backup_/)
+  // As if the backup had been copied there.
+  place.files.delete(files('upload')[0]!)
+  assert.equal(await next.get('order', LONG), 'open')
+})
+
+for (const order of ['paid', 'open']) {
+  test(`a founder waits for the only backup of the former cluster until ${order === 'paid' ? 'it is back' : 'its marks are deleted'}`, async (t) => {
+    const { place, start, outcome, retire, lostWith, files } = await fleetOf(t)
+    await lostWith(['open'])
+    await (await start('second')).put('order', 'paid', LONG)
+    await retire('second')
+    const last = files('backup').at(-1)!
+    const bytes = place.files.get(last)!
+    place.files.delete(last)
+    const next = await start('next')
+    const reason = await outcome(next)
+    assert.ok(reason.includes(last), reason)
+    if (order === 'paid') place.files.set(last, bytes)
+    else for (const name of /delete (.+) to accept/.exec(reason)![1]!.split(', ')) place.files.delete(name)
+    assert.equal(await next.get('order', LONG), order)
+  })
+}
+
+test('a backup that its own cluster gets back by an upload is restored', async (t) => {
+  const { place, cluster, start, outcome, upload } = await fleetOf(t)
+  const db = await start('first')
+  await db.put('order', 'paid', LONG)
+  const { name } = await db.backup.create(LONG)
+  const bytes = place.files.get(name)!
+  place.files.delete(name)
+  await upload(db, name, bytes)
+  cluster.remove('first')
+  assert.equal(await outcome(await start('next')), 'paid')
+})
+
+test('an unreadable backup holds up a founder only if it is the newest, whatever the file times', async (t) => {
+  const { place, cluster, start, outcome, lostWith } = await fleetOf(t)
+  const names = await lostWith(['open', 'paid'])
+  const plain = { ...place }
+  place.list = async () => (await plain.list()).map((file, at) => ({ ...file, modifiedMs: 1000 - at }))
+  for (const [at, expected] of [/^paid$/, /the key is disabled/].entries()) {
+    place.read = (name, range) => {
+      if (name === names[at]) throw new Error('the key is disabled')
+      return plain.read(name, range)
+    }
+    assert.match(await outcome(await start(`next${at}`)), expected)
+    cluster.remove(`next${at}`)
+  }
+})
+
+for (const step of ['header', 'download', 'drill']) {
+  const title =
+    step === 'drill'
+      ? 'a drill keeps its download although a newer backup replaces it'
+      : `a backup that is replaced before its ${step} is read is no failure`
+  test(title, async (t) => {
+    const { place, start, outcome, lostWith } = await fleetOf(t)
+    const [older, newer] = (await lostWith(['open', 'paid'])) as [string, string]
+    const bytes = place.files.get(newer)!
+    place.files.delete(newer)
+    const read = place.read.bind(place)
+    const replace = (): unknown => place.files.set(newer, bytes).delete(older)
+    place.read = async function* (name, range) {
+      // Earlier readers fail, so that the founder knows no header yet.
+      if (step === 'header' && (await (await started).status()).role !== 'leader') await refuse()
+      if (step === (range === undefined ? 'download' : 'header')) replace()
+      yield* read(name, range)
+      if (range === undefined) replace()
+    }
+    const started = start('next', step === 'drill' ? { atFounding: 'drill' } : {})
+    assert.equal(await outcome(await started), step === 'drill' ? 'open' : 'paid')
+  })
+}
+
+test('a founder waits if the chosen cluster has no backup, and restores the other once that is chosen', async (t) => {
+  const { place, cluster, start, outcome, lostWith } = await fleetOf(t)
+  const old = await start('old')
+  await old.ready(LONG)
+  const { name } = await old.backup.create(LONG)
+  await old.put('order', 'open')
+  cluster.crash('old')
+  await lostWith(['paid'])
+  place.files.delete(name)
+  const chooseAsPrinted = async (db: Concord): Promise<Concord> => {
+    const [, id, over] = /backup choose ([\w-]+)(?: --over ([\w-]+))?/.exec(await outcome(db))!
+    await cluster.settle(db.plugin('backup').choose(id!, over))
+    return db
+  }
+  await chooseAsPrinted(await start('old'))
+  cluster.remove('old')
+  const next = await start('next')
+  assert.match(await outcome(next), /which has no backup/)
+  assert.equal(await (await chooseAsPrinted(next)).get('order', LONG), 'paid')
+})
+
+test('retention deletes a backup from more than 100 foundings ago, although all between are gone', async (t) => {
+  const { until, start, retire, lostWith, files } = await fleetOf(t)
+  const [first] = await lostWith(['paid'])
+  for (let life = 0; life < 104; life++) {
+    await (await start(`n${life}`, { keepCount: 1, keepDays: 0 })).put('life', life, LONG)
+    await retire(`n${life}`)
+  }
+  const last = await start('last')
+  await last.ready(LONG)
+  assert.ok((await last.backup.cleanup({ keepCount: 1, ...LONG })).removed.includes(first!))
+  assert.equal(files('backup').length, 1)
+  await until(() => files('founding').length === 1)
+})
