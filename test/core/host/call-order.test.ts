@@ -261,7 +261,7 @@ test('an invalid declaration names its field, and holds up no write', async (t) 
 })
 
 test('close() finishes a put that waits for a hook', async (t) => {
-  const setup = ({ hooks }: Context) => hooks.write.tap(async () => void (await setTimeout(20)))
+  const setup = ({ hooks }: Context) => hooks.write.tap(() => setTimeout(20, undefined))
   const db = await nodeWith(t, {}, {
     use: [pluginOf({}, 'slow', { setup })],
     plugins: { slow: true },

@@ -70,7 +70,7 @@ const sample = pluginOf(operations, 'sample', { setup: (ctx: Context) => ctx })
 
 async function start(t: TestContext, more: object = {}, seed = 1) {
   const plugins = { sample: true, query: true, coordination: true, ...more }
-  const cluster = await testCluster({ nodes: 3, seed, config: { use: [sample], plugins } as never })
+  const cluster = await testCluster({ nodes: 3, seed, config: { use: [sample], plugins } })
   atEnd(t, () => cluster.close())
   const leader = await cluster.leader()
   const [follower, third] = cluster.nodes.filter(({ name }) => name !== leader.name)
@@ -98,7 +98,7 @@ for (const seed of seeds(40, 4)) {
       if (kind === 2) return set(100, db.put(key, 100))
       if (kind === 3) return set(next(model.get(key)), db.increment(key))
       if (kind === 4) return set(50, db.txn({ success: [{ op: 'put', key, value: 50 }] }))
-      if (kind === 5) return below(2) ? db.putMany([]) : assert.rejects(db.put(key, (() => {}) as never))
+      if (kind === 5) return below(2) ? db.putMany([]) : assert.rejects(db.put(key, () => {}))
       if (kind > 6)
         return set(next(model.get(from)), call(db, names[below(names.length)]!, { key, from, ms: below(6) }))
       for (const last of '01') model.delete(key.slice(0, 2) + last)
