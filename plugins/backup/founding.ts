@@ -102,7 +102,7 @@ export async function keepState(ctx: Context, config: BackupConfig, backups: Bac
   recorder.watch()
   backups.saveTime = new SaveTime(ctx)
   removeLeftovers(ctx, backups, keeper, () => originOf(ctx))
-  if (config.schedule === undefined)
+  if (config.schedule === undefined && config.afterChangeMs === undefined)
     ctx.unsafe('no schedule: if all instances are killed, every write since the newest backup is lost')
   ctx.metrics.gauge({
     name: 'founding_age',

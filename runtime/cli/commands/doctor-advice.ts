@@ -35,6 +35,7 @@ interface BackupReport {
   readonly place?: string
   readonly lastGood?: string | null
   readonly next?: string
+  readonly afterChange?: object
 }
 
 /** As in the alert for a stale backup: a day, and time to make one. */
@@ -173,13 +174,15 @@ function checkBackups(running: Running): Advice[] {
   // A node looks for earlier backups when it has become ready.
   const nowMs = ownState(running)?.wallMs
   if (!status.ready || nowMs === undefined || 'isDrill' in report) return []
-  const { lastGood } = report
+  const { lastGood, afterChange } = report
+  const last =
+    afterChange === undefined ? 'the last' : 'afterChangeMs keeps only three backups; the last other one'
   const isRecent = typeof lastGood === 'string' && nowMs - Date.parse(lastGood) <= BACKUP_HOURS * HOUR_MS
   return [
     {
       ...about,
       result: adviceUnless(isRecent),
-      found: `no schedule; the last that ${status.node.name} knows of: ${lastGood ?? 'none'}`,
+      found: `no schedule; ${last} that ${status.node.name} knows of: ${lastGood ?? 'none'}`,
       next: 'set plugins.backup.schedule, unless a job of your own creates the backups',
     },
   ]

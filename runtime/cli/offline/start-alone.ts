@@ -86,7 +86,11 @@ async function configFor(cli: Cli, plugin: string): Promise<ResolvedConfig> {
   const off = SERVERS.filter((name) => !needed.has(name))
   const switches = Object.fromEntries(off.map((name) => [pluginSwitch(name).variable!, 'false']))
   if (definitions[plugin] === undefined) switches[pluginSwitch(plugin).variable!] = 'true'
-  return configOfNode(cli, switches)
+  const config = await configOfNode(cli, switches)
+  const { backup } = config.plugins
+  if (!backup) return config
+  // A backup after a change would save the state from before the restore, and could delete the backup that is to be restored.
+  return { ...config, plugins: { ...config.plugins, backup: { ...backup, afterChangeMs: undefined } } }
 }
 
 async function identityIn(dir: string): Promise<Identity | undefined> {

@@ -10,6 +10,7 @@ import { CONTROL } from '../../../core/store/internal.ts'
 import type { Concord } from '../../../runtime/index.ts'
 import type { OpenNode } from '../../../runtime/open/embedded-node.ts'
 import { stopSystemClock } from '../../support/clock.ts'
+import { commands } from '../../support/cli/command.ts'
 import { localCluster } from '../../support/local-cluster.ts'
 import { fileNode, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
@@ -38,6 +39,7 @@ test('with 1 MB, losing all nodes soon after their leader costs at most 3 s of w
   const cluster = await localCluster(t, names, { plugins: { autopilot: true, backup } })
   const nodes = await cluster.startAll()
   await Promise.all(Array.from({ length: 1000 }, (_, at) => nodes[0]!.put(`${at}`, randomBytes(1000))))
+  assert.doesNotMatch((await nodes[0]!.status()).unsafe.join(), /no schedule/)
   await writeFor(nodes[0]!, 1500)
   const roles = await Promise.all(nodes.map(async (db) => (await db.status()).role))
   await fail(nodes.splice(roles.indexOf('leader'), 1)[0]!)
@@ -85,4 +87,20 @@ test('a single node deletes the partial files of its killed backups, and no othe
   await until('the partial file is deleted', () => !readdirSync(dir).includes(own))
   await second.close()
   assert.ok(readdirSync(dir).includes(other))
+})
+
+test('doctor still advises a schedule, and a restore with no node running makes and deletes no backup', async (t) => {
+  const [cwd, dir] = [await temporary(t), await temporary(t)]
+  const config = { plugins: { backup: { dir, afterChangeMs: 100 } } }
+  await writeFile(join(cwd, 'concord.config.json'), JSON.stringify(config))
+  const run = commands(t, cwd)
+  const db = await fileNode(t, cwd, config)
+  await until('a backup', async () => (await madeBy(db)) > 0)
+  assert.match((await run(['doctor', '-o', 'json'])).stdout, /no schedule; afterChangeMs keeps only three/)
+  const { name } = (await db.backup.list())[0]!
+  await db.close()
+  const before = readdirSync(dir)
+  const { code, stderr } = await run(['backup', 'restore', name, '--yes'])
+  assert.equal(code, 0, stderr)
+  assert.deepEqual(readdirSync(dir), before)
 })
