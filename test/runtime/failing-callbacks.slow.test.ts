@@ -94,6 +94,26 @@ test('async reports of a plugin are logged, and an async compress tap refuses th
   await assert.rejects(db.put('key', 1), { code: 'PLUGIN_FAILED', message: /returned a promise/ })
 })
 
+test('a line of a plugin in unsafe comes and goes, and a function that fails loses only its own', async (t) => {
+  let danger: string | undefined
+  const plugin = definePlugin({
+    name: 'late',
+    version: '1.0.0',
+    apiVersion: 1,
+    setup(ctx) {
+      ctx.unsafe(fail as never)
+      ctx.unsafe(() => danger)
+    },
+  })
+  const { db, failures } = await opened(t, { use: [plugin], plugins: { late: true } } as Config)
+  const lines = async (): Promise<string[]> => (await db.status()).unsafe.filter((line) => line.startsWith('plugins.'))
+  danger = 'no spare'
+  assert.deepEqual(await lines(), ['plugins.late: no spare'])
+  danger = undefined
+  assert.deepEqual(await lines(), [])
+  assert.match(failures.join(), /unsafe/)
+})
+
 test('the error of a callback of a session store becomes a warning', async (t) => {
   const { db } = await opened(t, {})
   const warning = new Promise((resolve) => t.mock.method(process, 'emitWarning', resolve))

@@ -1,0 +1,167 @@
+// Revisions and fencing tokens rise above those of every cluster that the backup destination shows.
+import assert from 'node:assert/strict'
+import { type TestContext, test } from 'node:test'
+import type { BackupOptions } from '../../../plugins/backup/options.ts'
+import type { Concord } from '../../../runtime/index.ts'
+import { testCluster } from '../../../runtime/testing/index.ts'
+import { untilEnd } from '../event-stream/store.ts'
+import { memoryPlace } from './memory-place.ts'
+
+/** Simulated time runs on while files are read, so only the test's own time limit counts. */
+const LONG = { timeoutMs: 2 ** 31 - 1 }
+
+function assertAbove(revision: number, floor: number): void {
+  assert.ok(revision > floor, `${revision} is not above ${floor}`)
+}
+
+/** The instances `old` have founded a cluster, and made a backup in which the order is open. */
+async function fleetOf(t: TestContext, expect = 1) {
+  const place = memoryPlace()
+  const cluster = await testCluster({ nodes: 0, discovery: { expect } })
+  t.after(() => cluster.close())
+  const db = (name: string): Concord => cluster.node(name).db
+  const start = async (names: readonly string[], options: BackupOptions = {}): Promise<Concord> => {
+    const backup = { place: () => place, ...options }
+    const plugins = { autopilot: { promoteAfterMs: 0 }, backup, 'event-stream': true }
+    await Promise.all(names.map((name) => cluster.start(name, {}, { plugins })))
+    return db(names[0]!)
+  }
+  const crash = (names: readonly string[]): void => names.forEach((name) => cluster.crash(name))
+  const write = async (name: string): Promise<number> => (await db(name).put('job', name, LONG)).revision
+  /** Founds a second cluster, which makes a backup and is lost. Resolves with its last status. */
+  const stray = async (work: (second: Concord) => Promise<unknown> = (second) => second.ready(LONG)) => {
+    const names = ['x', 'y', 'z'].slice(0, expect)
+    const second = await start(names)
+    await work(second)
+    await second.backup.create(LONG)
+    await write('x')
+    const status = await second.status()
+    for (const name of names) cluster.remove(name)
+    return status
+  }
+  const old = ['a', 'b', 'c'].slice(0, expect)
+  const first = await start(old)
+  const opened = await first.put('order', 'open', LONG)
+  await first.backup.create(LONG)
+  const { clusterId } = await first.status()
+  /** For an instance that gets no verdict. */
+  const unanswered: BackupOptions = { place: () => ({ ...place, list: () => new Promise(() => undefined) }) }
+  return { place, cluster, db, start, crash, write, stray, old, opened, clusterId, unanswered }
+}
+
+test('the older side skips revisions once, and keeps its keys, history and watches', async (t) => {
+  const { cluster, db, start, crash, write, stray, old, opened } = await fleetOf(t)
+  const paid = await db('a').put('order', 'paid')
+  crash(old)
+  const { revision } = await stray()
+  const back = await start(old)
+  await back.ready(LONG)
+  assertAbove((await back.status()).revision, revision)
+  assert.equal((await back.getEntry('order'))?.revision, paid.revision)
+  await back.put('order', 'sent')
+  const { changes } = await back.history({ key: 'order' })
+  assert.deepEqual(changes.map(({ value }) => value), ['sent', 'paid', 'open'])
+  const watched = async (after: number): Promise<unknown[]> => {
+    const batches = await untilEnd(back, { after })
+    return batches.flatMap((batch) => batch.changes.map(({ value }) => value))
+  }
+  await back.put('end', 'end')
+  assert.deepEqual(await cluster.settle(watched(opened.revision)), ['paid', 'sent', 'end'])
+  await assert.rejects(cluster.settle(watched(revision)), { code: 'REVISION_UNKNOWN' })
+
+  for (const end of [async () => crash(old), () => cluster.stop('a')]) {
+    const before = await write('a')
+    await end()
+    await start(old)
+    assertAbove(before + 100, await write('a'))
+  }
+})
+
+test('a last voter skips revisions when it takes its end back', async (t) => {
+  const { cluster, db, start, crash, write, old, clusterId } = await fleetOf(t)
+  crash(old)
+  const second = await start(['x'])
+  await second.backup.create(LONG)
+  cluster.partition(old, ['x'])
+  await start(old, { place: memoryPlace })
+  await write('a')
+  await cluster.stop('a')
+  const revision = await write('x')
+  cluster.remove('x')
+  await start(old)
+  assertAbove(await write('a'), revision)
+  assert.equal((await db('a').status()).clusterId, clusterId)
+})
+
+test('writes that have waited for a choice get higher revisions, while a member stays down', async (t) => {
+  const { cluster, db, start, crash, write, stray, old, clusterId } = await fleetOf(t, 3)
+  await db('a').put('order', 'paid')
+  crash(old)
+  const other = await stray((second) => second.put('order', 'cancelled', LONG))
+  const back = await start(['a', 'b'])
+  const writes = ['a', 'b'].map(write)
+  await cluster.until(async () => /has forked/.test((await back.status()).waitsFor ?? ''), LONG.timeoutMs)
+  await cluster.settle(back.plugin('backup').choose(clusterId, other.clusterId))
+  for (const revision of await Promise.all(writes)) assertAbove(revision, other.revision)
+  assert.equal(await back.get('order'), 'paid')
+})
+
+test('a follower that cannot read the backups is neither ready nor served before the skip', async (t) => {
+  const { db, start, crash, write, stray, old, unanswered } = await fleetOf(t, 3)
+  crash(old)
+  const { revision } = await stray()
+  await start(['c'], unanswered)
+  const atReady = db('c').ready(LONG).then(async () => (await db('c').status()).revision)
+  const written = write('c')
+  await start(['a', 'b'])
+  for (const found of await Promise.all([atReady, written])) assertAbove(found, revision)
+})
+
+test('the next leader skips revisions if the first one dies before it has', async (t) => {
+  const { cluster, db, start, crash, write, stray, old, unanswered } = await fleetOf(t, 3)
+  crash(old)
+  const { revision } = await stray()
+  await start(['c'], unanswered)
+  await start(['a', 'b'])
+  while ((await db('c').status()).leader === null) await cluster.advance(5)
+  const [leader, other] = (await db('a').status()).role === 'leader' ? ['a', 'b'] : ['b', 'a']
+  assertAbove(revision, (await db(leader).status()).revision)
+  crash([leader])
+  for (const found of await Promise.all([other, 'c'].map(write))) assertAbove(found, revision)
+})
+
+test('a skip is no write, so it makes no fork', async (t) => {
+  const { cluster, db, start, crash, stray, old } = await fleetOf(t)
+  await db('a').put('order', 'paid')
+  crash(old)
+  await (await start(['idle'])).backup.create(LONG)
+  crash(['idle'])
+  const { revision } = await stray()
+  const skipped = await (await start(['idle'])).backup.create(LONG)
+  assertAbove(skipped.revision, revision)
+  cluster.remove('idle')
+  const back = await start(old)
+  assert.equal(await back.get('order', LONG), 'paid')
+  assertAbove((await back.status()).revision, skipped.revision)
+})
+
+test('a cluster that starts empty on request begins above the backups of its name', async (t) => {
+  const { start, crash, write, stray, old } = await fleetOf(t)
+  crash(old)
+  const { revision } = await stray()
+  const empty = await start(['new'], { atFounding: 'empty' })
+  assertAbove(await write('new'), revision)
+  assert.equal(await empty.get('order'), undefined)
+})
+
+test('a cluster that restarts before its first restore still restores', async (t) => {
+  const { cluster, place, start, crash, stray, old } = await fleetOf(t)
+  crash(old)
+  await stray()
+  const list = t.mock.method(place, 'list', () => Promise.reject(new Error('access denied')))
+  const next = await start(['new'])
+  await cluster.until(async () => /restored: .*access denied/.test((await next.status()).waitsFor ?? ''), LONG.timeoutMs)
+  crash(['new'])
+  list.mock.restore()
+  assert.equal(await (await start(['new'])).get('order', LONG), 'open')
+})
