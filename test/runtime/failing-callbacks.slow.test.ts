@@ -106,7 +106,8 @@ test('a line of a plugin in unsafe comes and goes, and a function that fails los
     },
   })
   const { db, failures } = await opened(t, { use: [plugin], plugins: { late: true } } as Config)
-  const lines = async (): Promise<string[]> => (await db.status()).unsafe.filter((line) => line.startsWith('plugins.'))
+  const lines = async (): Promise<string[]> =>
+    (await db.status()).unsafe.filter((line) => line.startsWith('plugins.'))
   danger = 'no spare'
   assert.deepEqual(await lines(), ['plugins.late: no spare'])
   danger = undefined

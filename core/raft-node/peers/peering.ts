@@ -64,7 +64,9 @@ export interface PeeringNode extends WatchedNode {
 }
 
 /** What a node knows of the end of its cluster (runtime/open/managed/end-watch.ts). */
-type ClusterEnd = Pick<Network, 'abstains' | 'staysFollower' | 'isBelowFloor' | 'waitsFor'>
+type ClusterEnd = Pick<Network, 'abstains' | 'staysFollower' | 'isBelowFloor' | 'waitsFor'> & {
+  readonly mayBeBelowFloor: boolean
+}
 
 export interface PeeringParts {
   readonly transport: Transport
@@ -397,7 +399,8 @@ export class Peering implements Network, TransportHandlers {
       case 'who':
         return {
           ...this.#bootstrap.describe(),
-          ...(this.#parts.otherClusters?.isSurvivor && { isSurvivor: true }),
+          ...(this.#parts.otherClusters?.isSurvivor &&
+            this.#end?.mayBeBelowFloor !== true && { isSurvivor: true }),
         }
       case 'accept':
         await this.#bootstrap.accept(request.founding)

@@ -92,6 +92,11 @@ export class EndWatch {
     return this.#verdict?.data === 'behind' || this.#lacksFloor
   }
 
+  /** Then a returning member must not rely on this node in place of a verdict: it would lead without the floor. */
+  get mayBeBelowFloor(): boolean {
+    return this.#isUnjudged || this.#lacksFloor || this.isBelowFloor
+  }
+
   get isBelowFloor(): boolean {
     return this.#floor.isBelow
   }

@@ -14,6 +14,11 @@ function assertAbove(revision: number, floor: number): void {
   assert.ok(revision > floor, `${revision} is not above ${floor}`)
 }
 
+async function backUp(db: Concord): Promise<{ readonly revision: number }> {
+  await db.ready(LONG)
+  return db.backup.create(LONG)
+}
+
 /** The instances `old` have founded a cluster, and made a backup in which the order is open. */
 async function fleetOf(t: TestContext, expect = 1) {
   const place = memoryPlace()
@@ -29,11 +34,11 @@ async function fleetOf(t: TestContext, expect = 1) {
   const crash = (names: readonly string[]): void => names.forEach((name) => cluster.crash(name))
   const write = async (name: string): Promise<number> => (await db(name).put('job', name, LONG)).revision
   /** Founds a second cluster, which makes a backup and is lost. Resolves with its last status. */
-  const stray = async (work: (second: Concord) => Promise<unknown> = (second) => second.ready(LONG)) => {
+  const stray = async (work?: (second: Concord) => Promise<unknown>) => {
     const names = ['x', 'y', 'z'].slice(0, expect)
     const second = await start(names)
-    await work(second)
-    await second.backup.create(LONG)
+    await work?.(second)
+    await backUp(second)
     await write('x')
     const status = await second.status()
     for (const name of names) cluster.remove(name)
@@ -60,7 +65,10 @@ test('the older side skips revisions once, and keeps its keys, history and watch
   assert.equal((await back.getEntry('order'))?.revision, paid.revision)
   await back.put('order', 'sent')
   const { changes } = await back.history({ key: 'order' })
-  assert.deepEqual(changes.map(({ value }) => value), ['sent', 'paid', 'open'])
+  assert.deepEqual(
+    changes.map(({ value }) => value),
+    ['sent', 'paid', 'open'],
+  )
   const watched = async (after: number): Promise<unknown[]> => {
     const batches = await untilEnd(back, { after })
     return batches.flatMap((batch) => batch.changes.map(({ value }) => value))
@@ -80,8 +88,7 @@ test('the older side skips revisions once, and keeps its keys, history and watch
 test('a last voter skips revisions when it takes its end back', async (t) => {
   const { cluster, db, start, crash, write, old, clusterId } = await fleetOf(t)
   crash(old)
-  const second = await start(['x'])
-  await second.backup.create(LONG)
+  await backUp(await start(['x']))
   cluster.partition(old, ['x'])
   await start(old, { place: memoryPlace })
   await write('a')
@@ -111,7 +118,9 @@ test('a follower that cannot read the backups is neither ready nor served before
   crash(old)
   const { revision } = await stray()
   await start(['c'], unanswered)
-  const atReady = db('c').ready(LONG).then(async () => (await db('c').status()).revision)
+  const atReady = db('c')
+    .ready(LONG)
+    .then(async () => (await db('c').status()).revision)
   const written = write('c')
   await start(['a', 'b'])
   for (const found of await Promise.all([atReady, written])) assertAbove(found, revision)
@@ -134,10 +143,10 @@ test('a skip is no write, so it makes no fork', async (t) => {
   const { cluster, db, start, crash, stray, old } = await fleetOf(t)
   await db('a').put('order', 'paid')
   crash(old)
-  await (await start(['idle'])).backup.create(LONG)
+  await backUp(await start(['idle']))
   crash(['idle'])
   const { revision } = await stray()
-  const skipped = await (await start(['idle'])).backup.create(LONG)
+  const skipped = await backUp(await start(['idle']))
   assertAbove(skipped.revision, revision)
   cluster.remove('idle')
   const back = await start(old)
@@ -160,7 +169,10 @@ test('a cluster that restarts before its first restore still restores', async (t
   await stray()
   const list = t.mock.method(place, 'list', () => Promise.reject(new Error('access denied')))
   const next = await start(['new'])
-  await cluster.until(async () => /restored: .*access denied/.test((await next.status()).waitsFor ?? ''), LONG.timeoutMs)
+  await cluster.until(
+    async () => /restored: .*access denied/.test((await next.status()).waitsFor ?? ''),
+    LONG.timeoutMs,
+  )
   crash(['new'])
   list.mock.restore()
   assert.equal(await (await start(['new'])).get('order', LONG), 'open')
