@@ -132,7 +132,7 @@ export class EndWatch {
   attach(node: RaftNode): void {
     const { identity, firstState, logger } = this.#parts
     this.#node = node
-    this.#floor = new RevisionFloor(this.#parts, node)
+    this.#floor = firstState.floor = new RevisionFloor(this.#parts, node)
     this.#isReturning = identity.clusterId !== '' && firstState.keeper?.end?.judge !== undefined
     // A leader begins its term with an entry, so a log that still ends in this term has no later write.
     if (identity.endTerm !== node.consensus.durable.term) return

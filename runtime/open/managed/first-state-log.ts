@@ -1,4 +1,4 @@
-/** The log of a member whose cluster may await its first state: every read and write also waits for that. */
+/** The log of a member whose cluster may await its first state: every read and write also waits for that, and for the floor of its revisions. */
 import type { Consistency } from '../../../core/api/types.ts'
 import type { FirstState } from './first-state.ts'
 import type { AdminRequest, AdminResult } from '../../../core/node/admin.ts'
@@ -22,7 +22,7 @@ export class FirstStateLog extends CatchUpLog {
   }
 
   override canReadNow(consistency: Consistency): boolean {
-    return !this.#state.isAwaited && super.canReadNow(consistency)
+    return !this.#state.isAwaited && this.#floorOf(consistency) === 0 && super.canReadNow(consistency)
   }
 
   override async readPoint(
@@ -32,9 +32,13 @@ export class FirstStateLog extends CatchUpLog {
   ): Promise<ReadPoint> {
     // First, because a node without a leader has a better reason to give.
     const point = await super.readPoint(consistency, minRevision, deadline)
-    if (!this.#state.isAwaited) return point
+    if (!this.#state.isAwaited && this.#floorOf(consistency) === 0) return point
     await this.#state.wait(deadline)
-    return super.readPoint(consistency, minRevision, deadline)
+    return super.readPoint(consistency, Math.max(minRevision, this.#floorOf(consistency)), deadline)
+  }
+
+  #floorOf(consistency: Consistency): number {
+    return consistency === 'eventual' ? 0 : (this.#state.floor?.awaitedRevision ?? 0)
   }
 
   /** Does not wait for the first state, whose restore may need a change of the members. */

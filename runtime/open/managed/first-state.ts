@@ -75,6 +75,8 @@ export interface FirstStatePorts {
 }
 
 export class FirstState implements StateKeeping {
+  /** See revision-floor.ts. Set before the node starts, if a plugin manages the members. */
+  floor: { readonly awaitedRevision: number } | undefined
   readonly #ports: FirstStatePorts
   #plugin: KeepingPlugin | undefined
   #isPresent = false

@@ -2,7 +2,7 @@
  * Keeps fencing tokens rising when a cluster continues from its disks, although a saved state has a higher revision: another
  * cluster of its name has run meanwhile. That revision is the floor; end-watch.ts gets it from the keeper.
  *
- * A node below the floor is not ready, and passes no command to the log. As leader it also refuses the calls of its followers, so
+ * A node below the floor is not ready, and holds its writes and linearizable reads. As leader it also refuses those of its followers, so
  * those that know no floor wait, too. It appends one command itself: a restore of nothing, which skips revisions as a founding does.
  *
  * Nothing is stored. After a crash the keeper names the floor again, and a cluster that has skipped is above it.
@@ -55,6 +55,11 @@ export class RevisionFloor {
 
   get isBelow(): boolean {
     return this.#floor !== undefined && this.#node.machine.revision < this.#floor.revision
+  }
+
+  /** The revision that a read has to wait for; 0 unless the node is below the floor. */
+  get awaitedRevision(): number {
+    return this.isBelow ? this.#floor!.revision : 0
   }
 
   /** Completes "waits for"; undefined unless only the floor holds the node back. */
