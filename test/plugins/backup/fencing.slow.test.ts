@@ -49,9 +49,12 @@ async function fleetOf(t: TestContext, expect = 1) {
   const opened = await first.put('order', 'open', LONG)
   await first.backup.create(LONG)
   const { clusterId } = await first.status()
-  /** For an instance that gets no verdict. */
-  const unanswered: BackupOptions = { place: () => ({ ...place, list: () => new Promise(() => undefined) }) }
-  return { place, cluster, db, start, crash, write, stray, old, opened, clusterId, unanswered }
+  const { promise: answered, resolve: answer } = Promise.withResolvers<void>()
+  /** For an instance that gets no verdict before `answer` is called. */
+  const unanswered: BackupOptions = {
+    place: () => ({ ...place, list: () => answered.then(() => place.list()) }),
+  }
+  return { place, cluster, db, start, crash, write, stray, old, opened, clusterId, unanswered, answer }
 }
 
 test('the older side skips revisions once, and keeps its keys, history and watches', async (t) => {
@@ -127,7 +130,7 @@ test('a follower that cannot read the backups is neither ready nor served before
 })
 
 test('the next leader skips revisions if the first one dies before it has', async (t) => {
-  const { cluster, db, start, crash, write, stray, old, unanswered } = await fleetOf(t, 3)
+  const { cluster, db, start, crash, write, stray, old, unanswered, answer } = await fleetOf(t, 3)
   crash(old)
   const { revision } = await stray()
   await start(['c'], unanswered)
@@ -136,7 +139,10 @@ test('the next leader skips revisions if the first one dies before it has', asyn
   const [leader, other] = (await db('a').status()).role === 'leader' ? ['a', 'b'] : ['b', 'a']
   assertAbove(revision, (await db(leader).status()).revision)
   crash([leader])
-  for (const found of await Promise.all([other, 'c'].map(write))) assertAbove(found, revision)
+  const writes = [other, 'c'].map(write)
+  await cluster.advance(10_000)
+  answer()
+  for (const found of await Promise.all(writes)) assertAbove(found, revision)
 })
 
 test('a skip is no write, so it makes no fork', async (t) => {
