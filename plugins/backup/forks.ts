@@ -8,6 +8,7 @@ import type { Context, StateKeeper } from '../../core/plugin.ts'
 import { lossesOf } from './history/choice.ts'
 import { forkIn } from './history/decide.ts'
 import type { EvidencePlace } from './history/evidence.ts'
+import { skipIfChosen } from './history/fencing.ts'
 import type { Forks } from './service.ts'
 
 const KEY = 'fork'
@@ -76,11 +77,11 @@ export function forksOf(ctx: Context, evidence: EvidencePlace): Forks {
     },
     async check(signal) {
       if (!isReported) return undefined
-      const fork = forkIn(
-        await evidence.read(signal),
-        state.clusterName,
-        (await ctx.store.status()).clusterId,
+      const found = await evidence.read(signal)
+      await skipIfChosen(ctx, found).catch((err: unknown) =>
+        log.error({ err }, 'cannot skip the fencing tokens of the cluster that was given up: choose again'),
       )
+      const fork = forkIn(found, state.clusterName, (await ctx.store.status()).clusterId)
       await share(fork).catch(warn)
       return fork
     },

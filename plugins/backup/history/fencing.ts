@@ -1,6 +1,7 @@
 /** Keeps fencing tokens rising in a cluster that does not continue the state with the highest revision of its name. */
-import type { FoundingCall } from '../../../core/plugin.ts'
+import type { Context, FoundingCall } from '../../../core/plugin.ts'
 import type { Point } from '../format/header.ts'
+import { type Evidence, historyOf } from './decide.ts'
 
 async function* nothing(): AsyncGenerator<Uint8Array> {}
 
@@ -19,4 +20,12 @@ export async function skipRevisions(
     revision,
     skipsSinceMs,
   })
+}
+
+/** For a cluster that an operator has chosen while it runs: no start of a member follows, at which it would skip. */
+export async function skipIfChosen({ state, store }: Context, evidence: Evidence): Promise<void> {
+  const { choice, highest } = historyOf(evidence, state.clusterName)
+  const { ready, clusterId, revision } = await store.status()
+  if (ready && choice?.chosen === clusterId && revision < (highest?.revision ?? 0))
+    await skipRevisions(state, highest)
 }

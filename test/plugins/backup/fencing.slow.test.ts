@@ -183,3 +183,21 @@ test('a cluster that restarts before its first restore still restores', async (t
   list.mock.restore()
   assert.equal(await (await start(['new'])).get('order', LONG), 'open')
 })
+
+test('a cluster that is chosen while it runs skips revisions once', async (t) => {
+  const { cluster, place, db, start, write, stray, clusterId } = await fleetOf(t)
+  cluster.crash('a')
+  const other = await stray((second) => second.put('order', 'cancelled', LONG))
+  const list = t.mock.method(place, 'list', async () => [])
+  await start(['a'])
+  assertAbove(other.revision, await write('a'))
+  list.mock.restore()
+  const choose = (): Promise<unknown> =>
+    cluster.settle(db('a').plugin('backup').choose(clusterId, other.clusterId))
+  await choose()
+  const revision = await write('a')
+  assertAbove(revision, other.revision)
+  await db('a').backup.cleanup({ keepCount: 10, ...LONG })
+  await choose()
+  assertAbove(revision + 100, await write('a'))
+})
