@@ -319,7 +319,7 @@ test('the command that a waiting node prints lets it continue, and doctor report
 })
 
 test('a cluster that was recovered from a disk continues, and is the next to be restored', async (t) => {
-  const { cluster, all, run } = await voterOf(t, ['b'])
+  const { dir, cluster, all, run } = await voterOf(t, ['b'])
   const stopAndWipe = async (nodes: readonly Concord[]): Promise<void> => {
     await Promise.all(nodes.map((node) => node.close()))
     for (const name of ['a', 'b']) cluster.wipe(name)
@@ -333,6 +333,9 @@ test('a cluster that was recovered from a disk continues, and is the next to be 
   const { code, stderr } = await run(['recover', '--yes'])
   assert.equal(code, 0, stderr)
   const recovered = await cluster.start('a')
+  await recovered.ready()
+  const { clusterId } = await recovered.status()
+  assert.ok(readdirSync(dir).some((name) => name.includes(clusterId) && name.endsWith('.requested')))
   await recovered.put('order', 'sent')
   await stopAndWipe([recovered])
   assert.equal(await (await cluster.startAll())[0]!.get('order'), 'sent')

@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { rounds } from '../../support/repeats.ts'
-import { EVENTS, World } from './history-model.ts'
+import { EVENTS, RARE_EVENTS, World } from './history-model.ts'
 
 const DEPTH = rounds(5, 6)
 const BACKED_UP = ['founding', 'write', 'backup']
@@ -27,16 +27,23 @@ const STARTS: Readonly<Record<string, readonly string[]>> = {
     'loss of all',
     RELEASE,
   ],
+  'a late destination': [...BACKED_UP, 'orderly stop', 'a founding at a wrong or late destination'],
   'a fork': [...FORKED, 'continue an old disk unasked', 'write', 'backup'],
 }
 
+const ALL_EVENTS = { ...EVENTS, ...RARE_EVENTS }
+const isRare = (name: string): boolean => name in RARE_EVENTS
+
+/** A sequence with rare events is shorter by one, to bound the time. */
 async function explore(
   world: World,
   path: readonly string[],
   left: number,
   seen: Map<string, number>,
 ): Promise<void> {
-  for (const [name, event] of Object.entries(EVENTS)) {
+  for (const [name, event] of Object.entries(ALL_EVENTS)) {
+    const rest = left - (isRare(name) && !path.some(isRare) ? 2 : 1)
+    if (rest < 0) continue
     const next = world.clone()
     try {
       if (!(await event(next))) continue
@@ -46,7 +53,7 @@ async function explore(
     for (const what of ['sequences', next.seen ?? []].flat()) seen.set(what, (seen.get(what) ?? 0) + 1)
     // An instance that only waits has changed nothing.
     const isSame = next.seen !== undefined && next.running === world.running && next.files === world.files
-    if (left > 1 && !isSame) await explore(next, [...path, name], left - 1, seen)
+    if (rest > 0 && !isSame) await explore(next, [...path, name], rest, seen)
   }
 }
 
@@ -54,8 +61,8 @@ test('no sequence of events makes old data current', async (t) => {
   const seen = new Map<string, number>()
   for (const start of Object.values(STARTS)) {
     const world = new World()
-    for (const name of start) assert.ok(await EVENTS[name]!(world), name)
-    await explore(world, start, DEPTH, seen)
+    for (const name of start) assert.ok(await ALL_EVENTS[name]!(world), name)
+    await explore(world, start, start.some(isRare) ? DEPTH - 1 : DEPTH, seen)
   }
   t.diagnostic(JSON.stringify(Object.fromEntries(seen)))
   const answers = ['behind', 'current', 'empty', 'ended', 'fork', 'missing', 'restore', 'sequences', 'wait']

@@ -466,14 +466,6 @@ export const EVENTS: Readonly<Record<string, Event>> = {
     return true
   }),
   retention: running(retain),
-  /** A cluster that the others count as lost still runs. */
-  'retention by the other side': (world) => {
-    const { cluster } = world.running ?? world.disks[0] ?? {}
-    const other = world.disks.find((disk) => disk.cluster !== cluster)
-    if (other === undefined || other.endTerm === other.term) return false
-    world.isOrdinary = false
-    return retain(world, other)
-  },
   'orderly stop': running((world, disk) => world.end(world.stop(disk))),
   'loss of all': running((world, disk) => world.end(disk)),
   founding: stopped(found),
@@ -496,6 +488,43 @@ export const EVENTS: Readonly<Record<string, Event>> = {
   },
   'choose one side': (world) => chooseSide(world, 0),
   'choose the other side': (world) => chooseSide(world, 1),
+  'start empty': stopped((world) => byOperator(world, world.root(0))),
+  recover: withDisk(0, (world, disk) =>
+    byOperator(world, { ...world.root(disk.writes), revision: disk.revision + 100 }),
+  ),
+  'continue an old disk unasked': withDisk(1, (world, disk) => {
+    world.isOrdinary = false
+    continueUnasked(world, disk)
+  }),
+  'the oldest file expires': (world) => {
+    // With the records before it, which would only use up the depth of the enumeration.
+    const oldest = world.files.findIndex((file) => !('record' in file))
+    return expire(world, (_, at) => at <= oldest)
+  },
+  'the marks expire': (world) => expire(world, (file) => !('backup' in file || 'upload' in file)),
+  'the newest backup is damaged': stopped((world) => {
+    const newest = world.backups.at(-1)
+    if (newest === undefined || newest.isDamaged) return false
+    world.isOrdinary = false
+    world.files = world.files.map((file) =>
+      'backup' in file && file.backup === newest ? { backup: { ...newest, isDamaged: true } } : file,
+    )
+    return true
+  }),
+  'an outage begins or ends': (world) => ((world.isDown = !world.isDown), true),
+  'the other release is deployed': (world) => ((world.isEarlierBuild = !world.isEarlierBuild), true),
+}
+
+/** Mistakes and interventions of operators. */
+export const RARE_EVENTS: typeof EVENTS = {
+  /** A cluster that the others count as lost still runs. */
+  'retention by the other side': (world) => {
+    const { cluster } = world.running ?? world.disks[0] ?? {}
+    const other = world.disks.find((disk) => disk.cluster !== cluster)
+    if (other === undefined || other.endTerm === other.term) return false
+    world.isOrdinary = false
+    return retain(world, other)
+  },
   'choose the old disk': withDisk(1, async (world, disk) => {
     const verdict = await world.clone().judge(disk).catch(failure)
     const over = verdict instanceof Error ? /--over (\w+)/.exec(verdict.message)?.[1] : undefined
@@ -522,29 +551,4 @@ export const EVENTS: Readonly<Record<string, Event>> = {
     world.missing = world.backups.at(-1)
     return world.missing !== undefined && world.remove(world.missing.name)
   }),
-  'start empty': stopped((world) => byOperator(world, world.root(0))),
-  recover: withDisk(0, (world, disk) =>
-    byOperator(world, { ...world.root(disk.writes), revision: disk.revision + 100 }),
-  ),
-  'continue an old disk unasked': withDisk(1, (world, disk) => {
-    world.isOrdinary = false
-    continueUnasked(world, disk)
-  }),
-  'the oldest file expires': (world) => {
-    // With the records before it, which would only use up the depth of the enumeration.
-    const oldest = world.files.findIndex((file) => !('record' in file))
-    return expire(world, (_, at) => at <= oldest)
-  },
-  'the marks expire': (world) => expire(world, (file) => !('backup' in file || 'upload' in file)),
-  'the newest backup is damaged': stopped((world) => {
-    const newest = world.backups.at(-1)
-    if (newest === undefined || newest.isDamaged) return false
-    world.isOrdinary = false
-    world.files = world.files.map((file) =>
-      'backup' in file && file.backup === newest ? { backup: { ...newest, isDamaged: true } } : file,
-    )
-    return true
-  }),
-  'an outage begins or ends': (world) => ((world.isDown = !world.isDown), true),
-  'the other release is deployed': (world) => ((world.isEarlierBuild = !world.isEarlierBuild), true),
 }

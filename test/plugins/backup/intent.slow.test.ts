@@ -6,6 +6,8 @@ import { type TestContext, test } from 'node:test'
 import type { BackupOptions } from '../../../plugins/backup/options.ts'
 import type { Concord } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
+import { localCluster } from '../../support/local-cluster.ts'
+import { until as eventually } from '../../support/until.ts'
 import { memoryPlace } from './memory-place.ts'
 
 /** Simulated time runs on while files are read, so only the test's own time limit counts. */
@@ -59,21 +61,25 @@ async function fleetOf(t: TestContext) {
 }
 
 test('a founding is not ready before it has recorded how it began, and then deletes the earlier record', async (t) => {
-  const { place, cluster, until, start, retire, files } = await fleetOf(t)
-  for (const kind of ['empty', 'restored', 'requested']) {
+  const place = memoryPlace()
+  const kinds = (): string[] =>
+    [...place.files.keys()].flatMap((name) => (name.startsWith('concord_founding_') ? extname(name) : []))
+  for (const kind of ['.empty', '.restored', '.requested']) {
+    const backup: BackupOptions = {
+      place: () => place,
+      atFounding: kind === '.requested' ? 'empty' : 'restore',
+    }
+    const cluster = await localCluster(t, ['a'], { plugins: { autopilot: true, backup } })
     const readiness: boolean[] = []
     place.before = async (name) => {
-      if (extname(name) === `.${kind}`) readiness.push((await cluster.node(kind).db.status()).ready)
+      if (extname(name) === kind) readiness.push((await (await started).status()).ready)
     }
-    await (await start(kind, kind === 'requested' ? { atFounding: 'empty' } : {})).ready(LONG)
+    const started = cluster.start('a')
+    const db = await started
+    await db.ready()
     assert.deepEqual(readiness, [false])
-    await until(
-      () =>
-        files('founding')
-          .map((name) => extname(name))
-          .join() === `.${kind}`,
-    )
-    await retire(kind)
+    await eventually('only its record is left', () => kinds().join() === kind)
+    await db.close()
   }
 })
 
@@ -85,7 +91,8 @@ for (const atFounding of ['restore', 'empty'] as const) {
     const db = await start('next', { atFounding })
     assert.equal(await outcome(db), atFounding === 'empty' ? 'undefined' : 'paid')
     const { unsafe, clusterId } = await db.status()
-    assert.match(unsafe.join(), /not recorded in memory: .*access denied/)
+    assert.match(unsafe.join(), /not recorded in memory/)
+    await until(async () => (await db.status()).unsafe.join().includes('access denied'))
     place.before = () => undefined
     await until(async () => !(await db.status()).unsafe.join().includes('not recorded'))
     assert.ok(files('founding').some((name) => name.includes(clusterId)))

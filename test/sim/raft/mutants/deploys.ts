@@ -9,6 +9,7 @@ const OPEN = 'runtime/open/managed'
 const CLUSTER = 'core/raft-node/cluster'
 const TOTAL_STOP = 'test/plugins/backup/total-stop.slow.test.ts'
 const FORKS = 'test/plugins/backup/forks.slow.test.ts'
+const INTENT = 'test/plugins/backup/intent.slow.test.ts'
 const ENUMERATION = ['test/plugins/backup/histories.slow.test.ts', /no sequence of events/] as const
 const LAST_SAVE = 'test/plugins/backup/last-save.slow.test.ts'
 const BY_LIST = 'test/runtime/discovery/founding-by-list.slow.test.ts'
@@ -333,7 +334,7 @@ export const deployMutants: readonly Mutant[] = [
   tested(
     'A58',
     'lets a history supersede backups that were made after its beginning',
-    [LINEAGE, 'backup.createdMs <= this.#beganMs(state.cluster)', 'true'],
+    [LINEAGE, 'backup.createdMs <= this.#beganMs(cluster)', 'true'],
     ENUMERATION,
   ),
   tested(
@@ -363,5 +364,41 @@ export const deployMutants: readonly Mutant[] = [
     'takes a damaged backup that it has passed over for a fork',
     [LINEAGE, ' || this.hasPassedOver(state.cluster, backup)', ''],
     [FORKS, /was passed over/],
+  ),
+  tested(
+    'A63',
+    'lets a history that began unasked supersede others',
+    [LINEAGE, ' && !this.#isUnasked(state.cluster)', ''],
+    [INTENT, /wrong destination/],
+  ),
+  tested(
+    'A64',
+    'takes an upload for evidence',
+    [DECIDE, 'file.isUploaded !== true ||', 'true ||'],
+    [INTENT, /an upload holds up/],
+  ),
+  tested(
+    'A65',
+    'starts empty beside backups that were given up',
+    [DECIDE, 'ofChoice !== undefined', 'false'],
+    [INTENT, /chosen cluster has no backup/],
+  ),
+  tested(
+    'A66',
+    'ignores the revision of a cluster without backups',
+    [DECIDE, '[...own, ...records].toSorted', 'own.toSorted'],
+    ENUMERATION,
+  ),
+  tested(
+    'A67',
+    'ignores the marks of a cluster without backups',
+    [DECIDE, '[...own, ...records].flatMap', 'own.flatMap'],
+    ENUMERATION,
+  ),
+  tested(
+    'A68',
+    'lets a cluster that was given up delete what a founder would restore',
+    [DECIDE, 'choice.chosen !== own.cluster', 'false'],
+    ENUMERATION,
   ),
 ]
