@@ -111,7 +111,7 @@ export function bucketTests(emptyFolder: (t: TestContext) => Promise<S3Options>)
     const first = await cluster.start('a')
     await first.put('k', 1)
     await first.close()
-    assert.deepEqual(await kinds(), ['.backup', '.ended'])
+    assert.deepEqual(await kinds(), ['.backup', '.empty', '.ended'])
     cluster.wipe('a')
     process.env['AWS_ACCESS_KEY_ID'] = 'WRONG'
     const refused = await cluster.start('a')

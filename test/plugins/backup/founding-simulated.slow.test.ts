@@ -9,7 +9,7 @@ import { readBackup } from '../../../plugins/backup/format/read-file.ts'
 import type { BackupOptions } from '../../../plugins/backup/options.ts'
 import type { Config } from '../../../runtime/config/index.ts'
 import { type TestCluster, type TestNode, testCluster } from '../../../runtime/testing/index.ts'
-import { type MemoryPlace, memoryPlace } from './memory-place.ts'
+import { type MemoryPlace, memoryPlace, savedIn } from './memory-place.ts'
 
 /** Simulated time runs on while files are read, so only the test's own time limit counts. */
 const LONG = { timeoutMs: 2 ** 31 - 1 }
@@ -45,6 +45,7 @@ class Fleet {
   async found(plugins = this.plugins()): Promise<TestNode> {
     const node = await this.start(plugins)
     await node.db.ready(LONG)
+    await this.until(async () => !(await node.db.status()).unsafe.join().includes('is not recorded'))
     return node
   }
 
@@ -194,8 +195,8 @@ test('a cluster that has only damaged backups waits until it is told to start em
   const node = await fleet.start()
   await fleet.waitsFor(node, /only damaged backups/)
   await fleet.cluster.stop(node.name)
-  const names = [...fleet.place.files.keys()].map((file) => file.replace(/^concord_(end|founding)_.*\./, ''))
-  assert.deepEqual(names, ['empty', name, 'ended'])
+  const names = savedIn(fleet.place).map((file) => file.replace(/^concord_end_.*\./, ''))
+  assert.deepEqual(names, [name, 'ended'])
   await fleet.cluster.start(node.name, {}, { plugins: fleet.plugins({ atFounding: 'empty' }) })
   assert.equal(await node.db.get('a', LONG), undefined)
   assert.match((await node.db.status()).unsafe.join('\n'), /a new cluster starts empty/)
@@ -247,8 +248,7 @@ test('retention deletes the backups of the clusters that were restored, and of n
   assert.equal(await db.get('a'), 2)
   const { name } = await db.backup.create(LONG)
   assert.deepEqual((await db.backup.cleanup({ keepCount: 1, ...LONG })).removed, [second, first])
-  const files = [...fleet.place.files.keys()].filter((file) => !file.startsWith('concord_founding_'))
-  assert.deepEqual(files, [abandoned, name])
+  assert.deepEqual(savedIn(fleet.place), [abandoned, name])
 })
 
 /** The leader of a new cluster of three at a step of its restore of the key `a`, which is 1. */

@@ -1,18 +1,19 @@
 // The backup of the last voter that closes.
 import assert from 'node:assert/strict'
 import { existsSync } from 'node:fs'
-import { readFile, readdir, rename, writeFile } from 'node:fs/promises'
-import { extname, join } from 'node:path'
+import { readFile, readdir, rename, rm, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 
+import { timeIn } from '../../../plugins/backup/catalogue.ts'
 import type { Concord } from '../../../runtime/index.ts'
 import { type TestNode, testCluster } from '../../../runtime/testing/index.ts'
 import { commands } from '../../support/cli/command.ts'
 import { localCluster } from '../../support/local-cluster.ts'
 import { temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
-import { memoryPlace } from './memory-place.ts'
+import { kindsIn, memoryPlace } from './memory-place.ts'
 
 /** Simulated time runs on while files are read, so only the test's own time limit counts. */
 const LONG = { timeoutMs: 2 ** 31 - 1 }
@@ -44,7 +45,7 @@ test('an orderly stop of all instances loses no acknowledged write', async (t) =
   await cluster.until(() => written.length > 5)
   await Promise.all(nodes.map(({ name }) => cluster.stop(name)))
   await ended
-  assert.deepEqual([...place.files.keys()].map(extname), ['.backup', '.ended'])
+  assert.deepEqual(kindsIn(place), ['.backup', '.ended'])
   for (const { name } of nodes) cluster.remove(name)
   const [next] = await Promise.all(['d', 'e', 'f'].map(start))
   const lost = written.filter((key) => next!.db.local.get(key) === undefined)
@@ -56,7 +57,7 @@ test('without a schedule, a start deletes old last backups and partial files, an
   const plugins = { autopilot: true, backup: { dir, keepCount: 1, keepDays: 0 } }
   const cluster = await localCluster(t, ['a'], { plugins, timeoutMs: 60_000, pluginTimeoutMs: 60_000 })
   const files = async (): Promise<string[]> =>
-    (await readdir(dir)).filter((name) => !name.startsWith('concord_end_')).toSorted()
+    (await readdir(dir)).filter((name) => !/^concord_(end|founding)_/.test(name)).toSorted()
   /** Runs a cluster on an empty disk. Resolves with the name of its last backup. */
   const run = async (name: string, meanwhile?: (db: Concord) => Promise<unknown>): Promise<string> => {
     const db = await cluster.start('a', { cluster: { name } })
@@ -67,6 +68,9 @@ test('without a schedule, a start deletes old last backups and partial files, an
     return (await files()).at(-1)!
   }
   const asPartial = async (name: string): Promise<string> => {
+    // A backup that stays partial gets no mark.
+    for (const mark of await readdir(dir))
+      if (mark.endsWith('.ended') && mark.includes(`.${timeIn(name)}.`)) await rm(join(dir, mark))
     await rename(join(dir, name), join(dir, `${name}.concord.part`))
     return `${name}.concord.part`
   }
@@ -90,9 +94,9 @@ test('the last backup has all the time of close(), and one that is later still m
     await db.increment('runs', LONG)
     await db.close()
   }
-  const kinds = (): string[] => [...place.files.keys()].map(extname)
+  const kinds = (): string[] => kindsIn(place)
   const late = Promise.withResolvers<void>()
-  place.before = () => late.promise
+  place.before = (name) => (name.startsWith('concord_founding_') ? undefined : late.promise)
   await run(100)
   late.resolve()
   // This upload outlasts `pluginTimeoutMs`.

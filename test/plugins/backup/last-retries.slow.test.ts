@@ -9,7 +9,7 @@ import { type Closed, type Config, open } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { SECRET, addresses, localCluster } from '../../support/local-cluster.ts'
 import { atEnd, temporary } from '../../support/node.ts'
-import { type MemoryPlace, memoryPlace } from './memory-place.ts'
+import { type MemoryPlace, kindsIn, memoryPlace } from './memory-place.ts'
 
 /** Simulated time runs on while files are read, so only the test's own time limit counts. */
 const LONG = { timeoutMs: 2 ** 31 - 1 }
@@ -45,13 +45,14 @@ async function stopWith(t: TestContext, before: MemoryPlace['before']): Promise<
   t.after(() => cluster.close())
   const { db } = cluster.node('n1')
   await db.put('order', 'paid', LONG)
+  await cluster.until(() => place.files.size > 0, LONG.timeoutMs)
   place.before = before
   const { closed } = db
   await cluster.stop('n1')
   cluster.remove('n1')
   return {
     closed: await closed,
-    kinds: [...place.files.keys()].map(extname),
+    kinds: kindsIn(place),
     logged,
     restored: async () => (await cluster.start('empty')).db.get('order', LONG),
   }
@@ -102,7 +103,7 @@ async function assertSavedDespite(t: TestContext, before: MemoryPlace['before'])
   place.before = before
   await db.close()
   assert.deepEqual(await db.closed, SAVED)
-  assert.deepEqual([...place.files.keys()].map(extname), ['.backup', '.ended'])
+  assert.deepEqual(kindsIn(place), ['.backup', '.ended'])
 }
 
 test('a backup and a mark that get no answer are sent again, and then aborted', async (t) => {

@@ -1,11 +1,10 @@
 // What a leader that closes with its vote saves, when it marks that as the end of its cluster, and what is restored.
 import assert from 'node:assert/strict'
-import { extname } from 'node:path'
 import { test } from 'node:test'
 
 import { ConcordError } from '../../../core/errors.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
-import { memoryPlace } from './memory-place.ts'
+import { kindsIn, memoryPlace } from './memory-place.ts'
 
 /** Simulated time runs on while files are read, so only the test's own time limit counts. */
 const LONG = { timeoutMs: 2 ** 31 - 1 }
@@ -22,7 +21,7 @@ test('a leader that closes beside other voters saves a backup, and marks no end'
   // Cut the leader off until it has given up the handover, but not until it steps down.
   cluster.partition([name])
   await Promise.all([cluster.stop(name), cluster.advance(200).then(() => cluster.heal())])
-  assert.deepEqual([...place.files.keys()].map(extname), ['.backup'])
+  assert.deepEqual(kindsIn(place), ['.backup'])
 })
 
 test('the last backup has a write that a learner has forwarded just before the last voter closes', async (t) => {

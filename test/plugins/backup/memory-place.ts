@@ -1,5 +1,6 @@
 /** A place for tests: it keeps backups in memory, and lets a test delay or fail their storage. */
 import { readFile } from 'node:fs/promises'
+import { extname } from 'node:path'
 import type { BackupPlace } from '../../../plugins/backup/targets/place.ts'
 
 export interface MemoryPlace extends BackupPlace {
@@ -7,6 +8,12 @@ export interface MemoryPlace extends BackupPlace {
   /** Called before a file is stored; what it gives is waited for, and what it throws is thrown. */
   before: (name: string, signal: AbortSignal) => Promise<void> | void
 }
+
+/** The names of the backups and marks. In simulated time, the record of a founding may arrive at any moment. */
+export const savedIn = ({ files }: MemoryPlace): string[] =>
+  [...files.keys()].filter((name) => !name.startsWith('concord_founding_'))
+
+export const kindsIn = (place: MemoryPlace): string[] => savedIn(place).map((name) => extname(name))
 
 export function memoryPlace(): MemoryPlace {
   const files = new Map<string, Buffer>()
