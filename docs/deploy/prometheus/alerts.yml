@@ -315,6 +315,21 @@ groups:
           summary: 'A backup of {{ $labels.job }} at {{ $labels.target }} is damaged'
           runbook: docs/runbook.md#concordbackupdamaged
 
+      - alert: ConcordHistoryForked
+        expr: max by (cluster, namespace, job) (concord_backup_forked) == 1
+        labels: { severity: critical }
+        annotations:
+          summary: 'The history of {{ $labels.job }} has forked, and an operator must choose'
+          runbook: docs/runbook.md#concordhistoryforked
+
+      # Only with `afterChangeMs`. Members that do not lead export 0.
+      - alert: ConcordChangesUnsaved
+        expr: max by (cluster, namespace, job) (concord_backup_unsaved_age_seconds) > 900
+        labels: { severity: warning }
+        annotations:
+          summary: 'A change of {{ $labels.job }} has been in no backup for {{ $value | humanizeDuration }}'
+          runbook: docs/runbook.md#concordchangesunsaved
+
       - alert: ConcordLastBackupTooSlow
         expr: |
           max by (cluster, namespace, job) (

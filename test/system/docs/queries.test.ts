@@ -111,7 +111,7 @@ async function ofPlugins(t: TestContext): Promise<(readonly [string, Set<string>
   const plugins = {
     coordination: true,
     autopilot: true,
-    backup: { place: memoryPlace },
+    backup: { place: memoryPlace, afterChangeMs: 1000 },
     prometheus: { listen: false },
   }
   const cluster = await testCluster({ nodes: 1, config: { plugins } })
@@ -125,9 +125,9 @@ async function ofPlugins(t: TestContext): Promise<(readonly [string, Set<string>
   await open()
   await cluster.advance(2000)
   const text = await db.plugin('prometheus').text()
-  return [...text.matchAll(/^(concord_(?:coordination|autopilot|backup_closing)_\w+)(\S*)/gm)].map(
-    ([, name, labels]) => [name!, new Set(labels!.match(/\w+(?==")/g))],
-  )
+  return [
+    ...text.matchAll(/^(concord_(?:coordination|autopilot|backup_(?:closing|forked|unsaved))\w*)(\S*)/gm),
+  ].map(([, name, labels]) => [name!, new Set(labels!.match(/\w+(?==")/g))])
 }
 
 test('every metric in a query is exported, with the labels that the query uses', async (t) => {

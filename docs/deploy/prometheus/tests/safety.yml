@@ -109,6 +109,42 @@ tests:
               runbook: docs/runbook.md#concordbackupdamaged
       - { alertname: ConcordBackupDamaged, eval_time: 10m }
 
+  - name: one node finds a fork, and an operator ends it
+    interval: 1m
+    input_series:
+      - series: 'concord_backup_forked{job="app",instance="a"}'
+        values: '0x4 1x4 0x4'
+      - series: 'concord_backup_forked{job="app",instance="b"}'
+        values: '0x14'
+    alert_rule_test:
+      - { alertname: ConcordHistoryForked, eval_time: 4m }
+      - alertname: ConcordHistoryForked
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: app }
+            exp_annotations:
+              summary: The history of app has forked, and an operator must choose
+              runbook: docs/runbook.md#concordhistoryforked
+      - { alertname: ConcordHistoryForked, eval_time: 10m }
+
+  - name: the leader saves no change for 20 minutes
+    interval: 1m
+    input_series:
+      - series: 'concord_backup_unsaved_age_seconds{job="app",instance="a"}'
+        values: '0+60x20 0x4'
+      - series: 'concord_backup_unsaved_age_seconds{job="app",instance="b"}'
+        values: '0x25'
+    alert_rule_test:
+      - { alertname: ConcordChangesUnsaved, eval_time: 15m }
+      - alertname: ConcordChangesUnsaved
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: app }
+            exp_annotations:
+              summary: A change of app has been in no backup for 16m 0s
+              runbook: docs/runbook.md#concordchangesunsaved
+      - { alertname: ConcordChangesUnsaved, eval_time: 21m }
+
   - name: a store outgrows the time for its last backup, until that time is raised
     interval: 1m
     input_series:
