@@ -5,8 +5,9 @@
  * `doctor` and `choose` check for a fork, and share the result through the store, so that it also ends on all members.
  */
 import type { Context, StateKeeper } from '../../core/plugin.ts'
+import { descentOf } from './founding.ts'
 import { lossesOf } from './history/choice.ts'
-import { forkIn } from './history/decide.ts'
+import { type Evidence, decide, forkIn } from './history/decide.ts'
 import type { EvidencePlace } from './history/evidence.ts'
 import { skipIfChosen } from './history/fencing.ts'
 import type { Forks } from './service.ts'
@@ -28,6 +29,17 @@ export function forksOf(ctx: Context, evidence: EvidencePlace): Forks {
     if (!isReady()) return awaited
     awaited = undefined
     return space.local.get<string>(KEY)
+  }
+
+  async function find(found: Evidence): Promise<string | undefined> {
+    const { clusterName } = state
+    const { clusterId: cluster, term, clusterTime, ready } = await ctx.store.status()
+    const fork = forkIn(found, clusterName, cluster)
+    if (fork !== undefined || !ready) return fork
+    // This side of a fork may be in no backup yet, so also judge the running state like a disk.
+    const disk = { ...descentOf(ctx), cluster, term, clusterTime, wallTime: ctx.clock.wallMs() }
+    const answer = decide(found, { role: 'member', disk, clusterName, written: [], verified: new Map() })
+    return answer.action === 'wait' ? FORK.exec(answer.reason)?.[0] : undefined
   }
 
   async function share(fork: string | undefined): Promise<void> {
@@ -81,7 +93,7 @@ export function forksOf(ctx: Context, evidence: EvidencePlace): Forks {
       await skipIfChosen(ctx, found).catch((err: unknown) =>
         log.error({ err }, 'cannot skip the fencing tokens of the cluster that was given up: choose again'),
       )
-      const fork = forkIn(found, state.clusterName, (await ctx.store.status()).clusterId)
+      const fork = await find(found)
       await share(fork).catch(warn)
       return fork
     },

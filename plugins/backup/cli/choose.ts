@@ -104,9 +104,11 @@ async function planOnNode(call: Call, dataDir: string | undefined): Promise<Plan
     const path = proofPath(dataDir, secret)
     // Without the file, the node asks for a token.
     await writeFile(path, '', { flag: 'wx', mode: 0o600 }).catch(() => undefined)
-    return node
-      .run({ arguments: given, options: { ...options, [PROOF]: secret } })
-      .finally(() => rm(path, { force: true }).catch(() => undefined))
+    try {
+      return await node.run({ arguments: given, options: { ...options, [PROOF]: secret } })
+    } finally {
+      await rm(path, { force: true }).catch(() => undefined)
+    }
   }
   // COMPAT(wire, 37fcb066): that build ignores unknown flags, and would choose at once. It refuses a call that has neither id.
   const { chosen, over, exists } = requestOf(call)

@@ -92,7 +92,7 @@ const WAITS: Readonly<Record<string, Wait>> = {
     remedies: {
       'the command': runCommand('cancelled'),
       'the same with the other id, and a token': async (app, db, message) => {
-        await app.follow(commandIn(message).with(-1, printed(message, /the same with ([\w-]+)/)), AS_ADMIN)
+        await app.follow(commandIn(message).with(2, printed(message, /the same with ([\w-]+)/)), AS_ADMIN)
         assert.equal(await orderAt(db), 'paid')
       },
       'the option': setOption(undefined),

@@ -70,9 +70,9 @@ test('a cluster that no backup knows is chosen on its own node, or with --force'
   await app.empty(app.first)
   const stray = await app.start({ dir: await temporary(t) })
   await app.write(stray, 'stray')
-  await app.kill(stray)
+  await stray.close()
   const db = await app.start()
-  const command = commandIn(await messageOf(db, /has forked/))
+  const command = commandIn(await until('it reports the fork', () => forkAt(db)))
   assert.match((await app.concord([...command, '--path', app.dir, '--yes'])).stderr, /add --force/)
   assert.match((await app.concord([...command, '--path', app.dir, '--force'])).stderr, /NOT_CONFIRMED/)
   writeFileSync(
@@ -81,6 +81,7 @@ test('a cluster that no backup knows is chosen on its own node, or with --force'
   )
   await app.follow(command)
   assert.equal(await orderAt(db), 'stray')
+  assert.equal(await forkAt(db), undefined)
 })
 
 test('a client that has not written to the data directory chooses only as an admin', async (t) => {
@@ -111,7 +112,10 @@ test('a client that has not written to the data directory chooses only as an adm
   await assert.rejects(choose({ proof: 'secret' }), { code: 'UNAUTHORIZED' })
 
   await orderAt(db)
-  const { token } = await db.tokens.create({ name: 'reader', roles: ['read-only'] })
+  const { token } = await db.tokens.create({
+    name: 'app',
+    grants: [{ prefix: '', permissions: ['read', 'write'] }],
+  })
   await assert.rejects(choose({}, token), { code: 'FORBIDDEN' })
   assert.equal(choicesOf(app).length, 1)
   await choose({}, TOKEN)
@@ -141,6 +145,8 @@ test('all members of a running cluster report a fork until it is ended, without 
   const { place, cluster, db } = await start(3, 2)
   const allReport = (value: number): Promise<unknown> =>
     cluster.until(() => cluster.nodes.every((node) => node.metric('concord_backup_forked') === value))
+  // Until the members have done what follows their start.
+  await cluster.advance(10_000)
   await allReport(0)
   for (const [name, bytes] of stray.place.files) place.files.set(name, bytes)
   await db.backup.cleanup(long)
