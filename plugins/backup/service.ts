@@ -275,6 +275,11 @@ export class Backups {
     }
   }
 
+  /** Stretches a passphrase ahead of time, which would otherwise delay the first recent backup of a new leader. */
+  async prepareKey(): Promise<void> {
+    await this.#keyring.newCipher(await this.#scryptClusterId({ isRecent: true }))
+  }
+
   /** Takes no lock, and is not among the `outcomes`: it would hide that scheduled backups fail. */
   createRecent(creator: Pick<Creator, 'signal' | 'measure'>): Promise<Written> {
     const write: BackupPlace['write'] = async (name, file, signal) => {
@@ -351,7 +356,7 @@ export class Backups {
    * The cluster id that salts scrypt; undefined for a random key, and while a member could not read the result. A member
    * that does not respond is ignored: during an upgrade it is the one being replaced, and an outage must not weaken backups.
    */
-  async #scryptClusterId({ isRecent }: Creator): Promise<string | undefined> {
+  async #scryptClusterId({ isRecent }: Pick<Header, 'isRecent'>): Promise<string | undefined> {
     if (!this.#keyring.hasPassphrase) return undefined
     const { store, log } = this.#ctx
     // A recent backup must not wait for a lost member, and every version that has its option can read it.

@@ -59,11 +59,13 @@ export class AfterChange {
       help: 'Age of the oldest change that no backup has; 0 on members that make no backups after a change',
       collect: (set) => set(this.report.unsavedSeconds),
     })
-    ctx.on('leader', ({ isSelf }) => {
+    ctx.on('leader', ({ leader, isSelf }) => {
       this.#isLeader = isSelf
       this.#leaderChanges++
       this.#forget()
-      if (this.#timer !== undefined) this.#checkIn(0)
+      if (this.#timer === undefined) return
+      this.#checkIn(0)
+      if (leader !== null) this.#prepareKey()
     })
     // Stops before the last backup of a closing cluster, which must be its newest.
     ctx.onDrain(() => this.#close())
@@ -71,7 +73,9 @@ export class AfterChange {
   }
 
   begin(): void {
-    this.#isLeader = this.#ctx.figures().raft.role === 'leader'
+    const { role, leader } = this.#ctx.figures().raft
+    this.#isLeader = role === 'leader'
+    if (leader !== null) this.#prepareKey()
     this.#checkIn(0)
   }
 
@@ -79,6 +83,11 @@ export class AfterChange {
     const nowMs = this.#ctx.clock.monotonicMs()
     const unsavedSeconds = Math.round(nowMs - (this.#unsavedSinceMs ?? nowMs)) / 1000
     return { made: this.#made, failed: this.#failed, unsavedSeconds }
+  }
+
+  /** Needs the id of the cluster, which a node knows once it has a leader. A failure shows in the next backup. */
+  #prepareKey(): void {
+    void untraced(() => this.#backups.prepareKey()).catch(() => undefined)
   }
 
   #close(): void {
