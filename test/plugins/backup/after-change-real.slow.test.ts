@@ -58,7 +58,7 @@ test('backups that need 3 s of CPU, as those of 100 MB do, take less than a tent
   const clock = stopSystemClock(t)
   // Each file is made between two readings of the CPU time.
   t.mock.method(process, 'cpuUsage', (before?: NodeJS.CpuUsage) => {
-    if (before !== undefined) clock.advance(3000)
+    if (before !== undefined) clock.tick(3000)
     return { user: 3_000_000, system: 0 }
   })
   const backup = { dir: await temporary(t), afterChangeMs: 1000 }
@@ -66,7 +66,7 @@ test('backups that need 3 s of CPU, as those of 100 MB do, take less than a tent
   const startedMs = clock.monotonicMs()
   while ((await madeBy(db)) < 4) {
     await db.put('a', 1)
-    clock.advance(250)
+    clock.tick(250)
   }
   const elapsedMs = clock.monotonicMs() - startedMs
   assert.ok(elapsedMs >= 10 * 4 * 3000, `${elapsedMs} ms`)

@@ -201,6 +201,8 @@ test('a listing or a deletion that hangs holds up no backup', async (t) => {
 test('the deletion of a key that only a requested backup has is saved', async (t) => {
   const fleet = await Fleet.of(t)
   const node = await fleet.found({ afterChangeMs: 300_000 })
+  // The first one creates the space of the plugin, which is a change too.
+  await node.db.backup.create(LONG)
   await fleet.save(node, 1)
   await node.db.put('brief', 1)
   await node.db.backup.create(LONG)
