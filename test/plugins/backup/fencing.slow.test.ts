@@ -1,6 +1,7 @@
 // Revisions and fencing tokens rise above those of every cluster that the backup destination shows.
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
+import { RaftNode } from '../../../core/raft-node/node.ts'
 import type { BackupOptions } from '../../../plugins/backup/options.ts'
 import type { Concord } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
@@ -14,9 +15,10 @@ function assertAbove(revision: number, floor: number): void {
   assert.ok(revision > floor, `${revision} is not above ${floor}`)
 }
 
-async function backUp(db: Concord): Promise<{ readonly revision: number }> {
+/** Resolves with the revision of the backup. */
+async function backUp(db: Concord): Promise<number> {
   await db.ready(LONG)
-  return db.backup.create(LONG)
+  return (await db.backup.create(LONG)).revision!
 }
 
 /** The instances `old` have founded a cluster, and made a backup in which the order is open. */
@@ -117,7 +119,7 @@ test('writes that have waited for a choice get higher revisions, while a member 
 })
 
 test('a follower that cannot read the backups is neither ready nor served before the skip', async (t) => {
-  const { db, start, crash, write, stray, old, unanswered } = await fleetOf(t, 3)
+  const { cluster, db, start, crash, write, stray, old, unanswered } = await fleetOf(t, 3)
   crash(old)
   const { revision } = await stray()
   await start(['c'], unanswered)
@@ -125,7 +127,16 @@ test('a follower that cannot read the backups is neither ready nor served before
     .ready(LONG)
     .then(async () => (await db('c').status()).revision)
   const written = write('c')
+  // Delay the skip, which otherwise follows the election within milliseconds.
+  const delay = t.mock.method(RaftNode.prototype, 'confirmApplyVersion', () =>
+    Promise.reject(new Error('not yet')),
+  )
   await start(['a', 'b'])
+  const reasons = async (): Promise<string> =>
+    (await Promise.all(old.map(async (name) => (await db(name).status()).waitsFor))).join()
+  await cluster.until(async () => /to pass revision \d+.*not yet/.test(await reasons()), LONG.timeoutMs)
+  await cluster.advance(2000)
+  delay.mock.restore()
   for (const found of await Promise.all([atReady, written])) assertAbove(found, revision)
 })
 
@@ -153,11 +164,11 @@ test('a skip is no write, so it makes no fork', async (t) => {
   crash(['idle'])
   const { revision } = await stray()
   const skipped = await backUp(await start(['idle']))
-  assertAbove(skipped.revision, revision)
+  assertAbove(skipped, revision)
   cluster.remove('idle')
   const back = await start(old)
   assert.equal(await back.get('order', LONG), 'paid')
-  assertAbove((await back.status()).revision, skipped.revision)
+  assertAbove((await back.status()).revision, skipped)
 })
 
 test('a cluster that starts empty on request begins above the backups of its name', async (t) => {
