@@ -18,6 +18,7 @@ import { choiceOf } from '../../../plugins/backup/history/choice.ts'
 import { Keeper } from '../../../plugins/backup/history/keeper.ts'
 import { type Mark, type StoredMark, markName } from '../../../plugins/backup/history/marks.ts'
 import { tagOf } from '../../../plugins/backup/history/records.ts'
+import { expendable } from '../../../plugins/backup/retention.ts'
 
 const NAME = 'app'
 const TAG = tagOf(NAME)
@@ -424,20 +425,22 @@ function chooseSide(world: World, at: number): boolean {
 
 async function retain(world: World, disk: Disk): Promise<boolean> {
   if (world.isDown || world.isEarlierBuild) return false
-  const before = world.files.length
+  const before = world.clone()
   const hadFork = forkIn(world.evidence, NAME) !== undefined
-  const expected = await world.clone().found().catch(failure)
   await world.keeper(disk).removeRecords({ clusterId: disk.cluster, signal })
   await world.keeper(disk).tidy({ clusterId: disk.cluster, term: disk.term, signal })
   const inherited = inheritedBy(disk, world.evidence)
   const isManaged = ({ cluster, name, isDamaged }: SavedBackup) =>
     !isDamaged && (cluster === disk.cluster || inherited.has(name))
-  const old = world.backups.filter(isManaged).slice(0, -1)
+  // The newest first, as the catalogue lists them.
+  const names = expendable(world.backups.filter(isManaged).toReversed(), { keepCount: 1 }, world.nowMs)
+  const old = world.backups.filter(({ name }) => names.includes(name))
   for (const { name, writes } of old)
     assert.equal(writes & ~disk.writes & ~world.excused, 0, `retention deletes the writes of ${name}`)
   expire(world, (file) => 'backup' in file && old.includes(file.backup))
   if (hadFork && world.excused === 0) assert.ok(forkIn(world.evidence, NAME), 'retention hides a fork')
-  if (world.files.length === before) return false
+  if (world.files.length === before.files.length) return false
+  const expected = await before.found().catch(failure)
   if (expected instanceof Error) return true
   assert.equal(
     (await world.clone().found()).writes,
