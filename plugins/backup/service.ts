@@ -17,7 +17,7 @@ import { Catalogue, type Listed, isRecentName, mustFind, nameOf, recentNameOf } 
 import { formatFor, type Header } from './format/header.ts'
 import { Keyring } from './format/keyring.ts'
 import { type Origin, descentOf, originOf } from './founding.ts'
-import { type Choice, inheritedBy } from './history/decide.ts'
+import { type Choice, fallbackOf, inheritedBy } from './history/decide.ts'
 import { EvidencePlace } from './history/evidence.ts'
 import type { BackupInfo, BackupReport, RestoreReport, RestoreRequest } from './methods.ts'
 import type { BackupConfig } from './options.ts'
@@ -546,10 +546,13 @@ export class Backups {
     from: Destination,
     signal: AbortSignal,
   ): Promise<Listed[]> {
-    const inherited =
-      origin && inheritedBy({ cluster, ...descentOf(this.#ctx) }, await from.evidence.read(signal))
+    const evidence = (origin ?? this.saveTime) && (await from.evidence.read(signal))
+    const inherited = origin && evidence && inheritedBy({ cluster, ...descentOf(this.#ctx) }, evidence)
+    const fallbackMs = evidence && fallbackOf(cluster, evidence)
     const isContinued = ({ info }: Listed): boolean =>
-      info.cluster === cluster || inherited?.has(info.name) === true
+      info.cluster === cluster
+        ? Date.parse(info.createdAt) !== fallbackMs
+        : inherited?.has(info.name) === true
     return all.filter((listed) => isManagedBy(listed.info.cluster ?? cluster, listed)).filter(isContinued)
   }
 

@@ -354,6 +354,20 @@ export function inheritedBy(own: Omit<Descent, 'createdMs'>, evidence: Evidence)
   return names
 }
 
+/**
+ * `createdMs` of the backup that retention keeps for a cluster that was given up: the one that the chosen history has restored.
+ * A founder ignores its later ones, and falls back on this.
+ */
+export function fallbackOf(cluster: string, { backups, choices }: Evidence): number | undefined {
+  const choice = choices.findLast(({ chosen, givenUp }) => [chosen, ...givenUp].includes(cluster))
+  if (choice === undefined || choice.chosen === cluster) return undefined
+  const lineage = new Lineage(backups)
+  const passed = backups.filter(
+    (one) => one.cluster === cluster && lineage.isAfter(endOf(choice.chosen), one),
+  )
+  return passed.toSorted((a, b) => b.createdMs - a.createdMs)[0]?.createdMs
+}
+
 /** The records of other clusters that the record of the `running` one makes needless. */
 export function spentRecords({ records, backups }: Evidence, running: string): StoredRecord[] {
   const own = records.find(({ cluster }) => cluster === running)

@@ -11,6 +11,7 @@ import {
   type Damaged,
   type Evidence,
   type StoredRecord,
+  fallbackOf,
   forkIn,
   inheritedBy,
 } from '../../../plugins/backup/history/decide.ts'
@@ -430,8 +431,9 @@ async function retain(world: World, disk: Disk): Promise<boolean> {
   await world.keeper(disk).removeRecords({ clusterId: disk.cluster, signal })
   await world.keeper(disk).tidy({ clusterId: disk.cluster, term: disk.term, signal })
   const inherited = inheritedBy(disk, world.evidence)
-  const isManaged = ({ cluster, name, isDamaged }: SavedBackup) =>
-    !isDamaged && (cluster === disk.cluster || inherited.has(name))
+  const fallbackMs = fallbackOf(disk.cluster, world.evidence)
+  const isManaged = ({ cluster, name, createdMs, isDamaged }: SavedBackup) =>
+    !isDamaged && (cluster === disk.cluster ? createdMs !== fallbackMs : inherited.has(name))
   // The newest first, as the catalogue lists them.
   const names = expendable(world.backups.filter(isManaged).toReversed(), { keepCount: 1 }, world.nowMs)
   const old = world.backups.filter(({ name }) => names.includes(name))
