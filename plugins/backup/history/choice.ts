@@ -21,11 +21,13 @@ export function choiceOf(
     const expected = `the id of a cluster with backups: ${idsOf(named).join(', ') || 'there is none'}`
     return { field: over === undefined ? 'cluster' : 'over', expected }
   }
-  const { own, lineage } = historyOf(evidence, found.clusterName ?? undefined)
+  const { own, counted, lineage } = historyOf(evidence, found.clusterName ?? undefined)
   const others = own.filter(({ cluster }) => cluster !== chosen)
-  const next = others.find(
+  const next = counted.find(
     (other) =>
-      other.isUnchanged !== true && own.every((one) => one.cluster !== chosen || lineage.isAfter(other, one)),
+      other.cluster !== chosen &&
+      other.isUnchanged !== true &&
+      own.every((one) => one.cluster !== chosen || lineage.isAfter(other, one)),
   )
   if (over === undefined && next !== undefined)
     return {
