@@ -68,6 +68,8 @@ export interface IdentityStore {
   readonly endedClusterId?: string | undefined
   /** The term in which this node, as the last voter, marked the end of its cluster. Relevant until the log has a later term. */
   readonly endTerm?: Term | undefined
+  /** A cluster that started empty because it found no backup. A restarted node needs this before it has applied its log. */
+  readonly unaskedClusterId?: string | undefined
   /** `cluster.name`; absent until the node has known a leader, and on a single node. */
   readonly clusterName?: string | undefined
   /**
@@ -109,6 +111,7 @@ export interface IdentityChange {
   readonly hasEnded?: boolean
   readonly endedClusterId?: string | undefined
   readonly endTerm?: Term
+  readonly unaskedClusterId?: string
   readonly failure?: Failure
   readonly promisedMs?: number
 }

@@ -2,7 +2,8 @@
  * Reports a fork of the history in `status().unsafe` and in a metric, and ends it with an operator's choice.
  *
  * Nothing here polls the backup destination. A waiting node reports what its keeper has found. In a running cluster, retention,
- * `doctor` and `choose` check for a fork, and share the result through the store, so that it also ends on all members.
+ * the sweep of recent backups, `doctor` and `choose` check for a fork, and share the result through the store, so that it
+ * also ends on all members.
  */
 import type { Context, StateKeeper } from '../../core/plugin.ts'
 import { descentOf } from './founding.ts'

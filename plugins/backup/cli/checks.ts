@@ -36,7 +36,8 @@ async function checkFork({
   // The check of the destination reports a place that fails.
   const found = await service?.unreported.forks.check(signal).catch(() => undefined)
   if (found === undefined) return []
-  const next = 'run the command that it names: until then a new cluster restores no backup'
+  const next =
+    'choose the cluster that continues, unless you have; stop the others, and empty their data directories'
   return [{ check: 'history', result: 'failed', found, expected: 'one history in the backups', next }]
 }
 

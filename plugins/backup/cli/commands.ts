@@ -120,7 +120,7 @@ export const commands: readonly PluginCommand<BackupService>[] = [
       over: {
         type: 'string',
         summary:
-          'id of a cluster that is given up; needed if that has continued the chosen one, or this has no backup',
+          'id of a cluster to give up; needed if it has continued the chosen one, or if the chosen one has no backup',
       },
       force: flag('accept the id of a cluster that neither a backup nor the node knows'),
       path,
@@ -130,7 +130,7 @@ export const commands: readonly PluginCommand<BackupService>[] = [
     run: chooseOnNode,
     runStandalone: choose,
     text: ({ chosen, givenUp }: Choice) =>
-      `Cluster ${chosen} continues. Given up: ${givenUp.join(', ') || 'none'}. Waiting nodes go on within 15 s.`,
+      `Cluster ${chosen} continues. Given up: ${givenUp.join(', ') || 'none'}. Waiting nodes go on within 15 s. Stop any instances of the clusters that were given up, and empty their data directories: their further writes are lost.`,
   },
   ...fileCommands,
 ]

@@ -57,7 +57,7 @@ export function lossesOf(evidence: Evidence, { chosen, over, exists, clusterName
       details: { field, expected, reason },
     })
   }
-  if (over === chosen) refuse('over', 'the id of another cluster than the chosen one')
+  if (over === chosen) refuse('over', 'the id of a cluster other than the chosen one')
   const choice = choiceOf(evidence, chosen, over)
   if ('field' in choice) return refuse(choice.field, choice.expected)
   const name = nameOf(evidence, over ?? chosen)
@@ -71,7 +71,7 @@ export function lossesOf(evidence: Evidence, { chosen, over, exists, clusterName
   if (exists !== true && !known.has(chosen))
     refuse(
       'cluster',
-      'an id that a waiting node has printed. No backup of this cluster name knows this one: if it is right, choose on a node that has its data, or add --force',
+      'an id that a waiting node has printed. No backup mentions this id. If it is right, run the command on a node that has its data, or add --force',
       'unknownCluster',
     )
   const kept = own.filter(({ cluster }) => cluster === chosen)
@@ -84,7 +84,7 @@ export function lossesOf(evidence: Evidence, { chosen, over, exists, clusterName
     )
     const [newest] = lost
     return newest === undefined
-      ? `cluster ${cluster}: any writes that are in none of its backups`
+      ? `cluster ${cluster}${lineage.lineOf(chosen).includes(cluster) ? ', which the chosen one continues' : ''}: any writes that are in none of its backups`
       : `cluster ${cluster}: the writes that only it has, up to ${newest.name} (revision ${newest.revision}), and any later ones`
   })
 }

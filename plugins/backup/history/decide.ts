@@ -7,7 +7,7 @@
  */
 import { nameOf } from '../catalogue.ts'
 import type { Ancestry, Header, Point } from '../format/header.ts'
-import { type Descent, Lineage } from './lineage.ts'
+import { type Descent, Lineage, MAX_LISTED } from './lineage.ts'
 import {
   type Mark,
   type MarkKind,
@@ -183,7 +183,13 @@ export function historyOf(
   const last = evidence.choices.findLast(({ chosen, givenUp }) =>
     [chosen, ...givenUp].some((id) => ids.has(id)),
   )
-  const choice = last !== undefined && continued.has(last.chosen) ? last : undefined
+  // After many foundings, the lists of the chosen history name neither side any more.
+  const isOutlived = ({ givenUp }: Choice): boolean =>
+    [...ids].some((id) => {
+      const line = lineage.lineOf(id)
+      return line.length > MAX_LISTED && !line.some((one) => givenUp.includes(one))
+    })
+  const choice = last !== undefined && (continued.has(last.chosen) || isOutlived(last)) ? last : undefined
   const isGivenUp = (backup: Backup): boolean =>
     choice?.givenUp.includes(backup.cluster) === true && !lineage.isAfter(endOf(choice.chosen), backup)
   const counted = own.filter((backup) => !isGivenUp(backup))
@@ -235,7 +241,8 @@ const latestOf = (tips: readonly Backup[], lineage: Lineage): Backup[] =>
 
 const choose = (cluster: string): string => `npx concord-kv backup choose ${cluster}`
 const WHERE = 'Without a config file, run the command beside a node, and add --data with its data directory'
-const describe = ({ cluster, name }: Backup): string => `cluster ${cluster}, up to ${name}`
+const describe = ({ cluster, name, ancestry }: Backup): string =>
+  `cluster ${cluster}, up to ${name}${ancestry === undefined ? '' : ` (its history began at ${new Date(ancestry.beganMs).toJSON()})`}`
 
 function forkText([first, second]: readonly Backup[]): string {
   return `the history has forked: there are writes only in ${describe(first!)}, and only in ${describe(second!)}. Choose the one that continues, and give up the rest: \`${choose(first!.cluster)}\`, or the same with ${second!.cluster}. ${WHERE}`
@@ -256,7 +263,7 @@ function forFounder(history: History): Answer {
   const { lineage, backups, damaged, unreadable, highest } = history
   const heads = headsOf(history)
   const [backup] = heads
-  // Buckets archive their old files, and keys are retired. A file without a time in its name is somebody's copy.
+  // Buckets archive their old files, and keys are retired. A file without a time in its name is a renamed copy.
   const archived = unreadable.find(({ hasFailed, createdMs }) =>
     backup === undefined
       ? hasFailed || !backups.some((one) => one.createdMs > createdMs)
@@ -273,7 +280,14 @@ function forFounder(history: History): Answer {
       `the former cluster ended with a later backup, ${nameOf(promised[0]!.backupMs)}, which is now damaged or missing. Its instances keep their data, perhaps in the folder before-rejoin. Put that backup back, or delete ${names} to accept the loss`,
     )
   }
-  if (backup === undefined) return { ...START_EMPTY, highest }
+  if (backup === undefined) {
+    const restored = history.records.filter(({ kind }) => kind === 'restored')
+    if (!restored.some((record) => record === highest)) return { ...START_EMPTY, highest }
+    const names = restored.map(({ name }) => name).join(', ')
+    return wait(
+      `a former cluster has restored a backup, but all backups are missing. Put them back, or delete ${names} to accept the loss`,
+    )
+  }
   const damagedMs = damaged.map(({ createdMs }) => createdMs).filter(Number.isFinite)
   const formerClusters = lineage.lineOf(backup.cluster)
   const ancestry = lineage.ancestryAfter(backup, damagedMs)
@@ -329,7 +343,7 @@ export function forkIn(
   const history = historyOf(evidence, clusterName)
   const { choice } = history
   if (running !== undefined && choice?.givenUp.includes(running) === true)
-    return `an operator has given up this cluster for cluster ${choice.chosen}. Stop it, or choose it: \`${choose(running)} --over ${choice.chosen}\`. ${WHERE}`
+    return `an operator has given up this cluster for cluster ${choice.chosen}. Its writes will be lost: stop its instances, and empty their data directories. Only to reverse that choice, run \`${choose(running)} --over ${choice.chosen}\`. ${WHERE}`
   const heads = headsOf(history)
   return heads.length > 1 ? forkText(heads) : emptyChoiceText(history)
 }
@@ -501,8 +515,16 @@ function besideRival(history: History, question: DiskQuestion, rival: Backup): A
       return doubtOf(head, 'the backup of the next cluster', question) ?? START_EMPTY
   }
   const other = head === undefined || head.cluster === cluster ? rival : head
+  const fork = `the history has forked: this node has the data of cluster ${cluster}, which lacks the writes of ${describe(other)}`
+  const keep = `give up those writes, run \`${choose(cluster)} --over ${other.cluster}\``
+  if (history.choice?.givenUp.includes(cluster) === true)
+    return wait(
+      `${fork}. An operator has given up this node's cluster: empty this node's data directory. Only to reverse that choice, and ${keep}. ${WHERE}`,
+    )
+  // If the backups have forked too, an emptied node would wait again.
+  const first = others.length === 0 ? '' : `run \`${choose(other.cluster)}\`, and `
   return wait(
-    `the history has forked: this node has the data of cluster ${cluster}, which lacks the writes of ${describe(other)}. To continue with this data, and give up those writes, run \`${choose(cluster)} --over ${other.cluster}\`. To continue with those, empty this node's data directory. ${WHERE}`,
+    `${fork}. To continue with this data, and ${keep}. To continue with those, ${first}empty this node's data directory. ${WHERE}`,
   )
 }
 

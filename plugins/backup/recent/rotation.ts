@@ -19,6 +19,7 @@ const BACKLOG = 100
 const MAX_KNOWN = 1000
 /** Time between two sweeps while backups are made. */
 const SWEEP_MS = 3_600_000
+const FIRST_SWEEP_MS = 120_000
 const FIRST_RETRY_MS = 1000
 const LONGEST_RETRY_MS = 60_000
 
@@ -47,6 +48,7 @@ export class Rotation {
   #removeAtMs = -Infinity
   #sweepAtMs = -Infinity
   #isSweeping = false
+  #sweeps = 0
 
   constructor(ctx: Context, backups: Backups, signal: AbortSignal) {
     this.#ctx = ctx
@@ -109,7 +111,9 @@ export class Rotation {
   async #sweep(cluster: string, stored: Known): Promise<void> {
     const { clock } = this.#ctx
     this.#isSweeping = true
-    this.#sweepAtMs = clock.monotonicMs() + SWEEP_MS
+    // The real history may still appear beside a cluster that found no backup, as on a volume that is mounted late.
+    const soonMs = this.#ctx.state.beganAs === 'empty' ? FIRST_SWEEP_MS * 2 ** this.#sweeps++ : Infinity
+    this.#sweepAtMs = clock.monotonicMs() + Math.min(soonMs, SWEEP_MS)
     try {
       const origin = originOf(this.#ctx)
       const found = (await this.#backups.listRecent(cluster, this.#signal)).map(
@@ -122,6 +126,7 @@ export class Rotation {
       // The backup that this cluster has restored stays: without a schedule, no other is known to be intact.
       this.#include(found.filter((one) => newestFirst(stored, one) < 0 && one.name !== origin?.name))
       await this.#removePartialFiles([cluster, ...(origin?.formerClusters ?? [])], timeIn(stored.name))
+      await this.#backups.forks.check(this.#signal)
     } catch (error) {
       this.#sweepAtMs = clock.monotonicMs() + LONGEST_RETRY_MS
       this.#warn(error)

@@ -105,10 +105,10 @@ export class EndWatch {
   get waitsFor(): string | undefined {
     if (this.#verdict?.data === 'outdated') return `an operator, because ${this.#verdict.reason}`
     if (this.#mustResume)
-      return `the place of the backups to record that this last voter continues its cluster: ${this.#obstacle ?? NO_ANSWER}. If no other instance has run since it stopped, ${WITHOUT_KEEPER} lets it continue without that; restart without it afterwards, or it makes no last backup`
+      return `the place of the backups to record that this last voter continues its cluster: ${this.#obstacle ?? NO_ANSWER}. If no other instance has run since it stopped, ${WITHOUT_KEEPER} lets it continue anyway. Afterwards remove the setting and restart, or the node makes no last backup`
     if (this.#obstacle === undefined || this.#node.hasLeader) return this.#floor.waitsFor
     if (this.#isUnjudged || this.#lacksFloor)
-      return `the place of the backups to show that its data is current: ${this.#obstacle}. If it is, ${WITHOUT_KEEPER} lets the node continue without that; restart without it afterwards, or it makes no last backup`
+      return `the place of the backups to show that its data is current: ${this.#obstacle}. If it is, ${WITHOUT_KEEPER} lets the node continue anyway. Afterwards remove the setting and restart, or the node makes no last backup`
     const { membership } = this.#node
     const voters = [...new Set([...membership.voters, ...membership.outgoing])]
     const names = voters.map((id) => id.split('/')[0]).join(', ')

@@ -150,10 +150,10 @@ export class FirstState implements StateKeeping {
   }
 
   get beganAs(): StateKeeping['beganAs'] {
-    const { clusterId, founding } = this.#ports.identity
+    const { clusterId, founding, unaskedClusterId } = this.#ports.identity
     if (!awaitsState(founding)) return clusterId === '' ? undefined : 'requested'
     const progress = this.#progress
-    if (progress?.isDone !== true) return undefined
+    if (progress?.isDone !== true) return unaskedClusterId === clusterId ? 'empty' : undefined
     if (progress.origin !== undefined) return 'restored'
     return progress.foundNone === true ? 'empty' : 'requested'
   }
@@ -234,11 +234,14 @@ export class FirstState implements StateKeeping {
 
   #release(): void {
     this.#timer = undefined
-    const { founding, incarnation } = this.#ports.identity
+    const { identity, logger } = this.#ports
+    const { founding, incarnation, clusterId } = identity
+    if (this.beganAs === 'empty' && identity.unaskedClusterId !== clusterId)
+      identity
+        .update({ unaskedClusterId: clusterId })
+        .catch((err: unknown) => logger.warn({ err }, 'cannot record that this cluster has started empty'))
     if (this.#isNew && founding?.by.incarnation === incarnation && !awaitsState(founding))
-      this.#ports.logger.warn(
-        `this node has founded an empty cluster, and restores no backup: ${AT_STAKE}. ${REMEDY}`,
-      )
+      logger.warn(`this node has founded an empty cluster, and restores no backup: ${AT_STAKE}. ${REMEDY}`)
     this.#waiting.release()
   }
 

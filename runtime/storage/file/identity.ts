@@ -37,6 +37,7 @@ export interface Identity {
   readonly mustRejoin?: boolean | undefined
   readonly hasEnded?: boolean | undefined
   readonly endedClusterId?: string | undefined
+  readonly unaskedClusterId?: string | undefined
   readonly endTerm?: number | undefined
   readonly history?: readonly MemberRecord[] | undefined
   /** Milliseconds since 1970 UTC. */
@@ -173,6 +174,7 @@ const IDENTITY: Record<keyof Identity, Check> = {
   mustRejoin: (value) => value === undefined || isFlag(value),
   hasEnded: (value) => value === undefined || isFlag(value),
   endedClusterId: (value) => value === undefined || isText(value),
+  unaskedClusterId: (value) => value === undefined || isText(value),
   endTerm: (value) => value === undefined || isNumber(value),
   history: (value) => value === undefined || isListOf(value, (each) => holds(each, RECORD)),
   createdAt: isNumber,

@@ -255,6 +255,9 @@ class OpenStorage implements FileStorage {
       get endedClusterId() {
         return now().endedClusterId
       },
+      get unaskedClusterId() {
+        return now().unaskedClusterId
+      },
       get endTerm() {
         return now().endTerm
       },

@@ -256,3 +256,38 @@ test('the retention of a cluster that was given up keeps the backup that the cho
   assert.equal((await back.backup.cleanup({ keepCount: 1, ...LONG })).removed.length, 1)
   assert.ok(files('backup').includes(name))
 })
+
+test('a disk that started empty at a wrong destination waits at the right one', async (t) => {
+  const { cluster, start, outcome, lostWith } = await fleetOf(t)
+  await lostWith(['paid'])
+  const wrong = memoryPlace()
+  await (await start('stray', { place: () => wrong })).put('order', 'stray', LONG)
+  await cluster.stop('stray')
+  assert.match(await outcome(await start('stray')), /has forked/)
+})
+
+test('a founder waits if a record shows that all backups are missing, until the named file is deleted', async (t) => {
+  const { place, start, outcome, lostWith, files } = await fleetOf(t)
+  await lostWith(['open'])
+  await lostWith(['paid'])
+  for (const name of files('backup')) place.files.delete(name)
+  const next = await start('next')
+  const [, record] = /all backups are missing.* delete (\S+) to accept/.exec(await outcome(next))!
+  place.files.delete(record!)
+  assert.equal(await next.get('order', LONG), undefined)
+})
+
+test('with afterChangeMs and no schedule, a cluster reports the history that appears after its start', async (t) => {
+  const { place, cluster, until, start, lostWith, files } = await fleetOf(t)
+  const real = memoryPlace()
+  await lostWith(['paid'], { place: () => real })
+  const db = await start('early', { afterChangeMs: 1000 })
+  await db.put('order', 'stray', LONG)
+  await until(() => files('backup').length > 0)
+  await cluster.advance(300_000)
+  for (const [name, bytes] of real.files) place.files.set(name, bytes)
+  await until(async () => {
+    await db.increment('writes', LONG)
+    return (await db.status()).unsafe.join().includes('has forked')
+  })
+})
