@@ -242,7 +242,7 @@ const latestOf = (tips: readonly Backup[], lineage: Lineage): Backup[] =>
 const choose = (cluster: string): string => `npx concord-kv backup choose ${cluster}`
 const WHERE = 'Without a config file, run the command beside a node, and add --data with its data directory'
 const describe = ({ cluster, name, ancestry }: Backup): string =>
-  `cluster ${cluster}, up to ${name}${ancestry === undefined ? '' : ` (its history began at ${new Date(ancestry.beganMs).toJSON()})`}`
+  `cluster ${cluster}, up to ${name}${ancestry?.beganMs === undefined ? '' : ` (its history began at ${new Date(ancestry.beganMs).toJSON()})`}`
 
 function forkText([first, second]: readonly Backup[]): string {
   return `the history has forked: there are writes only in ${describe(first!)}, and only in ${describe(second!)}. Choose the one that continues, and give up the rest: \`${choose(first!.cluster)}\`, or the same with ${second!.cluster}. ${WHERE}`
@@ -274,20 +274,15 @@ function forFounder(history: History): Answer {
   const obstacle = backup === undefined ? obstacleToEmptyStart(history) : undefined
   if (obstacle !== undefined) return wait(obstacle)
   const promised = marksOfLostEnds(history, backup)
-  if (promised.length > 0) {
-    const names = promised.map(({ name }) => name).join(', ')
+  const lost = backup === undefined ? recordsOfLostBackup(history) : []
+  if (promised.length + lost.length > 0) {
+    const names = [...promised, ...lost].map(({ name }) => name).join(', ')
+    const named = promised[0] === undefined ? 'a backup' : `a later backup, ${nameOf(promised[0].backupMs)},`
     return wait(
-      `the former cluster ended with a later backup, ${nameOf(promised[0]!.backupMs)}, which is now damaged or missing. Its instances keep their data, perhaps in the folder before-rejoin. Put that backup back, or delete ${names} to accept the loss`,
+      `the former cluster ended with ${named} which is now damaged or missing. Its instances keep their data, perhaps in the folder before-rejoin. Put that backup back, or delete ${names} to accept the loss`,
     )
   }
-  if (backup === undefined) {
-    const restored = history.records.filter(({ kind }) => kind === 'restored')
-    if (!restored.some((record) => record === highest)) return { ...START_EMPTY, highest }
-    const names = restored.map(({ name }) => name).join(', ')
-    return wait(
-      `a former cluster has restored a backup, but all backups are missing. Put them back, or delete ${names} to accept the loss`,
-    )
-  }
+  if (backup === undefined) return { ...START_EMPTY, highest }
   const damagedMs = damaged.map(({ createdMs }) => createdMs).filter(Number.isFinite)
   const formerClusters = lineage.lineOf(backup.cluster)
   const ancestry = lineage.ancestryAfter(backup, damagedMs)
@@ -309,6 +304,16 @@ function obstacleToEmptyStart(history: History): string | undefined {
     upload &&
     `${upload.name} was uploaded, and no cluster of this name has made a backup here. To use it, start empty, and run \`npx concord-kv backup restore ${upload.name}\``
   )
+}
+
+/**
+ * For a cluster name without backups: the records of restores, if a mark names a missing backup. A mark has no cluster name, and
+ * the record of its own cluster is deleted by the next one.
+ */
+function recordsOfLostBackup({ records, marks, backups, highest }: History): StoredRecord[] {
+  const restored = records.filter(({ kind }) => kind === 'restored')
+  const isLost = (mark: Mark): boolean => mark.backupMs !== NO_BACKUP && markedBy(mark, backups) === undefined
+  return restored.some((record) => record === highest) && marks.some(isLost) ? restored : []
 }
 
 /** The marks of last backups that cannot be restored, and may have writes that `head` lacks. */

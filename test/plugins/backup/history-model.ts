@@ -277,7 +277,10 @@ export class World {
   /** Checks that the wait is needed, and returns the cluster of the command that its reason prints. */
   waits({ message }: Error): string | undefined {
     const hasOnlyUploads = this.backups.length === 0 && this.evidence.backups.length > 0
-    if (message !== OUTAGE && !hasOnlyUploads)
+    // A marked backup that has expired, with no other left, looks like one that has not arrived yet.
+    const lacksMarked =
+      this.backups.length === 0 && this.evidence.marks.length > 0 && message.includes('missing')
+    if (message !== OUTAGE && !hasOnlyUploads && !lacksMarked)
       assert.ok(!this.isOrdinary, `an operator is needed: ${message}`)
     const chosen = /backup choose (\w+)/.exec(message)?.[1]
     this.seen = chosen === undefined ? 'wait' : 'fork'

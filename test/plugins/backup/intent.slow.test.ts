@@ -266,13 +266,15 @@ test('a disk that started empty at a wrong destination waits at the right one', 
   assert.match(await outcome(await start('stray')), /has forked/)
 })
 
-test('a founder waits if a record shows that all backups are missing, until the named file is deleted', async (t) => {
-  const { place, start, outcome, lostWith, files } = await fleetOf(t)
-  await lostWith(['open'])
+test('a founder waits for the marked backup that a lost cluster had restored, until the named file is deleted', async (t) => {
+  const { place, start, outcome, lostWith, retire, files } = await fleetOf(t)
+  await (await start('first')).put('order', 'open', LONG)
+  await retire('first')
+  const earlier = files('founding')
   await lostWith(['paid'])
-  for (const name of files('backup')) place.files.delete(name)
+  for (const name of [...files('backup'), ...earlier]) place.files.delete(name)
   const next = await start('next')
-  const [, record] = /all backups are missing.* delete (\S+) to accept/.exec(await outcome(next))!
+  const [, record] = /missing.* delete (\S+) to accept/.exec(await outcome(next))!
   place.files.delete(record!)
   assert.equal(await next.get('order', LONG), undefined)
 })
