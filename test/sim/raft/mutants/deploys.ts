@@ -201,7 +201,7 @@ export const deployMutants: readonly Mutant[] = [
   tested(
     'A37',
     'restores an older backup than the claimed one',
-    [DECIDE, 'promised.length > 0', 'false'],
+    [DECIDE, 'promised.length + lost.length > 0', 'false'],
     [TOTAL_STOP, /damaged after the claim/],
   ),
   tested(
