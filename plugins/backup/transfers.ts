@@ -63,7 +63,7 @@ export async function receive(
     const { header, state } = await readBackup(createReadStream(file), keyring)
     for await (const _ of usersKeys(header, state)) signal.throwIfAborted()
     if (!isTemporary)
-      await recordUpload({ place, spool }, { name, sizeBytes: (await stat(file)).size }, signal)
+      await recordUpload({ place, journal, spool }, { name, sizeBytes: (await stat(file)).size }, signal)
     await journal.write(name, file, signal)
     return { name, keys: header.keys }
   })

@@ -27,14 +27,20 @@ export function uploadsIn(listing: readonly KeptFile[]): (backup: BackupFile) =>
  * are gone, unless their uploads may still be running.
  */
 export async function recordUpload(
-  { place, spool }: { readonly place: BackupPlace; readonly spool: Spool },
+  {
+    place,
+    journal,
+    spool,
+  }: { readonly place: BackupPlace; readonly journal: Pick<BackupPlace, 'write'>; readonly spool: Spool },
   backup: BackupFile,
   signal: AbortSignal,
 ): Promise<void> {
   const record = recordOf(backup)
   const text = `The backup ${backup.name} was uploaded, and is not part of the history here. Keep this file with it.\n`
   if (!(await place.list()).some(({ name }) => name === record))
-    await spool.with(Readable.from([Buffer.from(text)]), signal, (file) => place.write(record, file, signal))
+    await spool.with(Readable.from([Buffer.from(text)]), signal, (file) =>
+      journal.write(record, file, signal),
+    )
   const listing = await place.list()
   const needed = new Set(listing.map(recordOf))
   // By the clock of the destination.

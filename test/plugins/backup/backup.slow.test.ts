@@ -332,7 +332,8 @@ suite('a backup', () => {
     await assert.rejects(first.backup.create(), /killed/)
     await assert.rejects(first.backup.upload(upload), /killed/)
     await first.close()
-    assert.deepEqual(await readdir(places), ['copy.backup.concord.part'])
+    // An upload begins with its record.
+    assert.match((await readdir(places)).join(), /^concord_upload_[\w.]+\.concord\.part$/)
     const foreign = ['concord_backup_20200101T000000.000Z.backup.concord.part', 'dump.tar.001.part']
     for (const name of foreign) {
       await writeFile(join(places, name), 'x')
