@@ -42,10 +42,15 @@ class Fleet {
     return this.cluster.start(`i${++this.#count}`, {}, { plugins })
   }
 
-  async found(plugins = this.plugins()): Promise<TestNode> {
+  async found(plugins = this.plugins(), token?: string): Promise<TestNode> {
     const node = await this.start(plugins)
     await node.db.ready(LONG)
-    await this.until(async () => !(await node.db.status()).unsafe.join().includes('is not recorded'))
+    await this.until(
+      async () =>
+        !(await node.db.status(token === undefined ? {} : { token })).unsafe
+          .join()
+          .includes('is not recorded'),
+    )
     return node
   }
 
@@ -124,7 +129,7 @@ test('tokens come back, and the bootstrap token of the config does not get in fi
   await first.db.backup.create(LONG)
   await fleet.lose()
   const other = token.replace(/.{8}$/, 'abcdefgh')
-  const { db } = await fleet.found(fleet.plugins({}, { auth: { bootstrapToken: other } }))
+  const { db } = await fleet.found(fleet.plugins({}, { auth: { bootstrapToken: other } }), token)
   await fleet.cluster.advance(5000)
   assert.equal(await db.with({ token }).get('a'), 1)
   await assert.rejects(db.with({ token: other }).get('a'), { code: 'UNAUTHORIZED' })
