@@ -44,7 +44,7 @@ export async function monitoredCluster(t: TestContext): Promise<readonly Monitor
       autopilot: true,
       coordination: true,
       // Only a place outside the data directory gets a last backup, and the metrics about it.
-      backup: { dir: 'backups', schedule: '0 0 1 1 *' },
+      backup: { dir: 'backups', schedule: '0 0 1 1 *', afterChangeMs: 60_000 },
       'audit-log': { deadlineMs: TIMEOUT_MS },
     },
   }

@@ -210,8 +210,11 @@ test('a token stays usable on a read-only server, and is refused once the new co
   const token = `sk_concord_${'r'.repeat(32)}`
   const storage = { postgres: { url: address.url, name: 'contact' } }
   const db = await node(t, 'contact', address.url, { storage, plugins: { auth: { bootstrapToken: token } } })
+  // After a stall of this process, a read waits for the database until its deadline.
   const outcome = (): Promise<unknown> =>
-    db.get('k', { token, consistency: 'eventual' }).catch((error: { code: string }) => error.code)
+    db
+      .get('k', { token, consistency: 'eventual', timeoutMs: 1000 })
+      .catch((error: { code: string }) => error.code)
   await until('the token is accepted', () => db.put('k', 1, { token }).catch(() => undefined))
   await primary.configure({ default_transaction_read_only: 'on' })
   atEnd(t, () => primary.configure({ default_transaction_read_only: null }))
