@@ -61,7 +61,7 @@ export const ERROR_CODES = {
   SETTING_REFUSED: never,
   /** Two keys would have the same value in a unique index. */
   NOT_UNIQUE: never,
-  /** A plugin's slice refused the change. The message has the key and the reason. */
+  /** A plugin refused the change. The message has the reason. */
   RULE_BROKEN: never,
   /** The key of the write's `guard` was deleted, has expired, or was created again. */
   GUARD_FAILED: never,
@@ -218,6 +218,15 @@ function boundDetails(details: ErrorOptions['details']): ErrorOptions['details']
   )
 }
 
+/** The defaults of a code. A plugin in JavaScript may pass an unknown one, which has none. */
+function kindOf(code: string, message: string, { outcome, retryable }: ErrorOptions): ErrorKind {
+  if (Object.hasOwn(ERROR_CODES, code)) return ERROR_CODES[code as ErrorCode]
+  if (outcome !== undefined && retryable !== undefined) return { outcome, retryable }
+  throw new TypeError(
+    `the code of a ConcordError: found ${JSON.stringify(abridge(messageOf(code)))}, expected one of ERROR_CODES, such as RULE_BROKEN. Put your own reason into details.reason. The message was: ${messageOf(message)}`,
+  )
+}
+
 /** The class of all errors that Concord rejects with, besides `AbortError`. */
 export class ConcordError extends Error {
   override readonly name = 'ConcordError'
@@ -233,13 +242,14 @@ export class ConcordError extends Error {
   /** Facts for programs: the field, what was found, what was expected. Never contains a value or a secret. */
   readonly details: Readonly<Record<string, unknown>> | undefined
 
+  /** @throws `TypeError` - `code` is not in `ERROR_CODES`. A plugin gives its own reason in `details.reason`. */
   constructor(code: ErrorCode, message: string, options: ErrorOptions = {}) {
     const usual = deeperStack()
     // A plugin in JavaScript may pass anything.
     const text = typeof message === 'string' ? boundMessage(message) : message
     super(text, options.cause === undefined ? undefined : { cause: options.cause })
     limitStack(usual)
-    const kind: ErrorKind = ERROR_CODES[code]
+    const kind = kindOf(code, text, options)
     this.code = code
     this.outcome = options.outcome ?? kind.outcome
     this.retryable = options.retryable ?? (this.outcome === kind.outcome ? kind.retryable : false)
