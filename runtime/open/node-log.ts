@@ -6,17 +6,11 @@
  * not searched: put variable data into fields. Messages and texts in fields are cut at 8192 characters.
  */
 import { isatty } from 'node:tty'
-import {
-  pino,
-  stdSerializers,
-  type DestinationStream,
-  type Level,
-  type Logger,
-  type LoggerOptions,
-} from 'pino'
+import { pino, type DestinationStream, type Level, type Logger, type LoggerOptions } from 'pino'
 import { escapeLine, escapeText } from '../../core/base/control-characters.ts'
 import { discardPromise } from '../../core/base/guards.ts'
 import { boundMessage } from '../../core/base/quote.ts'
+import { loggedError } from './logged-error.ts'
 
 export interface LogOptions {
   /** The name of the node, for every line. */
@@ -65,14 +59,7 @@ export function createLog(options: LogOptions): NodeLog {
 
 const shaping = {
   formatters: { log: redact, bindings: redact },
-  serializers: {
-    err: (error: unknown) =>
-      redact(
-        typeof error === 'object' && error !== null
-          ? stdSerializers.err(error as Error)
-          : { message: String(error) },
-      ),
-  },
+  serializers: { err: (error: unknown) => redact(loggedError(error)) },
 } satisfies Pick<LoggerOptions, 'formatters' | 'serializers'>
 
 /** pino does not pass the bindings of children through the formatter; all of them inherit this `child`. */

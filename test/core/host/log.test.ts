@@ -121,6 +121,25 @@ describe('the log', () => {
     assert.match(text[1] as string, /^\S+ error n1: failed\n {2}Error: boom\n {6}at /)
   })
 
+  test('has stack frames only for a mistake in code', () => {
+    for (const format of ['text', 'json'] as const) {
+      const { text, destination } = capture()
+      const { log } = createLog({ node: 'n1', format, destination })
+      log.error(new ConcordError('STORAGE_FULL', 'no space', { cause: new Error('ENOSPC') }), 'failed')
+      log.error(new ConcordError('INVALID_KEY', 'empty'), 'failed')
+      log.error(
+        new ConcordError('STOPPED', 'ended', { cause: new ConcordError('INTERNAL', 'bug') }),
+        'failed',
+      )
+      log.error(new ConcordError('STORAGE_FAILED', 'write', { cause: new TypeError('bug') }), 'failed')
+      assert.match(text[0]!, /no space.*ENOSPC/s)
+      assert.deepEqual(
+        text.map((line) => line.includes('    at ')),
+        [false, true, true, true],
+      )
+    }
+  })
+
   test('loses its lines when the logger throws, without further effects', () => {
     let isBroken = false
     const text: string[] = []
