@@ -35,7 +35,7 @@ export const CHUNKS: readonly Chunk[] = [
   inPlace('runtime/config/packages/unmet.ts'),
   named('raft', 'core/raft/index.ts'),
   named('node', 'runtime/open/restart/'),
-  named('file-storage', 'runtime/open/node-files.ts'),
+  named('file-storage', 'runtime/open/node-files.ts', 'runtime/storage/file/check.ts'),
   named('shared', 'runtime/shared/open-shared.ts'),
   inPlace('runtime/thread/node-thread.ts'),
   named('thread', 'runtime/thread/open-on-thread.ts'),

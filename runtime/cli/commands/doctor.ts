@@ -18,6 +18,7 @@ import { portProblem } from '../../transport/probe.ts'
 import type { MemberStatus } from '../../../core/api/types.ts'
 import type { CheckResult } from '../../../core/plugin.ts'
 import type { Cli } from '../cli.ts'
+import { checkDataPlugins } from './data-plugins.ts'
 import { type Advice, type Running, adviceFor } from './doctor-advice.ts'
 import { WITH_TOKEN, checkPlugins, checkValuePlugins } from './doctor-plugins.ts'
 import { CliError, COMMAND } from '../failure.ts'
@@ -94,6 +95,7 @@ async function checksOf(cli: Cli): Promise<Check[]> {
     ...(running === undefined || isAbsent(running) ? await checkPort(config) : []),
     ...(answered === undefined ? [] : checkMembers(answered, config)),
     ...(files === undefined ? [] : await checkDisk(cli, dir!, files.segmentBytes, config)),
+    ...(dir === undefined ? [] : await checkDataPlugins(dir, config, isRunning)).map(asCheck),
     ...(await checkPlugins(cli, config, isRunning, answered?.status.plugins ?? [])).map(asCheck),
     ...(
       await adviceFor({

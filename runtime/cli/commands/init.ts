@@ -11,6 +11,7 @@ import type { Cli } from '../cli.ts'
 import { CliError } from '../failure.ts'
 import { installCommand } from '../install-command.ts'
 import { packageRoot } from '../package-root.ts'
+import { pluginsForData } from './data-plugins.ts'
 
 /** The plugins that keep files in the data directory, and do not start without one. */
 const WITH_FILES = ['audit-log', 'backup']
@@ -51,7 +52,10 @@ export async function init(cli: Cli, { template, plugins: names }: InitFlags): P
   const cwd = process.cwd()
   const found = await locateConfig(cwd)
   if (found !== undefined) throw new CliError('ALREADY_THERE', `${found} exists already; it was not changed`)
-  const plugins = pluginsIn(names)
+  const chosen = pluginsIn(names)
+  const data = await pluginsForData(join(cwd, 'data'))
+  const plugins = [...new Set([...chosen, ...data.plugins])]
+  const hasTokens = data.plugins.includes('auth')
   const config = await resolveConfig(
     { plugins: Object.fromEntries(plugins.map((name) => [name, true])) },
     { builtins },
@@ -70,12 +74,13 @@ export async function init(cli: Cli, { template, plugins: names }: InitFlags): P
   )
   cli.hint(
     [
+      ...data.notes,
       ...(ignores ? [] : ['Keep the data out of git:  echo /data >> .gitignore']),
       ...(install === undefined ? [] : [`Install what it needs:     ${install}`]),
       'Start the node:            npx concord-kv start',
-      plugins.includes('auth')
+      plugins.includes('auth') && !hasTokens
         ? 'Then, in another terminal: npx concord-kv token create --bootstrap'
-        : 'Then, in another terminal: npx concord-kv put hello world',
+        : `Then, in another terminal: npx concord-kv put hello world${hasTokens ? ' --token-file FILE' : ''}`,
       "In your application:       import { open } from 'concord-kv'; const db = await open()",
     ].join('\n'),
   )

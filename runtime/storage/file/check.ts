@@ -19,7 +19,7 @@ import {
   parseSnapshotName,
   snapshotDir,
 } from './layout.ts'
-import { LogImage, type ReadLog, readLog } from './log/recovery.ts'
+import { type Expected, LogImage, type ReadLog, readLog } from './log/recovery.ts'
 import { listSegments, scanSegment } from './log/segment-reading.ts'
 import { openSnapshotFile, verifySnapshot } from './snapshots/snapshot-file.ts'
 
@@ -105,15 +105,17 @@ async function validSnapshots(disk: Disk, dir: string, attempt: Attempt): Promis
   return found
 }
 
-function logOf(
+/** Reads the log that belongs to this identity. Rejects like `readLog`. */
+export function logOf(
   disk: Disk,
   dir: string,
   { identity, hasLog, run }: IdentityFile,
   snapshotIndex: Index,
+  options: Pick<Expected, 'dropsCoveredData'> = {},
 ): Promise<ReadLog> {
   const { clusterId, incarnation } = identity
   const closedBy = run?.closed === true ? run.id : null
-  return readLog(disk, logDir(dir), { clusterId, incarnation, hasLog, closedBy, snapshotIndex })
+  return readLog(disk, logDir(dir), { clusterId, incarnation, hasLog, closedBy, snapshotIndex, ...options })
 }
 
 /** Reads each segment by itself: reading the whole log reported only the first damage. */
