@@ -103,7 +103,12 @@ export interface MethodContext {
 /** Functions that run in the caller's process, by name: `hello`, or `tickets.hold` for `db.tickets.hold`. */
 export type ClientMethods = { readonly [name: string]: (ctx: MethodContext, ...given: never[]) => unknown }
 
-/** A function in `methods` as the store has it: `interface StoreOperations { hold: ClientMethodOf<typeof hold> }`. */
+/**
+ * A function in `methods` as the store has it: `interface StoreOperations { hold: ClientMethodOf<typeof hold> }`.
+ *
+ * TypeScript drops the type parameters of a function in such a type. For a generic `async` method, pass them on:
+ * `hold<T>(...given: Parameters<ClientMethodOf<typeof hold<T>>>): ReturnType<typeof hold<T>>`.
+ */
 export type ClientMethodOf<F> = F extends (ctx: MethodContext, ...given: infer Given) => infer Result
   ? (...given: Given) => Promise<Awaited<Result>>
   : never

@@ -3,11 +3,14 @@
 
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
-import { after, before, describe, test } from 'node:test'
+import { after, before, describe, test, type TestContext } from 'node:test'
 import { openResolved } from '../../../runtime/open/open.ts'
 import { loadConfig, resolveConfig } from '../../../runtime/config/index.ts'
 import { usedPlugin } from '../../../runtime/config/load/plugin-source.ts'
 import { builtins } from '../../../plugins/index.ts'
+import { type Context, definePlugin } from '../../../core/plugin.ts'
+import { testCluster } from '../../../runtime/testing/index.ts'
+import { fails } from '../../support/outcome.ts'
 import { acmePackage, project, type Project } from './project.ts'
 
 interface Block {
@@ -43,6 +46,11 @@ before(() => {
 })
 after(() => at[Symbol.dispose]())
 
+async function loadPlugin(name: string) {
+  const candidate = await usedPlugin(`./${name}.ts`, name, at.path('concord.config.ts'))
+  return candidate.load()
+}
+
 describe('the plugin reference', () => {
   test('every block is named, and has a language that is tested here', () => {
     assert.ok(modules.length >= 8, `${modules.length} modules`)
@@ -60,13 +68,9 @@ describe('the plugin reference', () => {
   })
 
   test('all its plugins work on one node', async (t) => {
-    const load = async (name: string) => {
-      const candidate = await usedPlugin(`./${name}.ts`, name, at.path('concord.config.ts'))
-      return candidate.load()
-    }
     const names = ['rot13', 'heartbeat', 'meter', 'box-office', 'mortal', 'journal']
     const plugins = Object.fromEntries(names.map((name) => [name, true]))
-    const config = { storage: 'memory', use: await Promise.all(names.map(load)), plugins } as never
+    const config = { storage: 'memory', use: await Promise.all(names.map(loadPlugin)), plugins } as never
     const db = await openResolved(await resolveConfig(config, { builtins }))
     t.after(() => db.close())
     const service = (name: string) =>
@@ -104,5 +108,104 @@ describe('the plugin reference', () => {
     const candidate = await usedPlugin('concord-plugin-acme', 'use[0]', at.path('concord.config.ts'))
     assert.equal(candidate.name, 'acme')
     assert.equal((await candidate.load()).name, 'acme')
+  })
+})
+
+describe('the programs on slices', () => {
+  interface Services {
+    readonly probe: Context
+    readonly gate: { set(isOpen: boolean): Promise<void>; opened(waitMs: number): Promise<boolean> }
+    readonly reminders: { add(id: number, inMs: number): Promise<boolean>; take(): Promise<number[]> }
+  }
+  const probe = definePlugin({ name: 'probe', version: '1.0.0', apiVersion: 1, setup: (ctx) => ctx })
+
+  async function clusterWith(t: TestContext, name: string, nodes: number, isOn = true) {
+    const plugins = { probe: true, [name]: isOn }
+    const config = { use: [probe, await loadPlugin(name)], plugins, snapshot: { keepBytes: 0 } }
+    const cluster = await testCluster({ nodes, seed: 1, config: config as never })
+    t.after(() => cluster.close())
+    const leader = await cluster.leader()
+    const service = <N extends keyof Services>(plugin: N, node = leader.name) =>
+      cluster.node(node).db.plugin(plugin as never) as Services[N]
+    return { cluster, leader, service }
+  }
+
+  /** Reads the whole state, as a backup does. Returns the function that restores it. */
+  async function saved({ state }: Context) {
+    const reading = await state.read()
+    const parts: Uint8Array[] = []
+    for await (const part of reading) parts.push(Buffer.from(part))
+    const { clusterTime, spaces, applyVersion } = reading
+    return (into: Context, elapsedMs = 0) =>
+      into.state.restore(ReadableStream.from(parts), {
+        prefix: undefined,
+        clusterTime,
+        spaces,
+        applyVersion,
+        elapsedMs,
+      })
+  }
+
+  test('gate.ts wakes a follower by a command, a restore and a snapshot', async (t) => {
+    const { cluster, leader, service } = await clusterWith(t, 'gate', 3)
+    const [follower, other] = cluster.nodes.map(({ name }) => name).filter((name) => name !== leader.name)
+    const set = (isOpen: boolean) => cluster.settle(service('gate').set(isOpen))
+    async function wakesBy(change: () => Promise<unknown>): Promise<boolean> {
+      await set(false)
+      await cluster.node(follower!).db.get('any', { consistency: 'strong' })
+      assert.equal(await cluster.settle(service('gate', follower).opened(10)), false)
+      const opened = service('gate', follower).opened(20_000)
+      await change()
+      return cluster.settle(opened)
+    }
+    assert.ok(await wakesBy(() => set(true)), 'command')
+    const restore = await cluster.settle(saved(service('probe')))
+    assert.ok(await wakesBy(() => cluster.settle(restore(service('probe')))), 'restore')
+
+    let installs = 0
+    service('probe', follower).telemetry.on('snapshot.installed', () => void installs++)
+    const isWoken = await wakesBy(async () => {
+      cluster.partition([follower!], [leader.name, other!])
+      await cluster.advance(10_000)
+      await set(true)
+      for (const name of [leader.name, other!]) await cluster.node(name).db.cluster.snapshot()
+      cluster.heal()
+    })
+    assert.deepEqual({ isWoken, installs }, { isWoken: true, installs: 1 })
+  })
+
+  test('reminders.ts keeps its deadlines in a cluster with another clock', async (t) => {
+    const first = await clusterWith(t, 'reminders', 1)
+    await first.cluster.advance(100_000)
+    for (const [id, inMs] of [5000, 60_000, 30_000].entries())
+      assert.ok(await first.cluster.settle(first.service('reminders').add(id, inMs)))
+    const restore = await first.cluster.settle(saved(first.service('probe')))
+
+    const { cluster, service } = await clusterWith(t, 'reminders', 1)
+    await cluster.settle(restore(service('probe'), 10_000))
+    const taken: number[][] = []
+    for (const ms of [0, 19_000, 2000, 30_000]) {
+      await cluster.advance(ms)
+      taken.push(await cluster.settle(service('reminders').take()))
+    }
+    assert.deepEqual(taken, [[0], [], [2], [1]])
+  })
+
+  test('stock.ts refuses writes until every member runs it', async (t) => {
+    const { cluster } = await clusterWith(t, 'stock', 3, false)
+    async function turnOn(name: string) {
+      await cluster.stop(name)
+      return cluster.start(name, {}, { plugins: { stock: true } } as never)
+    }
+    const { db } = await turnOn('n1')
+    await db.put('other', -1)
+    await fails(db.put('stock/tea', -1), 'NOT_READY', /Not every member/)
+    await fails(db.increment('stock/tea'), 'NOT_READY', /Not every member/)
+    await turnOn('n2')
+    await (await turnOn('n3')).db.ready()
+    await cluster.advance(5000)
+    await fails(db.put('stock/tea', -1), 'RULE_BROKEN', /negative/)
+    await db.put('stock/tea', 1)
+    assert.equal(await db.get('stock/tea'), 1)
   })
 })
