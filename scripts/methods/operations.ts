@@ -15,7 +15,7 @@ const TYPES: Readonly<Record<string, string>> = {
   key: 'string',
 }
 
-function typeOf(field: Pick<Field, 'type'> & { readonly items?: Pick<Field, 'type'> }): string {
+function typeOf(field: { readonly type: string; readonly items?: { readonly type: string } }): string {
   return field.items === undefined ? (TYPES[field.type] ?? field.type) : `${typeOf(field.items)}[]`
 }
 

@@ -37,11 +37,11 @@ const NAME = /^[a-z][a-zA-Z0-9]*(\.[a-z][a-zA-Z0-9]*)?$/
 const FIELD_NAME = /^[a-z][a-zA-Z0-9]*$/
 const VERB = /^[a-z][a-z0-9-]*( [a-z][a-z0-9-]*)*$/
 const FIELDS_OF_INPUT = 'names of fields of its input'
-const ITEMS: readonly unknown[] = ['string', 'number', 'integer']
+const ITEMS: readonly unknown[] = ['string', 'number', 'integer', 'object']
 const EFFECTS: readonly unknown[] = ['read', 'write', 'cluster']
 
 /** The keywords of each type of field, besides `description` and `optional`. */
-const KEYWORDS: Readonly<Record<Field['type'], readonly string[]>> = {
+export const KEYWORDS: Readonly<Record<Field['type'], readonly string[]>> = {
   string: ['enum', 'minLength', 'default'],
   number: ['minimum', 'maximum', 'default'],
   integer: ['minimum', 'maximum', 'default'],
@@ -110,7 +110,7 @@ export function checkOperations(plugin: string, operations: unknown): void {
     if (!Array.isArray(except) || !except.every(isField))
       throw invalid(plugin, `${at}.strict.except`, except, `a list of ${FIELDS_OF_INPUT}`)
     checkAccess(plugin, `${at}.access`, access)
-    checkInputFields(plugin, name, input)
+    checkInputFields(plugin, `${at}.input`, input)
     if (operation['resumable'] !== undefined) checkResumable(plugin, at, operation, input ?? {})
     checkVerb(plugin, at, name, operation['verb'], input ?? {})
     const { target } = operation
@@ -193,13 +193,8 @@ function checkAccess(plugin: string, at: string, access: unknown): void {
   )
 }
 
-function checkInputFields(
-  plugin: string,
-  operation: string,
-  input: unknown,
-): asserts input is Fields | undefined {
+function checkInputFields(plugin: string, path: string, input: unknown): asserts input is Fields | undefined {
   if (input === undefined) return
-  const path = `operations.${operation}.input`
   if (!isPlainObject(input)) throw invalid(plugin, path, input, "{ name: { type: 'string' } }")
   for (const [name, field] of Object.entries(input)) {
     const at = `${path}.${name}`
@@ -216,6 +211,7 @@ function checkInputFields(
     const { items } = field
     if (type === 'array' && !(isPlainObject(items) && ITEMS.includes(items['type'])))
       throw invalid(plugin, `${at}.items`, items, `{ type } with one of ${ITEMS.join(', ')}`)
+    if (isPlainObject(items) && items['type'] === 'object') checkObjectItems(plugin, `${at}.items`, items)
     if (field['default'] !== undefined) {
       checkInput(
         `plugin "${plugin}": ${at}.default`,
@@ -223,6 +219,17 @@ function checkInputFields(
         { [name]: field['default'] },
       )
     }
+  }
+}
+
+function checkObjectItems(plugin: string, at: string, items: Record<string, unknown>): void {
+  checkFields(plugin, `${at}.`, items, ['type', 'fields'])
+  const { fields } = items
+  checkInputFields(plugin, `${at}.fields`, fields)
+  if (fields === undefined) throw invalid(plugin, `${at}.fields`, fields, "{ name: { type: 'string' } }")
+  for (const [name, field] of Object.entries(fields)) {
+    if ('default' in field || 'isLocal' in field)
+      throw invalid(plugin, `${at}.fields.${name}`, field, 'a field without `default` and `isLocal`')
   }
 }
 

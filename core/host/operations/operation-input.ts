@@ -3,6 +3,7 @@ import { invalidArgument } from '../../base/arguments.ts'
 import { didYouMeanOption, numberHint } from '../../base/hints.ts'
 import { ConcordError } from '../../errors.ts'
 import type { JsonSchema } from '../contract.ts'
+import { isPlainObject } from '../definition-checks.ts'
 import { type Field, type Fields, type Operation, isRequired } from './operation.ts'
 import { MAX_TTL_SECONDS } from '../../base/time.ts'
 import { abridge, quote } from '../../base/quote.ts'
@@ -10,19 +11,21 @@ import { abridge, quote } from '../../base/quote.ts'
 /**
  * The input with its defaults filled in, read once: later changes to the caller's object have no effect.
  *
+ * @param path precedes the names of fields in errors, such as `seats[0].`.
  * @throws `INVALID_ARGUMENT` - names the field, what was found and what was expected.
  */
 export function checkInput(
   operation: string,
   fields: Fields,
   given: Readonly<Record<string, unknown>>,
+  path = '',
 ): Record<string, unknown> {
   for (const name of Object.keys(given)) {
     if (Object.hasOwn(fields, name)) continue
     const known = Object.keys(fields)
     const takes = known.length === 0 ? 'takes no input' : `takes ${known.join(', ')}`
-    const text = `${operation}: found ${quote(name)}; it ${takes}.${didYouMeanOption(name, known)}`
-    throw new ConcordError('INVALID_ARGUMENT', text, { details: { field: abridge(name) } })
+    const text = `${operation}: found ${quote(path + name)}; it ${takes}.${didYouMeanOption(name, known)}`
+    throw new ConcordError('INVALID_ARGUMENT', text, { details: { field: abridge(path + name) } })
   }
   const input: Record<string, unknown> = {}
   for (const { name, field, fallback, isNeeded } of listOf(fields)) {
@@ -31,10 +34,22 @@ export function checkInput(
     if (found === undefined) found = fallback
     if (found === undefined && !isNeeded) continue
     const expected = expectedOf(field, found)
-    if (expected === undefined) input[name] = Array.isArray(found) ? [...found] : found
-    else throw invalidArgument(name, found, expected + hintFor(field, found), { prefix: operation })
+    if (expected !== undefined)
+      throw invalidArgument(path + name, found, expected + hintFor(field, found), { prefix: operation })
+    input[name] = Array.isArray(found) ? copyItems(operation, field, found, path + name) : found
   }
   return input
+}
+
+/** Copies an array. Items that are declared as objects are checked and copied like an input. */
+function copyItems(operation: string, field: Field, items: readonly unknown[], path: string): unknown[] {
+  if (field.type !== 'array' || field.items.type !== 'object') return [...items]
+  const { fields } = field.items
+  return Array.from(items, (item, at) => {
+    if (!isPlainObject(item))
+      throw invalidArgument(`${path}[${at}]`, item, 'an object', { prefix: operation })
+    return checkInput(operation, fields, item, `${path}[${at}].`)
+  })
 }
 
 interface ListedField {
@@ -135,10 +150,13 @@ function expectedOf(field: Field, found: unknown): string | undefined {
         : field.minimum === 0
           ? 'seconds, from 0'
           : 'seconds, more than 0'
-    case 'array':
-      return Array.isArray(found) && found.every((item) => expectedOf(field.items, item) === undefined)
+    case 'array': {
+      const { items } = field
+      if (items.type === 'object') return Array.isArray(found) ? undefined : 'an array of objects'
+      return Array.isArray(found) && found.every((item) => expectedOf(items, item) === undefined)
         ? undefined
-        : `an array, each item ${expectedOf(field.items, undefined)}`
+        : `an array, each item ${expectedOf(items, undefined)}`
+    }
     case 'number':
     case 'integer':
       return isNumber(field, found)
@@ -193,6 +211,8 @@ function fieldSchema(declared: Field): JsonSchema {
     const { type: _type, schema, ...more } = field
     return { ...schema, ...more }
   }
+  if (field.type === 'array' && field.items.type === 'object')
+    return { ...field, items: schemaOf(field.items.fields) }
   if (field.type !== 'duration') return field
   const above = field.minimum === 0 ? {} : { exclusiveMinimum: 0 }
   return { ...field, type: 'number', ...above, maximum: MAX_TTL_SECONDS }

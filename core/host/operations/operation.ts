@@ -43,7 +43,13 @@ export type Field = {
   | { readonly type: 'duration'; readonly minimum?: 0 | undefined; readonly default?: number | undefined }
   | { readonly type: 'boolean'; readonly default?: boolean | undefined }
   /** On the command line: several arguments, or one flag with comma-separated items. */
-  | { readonly type: 'array'; readonly items: { readonly type: 'string' | 'number' | 'integer' } }
+  | {
+      readonly type: 'array'
+      readonly items:
+        | { readonly type: 'string' | 'number' | 'integer' }
+        /** Checked like the input itself; `fields` cannot have `default` or `isLocal`. On the command line: JSON. */
+        | { readonly type: 'object'; readonly fields: Fields }
+    }
   /** Any value that the store can hold; `run` checks it. `schema` describes it in the API document. */
   | { readonly type: 'value'; readonly schema?: JsonSchema | undefined }
 )
@@ -69,7 +75,9 @@ type TypeOf<F> = F extends { readonly enum: readonly (infer E)[] }
     ? readonly TypeByName[T][]
     : F extends { readonly type: infer T extends keyof TypeByName }
       ? TypeByName[T]
-      : never
+      : F extends { readonly items: { readonly fields: infer Inner } }
+        ? readonly Full<Inner>[]
+        : never
 
 /** Names of the fields that have one of these marks. */
 type Marked<F, Mark extends string> = {

@@ -188,7 +188,9 @@ async function handle(
     )
   for (const [field, declared] of Object.entries(operation.input ?? {})) {
     if (found[field] === undefined || (found[field] === null && mayBeNull(declared))) continue
-    given[field] = declared.type === 'value' ? fromJson(found[field]) : found[field]
+    const hasValues =
+      declared.type === 'value' || (declared.type === 'array' && declared.items.type === 'object')
+    given[field] = hasValues ? fromJson(found[field]) : found[field]
   }
   const result =
     (given['wait'] === true

@@ -96,7 +96,7 @@ const REQUEST_ID: CommandOption = {
 /** A boolean that defaults to true takes a value, so that `--wide false` can turn it off. */
 const flagOf = (name: string, field: Field): CommandOption => ({
   type: field.type === 'boolean' && field.default === true ? 'string' : FLAGS[field.type],
-  summary: `${field.description ?? name}${field.type === 'array' ? ', with commas or as JSON' : ''}`,
+  summary: `${field.description ?? name}${field.type === 'array' ? (field.items.type === 'object' ? ', as a JSON array' : ', with commas or as JSON') : ''}`,
 })
 
 async function* shown(
@@ -121,7 +121,8 @@ function inputOf(fields: readonly (readonly [string, Field])[], call: ClientComm
 function read(field: Field, found: unknown): unknown {
   if (field.type === 'array') {
     const items = Array.isArray(found) ? (found as unknown[]) : itemsIn(String(found))
-    return items.map((item) => read(field.items, item))
+    const each: Field = field.items.type === 'object' ? { type: 'value' } : field.items
+    return items.map((item) => read(each, item))
   }
   if (typeof found !== 'string') return found
   if (field.type === 'number' || field.type === 'integer' || field.type === 'duration') {
