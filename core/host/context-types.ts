@@ -76,8 +76,14 @@ export interface PluginSpace {
   ): Promise<{ readonly succeeded: boolean; readonly revision: Revision }>
   /** Like `store.getEntry`, but calls no hooks. */
   getEntry<T = unknown>(key: Key, options?: ReadOptions): Promise<Entry<T> | undefined>
-  /** In key order, page by page. Unlike `store.entries`, not a consistent view. */
-  scan<T = unknown>(options?: ScanOptions): AsyncIterable<{ readonly key: Key; readonly value: T }>
+  /**
+   * In key order, page by page. As fresh as `get`, and with its errors, but not a consistent view: it may include later writes,
+   * also those of its own loop. A scan of `ctx.space` is `eventual` by default until all `onReady` functions have run, and while
+   * the node closes. Unknown options are logged.
+   */
+  scan<T = unknown>(
+    options?: ScanOptions & ReadOptions,
+  ): AsyncIterable<{ readonly key: Key; readonly value: T }>
   /** Synchronous reads of this node's applied state, for synchronous hooks. It may be behind the leader. */
   readonly local: {
     get<T = unknown>(key: Key): T | undefined

@@ -20,6 +20,7 @@ import type { StatusReader } from '../api/operations.ts'
 import type { Plugin } from './contract.ts'
 import type { CommandCall, PluginCommand } from './verbs/plugin-command.ts'
 import type { Slice } from './state/slice.ts'
+import { type ScanCheck, scanCheckOf } from './state/scan-options.ts'
 import { wantedSettingsOf } from './state/wanted-settings.ts'
 import type { AnyDefinition } from './definition.ts'
 import { definitionWarnings } from './definition-warnings.ts'
@@ -104,6 +105,7 @@ export class PluginHost {
   readonly #knownOperations: readonly KnownOperation[]
   readonly #steps: Steps
   #phase: Phase = 'new'
+  #isReady = false
   #drained: Promise<void> | undefined
   #closed: Promise<void> | undefined
 
@@ -116,7 +118,9 @@ export class PluginHost {
       options: plugin.options,
     }))
     this.names = this.#sorted.map(({ definition }) => definition.name)
-    this.slices = slicesOf(this.#sorted.map(({ definition }) => definition))
+    this.slices = slicesOf(this.#sorted.map(({ definition }) => definition)).map((slice) =>
+      Object.assign(slice, { checkScan: this.scanCheckOf(slice.name) }),
+    )
     for (const plugin of this.#sorted) {
       const settings = wantedSettingsOf(plugin.definition, plugin.options)
       if (settings !== undefined) this.sliceSettings.set(plugin.definition.name, settings)
@@ -169,6 +173,16 @@ export class PluginHost {
       }
     }
     this.metrics.ready()
+    this.#isReady = true
+  }
+
+  /** From the end of `ready` until the plugins drain. */
+  get isServing(): boolean {
+    return this.#isReady && this.#phase === 'sealed'
+  }
+
+  scanCheckOf(plugin: string): ScanCheck {
+    return scanCheckOf(plugin, this.#options.log)
   }
 
   /** Runs the `onDrain` functions, last plugin first. All run, even if some fail; then it rejects like `close`. */

@@ -221,7 +221,7 @@ function serviceOn(
     const epoch = await space.getEntry(EPOCH)
     return (await mustFindToken(new Draft(space, epoch?.revision ?? 0), given)).record
   }
-  /** Makes a linearizable read with the caller's rights and deadline, and then shares one scan with the listings that wait. */
+  /** Catches up with the caller's consistency and deadline, and then shares one scan with the listings that wait. */
   const listed = async <R>(key: string, list: (space: PluginSpace) => Promise<R>): Promise<R> => {
     await space.get(EPOCH)
     return await listings.share(key, () => list(ctx.space))

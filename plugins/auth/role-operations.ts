@@ -35,7 +35,7 @@ export const roleOperations = {
       responses: answers('All roles, the predefined ones first.'),
       examples: [{ summary: 'All roles' }],
     },
-    run: ({ service }: Call) => service.listRoles(),
+    run: (call: Call) => serviceFor(call).listRoles(),
   }),
 
   'roles.create': operation({

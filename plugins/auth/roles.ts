@@ -4,7 +4,7 @@ import { type Caller, changeRefused, type Changes } from './changes.ts'
 import { absent, type Draft, put, remove } from './draft.ts'
 import type { LastAdmin } from './last-admin.ts'
 import { checkGrants, checkName, type Grant, PREDEFINED, type Role } from './policy.ts'
-import { EPOCH, ROLES, type RoleRecord } from './records.ts'
+import { ROLES, type RoleRecord } from './records.ts'
 
 /** Maximum number of roles among which a misspelt name is looked for. */
 const MAX_HINTED_ROLES = 100
@@ -41,15 +41,14 @@ export class Roles {
   }
 }
 
-/** All roles, the predefined ones first. */
+/** All roles as this node has them, the predefined ones first. */
 export async function listRoles(space: PluginSpace): Promise<Role[]> {
-  await space.get(EPOCH) // a linearizable read: this node has now applied everything acknowledged earlier
   // Copies, because a caller that changed these objects would change the permissions of tokens.
   const found: Role[] = Array.from(PREDEFINED.values(), ({ name, grants }) => ({
     name,
     grants: grants.map(({ prefix, permissions }) => ({ prefix, permissions: [...permissions] })),
   }))
-  for await (const { key, value } of space.scan<RoleRecord>({ prefix: ROLES })) {
+  for await (const { key, value } of space.scan<RoleRecord>({ prefix: ROLES, consistency: 'eventual' })) {
     found.push({ name: key.slice(ROLES.length), grants: value.grants })
   }
   return found

@@ -81,7 +81,7 @@ export const tokenOperations = {
       responses: answers('All tokens, without their secrets.'),
       examples: [{ summary: 'All tokens' }],
     },
-    run: ({ service }: Call) => service.listTokens(),
+    run: (call: Call) => serviceFor(call).listTokens(),
   }),
 
   'tokens.revoke': operation({

@@ -1,9 +1,15 @@
 /** Reads of tokens, for the calls that list and change them. */
-import { ConcordError, type PluginSpace, type TxnRequest, quote } from '../../core/plugin.ts'
+import {
+  ConcordError,
+  type PluginSpace,
+  type ReadOptions,
+  type TxnRequest,
+  quote,
+} from '../../core/plugin.ts'
 import type { Draft } from './draft.ts'
 import type { TokenInfo } from './index.ts'
 import { isName } from './policy.ts'
-import { ENDS, EPOCH, OLD, TOKENS, type TokenRecord } from './records.ts'
+import { ENDS, OLD, TOKENS, type TokenRecord } from './records.ts'
 import { hashOf, isSameHash, parseToken, type Token } from './token.ts'
 import { lastUses } from './token-use.ts'
 
@@ -25,10 +31,13 @@ type Source = Pick<Draft, 'getEntry'>
 type Listed = Pick<Found, 'record' | 'ttl'> & { readonly id: string }
 
 /** All tokens, with the seconds until they expire. */
-async function allTokens(space: PluginSpace): Promise<Listed[]> {
-  await space.get(EPOCH) // a linearizable read: this node has now applied everything acknowledged earlier
+async function allTokens(space: PluginSpace, options?: ReadOptions): Promise<Listed[]> {
   const found: Listed[] = []
-  for await (const { key, value } of space.scan<TokenRecord>({ prefix: TOKENS, limit: MAX_TOKENS_LISTED })) {
+  for await (const { key, value } of space.scan<TokenRecord>({
+    ...options,
+    prefix: TOKENS,
+    limit: MAX_TOKENS_LISTED,
+  })) {
     const id = key.slice(TOKENS.length)
     const ttl =
       value.expires === true ? (await space.getEntry(ENDS + id, { consistency: 'eventual' }))?.ttl : null
@@ -37,8 +46,9 @@ async function allTokens(space: PluginSpace): Promise<Listed[]> {
   return found
 }
 
+/** As this node has them. */
 export async function listTokens(space: PluginSpace): Promise<TokenInfo[]> {
-  const tokens = await allTokens(space)
+  const tokens = await allTokens(space, { consistency: 'eventual' })
   const used = await lastUses(space)
   return tokens.map(({ id, record, ttl }) => infoOf(id, record, ttl, used.get(id) ?? null))
 }

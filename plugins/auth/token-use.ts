@@ -88,7 +88,7 @@ export const usesOf = (space: PluginSpace, id: string): Key[] =>
 /** The last use of each token, by id, in milliseconds since 1970. */
 export async function lastUses(space: PluginSpace): Promise<ReadonlyMap<string, number>> {
   const last = new Map<string, number>()
-  for await (const { key, value } of space.scan<number>({ prefix: USED })) {
+  for await (const { key, value } of space.scan<number>({ prefix: USED, consistency: 'eventual' })) {
     const id = key.slice(USED.length).split('/')[0]!
     last.set(id, Math.max(last.get(id) ?? 0, value))
   }

@@ -9,6 +9,7 @@ import { ConcordError } from '../../core/errors.ts'
 import type { HostPorts } from '../../core/host/context.ts'
 import { PluginStore } from '../../core/host/plugin-store.ts'
 import { pluginIndexes } from '../../core/host/state/plugin-indexes.ts'
+import type { ScanCheck } from '../../core/host/state/scan-options.ts'
 import { PluginState } from '../../core/host/state/space.ts'
 import { StateOfCluster } from '../../core/host/restore/whole-state.ts'
 import type { FirstState } from './managed/first-state.ts'
@@ -35,7 +36,11 @@ export interface OpeningNode {
     readonly cluster?: { readonly name: string } | undefined
   }
   readonly rules: CallRules
-  readonly host: { readonly hooks: Hooks }
+  readonly host: {
+    readonly hooks: Hooks
+    readonly isServing: boolean
+    scanCheckOf(plugin: string): ScanCheck
+  }
   readonly reads: ReadBudget
   readonly storage: NodeStorage | undefined
   readonly log: ManagedLog | undefined
@@ -66,7 +71,11 @@ export function hostPortsOf(
   const stateOf = (plugin: string): PluginState => {
     const known = states.get(plugin)
     if (known !== undefined) return known
-    const state = new PluginState(plugin, logOfPlugins, rules, sliceVersion(plugin), description.dataDir)
+    const state = new PluginState(plugin, logOfPlugins, rules, sliceVersion(plugin), {
+      dataDir: description.dataDir,
+      isServing: () => opening.host.isServing,
+      checkScan: opening.host.scanCheckOf(plugin),
+    })
     states.set(plugin, state)
     return state
   }

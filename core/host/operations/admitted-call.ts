@@ -161,9 +161,12 @@ export class AdmittedCall implements WriteAuthority, FieldMaker<OperationCall> {
   // ------------------------------------------------------------------------------------ as a `WriteAuthority`
 
   defaults(): ReturnType<WriteAuthority['defaults']> {
-    const { signals, clock, call } = this.#checked
+    const { signals, clock, call, registered } = this.#checked
     const timeoutMs = this.#timeoutAt(clock.monotonicMs())
-    return forRequest({ signal: signals.light, timeoutMs, guard: call.guard }, this.#request)
+    // A caller's `eventual` must not make an operation base its write on old data.
+    const isTooWeak = call.consistency === 'eventual' && registered.operation.effect !== 'read'
+    const consistency = isTooWeak ? undefined : call.consistency
+    return forRequest({ signal: signals.light, timeoutMs, consistency, guard: call.guard }, this.#request)
   }
 
   admit(): ReturnType<WriteAuthority['admit']> {

@@ -102,8 +102,8 @@ export interface OperationCall<Service = unknown, Command = unknown, Result = un
   /** The store with the rights of the caller: with the token, deadline, signal and consistency of this call. */
   readonly store: Store
   /**
-   * The plugin's own keys, like `ctx.space`, with the deadline and signal of this call. Writes carry the caller's actor and
-   * rights, like the commands of `propose`.
+   * The plugin's own keys, like `ctx.space`, with the deadline, signal and consistency of this call. Only an operation with the
+   * effect `read` takes over a caller's `eventual`. Writes carry the caller's actor and rights, like the commands of `propose`.
    */
   readonly space: PluginSpace
   /**

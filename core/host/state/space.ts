@@ -20,10 +20,10 @@ import {
   recordedResult,
 } from '../../store/write/first-result.ts'
 import { enableGuards, mustEnableGuards } from '../../store/write/guard.ts'
-import { copyArgument, copyOptions } from '../../codec/copy-argument.ts'
+import { copyArgument } from '../../codec/copy-argument.ts'
 import { MAX_VALUE_BYTES } from '../../codec/format.ts'
 import { checkKey, openStored } from '../../codec/index.ts'
-import { ConcordError } from '../../errors.ts'
+import { AbortError, ConcordError } from '../../errors.ts'
 import { stoppedError } from '../../node/state-errors.ts'
 import { relay } from '../../node/waiters.ts'
 import { IS_SLICE_ACTIVE } from '../../base/active-slice.ts'
@@ -73,19 +73,30 @@ import type {
   WriteOptions,
 } from '../../api/types.ts'
 import type { PluginSpace, ProposeOptions } from '../context-types.ts'
+import type { ScanCheck } from './scan-options.ts'
 import type { ScanOptions } from './slice.ts'
 
 const PROPOSE_OPTIONS: ReadonlySet<string> = new Set([...OPTIONS.write, 'freesMemory', 'version'])
 
 /** Keys of one step of an asynchronous scan. */
 const SCAN_STEP = 256
+const READ_OPTIONS: readonly string[] = [...OPTIONS.read]
+
+/** What the state of a plugin needs of its host. */
+interface StateHost {
+  /** The node's data directory, for commands in messages. */
+  readonly dataDir: string | undefined
+  /** False until all `onReady` functions have run, and once the node closes. */
+  isServing(): boolean
+  readonly checkScan: ScanCheck
+}
 
 /** The caller for whom an operation writes to its plugin's space and slice. */
 export interface WriteAuthority {
   /** Undefined if the operation is not ordered among the writes of its caller. */
   readonly steps?: Steps | undefined
-  /** The signal, the remaining time and the guard of the operation. */
-  defaults(): Pick<StoreDefaults, 'signal' | 'timeoutMs' | 'guard'>
+  /** The signal, the remaining time, the consistency and the guard of the operation. */
+  defaults(): Pick<StoreDefaults, 'signal' | 'timeoutMs' | 'consistency' | 'guard'>
   /** Authorizes the caller by this node's current state; undefined for a public operation. Throws if it is refused. */
   admit(): Admitted | Promise<Admitted> | undefined
   /** Called when keys of the space have been written. */
@@ -107,14 +118,14 @@ export class PluginState implements PluginSpace {
   readonly #log: () => ReplicatedLog
   readonly #rules: CallRules
   readonly #sliceVersion: number | undefined
-  readonly #dataDir: string | undefined
+  readonly #host: StateHost | undefined
   /** Undefined: the writes are the plugin's own. */
   #authority: WriteAuthority | undefined
   readonly local: PluginSpace['local']
 
   /**
    * @param log throws `NOT_READY` until the node runs.
-   * @param dataDir the node's data directory, for commands in messages.
+   * @param host undefined for a space that only core uses.
    * @param local of another state of the same plugin: `onBehalfOf` is called for each operation that writes.
    */
   constructor(
@@ -122,14 +133,14 @@ export class PluginState implements PluginSpace {
     log: () => ReplicatedLog,
     rules: CallRules,
     sliceVersion: number | undefined,
-    dataDir?: string,
+    host?: StateHost,
     local?: PluginSpace['local'],
   ) {
     this.#plugin = plugin
     this.#log = log
     this.#rules = rules
     this.#sliceVersion = sliceVersion
-    this.#dataDir = dataDir
+    this.#host = host
     this.local = local ?? this.#localReads()
   }
 
@@ -143,7 +154,10 @@ export class PluginState implements PluginSpace {
         const { bytes, heapBytes } = space === undefined ? noUse() : memoryUseOfSpace(space)
         return { usedBytes: bytes, heapUsedBytes: heapBytes, store: this.#running().status().memory }
       },
-      scan: <T>(options?: ScanOptions) => this.#scanNow<T>({ ...options }),
+      scan: <T>(options?: ScanOptions) => {
+        this.#host?.checkScan(options)
+        return this.#scanNow<T>({ ...options })
+      },
     }
   }
 
@@ -154,7 +168,7 @@ export class PluginState implements PluginSpace {
       this.#log,
       this.#rules,
       this.#sliceVersion,
-      this.#dataDir,
+      this.#host,
       this.local,
     )
     state.#authority = authority
@@ -236,18 +250,38 @@ export class PluginState implements PluginSpace {
     return (step.promise = relay(write(step), step))
   }
 
-  scan<T = unknown>(options: ScanOptions = {}): AsyncGenerator<{ key: Key; value: T }, void, undefined> {
-    return this.#scan<T>(copyOptions(options))
+  scan<T = unknown>(
+    options: ScanOptions & ReadOptions = {},
+  ): AsyncGenerator<{ key: Key; value: T }, void, undefined> {
+    this.#host?.checkScan(options, READ_OPTIONS)
+    // `open` and `close` wait for the functions of plugins, and must not need a leader.
+    const isLocal = this.#authority === undefined && this.#host?.isServing() === false
+    const {
+      consistency = isLocal ? 'eventual' : undefined,
+      minRevision,
+      timeoutMs,
+      signal,
+      ...range
+    } = options
+    return this.#scan<T>(range, { consistency, minRevision, timeoutMs, signal })
   }
 
-  async *#scan<T>(options: ScanOptions): AsyncGenerator<{ key: Key; value: T }, void, undefined> {
+  async *#scan<T>(
+    options: ScanOptions,
+    read: ReadOptions,
+  ): AsyncGenerator<{ key: Key; value: T }, void, undefined> {
+    const call = this.#check(read, OPTIONS.read)
     const waiting = waitToRead(this.#authority?.steps)
     if (waiting !== undefined) await waiting
+    // Even the read point of an eventual read waits while a new cluster has no state.
+    const isLocal = call.consistency === 'eventual' && call.minRevision === 0
+    const point = isLocal ? undefined : await this.#log().readPoint(call.consistency, call.minRevision, call)
     let { after } = options
     let left = options.limit ?? Infinity
     while (left > 0) {
+      if (read.signal?.aborted === true) throw new AbortError(read.signal.reason, 'not-applied')
       const limit = Math.min(left, SCAN_STEP)
-      const page = [...this.#scanNow<T>({ ...options, after, limit })]
+      const page = [...this.#scanNow<T>({ ...options, after, limit }, point?.clusterTime)]
       yield* page
       if (page.length < limit) return
       left -= page.length
@@ -312,7 +346,7 @@ export class PluginState implements PluginSpace {
     return new ConcordError(
       'SLICE_MISSING',
       `plugin "${plugin}": its slice was retired before the command could be applied; nothing was applied. ` +
-        `Call again to bring the slice back. To remove it for good, run "${retireCommand(plugin, this.#dataDir)}" and turn it off: plugins: { '${plugin}': false }`,
+        `Call again to bring the slice back. To remove it for good, run "${retireCommand(plugin, this.#host?.dataDir)}" and turn it off: plugins: { '${plugin}': false }`,
       { retryable: true, details: { ...error.details, plugin }, cause: error },
     )
   }
@@ -441,10 +475,10 @@ export class PluginState implements PluginSpace {
     return toEntry(record, clusterTime, openStored(record.value))
   }
 
-  *#scanNow<T>(options: ScanOptions): Generator<{ key: Key; value: T }, void, undefined> {
+  *#scanNow<T>(options: ScanOptions, readAt = 0): Generator<{ key: Key; value: T }, void, undefined> {
     const space = this.#keyspace()
     if (space === undefined) return
-    const clusterTime = this.#eventually()
+    const clusterTime = Math.max(readAt, this.#eventually())
     for (const { key, value, expiresAt: at } of scan(space, options)) {
       if (at === 0 || at > clusterTime) yield { key, value: openStored(value) as T }
     }

@@ -91,6 +91,7 @@ export class OwnKeys {
   }
 
   scan(options?: ScanOptions): Iterable<{ readonly key: string; readonly value: unknown }> {
+    this.#run.machine.slices.get(this.#sliceRun.slice)?.checkScan?.(options)
     return scanValues(this.#space, this.#run.machine.clusterTime, this.#sliceRun, options)
   }
 
@@ -115,10 +116,12 @@ export class OwnKeys {
   }
 }
 
-export const usersKeys = ({ users, clusterTime }: Machine, sliceRun: SliceRun): UsersKeys => ({
+export const usersKeys = ({ users, clusterTime, slices }: Machine, sliceRun: SliceRun): UsersKeys => ({
   get: <T>(key: string) => valueIn(users, clusterTime, sliceRun, key) as T | undefined,
-  scan: <T>(options?: UsersScanOptions) =>
-    scanValues<T>(users, options?.overdue === true ? -Infinity : clusterTime, sliceRun, options),
+  scan: <T>(options?: UsersScanOptions) => {
+    slices.get(sliceRun.slice)?.checkScan?.(options, ['overdue'])
+    return scanValues<T>(users, options?.overdue === true ? -Infinity : clusterTime, sliceRun, options)
+  },
 })
 
 /** Undefined when the key is absent or due. */

@@ -13,6 +13,8 @@ type Call = OperationCall<unknown, LimitCommand, LimitAnswer>
 
 /** Resets that are proposed together: a few milliseconds of work for each member. */
 const RESETS_AT_ONCE = 256
+/** One read makes this node current for the hundreds of local scans that follow it. */
+const ANY_KEY = '0'
 
 export async function listCounters(
   { space }: Call,
@@ -25,7 +27,7 @@ export async function listCounters(
   checkPrefix('limits.list', prefix)
   if (after !== undefined && parseCounterName(after) === undefined)
     throw invalidArgument('after', after, '`next` of the previous page', { prefix: 'limits.list' })
-  await catchUp(space)
+  await space.get(ANY_KEY)
   const names = namesAfter(space, prefix, after, limit + 1)
   const counters: LimitCounter[] = []
   for (const name of names.slice(0, limit)) {
@@ -48,7 +50,7 @@ export function resetCounters(call: Call, prefix: string): Promise<number> {
 }
 
 async function resetAll(call: Call, prefix: string): Promise<number> {
-  await catchUp(call.space)
+  await call.space.get(ANY_KEY, { consistency: 'leader' })
   let count = 0
   let names: string[] = []
   do {
@@ -80,9 +82,6 @@ function checkPrefix(operation: string, prefix: string): void {
       prefix: operation,
     })
 }
-
-/** After a linearizable read of any key, this node's state has all counters from before the call. */
-const catchUp = (space: PluginSpace): Promise<unknown> => space.get('0', { consistency: 'leader' })
 
 /** A name begins with the length of its key, so a prefix of keys is one range of names for each length. */
 function namesAfter(

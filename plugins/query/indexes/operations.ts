@@ -74,7 +74,11 @@ export const operations = {
     effect: 'read',
     result: indexesSchema,
     route: { path: '/indexes', tag, examples: [{ summary: 'All of them' }] },
-    run: async ({ service }: Call) => indexingOf(service).all.list().map(infoOf),
+    async run({ service, space }: Call) {
+      // The list is local state: a read of any key makes it as fresh as the call requires.
+      await space.get('any')
+      return indexingOf(service).all.list().map(infoOf)
+    },
   }),
 
   'indexes.drop': operation({

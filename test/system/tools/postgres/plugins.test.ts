@@ -1,6 +1,7 @@
 // Every plugin on PostgreSQL: what one process does holds in the two others.
 
 import assert from 'node:assert/strict'
+import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { createServer } from 'node:http'
@@ -8,7 +9,8 @@ import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
-import type { Config, ConcordError, Store } from '../../../../runtime/index.ts'
+import { type Config, type ConcordError, open, type Store } from '../../../../runtime/index.ts'
+import { bans } from '../../../support/fixtures/operations/bans.ts'
 import { until } from '../../../support/until.ts'
 import { changesOf, listOf } from '../../contract/reads.ts'
 import { type Fleet, inTurn, routesToServer, startFleet, TOKEN } from './fleet.ts'
@@ -59,6 +61,23 @@ for (const route of routesToServer()) {
     })
     after(async () => {
       for (const end of endings.reverse()) await end()
+    })
+
+    test("a scan of a plugin's space has what another node has written", async () => {
+      const storage = route.storage() as { postgres: object }
+      const config = {
+        storage: { postgres: { ...storage.postgres, schema: `bans_${randomUUID().slice(0, 8)}` } },
+        log: { level: 'silent' },
+        timeoutMs: 60_000,
+        use: [bans],
+        plugins: { bans: true },
+      } as Config
+      await using writer = await open(config)
+      await using reader = await open(config)
+      for (let count = 1; count <= 20; count++) {
+        await writer.bans.add({ user: `user${count}` })
+        assert.equal((await reader.bans.list()).length, count)
+      }
     })
 
     test('auth: a token works in every process at once, and in none after its revocation', async () => {
