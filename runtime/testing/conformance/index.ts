@@ -32,7 +32,8 @@ export interface ConformanceOptions<O, S> {
    * open. An error is a finding. `node.metric` reads the plugin's metrics. Default: only a write and a read of the store.
    *
    * Its first 100 puts, commands and calls of the plugin's operations are repeated beside the built-in plugins and in a
-   * cluster, without their options. So let it put keys that the plugin concerns.
+   * cluster, without their options. So let it put keys that the plugin concerns. The first 1,000 writes and commands of
+   * a node are also replayed on the slice, with extreme values at the keys of up to 16 of them.
    */
   readonly exercise?:
     | ((service: S, db: Concord, node: { readonly metric: MetricValue }) => unknown)
@@ -93,7 +94,7 @@ export async function conformance<O, S>(
   const first = await runLifecycle({ ...life, definition: recorded }, findings)
   checkRoutes(first?.routes ?? [], findings)
   const sliceCommands = [...commands, ...(first?.commands ?? [])]
-  checkSliceRules(definition, sliceCommands, first?.options, findings)
+  checkSliceRules(definition, commands, first, findings)
   // A plugin that is broken by itself would fail beside every other one.
   if (findings.all.length > 0) return findings.all
   const proposals = definition.slice === undefined ? [] : commands.map((command) => ({ command }))

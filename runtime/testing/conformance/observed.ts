@@ -2,13 +2,19 @@
  * Wraps the definition of a plugin so that its `setup` gets a context which records the plugin's calls, in an `Observed`
  * for each node. The plugin behaves as without it.
  */
+import { copyArgument } from '../../../core/codec/copy-argument.ts'
 import { messageOf } from '../../../core/errors.ts'
 import type { AnyDefinition } from '../../../core/host/definition.ts'
-import type { Context, DeclaredMetric, Operation, OperationCall, Route } from '../../../core/plugin.ts'
+import type { Context, DeclaredMetric, Operation, OperationCall, Route, Write } from '../../../core/plugin.ts'
 import type { Clock, Timer } from '../../../core/ports.ts'
 import type { Findings } from './findings.ts'
 
 type Handler = () => void | Promise<void>
+
+const MAX_HISTORY = 1000
+
+/** A write of a user's key, or a command of the slice. */
+export type SliceInput = Write | { readonly command: unknown }
 
 /** The record of one node. */
 export interface Observed {
@@ -18,6 +24,8 @@ export interface Observed {
   readonly metrics: readonly DeclaredMetric[]
   /** Commands that were proposed to the slice. */
   readonly commands: unknown[]
+  /** The first commands and writes, in their order. Writes are recorded only on the first node. */
+  readonly history: SliceInput[]
   /** Timers of `ctx.clock` that have neither fired nor been cancelled. */
   readonly timers: Set<Timer>
   /** Functions of `onReady`, `onDrain` and `onClose` that have begun and have not ended. */
@@ -31,7 +39,7 @@ export function observe(definition: AnyDefinition, findings: Findings) {
   const watched: AnyDefinition = {
     ...definition,
     ...(definition.operations !== undefined && {
-      operations: observedOperations(definition.operations, (command) => nodes[0]!.commands.push(command)),
+      operations: observedOperations(definition.operations, (command) => recordCommand(nodes[0]!, command)),
     }),
     setup: (ctx, options) => {
       const observed: Observed = {
@@ -39,15 +47,36 @@ export function observe(definition: AnyDefinition, findings: Findings) {
         routes: [],
         metrics: ctx.metrics.subscribe(),
         commands: [],
+        history: [],
         timers: new Set(),
         running: new Map(),
       }
       nodes.push(observed)
+      if (nodes.length === 1 && definition.slice !== undefined) recordWrites(ctx, observed)
       reportFailures(ctx, findings, slowHooks)
       return definition.setup(contextOf(ctx, observed, findings), options)
     },
   }
   return { watched, nodes }
+}
+
+function record({ history }: Observed, input: SliceInput): void {
+  if (history.length < MAX_HISTORY) history.push(copyArgument(input))
+}
+
+function recordCommand(observed: Observed, command: unknown): void {
+  observed.commands.push(command)
+  record(observed, { command })
+}
+
+/** Taps the last stage, where the values are those that the slice gets. */
+function recordWrites(ctx: Context<unknown, unknown>, observed: Observed): void {
+  ctx.hooks.write.tap(
+    ({ writes }) => {
+      for (const write of writes) record(observed, write)
+    },
+    { stage: Number.MAX_SAFE_INTEGER },
+  )
 }
 
 /** The operations, which report each command that they pass to `call.propose`. */
@@ -108,7 +137,7 @@ function contextOf(ctx: Context<unknown, unknown>, observed: Observed, findings:
       },
       indexes: ctx.slice.indexes,
       propose: (...[command, options]: Parameters<typeof ctx.slice.propose>) => {
-        observed.commands.push(command)
+        recordCommand(observed, command)
         return ctx.slice.propose(command, options)
       },
     }),

@@ -2,8 +2,9 @@
  * Inputs that a slice may not expect: writes with every type of value and with extreme keys, for its `change`; and invalid
  * commands: values of every type, and valid commands with missing, wrong or additional fields.
  */
+import { isPlainObject } from '../../../core/host/definition-checks.ts'
 
-/** At most this many valid commands are modified. */
+/** At most this many valid commands, or fields of a value, are modified. */
 const MAX_MODIFIED = 20
 
 const MAX_KEY_BYTES = 1024
@@ -44,6 +45,13 @@ export function extremeValues(): unknown[] {
   for (let depth = 0; depth < MAX_DEPTH; depth++) deep = [deep]
   const nested = [...all, undefined].map((value) => ({ id: value, name: value }))
   return [...all, ...nested, all, deep, 'x'.repeat(LARGE_VALUE_BYTES)]
+}
+
+/** Copies of an object in which one field has another type or an extreme value. None for other values. */
+export function withExtremeFields(value: unknown): unknown[] {
+  if (!isPlainObject(value)) return []
+  const fields = Object.keys(value).slice(0, MAX_MODIFIED)
+  return fields.flatMap((field) => REPLACEMENTS.map((other) => ({ ...value, [field]: other })))
 }
 
 /** Valid keys that begin with `prefix`. */

@@ -2,63 +2,63 @@
  * Tests a slice on state machines without a node: runs the same commands on two of them and on one that is loaded from a
  * snapshot halfway, then malformed commands and extreme writes. The system dates of the two runs are thirty years apart.
  */
-import { inspect, isDeepStrictEqual } from 'node:util'
-import { Writer } from '../../../core/codec/bytes.ts'
+import { isDeepStrictEqual } from 'node:util'
 import { ConcordError, messageOf } from '../../../core/errors.ts'
 import type { AnyDefinition } from '../../../core/host/definition.ts'
 import { isPlainObject } from '../../../core/host/definition-checks.ts'
 import { slicesOf } from '../../../core/host/host.ts'
 import { wantedSettingsOf } from '../../../core/host/state/wanted-settings.ts'
 import {
-  DEFAULT_SETTINGS,
   type Machine,
-  type Slice as SliceCode,
-  USERS,
   activeSlice,
-  appendCommand,
-  apply,
-  createMachine,
-  encodeDelete,
   encodeIncrement,
-  encodePut,
-  encodeSlice,
   encodeSliceConfigure,
-  encodeSliceRegister,
   encodeSliceRetire,
-  encodeTouch,
-  pluginSpace,
-  snapshotLoader,
-  snapshotSource,
   stateHash,
 } from '../../../core/machine/index.ts'
-import type { Entry } from '../../../core/raft/types.ts'
 import { extremeKeys, extremeValues, unexpectedCommands } from './slice-inputs.ts'
 import type { Findings } from './findings.ts'
 import type { Step } from './usage.ts'
+import type { Observed } from './observed.ts'
+import {
+  FIRST_DATE,
+  HEADER,
+  SECOND_DATE,
+  atDate,
+  begin,
+  bytesOf,
+  commit,
+  deleteOf,
+  lifeOf,
+  load,
+  putOf,
+  send,
+  shown,
+  type Outcome,
+  type Slice,
+  type Write,
+  write,
+} from './slice-machine.ts'
+import { checkReplay } from './slice-replay.ts'
 
-const FIRST_DATE = Date.UTC(2001, 0, 1)
-const SECOND_DATE = Date.UTC(2031, 5, 15)
-/** Time between two entries. */
-const STEP_MS = 1000
-const SNAPSHOT_BYTES = 64 * 1024
 /** A message that quotes its input differs for each one. */
 const MAX_REPORTED = 10
 
 /** Takes the place of a command: the settings take effect again, while the store has keys. */
 const CONFIGURE = Symbol('configure')
 
-interface Slice extends SliceCode {
-  /** As JSON text; undefined if it has none. */
-  readonly settings: string | undefined
-}
-
-/** @param options as `setup` got them; undefined if no node could be opened. */
+/**
+ * @param listed the option `commands`.
+ * @param observed undefined if no node could be opened.
+ */
 export function checkSliceRules(
   definition: AnyDefinition,
-  given: readonly unknown[],
-  options: object | undefined,
+  listed: readonly unknown[],
+  observed: Observed | undefined,
   findings: Findings,
 ): void {
+  const { options, commands: proposed = [], history = [] } = observed ?? {}
+  const given = [...listed, ...proposed]
   const [code] = slicesOf([definition])
   if (code === undefined || (options === undefined && definition.slice?.settings !== undefined)) return
   const slice = { ...code, settings: options && wantedSettingsOf(definition, options) }
@@ -84,6 +84,9 @@ export function checkSliceRules(
   }
   checkUnexpectedCommands(slice, given, findings)
   checkExtremeWrites(slice, given, findings)
+  // The replay would report the same bug again.
+  if (!findings.all.some(({ rule }) => rule.startsWith('slice-')))
+    checkReplay(slice, listed, history, findings)
 }
 
 const firstPrefixOf = ({
@@ -151,23 +154,6 @@ export function checkStoredValues(
   )
 }
 
-/** The result of one command. */
-interface Outcome {
-  readonly answer: unknown
-  readonly hash: string
-}
-
-function begin(slice: Slice): Machine {
-  const machine = createMachine([slice])
-  const { name, version, settings } = slice
-  commit(machine, (writer) =>
-    settings === undefined
-      ? encodeSliceRegister(writer, HEADER, name, version)
-      : encodeSliceConfigure(writer, HEADER, name, version, settings),
-  )
-  return machine
-}
-
 function configureAgain(machine: Machine): Outcome {
   const [slice] = machine.slices.values()
   const { name, version, settings } = activeSlice(machine, slice!.name)!
@@ -199,45 +185,6 @@ function writeAsUser(machine: Machine): unknown {
   return writes.map((one) => write(machine, one))
 }
 
-interface Write {
-  readonly what: string
-  readonly encode: (writer: Writer) => void
-}
-
-const HEADER = { space: USERS }
-
-const putOf = (key: string, value: unknown, ttlMs?: number): Write => ({
-  what: `a put of ${shown(value)} at the key ${shown(key)}`,
-  encode: (writer) => encodePut(writer, HEADER, key, value, ttlMs, DEFAULT_SETTINGS.valueBytes),
-})
-
-const deleteOf = (key: string, what = 'a delete'): Write => ({
-  what: `${what} of the key ${shown(key)}`,
-  encode: (writer) => encodeDelete(writer, HEADER, key),
-})
-
-/** Creates, changes and removes the key in every way. Each write is an entry, so the TTL ends before the last one. */
-const lifeOf = (key: string, value: unknown): Write[] => [
-  putOf(key, value),
-  putOf(key, value),
-  {
-    what: `a touch of the key ${shown(key)}`,
-    encode: (writer) => encodeTouch(writer, HEADER, key, 10 * STEP_MS),
-  },
-  deleteOf(key),
-  putOf(key, value, STEP_MS / 2),
-  deleteOf(key, 'the expiry'),
-]
-
-function write(machine: Machine, { what, encode }: Write): unknown {
-  try {
-    return commit(machine, encode)
-  } catch (error) {
-    const advice = 'the caller would get PLUGIN_FAILED; accept the change, or return the reason to refuse it'
-    throw new Error(`change throws for ${what}: ${messageOf(error)}: ${advice}`, { cause: error })
-  }
-}
-
 /** Writes every type of value, and then ordinary values at extreme keys. */
 function checkExtremeWrites(slice: Slice, commands: readonly unknown[], findings: Findings): void {
   if (slice.change === undefined) return
@@ -253,52 +200,6 @@ function checkExtremeWrites(slice: Slice, commands: readonly unknown[], findings
     ...extremeKeys(prefix).flatMap((one) => USERS_VALUES.flatMap((value) => lifeOf(one, value))),
   ]
   reportFailures(slice, commands, findings, writes, write)
-}
-
-function send(machine: Machine, command: unknown): Outcome {
-  const [slice] = machine.slices.values()
-  const { name, version } = slice!
-  const { id } = pluginSpace(machine, name)!
-  try {
-    const [result] = commit(machine, (writer) =>
-      encodeSlice(writer, { space: id }, version, command, machine.settings.valueBytes),
-    )
-    const { answer } = result as { readonly answer: unknown }
-    return { answer, hash: stateHash(machine) }
-  } catch (error) {
-    const advice = 'the caller would get PLUGIN_FAILED; to refuse a command, return a result that says so'
-    throw new Error(`apply throws for ${shown(command)}: ${messageOf(error)}: ${advice}`, { cause: error })
-  }
-}
-
-/** Throws the error of a slice that fails. */
-function commit(machine: Machine, encode: (writer: Writer) => void) {
-  const command = new Writer(256)
-  encode(command)
-  const data = new Writer(256)
-  appendCommand(data, command.take())
-  const index = machine.appliedIndex + 1
-  const clusterTime = index * STEP_MS
-  const stamps = { clusterTime, wallTime: FIRST_DATE + clusterTime }
-  const entry: Entry = { index, term: 1, kind: 'commands', ...stamps, data: data.take() }
-  const { results, sliceFailures = [] } = apply(machine, entry, true)
-  if (sliceFailures[0] !== undefined) throw sliceFailures[0].error
-  return results
-}
-
-function bytesOf(machine: Machine): Uint8Array[] {
-  const source = snapshotSource(machine)
-  const pieces: Uint8Array[] = []
-  for (let bytes = source.next(SNAPSHOT_BYTES); bytes !== undefined; bytes = source.next(SNAPSHOT_BYTES)) {
-    pieces.push(bytes.slice())
-  }
-  return pieces
-}
-
-function load(slice: Slice, snapshot: readonly Uint8Array[]): Machine {
-  const loader = snapshotLoader([slice])
-  for (const bytes of snapshot) loader.push(bytes)
-  return loader.finish()
 }
 
 /** Reports only the first difference, because it may cause all later ones. */
@@ -348,24 +249,5 @@ function reportFailures<Input>(
       if (!reported.has(why) && reported.size < MAX_REPORTED) findings.add('slice-total', messageOf(error))
       reported.add(why)
     }
-  }
-}
-
-const shown = (command: unknown): string =>
-  inspect(command, { depth: 2, breakLength: Infinity, maxStringLength: 60, maxArrayLength: 5 })
-
-/** Runs `work` while `new Date()` returns `date`, in ms since 1970; restores `Date` afterwards. */
-function atDate<T>(date: number, work: () => T): T {
-  const RealDate = Date
-  globalThis.Date = new Proxy(RealDate, {
-    construct: (target, args: unknown[], asked) =>
-      Reflect.construct(target, args.length === 0 ? [date] : args, asked) as Date,
-    apply: () => String(new RealDate(date)),
-    get: (target, property) => (property === 'now' ? () => date : (Reflect.get(target, property) as unknown)),
-  })
-  try {
-    return work()
-  } finally {
-    globalThis.Date = RealDate
   }
 }
