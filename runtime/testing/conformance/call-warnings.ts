@@ -8,7 +8,7 @@ import { resolveConfig } from '../../config/index.ts'
 import { openResolved } from '../../open/open.ts'
 import { systemPorts } from '../../system/system-ports.ts'
 import { TIMEOUT_MS } from './beside/checks.ts'
-import { callByName } from './beside/samples.ts'
+import { callByName, callOperation } from './beside/samples.ts'
 import {
   type Breach,
   type CallSample,
@@ -42,12 +42,15 @@ const ADVICE: Readonly<Record<ConformanceWarning['promise'], string>> = {
     "Unless it stores the application's data, keep its keys in the plugin's space, or declare them in records",
 }
 
+const WAIT_ADVICE = 'An operation that waits for another caller declares timeoutMs, and ends on call.signal'
+
 export async function warningsAboutCalls(
   life: LifecycleTest,
   steps: readonly Step[],
   methods: readonly MethodUse[],
 ): Promise<ConformanceWarning[]> {
-  const samples = samplesOf(life, steps, methods)
+  const running = new Set<{ readonly name: string }>()
+  const samples = samplesOf(life, steps, methods, running)
   if (samples.length === 0) return []
   const warnings: ConformanceWarning[] = []
   const declarations: ReadonlyMap<string, string>[] = []
@@ -68,7 +71,12 @@ export async function warningsAboutCalls(
     promise: ConformanceWarning['promise'],
     check: () => Promise<Breach[]>,
   ): Promise<void> => {
-    const tooLate = (): Breach[] => [{ call: '', message: `a call has not ended after ${TIMEOUT_MS} ms` }]
+    running.clear()
+    const tooLate = (): Breach[] => {
+      for (const { name } of running)
+        warnings.push({ promise, message: `${name} has not ended after ${TIMEOUT_MS} ms. ${WAIT_ADVICE}` })
+      return []
+    }
     // The plugin may refuse the puts that a check needs.
     const breaches = await withDeadline(
       systemPorts.clock,
@@ -91,24 +99,31 @@ export async function warningsAboutCalls(
   return warnings
 }
 
-/** The first call of each operation and method. */
+/** The first call of each operation and method. A call is in `running` until it ends. */
 function samplesOf(
   { definition }: LifecycleTest,
   steps: readonly Step[],
   methods: readonly MethodUse[],
+  running: Set<{ readonly name: string }>,
 ): CallSample[] {
   const samples = new Map<string, CallSample>()
-  const add = (sample: Omit<CallSample, 'prepare'>, given: readonly unknown[]): void => {
-    const prepare = (db: Store) => () => callByName(db, sample.name, given)
+  const add = (sample: Omit<CallSample, 'prepare'>, call: (db: Store) => Promise<unknown>): void => {
+    const prepare = (db: Store) => () => {
+      const made = { name: sample.name }
+      running.add(made)
+      return call(db).finally(() => running.delete(made))
+    }
     if (!samples.has(sample.name)) samples.set(sample.name, { ...sample, prepare })
   }
   for (const step of steps) {
     if (!('operation' in step)) continue
     const operation = definition.operations![step.operation]!
     const kind = operation.effect === 'read' && operation.timeoutMs !== undefined ? 'live' : 'operation'
-    add({ name: step.operation, kind, isOrdered: takesTurn(operation) }, [step.input])
+    add({ name: step.operation, kind, isOrdered: takesTurn(operation) }, (db) => callOperation(db, step))
   }
   for (const { method, given, isLive } of methods)
-    add({ name: method, kind: isLive ? 'live' : 'method', isOrdered: true }, given)
+    add({ name: method, kind: isLive ? 'live' : 'method', isOrdered: true }, (db) =>
+      callByName(db, method, given),
+    )
   return [...samples.values()]
 }

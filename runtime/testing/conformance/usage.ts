@@ -17,6 +17,8 @@ export interface Put {
 export interface OperationUse {
   readonly operation: string
   readonly input: unknown
+  /** The operation declares `timeoutMs`, so it may wait for another caller. */
+  readonly mayWait: boolean
 }
 
 /** A call of one of the plugin's methods that has succeeded. */
@@ -49,7 +51,7 @@ export function recordUsage(definition: AnyDefinition): {
   const recording = ([name, operation]: [string, Operation]): [string, Operation] => {
     if (operation.stream === true) return [name, operation]
     const run: Operation['run'] = (call, input) => {
-      add({ operation: name, input })
+      add({ operation: name, input, mayWait: operation.timeoutMs !== undefined })
       return operation.run(call, input)
     }
     return [name, { ...operation, run }]

@@ -66,3 +66,30 @@ test('each broken promise is a warning that names the call', async (t) => {
     ],
   )
 })
+
+test('a repeated operation that waits for another caller is aborted, without a warning', async (t) => {
+  useRealClock(t)
+  let isExercising = false
+  let repeats = 0
+  const wait = declared({
+    effect: 'read',
+    timeoutMs: 70_000,
+    async run({ signal }: OperationCall) {
+      if (isExercising) return
+      repeats++
+      await new Promise((resolve) => signal.addEventListener('abort', resolve))
+    },
+  })
+  const findings = await pluginConformance(pluginOf({ wait }, 'sample') as never, {
+    config: { plugins: { auth: false, http: false, otel: false, prometheus: false, console: false } },
+    async exercise(_, db) {
+      isExercising = true
+      await call(db, 'wait')
+      isExercising = false
+    },
+    onSkipped: ({ check, reason }) => assert.match(check, /^beside /, reason),
+    onWarning: ({ message }) => assert.fail(message),
+  })
+  assert.deepEqual(findings, [])
+  assert.ok(repeats > 0)
+})

@@ -2,10 +2,14 @@
 import type { Store } from '../../../../core/api/store.ts'
 import type { Value } from '../../../../core/api/types.ts'
 import { isUint8Array } from 'node:util/types'
+import type { Clock } from '../../../../core/ports.ts'
+import { systemPorts } from '../../../system/system-ports.ts'
 import type { OperationUse, Put, Step } from '../usage.ts'
 import { type Checks, Inconclusive, expectValue, isSame, withDescription, shown } from './checks.ts'
 
 const MAX_SAMPLES = 6
+/** How long a repeated operation may wait. */
+const MAX_WAIT_MS = 300
 /** Tried at the keys of declared prefixes, and at one other key. The second is large enough to be compressed. */
 const OWN_VALUES: readonly unknown[] = [
   { id: 1, name: 'first', isOn: false },
@@ -66,8 +70,24 @@ export class Sample {
   }
 }
 
-export const callOperation = (db: Store, { operation, input }: OperationUse): Promise<unknown> =>
-  callByName(db, operation, [input])
+/** Repeats a call. One that waits is aborted and resolves with undefined, because no other caller is there to end it. */
+export async function callOperation(
+  db: Store,
+  { operation, input, mayWait }: OperationUse,
+  clock: Clock = systemPorts.clock,
+): Promise<unknown> {
+  if (!mayWait) return callByName(db, operation, [input])
+  const waiting = new AbortController()
+  const timer = clock.after(MAX_WAIT_MS, () => waiting.abort())
+  try {
+    return await callByName(db, operation, [{ ...(input as object), signal: waiting.signal }])
+  } catch (error) {
+    if (!waiting.signal.aborted) throw error
+    return undefined
+  } finally {
+    clock.cancel(timer)
+  }
+}
 
 /** Calls an operation or a method, such as `tickets.list`. */
 export function callByName(db: Store, name: string, given: readonly unknown[]): Promise<unknown> {

@@ -3,6 +3,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { copyArgument } from '../../../../core/codec/copy-argument.ts'
 import type { AnyDefinition } from '../../../../core/host/definition.ts'
 import type { PluginHooks } from '../../../../core/plugin.ts'
+import type { Clock } from '../../../../core/ports.ts'
 
 /** What the taps have done, on all nodes. */
 export interface TapRecord {
@@ -20,6 +21,8 @@ export interface TapRecord {
   readonly failures: string[]
   /** Proposes a command to the slice, on the node that was set up last. */
   propose: (command: unknown) => Promise<unknown>
+  /** The clock of the node that was set up last. In a cluster it is simulated. */
+  clock?: Clock
 }
 
 export function recordTaps(definition: AnyDefinition): { recorded: AnyDefinition; taps: TapRecord } {
@@ -39,6 +42,7 @@ export function recordTaps(definition: AnyDefinition): { recorded: AnyDefinition
       if (plugin === ctx.name) taps.failures.push(`${hook}: ${message}`)
     })
     taps.propose = (command) => ctx.slice.propose(command)
+    taps.clock = ctx.clock
     const recording = Object.freeze({ ...ctx, hooks: hooksOver(ctx.hooks, taps) })
     return definition.setup(recording, options)
   }

@@ -51,7 +51,7 @@ async function runChecks(
   }
   const isSound = await run(WHERE, async () => {
     samples = await writeSamples(first.db, steps, checks, {
-      operation: (use) => callOperation(first.db, use).catch(() => {}),
+      operation: (use) => callOperation(first.db, use, checks.taps.clock).catch(() => {}),
       refused: (put) => checkRefusal(cluster, put, checks),
     })
     for (const name of ['n2', 'n3']) await expectOn(name, `after a put on n1, a get on ${name}`)
