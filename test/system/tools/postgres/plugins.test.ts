@@ -1,7 +1,6 @@
 // Every plugin on PostgreSQL: what one process does holds in the two others.
 
 import assert from 'node:assert/strict'
-import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { createServer } from 'node:http'
@@ -64,9 +63,9 @@ for (const route of routesToServer()) {
     })
 
     test("a scan of a plugin's space has what another node has written", async () => {
-      const storage = route.storage() as { postgres: object }
+      const storage = route.storage() as { postgres: { name: string } }
       const config = {
-        storage: { postgres: { ...storage.postgres, schema: `bans_${randomUUID().slice(0, 8)}` } },
+        storage: { postgres: { ...storage.postgres, name: `${storage.postgres.name}_bans` } },
         log: { level: 'silent' },
         timeoutMs: 60_000,
         use: [bans],
