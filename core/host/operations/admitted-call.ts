@@ -165,7 +165,7 @@ export class AdmittedCall implements WriteAuthority, FieldMaker<OperationCall> {
     const timeoutMs = this.#timeoutAt(clock.monotonicMs())
     // A caller's `eventual` must not make an operation base its write on old data.
     const isTooWeak = call.consistency === 'eventual' && registered.operation.effect !== 'read'
-    const consistency = isTooWeak ? undefined : call.consistency
+    const consistency = isTooWeak ? 'leader' : call.consistency
     return forRequest({ signal: signals.light, timeoutMs, consistency, guard: call.guard }, this.#request)
   }
 

@@ -270,7 +270,10 @@ export class PluginState implements PluginSpace {
     options: ScanOptions,
     read: ReadOptions,
   ): AsyncGenerator<{ key: Key; value: T }, void, undefined> {
-    const call = this.#check(read, OPTIONS.read)
+    const { signal, timeoutMs, consistency } = this.#authority?.defaults() ?? {}
+    // A scan may outlive its operation, whose signal aborts when `run` ends.
+    const defaults = { consistency, timeoutMs: signal?.aborted === true ? undefined : timeoutMs }
+    const call = checkCall(this.#rules, defaults, read, OPTIONS.read)
     const waiting = waitToRead(this.#authority?.steps)
     if (waiting !== undefined) await waiting
     // Even the read point of an eventual read waits while a new cluster has no state.

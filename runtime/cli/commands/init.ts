@@ -1,7 +1,7 @@
 /** `concord init`: a config to start from. Never overwrites a file. */
 import { constants, existsSync } from 'node:fs'
 import { copyFile, mkdir, readFile, writeFile } from 'node:fs/promises'
-import { basename, dirname, join } from 'node:path'
+import { basename, dirname, join, resolve } from 'node:path'
 import { didYouMean } from '../../../core/base/hints.ts'
 import { builtins } from '../../../plugins/index.ts'
 import { resolveConfig } from '../../config/index.ts'
@@ -53,7 +53,7 @@ export async function init(cli: Cli, { template, plugins: names }: InitFlags): P
   const found = await locateConfig(cwd)
   if (found !== undefined) throw new CliError('ALREADY_THERE', `${found} exists already; it was not changed`)
   const chosen = pluginsIn(names)
-  const data = await pluginsForData(join(cwd, 'data'))
+  const data = await pluginsForData(resolve(cwd, process.env['CONCORD_DATA_DIR'] || 'data'))
   const plugins = [...new Set([...chosen, ...data.plugins])]
   const hasTokens = data.plugins.includes('auth')
   const config = await resolveConfig(

@@ -16,6 +16,7 @@ import { type ConformanceWarning, type Finding, Findings, type Skipped } from '.
 import { runLifecycle } from './lifecycle.ts'
 import { runRelease } from './release.ts'
 import { checkSliceRules, checkStoredValues } from './slice.ts'
+import { callTwice } from './slice-twice.ts'
 import { recordUsage } from './usage.ts'
 
 /** The options of `pluginConformance`. */
@@ -91,10 +92,13 @@ export async function conformance<O, S>(
   const node: Config = { ...rest, log, storage: 'memory' }
   const life = { definition, options: options as object | true, config: node, exercise, builtins }
   const { recorded, steps, methodUses } = recordUsage(definition)
-  const first = await runLifecycle({ ...life, definition: recorded }, findings)
+  const { repeating, difference } = callTwice(recorded)
+  const first = await runLifecycle({ ...life, definition: repeating }, findings)
   checkRoutes(first?.routes ?? [], findings)
   const sliceCommands = [...commands, ...(first?.commands ?? [])]
   checkSliceRules(definition, commands, first, findings)
+  const repetition = difference()
+  if (repetition !== undefined && findings.all.length === 0) findings.add('slice-deterministic', repetition)
   // A plugin that is broken by itself would fail beside every other one.
   if (findings.all.length > 0) return findings.all
   const proposals = definition.slice === undefined ? [] : commands.map((command) => ({ command }))

@@ -142,9 +142,16 @@ export function load(slice: Slice, snapshot: readonly Uint8Array[]): Machine {
 export const shown = (command: unknown): string =>
   inspect(command, { depth: 2, breakLength: Infinity, maxStringLength: 60, maxArrayLength: 5 })
 
-/** Runs `work` while `new Date()` returns `date`, in ms since 1970; restores `Date` afterwards. */
+/**
+ * Runs `work` while `new Date()` returns `date`, in ms since 1970. `Math.random()` is near 0 at the first date and near 1 at the
+ * second, so that even a rare chance shows.
+ */
 export function atDate<T>(date: number, work: () => T): T {
   const RealDate = Date
+  const { random } = Math
+  let draws = 0
+  // Bounded, because a loop may draw until it gets another number.
+  Math.random = () => (draws++ < 10_000 ? random() * 1e-6 + (date === FIRST_DATE ? 0 : 0.999_998) : random())
   globalThis.Date = new Proxy(RealDate, {
     construct: (target, args: unknown[], asked) =>
       Reflect.construct(target, args.length === 0 ? [date] : args, asked) as Date,
@@ -155,5 +162,6 @@ export function atDate<T>(date: number, work: () => T): T {
     return work()
   } finally {
     globalThis.Date = RealDate
+    Math.random = random
   }
 }

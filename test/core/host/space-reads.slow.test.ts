@@ -2,9 +2,17 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { definePlugin, type ReadOptions, type Store } from '../../../core/plugin.ts'
+import {
+  definePlugin,
+  type OperationCall,
+  type PluginSpace,
+  type ReadOptions,
+  type Store,
+} from '../../../core/plugin.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { bans, valuesOf } from '../../support/fixtures/operations/bans.ts'
+import { memoryNode } from '../../support/node.ts'
+import { call, declared, pluginOf } from './surfaces.ts'
 
 for (const consistency of ['leader', 'eventual'] as const)
   test(`strong reads on a follower have every acknowledged write, where the default is ${consistency}`, async () => {
@@ -38,6 +46,14 @@ for (const consistency of ['leader', 'eventual'] as const)
     assert.equal((await follower!.db.bans.list({ consistency: 'eventual' })).length, 4)
     assert.equal(await follower!.db.bans.last({ consistency: 'eventual' }), 'second1')
   })
+
+test('a scan works after its operation has returned', async (t) => {
+  let space!: PluginSpace
+  const keep = declared({ run: (made: OperationCall) => void (space = made.space) })
+  const db = await memoryNode(t, { use: [pluginOf({ keep })], plugins: { sample: true } } as never)
+  await call(db, 'keep')
+  assert.deepEqual(await valuesOf(space.scan()), [])
+})
 
 test('a scan needs no leader while plugins start and close, and one in between', async () => {
   const seen = []

@@ -51,9 +51,17 @@ async function exercise(_: unknown, db: Concord): Promise<void> {
 }
 
 let count = 0
+const seen = new Set<string>()
 const DIVERGES = /a put of \{ price: 1 \} at the key 'acme:a' leads to another state on a second node/
 const BUGS: readonly (readonly [what: string, bug: Bug, rule: Finding['rule'], message: RegExp])[] = [
   ['a random number', () => Math.random(), 'slice-deterministic', DIVERGES],
+  ['a rare chance', () => Math.random() < 1e-4, 'slice-deterministic', DIVERGES],
+  [
+    'whether its module has seen a key',
+    ({ key }) => seen.size < seen.add(key).size,
+    'slice-deterministic',
+    /change acts differently/,
+  ],
   ['the date', () => new Date().getFullYear(), 'slice-deterministic', DIVERGES],
   ['the hour', () => new Date().getUTCHours(), 'slice-deterministic', DIVERGES],
   ['a variable of its module', () => count++, 'slice-deterministic', DIVERGES],
