@@ -4,6 +4,10 @@
 // oxlint-disable-next-line typescript/no-empty-object-type
 export interface FallbackMethods {}
 
+/** The types of replaceable built-in plugins. A declaration of the name in `PluginRegistry` replaces one. */
+// oxlint-disable-next-line typescript/no-empty-object-type
+export interface FallbackPlugins {}
+
 /** Registered, because two copies of the package may meet in one config. */
 const FALLBACK = Symbol.for('concord.fallbackMethod')
 

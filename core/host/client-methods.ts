@@ -4,6 +4,7 @@
  */
 import type { Store } from '../api/store.ts'
 import { CallsInProgress } from '../base/calls-in-progress.ts'
+import { isFallbackMethod } from '../base/fallback-methods.ts'
 import { isThenable } from '../base/guards.ts'
 import { withDeadline } from '../base/time.ts'
 import { copyArgument } from '../codec/copy-argument.ts'
@@ -46,6 +47,8 @@ interface Cleanup {
 export interface MethodSource {
   readonly plugin: string
   readonly names: readonly string[]
+  /** True for a built-in plugin that has fallback methods, and never for a plugin of the application. */
+  readonly isBuiltin?: boolean
   /** Called for each call of a method. Throws if the plugin cannot be used. */
   readonly load: (name: string) => ClientMethods | Promise<ClientMethods>
 }
@@ -105,6 +108,12 @@ export class MethodRunner {
     const source = this.#sources.get(name)
     // Copied, because a method may read its arguments later.
     return source && this.#run(source, name, store, given.map(copyArgument), isStep)
+  }
+
+  /** See `MethodCalls.isBuiltin`. */
+  isBuiltin(name: string): boolean | undefined {
+    const source = this.#sources.get(name)
+    return source && source.isBuiltin === true
   }
 
   /** Whether `close` waits, or would wait, for a call in progress. */
@@ -270,5 +279,6 @@ export const methodsOfPlugins = (all: readonly AnyDefinition[]): MethodSource[] 
 export const loadedMethods = (plugin: string, methods: ClientMethods = {}): MethodSource => ({
   plugin,
   names: Object.keys(methods),
+  isBuiltin: Object.values(methods).some(isFallbackMethod),
   load: () => methods,
 })

@@ -3,6 +3,7 @@
  * `setup` gets is in context-types.ts. `core/plugin.ts` exports all of it to plugins.
  */
 import type { Store } from '../api/store.ts'
+import type { FallbackPlugins } from '../base/fallback-methods.ts'
 import type { RecordKind } from '../hooks/builtin-records.ts'
 import type { Clock, Entropy } from '../ports.ts'
 import type { Context, Log } from './context-types.ts'
@@ -34,16 +35,19 @@ export interface Plugin<out N extends string = string, out O = unknown, out S = 
   readonly '~operations'?: Ops
 }
 
+/** The registry, and the replaceable built-in plugins whose names it lacks. */
+interface KnownPlugins extends PluginRegistry, Omit<FallbackPlugins, keyof PluginRegistry> {}
+
 /** Names of the plugins whose types are known here. */
-export type PluginName = keyof PluginRegistry & string
+export type PluginName = keyof KnownPlugins & string
 
 /** The options that a config may set under `plugins.<name>`. */
 export type OptionsOf<N extends PluginName> =
-  PluginRegistry[N] extends Plugin<string, infer O, unknown> ? O : never
+  KnownPlugins[N] extends Plugin<string, infer O, unknown> ? O : never
 
 /** The type of `db.plugin(ref)` and `ctx.plugin(ref)`: the service that the plugin's `setup` returned. */
 export type ServiceOf<R> = R extends PluginName
-  ? PluginRegistry[R] extends Plugin<string, unknown, infer S>
+  ? KnownPlugins[R] extends Plugin<string, unknown, infer S>
     ? S
     : never
   : R extends Plugin<string, unknown, infer S>
@@ -154,7 +158,17 @@ export interface BuiltinPlugin {
   readonly operations?: OperationNames | undefined
   /** The names of its `methods`, and how a client loads the module that exports only them. Default: none. */
   readonly methods?:
-    | { readonly names: readonly string[]; readonly load: () => Promise<{ readonly methods: ClientMethods }> }
+    | {
+        /** As in the definition. */
+        readonly names: readonly string[]
+        /** Imports the module. */
+        readonly load: () => Promise<{ readonly methods: ClientMethods }>
+        /**
+         * Fallback methods that return a handle at once, with the names of its functions: `db.cache(name).get(key)` calls
+         * `cache(ctx, name, 'get', key)`. Default: none.
+         */
+        readonly handles?: { readonly [method: string]: readonly string[] } | undefined
+      }
     | undefined
   /**
    * Operation -> the method that gets its calls with `wait: true`, also from its route and verb: only the caller's process can wait
@@ -220,6 +234,11 @@ export interface PluginDefinition<
    * one, and else 20,000 ms. At most one plugin that is on may set it. Default: false.
    */
   readonly managesMembers?: boolean | undefined
+  /**
+   * The plugin's space holds data that can be rebuilt, such as a cache. It is in no backup, and a restore of all keys empties it.
+   * Not with `slice.change`. Default: false.
+   */
+  readonly isTransient?: boolean | undefined
   /**
    * The plugin's records in the users' key space, from any writer. `write` and `read` taps do not see these records, and a store
    * at its memory quota still accepts them, up to a 32nd of the quota. Default: nothing.

@@ -28,6 +28,7 @@ export interface AnyDefinition {
   readonly after?: readonly string[] | undefined
   readonly everyMember?: boolean | undefined
   readonly managesMembers?: boolean | undefined
+  readonly isTransient?: boolean | undefined
   readonly records?: readonly RecordKind[] | undefined
   readonly slice?: Slice<unknown, unknown> | undefined
   readonly setup: (ctx: Context<unknown, unknown>, options: object) => unknown
@@ -50,6 +51,7 @@ const FIELDS = [
   'callOptions',
   'everyMember',
   'managesMembers',
+  'isTransient',
   'records',
   'slice',
   'setup',
@@ -106,7 +108,7 @@ export function checkDefinition<N extends string, O, S, Ops>(definition: object)
     throw invalid(name, 'checks', checks, 'a function')
   if (packages !== undefined && typeof packages !== 'function')
     throw invalid(name, 'packages', packages, 'a function of the options')
-  for (const flag of ['everyMember', 'managesMembers']) {
+  for (const flag of ['everyMember', 'managesMembers', 'isTransient']) {
     const found = definition[flag]
     if (found !== undefined && typeof found !== 'boolean') throw invalid(name, flag, found, 'true or false')
   }
@@ -117,6 +119,11 @@ export function checkDefinition<N extends string, O, S, Ops>(definition: object)
   checkCallOptions(name, definition['callOptions'])
   checkRecords(name, definition['records'])
   checkSlice(name, definition['slice'])
+  if (
+    definition['isTransient'] === true &&
+    (definition['slice'] as AnyDefinition['slice'])?.change !== undefined
+  )
+    throw invalid(name, 'isTransient', true, 'false, because a restore cannot empty a slice with `change`')
   const declared = definition['operations']
   const operations: unknown = typeof declared === 'function' ? declared(operation) : declared
   checkOperations(name, operations)

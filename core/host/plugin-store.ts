@@ -7,7 +7,7 @@ import type { Entries, EntriesOptions, Entry } from '../api/types.ts'
 import { type ViewRevision, ViewEntries } from '../store/scan/view-revision.ts'
 import { OperationStream } from './operations/operation-stream.ts'
 import type { Kv } from '../store/kv.ts'
-import { INVOKE, INVOKE_METHOD, INVOKE_PLUGIN, READ_HOOKS } from '../store/internal.ts'
+import { INVOKE, INVOKE_METHOD, INVOKE_PLUGIN, IS_BUILTIN_METHOD, READ_HOOKS } from '../store/internal.ts'
 import type { ReadHooks } from '../store/read-hooks-of.ts'
 
 /** Each call uses the store that exists when it is made; `find` throws while there is none. */
@@ -34,6 +34,10 @@ export class PluginStore extends StoreMethods {
     if (store !== undefined) return store[INVOKE_PLUGIN](name, method, given)
     const rejectNotReady = async (): Promise<never> => this.#find() as never
     return method.isStream ? new OperationStream(rejectNotReady) : rejectNotReady()
+  }
+
+  override [IS_BUILTIN_METHOD](name: string): boolean | undefined {
+    return this.#found()?.[IS_BUILTIN_METHOD](name)
   }
 
   override [INVOKE_METHOD](name: string, given: readonly unknown[]): Promise<unknown> | undefined {

@@ -21,8 +21,8 @@ export class Trial {
   }
 
   /** Copies the machine in short steps. Entries may be applied to it in between. */
-  static *of(machine: Machine): Generator<void, Trial> {
-    return new Trial(yield* copied(machine))
+  static *of(machine: Machine, replaced?: RestorePlan['spaces']): Generator<void, Trial> {
+    return new Trial(yield* copied(machine, replaced))
   }
 
   /** Applies a batch on the users' keys, and returns its refusal. */

@@ -7,6 +7,7 @@
 export const INVOKE = Symbol.for('concord.invoke')
 export const INVOKE_PLUGIN = Symbol.for('concord.invokePlugin')
 export const INVOKE_METHOD = Symbol.for('concord.invokeMethod')
+export const IS_BUILTIN_METHOD = Symbol.for('concord.isBuiltinMethod')
 export const CALLER_KEY = Symbol.for('concord.callerKey')
 
 // Of a store on a node in this thread.

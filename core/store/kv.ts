@@ -69,6 +69,7 @@ import {
   INVOKE,
   INVOKE_METHOD,
   INVOKE_PLUGIN,
+  IS_BUILTIN_METHOD,
   KEY_LOCKS,
   READ_HOOKS,
 } from './internal.ts'
@@ -431,6 +432,10 @@ export class Kv extends StoreMethods {
 
   [CALLER_KEY](): string {
     return (this.#scope?.within ?? '') + callerKeyOf(this.#parts, this.#defaults)
+  }
+
+  override [IS_BUILTIN_METHOD](name: string): boolean | undefined {
+    return this.#parts.methods?.isBuiltin(name)
   }
 
   override [INVOKE_METHOD](name: string, given: readonly unknown[]): Promise<unknown> | undefined {

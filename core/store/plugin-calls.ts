@@ -29,6 +29,8 @@ export interface MethodCalls {
    * @param isStep an operation in progress makes the call, so `close` does not refuse it.
    */
   call(name: string, store: Store, given: readonly unknown[], isStep?: boolean): Promise<unknown> | undefined
+  /** For the name of a fallback method: false if another plugin's method replaces it, undefined if there is neither. */
+  isBuiltin(name: string): boolean | undefined
 }
 
 /** What a store provides for the operations that are called on it. */

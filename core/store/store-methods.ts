@@ -8,11 +8,12 @@
 import type { OffPlugins } from './call-options.ts'
 import { clusterOperations } from './cluster-operations.ts'
 import { ConcordError } from '../errors.ts'
+import { type HandleMethod, handleMethodOf } from './handle-methods.ts'
 import { keyOperations, runTxn, txn } from './key-operations.ts'
 import type { StoreOperation } from './operation.ts'
 import type { Cluster, Store } from '../api/store.ts'
 import { quote } from '../base/quote.ts'
-import { INVOKE, INVOKE_METHOD, INVOKE_PLUGIN } from './internal.ts'
+import { INVOKE, INVOKE_METHOD, INVOKE_PLUGIN, IS_BUILTIN_METHOD } from './internal.ts'
 import { waitingMethodOf } from './waiting-methods.ts'
 
 /**
@@ -44,6 +45,9 @@ abstract class Methods {
 
   /** Runs one of the `methods` of a plugin, in this process. Undefined if the store has none of that name. Never throws. */
   abstract [INVOKE_METHOD](name: string, given: readonly unknown[]): Promise<unknown> | undefined
+
+  /** See `MethodCalls.isBuiltin`. */
+  abstract [IS_BUILTIN_METHOD](name: string): boolean | undefined
 
   /** `db.cluster`, `db.tokens`: their methods work without `this`, too. */
   [GROUP](name: string): object {
@@ -126,12 +130,27 @@ export function addPluginMethod(name: string, method: PluginMethod): void {
   if (ownNames.has(name.split('.')[0]!)) return
   ofPlugins.set(name, method)
   define(name, function (this: Methods, ...given) {
+    const handle = handleMethodOf(name)
+    // Without such a method the plugin is off, or the name is that of an operation, whose input is never a string.
+    if (handle !== undefined && (this[IS_BUILTIN_METHOD](name) ?? typeof given[0] === 'string'))
+      return createHandle(this, name, handle, given[0])
     return (
       this[INVOKE_METHOD](name, given) ??
       callWaitingMethod(this, name, given[0]) ??
       this[INVOKE_PLUGIN](name, method, given[0])
     )
   })
+}
+
+/** Each function of the handle calls the method `name`. If the store lacks it, the call rejects like an unknown operation. */
+function createHandle(store: Methods, name: string, { plugin, calls }: HandleMethod, id: unknown): object {
+  const handle: Record<string, Method> = {}
+  for (const call of calls) {
+    handle[call] = (...given) =>
+      store[INVOKE_METHOD](name, [id, call, ...given]) ??
+      store[INVOKE_PLUGIN](name, { plugin, isStream: false }, id)
+  }
+  return handle
 }
 
 /** Undefined if the call is one for the operation itself. */

@@ -98,8 +98,8 @@ async function parseWithPlugins(argv: readonly string[], unknown: CommanderError
   throw unknownVerb(program, word, why)
 }
 
-const LOCAL_SOURCES: readonly VerbSource[] = ['config', 'built in', 'node']
-const REMOTE_SOURCES: readonly VerbSource[] = ['built in', 'node', 'config']
+const LOCAL_SOURCES: readonly VerbSource[] = ['config', 'reserved', 'node', 'built in']
+const REMOTE_SOURCES: readonly VerbSource[] = ['reserved', 'node', 'config', 'built in']
 
 /** The global flags select the config and the node; the flags of the verb are not known yet. */
 function cliOf(argv: readonly string[]): Cli {
@@ -161,7 +161,9 @@ async function addVerbsForHelp(program: Program, argv: readonly string[]): Promi
     for (const source of isRemote ? REMOTE_SOURCES : LOCAL_SOURCES) {
       if (isThere() || (source === 'node' && !asksNode)) continue
       const heading =
-        source === 'built in' && !isRemote ? 'Plugins that are off in the config here:' : undefined
+        (source === 'reserved' || source === 'built in') && !isRemote
+          ? 'Plugins that are off in the config here:'
+          : undefined
       await addVerbs(program, cli, argv, await verbsOfPlugins(cli, source).catch(() => []), heading)
     }
   } catch (error) {

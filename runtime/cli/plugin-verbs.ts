@@ -22,13 +22,16 @@ import { type Formatters, commandWithCode, describedVerbs, runDescribed, watchCo
 import { type Column, inCell, readable } from './text.ts'
 import { type Parsed, addWatchFlags, runWatch } from './watch/watch.ts'
 
-/** `built in`: all plugins that come with Concord, on or off. `node`: those of the node that the flags select. */
-export type VerbSource = 'config' | 'built in' | 'node'
+/**
+ * `built in`: all plugins that come with Concord, on or off. `reserved`: those of them that no plugin can replace. `node`: those of
+ * the node that the flags select.
+ */
+export type VerbSource = 'config' | 'reserved' | 'built in' | 'node'
 
 /** Rejects when the config cannot be loaded, or the node cannot be asked. */
 export async function verbsOfPlugins(cli: Cli, from: VerbSource): Promise<readonly PluginVerb[]> {
   if (from === 'node') return describedVerbs(cli)
-  const definitions = from === 'config' ? await inConfig(cli) : await builtIn()
+  const definitions = from === 'config' ? await inConfig(cli) : await builtIn(from)
   return definitions.flatMap((definition) => {
     const operations = Object.entries(definition.operations ?? {})
     const watches = operations
@@ -57,9 +60,10 @@ async function inConfig(cli: Cli): Promise<readonly AnyDefinition[]> {
 }
 
 /** Which plugins a remote node has enabled is not known here: the node refuses a verb that it does not have. */
-async function builtIn(): Promise<readonly AnyDefinition[]> {
+async function builtIn(from: VerbSource): Promise<readonly AnyDefinition[]> {
   addWaitingMethods(builtins)
-  const modules = await Promise.all(Object.values(builtins).map((load) => load()))
+  const wanted = Object.values(builtins).filter((one) => from === 'built in' || one.isReplaceable !== true)
+  const modules = await Promise.all(wanted.map((load) => load()))
   return modules.flatMap((module) => Object.values(module)).filter(isDefinition)
 }
 

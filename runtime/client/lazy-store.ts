@@ -8,7 +8,7 @@ import type { CallOptions, Entries, EntriesOptions } from '../../core/api/types.
 import { copyOptions } from '../../core/codec/copy-argument.ts'
 import type { MethodRunner } from '../../core/host/client-methods.ts'
 import { type Call, type CallRules, OPTIONS, checkCall } from '../../core/store/call-options.ts'
-import { INVOKE, INVOKE_METHOD, INVOKE_PLUGIN } from '../../core/store/internal.ts'
+import { INVOKE, INVOKE_METHOD, INVOKE_PLUGIN, IS_BUILTIN_METHOD } from '../../core/store/internal.ts'
 import type { StoreOperation } from '../../core/store/operation.ts'
 import { type PluginMethod, StoreMethods, addPluginMethod } from '../../core/store/store-methods.ts'
 import { NO_GUARD } from '../../core/store/write/guard.ts'
@@ -159,6 +159,12 @@ class LazyClientStore extends StoreMethods {
   }
 
   // ------------------------------------------------------------------------------------ plugins
+
+  override [IS_BUILTIN_METHOD](name: string): boolean | undefined {
+    return this.#direct === undefined
+      ? this.#startup.earlyMethods.isBuiltin(name)
+      : this.#direct[IS_BUILTIN_METHOD](name)
+  }
 
   override [INVOKE_METHOD](name: string, given: readonly unknown[]): Promise<unknown> | undefined {
     const { earlyMethods, isClosing } = this.#startup

@@ -4,6 +4,7 @@ import { MethodRunner, type MethodSource, loadedMethods } from '../../core/host/
 import { type Operation, operation } from '../../core/host/operations/operation.ts'
 import type { BuiltinPlugins, ClientMethods, ClientPlugin, Log } from '../../core/plugin.ts'
 import type { Clock, Entropy } from '../../core/ports.ts'
+import { addHandleMethods } from '../../core/store/handle-methods.ts'
 import { type PluginMethod, pluginIsOff } from '../../core/store/store-methods.ts'
 import type { NodeHello } from '../protocol/messages.ts'
 
@@ -28,16 +29,28 @@ export function remoteMethods(
   reconnect?: Reconnect,
 ): MethodRunner {
   const { operations = {}, methods: owners = {} } = hello()
+  const builtins = withoutReplacedPlugins(parts.builtins, hello())
   const known = knownMethods(
-    parts,
+    { ...parts, builtins },
     (name, plugin) => !operations[name] && (owners[name] ?? plugin) === plugin,
   )
   const sources = known.map((source) => checkedAtCall(source, hello, reconnect))
   for (const [name, plugin] of Object.entries(owners)) {
-    if (!known.some(({ names }) => names.includes(name)))
-      sources.push(withoutCode(name, plugin, parts.builtins))
+    if (!known.some(({ names }) => names.includes(name))) sources.push(withoutCode(name, plugin, builtins))
   }
   return runnerOf(sources, parts)
+}
+
+/** A plugin of the application has replaced a built-in one if the node lists methods under its name, but none of its operations. */
+function withoutReplacedPlugins(builtins: BuiltinPlugins, hello: NodeHello): BuiltinPlugins {
+  const owners = Object.values(hello.methods ?? {})
+  const kept = Object.entries(builtins).filter(
+    ([plugin, { isReplaceable, operations = {} }]) =>
+      isReplaceable !== true ||
+      !owners.includes(plugin) ||
+      Object.keys(operations).some((name) => hello.operations?.[name] !== undefined),
+  )
+  return Object.fromEntries(kept)
 }
 
 /**
@@ -49,9 +62,8 @@ export function methodsBeforeHello(
   operations: ReadonlyMap<string, PluginMethod>,
   parts: RemoteMethodsParts,
 ): MethodRunner {
-  const ofUse = new Set(parts.use?.flatMap(({ methods = {} }) => Object.keys(methods)))
   return runnerOf(
-    knownMethods(parts, (name) => !operations.has(name) && !ofUse.has(name)),
+    knownMethods(parts, (name) => !operations.has(name)),
     parts,
   )
 }
@@ -77,11 +89,14 @@ function knownMethods(
   { builtins, use = [] }: RemoteMethodsParts,
   isFree: (name: string, plugin: string) => boolean,
 ): MethodSource[] {
+  addHandleMethods(builtins)
+  const ofUse = new Set(use.flatMap(({ methods = {} }) => Object.keys(methods)))
   const ofBuiltins = Object.entries(builtins).flatMap(([plugin, { methods }]): MethodSource[] => {
     if (methods === undefined) return []
     let loading: Promise<ClientMethods> | undefined
     const load = (): Promise<ClientMethods> => (loading ??= methods.load().then((module) => module.methods))
-    return [{ plugin, names: methods.names.filter((name) => isFree(name, plugin)), load }]
+    const names = methods.names.filter((name) => !ofUse.has(name) && isFree(name, plugin))
+    return [{ plugin, names, isBuiltin: true, load }]
   })
   return [...ofBuiltins, ...use.map(({ name, methods }) => loadedMethods(name, methods))]
 }

@@ -32,6 +32,7 @@ import {
   INVOKE,
   INVOKE_METHOD,
   INVOKE_PLUGIN,
+  IS_BUILTIN_METHOD,
   RUN_COMMAND,
 } from '../../core/store/internal.ts'
 import { decodeParams, decodeResult, encodeParams } from '../protocol/call-codec.ts'
@@ -252,6 +253,10 @@ export class RemoteStore extends StoreMethods implements Remote {
 
   [CALLER_KEY](): string {
     return callerKeyOf(this.#client, this.#calls.defaults)
+  }
+
+  override [IS_BUILTIN_METHOD](name: string): boolean | undefined {
+    return this.#methods?.isBuiltin(name)
   }
 
   override [INVOKE_METHOD](name: string, given: readonly unknown[]): Promise<unknown> | undefined {

@@ -8,6 +8,7 @@ import type { Logger } from 'pino'
 import type { DeclaredRecords } from '../../core/hooks/builtin-records.ts'
 import type { BuiltinPlugins } from '../../core/plugin.ts'
 import type { AnyDefinition } from '../../core/host/definition.ts'
+import { addHandleMethods } from '../../core/store/handle-methods.ts'
 import { addWaitingMethods } from '../../core/store/waiting-methods.ts'
 import {
   type ConfigLayer,
@@ -116,6 +117,7 @@ const coreOptions = optionsOf(configSchema)
 
 export async function resolveRaw(raw: Raw): Promise<ResolvedConfig> {
   addWaitingMethods(raw.builtins)
+  addHandleMethods(raw.builtins)
   const gathered = await gather(raw)
   const { parts, definitions, layers, options } = gathered
   const where = raw.file ?? 'config'

@@ -11,6 +11,7 @@ import { PluginStore } from '../../core/host/plugin-store.ts'
 import { pluginIndexes } from '../../core/host/state/plugin-indexes.ts'
 import type { ScanCheck } from '../../core/host/state/scan-options.ts'
 import { PluginState } from '../../core/host/state/space.ts'
+import type { TransientFlags } from '../../core/host/state/transient-spaces.ts'
 import { StateOfCluster } from '../../core/host/restore/whole-state.ts'
 import type { FirstState } from './managed/first-state.ts'
 import { activeSlice } from '../../core/machine/index.ts'
@@ -33,6 +34,7 @@ export interface OpeningNode {
   readonly clock: Clock
   readonly config: {
     readonly membershipPlugin: string | undefined
+    readonly definitions: TransientFlags
     readonly cluster?: { readonly name: string } | undefined
   }
   readonly rules: CallRules
@@ -73,6 +75,7 @@ export function hostPortsOf(
     if (known !== undefined) return known
     const state = new PluginState(plugin, logOfPlugins, rules, sliceVersion(plugin), {
       dataDir: description.dataDir,
+      isTransient: opening.config.definitions[plugin]?.isTransient,
       isServing: () => opening.host.isServing,
       checkScan: opening.host.scanCheckOf(plugin),
     })
@@ -136,6 +139,7 @@ export function hostPortsOf(
           log,
         },
         clusterName: opening.config.cluster?.name,
+        plugins: opening.config.definitions,
         hooks: () => opening.host.hooks,
         nextId: () => entropy.id(),
         clusterId: () => opening.storage?.identity.clusterId || undefined,

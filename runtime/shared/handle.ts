@@ -30,7 +30,14 @@ import type { Kv } from '../../core/store/kv.ts'
 import type { StoreOperation } from '../../core/store/operation.ts'
 import { type PluginMethod, StoreMethods } from '../../core/store/store-methods.ts'
 import { callerKeyOf } from '../../core/store/caller-key.ts'
-import { CALLER_KEY, CONTROL, INVOKE, INVOKE_METHOD, INVOKE_PLUGIN } from '../../core/store/internal.ts'
+import {
+  CALLER_KEY,
+  CONTROL,
+  INVOKE,
+  INVOKE_METHOD,
+  INVOKE_PLUGIN,
+  IS_BUILTIN_METHOD,
+} from '../../core/store/internal.ts'
 import { CallsInProgress } from '../../core/base/calls-in-progress.ts'
 import { EndpointClient } from '../client/client.ts'
 import { dialerOf } from '../client/dialer.ts'
@@ -295,6 +302,10 @@ class SharedStore extends StoreMethods {
 
   [CALLER_KEY](): string {
     return callerKeyOf(this.#common, this.#defaults)
+  }
+
+  override [IS_BUILTIN_METHOD](name: string): boolean | undefined {
+    return this.#common.parts.methods.isBuiltin(name)
   }
 
   override [INVOKE_METHOD](name: string, given: readonly unknown[]): Promise<unknown> | undefined {

@@ -3,6 +3,7 @@
  * test finds everything unchanged.
  */
 import { sleep } from '../../core/base/time.ts'
+import { handleMethodOf } from '../../core/store/handle-methods.ts'
 import { systemPorts } from '../system/system-ports.ts'
 import type { Simulation } from './simulation.ts'
 import type { ProcessEnd } from './process-end.ts'
@@ -99,10 +100,17 @@ export function held<T extends object>(target: T, holding: Holding): T {
     get: (_, property) => {
       const value: unknown = Reflect.get(target, property, target)
       if (typeof value === 'function') {
-        return (...args: unknown[]) => {
+        const call = (...args: unknown[]): unknown => {
           const given = args.map((one) => holding.end.argument(one))
           return answer(property, Reflect.apply(value, target, given), holding)
         }
+        // A method is also a group if one plugin has `cache`, and another `cache.get`.
+        for (const name of Object.keys(value))
+          Object.defineProperty(call, name, {
+            value: Reflect.get(held(value, holding), name),
+            enumerable: true,
+          })
+        return call
       }
       return isGroup(value) ? held(value, holding) : value
     },
@@ -118,7 +126,8 @@ function answer(method: string | symbol, value: unknown, holding: Holding): unkn
     const result = holding.end.race(value)
     return holding.waiting.for(result.then((found) => (isHandle(found) ? held(found, holding) : found)))
   }
-  return RETURNS_METHODS.has(method) || Symbol.asyncIterator in value ? held(value, holding) : value
+  const hasMethods = RETURNS_METHODS.has(method) || handleMethodOf(String(method)) !== undefined
+  return hasMethods || Symbol.asyncIterator in value ? held(value, holding) : value
 }
 
 /** A live object that a method of a plugin has resolved to, such as a mirror or a lock. */

@@ -23,7 +23,10 @@ import { type Reserve, usesOfPluginSpaces } from '../../node/plugin-reserves.ts'
 import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import type { CheckOptions } from './whole-state-types.ts'
 
-type Scope = Pick<CheckOptions, 'prefix' | 'spaces'>
+interface Scope extends Pick<CheckOptions, 'prefix' | 'spaces'> {
+  /** Plugins whose data can be dropped, and so does not count against the quota. */
+  readonly transient: readonly string[]
+}
 
 const INDEX = 'index/'
 
@@ -43,17 +46,21 @@ export async function* withinQuota(
   const { machine } = log
   const { memory } = log.status()
   const before = memoryUse(machine)
-  const after = addUse({ ...before }, replacedUse(machine, scope), -1)
+  const transient = useOfSpaces(machine, scope.transient)
+  const lasting = addUse({ ...before }, transient, -1)
+  const after = addUse({ ...lasting }, replacedUse(machine, scope), -1)
+  // A restore of all keys does not copy the transient spaces.
+  const copied = scope.prefix === '' ? noUse() : transient
   const size = new RestoredSize(machine, scope, kinds, after)
   const kept = keptSpaces(machine, scope)
   for await (const chunk of state) {
     size.add(chunk)
     // The old state stays until its copy, which begins as large as it, has become the new state.
     const peak = {
-      bytes: before.bytes + Math.max(before.bytes, after.bytes),
-      heapBytes: before.heapBytes + Math.max(before.heapBytes, after.heapBytes),
+      bytes: before.bytes + copied.bytes + Math.max(lasting.bytes, after.bytes),
+      heapBytes: before.heapBytes + copied.heapBytes + Math.max(lasting.heapBytes, after.heapBytes),
     }
-    const grows = after.bytes > before.bytes || after.heapBytes > before.heapBytes
+    const grows = after.bytes > lasting.bytes || after.heapBytes > lasting.heapBytes
     const limits = (isFirst ? withLimitsOfHost : withReserves)(memory, [...kept, ...size.ofPlugins.values()])
     checkFits('this restore', limits, grows ? after : noUse(), peak)
     yield chunk
@@ -67,17 +74,22 @@ function replacedUse(machine: Machine, { prefix, spaces = {} }: Scope): MemoryUs
   const ofIndexes = [...indexes.values()].reduce((sum, { list }) => sum + list.heapBytes, 0)
   const ofUsers = addUse(memoryUseOfSpace(users), { bytes: ofIndexes, heapBytes: ofIndexes })
   const use = { bytes: Math.round(share * ofUsers.bytes), heapBytes: Math.round(share * ofUsers.heapBytes) }
-  for (const name of Object.keys(spaces)) {
+  return addUse(use, useOfSpaces(machine, Object.keys(spaces)))
+}
+
+function useOfSpaces(machine: Machine, plugins: readonly string[]): MemoryUse {
+  const use = noUse()
+  for (const name of plugins) {
     const space = pluginSpace(machine, name)
     if (space !== undefined) addUse(use, memoryUseOfSpace(space))
   }
   return use
 }
 
-/** The use of each plugin's space that the restore does not replace. */
-function keptSpaces(machine: Machine, { spaces = {} }: Scope): MemoryUse[] {
+/** The use of each plugin's space that the restore does not replace, except the transient ones. */
+function keptSpaces(machine: Machine, { spaces = {}, transient }: Scope): MemoryUse[] {
   const uses = usesOfPluginSpaces(machine)
-  for (const name of Object.keys(spaces)) uses.delete(pluginSpace(machine, name)?.id ?? -1)
+  for (const name of [...Object.keys(spaces), ...transient]) uses.delete(pluginSpace(machine, name)?.id ?? -1)
   return [...uses.values()]
 }
 

@@ -205,7 +205,7 @@ export interface RestoreResult extends RestoreDone {
 
 /** The options of `ctx.state.read`. */
 export interface ReadStateOptions {
-  /** Plugins whose keys are left out. Default: none. */
+  /** Plugins whose keys are left out, besides those with `isTransient`. Default: none. */
   readonly leaveOut?: readonly string[] | undefined
   /**
    * Bound of the old versions that are kept while the state is read; beyond it the iteration throws
@@ -272,7 +272,7 @@ export interface RestoreOptions extends CheckOptions {
    * restores.
    */
   readonly applyVersion?: number | undefined
-  /** Only users' keys that start with this are replaced; `''` is all of them. Undefined: none is. */
+  /** Only users' keys that start with this are replaced; `''` is all of them, and empties transient spaces. Undefined: none is. */
   readonly prefix: string | undefined
   /** `StateReading.clusterTime`, in ms. */
   readonly clusterTime: number

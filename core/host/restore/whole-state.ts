@@ -29,6 +29,7 @@ import type { Deadline, Clock } from '../../ports.ts'
 import type { Admitted } from '../../store/admission.ts'
 import { inSteps } from '../../store/write/dry-run.ts'
 import { compactHistory } from '../state/compact-history.ts'
+import { type TransientFlags, transientPlugins } from '../state/transient-spaces.ts'
 import type { StateKeeping } from './state-keeping.ts'
 import { leftOutOf, SavedSlices, checkSliceVersions } from './saved-slices.ts'
 import { withinQuota } from './restore-size.ts'
@@ -40,6 +41,7 @@ import type {
   CheckOptions,
   CompactedHistory,
   CompactHistoryOptions,
+  LeftOut,
   ReadStateOptions,
   RestoreOptions,
   RestoreResult,
@@ -67,6 +69,7 @@ export interface StatePorts {
   readonly nextId: () => string
   readonly clusterId: () => string | undefined
   readonly clusterName?: string | undefined
+  readonly plugins?: TransientFlags
   /** With the plugin's space and the log as they are before the first state, for which `space` and `log` wait. */
   readonly first?: (Pick<StatePorts, 'space' | 'log'> & { readonly state: StateKeeping }) | undefined
   /**
@@ -75,6 +78,16 @@ export interface StatePorts {
    * @throws `UNAUTHORIZED`, `FORBIDDEN`
    */
   readonly admit: (operation: string, token: string) => Promise<Admitted>
+}
+
+/** What a restore does with the spaces of plugins. */
+interface RestoredSpaces {
+  /** Those whose keys come from the state. */
+  readonly spaces: Record<string, number>
+  /** `RestorePlan.spaces`: also those that are emptied. */
+  readonly replaced: Record<string, number>
+  /** Transient ones for which the state has keys. */
+  readonly ignored: readonly LeftOut[]
 }
 
 export class StateOfCluster implements WholeState {
@@ -113,17 +126,34 @@ export class StateOfCluster implements WholeState {
     return this.#ports.clusterName
   }
 
+  get #transient(): string[] {
+    return transientPlugins(this.#ports.log().machine, this.#ports.plugins)
+  }
+
+  #spacesToRestore(saved: CheckOptions['spaces'] = {}, prefix: string | undefined): RestoredSpaces {
+    const transient = this.#transient
+    const spaces = restorable(Object.entries(saved).filter(([name]) => !transient.includes(name)))
+    // This plugin's own space holds the staged parts.
+    const emptied = prefix === '' ? transient.filter((name) => name !== this.#plugin) : []
+    const message = 'its keys are not restored: the plugin of that name is transient in this cluster'
+    return {
+      spaces,
+      replaced: { ...spaces, ...Object.fromEntries(emptied.map((name, at) => [name, -1 - at])) },
+      ignored: transient.filter((name) => Object.hasOwn(saved, name)).map((plugin) => ({ plugin, message })),
+    }
+  }
+
   hash({ leaveOut = [] }: Pick<ReadStateOptions, 'leaveOut'> = {}): string | undefined {
     const { machine } = this.#ports.log()
     if (this.#ports.first?.state.isAwaited === true) return undefined
-    return hashOf(machine, spacesToRead(machine, leaveOut).wanted)
+    return hashOf(machine, spacesToRead(machine, [...leaveOut, ...this.#transient]).wanted)
   }
 
   async read({ leaveOut = [], limitBytes, signal }: ReadStateOptions = {}): Promise<StateReading> {
     const log = this.#ports.log()
     await log.readPoint('leader', 0, { deadlineMs: log.nowMs() + CONFIRM_MS, signal })
     const { machine } = log
-    const { spaces, wanted } = spacesToRead(machine, leaveOut)
+    const { spaces, wanted } = spacesToRead(machine, [...leaveOut, ...this.#transient])
     const source = snapshotSource(machine, limitBytes ?? DEFAULT_LIMIT_BYTES, wanted)
     const { revision, clusterTime, wallTime } = source
     return {
@@ -161,13 +191,18 @@ export class StateOfCluster implements WholeState {
   ): Promise<Pick<RestoreResult, 'leftOut'>> {
     const log = this.#ports.log()
     const { machine } = log
-    const { spaces = {}, prefix = '' } = options
+    const { prefix = '' } = options
+    const { spaces, ignored } = this.#spacesToRestore(options.spaces, prefix)
     revisionToContinue(options, machine, this.#ports)
     const saved = new SavedSlices(machine)
-    for await (const chunk of withinQuota(state, log, this.#ports.hooks().records.kinds, { prefix, spaces }))
+    for await (const chunk of withinQuota(state, log, this.#ports.hooks().records.kinds, {
+      prefix,
+      spaces,
+      transient: this.#transient,
+    }))
       saved.see(chunk)
     checkSliceVersions(saved, machine, spaces)
-    return { leftOut: leftOutOf(saved, machine, { spaces, prefix }) }
+    return { leftOut: [...ignored, ...leftOutOf(saved, machine, { spaces, prefix })] }
   }
 
   restore(state: AsyncIterable<Uint8Array>, options: RestoreOptions): Promise<RestoreResult> {
@@ -181,7 +216,7 @@ export class StateOfCluster implements WholeState {
     fence?: RightsRevision,
   ): Promise<RestoreResult> {
     const { prefix, clusterTime, elapsedMs, signal, progress } = options
-    const spaces = restorable(Object.entries(options.spaces ?? {}))
+    const { spaces, replaced, ignored } = this.#spacesToRestore(options.spaces, prefix)
     const { clock, space, nextId } = this.#ports
     const partTimeoutMs = options.timeoutMs ?? COMMIT_MS
     const log = this.#ports.log()
@@ -213,13 +248,13 @@ export class StateOfCluster implements WholeState {
         staged,
         parts,
         prefix,
-        spaces,
+        spaces: replaced,
         clusterTime,
         elapsedMs,
         ...(observers.length > 0 && { observers }),
       }
       const done = await this.#commit(revision === undefined ? plan : { ...plan, revision }, options, fence)
-      return { ...done, leftOut }
+      return { ...done, leftOut: [...ignored, ...leftOut] }
     } catch (error) {
       // A restore whose outcome is unknown may still be applied, and then takes the parts itself.
       if (!(error instanceof UnknownOutcome)) await stager.discard().catch(() => undefined) // otherwise they expire
@@ -244,7 +279,7 @@ export class StateOfCluster implements WholeState {
     const log = this.#ports.log()
     const hooks = this.#ports.hooks()
     return withCheckedValues(
-      withinQuota(state, log, hooks.records.kinds, scope, isFirst),
+      withinQuota(state, log, hooks.records.kinds, { ...scope, transient: this.#transient }, isFirst),
       log,
       hooks,
       scope.prefix,
@@ -253,12 +288,13 @@ export class StateOfCluster implements WholeState {
 
   async #tryRestore(
     state: AsyncIterable<Uint8Array>,
-    { prefix, spaces = {}, clusterTime, elapsedMs, actor, signal }: RestoreOptions,
+    { prefix, spaces: saved, clusterTime, elapsedMs, actor, signal }: RestoreOptions,
     revision: number | undefined,
   ): Promise<RestoreResult> {
     const log = this.#ports.log()
+    const { spaces, replaced, ignored } = this.#spacesToRestore(saved, prefix)
     const slices = new RestoredSlices(log, spaces, (ask) => this.#askAllMembers(signal, ask), prefix)
-    const trial = await inSteps(log, Trial.of(log.machine))
+    const trial = await inSteps(log, Trial.of(log.machine, replaced))
     for await (const chunk of slices.checked(this.#accepted(state, { prefix, spaces }))) {
       if (signal?.aborted === true) throw new AbortError(signal.reason, 'not-applied')
       trial.stage(this.#plugin, chunk)
@@ -274,7 +310,7 @@ export class StateOfCluster implements WholeState {
     }
     const result = await inSteps(log, trial.restore(this.#plugin, actor, plan))
     if ('refused' in result) throw refusedAs(result.refused, result.details)
-    return { ...result, leftOut }
+    return { ...result, leftOut: [...ignored, ...leftOut] }
   }
 
   /**

@@ -75,6 +75,7 @@ import type {
 import type { PluginSpace, ProposeOptions } from '../context-types.ts'
 import type { ScanCheck } from './scan-options.ts'
 import type { ScanOptions } from './slice.ts'
+import { recordTransient } from './transient-spaces.ts'
 
 const PROPOSE_OPTIONS: ReadonlySet<string> = new Set([...OPTIONS.write, 'freesMemory', 'version'])
 
@@ -84,6 +85,8 @@ const READ_OPTIONS: readonly string[] = [...OPTIONS.read]
 
 /** What the state of a plugin needs of its host. */
 interface StateHost {
+  /** As in the plugin's definition. */
+  readonly isTransient: boolean | undefined
   /** The node's data directory, for commands in messages. */
   readonly dataDir: string | undefined
   /** False until all `onReady` functions have run, and once the node closes. */
@@ -416,6 +419,7 @@ export class PluginState implements PluginSpace {
         await this.#askMembers(log.within(enableGuards(log, call), withGrace(call)))
       const origin = { actor: admitted?.request.actor, rights: admitted?.rights }
       try {
+        if (this.#host?.isTransient === true) recordTransient(log, this.#plugin, call)
         const result = log.propose<R>(
           (writer) => encode(writer, origin, log.machine.settings.valueBytes),
           call,

@@ -14,7 +14,7 @@ import type { Command, DecodedOp } from '../commands/command.ts'
 import { restoreIn } from '../commands/decode.ts'
 import { makeSpace } from '../facts.ts'
 import type { Keyspace } from '../keyspace/keyspace.ts'
-import { dueAt, find, keysInOrder } from '../keyspace/keyspace.ts'
+import { createKeyspace, dueAt, find, keysInOrder } from '../keyspace/keyspace.ts'
 import { FACTS, type Machine, USERS, isTooLarge, spaceOf } from '../machine.ts'
 import { checkRules } from '../ops.ts'
 import { MAX_REVISION, type RestorePlan, isPlan } from './restore-plan.ts'
@@ -97,7 +97,7 @@ export function* restoring(
     return { machine, result: refusal('RIGHTS_CHANGED', {}) }
   const plan = openStored(command.body) as RestorePlan
   const taken = mode === 'free' ? yield* takeParts(machine, spaceOf(machine, header.space)!, plan) : undefined
-  const copy = yield* copied(machine)
+  const copy = yield* copied(machine, isPlan(plan) ? plan.spaces : {})
   const unobserved = { changes: undefined, recorder: undefined }
   const run: Run = {
     machine: copy,
@@ -118,8 +118,12 @@ export function* restoring(
   return { machine: copy, result, prefix: plan.prefix, isSkip, sliceFailures }
 }
 
-export function* copied(machine: Machine): Generator<void, Machine> {
-  const source = snapshotSource(machine)
+/** @param replaced `RestorePlan.spaces`: those that the restore only empties are not copied, which saves their memory. */
+export function* copied(machine: Machine, replaced: RestorePlan['spaces'] = {}): Generator<void, Machine> {
+  const spaces = new Map(machine.spaces)
+  for (const [name, id] of machine.spaceIds)
+    if ((replaced[name] ?? 0) < 0 && !isDerived(machine, id)) spaces.set(id, createKeyspace(id))
+  const source = snapshotSource({ ...machine, spaces })
   try {
     const loader = snapshotLoader([...machine.slices.values(), ...machine.unmarked.values()])
     for (let chunk = source.next(COPY_BYTES); chunk !== undefined; chunk = source.next(COPY_BYTES)) {

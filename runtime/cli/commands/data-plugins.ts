@@ -9,12 +9,14 @@ import { pluginVersionsOf } from '../../shared/plugin-fit.ts'
 import { COMMAND } from '../failure.ts'
 import { neededPlugins } from '../offline/needed-plugins.ts'
 
-const isBuiltin = (name: string): boolean => Object.hasOwn(builtins, name)
+/** The slices of replaceable built-in plugins are transient, so any other slice of such a name is the application's. */
+const isBuiltin = (name: string, transient: readonly string[]): boolean =>
+  Object.hasOwn(builtins, name) && (builtins[name]!.isReplaceable !== true || transient.includes(name))
 
 const fsckAdvice = (dir: string): string => `${COMMAND} fsck ${inShell(dir)}, while no node runs`
 
-function configAdvice(names: readonly string[]): string {
-  const others = names.filter((name) => !isBuiltin(name))
+function configAdvice(names: readonly string[], transient: readonly string[]): string {
+  const others = names.filter((name) => !isBuiltin(name, transient))
   const use = others.length === 0 ? '' : `, and the package or file of ${others.join(', ')} to its "use"`
   return `add plugins: { ${names.map((name) => `'${name}': true`).join(', ')} } to the config${use}`
 }
@@ -22,17 +24,17 @@ function configAdvice(names: readonly string[]): string {
 /** The built-in plugins that a new config for `dir` must turn on, and what to tell the user. Never rejects. */
 export async function pluginsForData(dir: string): Promise<{ plugins: string[]; notes: string[] }> {
   try {
-    const { slices, hasTokens } = await neededPlugins(dir)
+    const { slices, hasTokens, transient } = await neededPlugins(dir)
     const names = [...Object.keys(slices), ...(hasTokens ? ['auth'] : [])]
-    const plugins = names.filter(isBuiltin)
-    const others = names.filter((name) => !isBuiltin(name))
+    const plugins = names.filter((name) => isBuiltin(name, transient))
+    const others = names.filter((name) => !isBuiltin(name, transient))
     const notes: string[] = []
     if (plugins.length > 0)
       notes.push(
         `Turned on ${plugins.join(', ')}, which ${dir} needs. Before you start, copy any other plugins and options that you pass to open().`,
       )
     if (others.length > 0)
-      notes.push(`${dir} needs ${others.join(', ')}. Before you start, ${configAdvice(others)}.`)
+      notes.push(`${dir} needs ${others.join(', ')}. Before you start, ${configAdvice(others, transient)}.`)
     return { plugins, notes }
   } catch (error) {
     const note = `Cannot read which plugins ${dir} needs: ${messageOf(error)}\nTry: ${fsckAdvice(dir)}`
@@ -53,7 +55,7 @@ export async function checkDataPlugins(
   if (isRunning && !hasFile) return []
   const about = { check: 'data', expected: 'a config with the plugins that the data needs' }
   try {
-    const { slices, hasTokens } = await neededPlugins(dir)
+    const { slices, hasTokens, transient } = await neededPlugins(dir)
     // `auth: false` is a choice to serve clients without tokens.
     const needed: PluginVersions = {
       ...slices,
@@ -72,7 +74,10 @@ export async function checkDataPlugins(
         (name) => `needs version ${needed[name]} of the slice of ${name}, which has ${versions[name]}`,
       ),
     ].join('; ')
-    const steps = [...(off.length === 0 ? [] : [configAdvice(off)]), ...old.map((name) => `upgrade ${name}`)]
+    const steps = [
+      ...(off.length === 0 ? [] : [configAdvice(off, transient)]),
+      ...old.map((name) => `upgrade ${name}`),
+    ]
     const next = hasFile ? steps.join('; ') : `${COMMAND} init, unless only your application opens the store`
     return [{ ...about, result: hasFile && !isRunning ? 'failed' : 'warning', found, next }]
   } catch (error) {

@@ -58,7 +58,8 @@ function checkName(name: string): void {
   const invalid = (expected: string) => new CliError('USAGE', `${JSON.stringify(name)}: expected ${expected}`)
   if (!NAME.test(name))
     throw invalid('lower case letters, digits and single dashes, a letter first, at most 40')
-  if (Object.hasOwn(builtins, name)) throw invalid('a name that no built-in plugin has')
+  if (Object.hasOwn(builtins, name) && builtins[name]!.isReplaceable !== true)
+    throw invalid('a name that no built-in plugin has')
   if (CORE_VERBS.includes(name)) throw invalid('a name that no verb of Concord has')
 }
 

@@ -13,6 +13,7 @@ import {
 } from '../../../core/machine/index.ts'
 import { FIRST_PLUGIN_SPACE } from '../../../core/machine/machine.ts'
 import type { SnapshotMeta } from '../../../core/raft/index.ts'
+import { flagSpaceOf } from '../../../core/host/state/transient-spaces.ts'
 import { withUnmarked } from '../../open/unmarked-slices.ts'
 import type { PluginVersions } from '../../protocol/standby.ts'
 import { logOf } from '../../storage/file/check.ts'
@@ -30,6 +31,8 @@ interface Needs {
   readonly slices: PluginVersions
   /** `auth` has written to its space. A node whose config does not mention it starts, but refuses its clients. */
   readonly hasTokens: boolean
+  /** Those of `slices` whose space is transient. */
+  readonly transient: readonly string[]
 }
 
 /**
@@ -48,7 +51,7 @@ export async function neededPlugins(dir: string): Promise<Needs> {
 
 async function readNeeds(dir: string): Promise<Needs> {
   const identity = await readIdentity(nodeDisk, dir)
-  if (identity === undefined) return { slices: {}, hasTokens: false }
+  if (identity === undefined) return { slices: {}, hasTokens: false, transient: [] }
   const facts = new Map<string, unknown>()
   const { index = 0, term } = (await readFacts(dir, facts)) ?? {}
   const slices = new SliceTracker(facts)
@@ -57,7 +60,8 @@ async function readNeeds(dir: string): Promise<Needs> {
     if (entry.index <= index || entry.kind !== 'commands') continue
     for (const command of decodeCommands(entry.data)) slices.follow(command)
   }
-  return { slices: Object.fromEntries(slices.needed), hasTokens: slices.spaces.includes('auth') }
+  const transient = [...slices.needed.keys()].filter((name) => slices.spaces.includes(flagSpaceOf(name)))
+  return { slices: Object.fromEntries(slices.needed), hasTokens: slices.spaces.includes('auth'), transient }
 }
 
 /** Adds the facts of the newest snapshot to `facts`. Undefined if there is no snapshot. */

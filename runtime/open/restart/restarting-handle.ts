@@ -29,6 +29,7 @@ import {
   INVOKE,
   INVOKE_METHOD,
   INVOKE_PLUGIN,
+  IS_BUILTIN_METHOD,
   READ_HOOKS,
 } from '../../../core/store/internal.ts'
 import { get, getEntry, put } from '../../../core/store/key-operations.ts'
@@ -239,6 +240,10 @@ class RestartingStore extends StoreMethods {
     if (this.#mustWait) return this.#later.invokePlugin(name, method, given)
     const result = this.#store[INVOKE_PLUGIN](name, method, given)
     return result instanceof Promise ? result.catch(this.#common.rethrow) : result
+  }
+
+  override [IS_BUILTIN_METHOD](name: string): boolean | undefined {
+    return this.#common.methods.isBuiltin(name)
   }
 
   override [INVOKE_METHOD](name: string, given: readonly unknown[]): Promise<unknown> | undefined {

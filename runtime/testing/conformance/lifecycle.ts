@@ -156,7 +156,7 @@ async function end({ db, observed }: Node, findings: Findings): Promise<void> {
 }
 
 const isBuiltin = ({ builtins, definition }: LifecycleTest): boolean =>
-  Object.hasOwn(builtins, definition.name)
+  Object.hasOwn(builtins, definition.name) && builtins[definition.name]!.isReplaceable !== true
 
 export function configWith(life: LifecycleTest, watched: AnyDefinition): Config {
   const { config, definition, options } = life

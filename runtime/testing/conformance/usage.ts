@@ -61,7 +61,8 @@ export function recordUsage(definition: AnyDefinition): {
     ClientMethods[string],
   ] => [
     name,
-    async (ctx, ...given) => {
+    // Copies the symbol of a fallback method.
+    Object.assign<ClientMethods[string], object>(async (ctx, ...given) => {
       // A callback belongs to `exercise`, which does not expect further calls.
       const copied = nodes === 1 && !given.some(hasFunction) ? given.map(copyArgument) : undefined
       const result = await method.call(methods, ctx, ...given)
@@ -72,7 +73,7 @@ export function recordUsage(definition: AnyDefinition): {
           isLive: hasFunction(result) || Symbol.asyncDispose in Object(result),
         })
       return result
-    },
+    }, method),
   ]
   const { operations, methods } = definition
   const recorded: AnyDefinition = {
