@@ -280,6 +280,8 @@ export interface EntriesOptions extends ReadOptions {
   readonly prefix?: string | undefined
   /** Only keys after this one: for example the cursor in `details.cursor` of `SNAPSHOT_TOO_OLD`. */
   readonly after?: Key | undefined
+  /** Whether every `value` is null, so that none is decoded or sent. Default false. */
+  readonly keysOnly?: boolean | undefined
 }
 
 /** The entries of one consistent view, in the order of their keys. */

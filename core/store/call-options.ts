@@ -47,7 +47,7 @@ export const OPTIONS = {
   /** Ignores a default `consistency`: a node without a leader has to report its status. */
   status: new Set([...CALL_OPTIONS, 'consistency']),
   read: new Set(READ_OPTIONS),
-  entries: new Set([...READ_OPTIONS, 'prefix', 'after']),
+  entries: new Set([...READ_OPTIONS, 'prefix', 'after', 'keysOnly']),
   write: new Set(WRITE_OPTIONS),
   put: new Set([...WRITE_OPTIONS, 'ttl']),
   putIf: new Set([...WRITE_OPTIONS, 'ttl', 'ifRevision', 'ifAbsent', 'expected', 'condition']),

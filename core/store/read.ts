@@ -236,14 +236,15 @@ export async function admitRange(
   return { admitted, clusterTime }
 }
 
-/** @param call `prefix` and `after` are among its options. */
+/** @param call `prefix`, `after` and `keysOnly` are among its options. */
 export async function* readEntries(
   backend: Backend,
   call: Call,
   viewRevision: ViewRevision,
 ): AsyncGenerator<Entry, undefined, undefined> {
   const { clock, admission, monitor } = backend
-  const { prefix = '', after } = call.options
+  const { prefix = '', after, keysOnly = false } = call.options
+  if (typeof keysOnly !== 'boolean') throw invalidOption('keysOnly', keysOnly, 'true or false')
   if (typeof prefix !== 'string') throw invalidOption('prefix', prefix, 'a string')
   if (after !== undefined) checkKey(after)
   const patienceMs = call.deadlineMs - clock.monotonicMs()
@@ -268,7 +269,7 @@ export async function* readEntries(
       const stepBytes = memory === undefined ? 0 : bytesOfValues(records)
       memory?.hold(stepBytes)
       for (const record of records) {
-        const bytes = memory === undefined ? 0 : uncompressedBytes(record.value)
+        const bytes = memory === undefined || keysOnly ? 0 : uncompressedBytes(record.value)
         if (memory?.hasRoom(bytes) === false)
           await memory.wait(bytes, { deadlineMs: clock.monotonicMs() + patienceMs, signal: call.signal })
         // Before each record: the reader may be slow, and its permissions may be revoked meanwhile.
@@ -279,7 +280,9 @@ export async function* readEntries(
         cursor = record.key
         if (record.expiresAt === 0 || record.expiresAt > clusterTime) {
           const before = memory?.bytes ?? 0
-          const entry = entryOf(backend, record, clusterTime, current.request)
+          const entry = keysOnly
+            ? toEntry(record, clusterTime, null)
+            : entryOf(backend, record, clusterTime, current.request)
           const entryBytes = (memory?.bytes ?? 0) - before
           yield entry
           memory?.hold(-entryBytes)

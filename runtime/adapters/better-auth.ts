@@ -8,7 +8,8 @@ import { ConcordError } from '../../core/errors.ts'
 import { isTransformRefusal } from '../../core/hooks/tap-errors.ts'
 import { type StoreSource, checkOptions, checkPrefix, checkSeconds, checkStore } from './arguments.ts'
 import { keyPart } from './collection.ts'
-import { deleteRepeatedly, replaceOnly, writeRepeatedly } from './repeated-write.ts'
+import { countRepeatedly } from './repeated-call.ts'
+import { deleteRepeatedly, noteRevision, putRepeatedly } from './repeated-write.ts'
 
 /** Options of `secondaryStorage`. */
 export interface SecondaryStorageOptions {
@@ -54,35 +55,36 @@ export function secondaryStorage(db: StoreSource, options: SecondaryStorageOptio
   const keyOf = (name: string): string => prefix + keyPart(name, maxNameBytes)
 
   return {
-    get: async (name) => textOf(await (await db).get(keyOf(name))),
+    async get(name) {
+      const store = await db
+      return textOf(noteRevision(store, await store.getEntry(keyOf(name)))?.value)
+    },
     getAndDelete: async (name) => textOf(await takeValue(await db, keyOf(name))),
     async increment(name, ttl) {
       checkSeconds('ttl', ttl)
-      const store = await db
-      // Other counters stay keys: the library detects replays with them, and passes a different `ttl` each time.
-      const requests = RATE_LIMIT_KEY.test(name)
-        ? await countRequest(store, prefix + keyPart(name, MAX_LIMIT_KEY_BYTES), ttl)
-        : undefined
-      return requests ?? incrementKey(store, keyOf(name), ttl)
+      // Other counters stay keys, and are not repeated: the library detects replays with them, and passes a different `ttl` each time.
+      if (!RATE_LIMIT_KEY.test(name)) return incrementKey(await db, keyOf(name), ttl)
+      const limitKey = prefix + keyPart(name, MAX_LIMIT_KEY_BYTES)
+      return countRepeatedly(
+        await db,
+        async (store) => (await countRequest(store, limitKey, ttl)) ?? incrementKey(store, keyOf(name), ttl),
+      )
     },
     async set(name, value, ttl) {
       const store = await db
-      if (typeof ttl === 'number' && ttl <= 0) await deleteRepeatedly(store, keyOf(name))
-      else await putValue(store, keyOf(name), value, (ttl ?? 0) > MAX_TTL_SECONDS ? undefined : ttl)
+      const key = keyOf(name)
+      if (typeof ttl === 'number' && ttl <= 0) await deleteRepeatedly(store, key)
+      else
+        await putRepeatedly(store, {
+          op: 'put',
+          key,
+          value,
+          ttl: (ttl ?? 0) > MAX_TTL_SECONDS ? undefined : ttl,
+        })
     },
-    delete: async (name) => void (await deleteRepeatedly(await db, keyOf(name))),
+    delete: async (name) => void (await deleteRepeatedly(await db, keyOf(name), { awaitsNode: true })),
   }
 }
-
-/** The value may be a session or a token for one use, which a repetition must not bring back. */
-const putValue = (db: Store, key: string, value: string, ttl: number | undefined): Promise<unknown> =>
-  writeRepeatedly<unknown>(db, {
-    key,
-    attempt: (store, failure) =>
-      failure === undefined
-        ? store.put(key, value, { ttl })
-        : replaceOnly(store, { op: 'put', key, value, ttl }, failure),
-  })
 
 /** Reads first, so that a token that does not exist costs no write. */
 async function takeValue(store: Store, key: string): Promise<unknown> {

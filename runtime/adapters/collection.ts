@@ -12,7 +12,8 @@ import { MAX_TTL_SECONDS } from '../../core/base/time.ts'
 import { copyArgument } from '../../core/codec/copy-argument.ts'
 import { MAX_KEY_BYTES } from '../../core/codec/keys.ts'
 import type { StoreSource } from './arguments.ts'
-import { deleteRepeatedly, writeRepeatedly } from './repeated-write.ts'
+import { listEntries, listKeys } from './listing.ts'
+import { deleteRepeatedly, noteRevision, putRepeatedly } from './repeated-write.ts'
 
 const HASHED = /^#[0-9a-f]{64}$/
 
@@ -65,7 +66,8 @@ export class Collection<T = unknown> {
   }
 
   async getEntry(name: string, db = this.#db): Promise<Entry<T> | undefined> {
-    const entry = await (await db).getEntry(this.keyOf(name))
+    const store = await db
+    const entry = noteRevision(store, await store.getEntry(this.keyOf(name)))
     if (entry === undefined || !this.#isHashed(entry.key)) return entry as Entry<T> | undefined
     return { ...entry, value: (entry.value as Named).value as T }
   }
@@ -83,42 +85,49 @@ export class Collection<T = unknown> {
     if (typeof ttl === 'number' && ttl <= 0) return void (await this.delete(name))
     const item = this.itemOf(name, copyArgument(value))
     const isEndless = typeof ttl === 'number' && ttl > MAX_TTL_SECONDS
-    await writeRepeatedly(await this.#db, {
-      key: item.key,
-      attempt: (store) => store.put(item.key, item.value, { ttl: isEndless ? undefined : ttl }),
-    })
+    await putRepeatedly(await this.#db, { op: 'put', ...item, ttl: isEndless ? undefined : ttl })
   }
 
   async delete(name: string): Promise<boolean> {
     return deleteRepeatedly(await this.#db, this.keyOf(name))
   }
 
-  /** The names that begin with `base`, with their values. */
-  async *entries(base = ''): AsyncGenerator<[name: string, value: T], void> {
-    const db = await this.#db
-    const hashes = `${this.#prefix}#`
-    // If `base` itself has to be hashed, so has every name that begins with it.
-    const plain = keyPart(base, this.#maxNameBytes) === base ? [this.#prefix + base] : []
-    for (const prefix of base === '' ? plain : [...plain, hashes]) {
-      for await (const { key, value } of db.entries({ prefix })) {
-        if (!key.startsWith(hashes)) yield [key.slice(this.#prefix.length), value as T]
-        else if (this.#isHashed(key) && (value as Named).name.startsWith(base)) {
-          yield [(value as Named).name, (value as Named).value as T]
-        }
-      }
+  /** All names, with their values. */
+  async *entries(): AsyncGenerator<[name: string, value: T], void> {
+    for await (const { key, value } of listEntries(await this.#db, { prefix: this.#prefix })) {
+      if (this.#isPlain(key)) yield [key.slice(this.#prefix.length), value as T]
+      else if (this.#isHashed(key)) yield [(value as Named).name, (value as Named).value as T]
     }
   }
 
+  /** The keys of all names. */
+  async keys(): Promise<string[]> {
+    const keys = await listKeys(await this.#db, this.#prefix)
+    return keys.filter((key) => this.#isPlain(key) || this.#isHashed(key))
+  }
+
+  /** The names that begin with `base`. Reads only the values of hashed names, because these hold the name. */
   async names(base = ''): Promise<string[]> {
-    const names: string[] = []
-    for await (const [name] of this.entries(base)) names.push(name)
+    const db = await this.#db
+    // If `base` itself has to be hashed, so has every name that begins with it.
+    const keys = keyPart(base, this.#maxNameBytes) === base ? await listKeys(db, this.#prefix + base) : []
+    const names = keys.filter((key) => this.#isPlain(key)).map((key) => key.slice(this.#prefix.length))
+    for await (const { key, value } of listEntries(db, { prefix: `${this.#prefix}#` })) {
+      if (this.#isHashed(key) && (value as Named).name.startsWith(base)) names.push((value as Named).name)
+    }
     return names
   }
 
   /** Deletes the names that begin with `base` and exist at the call. Not atomic. */
   async clear(base = ''): Promise<void> {
-    // Deleting during the iteration would make the node keep every deleted value for it: `SNAPSHOT_TOO_OLD`.
-    await mapInWindows(await this.names(base), (name) => this.delete(name))
+    const db = await this.#db
+    // Deleting during the listing would make the node keep every deleted value for it.
+    const keys = base === '' ? await this.keys() : (await this.names(base)).map((name) => this.keyOf(name))
+    await mapInWindows(keys, (key) => deleteRepeatedly(db, key, { awaitsNode: true }))
+  }
+
+  #isPlain(key: string): boolean {
+    return key[this.#prefix.length] !== '#'
   }
 
   #isHashed(key: string): boolean {

@@ -6,6 +6,7 @@ import type { Store } from '../../core/api/store.ts'
 import { MAX_TTL_SECONDS } from '../../core/base/time.ts'
 import { type StoreSource, checkPrefix, checkStore } from './arguments.ts'
 import { keyPart } from './collection.ts'
+import { countRepeatedly } from './repeated-call.ts'
 
 export interface Count {
   /** `REFUSED` if the counter had no room and the node refuses such calls. */
@@ -13,7 +14,11 @@ export interface Count {
   /** Infinity for a counter without an end. */
   readonly leftMs: number
   readonly isNew: boolean
+  /** An attempt whose answer was lost may have counted as well. */
+  readonly isRepeated: boolean
 }
+
+type Counted = Awaited<ReturnType<Store['limits']['count']>>
 
 /** Above every limit. */
 export const REFUSED = Number.MAX_SAFE_INTEGER
@@ -26,10 +31,11 @@ const ENDLESS_MS = (MAX_TTL_SECONDS * 1000) / 2
 
 const ttlOf = (ttlMs: number): number => Math.min(Math.max(1, ttlMs) / 1000, MAX_TTL_SECONDS)
 
-const countOf = ({ ok, count, resetMs, existed }: Awaited<ReturnType<Store['limits']['count']>>): Count => ({
+const countOf = ({ ok, count, resetMs, existed }: Counted, isRepeated: boolean): Count => ({
   count: ok ? count : REFUSED,
   leftMs: resetMs > ENDLESS_MS ? Infinity : resetMs,
   isNew: !existed,
+  isRepeated,
 })
 
 export class Counters {
@@ -50,16 +56,22 @@ export class Counters {
    */
   async add(name: string, by: number, ttlMs: number, most: number): Promise<Count> {
     const reserve = this.#reserve
-    if (reserve === undefined) return this.#count(name, 'add', by, ttlMs)
+    if (reserve === undefined) return this.#count(name, 'add', by, ttlMs, by < 0)
     const limit = most >= 0 ? Math.min(Math.floor(most), Number.MAX_SAFE_INTEGER) : undefined
-    const added = await (
-      await this.#db
-    ).limits.add({ key: this.#keyOf(name), by, ttl: ttlOf(ttlMs), reserve, limit })
-    return countOf({ ...added, existed: added.count !== by })
+    const input = { key: this.#keyOf(name), by, ttl: ttlOf(ttlMs), reserve, limit }
+    return countRepeatedly(
+      await this.#db,
+      async (store, lost) => {
+        const added = await store.limits.add(input)
+        return countOf({ ...added, existed: added.count !== by }, lost !== undefined)
+      },
+      by < 0,
+    )
   }
 
-  set(name: string, count: number, ttlMs: number): Promise<Count> {
-    return this.#count(name, 'set', count, ttlMs)
+  /** @param most the library's limit. A count above it is a block, which admits nothing. */
+  set(name: string, count: number, ttlMs: number, most: number): Promise<Count> {
+    return this.#count(name, 'set', count, ttlMs, count <= most)
   }
 
   /** Makes a counter that exists last at least `ttlMs` from now. */
@@ -81,9 +93,15 @@ export class Counters {
     mode: 'add' | 'set' | 'extend',
     by: number,
     ttlMs: number | undefined,
+    mayLower = false,
   ): Promise<Count> {
     const ttl = ttlMs === undefined ? undefined : ttlOf(ttlMs)
-    return countOf(await (await this.#db).limits.count({ key: this.#keyOf(name), mode, by, ttl }))
+    const input = { key: this.#keyOf(name), mode, by, ttl }
+    return countRepeatedly(
+      await this.#db,
+      async (store, lost) => countOf(await store.limits.count(input), lost !== undefined),
+      mayLower,
+    )
   }
 
   #keyOf(name: string): string {

@@ -4,6 +4,7 @@ import { invalidArgument } from '../../core/base/arguments.ts'
 import { systemPorts } from '../system/system-ports.ts'
 import { RESERVE, type StoreSource, checkOptions, checkPrefix, checkStore } from './arguments.ts'
 import { keyPart } from './collection.ts'
+import { countRepeatedly } from './repeated-call.ts'
 
 /** Options of `rateLimitStore`. */
 export interface RateLimitStoreOptions {
@@ -86,7 +87,11 @@ class ConcordRateLimitStore {
       cost,
       reserve: this.#reserve,
     }
-    const { used, resetMs } = await (await this.#db).limit(this.#keyOf(client), options)
+    const { used, resetMs } = await countRepeatedly(
+      await this.#db,
+      (store) => store.limit(this.#keyOf(client), options),
+      cost < 0,
+    )
     return { totalHits: used, resetTime: new Date(systemPorts.clock.wallMs() + resetMs) }
   }
 

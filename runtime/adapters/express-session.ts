@@ -85,13 +85,13 @@ export function sessionStore<Base extends BaseStore>(
 
     length(callback: Callback<number>): void {
       settle(
-        sessions.live.names().then((ids) => ids.length),
+        sessions.live.keys().then((keys) => keys.length),
         callback,
       )
     }
 
     clear(callback?: Callback<void>): void {
-      settle(sessions.live.clear(), callback)
+      settle(sessions.clear(), callback)
     }
   }
   return new ConcordSessionStore() as unknown as ExpressSessionStore<Base>

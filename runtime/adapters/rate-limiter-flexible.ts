@@ -62,7 +62,20 @@ const OPTIONS: readonly (keyof RateLimiterOptions)[] = [
   'insuranceLimiter',
 ]
 
-type BaseClass = new (options: RateLimiterOptions) => { readonly points: number }
+type Consumed = [
+  resolve: unknown,
+  reject: unknown,
+  key: unknown,
+  points: number,
+  result: Count,
+  options: unknown,
+]
+
+type BaseClass = new (options: RateLimiterOptions) => {
+  readonly points: number
+  readonly msBlockDuration: number
+  _afterConsume(...consumed: Consumed): void
+}
 
 /**
  * A limiter with all methods of the library's limiters: `rateLimiter(flexible, db, { points: 5, duration: 60 })`. Needs the plugin
@@ -85,7 +98,7 @@ export function rateLimiter<Limiter>(
   checkOptions(options, OPTIONS, RESERVE)
   const counters = new Counters(db, options.prefix ?? 'flexible/', options.reserve)
 
-  // These four methods are what the library asks of a store. It builds blocks, delays and the insurance on them.
+  // The first four methods are what the library asks of a store. It builds blocks, delays and the insurance on them.
   class RateLimiterConcord extends (Object.getPrototypeOf(RateLimiterRedis) as BaseClass) {
     async _upsert(
       key: string | number,
@@ -98,7 +111,7 @@ export function rateLimiter<Limiter>(
       if (!Number.isSafeInteger(whole)) throw invalidArgument('points', points, 'a whole number')
       const ttlMs = durationMs > 0 ? durationMs : Infinity
       return isReplacing
-        ? counters.set(String(key), whole, ttlMs)
+        ? counters.set(String(key), whole, ttlMs, this.points)
         : counters.add(String(key), whole, ttlMs, this.points)
     }
 
@@ -113,6 +126,15 @@ export function rateLimiter<Limiter>(
     _getRateLimiterRes(_key: unknown, _points: number, { count, leftMs, isNew }: Count): object {
       const remaining = Math.max(0, this.points - count)
       return new library.RateLimiterRes(remaining, leftMs === Infinity ? -1 : leftMs, count, isNew)
+    }
+
+    /**
+     * The library begins a block only in the call that crosses the limit, which may have been the lost attempt. So a repeated call
+     * stands for all points of its key, unless the block would end before the counter does.
+     */
+    override _afterConsume(...[resolve, reject, key, points, result, callOptions]: Consumed): void {
+      const mayBlock = result.isRepeated && result.leftMs < this.msBlockDuration
+      super._afterConsume(resolve, reject, key, mayBlock ? result.count : points, result, callOptions)
     }
   }
   return new RateLimiterConcord(options) as Limiter

@@ -1,147 +1,76 @@
 /**
- * Repeats a write of an adapter whose connection or leader was lost, within the deadline of its store. The libraries do not
- * repeat, and some report success before the write has ended.
+ * The puts and deletes of adapters, and when they are repeated after a lost answer.
  *
- * A request id for each write would fill the table of request ids, so the lost attempt may have taken effect as well. The
- * adapter says what is safe to send then. A repetition never follows a later write to the same key through the same store.
+ * A delete always is. A put may have been applied, and then undone by a logout or an invalidation, so it is repeated only if its key
+ * provably has not changed since the call. The proof is a revision that the store had reached before the call: the highest one
+ * in the answers that adapters have got from it. That saves a read before each write.
  */
+import { isDeepStrictEqual } from 'node:util'
 import type { Store } from '../../core/api/store.ts'
-import type { TxnOperation } from '../../core/api/types.ts'
-import { codesOf } from '../../core/base/temporary-errors.ts'
-import { Backoff, sleep, withDeadline } from '../../core/base/time.ts'
-import { AbortError, ConcordError } from '../../core/errors.ts'
-import { limitsOf } from '../../core/base/call-limits.ts'
-import { systemPorts } from '../system/system-ports.ts'
-
-const PAUSE = { firstMs: 20, maxMs: 250 } as const
-/** At most so many writes of one store wait for a repetition. Further ones fail with their first error. */
-const MAX_WAITING = 16_384
-
-const LOST = codesOf(['connectionLost'])
-/** `STOPPED` is also the error of a store that the application has closed. */
-const UNAVAILABLE = codesOf(['noLeader', 'nodeUnavailable'], { except: ['STOPPED'] })
-
-/** What a repetition knows of the earlier attempts. Whatever their outcome, others may have written since. */
-export interface Failure {
-  /** The first error whose outcome is unknown, or else the latest. */
-  readonly error: ConcordError
-  /** The deadline of the write, in ms from its first attempt. */
-  readonly timeoutMs: number
-}
-
-export interface RepeatableWrite<R> {
-  /** Writes to one key replace each other. Undefined for a write that neither replaces another nor is replaced. */
-  readonly key: string | undefined
-  /** Makes one attempt. With a `key`, it must call the store before it awaits anything. */
-  attempt(store: Store, failure: Failure | undefined): Promise<R>
-  /** It is repeated even after a later write to its key. */
-  readonly isFinal?: boolean | undefined
-  /** It is also repeated if it finds no node at first. Other writes then fail at once, as the reads beside them do. */
-  readonly awaitsNode?: boolean | undefined
-}
+import type { Entry, Revision, TxnOperation } from '../../core/api/types.ts'
+import { type LostAttempt, writeRepeatedly } from './repeated-call.ts'
 
 export type Put = Extract<TxnOperation, { readonly op: 'put' }>
 
-interface Pending {
-  /** The result of the next write to the same key. */
-  successor: Promise<unknown> | undefined
+interface Written {
+  readonly revision: Revision
 }
 
-interface StoreWrites {
-  /** The latest write to each key, while it is in progress. */
-  readonly latest: Map<string, Pending>
-  waiting: number
+interface PutRules {
+  /** The write while no attempt can have taken effect. Default: a plain put. */
+  readonly first?: (store: Store) => Promise<Written>
+  /** The repetition if the key is absent. Default: a put, if nothing in the whole store has changed since the call. */
+  readonly whenAbsent?: (store: Store, lost: LostAttempt) => Promise<Written | undefined>
+  readonly awaitsNode?: boolean
 }
 
-const writesByStore = new WeakMap<Store, StoreWrites>()
+const reachedByStore = new WeakMap<Store, Revision>()
 
-/**
- * Resolves with the result of the attempt that succeeds, or with undefined if a later write to the key has succeeded in its place.
- * The error has `outcome: 'unknown'` if any attempt may have taken effect.
- */
-export function writeRepeatedly<R>(store: Store, write: RepeatableWrite<R>): Promise<R | undefined> {
-  const writes = writesByStore.get(store) ?? { latest: new Map<string, Pending>(), waiting: 0 }
-  writesByStore.set(store, writes)
-  const { key } = write
-  const pending: Pending = { successor: undefined }
-  const startedMs = systemPorts.clock.monotonicMs()
-  const result = write.attempt(store, undefined).catch(async (error: unknown) => {
-    if (!isTemporary(error, write.awaitsNode === true) || writes.waiting >= MAX_WAITING) throw error
-    writes.waiting++
-    try {
-      return await repeat(store, write, pending, startedMs, error)
-    } finally {
-      writes.waiting--
-    }
-  })
-  if (key === undefined) return result
-  const earlier = writes.latest.get(key)
-  if (earlier !== undefined) earlier.successor = result
-  writes.latest.set(key, pending)
-  return result.finally(() => {
-    if (writes.latest.get(key) === pending) writes.latest.delete(key)
-  })
+/** Records that the store has reached the revision of `answer`, and returns `answer`. */
+export function noteRevision<A extends Written | undefined>(db: Store, answer: A): A {
+  if (answer !== undefined && answer.revision > (reachedByStore.get(db) ?? 0))
+    reachedByStore.set(db, answer.revision)
+  return answer
 }
 
-async function repeat<R>(
-  store: Store,
-  write: RepeatableWrite<R>,
-  pending: Pending,
-  startedMs: number,
-  firstError: ConcordError,
-): Promise<R | undefined> {
-  const { clock } = systemPorts
-  const { timeoutMs, signal } = limitsOf(store)
-  const leftMs = (): number => Math.floor(startedMs + timeoutMs - clock.monotonicMs())
-  const backoff = new Backoff(PAUSE.firstMs, PAUSE.maxMs)
-  let failure: Failure | undefined
-  let error: unknown = firstError
-  while (isTemporary(error, true)) {
-    if (failure?.error.outcome !== 'unknown') failure = { error, timeoutMs }
-    const pauseMs = backoff.next()
-    if (leftMs() <= pauseMs) break
-    try {
-      await sleep(clock, pauseMs, { signal })
-      if (pending.successor === undefined || write.isFinal === true)
-        return await write.attempt(store.with({ timeoutMs: Math.max(1, leftMs()) }), failure)
-      const succeeded = pending.successor.then(
-        () => true,
-        () => false,
-      )
-      if (await withDeadline(clock, Math.max(1, leftMs()), succeeded, () => false, { signal }))
-        return undefined
-      break
-    } catch (next) {
-      error = next
-      // A conditional repetition that found nothing to replace.
-      if (next === failure?.error) break
-    }
+/** @throws the error of the lost attempt, if the key may have changed since the call. */
+export async function putRepeatedly(db: Store, put: Put, rules: PutRules = {}): Promise<void> {
+  const { key, value, ttl } = put
+  const { first = (store) => store.put(key, value, { ttl }), whenAbsent, awaitsNode } = rules
+  const reached = reachedByStore.get(db) ?? 0
+
+  async function again(store: Store, lost: LostAttempt, rounds = 3): Promise<Written | undefined> {
+    const read = await store.txn({ success: [{ op: 'get', key }] })
+    const { entry } = read.results[0] as { readonly entry: Entry | undefined }
+    if (lost.isReplaced()) throw lost.error
+    if (entry === undefined && whenAbsent !== undefined) return whenAbsent(store, lost)
+    const isUnchanged = (entry ?? read).revision <= reached && reached <= read.revision
+    // Writing the value that the key has undoes nothing, and sets the TTL.
+    if (!isUnchanged && !isDeepStrictEqual(entry?.value, value)) throw lost.error
+    const result = await store.txn({ compare: [{ key, revision: entry?.revision ?? 0 }], success: [put] })
+    if (result.succeeded) return result
+    // The key has changed since the read, perhaps by the lost attempt itself.
+    if (rounds === 1) throw lost.error
+    return again(store, lost, rounds - 1)
   }
-  if (failure?.error.outcome !== 'unknown') throw error
-  throw error instanceof AbortError ? new AbortError(error.cause, 'unknown') : failure.error
-}
 
-function isTemporary(error: unknown, awaitsNode: boolean): error is ConcordError {
-  if (!ConcordError.is(error)) return false
-  if (LOST.has(error.code) || (error.code === 'STOPPED' && error.outcome === 'unknown')) return true
-  return awaitsNode && UNAVAILABLE.has(error.code) && error.retryable
-}
-
-/**
- * The repetition of a put that must not undo a deletion. An absent key may have been deleted since the first
- * attempt, so only a key that exists is written.
- *
- * @throws the error of the lost attempt, if the key is absent.
- */
-export async function replaceOnly(store: Store, put: Put, { error }: Failure): Promise<void> {
-  // A compare can only ask for absence, so the write is the other branch.
-  const compare = [{ key: put.key, revision: 0 }]
-  if ((await store.txn({ compare, success: [], failure: [put] })).succeeded) throw error
+  const written = await writeRepeatedly(db, {
+    key,
+    attempt: (store, lost) => (lost === undefined ? first(store) : again(store, lost)),
+    awaitsNode,
+  })
+  // The store has lost part of its history, so its earlier revisions prove nothing.
+  if (written !== undefined && written.revision < reached) reachedByStore.delete(db)
+  noteRevision(db, written)
 }
 
 /** Resolves with false only if the key is known not to have existed. */
-export async function deleteRepeatedly(db: Store, key: string): Promise<boolean> {
-  const attempt = async (store: Store, failure: Failure | undefined): Promise<boolean> =>
-    (await store.delete(key)).deleted || failure?.error.outcome === 'unknown'
-  return (await writeRepeatedly(db, { key, attempt })) ?? true
+export async function deleteRepeatedly(
+  db: Store,
+  key: string,
+  { awaitsNode = false } = {},
+): Promise<boolean> {
+  const attempt = async (store: Store, lost: LostAttempt | undefined): Promise<boolean> =>
+    (await store.delete(key)).deleted || lost !== undefined
+  return (await writeRepeatedly(db, { key, attempt, awaitsNode })) ?? true
 }

@@ -1,11 +1,21 @@
-/** Sessions with a TTL that follows their cookie: what the adapters for express-session and @fastify/session share. */
+/**
+ * Sessions with a TTL that follows their cookie: what the adapters for express-session and @fastify/session share.
+ *
+ * A deletion leaves a tombstone, so that the repeated save of a new session can tell a lost request from a logout:
+ *
+ *     PREFIX#destroyed/ID   by `destroy`
+ *     PREFIX#               the common tombstone, for any id: by `clear`, by an ended cookie, and by `destroy` at the quota.
+ *                           It is smaller than a session, so the deletion makes room for it.
+ */
 import type { Store } from '../../core/api/store.ts'
-import type { TxnOperation } from '../../core/api/types.ts'
+import type { TxnResult } from '../../core/api/types.ts'
 import { MAX_TTL_SECONDS } from '../../core/base/time.ts'
+import { ConcordError } from '../../core/errors.ts'
 import { systemPorts } from '../system/system-ports.ts'
 import { type StoreSource, checkOptions, checkPrefix, checkSeconds, checkStore } from './arguments.ts'
-import { Collection } from './collection.ts'
-import { type Failure, type Put, replaceOnly, writeRepeatedly } from './repeated-write.ts'
+import { Collection, mapInWindows } from './collection.ts'
+import { type LostAttempt, callRepeatedly, writeRepeatedly } from './repeated-call.ts'
+import { type Put, noteRevision, putRepeatedly } from './repeated-write.ts'
 
 /** Options of a session store. */
 export interface SessionStoreOptions {
@@ -55,9 +65,12 @@ const warn = (error: unknown): void => process.emitWarning(error instanceof Erro
 /** Whether `session` belongs to a request. The application may also pass plain data to a store. */
 export const isOfRequest = (session: SessionLike): boolean => typeof session.save === 'function'
 
+const absent = (key: string): { readonly key: string; readonly revision: 0 } => ({ key, revision: 0 })
+
 export class Sessions {
   readonly live: Collection<SessionLike>
   readonly #tombstones: Collection<true>
+  readonly #commonTombstone: string
   readonly #db: StoreSource
   readonly #defaultTtl: number
   readonly #tombstoneTtl: number
@@ -72,6 +85,7 @@ export class Sessions {
     this.#db = db
     this.live = new Collection(db, checkPrefix(prefix))
     this.#tombstones = new Collection(db, `${prefix}#destroyed/`)
+    this.#commonTombstone = `${prefix}#`
     this.#defaultTtl = checkSeconds('ttl', ttl)
     this.#tombstoneTtl = checkSeconds('tombstoneTtl', tombstoneTtl, { allowZero: true })
   }
@@ -97,40 +111,32 @@ export class Sessions {
    * A new session of a request is not saved over a tombstone; new plain data is. A skipped save also resolves.
    */
   async set(id: string, session: SessionLike): Promise<undefined> {
-    const write = this.#write(id, toJson(session), this.#ttlOf(session))
+    const ttl = this.#ttlOf(session)
+    if (ttl <= 0) return this.#delete(this.live.keyOf(id))
+    const put: Put = { op: 'put', ...this.live.itemOf(id, toJson(session)), ttl }
     const wasStored = this.storedIdOf(session) === id
     const isNewOfRequest = !wasStored && isOfRequest(session)
-    const attempt = (store: Store, failure: Failure | undefined): Promise<unknown> => {
-      // A compare can only ask for absence, so the write is the other branch.
-      if (wasStored)
-        return store.txn({ compare: [{ key: write.key, revision: 0 }], success: [], failure: [write] })
-      if (failure !== undefined && write.op === 'put')
-        return this.#createAgain(store, id, write, isNewOfRequest, failure)
-      return store.txn({ compare: isNewOfRequest ? this.#notDestroyed(id) : [], success: [write] })
-    }
-    await writeRepeatedly(await this.#db, { key: write.key, attempt, awaitsNode: true })
-    if (isNewOfRequest && write.op === 'put') this.markStored(id, session)
-  }
+    const tombstone = this.#tombstones.keyOf(id)
+    // A compare can only ask for absence, so an update is the other branch.
+    const request = wasStored
+      ? { compare: [absent(put.key)], success: [], failure: [put] }
+      : { compare: isNewOfRequest ? [absent(tombstone)] : [], success: [put] }
 
-  /** Repeats the save of a session that was not loaded. A logout may have destroyed it since the first attempt. */
-  async #createAgain(
-    store: Store,
-    id: string,
-    put: Put,
-    isNewOfRequest: boolean,
-    failure: Failure,
-  ): Promise<void> {
-    if (this.#tombstoneTtl * 1000 > failure.timeoutMs) {
-      const { succeeded } = await store.txn({ compare: this.#notDestroyed(id), success: [put] })
-      // Plain data may be saved over a tombstone, but only over one that is older than the call.
-      if (!succeeded && !isNewOfRequest) throw failure.error
-    } else {
-      await replaceOnly(store, put, failure)
+    const whenAbsent = async (store: Store, lost: LostAttempt): Promise<TxnResult | undefined> => {
+      if (wasStored) return undefined
+      // The session, or its tombstone, may have expired since the lost attempt.
+      if (Math.min(ttl, this.#tombstoneTtl) * 1000 <= lost.timeoutMs) throw lost.error
+      const compare = [put.key, tombstone, this.#commonTombstone].map(absent)
+      const result = await store.txn({ compare, success: [put] })
+      if (result.succeeded || (isNewOfRequest && (await store.get(tombstone)) !== undefined)) return result
+      throw lost.error
     }
-  }
-
-  #notDestroyed(id: string): { readonly key: string; readonly revision: number }[] {
-    return [{ key: this.#tombstones.keyOf(id), revision: 0 }]
+    await putRepeatedly(await this.#db, put, {
+      first: (store) => store.txn(request),
+      whenAbsent,
+      awaitsNode: true,
+    })
+    if (isNewOfRequest) this.markStored(id, session)
   }
 
   /**
@@ -142,6 +148,7 @@ export class Sessions {
     const isUnchanged = loadedMaxAge !== undefined && hasMaxAge(session, loadedMaxAge)
     const renewed = toJson({ cookie: session.cookie })
     const ttl = this.#ttlOf(session)
+    const db = await this.#db
     const attempt = async (store: Store): Promise<void> => {
       // A round fails only if another request has written meanwhile, which has renewed the session too.
       for (let rounds = isUnchanged ? 1 : 10; rounds > 0; rounds--) {
@@ -149,35 +156,47 @@ export class Sessions {
         if (entry === undefined) return
         // A parallel request has given the cookie another lifetime.
         if (isUnchanged && !hasMaxAge(entry.value, loadedMaxAge)) return
+        if (ttl <= 0) return this.#delete(entry.key)
         const value = { ...entry.value, ...renewed } as SessionLike
-        const { succeeded } = await store.txn({
+        const result = await store.txn({
           compare: [{ key: entry.key, revision: entry.revision }],
-          success: [this.#write(id, value, ttl)],
+          success: [{ op: 'put', ...this.live.itemOf(id, value), ttl }],
         })
-        if (succeeded) return
+        if (noteRevision(db, result).succeeded) return
       }
     }
-    await writeRepeatedly(await this.#db, { key: undefined, attempt, awaitsNode: true })
+    await callRepeatedly(db, { attempt, awaitsNode: true })
   }
 
   async destroy(id: string): Promise<undefined> {
-    const success: TxnOperation[] = [{ op: 'delete', key: this.live.keyOf(id) }]
-    if (this.#tombstoneTtl > 0) {
-      success.push({ op: 'put', key: this.#tombstones.keyOf(id), value: true, ttl: this.#tombstoneTtl })
-    }
-    await writeRepeatedly(await this.#db, {
-      key: this.live.keyOf(id),
-      attempt: (store) => store.txn({ success }),
-      // A later save of a parallel request would otherwise keep the session alive.
-      isFinal: true,
-      awaitsNode: true,
-    })
+    return this.#delete(this.live.keyOf(id), [this.#tombstones.keyOf(id), this.#commonTombstone])
   }
 
-  #write(id: string, value: SessionLike, ttl: number): TxnOperation {
-    return ttl > 0
-      ? { op: 'put', ...this.live.itemOf(id, value), ttl }
-      : { op: 'delete', key: this.live.keyOf(id) }
+  /** Deletes the sessions that exist at the call. Not atomic. */
+  async clear(): Promise<void> {
+    await mapInWindows(await this.live.keys(), (key) => this.#delete(key))
+  }
+
+  /** Deletes a session, and writes the first of `tombstones` for which the store has room. */
+  async #delete(key: string, tombstones = [this.#commonTombstone]): Promise<undefined> {
+    const ttl = this.#tombstoneTtl
+    const attempt = async (store: Store): Promise<unknown> => {
+      for (const tombstone of ttl > 0 ? tombstones : []) {
+        try {
+          return await store.txn({
+            success: [
+              { op: 'delete', key },
+              { op: 'put', key: tombstone, value: true, ttl },
+            ],
+          })
+        } catch (error) {
+          if (!ConcordError.is(error) || error.code !== 'MEMORY_FULL') throw error
+        }
+      }
+      return store.delete(key)
+    }
+    // Without `isFinal`, a later save of a parallel request would keep the session alive.
+    await writeRepeatedly(await this.#db, { key, attempt, isFinal: true, awaitsNode: true })
   }
 
   /** Seconds until the cookie ends; 0 or less if it has ended. */

@@ -14,6 +14,7 @@ import { sleep } from '../../../core/base/time.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import { systemPorts } from '../../system/system-ports.ts'
 import type { StoreSource } from '../arguments.ts'
+import { listKeys } from '../listing.ts'
 import { type Encoded, decode, encode } from './encoding.ts'
 
 export interface LinkSettings {
@@ -162,8 +163,8 @@ export class Link {
   /** The ids of the other servers. */
   async others(): Promise<Set<string>> {
     const prefix = `${this.settings.prefix}servers/`
-    const entries = await (await this.store).entries({ prefix }).toArray()
-    return new Set(entries.map(({ key }) => key.slice(prefix.length)).filter((id) => id !== this.id))
+    const keys = await listKeys(await this.store, prefix)
+    return new Set(keys.map((key) => key.slice(prefix.length)).filter((id) => id !== this.id))
   }
 
   async #leave(): Promise<void> {

@@ -1,26 +1,36 @@
-/** The adapters on a client whose connection is cut while a write is in flight. */
+/** The adapters on a client whose connection is cut while a call is in flight. */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { type AddressInfo, type Socket, connect as dial, createServer } from 'node:net'
+import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { promisify } from 'node:util'
+import expressSession from 'express-session'
+import flexible from 'rate-limiter-flexible'
 import { secondaryStorage } from '../../../runtime/adapters/better-auth.ts'
+import { rateLimitStore as expressLimits } from '../../../runtime/adapters/express-rate-limit.ts'
+import { sessionStore as expressStore } from '../../../runtime/adapters/express-session.ts'
+import { rateLimitStore as fastifyLimits } from '../../../runtime/adapters/fastify-rate-limit.ts'
 import { type SessionStoreOptions, sessionStore } from '../../../runtime/adapters/fastify-session.ts'
 import { keyv5Store } from '../../../runtime/adapters/keyv.ts'
-import { type Store, connect } from '../../../runtime/index.ts'
-import { atEnd, memoryNode } from '../../support/node.ts'
+import { rateLimiter } from '../../../runtime/adapters/rate-limiter-flexible.ts'
+import { storageDriver } from '../../../runtime/adapters/unstorage.ts'
+import { type Config, type Store, connect } from '../../../runtime/index.ts'
+import { atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
+import { keysOf } from './support.ts'
 
 type Lost = 'requests' | 'answers'
 
 /** A node, and a client of it behind a proxy. */
-async function setUp(t: TestContext, options: { readonly lazy?: boolean } = {}) {
-  const node = await memoryNode(t, { plugins: { http: { port: 0 } } })
+async function setUp(t: TestContext, options: { readonly lazy?: boolean } = {}, config: Config = {}) {
+  const node = await memoryNode(t, { ...config, plugins: { ...config.plugins, http: { port: 0 } } })
   const port = Number(new URL(node.plugin('http').url!).port)
   const sockets = new Set<Socket>()
   let lost: Lost | undefined
   let isCut = false
   let drops = 0
+  const bytes = { requests: 0, answers: 0 }
   const proxy = createServer((near) => {
     if (isCut) return void near.destroy()
     const far = dial(port, '127.0.0.1')
@@ -29,6 +39,7 @@ async function setUp(t: TestContext, options: { readonly lazy?: boolean } = {}) 
       [far, near, 'answers'],
     ] as const) {
       sockets.add(from.on('error', () => undefined).on('close', () => to.destroy()))
+      from.on('data', (data) => (bytes[kind] += data.length))
       from.on('data', (data) => (lost === kind ? drops++ : to.write(data)))
     }
   })
@@ -64,7 +75,7 @@ async function setUp(t: TestContext, options: { readonly lazy?: boolean } = {}) 
     isCut = false
     return outcome
   }
-  return { node, client, interrupt }
+  return { node, client, interrupt, bytes }
 }
 
 function sessionsOn(db: Store, options?: SessionStoreOptions) {
@@ -130,6 +141,7 @@ test('better-auth replaces a value again, and does not bring a deleted one back'
   const { node, client, interrupt } = await setUp(t)
   const [here, there] = [secondaryStorage(client), secondaryStorage(node)]
   await there.set('a', 'old')
+  assert.equal(await here.get('a'), 'old')
   assert.equal(await interrupt('requests', () => here.set('a', 'new')), 'done')
   assert.equal(await there.get('a'), 'new')
   const outcome = await interrupt(
@@ -171,4 +183,170 @@ test('repetitions end with the deadline of the store, and when it is closed', as
     () => client.close(),
   )
   assert.equal(closed, UNKNOWN)
+})
+
+test('a repeated save does not undo a removed user, an ended cookie or clear()', async (t) => {
+  const { node, client, interrupt } = await setUp(t)
+  const [here, there] = [sessionsOn(client), sessionsOn(node)]
+  const logouts = {
+    removed: () => there.set('a', {}),
+    ended: () => there.set('a', { cookie: { maxAge: 0 } }),
+    cleared: () => promisify(expressStore(expressSession, node).clear)(),
+  }
+  for (const [name, logout] of Object.entries(logouts)) {
+    for (const isNew of [true, false]) {
+      await node.deleteMany(await keysOf(node))
+      if (!isNew) await there.set('a', {})
+      const session = Object.assign((await here.get('a')) ?? {}, ofRequest('ann'))
+      const outcome = await interrupt('answers', () => here.set('a', session), logout)
+      const expected = isNew || name === 'removed' ? UNKNOWN : 'done'
+      assert.deepEqual([name, outcome, (await there.get('a'))?.user], [name, expected, undefined])
+    }
+  }
+})
+
+test('a save is repeated while other sessions change', async (t) => {
+  const { node, client, interrupt } = await setUp(t)
+  const [here, there] = [sessionsOn(client), sessionsOn(node)]
+  await there.set('loaded', {})
+  for (const id of ['loaded', 'new']) {
+    const session = Object.assign((await here.get(id)) ?? {}, ofRequest('ann'))
+    const outcome = await interrupt(
+      'requests',
+      () => here.set(id, session),
+      () => there.destroy('other'),
+    )
+    assert.deepEqual([outcome, await there.get(id)], ['done', { user: 'ann' }])
+  }
+})
+
+test('a logout passes at the quota, and a repeated save does not undo it', async (t) => {
+  const { node, client, interrupt } = await setUp(t, {}, { limits: { memoryBytes: 4 * 1024 * 1024 } })
+  const [here, there] = [sessionsOn(client), sessionsOn(node)]
+  const id = 'a'.repeat(32)
+  async function logOutAtQuota(): Promise<void> {
+    let count = 0
+    await node.put('fill/last', '')
+    for (const size of [500_000, 20_000, 1000, 1]) {
+      while (await node.put(`fill/${count++}`, 'x'.repeat(size)).catch(() => false));
+    }
+    for (let size = 1; await node.put('fill/last', 'x'.repeat(size)).catch(() => false); size++);
+    await there.destroy('absent')
+    await there.destroy(id)
+    assert.deepEqual(await keysOf(node, 'sessions/'), ['sessions/#'])
+    await node.delete('fill/0')
+  }
+  const outcome = await interrupt('answers', () => here.set(id, {}), logOutAtQuota)
+  assert.deepEqual([outcome, await there.get(id)], [UNKNOWN, undefined])
+})
+
+test('a repeated put undoes no later write of another process', async (t) => {
+  const { node, client, interrupt } = await setUp(t)
+  for (const create of [keyv5Store, secondaryStorage]) {
+    const [here, there] = [create(client), create(node)]
+    assert.equal(await interrupt('answers', () => here.set('a', 'first')), 'done')
+    for (const later of ['later', null]) {
+      const change = (): Promise<unknown> => (later === null ? there.delete('a') : there.set('a', later))
+      const outcome = await interrupt('answers', () => here.set('a', 'lost'), change)
+      assert.deepEqual([outcome, (await there.get('a')) ?? null], [UNKNOWN, later])
+    }
+  }
+})
+
+test('listings of names and clear() are repeated, and download no values', async (t) => {
+  const { node, client, interrupt, bytes } = await setUp(t)
+  const [keyv, driver, sessions] = [
+    keyv5Store(client),
+    storageDriver(client),
+    expressStore(expressSession, client),
+  ]
+  const page = 'x'.repeat(100_000)
+  await Promise.all([
+    keyv.set('a', page),
+    keyv.set('#hashed', page),
+    driver.setItem('a', page),
+    sessionsOn(node).set('a', { page }),
+  ])
+  const before = bytes.answers
+  let found: unknown
+  await interrupt(
+    'answers',
+    async () => (found = await Promise.all([driver.getKeys(), promisify(sessions.length)()])),
+  )
+  assert.deepEqual(found, [['a'], 1])
+  await interrupt('answers', () => Promise.all([keyv.clear(), driver.clear(), promisify(sessions.clear)()]))
+  assert.deepEqual(await keysOf(node), ['sessions/#'])
+  assert.ok(bytes.answers - before < page.length, `${bytes.answers - before} bytes`)
+  await assert.rejects(
+    client.entries({ keysOnly: 1 as never }).next(),
+    /keysOnly: found 1, expected true or false/,
+  )
+})
+
+test('an iterator and clear() continue through a restart, and end when their store is closed', async (t) => {
+  const dir = await temporary(t)
+  let node = await fileNode(t, dir)
+  const client = await connect(join(dir, 'data'))
+  atEnd(t, () => client.close())
+  async function restart(): Promise<void> {
+    await node.close()
+    node = await fileNode(t, dir)
+  }
+  const keyv = keyv5Store(client.with({ timeoutMs: 3_600_000 }))
+  const names = Array.from({ length: 400 }, (_, at) => String(1000 + at))
+  await Promise.all(names.map((name) => keyv.set(name, 'x'.repeat(8000))))
+  const found: unknown[] = []
+  for await (const [name] of keyv.iterator()) {
+    found.push(name)
+    if (found.length === 1) await restart()
+  }
+  assert.deepEqual(found, names)
+
+  const cleared = keyv.clear()
+  while (await client.get('keyv//1000'));
+  await Promise.all([cleared, restart()])
+  assert.deepEqual(await keysOf(node), [])
+  await client.close()
+  await assert.rejects(keyv.clear(), { code: 'STOPPED' })
+})
+
+for (const reserve of [undefined, 10]) {
+  test(`rate limiters repeat a lost count, with reserve ${reserve}`, async (t) => {
+    const { client, interrupt } = await setUp(t, {}, { plugins: { coordination: true } })
+    const limiter = rateLimiter(flexible, client, { points: 5, duration: 3600, reserve })
+    const forExpress = expressLimits(client, { reserve })
+    forExpress.init({ windowMs: 3_600_000 })
+    const forFastify = new (fastifyLimits(client, { reserve }))({})
+    const incr = promisify((key: string, done: Parameters<typeof forFastify.incr>[1]) =>
+      forFastify.incr(key, done, 3_600_000, 5),
+    )
+    for (const count of [
+      async (key: string) => (await limiter.consume(key)).consumedPoints,
+      async (key: string) => (await forExpress.increment(key)).totalHits,
+      async (key: string) => (await incr(key))!.current,
+      (key: string) => secondaryStorage(client).increment(`192.0.2.1|/${key}`, 3600),
+    ]) {
+      await count('first')
+      const counts: number[] = []
+      for (const lost of ['requests', 'answers'] as const)
+        await interrupt(lost, async () => counts.push(await count(lost)))
+      assert.deepEqual(counts, [1, 2], String(count))
+    }
+    if (reserve !== undefined) return
+    assert.equal(await interrupt('answers', () => limiter.reward('answers')), UNKNOWN)
+    assert.equal((await limiter.get('answers'))!.consumedPoints, 1)
+    assert.equal(await interrupt('answers', () => forExpress.decrement('answers')), UNKNOWN)
+    assert.equal((await forExpress.get('answers'))!.totalHits, 1)
+  })
+}
+
+test('a count that is repeated neither skips a block nor shortens one', async (t) => {
+  const { client, interrupt } = await setUp(t, {}, { plugins: { coordination: true } })
+  const limiter = rateLimiter(flexible, client, { points: 1, duration: 600, blockDuration: 3600 })
+  await limiter.consume('a')
+  await interrupt('answers', () => limiter.consume('a'))
+  assert.ok((await limiter.get('a'))!.msBeforeNext > 600_000)
+  assert.equal(await interrupt('requests', () => limiter.block('a', 0)), 'done')
+  await interrupt('answers', () => limiter.consume('a'))
+  assert.equal((await limiter.get('a'))!.msBeforeNext, -1)
 })

@@ -1,0 +1,43 @@
+/** Listings that continue after their last key when the node restarts or is replaced. They are then not of one moment. */
+import type { Store } from '../../core/api/store.ts'
+import type { Entries, EntriesOptions, Entry } from '../../core/api/types.ts'
+import { ConcordError } from '../../core/errors.ts'
+import { callRepeatedly, isTemporary } from './repeated-call.ts'
+
+/** Like `db.entries`. Each interruption may last as long as the deadline of the store. */
+export async function* listEntries(db: Store, options: EntriesOptions): AsyncGenerator<Entry, void> {
+  let after: string | undefined
+  async function attempt(store: Store): Promise<[first: Entry | undefined, rest: Entries]> {
+    const entries = store.entries({ ...options, after })
+    return [(await entries.next()).value, entries]
+  }
+  for (;;) {
+    const [first, rest] = await callRepeatedly(db, { attempt, awaitsNode: true })
+    try {
+      for (let entry = first; entry !== undefined; entry = (await rest.next()).value) {
+        after = entry.key
+        yield entry
+      }
+      return
+    } catch (error) {
+      const isTooOld = ConcordError.is(error) && error.code === 'SNAPSHOT_TOO_OLD'
+      if (!isTooOld && !isTemporary(error, true)) throw error
+    } finally {
+      await rest.return?.()
+    }
+  }
+}
+
+/** The keys that begin with `prefix`, in order. Their values stay on the node. */
+export async function listKeys(db: Store, prefix: string): Promise<string[]> {
+  async function collect(options: EntriesOptions): Promise<string[]> {
+    const keys: string[] = []
+    for await (const { key } of listEntries(db, options)) keys.push(key)
+    return keys
+  }
+  return collect({ prefix, keysOnly: true }).catch((error: unknown) => {
+    // COMPAT(wire, 37fcb066): an older node does not know the option, and sends the values.
+    if (ConcordError.is(error) && error.code === 'INVALID_OPTION') return collect({ prefix })
+    throw error
+  })
+}
