@@ -14,6 +14,8 @@ const RECENT_BYTES = 8 * 1024 * 1024
  * if it leads, are slowed down before it is used up (core/node/pacing.ts).
  */
 const WAITING_BYTES = 128 * 1024 * 1024
+/** The part of it that previous values leave free, for the changes that follow them. */
+const HEADROOM_BYTES = 8 * 1024 * 1024
 
 const NOTHING = Buffer.alloc(0)
 
@@ -60,6 +62,11 @@ export class BlockWriter {
   /** The blocks that wait to be written, as a part of their limit: 0 to 1. */
   get backlog(): number {
     return this.#waitingBytes / WAITING_BYTES
+  }
+
+  /** How many more bytes may wait before the limit is near; negative once it is. */
+  get roomBytes(): number {
+    return WAITING_BYTES - HEADROOM_BYTES - this.#waitingBytes
   }
 
   /** False while the block waits to be written. */

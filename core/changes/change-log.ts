@@ -150,6 +150,8 @@ export class NodeChangeLog implements ChangeLog {
 
   /** The recorder with which `apply` writes the changes of this entry; undefined if they have already been recorded. */
   recorderFor({ index }: Entry): Recorder | undefined {
+    // A few small entries can delete more than the writer may hold, before pacing slows anything down.
+    this.#recorder.roomBytes = Math.max(BLOCK_BYTES, this.#writer.roomBytes)
     return index > this.#recordedIndex ? this.#recorder : undefined
   }
 

@@ -5,7 +5,10 @@ import type { BufferedIterator } from '../base/buffered-iterator.ts'
 import type { Change } from '../api/hook-events.ts'
 import type { Key, Revision } from '../api/types.ts'
 
-/** A change in the change log. */
+/**
+ * A change in the change log. If more than 64 MiB were replaced or removed at once, `previous` may be omitted: reading it
+ * throws `COMPACTED`, and its sizes are 0.
+ */
 export interface LoggedChange extends Change {
   /** Like `valueBytes`, but before compression: about the memory that reading `value` takes. */
   readonly uncompressedValueBytes: number

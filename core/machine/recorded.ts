@@ -4,7 +4,8 @@
  */
 import { MalformedError, Reader } from '../codec/bytes.ts'
 import { Encoded, type Stored, openEncoded, openedBytes, pack, readEncoded } from '../codec/index.ts'
-import { CALLER_FLAG, CHANGE_FLAG, RECORD, RESTORE_MARK, type RestoreMark } from './recorder.ts'
+import { ConcordError } from '../errors.ts'
+import { CALLER_FLAG, CHANGE_FLAG, OMITTED, RECORD, RESTORE_MARK, type RestoreMark } from './recorder.ts'
 
 /** All changes of one revision, in the order in which they were made. */
 export interface RecordedBatch {
@@ -48,6 +49,13 @@ interface ByteRange {
 }
 
 const NO_VALUE: ByteRange = { from: -1, to: -1 }
+const OMITTED_VALUE: ByteRange = { from: -1, to: -1 }
+
+function readPrevious(reader: Reader): ByteRange {
+  const value = readEncoded(reader)
+  const isOmitted = value.bytes === OMITTED.length && value.buffer[value.from] === OMITTED[0]
+  return isOmitted ? OMITTED_VALUE : value
+}
 
 /** One change. Readers share it, so it is frozen, and each access to a value returns a copy. */
 export class RecordedChange {
@@ -103,12 +111,23 @@ export class RecordedChange {
   }
 
   get previous(): unknown {
-    return open(this.#buffer, this.#previous)
+    return open(this.#buffer, this.#keptPrevious())
+  }
+
+  /** Throws for an omitted value, because undefined would mean that the key did not exist. */
+  #keptPrevious(): ByteRange {
+    if (this.#previous !== OMITTED_VALUE) return this.#previous
+    const { revision } = this
+    throw new ConcordError(
+      'COMPACTED',
+      `previous: the values that revision ${revision} replaced or removed were too large to keep. Read the changes without previous, or continue after ${revision}`,
+      { details: { field: 'previous', after: revision - 1, oldest: revision } },
+    )
   }
 
   /** A copy of `value` or `previous` that is not decoded. */
   stored(field: 'value' | 'previous'): Stored | undefined {
-    const { from, to } = field === 'value' ? this.#value : this.#previous
+    const { from, to } = field === 'value' ? this.#value : this.#keptPrevious()
     return from < 0 ? undefined : pack(this.#buffer, from, to)
   }
 
@@ -257,14 +276,14 @@ export class RecordedReader {
     const { buffer } = reader
     if (type !== 'put') {
       const key = reader.utf8()
-      const previous = readEncoded(reader)
+      const previous = readPrevious(reader)
       const value = type === 'touch' ? previous : NO_VALUE
       return new RecordedChange(type, key, revision, before, deadline, this.#caller, buffer, value, previous)
     }
     const source = (first & CHANGE_FLAG.inData) === 0 ? reader : this.#inData(reader.varint())
     const key = source.utf8()
     const value = readEncoded(source)
-    const previous = wasThere ? readEncoded(reader) : NO_VALUE
+    const previous = wasThere ? readPrevious(reader) : NO_VALUE
     return new RecordedChange(type, key, revision, before, deadline, this.#caller, buffer, value, previous)
   }
 

@@ -6,13 +6,14 @@
  * refers to the key and the value in it: copying both for each change would cost several times as much.
  */
 import { Writer } from '../codec/bytes.ts'
+import { BROTLI } from '../codec/format.ts'
 import type { Encoded } from '../codec/index.ts'
 import type { Entry } from '../raft/types.ts'
 import type { CommandHeader } from './commands/command.ts'
 import type { Keyspace } from './keyspace/keyspace.ts'
 import { expiresAt, revisionAt } from './keyspace/keyspace.ts'
 import { createRevisionAt, keyAt, versionAt } from './keyspace/columns.ts'
-import { writeAt } from './keyspace/values.ts'
+import { bytesAt, writeAt } from './keyspace/values.ts'
 
 /** The lower three bits of a record's first byte. Part of the format on disk. */
 export const RECORD = { put: 0, touch: 1, delete: 2, expire: 3, entry: 4, data: 5, caller: 6 } as const
@@ -22,6 +23,12 @@ export const CHANGE_FLAG = { deadline: 8, previous: 16, inData: 32 } as const
 export const CALLER_FLAG = { actor: 8, requestId: 16, trace: 32 } as const
 /** The first byte of a `RestoreMark`. Earlier versions take it for data to which no change refers. COMPAT(data, a02cb9ec) */
 export const RESTORE_MARK = RECORD.data | 8
+
+/**
+ * Stands for a previous value that was omitted: a compressed value without data, which no encoder writes. Earlier versions
+ * read the rest of the change, and fail only if they decode this value. COMPAT(data, 37fcb066)
+ */
+export const OMITTED: Buffer = Buffer.from([BROTLI, 1, 0])
 
 /** Stands for the changes of a restore, which are not recorded one by one. Only as the first record of a block. */
 export interface RestoreMark {
@@ -49,6 +56,12 @@ export function writeRestoreMark(writer: Writer, { after, revision, prefix }: Re
  * they could exceed the available memory. The same on every node.
  */
 const MAX_ENTRY_BYTES = 64 * 1024 * 1024
+/**
+ * Records that exceed their limit lose the previous values above the first size, and if that is not enough, those above the
+ * second. Small ones stay, because the entry may also have the writes of other callers.
+ */
+const LARGE_VALUE_BYTES = 4096
+const SMALL_VALUE_BYTES = 128
 
 /** Maximum size of a change without its key and values: a byte, a deadline, and four numbers. */
 const MAX_HEAD_BYTES = 1 + 8 + 4 * 8
@@ -59,8 +72,10 @@ type Caller = Pick<CommandHeader, 'actor' | 'requestId' | 'trace'>
 export class Recorder {
   /** Where the records are written. May be replaced between two entries. */
   writer: Writer
-  /** The changes of the current entry exceed the limit; the records that were written of them are incomplete. */
+  /** The changes of the current entry exceed the limit even without previous values; its records are incomplete. */
   isTooLarge = false
+  /** Previous values are also omitted from an entry whose records exceed this. May be changed between two entries. */
+  roomBytes = MAX_ENTRY_BYTES
   /** Number of changes recorded so far. */
   count = 0
   #entry: Entry | undefined
@@ -72,6 +87,10 @@ export class Recorder {
   #hasHead = false
   #hasData = false
   #caller: Caller = NO_CALLER
+  /** Larger previous values are omitted from the current entry. */
+  #maxPreviousBytes = Infinity
+  /** Where `writer` has the entry's previous values above `SMALL_VALUE_BYTES`. */
+  #omittable: { readonly from: number; readonly bytes: number }[] = []
 
   constructor(writer: Writer) {
     this.writer = writer
@@ -95,6 +114,8 @@ export class Recorder {
     this.#hasHead = false
     this.#hasData = false
     this.isTooLarge = false
+    this.#maxPreviousBytes = Infinity
+    if (this.#omittable.length > 0) this.#omittable = []
   }
 
   /** Called before the change is made. `slot` is that of the key, or -1. */
@@ -122,14 +143,16 @@ export class Recorder {
       value.buffer.copy(writer.buffer, writer.length, value.from, value.to)
       writer.length += value.bytes
     }
-    if (slot >= 0) writeAt(writer, space.columns, slot)
+    if (slot >= 0) this.#previous(space, slot)
   }
 
   /** Called before the change is made. */
   touch(space: Keyspace, slot: number, deadline: number, revision: number, caller: Caller): void {
     if (!this.#hasRoom()) return
     this.#change(RECORD.touch, space, slot, deadline, revision, caller)
-    this.#record(space, slot)
+    this.writer.utf8(keyAt(space.columns, slot))
+    // Never omitted: it is also the value after the change.
+    writeAt(this.writer, space.columns, slot)
   }
 
   /**
@@ -140,7 +163,8 @@ export class Recorder {
     if (!this.#hasRoom()) return
     const known = type === 'expire' ? NO_CALLER : caller
     this.#change(RECORD[type], space, slot, expiresAt(space, slot), revision, known)
-    this.#record(space, slot)
+    this.writer.utf8(keyAt(space.columns, slot))
+    this.#previous(space, slot)
   }
 
   #hasRoom(): boolean {
@@ -148,9 +172,39 @@ export class Recorder {
     return !this.isTooLarge
   }
 
-  #record(space: Keyspace, slot: number): void {
-    this.writer.utf8(keyAt(space.columns, slot))
-    writeAt(this.writer, space.columns, slot)
+  /** Writes the value that a change replaces or removes. */
+  #previous({ columns }: Keyspace, slot: number): void {
+    const { writer } = this
+    const from = writer.length
+    const most = this.#maxPreviousBytes
+    if (most !== Infinity && bytesAt(columns, slot) > most) writer.bytes(OMITTED)
+    else writeAt(writer, columns, slot)
+    const bytes = writer.length - from
+    if (bytes > SMALL_VALUE_BYTES) this.#omittable.push({ from, bytes })
+    const end = this.#start + Math.min(this.roomBytes, MAX_ENTRY_BYTES)
+    if (writer.length > end) this.#omitAbove(LARGE_VALUE_BYTES)
+    if (writer.length > end) this.#omitAbove(SMALL_VALUE_BYTES)
+  }
+
+  /** Omits the entry's previous values above a size: those that have been written, and those that follow. */
+  #omitAbove(maxBytes: number): void {
+    if (this.#maxPreviousBytes <= maxBytes) return
+    this.#maxPreviousBytes = maxBytes
+    const { writer } = this
+    const { buffer, length } = writer
+    const written = this.#omittable
+    this.#omittable = []
+    // A new buffer releases the large one, and leaves readers the bytes of earlier entries.
+    writer.buffer = Buffer.alloc(0)
+    writer.length = 0
+    let copied = 0
+    for (const { from, bytes } of written) {
+      writer.bytes(buffer.subarray(copied, from))
+      copied = from + bytes
+      if (bytes <= maxBytes) this.#omittable.push({ from: writer.length, bytes })
+      writer.bytes(bytes <= maxBytes ? buffer.subarray(from, copied) : OMITTED)
+    }
+    writer.bytes(buffer.subarray(copied, length))
   }
 
   #change(

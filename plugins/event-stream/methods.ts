@@ -79,7 +79,7 @@ export interface WatchOptions extends CallOptions {
    * Default false.
    */
   readonly snapshot?: boolean | undefined
-  /** Adds the value before each change. Default false. */
+  /** Adds the value before each change. One that was too large to keep counts as exceeding `maxBatchBytes`. Default false. */
   readonly previous?: boolean | undefined
   /**
    * Also delivers an empty batch, with `leaderlessMs`, when no batch was delivered for this many ms; at least 100.

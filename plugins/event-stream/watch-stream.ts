@@ -229,7 +229,7 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
     }
     if (!isReading || code !== 'COMPACTED') throw error
     const { details = {} } = error as ConcordError
-    if (details['bytes'] !== undefined) throw error
+    if (details['bytes'] !== undefined || details['field'] === 'previous') throw error
     const { position } = this.#reading!
     if (details['restored'] === true) throw restored(position, details['oldest'] as Revision)
     throw compacted(position, watching.changes.range.oldest)

@@ -31,7 +31,7 @@ export interface Walk {
 export interface WalkEnd {
   /** The changes before this revision have not been visited. Null: none of them is kept. */
   readonly next: Revision | null
-  /** The oldest kept change, if it has replaced a value: its `previous` is all that is left of that value. */
+  /** The oldest kept change, if it has the value that it replaced: its `previous` is all that is left of that value. */
   readonly cutOff?: LoggedChange | undefined
   /** The walk has ended because the node could not fetch the changes up to this revision in time. */
   readonly missingThrough?: Revision
@@ -69,6 +69,7 @@ export class KeyHistory {
 
   async #walk({ key, through: newest, signal, maxBytes = Infinity, visit }: Walk): Promise<WalkEnd> {
     let cutOff: LoggedChange | undefined
+    let previousRevision = 0
     let searchedBytes = 0
     for (let through = newest; through > 0;) {
       // At the end of retention the walk must finish: a later one would not find `cutOff`.
@@ -80,10 +81,11 @@ export class KeyHistory {
       for (const batch of found.batches) {
         if (!visit(batch)) return { next: batch.revision + 1 }
         const first = batch.changes[0]!
-        cutOff = first.previousRevision === 0 ? undefined : first
+        previousRevision = first.previousRevision
+        cutOff = first.previousBytes === 0 ? undefined : first
       }
       if (found.restoredAt !== undefined) return { next: null, cutOff, restoredAt: found.restoredAt }
-      through = Math.min(found.after, cutOff?.previousRevision ?? Infinity)
+      through = Math.min(found.after, previousRevision || Infinity)
     }
     return { next: null, cutOff }
   }

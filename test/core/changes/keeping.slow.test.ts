@@ -203,6 +203,14 @@ describe('the change log on a disk', () => {
   })
 })
 
+test('previous values that would overflow the queue of the disk are omitted, and no change is lost', async () => {
+  const kept = new Kept(openMemoryStorage().changes, { retainBytes: 1024 * MiB })
+  await kept.log.recover({ machine: kept.machine, snapshot: START, entries: [] })
+  // In one turn, as on a node that catches up: 110 MB are recorded, and then 50 MB replaced.
+  kept.apply([...entriesOf(80, 1_000_000), ...entriesOf(50, 1, 1, 80)])
+  assert.deepEqual(await kept.revisions(0), upTo(130))
+})
+
 test('a flush that waits for blocks ends when the log stops', async () => {
   const entries = entriesOf(3, 20)
   const kept = await keptOn(new CrashDisk(), entries)

@@ -133,12 +133,33 @@ describe('the recorded changes of an entry', () => {
     assert.throws(() => (changes as unknown[]).pop(), TypeError)
   })
 
-  test('are skipped only for an entry over the limit', () => {
+  test('lose their largest previous values first, and nothing else', () => {
+    const log = new Log()
+    const sizes = [10, 1000, 10_000, 1000, 10_000, 10]
+    for (const [at, size] of sizes.entries()) log.commit(c.put(`k${at}`, 'x'.repeat(size)))
+    log.commit(c.batch(sizes.map((_, at) => ({ op: 'put', key: `k${at}`, value: at }))))
+    const keptWithin = (roomBytes: number): number[] => {
+      const machine = createMachine()
+      const recorder = new Recorder(new Writer())
+      recorder.roomBytes = roomBytes
+      for (const entry of log.entries) apply(machine, entry, false, recorder)
+      const reader = new RecordedReader(Buffer.from(recorder.writer.take()))
+      const { changes } = log.entries.map(() => reader.next()).at(-1)!
+      assert.deepEqual(changes.map(({ value }) => value), [...sizes.keys()])
+      return changes.map((change) => change.previousBytes && (change.previous as string).length)
+    }
+    assert.deepEqual(keptWithin(30_000), sizes)
+    assert.deepEqual(keptWithin(15_000), [10, 1000, 0, 1000, 0, 10])
+    assert.deepEqual(keptWithin(1500), [10, 0, 0, 0, 0, 10])
+  })
+
+  test('are skipped only for an entry that is over the limit without previous values', () => {
     const log = new Log()
     log.commit(c.settings({ valueBytes: 16 * 1024 * 1024 }))
     const large = new Uint8Array(15 * 1024 * 1024)
     const keys = ['a', 'b', 'c', 'd', 'e', 'f']
     for (const key of keys) log.commit(c.put(key, large))
+    log.commit(c.batch(keys.map((key) => ({ op: 'touch', key, ttlMs: 1e9 }))))
     log.commit(c.batch(keys.map((key) => ({ op: 'delete', key }))))
     log.commit(c.put('small', 1))
     const machine = createMachine()

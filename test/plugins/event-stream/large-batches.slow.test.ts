@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { api } from '../../support/http-api.ts'
 import { memoryNode } from '../../support/node.ts'
+import { short, untilEnd } from './store.ts'
 
 const MiB = 2 ** 20
 
@@ -21,6 +22,32 @@ test('a batch of compressed values above 256 MiB is reported instead of decoded'
     code: 'COMPACTED',
     details: { after: revision - 1, oldest: revision, bytes: 272 * MiB, maxUncompressedBytes: 256 * MiB },
   })
+})
+
+test('deleting more than 64 MiB at once costs only the previous values of these keys', async (t) => {
+  const db = await memoryNode(t, { plugins: { 'event-stream': true } })
+  const keys = Array.from({ length: 75 }, (_, n) => `pages/${n}`)
+  for (const key of keys) await db.put(key, new Uint8Array(1_000_000))
+  const { revision: after } = await db.put('flag', 'on')
+  const unrelated = untilEnd(db, { keys: ['flag', 'end'], previous: true, after })
+  await db.deleteMany([...keys, 'flag'])
+  await db.put('end', 1)
+
+  assert.equal((await unrelated).flatMap(({ changes }) => changes)[0]!.previous, 'on')
+  assert.partialDeepStrictEqual((await db.history({ key: 'flag' })).changes, [{ type: 'delete' }, { value: 'on' }])
+  assert.deepEqual(short(await untilEnd(db, { after })).slice(0, -2), keys.map((key) => `${after + 1} delete ${key}`))
+  await assert.rejects(untilEnd(db, { after, previous: true }), {
+    code: 'COMPACTED',
+    details: { field: 'previous', after, oldest: after + 1 },
+  })
+  const reloaded = await untilEnd(db, { after, previous: true, snapshot: true })
+  assert.ok(reloaded.some(({ snapshot }) => snapshot === 'begin'))
+
+  // Retention has dropped the put of the first page, and still has that of the last.
+  const { changes, earliest } = await db.history({ key: 'pages/0' })
+  assert.deepEqual([changes.map(({ type }) => type), earliest], [['delete'], undefined])
+  await assert.rejects(db.revert({ key: 'pages/0', revision: after - 75 }), { code: 'COMPACTED' })
+  assert.equal((await db.revert({ key: 'pages/74', revision: after - 1 })).ok, true)
 })
 
 test('a long poll ends at about 4 MiB, and the next one continues there', async (t) => {
