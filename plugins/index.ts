@@ -24,6 +24,14 @@ export type {
   RestoreReport,
   RestoreRequest,
 } from './backup/index.ts'
+export type {
+  Cache,
+  CacheItemOptions,
+  CacheList,
+  CacheLookup,
+  CacheReadOptions,
+  CacheSetOptions,
+} from './cache/index.ts'
 export type { CompressedValue, CompressionService, CompressionStats } from './compression/index.ts'
 export type { ConsoleService } from './console/index.ts'
 export type {
@@ -123,6 +131,17 @@ const ofBackup: OperationNames = {
   'backup.cleanup': 'promise',
 }
 
+const ofCache: OperationNames = {
+  'caches.get': 'promise',
+  'caches.keys': 'promise',
+  'caches.list': 'promise',
+  'caches.begin': 'promise',
+  'caches.set': 'promise',
+  'caches.delete': 'promise',
+  'caches.invalidate': 'promise',
+  'caches.clear': 'promise',
+}
+
 const ofCoordination: OperationNames = {
   'locks.enqueue': 'promise',
   'locks.wait': 'stream',
@@ -164,6 +183,15 @@ export const builtins: BuiltinPlugins = {
   }),
   autopilot: () => import('./autopilot/index.ts'),
   backup: Object.assign(() => import('./backup/index.ts'), { operations: ofBackup }),
+  cache: Object.assign(() => import('./cache/index.ts'), {
+    operations: ofCache,
+    isReplaceable: true,
+    methods: {
+      names: ['cache'],
+      load: () => import('./cache/methods.ts'),
+      handles: { cache: ['get', 'set', 'getOrSet', 'lookup', 'delete', 'invalidate', 'clear', 'keys'] },
+    },
+  }),
   compression: Object.assign(() => import('./compression/index.ts'), { callOptions: ['compress'] }),
   console: Object.assign(() => import('./console/index.ts'), {
     operations: { 'console.keys': 'promise' } satisfies OperationNames,

@@ -15,7 +15,7 @@ import {
   type Touched,
 } from '../../../core/plugin.ts'
 import { checkName, checkTtl } from '../input.ts'
-import { tableText, timeText } from '../table-text.ts'
+import { tableText, timeText } from '../../../core/base/table-text.ts'
 import {
   infoOf,
   isRecord,

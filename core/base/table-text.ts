@@ -1,5 +1,5 @@
-/** The tables that the verbs of this plugin print for people. */
-import { escapeLine } from '../../core/base/control-characters.ts'
+/** The tables that the verbs of plugins print for people. */
+import { escapeLine } from './control-characters.ts'
 
 /** A time in UTC, or a dash if there is none or no `Date` can represent it. */
 export function timeText(ms: number | null | undefined): string {

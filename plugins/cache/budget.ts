@@ -1,0 +1,125 @@
+/** Computes the budget of all caches on this node, proposes their commands with it, and evicts in the background. */
+import { IS_SLICE_ACTIVE } from '../../core/base/active-slice.ts'
+import { untilBeat } from '../../core/base/time.ts'
+import { ConcordError, type Context, type Counter, sleep } from '../../core/plugin.ts'
+import { STATE, type State } from './records.ts'
+import type { Answer, Change, Command } from './slice.ts'
+import { STATE_BYTES } from './table.ts'
+
+export type CacheContext = Context<Command, Answer>
+type Proposer = Pick<CacheContext['slice'], 'propose'>
+
+const DEFAULT = { share: 1 / 4, maxBytes: 256 * 2 ** 20 } as const
+/** The caches take at most this part of what other data leaves of a quota, so they shrink as that data grows. */
+const SHARE_OF_FREE = 3 / 4
+const CHECK_MS = 1000
+/** The budget bounds what commands add. A reservation of the quota for a burst of them would refuse other writes. */
+const WITHIN_BUDGET = { freesMemory: true } as const
+
+export class Budget {
+  readonly #ctx: CacheContext
+  readonly #maxBytes: number | undefined
+  readonly #evictions: Counter
+  #bytes = 0
+  /** The revision of the store for which `#bytes` holds. */
+  #measuredAt = -1
+  /** On PostgreSQL no process leads, so each one trims. */
+  #trims: boolean
+  /** The caches to clear, because PostgreSQL has lost writes, and perhaps invalidations. */
+  #outdated: string[] = []
+
+  constructor(ctx: CacheContext, maxBytes: number | undefined) {
+    this.#ctx = ctx
+    this.#maxBytes = maxBytes
+    this.#trims = ctx.node.storage === 'postgres'
+    if (!this.#trims) ctx.on('leader', ({ isSelf }) => (this.#trims = isSelf))
+    const { metrics } = ctx
+    this.#evictions = metrics.counter({
+      name: 'evictions',
+      help: 'Valid items that the commands of this node have removed for lack of room.',
+    })
+    metrics.gauge({
+      name: 'size',
+      unit: 'bytes',
+      help: 'The size of all caches, with their tags and bookkeeping.',
+      collect: (set) => set(this.usedBytes),
+    })
+    metrics.gauge({
+      name: 'budget',
+      unit: 'bytes',
+      help: 'The size that all caches may have now.',
+      collect: (set) => set(this.bytes),
+    })
+    let hasLostWrites = false
+    ctx.on('started', ({ restartedAfter: error }) => {
+      hasLostWrites = ConcordError.is(error) && error.details?.['reason'] === 'history-lost'
+    })
+    ctx.onReady(() => {
+      this.#evictions.add(0)
+      if (hasLostWrites)
+        this.#outdated = Array.from(ctx.space.local.scan({ prefix: 'c/' }), ({ key }) => key.slice(2))
+      void this.#keepTrimming()
+    })
+  }
+
+  get usedBytes(): number {
+    return this.#ctx.space.local.get<State>(STATE)?.[3] ?? 0
+  }
+
+  /** Whether no item may be served, because the caches have yet to be cleared. */
+  get isOutdated(): boolean {
+    return this.#outdated.length > 0
+  }
+
+  get bytes(): number {
+    const { local } = this.#ctx.space
+    if (this.#measuredAt === local.storeRevision()) return this.#bytes
+    this.#measuredAt = local.storeRevision()
+    const { usedBytes, heapUsedBytes, store } = local.memory()
+    const freeBytes = store.quotaBytes - store.usedBytes + usedBytes
+    // Only keys are on the heap, so its room is scaled by their part of the records.
+    const byHeap =
+      (store.heapQuotaBytes - store.heapUsedBytes + heapUsedBytes) * (usedBytes / heapUsedBytes || 1)
+    const maxBytes = this.#maxBytes ?? Math.min(DEFAULT.maxBytes, store.quotaBytes * DEFAULT.share)
+    const bytes = Math.min(maxBytes, SHARE_OF_FREE * Math.min(freeBytes, byHeap))
+    return (this.#bytes = Math.max(STATE_BYTES, Math.floor(bytes)))
+  }
+
+  async propose(proposer: Proposer, change: Change): Promise<Answer[0]> {
+    const [outcome, evicted] = await proposer.propose([this.bytes, change], WITHIN_BUDGET)
+    if (evicted > 0) this.#evictions.add(evicted)
+    return outcome
+  }
+
+  /** Never rejects. */
+  async #keepTrimming(): Promise<void> {
+    const { clock, signal, slice, log } = this.#ctx
+    while (!signal.aborted) {
+      try {
+        // The quota can change without a write.
+        this.#measuredAt = -1
+        for (; this.isOutdated; this.#outdated.pop())
+          await this.propose(slice, { op: 'clear', name: this.#outdated.at(-1)! })
+        while (this.#trims && this.#needsTrim()) {
+          await this.propose(slice, { op: 'trim' })
+          // Also bounds the rate of commands while items keep expiring.
+          await sleep(clock, 20, { signal, keepAlive: false })
+        }
+      } catch (err) {
+        log.debug({ err }, 'the caches were not trimmed; the next attempt follows in a second')
+      }
+      await sleep(clock, untilBeat(clock, CHECK_MS), { signal, keepAlive: false }).catch(() => undefined)
+    }
+  }
+
+  #needsTrim(): boolean {
+    const { space } = this.#ctx
+    const state = space.local.get<State>(STATE)
+    // A command would bring a retired slice back.
+    if (state === undefined || Reflect.get(space, IS_SLICE_ACTIVE) !== true) return false
+    const [, , , bytes, , sweeps] = state
+    if (bytes > this.bytes || sweeps > 0) return true
+    const [next] = space.local.scan<string>({ prefix: 'x/', limit: 1 })
+    return next !== undefined && space.local.revision(`v/${next.value}`) === 0
+  }
+}

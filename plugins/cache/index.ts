@@ -1,0 +1,50 @@
+/** One replicated cache within a budget of bytes, outside the history and the backups. */
+import { type Plugin, definePlugin, optionsSchema } from '../../core/plugin.ts'
+import { Items } from './items.ts'
+import { methods } from './methods.ts'
+import { operations } from './operations.ts'
+import { slice } from './slice.ts'
+import type { Cache, CacheOperations, CacheOptions } from './types.ts'
+
+export type * from './types.ts'
+
+/** The plugin. `plugins.cache` turns it on by its name; applications need not import it. */
+export const cache: Plugin<'cache', CacheOptions> = definePlugin({
+  name: 'cache',
+  version: '1.0.0',
+  apiVersion: 1,
+  options: optionsSchema<CacheOptions>({
+    title: 'CacheOptions',
+    type: 'object',
+    description: 'Caches that all processes share, within a budget of bytes.',
+    additionalProperties: false,
+    properties: {
+      maxBytes: {
+        type: 'integer',
+        description:
+          'The size of all caches together. Default: a quarter of the memory quota, at most 256 MiB.',
+        minimum: 65_536,
+        maximum: Number.MAX_SAFE_INTEGER,
+      },
+    },
+  }),
+  isTransient: true,
+  slice,
+  setup: (ctx, { maxBytes }) => new Items(ctx, maxBytes),
+  operations,
+  methods,
+})
+
+declare module '../../core/plugin.ts' {
+  interface PluginRegistry {
+    cache: typeof cache
+  }
+}
+
+declare module '../../core/base/fallback-methods.ts' {
+  interface FallbackMethods {
+    /** The cache of this name, which has 1 to 64 characters. Makes no call. */
+    cache: (name: string) => Cache
+    caches: CacheOperations
+  }
+}

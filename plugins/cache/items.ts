@@ -1,0 +1,203 @@
+/** Reads and writes the items of caches for the operations. */
+import {
+  ConcordError,
+  type Counter,
+  type OperationCall,
+  type Value,
+  encodeBody,
+  invalidArgument,
+} from '../../core/plugin.ts'
+import { Budget, type CacheContext } from './budget.ts'
+import {
+  type Item,
+  KEPT_LENGTH,
+  MAX_TAGS,
+  STATE,
+  type State,
+  type Totals,
+  awaitsSweep,
+  idOf,
+  invalidationKey,
+  invalidationsOf,
+  latestOf,
+} from './records.ts'
+import type { Answer, Change, Command, SetChange, Ticket } from './slice.ts'
+import type { CacheList, CacheOperations } from './types.ts'
+
+export type Call = OperationCall<Items, Command, Answer>
+type Input<N extends keyof CacheOperations> = Parameters<CacheOperations[N]>[0]
+type Result<N extends keyof CacheOperations> = ReturnType<CacheOperations[N]>
+
+/** Further values are not cached while so much waits for the log, whose queue all writes share. */
+const MAX_PENDING_BYTES = 16 * 2 ** 20
+/** Enough steps of eviction for a value of 1 MiB among the smallest items. */
+const MAX_ATTEMPTS = 8
+/** Smaller reads do not wait for the read budget. */
+const SMALL_BYTES = 4096
+const PAGE = { keys: 1000, length: 2 ** 18 } as const
+const NO_TAGS: readonly string[] = []
+
+export function tagIds(tags = NO_TAGS): readonly string[] {
+  if (tags.length > MAX_TAGS) throw invalidArgument('tags.length', tags.length, `at most ${MAX_TAGS}`)
+  return tags.length === 0 ? tags : [...new Set(tags)].map(idOf)
+}
+
+function parseTicket(text: string): Ticket {
+  const [, epoch, revision] = /^(\d+)\.(\d+)$/.exec(text) ?? []
+  if (revision === undefined) throw invalidArgument('ticket', text, 'the ticket of a lookup')
+  return [Number(epoch), Number(revision)]
+}
+
+const hasCode = (error: unknown, ...codes: string[]): boolean =>
+  ConcordError.is(error) && codes.includes(error.code)
+
+export class Items {
+  readonly #local: CacheContext['space']['local']
+  readonly #budget: Budget
+  readonly #hits: Counter<'cache'>
+  readonly #misses: Counter<'cache'>
+  #pendingBytes = 0
+
+  constructor(ctx: CacheContext, maxBytes: number | undefined) {
+    this.#local = ctx.space.local
+    this.#budget = new Budget(ctx, maxBytes)
+    const labels = ['cache'] as const
+    this.#hits = ctx.metrics.counter({ name: 'hits', help: 'Reads at this node that found a value.', labels })
+    this.#misses = ctx.metrics.counter({
+      name: 'misses',
+      help: 'Reads at this node that found no value.',
+      labels,
+    })
+  }
+
+  async get(call: Call, { name, key, tags }: Input<'get'>): Result<'get'> {
+    const local = this.#local
+    const [id, readTags] = [idOf(key), tagIds(tags)]
+    // Makes this node current. The rest is read locally, at one moment, and writes no expiry.
+    await call.space.get('none')
+    let found = this.#find(name, id, readTags)
+    const room = found !== undefined && found.bytes > SMALL_BYTES ? call.memory.wait(found.bytes) : undefined
+    if (room !== undefined) {
+      await room
+      found = this.#find(name, id, readTags)
+    }
+    const state = local.get<State>(STATE)
+    const value = found && local.get(found.key)
+    ;(value === undefined ? this.#misses : this.#hits).add(1, { cache: name })
+    const ticket = this.#ticket(state)
+    if (state === undefined) return { ticket }
+    if (value === undefined)
+      return { ticket, changedAt: latestOf(local, state[1], invalidationsOf(name, id, readTags)) }
+    return { ticket, value: found!.bytes > SMALL_BYTES ? call.memory.keep(value, found!.bytes) : value }
+  }
+
+  async begin(call: Call): Result<'begin'> {
+    await this.change(call, { op: 'trim' })
+    return { ticket: this.#ticket(this.#local.get<State>(STATE)) }
+  }
+
+  #ticket(state: State | undefined): string {
+    return state === undefined ? '' : `${state[0]}.${this.#local.storeRevision()}`
+  }
+
+  /** The record of a value that is not invalid. It may have expired. */
+  #find(name: string, id: string, readTags: readonly string[]): { key: string; bytes: number } | undefined {
+    const local = this.#local
+    const generation = local.get<Totals>(`c/${name}`)?.[0]
+    if (generation === undefined || this.#budget.isOutdated) return undefined
+    const item = local.get<Item>(`m/${generation}/${id}`)
+    if (item === undefined || awaitsSweep(local, generation, item)) return undefined
+    const [, loadedAt, bytes, , , tags] = item
+    const others = readTags
+      .filter((tag) => !tags.includes(tag))
+      .map((tag) => invalidationKey(name, 'tag', tag))
+    if (others.length > 0 && latestOf(local, local.get<State>(STATE)![1], others) > loadedAt) return undefined
+    return { key: `v/${generation}/${id}`, bytes }
+  }
+
+  async keys(call: Call, { name, prefix = '', after }: Input<'keys'>): Result<'keys'> {
+    const generation = (await call.space.get<Totals>(`c/${name}`))?.[0]
+    const start = `m/${generation}/`
+    // Without half of a surrogate pair at its end.
+    const kept = prefix.slice(0, KEPT_LENGTH).replace(/\p{Surrogate}$/u, '')
+    const keys: string[] = []
+    let [count, length] = [0, 0]
+    for (const record of this.#local.scan<Item>({
+      prefix: start + kept,
+      after: after === undefined ? undefined : start + after,
+    })) {
+      const id = record.key.slice(start.length)
+      const key = record.value[6] ?? id
+      const found = this.#find(name, id, NO_TAGS)
+      if (found !== undefined && this.#local.revision(found.key) > 0 && key.startsWith(prefix)) keys.push(key)
+      if (++count === PAGE.keys || (length += key.length) > PAGE.length) return { keys, next: id }
+    }
+    return { keys, next: null }
+  }
+
+  async list(call: Call): Promise<CacheList> {
+    const caches = []
+    for await (const {
+      key,
+      value: [, items, bytes],
+    } of call.space.scan<Totals>({ prefix: 'c/' })) {
+      const name = key.slice(2)
+      if (call.mayRead({ key: `cache/${name}` })) caches.push({ name, items, bytes })
+    }
+    return { caches, bytes: this.#budget.usedBytes, maxBytes: this.#budget.bytes }
+  }
+
+  /** Resolves with whether the value was stored. */
+  async set(call: Call, input: Input<'set'>): Promise<boolean> {
+    const { name, key, value, ttl = 0 } = input
+    if (input.ticket === '') return false
+    const [id, tags] = [idOf(key), tagIds(input.tags)]
+    const ticket = input.ticket === undefined ? null : parseTicket(input.ticket)
+    const writeId = input.writeId === undefined ? null : idOf(input.writeId)
+    try {
+      const valueBytes = encodeBody(value).length
+      if (this.#pendingBytes < MAX_PENDING_BYTES && valueBytes <= this.#budget.bytes / 2) {
+        const ttlMs = Math.ceil(ttl * 1000)
+        return await this.#store(call, {
+          op: 'set',
+          name,
+          id,
+          key: key === id ? null : key,
+          value: value as Value,
+          valueBytes,
+          ttlMs,
+          tags,
+          ticket,
+          writeId,
+        })
+      }
+    } catch (error) {
+      if (!hasCode(error, 'VALUE_TOO_LARGE', 'OVERLOADED', 'STORAGE_FULL')) throw error
+    }
+    await this.change(call, { op: 'delete', name, id, writeId: null })
+    return false
+  }
+
+  async #store(call: Call, change: SetChange): Promise<boolean> {
+    this.#pendingBytes += change.valueBytes
+    try {
+      let outcome = await this.change(call, change)
+      for (let attempts = 1; typeof outcome === 'object' && attempts < MAX_ATTEMPTS; attempts++)
+        outcome = await this.change(call, { ...change, ticket: outcome })
+      return outcome === true
+    } finally {
+      this.#pendingBytes -= change.valueBytes
+    }
+  }
+
+  /** The first command needs the plugin on every member. Until then there is no item and no ticket, so nothing to invalidate. */
+  async change(call: Call, change: Change): Promise<Answer[0]> {
+    try {
+      return await this.#budget.propose(call, change)
+    } catch (error) {
+      if (hasCode(error, 'SLICE_MISSING', 'NOT_READY') && (await call.space.get(STATE)) === undefined)
+        return false
+      throw error
+    }
+  }
+}

@@ -1,0 +1,209 @@
+/** The operations behind `db.cache`, which are also its routes and verbs. */
+import { tableText } from '../../core/base/table-text.ts'
+import { type Access, type Operations, type Touched, invalidArgument, operation } from '../../core/plugin.ts'
+import { type Call, type Items, tagIds } from './items.ts'
+import { MAX_NAME_LENGTH, idOf } from './records.ts'
+import type { CacheList } from './types.ts'
+
+interface Named {
+  readonly name: string
+}
+
+const name = { type: 'string', minLength: 1, description: 'the name of the cache' } as const
+const key = { type: 'string', description: 'the key of the item' } as const
+const tags = { type: 'array', items: { type: 'string' }, description: 'at most 256 tags' } as const
+const optionalTags = { ...tags, optional: true } as const
+const writeId = {
+  type: 'string',
+  optional: true,
+  description: 'a delete cancels a delayed set that has the same id',
+} as const
+
+/** Also checks the name, because it runs first. */
+const accessTo =
+  (permission: 'read' | 'write') =>
+  (input: Named): readonly Access[] => {
+    if (input.name.length > MAX_NAME_LENGTH || /\p{Cc}/u.test(input.name))
+      throw invalidArgument(
+        'name',
+        input.name,
+        `at most ${MAX_NAME_LENGTH} characters, and no control character`,
+      )
+    return [{ permission, key: `cache/${input.name}` }]
+  }
+
+const read = { access: accessTo('read'), effect: 'read', isFallback: true, target: ['name'] } as const
+const write = {
+  ...read,
+  access: accessTo('write'),
+  effect: 'write',
+  order: 'pipelined',
+  touches: (input: Named): readonly Touched[] => [{ space: 'cache', key: input.name }],
+} as const
+
+const tag = 'Caches'
+const page = { name: 'pages', key: '/products/7' }
+const flag = (field: string, description: string) => ({
+  type: 'object',
+  required: [field],
+  properties: { [field]: { type: 'boolean', description } },
+})
+const OK = flag('ok', 'Always true.')
+
+const listText = ({ caches, bytes, maxBytes }: CacheList): string =>
+  `${tableText([['NAME', 'ITEMS', 'BYTES'], ...caches.map((one) => [one.name, one.items, one.bytes])])}\n${bytes} of ${maxBytes} bytes are used`
+
+export const operations: Operations<Items> = {
+  'caches.get': operation({
+    ...read,
+    summary: 'read an item of a cache',
+    input: { name, key, tags: optionalTags },
+    result: {
+      type: 'object',
+      required: ['ticket'],
+      properties: {
+        value: { description: 'Absent after a miss.' },
+        ticket: {
+          type: 'string',
+          description:
+            'For storing a value that is loaded from now on. Empty before `begin` or any other write.',
+        },
+        changedAt: {
+          type: 'integer',
+          description: 'After a miss: a revision since which the item was not invalidated.',
+        },
+      },
+    },
+    verb: { name: 'cache get' },
+    route: { tag, examples: [{ summary: 'A page', body: page }] },
+    run: (call: Call, input) => call.service.get(call, input),
+  }),
+
+  'caches.keys': operation({
+    ...read,
+    summary: 'list a page of the keys of a cache',
+    input: {
+      name,
+      prefix: { type: 'string', default: '', description: 'only keys that start with this' },
+      after: { type: 'string', optional: true, description: '`next` of the previous page' },
+    },
+    result: {
+      type: 'object',
+      required: ['keys', 'next'],
+      properties: {
+        keys: { type: 'array', items: { type: 'string' } },
+        next: { type: ['string', 'null'], description: 'Null on the last page.' },
+      },
+    },
+    verb: { name: 'cache keys' },
+    route: { tag, examples: [{ summary: 'The first page', query: { name: 'pages' } }] },
+    run: (call: Call, input) => call.service.keys(call, input),
+  }),
+
+  'caches.list': operation({
+    summary: 'list the caches and their sizes',
+    access: [],
+    effect: 'read',
+    isFallback: true,
+    result: {
+      type: 'object',
+      required: ['caches', 'bytes', 'maxBytes'],
+      properties: {
+        caches: {
+          type: 'array',
+          items: {
+            type: 'object',
+            properties: { name: { type: 'string' }, items: { type: 'integer' }, bytes: { type: 'integer' } },
+          },
+        },
+        bytes: { type: 'integer', description: 'The size of all caches.' },
+        maxBytes: { type: 'integer', description: 'Their budget now.' },
+      },
+    },
+    verb: { name: 'cache list', text: listText },
+    route: { tag, examples: [{ summary: 'All that the caller may read' }] },
+    run: (call: Call) => call.service.list(call),
+  }),
+
+  'caches.begin': operation({
+    ...write,
+    summary: 'make the first write, after which reads return a ticket',
+    input: { name },
+    result: {
+      type: 'object',
+      required: ['ticket'],
+      properties: { ticket: { type: 'string', description: 'Empty while a member lacks the plugin.' } },
+    },
+    verb: false,
+    route: { tag, examples: [{ summary: 'After an empty ticket', body: { name: 'pages' } }] },
+    run: (call: Call) => call.service.begin(call),
+  }),
+
+  'caches.set': operation({
+    ...write,
+    summary: 'store an item in a cache',
+    input: {
+      name,
+      key,
+      value: { type: 'value', description: 'the value' },
+      ttl: { type: 'duration', optional: true, description: 'until the item expires' },
+      tags: optionalTags,
+      ticket: {
+        type: 'string',
+        optional: true,
+        description: 'of a read: store only if the item was not invalidated since',
+      },
+      writeId,
+    },
+    result: flag('stored', 'False if the value had no room, or its ticket is outdated.'),
+    verb: false,
+    route: { tag, examples: [{ summary: 'For a minute', body: { ...page, value: 'A lamp', ttl: 60 } }] },
+    run: async (call: Call, input) => ({ stored: await call.service.set(call, input) }),
+  }),
+
+  'caches.delete': operation({
+    ...write,
+    summary: 'delete an item of a cache',
+    input: { name, key, writeId },
+    result: flag('deleted', 'Whether the key had a value.'),
+    verb: { name: 'cache delete' },
+    route: { tag, examples: [{ summary: 'A page', body: page }] },
+    async run(call: Call, input) {
+      const cancelled = input.writeId === undefined ? null : idOf(input.writeId)
+      return {
+        deleted: await call.service.change(call, {
+          op: 'delete',
+          name: input.name,
+          id: idOf(input.key),
+          writeId: cancelled,
+        }),
+      }
+    },
+  }),
+
+  'caches.invalidate': operation({
+    ...write,
+    summary: 'delete the items of a cache that have one of these tags',
+    input: { name, tags },
+    result: OK,
+    verb: { name: 'cache invalidate' },
+    route: { tag, examples: [{ summary: 'A product', body: { name: 'pages', tags: ['product/7'] } }] },
+    async run(call: Call, input) {
+      await call.service.change(call, { op: 'invalidate', name: input.name, tags: tagIds(input.tags) })
+      return { ok: true }
+    },
+  }),
+
+  'caches.clear': operation({
+    ...write,
+    summary: 'delete all items of a cache',
+    input: { name },
+    result: OK,
+    verb: { name: 'cache clear' },
+    route: { tag, examples: [{ summary: 'All pages', body: { name: 'pages' } }] },
+    async run(call: Call, input) {
+      await call.service.change(call, { op: 'clear', name: input.name })
+      return { ok: true }
+    },
+  }),
+}

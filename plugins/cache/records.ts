@@ -1,0 +1,96 @@
+/**
+ * The records of all caches in the plugin's space. Their keys, shapes and counted sizes are a stored format.
+ *
+ *   state                        `State`
+ *   c/NAME                       `Totals` of a cache. `clear` deletes it, so the next item begins a new generation
+ *   v/REF, m/REF                 the value of an item, with its TTL, and its `Item`. REF is GENERATION/ID
+ *   o/SERIAL                     REF, oldest first
+ *   x/DEADLINE SERIAL            REF, by the end of its TTL
+ *   t/GENERATION/TAG/SERIAL      REF, by tag
+ *   s/PREFIX                     a sweep: the items below `m/GENERATION/` or a tag are invalid, up to this serial number
+ *   i/NAME KIND ID, j/SERIAL     the latest `Invalidation` of a key, a tag or a cache; and those keys, oldest first
+ *
+ * Sweeps make stored items invalid at once. Invalidations refuse values whose load began earlier.
+ */
+import { createHash } from 'node:crypto'
+import type { Revision } from '../../core/plugin.ts'
+
+export type State = readonly [
+  /** Differs after a restore, and between stores. */
+  epoch: number,
+  /** Invalidations up to this revision are forgotten, so everything counts as invalidated then. */
+  floor: Revision,
+  serial: number,
+  bytes: number,
+  invalidationBytes: number,
+  sweeps: number,
+]
+export type Totals = readonly [generation: number, items: number, bytes: number]
+export type Item = readonly [
+  serial: number,
+  /** The revision at which the load of the value began. */
+  loadedAt: Revision,
+  /** Of all its records. */
+  bytes: number,
+  /** In cluster time, which is safe because no backup has this space; 0 without a TTL. */
+  deadline: number,
+  name: string,
+  tags: readonly string[],
+  /** Null if the id is the key. */
+  key: string | null,
+]
+export type Invalidation = readonly [revision: Revision, serial: number]
+
+/** The space in a slice, or the local state of a node. */
+export interface Records {
+  get<T>(key: string): T | undefined
+}
+
+export const STATE = 'state'
+export const MAX_NAME_LENGTH = 64
+export const MAX_TAGS = 256
+/** An id begins with so many characters of its key. */
+export const KEPT_LENGTH = 160
+export const MAX_ID_LENGTH = KEPT_LENGTH + 64
+
+/** A key or tag as part of a record's key. Only hashed ones have the greatest length, so no other text has their id. */
+export const idOf = (text: string): string =>
+  text.length < MAX_ID_LENGTH
+    ? text
+    : text.slice(0, KEPT_LENGTH).toWellFormed() + createHash('sha256').update(text).digest('hex')
+
+/** Sorts like the number. */
+export const sortable = (number: number): string => String(number).padStart(16, '0')
+export const tagPrefix = (generation: number, tag: string): string => `t/${generation}/${tag.length}:${tag}/`
+
+/** `write` cancels one `set` whose answer was lost. */
+export const invalidationKey = (name: string, kind: 'key' | 'tag' | 'all' | 'write', id = ''): string =>
+  `i/${name}\n${kind} ${id}`
+
+/** At least what a string takes in memory, and encoded. */
+export const textBytes = (text: string): number => {
+  const bytes = Buffer.byteLength(text)
+  return 6 + (bytes === text.length ? bytes : Math.max(bytes, 2 * text.length))
+}
+
+/** At least what the memory quota counts for a record. */
+export const recordBytes = (key: string, valueBytes: number): number =>
+  112 + textBytes(key) + valueBytes + (valueBytes > 32_000 ? 200 : 0)
+
+/** The revision of the latest of these invalidations, or the floor. */
+export function latestOf(records: Records, floor: Revision, keys: readonly string[]): Revision {
+  let latest = floor
+  for (const key of keys) latest = Math.max(latest, records.get<Invalidation>(key)?.[0] ?? 0)
+  return latest
+}
+
+/** The invalidations that concern an item. */
+export const invalidationsOf = (name: string, id: string, tags: readonly string[]): string[] => [
+  invalidationKey(name, 'all'),
+  invalidationKey(name, 'key', id),
+  ...tags.map((tag) => invalidationKey(name, 'tag', tag)),
+]
+
+/** Whether one of the item's tags was invalidated, and its sweep has not reached the item yet. */
+export const awaitsSweep = (records: Records, generation: number, [serial, , , , , tags]: Item): boolean =>
+  tags.some((tag) => (records.get<number>(`s/${tagPrefix(generation, tag)}`) ?? 0) >= serial)

@@ -1,0 +1,66 @@
+/**
+ * Shares the loads of `getOrSet` among the callers of one store. A caller takes the value of a load that began after its call, or
+ * of an earlier one if its own miss shows that nothing was invalidated since that began.
+ */
+import { deserialize, serialize } from 'node:v8'
+import { type Clock, withDeadline } from '../../core/plugin.ts'
+
+/** An older load may never end, so it gets no more callers. */
+const MAX_SHARED_MS = 30_000
+/** Without the store, a caller waits so long for an earlier load to end, and shares the next one with those who came meanwhile. */
+const QUEUE_MS = 1000
+
+/** The answer of the store. `ticket` is empty if there was none. */
+export interface Miss {
+  readonly ticket: string
+  readonly changedAt?: number
+}
+
+interface Load {
+  readonly number: number
+  readonly startedMs: number
+  readonly ticket: string
+  readonly value: Promise<unknown>
+  callers: number
+}
+
+function isCurrent(load: Load, { ticket, changedAt = Infinity }: Miss): boolean {
+  const [epoch, revision] = load.ticket.split('.')
+  return ticket.startsWith(`${epoch}.`) && changedAt <= Number(revision)
+}
+
+export class SharedLoads {
+  /** The number of loads that have begun. */
+  count = 0
+  readonly #clock: Clock
+  readonly #running = new Map<string, Load>()
+
+  constructor(clock: Clock) {
+    this.#clock = clock
+  }
+
+  /** @param countAtCall `count` when the caller made its call. */
+  async share(id: string, countAtCall: number, miss: Miss, run: () => Promise<unknown>): Promise<unknown> {
+    let load = this.#running.get(id)
+    if (load !== undefined && load.number <= countAtCall && miss.ticket === '') {
+      await withDeadline(this.#clock, QUEUE_MS, Promise.allSettled([load.value]), () => undefined)
+      load = this.#running.get(id)
+    }
+    const nowMs = this.#clock.monotonicMs()
+    if (
+      load === undefined ||
+      nowMs - load.startedMs > MAX_SHARED_MS ||
+      (load.number <= countAtCall && !isCurrent(load, miss))
+    ) {
+      const number = ++this.count
+      const value = run().finally(() => {
+        if (this.#running.get(id)?.number === number) this.#running.delete(id)
+      })
+      this.#running.set(id, (load = { number, startedMs: nowMs, ticket: miss.ticket, value, callers: 0 }))
+    }
+    load.callers++
+    const value = await load.value
+    // Each caller may change its value, as after a hit. Unlike `structuredClone`, this copy keeps Buffers.
+    return --load.callers === 0 || typeof value !== 'object' ? value : deserialize(serialize(value))
+  }
+}

@@ -1,0 +1,141 @@
+/**
+ * The commands of the cache. Each carries the budget that its node has computed, so members may have different options and
+ * quotas, and still evict the same items.
+ */
+import { MAX_TTL_SECONDS } from '../../core/base/time.ts'
+import type { Revision, Slice, SliceSpace } from '../../core/plugin.ts'
+import {
+  type Item,
+  MAX_ID_LENGTH,
+  MAX_NAME_LENGTH,
+  MAX_TAGS,
+  type Totals,
+  awaitsSweep,
+  invalidationKey,
+  invalidationsOf,
+  latestOf,
+} from './records.ts'
+import { type NewItem, Table } from './table.ts'
+
+/** The moment at which the load of a value began. */
+export type Ticket = readonly [epoch: number, revision: Revision]
+
+export interface SetChange extends NewItem {
+  readonly op: 'set'
+  readonly ticket: Ticket | null
+  /** A `delete` with the same id cancels this command, if that is applied first. */
+  readonly writeId: string | null
+}
+
+export type Change =
+  | SetChange
+  | { readonly op: 'delete'; readonly name: string; readonly id: string; readonly writeId: string | null }
+  | { readonly op: 'invalidate'; readonly name: string; readonly tags: readonly string[] }
+  | { readonly op: 'clear'; readonly name: string }
+  | { readonly op: 'trim' }
+
+export type Command = readonly [budget: number, change: Change]
+
+/** `outcome`: whether an item was stored or deleted; or the ticket for another attempt of a `set` that needs more room. */
+export type Answer = readonly [outcome: boolean | Ticket, evicted: number]
+
+export const slice: Slice<Command, Answer> = {
+  version: 1,
+  applyVersion: 6,
+  apply(space, command, meta) {
+    if (!Array.isArray(command) || !isCount(command[0]) || !isChange(command[1])) return [false, 0]
+    const table = new Table(space, meta, command[0])
+    const outcome = applyChange(space, table, command[1])
+    table.makeRoom(0)
+    table.save()
+    return [outcome, table.evicted]
+  },
+}
+
+function applyChange(space: SliceSpace, table: Table, change: Change): Answer[0] {
+  switch (change.op) {
+    case 'set':
+      return set(space, table, change)
+    case 'delete': {
+      const { name, id, writeId } = change
+      table.recordInvalidation(invalidationKey(name, 'key', id))
+      if (writeId !== null) table.recordInvalidation(invalidationKey(name, 'write', writeId))
+      const found = find(space, name, id)
+      return (
+        found !== undefined &&
+        table.remove(found.ref, found.item) &&
+        !awaitsSweep(space, found.generation, found.item)
+      )
+    }
+    case 'invalidate':
+      for (const tag of change.tags) {
+        table.recordInvalidation(invalidationKey(change.name, 'tag', tag))
+        table.beginSweep(change.name, tag)
+      }
+      return true
+    case 'clear':
+      table.recordInvalidation(invalidationKey(change.name, 'all'))
+      table.beginSweep(change.name)
+      return true
+    case 'trim':
+      table.cleanUp()
+      return true
+  }
+}
+
+function set(space: SliceSpace, table: Table, change: SetChange): Answer[0] {
+  const { name, id, tags, ticket, writeId } = change
+  if (writeId !== null && space.get(invalidationKey(name, 'write', writeId)) !== undefined) return false
+  const found = find(space, name, id)
+  if (ticket !== null) {
+    const changedAt = Math.max(
+      found?.item[1] ?? 0,
+      latestOf(space, table.floor, invalidationsOf(name, id, tags)),
+    )
+    if (ticket[0] !== table.epoch || ticket[1] < changedAt || ticket[1] >= table.revision) return false
+  }
+  if (found !== undefined) table.remove(found.ref, found.item)
+  const added = table.add(change, ticket?.[1] ?? table.revision)
+  if (added === 'done') return true
+  // No item shows that the key has changed, so an earlier load could store the old value.
+  if (ticket === null) table.recordInvalidation(invalidationKey(name, 'key', id))
+  return added === 'again' && (ticket ?? [table.epoch, table.revision])
+}
+
+function find(
+  space: SliceSpace,
+  name: string,
+  id: string,
+): { generation: number; ref: string; item: Item } | undefined {
+  const generation = space.get<Totals>(`c/${name}`)?.[0]
+  if (generation === undefined) return undefined
+  const ref = `${generation}/${id}`
+  const item = space.get<Item>(`m/${ref}`)
+  return item && { generation, ref, item }
+}
+
+const isCount = (found: unknown): boolean => Number.isSafeInteger(found) && (found as number) >= 0
+const isId = (found: unknown): boolean =>
+  typeof found === 'string' && found.length <= MAX_ID_LENGTH && found.isWellFormed()
+const areTags = (found: unknown): boolean =>
+  Array.isArray(found) && found.length <= MAX_TAGS && found.every(isId)
+
+/** A slice refuses a malformed command by its answer. */
+function isChange(change: Change | undefined): boolean {
+  if (change?.op === 'trim') return true
+  if (!change || !isId(change.name) || change.name.length > MAX_NAME_LENGTH) return false
+  if (change.op === 'clear') return true
+  if (change.op === 'invalidate') return areTags(change.tags)
+  if (!isId(change.id) || (change.writeId !== null && !isId(change.writeId))) return false
+  if (change.op !== 'set') return change.op === 'delete'
+  const { key, value, valueBytes, ttlMs, tags, ticket } = change
+  return (
+    (key === null || typeof key === 'string') &&
+    (ticket === null || isCount(ticket?.[1])) &&
+    value !== undefined &&
+    isCount(valueBytes) &&
+    isCount(ttlMs) &&
+    ttlMs <= MAX_TTL_SECONDS * 1000 &&
+    areTags(tags)
+  )
+}
