@@ -1,5 +1,6 @@
 /** One replicated cache within a budget of bytes, outside the history and the backups. */
 import { type Plugin, definePlugin, optionsSchema } from '../../core/plugin.ts'
+import type { CacheContext } from './budget.ts'
 import { Items } from './items.ts'
 import { methods } from './methods.ts'
 import { operations } from './operations.ts'
@@ -30,18 +31,15 @@ export const cache: Plugin<'cache', CacheOptions> = definePlugin({
   }),
   isTransient: true,
   slice,
-  setup: (ctx, { maxBytes }) => new Items(ctx, maxBytes),
+  setup: (ctx: CacheContext, { maxBytes }: CacheOptions) => new Items(ctx, maxBytes),
   operations,
   methods,
 })
 
-declare module '../../core/plugin.ts' {
-  interface PluginRegistry {
+declare module '../../core/base/fallback-methods.ts' {
+  interface FallbackPlugins {
     cache: typeof cache
   }
-}
-
-declare module '../../core/base/fallback-methods.ts' {
   interface FallbackMethods {
     /** The cache of this name, which has 1 to 64 characters. Makes no call. */
     cache: (name: string) => Cache

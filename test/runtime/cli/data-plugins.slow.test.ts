@@ -42,6 +42,13 @@ for (const where of ['the log', 'a snapshot', 'the log after a snapshot']) {
   })
 }
 
+cliTest('init reads the directory that CONCORD_DATA_DIR names', async (t, inDirectory) => {
+  const elsewhere = await temporary(t)
+  await (await fileNode(t, elsewhere, COORDINATION)).limit('login', LIMIT)
+  const env = { CONCORD_DATA_DIR: join(elsewhere, 'data') }
+  assert.match((await inDirectory(await temporary(t))(['init'], { env })).stderr, /^Turned on coordination,/)
+})
+
 cliTest('a plugin that is unused or retired is not needed', async (t, inDirectory) => {
   const cwd = await temporary(t)
   const db = await fileNode(t, cwd, WITH_TALLY)

@@ -65,6 +65,7 @@ const pages = [
   'docs/guides/from-redis.md',
   'docs/guides/leader-election.md',
   'docs/guides/locks.md',
+  'docs/guides/cache.md',
   'docs/guides/messages.md',
   'docs/guides/rate-limits.md',
   'docs/guides/schedules.md',

@@ -1,0 +1,132 @@
+// What a cache evicts, and what it leaves to other data.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { cache as plugin } from '../../../plugins/cache/index.ts'
+import { pluginConformance, testCluster } from '../../../runtime/testing/index.ts'
+import { memoryNode } from '../../support/node.ts'
+
+const times = <T>(length: number, call: (at: number) => Promise<T>) =>
+  Promise.all(Array.from({ length }, (_, at) => call(at)))
+
+test('random calls never exceed the budget as the quota counts it, read no old value, and leave nothing behind', async () => {
+  await using cluster = await testCluster({
+    nodes: 1,
+    seed: 1,
+    config: { plugins: { cache: { maxBytes: 100_000 } } },
+  })
+  const { db } = await cluster.leader()
+  const usedBytes = async () => (await db.status()).memory.usedBytes
+  const before = await usedBytes()
+  let seed = 7
+  const below = (bound: number) => (seed = (seed * 48_271) % 2_147_483_647) % bound
+  const text = (count: number) => ['k', 'é', '語'][below(3)]!.repeat([1, 200, 900][below(3)]!) + below(count)
+  const caches = ['a', 'ü'].map((name) => ({
+    cache: db.cache(name),
+    model: new Map<string, { value: string; tags: string[] }>(),
+  }))
+  let hits = 0
+  for (let step = 0; step < 2000; step++) {
+    const { cache, model } = caches[below(2)]!
+    const [key, tags, choice] = [text(3), Array.from({ length: below(3) }, () => text(2)), below(100)]
+    if (choice < 50) {
+      const value = String(step).padEnd(below(20) === 0 ? 35_000 : below(500))
+      assert.equal(await cache.set(key, value, { tags, ttl: below(3) === 0 ? 0.1 : undefined }), true)
+      model.set(key, { value, tags })
+    } else if (choice < 55) {
+      const existed = model.delete(key)
+      assert.ok(!(await cache.delete(key)) || existed)
+    } else if (choice < 62) {
+      await cache.invalidate({ tags })
+      for (const [each, item] of model) if (item.tags.some((tag) => tags.includes(tag))) model.delete(each)
+    } else if (choice < 63) {
+      await cache.clear()
+      model.clear()
+    } else {
+      const value = await cache.get(key)
+      if (value !== undefined && ++hits) assert.equal(value, model.get(key)?.value)
+    }
+    const { bytes } = await db.caches.list()
+    assert.ok(bytes <= 100_000 && (await usedBytes()) - before <= bytes, `step ${step}`)
+  }
+  assert.ok(hits > 100)
+  for (const { cache } of caches) await cache.clear()
+  await cluster.advance(3000)
+  const left = await db.caches.list()
+  assert.deepEqual(left.caches, [])
+  assert.ok(left.bytes < 100_000 / 16 + 200)
+})
+
+test('cleared, invalidated and expired items leave before the oldest, and reads write nothing', async () => {
+  await using cluster = await testCluster({
+    nodes: 1,
+    seed: 1,
+    config: { plugins: { cache: { maxBytes: 100_000 } } },
+  })
+  const { db } = await cluster.leader()
+  const [cache, other, value] = [db.cache('a'), db.cache('b'), 'x'.repeat(22_000)]
+  await cache.set('oldest', value)
+  await cache.set('expired', value, { ttl: 0.01 })
+  await cache.set('tagged', value, { tags: ['tag'] })
+  await other.set('cleared', value)
+  await cluster.advance(20)
+  await Promise.all([
+    other.clear(),
+    cache.invalidate({ tags: ['tag'] }),
+    times(3, (at) => cache.set(`new${at}`, value)),
+  ])
+  assert.deepEqual(await cache.keys(), ['new0', 'new1', 'new2', 'oldest'])
+  const { revision } = await db.status()
+  assert.deepEqual([await cache.get('oldest'), await cache.get('expired')], [value, undefined])
+  assert.equal((await db.status()).revision, revision)
+  await cache.set('new3', value)
+  assert.deepEqual(await cache.keys(), ['new0', 'new1', 'new2', 'new3'])
+})
+
+test('a large value displaces many small ones in several commands', async (t) => {
+  const db = await memoryNode(t, { plugins: { cache: { maxBytes: 2 ** 21 } } })
+  const cache = db.cache('a')
+  await times(5000, (at) => cache.set(String(at), at))
+  assert.equal((await cache.keys()).length, (await db.caches.list()).caches[0]!.items)
+  const { revision } = await db.status()
+  assert.equal(await cache.set('large', Buffer.alloc(1_000_000)), true)
+  assert.ok((await db.status()).revision >= revision + 3)
+})
+
+test('the cache gives way to other data, and a full store fails none of its calls', async () => {
+  const config = { limits: { memoryBytes: 2 ** 22 }, plugins: { cache: { maxBytes: 2 ** 30 } } }
+  await using cluster = await testCluster({ nodes: 1, seed: 1, config })
+  const { db } = await cluster.leader()
+  const [cache, value] = [db.cache('a'), 'x'.repeat(100_000)]
+  const [stored] = await Promise.all([
+    times(400, (at) => cache.set(String(at), value)),
+    db.put('session', value),
+  ])
+  assert.deepEqual([stored[0], stored[399]], [true, false])
+  for (let at = 0; at < 400; at++) {
+    await db.put(`data/${at}`, value.slice(0, 10_000))
+    await cluster.advance(2000)
+  }
+  assert.equal(await cache.set('k', 'earlier'), true)
+  await assert.rejects(
+    times(1000, (at) => db.put(`rest/${at}`, 'x')),
+    { code: 'MEMORY_FULL' },
+  )
+  assert.equal(await cache.set('k', value), false)
+  assert.equal(await cache.getOrSet('k', () => value), value)
+  await Promise.all([cache.delete('k'), cache.invalidate({ tags: ['tag'] }), cache.clear()])
+})
+
+test('the plugin passes conformance', async () => {
+  const warnings: unknown[] = []
+  const findings = await pluginConformance(plugin, {
+    async exercise(_, db) {
+      await db.caches.set({ name: 'a', key: 'k', value: 1, ttl: 60, tags: ['tag'] })
+      await db.caches.invalidate({ name: 'a', tags: ['tag'] })
+      await db.caches.delete({ name: 'a', key: 'k' })
+      await db.caches.clear({ name: 'a' })
+    },
+    onWarning: (warning) => void warnings.push(warning),
+  })
+  assert.deepEqual([findings, warnings], [[], []])
+})

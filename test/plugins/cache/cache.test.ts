@@ -1,0 +1,141 @@
+// The calls of a cache on one node.
+
+import assert from 'node:assert/strict'
+import { type TestContext, test } from 'node:test'
+import type { Cache } from '../../../runtime/index.ts'
+import { memoryNode } from '../../support/node.ts'
+
+const opened = async (t: TestContext, maxBytes = 2 ** 23) =>
+  (await memoryNode(t, { plugins: { cache: { maxBytes } } })).cache('pages')
+
+/** A `getOrSet` whose load has begun, and ends by `finish`. */
+async function loading(cache: Cache, key = 'k') {
+  const [begun, loaded] = [Promise.withResolvers<void>(), Promise.withResolvers<unknown>()]
+  const result = cache.getOrSet(key, () => (begun.resolve(), loaded.promise), { tags: ['tag'] })
+  await begun.promise
+  return { finish: (value: unknown) => (loaded.resolve(value), result) }
+}
+
+test('any string is a key and a tag', async (t) => {
+  const cache = await opened(t)
+  const long = '😀'.repeat(5000)
+  const keys = [
+    '',
+    '\0',
+    '\ud800',
+    '\udc00',
+    '\uffffd800',
+    '__proto__',
+    'a',
+    'a/',
+    'a\nb',
+    '語'.repeat(223),
+    `x${long}1`,
+    `x${long}2`,
+  ]
+  for (const [at, key] of keys.entries()) assert.equal(await cache.set(key, at, { tags: [key] }), true)
+  assert.deepEqual((await cache.keys()).sort(), keys.toSorted())
+  assert.deepEqual(await cache.keys({ prefix: `x${long}2` }), [`x${long}2`])
+  for (const [at, key] of keys.entries()) {
+    assert.equal(await cache.get(key), at)
+    await cache.invalidate({ tags: [key] })
+    assert.equal(await cache.get(key), undefined)
+  }
+})
+
+test('a value that is too large is not cached, and the earlier one is gone', async (t) => {
+  const cache = await opened(t)
+  for (const bytes of [2 ** 20, 5 * 2 ** 20, 17 * 2 ** 20]) {
+    await cache.set('k', 'earlier')
+    assert.equal(await cache.set('k', Buffer.alloc(bytes)), false)
+    assert.equal(await cache.get('k'), undefined)
+    assert.equal((await cache.getOrSet('k', () => Buffer.alloc(bytes))).length, bytes)
+  }
+})
+
+test('concurrent calls share one load, get copies of its value, and do not cache its error', async (t) => {
+  const cache = await opened(t)
+  await assert.rejects(
+    cache.getOrSet('k', () => Promise.reject(new Error('no source'))),
+    /no source/,
+  )
+  const first = await loading(cache)
+  const others = Array.from({ length: 20 }, () => cache.getOrSet('k', () => assert.fail(), { tags: ['tag'] }))
+  await cache.delete('unrelated')
+  const value = { body: Buffer.from('page') }
+  const all = await Promise.all([first.finish(value), ...others])
+  assert.equal(new Set(all).size, 21)
+  for (const each of [...all, await cache.get('k')]) assert.deepEqual(each, value)
+})
+
+const INVALIDATIONS: Record<string, (cache: Cache) => Promise<unknown>> = {
+  delete: (cache) => cache.delete('k'),
+  invalidate: (cache) => cache.invalidate({ tags: ['tag'] }),
+  clear: (cache) => cache.clear(),
+  'a set without room': (cache) => cache.set('k', 'x'.repeat(32_700)),
+  'a delete that is forgotten since': (cache) =>
+    Promise.all(['k', ...Array(100).keys()].map((key) => cache.delete(String(key)))),
+}
+
+for (const [name, invalidate] of Object.entries(INVALIDATIONS))
+  test(`a load that began before ${name} is neither stored nor shared`, async (t) => {
+    const cache = await opened(t, 65_536)
+    const old = await loading(cache)
+    await invalidate(cache)
+    const later = await loading(cache)
+    assert.equal(await old.finish('old'), 'old')
+    assert.equal(await cache.get('k'), undefined)
+    assert.equal(await later.finish('new'), 'new')
+    assert.equal(await cache.get('k'), 'new')
+  })
+
+test('a load does not replace a value that was set meanwhile', async (t) => {
+  const cache = await opened(t)
+  const old = await loading(cache)
+  await cache.set('k', null)
+  await old.finish('old')
+  assert.equal(await cache.getOrSet('k', () => assert.fail()), null)
+})
+
+test('an aborted caller leaves the load to the others', async (t) => {
+  const cache = await opened(t)
+  const controller = new AbortController()
+  const load = () => (controller.abort(), 'value')
+  const calls = [cache.getOrSet('k', load, { signal: controller.signal }), cache.getOrSet('k', () => 'other')]
+  await assert.rejects(calls[0]!, { name: 'AbortError' })
+  assert.equal(await calls[1], 'value')
+  assert.equal(await cache.get('k'), 'value')
+})
+
+test('the tags of a read also apply to an item without them', async (t) => {
+  const cache = await opened(t)
+  await cache.set('k', 1)
+  assert.equal(await cache.get('k', { tags: ['path'] }), 1)
+  await cache.invalidate({ tags: ['path'] })
+  assert.deepEqual([await cache.get('k', { tags: ['path'] }), await cache.get('k')], [undefined, 1])
+})
+
+test('a set that arrives after the delete that gave it up is not stored', async (t) => {
+  const { caches } = await memoryNode(t, { plugins: { cache: true } })
+  const item = { name: 'pages', key: 'k', writeId: 'lost' }
+  await caches.delete(item)
+  assert.deepEqual(await caches.set({ ...item, value: 1 }), { stored: false })
+})
+
+test('bad input is named', async (t) => {
+  const db = await memoryNode(t, { plugins: { cache: true } })
+  const cache = db.cache('pages')
+  const calls: [Promise<unknown>, RegExp][] = [
+    [cache.get(7 as never), /key: found 7, expected a string/],
+    [cache.set('k', 1, 60 as never), /options: found 60/],
+    [cache.set('k', 1, { ttl: 0 }), /ttl: found 0/],
+    [cache.set('k', 1, { tag: 'a' } as never), /found "tag".*tags/],
+    [cache.set('k', 1, { tags: Array(257).fill('') }), /found 257, expected at most 256/],
+    [cache.set('k', new URL('file:///')), /URL/],
+    [cache.getOrSet('k', 1 as never), /load: found 1/],
+    [cache.getOrSet('k', () => 1, { ttl: -1 }), /ttl: found -1/],
+    [cache.invalidate({} as never), /tags: found undefined/],
+    [db.cache('a\nb').clear(), /name: .*no control character/],
+  ]
+  await Promise.all(calls.map(([call, message]) => assert.rejects(call, message)))
+})
