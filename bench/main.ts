@@ -27,6 +27,7 @@ npm run bench -- quote             only copies the figures of performance.md to 
 
 --quick          only checks that the suites work: the figures are meaningless
 --full           ops: every operation at 1, 16, 256 and 2048 callers, with 100 B, 1 KiB and 10 KiB
+--only SUITE     publish: replaces only the section of this suite
 --rounds N       default ${ROUNDS}
 --processes N    runs each suite in N processes, one after another, and prints the medians; http has at least ${SUITES['http']!.leastProcesses}
 
@@ -38,6 +39,7 @@ const { values, positionals } = parseArgs({
     help: { type: 'boolean', short: 'h', default: false },
     quick: { type: 'boolean', default: false },
     full: { type: 'boolean', default: false },
+    only: { type: 'string' },
     rounds: { type: 'string', default: String(ROUNDS) },
     processes: { type: 'string', default: '1' },
   },
@@ -47,7 +49,7 @@ const [verb, file] = positionals
 if (values.help) console.log(help())
 else if (verb === 'compare') await compare(file)
 else if (verb === 'baseline') console.log(`baseline: ${await storeBaseline(await readRun(file))}`)
-else if (verb === 'publish') console.log((await publish(await readRun(file))).join('\n'))
+else if (verb === 'publish') console.log((await publish(await readRun(file), values.only)).join('\n'))
 else if (verb === 'quote') console.log((await quote()).join('\n'))
 else await run(positionals.length === 0 ? Object.keys(SUITES) : withImplied(positionals))
 

@@ -125,6 +125,9 @@ export const TARGETS: readonly Target[] = [
   cost('C5', 'a limit', 'Redis and its client', 'limit / Redis', 1.2),
   cost('C6', 'an uncontended lock', 'Redis and its client', 'lock / Redis', 2),
   single('C7', 'a message, 64 in flight', 'CPU time', 3.5),
+  ...peers('C8', 'cache in the process', 'cache in the process', { Redis: 2 }),
+  ...peers('C8', 'cache by socket', 'cache by socket', { Redis: 0.7 }),
+  target('C9', 'cache: hits below an exact LRU', 'in points', 'cache: hits below an LRU, points', atMost(8)),
   ...peers('F1', 'PostgreSQL: put, 1 caller', `on PostgreSQL: ${PUT_ONE}`, { pg: 0.5 }),
   ...peers('F2', 'PostgreSQL: put, 64 callers', 'on PostgreSQL: put 100 B, 64 callers, fsync', {
     pg: 4,

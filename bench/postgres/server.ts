@@ -1,4 +1,4 @@
-/** A PostgreSQL server for one run, the CPU time that it uses, and nodes on it. */
+/** A PostgreSQL server for one run, the CPU time and the space that it uses, and nodes on it. */
 import { readFileSync } from 'node:fs'
 import { type Concord, open } from '../../runtime/index.ts'
 import { type PostgresServer, startPostgres } from '../../test/support/postgres.ts'
@@ -32,4 +32,13 @@ export function serverMicros({ pid }: PostgresServer): number {
     }
   }
   return micros
+}
+
+/** Bytes of Concord's tables, with their indexes. */
+export async function sizeOfTables(server: PostgresServer): Promise<number> {
+  const [row] = await server.query<{ bytes: number }>(
+    `select sum(pg_total_relation_size(oid))::float8 as bytes
+      from pg_class where relnamespace = 'concord'::regnamespace and relkind = 'r'`,
+  )
+  return row!.bytes
 }

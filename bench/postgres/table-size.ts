@@ -1,10 +1,9 @@
 /** The size of the tables while the same keys are overwritten, with the default config and PostgreSQL's defaults. */
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { PostgresServer } from '../../test/support/postgres.ts'
 import { absolute } from '../ratios.ts'
 import { fill, strings } from '../subject.ts'
 import type { Suite } from '../suite.ts'
-import { openNode, startServer } from './server.ts'
+import { openNode, sizeOfTables, startServer } from './server.ts'
 
 const MIB = 2 ** 20
 const KEYS = 1024
@@ -44,12 +43,4 @@ export const tableSize: Suite = async ({ quick }, say) => {
     peaks[3]! / peaks[1]!,
   ])
   return { measured: [], ratios: [growth], facts: Object.fromEntries(facts) }
-}
-
-async function sizeOfTables(server: PostgresServer): Promise<number> {
-  const [row] = await server.query<{ bytes: number }>(
-    `select sum(pg_total_relation_size(oid))::float8 as bytes
-      from pg_class where relnamespace = 'concord'::regnamespace and relkind = 'r'`,
-  )
-  return row!.bytes
 }

@@ -1,6 +1,6 @@
 /**
  * Writes the results of one run into the manual: the tables of performance.md, the chart of the README, the results in
- * bench/README.md, and the figures that other pages repeat. No figure of an earlier run stays.
+ * bench/README.md, and the figures that other pages repeat. No figure of an earlier run stays, unless only one suite is published.
  */
 import { writeFile } from 'node:fs/promises'
 import { type Limits, readLimits } from '../baseline.ts'
@@ -21,8 +21,9 @@ const SHOWN_TARGETS = new Set(['P4', 'P13', 'P14', 'P15', 'P16', 'P17', 'P27', '
 /** The suites of the chart, and of the figures that other pages repeat. */
 const REQUIRED = ['peers', 'busy', 'client', 'scenarios', 'setups', 'growth', 'mirrors', 'recovery']
 
-/** @returns the files that it has changed. */
-export async function publish(run: Run): Promise<readonly string[]> {
+/** @param only the one suite to publish. @returns the files that it has changed. */
+export async function publish(run: Run, only?: string): Promise<readonly string[]> {
+  if (only !== undefined) return rewrite((pages) => withSuite(pages, run, only))
   const limits = await readLimits()
   return rewrite((pages) => withRun(pages, run, limits))
 }
@@ -44,7 +45,7 @@ async function rewrite(change: (pages: Pages) => Pages): Promise<readonly string
  * @throws if the run is quick, or lacks one of `REQUIRED`.
  */
 export function withRun(pages: Pages, run: Run, limits: Limits): Pages {
-  if (run.settings.quick) throw new Error('a quick run has no meaningful figures, and cannot be published')
+  refuseQuick(run)
   const missing = REQUIRED.filter((name) => !(name in run.suites))
   if (missing.length > 0)
     throw new Error(`the run lacks ${missing.join(', ')}: expected a run of at least ${REQUIRED.join(', ')}`)
@@ -60,6 +61,27 @@ export function withRun(pages: Pages, run: Run, limits: Limits): Pages {
   replace(PERFORMANCE, 'results', resultTable(run))
   replace(METHOD, 'limits', limitTable(run, limits))
   return withQuotes(files.set(CHART, chartOfRun(run)))
+}
+
+/**
+ * The pages with the section of one suite replaced, which then names its own run.
+ * @throws if the run is quick or lacks the suite, or if the suite has no section or is one of `REQUIRED`.
+ */
+export function withSuite(pages: Pages, run: Run, name: string): Pages {
+  refuseQuick(run)
+  const allowed = Object.keys(SUITE_TABLES).filter((each) => !REQUIRED.includes(each))
+  if (!allowed.includes(name)) throw new Error(`--only: found ${name}, expected one of ${allowed.join(', ')}`)
+  const suite = run.suites[name]
+  if (suite === undefined || !hasFigures(suite))
+    throw new Error(`the run lacks ${name}: expected one of "npm run bench -- ${name}"`)
+  const text = `${SUITE_TABLES[name]!(suite)}\n\n${describeRun(run)}`
+  return withQuotes(
+    new Map(pages).set(PERFORMANCE, withSection(PERFORMANCE, pages.get(PERFORMANCE)!, name, text)),
+  )
+}
+
+function refuseQuick({ settings }: Run): void {
+  if (settings.quick) throw new Error('a quick run has no meaningful figures, and cannot be published')
 }
 
 const hasFigures = ({ measured, ratios, facts = {} }: SuiteResult): boolean =>

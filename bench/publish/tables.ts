@@ -25,6 +25,7 @@ export const SUITE_TABLES: Readonly<Record<string, (suite: SuiteResult) => strin
   growth: sizeTables,
   mirrors: sizeTables,
   postgres: (suite) => `${comparisonTable(comparisonsOf(suite, ON_POSTGRES))}\n\n${sizeTables(suite)}`,
+  cache: (suite) => `${cacheTable(suite)}\n\n${sizeTables(suite)}`,
   events: eventsTable,
   plugins: pluginsTable,
   indexes: indexesTable,
@@ -91,6 +92,16 @@ function sizeTables({ measured, facts = {} }: SuiteResult): string {
     return markdown([unit, ...sizes], rows)
   })
   return tables.join('\n\n')
+}
+
+function cacheTable({ measured, ratios }: SuiteResult): string {
+  const peers = [...new Set(ratios.filter(({ absolute }) => absolute !== true).map(({ against }) => against))]
+  const rows = measured.map(({ id, operationsPerSecond }) => [
+    id,
+    rounded(operationsPerSecond.median),
+    ...peers.map((peer) => ratios.find((each) => each.id === `${id} / ${peer}`)?.ratio.toFixed(2) ?? ''),
+  ])
+  return markdown(['', 'calls per second', ...peers.map((peer) => `relative to ${peer}`)], rows)
 }
 
 function eventsTable(suite: SuiteResult): string {

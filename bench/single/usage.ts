@@ -27,6 +27,9 @@ export function usedBy(pids: readonly number[]): Used {
 export const writesBy = (pids: readonly number[]): number =>
   pids.reduce((sum, pid) => sum + numberIn(`/proc/${pid}/io`, 'syscw'), 0)
 
+/** Bytes that the process has sent to disks. */
+export const bytesWrittenBy = (pid: number): number => numberIn(`/proc/${pid}/io`, 'write_bytes')
+
 export const residentBytes = (pid: number): number => numberIn(`/proc/${pid}/status`, 'VmRSS') * 1024
 
 const numberIn = (file: string, field: string): number =>

@@ -61,6 +61,11 @@ export const SUITES: Readonly<Record<string, ListedSuite>> = {
     about: 'publish and subscribe, beside PUBLISH of Redis; builds dist/',
     load: async () => (await import('./messages.ts')).messagesSuite,
   },
+  cache: {
+    about:
+      'the plugin cache beside Redis and an exact LRU; what it writes to the disk and to PostgreSQL; builds dist/',
+    load: async () => (await import('./cache.ts')).cacheSuite,
+  },
   query: { about: 'pages by prefix and by index', load: async () => (await import('./query.ts')).querySuite },
   indexes: {
     about: 'what indexes cost a put',

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { BY_SOCKET, ON_POSTGRES, SETUPS, THROUGHPUT } from '../../../bench/publish/comparisons.ts'
-import { withRun } from '../../../bench/publish/publish.ts'
+import { withRun, withSuite } from '../../../bench/publish/publish.ts'
 import { PERFORMANCE, readPages, withQuotes } from '../../../bench/publish/quotes.ts'
 import type { Run } from '../../../bench/report.ts'
 import { resultOf } from '../../../bench/single/rounds.ts'
@@ -129,6 +129,15 @@ test('performance.md gets one run, and keeps no figure of a suite that the run l
   for (const name of ['single', 'overhead'])
     assert.match(page, new RegExp(`<!-- bench: ${name} -->\\s+Not part of this run;.*\\s+<!-- /bench -->`))
   assert.doesNotMatch(page, /^\| CPU time of an HTTP GET/m)
+})
+
+test('publishing one suite changes only its section, which names the run', () => {
+  const section = /<!-- bench: messages -->.*?<!-- \/bench -->/s
+  const page = withSuite(pages, run, 'messages').get(PERFORMANCE)!
+  assert.match(section.exec(page)![0], /\| 30 \| 10 \| 3 \|\s+The run: commit abcd1234/)
+  assert.equal(page.replace(section, ''), pages.get(PERFORMANCE)!.replace(section, ''))
+  assert.throws(() => withSuite(pages, run, 'overhead'), /the run lacks overhead/)
+  assert.throws(() => withSuite(pages, run, 'peers'), /--only: found peers, expected one of single/)
 })
 
 test('a run without the suites of the chart and of the repeated figures is refused', () => {
