@@ -47,6 +47,8 @@ export default defineConfig({
     // 'event-stream': true,
     // db.lock(), db.elect(), db.schedule(), db.limit(), db.register(): locks, elections, jobs, rate limits, services.
     coordination: false,
+    // db.cache(): a cache with tags, which evicts to stay within { maxBytes }.
+    cache: false,
     // db.query(): find keys by their values, with indexes.
     query: false,
     // Stores large values compressed: { algorithm: 'zstd', threshold: 1024 }.

@@ -167,13 +167,22 @@ function formatted(file: string, text: string): string {
 /** For editors: includes `use`, `plugins` and `env`, which Concord validates in code. */
 function editorSchema(plugins: ReadonlyMap<string, Schema>): Json {
   const { $schema, title: _, ...base } = core
-  const pluginsProperty = (suffix: string) => ({
+  const pluginsProperty = (
+    suffix: string,
+    isReplaced = (name: string) => builtins[name]?.isReplaceable === true,
+  ) => ({
     type: 'object',
     description: 'Which plugins are on (true, or their options) and off (false), by name.',
     properties: Object.fromEntries(
       [...plugins.keys()].map((name) => [
         name,
-        { anyOf: [{ type: 'boolean' }, { $ref: `#/$defs/plugin.${name}${suffix}` }] },
+        {
+          anyOf: [
+            { type: 'boolean' },
+            { $ref: `#/$defs/plugin.${name}${suffix}` },
+            ...(isReplaced(name) ? [{ type: 'object' }] : []),
+          ],
+        },
       ]),
     ),
     additionalProperties: { type: ['boolean', 'object'] },
@@ -201,6 +210,11 @@ function editorSchema(plugins: ReadonlyMap<string, Schema>): Json {
         additionalProperties: { $ref: '#/$defs/section' },
       },
     },
+    // Without `use`, no plugin of the application can have the name of a built-in one.
+    anyOf: [
+      { properties: { plugins: pluginsProperty('', () => false) } },
+      { properties: { use: true }, required: ['use'] },
+    ],
     $defs: {
       section: { type: 'object', additionalProperties: false, properties: section },
       ...Object.fromEntries(

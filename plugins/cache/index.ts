@@ -42,7 +42,7 @@ declare module '../../core/base/fallback-methods.ts' {
   }
   interface FallbackMethods {
     /** The cache of this name, which has 1 to 64 characters. Makes no call. */
-    cache: (name: string) => Cache
+    cache(name: string): Cache
     caches: CacheOperations
   }
 }

@@ -67,6 +67,7 @@ const PLUGINS: readonly { name: string; pages: string; service?: string }[] = [
     pages:
       '[locks](guides/locks.md), [elections](guides/leader-election.md), [schedules](guides/schedules.md), [rate limits](guides/rate-limits.md) and [service discovery](guides/service-discovery.md)',
   },
+  { name: 'cache', pages: '[the cache](guides/cache.md)' },
   { name: 'query', pages: '[queries](query.md)', service: 'QueryService' },
   { name: 'auth', pages: '[tokens and roles](auth.md)', service: 'AuthService' },
   { name: 'backup', pages: '[backups](backup.md)' },

@@ -145,7 +145,10 @@ describe('the recorded changes of an entry', () => {
       for (const entry of log.entries) apply(machine, entry, false, recorder)
       const reader = new RecordedReader(Buffer.from(recorder.writer.take()))
       const { changes } = log.entries.map(() => reader.next()).at(-1)!
-      assert.deepEqual(changes.map(({ value }) => value), [...sizes.keys()])
+      assert.deepEqual(
+        changes.map(({ value }) => value),
+        [...sizes.keys()],
+      )
       return changes.map((change) => change.previousBytes && (change.previous as string).length)
     }
     assert.deepEqual(keptWithin(30_000), sizes)

@@ -34,8 +34,14 @@ test('deleting more than 64 MiB at once costs only the previous values of these 
   await db.put('end', 1)
 
   assert.equal((await unrelated).flatMap(({ changes }) => changes)[0]!.previous, 'on')
-  assert.partialDeepStrictEqual((await db.history({ key: 'flag' })).changes, [{ type: 'delete' }, { value: 'on' }])
-  assert.deepEqual(short(await untilEnd(db, { after })).slice(0, -2), keys.map((key) => `${after + 1} delete ${key}`))
+  assert.partialDeepStrictEqual((await db.history({ key: 'flag' })).changes, [
+    { type: 'delete' },
+    { value: 'on' },
+  ])
+  assert.deepEqual(
+    short(await untilEnd(db, { after })).slice(0, -2),
+    keys.map((key) => `${after + 1} delete ${key}`),
+  )
   await assert.rejects(untilEnd(db, { after, previous: true }), {
     code: 'COMPACTED',
     details: { field: 'previous', after, oldest: after + 1 },

@@ -116,7 +116,9 @@ test('the schema for editors and Concord accept and refuse the same configs', as
     { cluster: { members: { n1: 'h:1' } } },
     { plugins: { http: 5 } },
     { use: 'x' },
+    { plugins: { cache: { colour: 'red' } } },
   ]
+  assert.ok(validate({ use: ['./cache.js'], plugins: { cache: { colour: 'red' } } }))
   for (const config of wrong) {
     assert.ok(!validate(config), JSON.stringify(config))
     assert.ok(lines(await failure('CONFIG_INVALID', resolveConfig(config))).length > 0)

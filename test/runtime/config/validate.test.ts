@@ -114,7 +114,7 @@ describe('single options', () => {
     [{ plugins: { watch: true } }, 'plugins.watch: no plugin named "watch". Did you mean "event-stream"?'],
     [
       { plugins: { colour: true } },
-      'plugins.colour: no plugin named "colour". Expected audit-log, auth, autopilot, backup, compression, console, coordination, event-stream, http, otel, prometheus or query. A plugin that is not built in is listed in `use`.',
+      'plugins.colour: no plugin named "colour". Expected audit-log, auth, autopilot, backup, cache, compression, console, coordination, event-stream, http, otel, prometheus or query. A plugin that is not built in is listed in `use`.',
     ],
     [{ log: () => ({}) }, 'log: expected object, found a function.'],
     [{ storage: { dir: '' } }, 'storage.dir: expected at least 1 character, found 0'],

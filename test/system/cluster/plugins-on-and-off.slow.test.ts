@@ -49,6 +49,12 @@ const USAGES: Readonly<Record<string, Usage>> = {
       assert.equal((await db.backup.list()).length, round)
     },
   },
+  cache: {
+    use: async (db, round) => {
+      await db.cache('pages').set('a', round)
+      assert.equal(await db.cache('pages').get('a'), round)
+    },
+  },
   compression: {
     use: async (db) => {
       await db.put('compressed', TEXT)

@@ -1,5 +1,6 @@
 /** All tests of the contract that a surface can run. */
 import { argumentTests } from './arguments.ts'
+import { cacheTests } from './caches.ts'
 import { errorTests } from './errors.ts'
 import { guardTests } from './guards.ts'
 import { historyTests } from './history.ts'
@@ -21,6 +22,7 @@ export function contractTests(subject: Subject, surface: Surface): void {
   if (surface.api === 'full') lockTests(subject)
   if (surface.api === 'full') rateLimitTests(subject)
   if (surface.api === 'full') argumentTests(subject)
+  if (surface.api === 'full') cacheTests(subject)
   valueTests(subject, surface)
   optionTests(subject, surface)
   guardTests(subject, surface)

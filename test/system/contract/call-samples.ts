@@ -48,6 +48,19 @@ async function backup(db: Store): Promise<{ name: string }> {
   return { name: (await backups.get(db)!).name }
 }
 
+/** The name of a cache that has the key `a`, with the tag `t`. */
+async function cache(db: Store, name: string): Promise<string> {
+  await db.cache(name).set('a', 1, { tags: ['t'] })
+  return name
+}
+
+const onCache =
+  (input: object = {}): Arguments =>
+  async (db, id) => [{ name: await cache(db, id), ...input }]
+const onHandle =
+  (...given: unknown[]): Arguments =>
+  async (db, id) => [await cache(db, id), ...given]
+
 let publishers = 0
 
 const ARGUMENTS: Readonly<Record<string, Arguments>> = {
@@ -96,6 +109,23 @@ const ARGUMENTS: Readonly<Record<string, Arguments>> = {
   'backup.upload': async (db, id) => [
     { name: `${id}-${(await backup(db)).name}`, at: 0, bytes: new Uint8Array(8) },
   ],
+
+  'caches.get': onCache({ key: 'a' }),
+  'caches.keys': onCache(),
+  'caches.list': none,
+  'caches.begin': onCache(),
+  'caches.set': onCache({ key: 'a', value: 2 }),
+  'caches.delete': onCache({ key: 'a' }),
+  'caches.invalidate': onCache({ tags: ['t'] }),
+  'caches.clear': onCache(),
+  'cache().get': onHandle('a'),
+  'cache().set': onHandle('a', 2),
+  'cache().getOrSet': onHandle('b', () => 2),
+  'cache().lookup': onHandle('a'),
+  'cache().delete': onHandle('a'),
+  'cache().invalidate': onHandle({ tags: ['t'] }),
+  'cache().clear': onHandle(),
+  'cache().keys': onHandle(),
 
   'console.keys': none,
 
@@ -172,13 +202,23 @@ const LIVE_METHODS = [
   'mirror',
   'subscribe',
 ]
-/** The runner of a schedule writes its record in the background, for as long as it lives. */
-const UNORDERED_METHODS = ['schedule', 'schedules.runAndWait']
+/** The runner of a schedule writes its record in the background, for as long as it lives. `getOrSet` writes after its load. */
+const UNORDERED_METHODS = ['schedule', 'schedules.runAndWait', 'cache().getOrSet']
 
 /** These store data of the application, which a full store refuses. */
 export const ADD_DATA = ['revert', 'indexes.create', 'indexes.rebuild']
 
 let lastId = 0
+
+/** A method that returns a handle has a sample for each function of it, such as `cache().get`. */
+const sampleNamesOf = (plugin: string, method: string): string[] =>
+  builtins[plugin]!.methods?.handles?.[method]?.map((call) => `${method}().${call}`) ?? [method]
+
+function callSample(db: Store, name: string, given: readonly unknown[]): unknown {
+  const [method, call] = name.split('().') as [string, string?]
+  if (call === undefined) return callByName(db, method, given)
+  return Object(callByName(db, method, given.slice(0, 1)))[call](...given.slice(1))
+}
 
 function sampleOf(declared: Omit<CallSample, 'prepare'>, isStream = false): CallSample {
   const { name } = declared
@@ -189,7 +229,7 @@ function sampleOf(declared: Omit<CallSample, 'prepare'>, isStream = false): Call
     async prepare(db) {
       const given = await argumentsOf(db, `sample-${++lastId}-x`)
       return async () => {
-        const result: unknown = callByName(db, name, given)
+        const result = callSample(db, name, given)
         if (!isStream) return result
         for await (const _ of result as AsyncIterable<unknown>) break
         return undefined
@@ -204,18 +244,20 @@ export async function builtinSamples(): Promise<CallSample[]> {
   const definitions = modules.map(
     (module) => Object.values(module).find((one) => Object(one).apiVersion === 1) as AnyDefinition,
   )
-  return definitions.flatMap(({ operations = {}, methods = {} }) => [
+  return definitions.flatMap(({ name: plugin, operations = {}, methods = {} }) => [
     ...Object.entries(operations).map(([name, operation]) => {
       const { stream = false, effect, timeoutMs } = operation
       const kind = stream || (effect === 'read' && timeoutMs !== undefined) ? 'live' : 'operation'
       return sampleOf({ name, kind, isOrdered: !stream && takesTurn(operation) }, stream)
     }),
-    ...Object.keys(methods).map((name) =>
-      sampleOf({
-        name,
-        kind: LIVE_METHODS.includes(name) ? 'live' : 'method',
-        isOrdered: !UNORDERED_METHODS.includes(name),
-      }),
-    ),
+    ...Object.keys(methods)
+      .flatMap((method) => sampleNamesOf(plugin, method))
+      .map((name) =>
+        sampleOf({
+          name,
+          kind: LIVE_METHODS.includes(name) ? 'live' : 'method',
+          isOrdered: !UNORDERED_METHODS.includes(name),
+        }),
+      ),
   ])
 }

@@ -48,7 +48,7 @@ interface Subject {
 async function start(t: TestContext): Promise<Subject> {
   const dir = await temporary(t)
   const lines: string[] = []
-  const on = ['audit-log', 'backup', 'careless', 'console', 'coordination', 'event-stream', 'query']
+  const on = ['audit-log', 'backup', 'cache', 'careless', 'console', 'coordination', 'event-stream', 'query']
   const node = await open({
     storage: { dir, fsync: 'never' },
     log: { logger: pino({ level: 'trace' }, { write: (line) => void lines.push(line) }) },

@@ -49,6 +49,7 @@ async function subjectOf(t: TestContext, kind: StoreKind, limits: Config['limits
       'audit-log': { dir: join(root, folder, 'audit') },
       auth: { bootstrapToken: TOKEN },
       backup: { dir: join(root, folder, 'backups') },
+      cache: true,
       console: true,
       coordination: true,
       'event-stream': true,

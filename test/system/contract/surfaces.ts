@@ -152,6 +152,7 @@ export function onEverySurface(
         endings.push(() => rm(dir, { recursive: true, force: true }))
         const plugins = {
           auth: true,
+          cache: true,
           compression: true,
           coordination: true,
           query: true,

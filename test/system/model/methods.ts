@@ -21,7 +21,12 @@ export const EXCLUDED: Readonly<Record<string, readonly string[]>> = {
   '`schedules.run` calls it': ['schedules.runAndWait'],
   '`register` calls it': ['serviceInstances.renew'],
   'they are the steps of `lock`': ['locks.enqueue', 'locks.wait', 'locks.renew', 'locks.release'],
-  'they change no key; test/system/contract has them on each kind of store': ['publish', 'subscribe'],
+  'they change no key; test/system/contract has them on each kind of store': [
+    'publish',
+    'subscribe',
+    'cache',
+    'caches.*',
+  ],
   '`publish` and `subscribe` call them, or HTTP and the command line do': ['pubsub.*'],
   'it calls `limits.count`': ['limits.add'],
   '`limit` and `resetLimit` call them': ['limits.take', 'limits.reset'],

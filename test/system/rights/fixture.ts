@@ -102,6 +102,7 @@ export async function fill(db: Store, keys = 10): Promise<Fixture> {
   const { name } = await db.backup.create()
   // Written after the backup, so that a restore shows.
   const [written] = await db.putMany(['app/k', 'app/n'].map((key) => ({ key, value: 1 })))
+  await db.cache('app/pages').set('a', 1, { tags: ['t'] })
   // A reset that finds no counter writes nothing.
   await db.limit('app/counted', { limit: 1, window: 86_400 })
   // Nor does the end of a pause without a pause, or the renewal of a run without its key.
@@ -125,6 +126,7 @@ export async function stateOf(db: Store): Promise<unknown> {
     entries,
     tokens: tokens.map(({ id, roles, grants }) => ({ id, roles, grants })),
     roles: (await db.roles.list()).filter(({ name }) => !name.startsWith(CALLER)),
+    cached: await db.cache('app/pages').get('a'),
     indexes: await db.indexes.list(),
     backups: (await db.backup.list()).map(({ name }) => name),
   }

@@ -44,6 +44,8 @@ const ON_LOCK = on('read', 'write', 'delete').map((access) => ({ ...access, pref
 const ON_SCHEDULE = on('read', 'delete').map((access) => ({ ...access, prefix: 'schedules/app/job/' }))
 const onRecord = (name: string): Access[] =>
   on('read', 'write').map((access) => ({ ...access, prefix: `schedules/${name}/` }))
+const onCache = (permission: Permission, input: object = {}): Example =>
+  example([{ permission, prefix: 'cache/app/pages' }], { name: 'app/pages', ...input })
 const SELECTION = { prefix: 'app/', where: { path: 'group', eq: 'a' } }
 
 /** By the name of the operation. Further examples of one operation follow the first in a list. */
@@ -120,6 +122,15 @@ const EXAMPLES: Readonly<Record<string, Example | readonly Example[]>> = {
   'pubsub.position': example(on('read'), { channel: CHANNEL }),
   'pubsub.subscribe': example(on('read'), { prefix: 'app/' }),
   'pubsub.receive': example(on('read'), { channels: [CHANNEL], prefixes: ['app/rooms/'] }),
+
+  'caches.get': onCache('read', { key: 'a' }),
+  'caches.keys': onCache('read'),
+  'caches.list': example([]),
+  'caches.begin': onCache('write'),
+  'caches.set': onCache('write', { key: 'a', value: 2 }),
+  'caches.delete': onCache('write', { key: 'a' }),
+  'caches.invalidate': onCache('write', { tags: ['t'] }),
+  'caches.clear': onCache('write'),
 
   'console.keys': [example(on('read'), {}), example(on('read'), { search: '1' })],
 

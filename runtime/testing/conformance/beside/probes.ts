@@ -42,6 +42,8 @@ export const BUILTINS: Readonly<Record<string, Builtin>> = {
   http: { options: () => ({ port: 0, docs: false }), probe: probeHttp },
   // It sees no keys or values.
   autopilot: {},
+  // Its items are in its own space, which no tap sees.
+  cache: {},
   // Its page shows what the routes of `http` return.
   console: {},
   'audit-log': { options: (dir) => ({ dir: join(dir, 'audit') }), probe: probeAuditLog },

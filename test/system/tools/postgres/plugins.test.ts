@@ -11,6 +11,7 @@ import { after, before, describe, test } from 'node:test'
 import { type Config, type ConcordError, open, type Store } from '../../../../runtime/index.ts'
 import { bans } from '../../../support/fixtures/operations/bans.ts'
 import { until } from '../../../support/until.ts'
+import { checkCache } from '../../contract/caches.ts'
 import { changesOf, listOf } from '../../contract/reads.ts'
 import { type Fleet, inTurn, routesToServer, startFleet, TOKEN } from './fleet.ts'
 
@@ -44,6 +45,7 @@ for (const route of routesToServer()) {
         plugins: {
           'audit-log': { dir: join(dir, `audit-${id}`), plainKeys: true },
           backup: { dir: join(dir, 'backups') },
+          cache: true,
           compression: true,
           coordination: true,
           'event-stream': true,
@@ -149,6 +151,8 @@ for (const route of routesToServer()) {
       const counts = await times(3, () => any.count({ prefix: 'user/', where: { path: 'email', eq: 'ada' } }))
       assert.deepEqual(counts, [1, 1, 1])
     })
+
+    test('cache: all processes have the same items', () => checkCache(a, b))
 
     test('coordination: a lock protects a read and a write, and its tokens rise', async () => {
       const tokens: number[] = []

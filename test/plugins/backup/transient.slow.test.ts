@@ -112,6 +112,17 @@ for (const prefix of ['', 'key/']) {
   })
 }
 
+test('a restore of all keys needs no memory for a copy of the space', async (t) => {
+  // The process can hold no more than the quota.
+  t.mock.method(process, 'constrainedMemory', () => 4096 * KiB)
+  const db = await memoryNode(t, configOf({ dir: await temporary(t) }, transient))
+  await db.put('a', 'x'.repeat(200 * KiB))
+  await db.plugin(transient).put('a', 'x'.repeat(500 * KiB))
+  const { name } = await db.backup.create()
+  await assert.rejects(db.backup.restore({ name, prefix: 'a' }), { code: 'MEMORY_FULL' })
+  assert.equal((await db.backup.restore({ name })).restored, 1)
+})
+
 test('a slice with `change` cannot be transient', () => {
   const slice = { version: 1, apply: () => undefined, change: () => undefined }
   assert.throws(
