@@ -52,6 +52,16 @@ const isWrite = ({ access, operation, isDryRun }: CallRequest, adminChanges: Rea
 const isPoll = ({ caller, actor, operation, code }: TelemetryEvents['call.finished']): boolean =>
   caller === 'plugin' && actor === undefined && code === 'OK' && /^(?:cluster\.)?status$/.test(operation)
 
+const ITEM_OPERATIONS = ['get', 'keys', 'begin', 'set', 'delete', 'invalidate'].map(
+  (name) => `caches.${name}`,
+)
+
+/** The operations of the built-in plugin `cache` on items. A plugin of that name that lacks one of them is a user's. */
+function itemOperationsOf(ctx: Context): readonly string[] {
+  const names = new Set(ctx.operations.flatMap(({ name, plugin }) => (plugin === 'cache' ? name : [])))
+  return ITEM_OPERATIONS.every((name) => names.has(name)) ? ITEM_OPERATIONS : []
+}
+
 /** The plugin. A config enables it by its name, as `plugins['audit-log']`; applications need not import it. */
 export const auditLog = definePlugin({
   name: 'audit-log',
@@ -74,15 +84,18 @@ export const auditLog = definePlugin({
     }
     const guard = ctx.node.isSimulated === true ? undefined : new DirectoryGuard(ctx, dir)
     await guard?.open(config.deadlineMs)
+    const unlogged = new Set(config.cacheItems ? [] : itemOperationsOf(ctx))
+    const isLogged = (call: TelemetryEvents['call.finished']): boolean =>
+      !isPoll(call) && !(call.code === 'OK' && unlogged.has(call.operation))
     const catchUp = ctx.telemetry.onLater('call.finished', (call) => {
-      if (!mayHaveTrace(call) && !isPoll(call)) log.recorder.finished(call)
+      if (!mayHaveTrace(call) && isLogged(call)) log.recorder.finished(call)
     })
     const log = new AuditLog(ctx, config, guard?.path ?? dir, guard, catchUp)
     ctx.telemetry.on('call.finished', (call) => {
       if (!mayHaveTrace(call)) return
       catchUp()
       if (call.isRefused === true && !log.refusedLimits.admit()) return
-      if (!isPoll(call)) log.recorder.finished(call)
+      if (isLogged(call)) log.recorder.finished(call)
     })
     ctx.telemetry.on('request.refused', (request) => log.refusedRequests.add(request))
     ctx.telemetry.on('members.change', (members) => log.membersChanged(members))

@@ -15,6 +15,8 @@ export interface AuditOptions {
   readonly reads?: number | undefined
   /** Logs each message of `publish`, with its channel as the key. Refused ones are always logged. Default false. */
   readonly messages?: boolean | undefined
+  /** Logs successful calls on the items of caches like other reads and writes. `clear` and refusals are always logged. Default false. */
+  readonly cacheItems?: boolean | undefined
   /** Writes keys, and the users of manual entries, in plain text instead of as pseudonyms. Default false. */
   readonly plainKeys?: boolean | undefined
   /** The key that signs the entries. Default: none, and plain hashes, which an attacker can recompute. */
@@ -42,6 +44,7 @@ export interface AuditConfig {
   readonly retentionDays: number
   readonly reads: number
   readonly messages: boolean
+  readonly cacheItems: boolean
   readonly plainKeys: boolean
   readonly key?: string | undefined
   readonly oldKeys: readonly string[]
@@ -94,6 +97,12 @@ export const options = optionsSchema<AuditOptions, AuditConfig>({
       type: 'boolean',
       description:
         'Logs each message of `publish`, with its channel as the key. Refused ones are always logged.',
+      default: false,
+    },
+    cacheItems: {
+      type: 'boolean',
+      description:
+        'Logs successful calls on the items of caches like other reads and writes. `clear` and refusals are always logged.',
       default: false,
     },
     plainKeys: {

@@ -135,6 +135,27 @@ export const whoIsUsingIt: readonly Panel[] = [
       failed: times('concord_txn_conflicts_total'),
     },
   },
+  {
+    title: 'Cache reads',
+    description: 'Hits and misses on all nodes, by cache. Empty without the plugin `cache`.',
+    queries: {
+      'hits: {{cache}}': rate('concord_cache_hits_total', 'cache'),
+      'misses: {{cache}}': rate('concord_cache_misses_total', 'cache'),
+    },
+    unit: 'ops',
+  },
+  {
+    title: 'Cache size',
+    description: 'All caches together. The budget shrinks when other data needs the memory.',
+    queries: { size: fact('concord_cache_size_bytes'), budget: fact('concord_cache_budget_bytes') },
+    unit: 'bytes',
+  },
+  {
+    title: 'Cache evictions',
+    description: 'Items that were removed to make room. If misses rise with them, raise `maxBytes`.',
+    queries: { evictions: rate('concord_cache_evictions_total') },
+    unit: 'ops',
+  },
 ]
 
 const lastBackup = `max_over_time(${of('concord_backup_last_success_timestamp_seconds')}[7d])`

@@ -3,6 +3,7 @@ import { type ComponentType, render, type VNode } from 'preact'
 import { useEffect } from 'preact/hooks'
 import { AuditView } from './audit.tsx'
 import { BackupsView } from './backups.tsx'
+import { CachesView } from './caches.tsx'
 import { alarmOf } from './cluster/health.ts'
 import { ClusterView } from './cluster/view.tsx'
 import { KeysView } from './keys/view.tsx'
@@ -27,6 +28,7 @@ const VIEWS: readonly { readonly id: string; readonly title: string; readonly Vi
   { id: 'locks', title: 'Locks', View: LocksView },
   { id: 'schedules', title: 'Schedules', View: SchedulesView },
   { id: 'limits', title: 'Rate limits', View: LimitsView },
+  { id: 'caches', title: 'Caches', View: CachesView },
   { id: 'tokens', title: 'Tokens', View: TokensView },
   { id: 'backups', title: 'Backups', View: BackupsView },
   { id: 'audit', title: 'Audit', View: AuditView },

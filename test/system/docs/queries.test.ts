@@ -110,6 +110,7 @@ test('no query selects a bucket or a quantile by one of these spellings', () => 
 async function ofPlugins(t: TestContext): Promise<(readonly [string, Set<string>])[]> {
   const plugins = {
     coordination: true,
+    cache: true,
     autopilot: true,
     backup: { place: memoryPlace, afterChangeMs: 1000 },
     prometheus: { listen: false },
@@ -124,9 +125,12 @@ async function ofPlugins(t: TestContext): Promise<(readonly [string, Set<string>
   await cluster.advance(2000)
   await open()
   await cluster.advance(2000)
+  for (let n = 0; n < 2; n++) await cluster.settle(db.cache('pages').getOrSet('home', () => n))
   const text = await db.plugin('prometheus').text()
   return [
-    ...text.matchAll(/^(concord_(?:coordination|autopilot|backup_(?:closing|forked|unsaved))\w*)(\S*)/gm),
+    ...text.matchAll(
+      /^(concord_(?:cache|coordination|autopilot|backup_(?:closing|forked|unsaved))\w*)(\S*)/gm,
+    ),
   ].map(([, name, labels]) => [name!, new Set(labels!.match(/\w+(?==")/g))])
 }
 

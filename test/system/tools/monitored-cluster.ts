@@ -43,6 +43,7 @@ export async function monitoredCluster(t: TestContext): Promise<readonly Monitor
       query: true,
       autopilot: true,
       coordination: true,
+      cache: true,
       // Only a place outside the data directory gets a last backup, and the metrics about it.
       backup: { dir: 'backups', schedule: '0 0 1 1 *', afterChangeMs: 60_000 },
       'audit-log': { deadlineMs: TIMEOUT_MS },

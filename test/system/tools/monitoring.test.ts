@@ -59,6 +59,8 @@ async function use({ name, db }: MonitoredNode, round: number): Promise<void> {
   await db.put(key, round)
   for (const consistency of ['leader', 'strong', 'eventual'] as const) await db.get(key, { consistency })
   await db.delete(`${name}/${round - 1}`)
+  await db.cache('pages').getOrSet(key, () => round)
+  await db.cache('pages').get(key)
   await assert.rejects(db.cluster.removeMember('nobody'))
 }
 

@@ -1,4 +1,4 @@
-// The console's views of locks, services, schedules, rate limits, tokens, backups and the audit log: in Chromium, below a path behind nginx.
+// The console's views of locks, services, schedules, rate limits, caches, tokens, backups and the audit log: in Chromium, below a path behind nginx.
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
@@ -27,7 +27,7 @@ const goTo = (page: Page, name: string): Promise<void> =>
 
 test('the console behind nginx', MANY_SUBTESTS, async (suite) => {
   const dir = await temporary(suite)
-  const plugins = { coordination: true, backup: { dir }, 'audit-log': AUDIT_LOG }
+  const plugins = { coordination: true, cache: true, backup: { dir }, 'audit-log': AUDIT_LOG }
   const [cluster, open] = await Promise.all([consoleCluster(suite, { plugins }), consoleBrowser(suite)])
   const { db, nodes } = cluster
   const url = await belowPath(suite, cluster.url)
@@ -216,6 +216,33 @@ test('the console behind nginx', MANY_SUBTESTS, async (suite) => {
     await own.getByRole('searchbox').fill('ip/')
     await shows(own.getByRole('alert'), 'only those that begin with "login/".')
     assert.deepEqual(refused, [])
+  })
+
+  await suite.test('caches are listed, and a token that may write one clears it', async (t) => {
+    await goTo(page, 'Caches')
+    await shows(main, 'No caches.')
+    for (const name of [MARKUP, 'pages', 'private']) await db.cache(name).set('a', 1)
+    await hasRows(page, 3)
+    await shows(main, /B of [\d.]+ MiB used/)
+    await checkAppearance(page, 'caches')
+    const { id, token } = await db.tokens.create({
+      name: 'editor',
+      grants: [
+        { prefix: 'cache/<', permissions: ['read', 'write'] },
+        { prefix: 'cache/pages', permissions: ['read'] },
+      ],
+    })
+    t.after(() => db.tokens.revoke({ id }))
+    const own = await open(t, { url, token, view: 'caches' })
+    await hasRows(own, 2)
+    await shows(rows(own).filter({ hasText: MARKUP }), / 1 \d+ B Clear…$/)
+    await shows(rows(own).filter({ hasText: 'pages' }), /^pages 1 \d+ B$/)
+    await press(button(own, 'Clear…'))
+    await shows(own.getByRole('dialog'), `Clear ${MARKUP}?`)
+    assert.equal(await db.cache(MARKUP).get('a'), 1)
+    await press(button(own.getByRole('dialog'), 'Clear'))
+    await shows(own.getByRole('main'), `Cleared ${MARKUP}.`)
+    assert.deepEqual([await db.cache(MARKUP).get('a'), await db.cache('pages').get('a')], [undefined, 1])
   })
 
   await suite.test('a backup is created, verified, downloaded and restored', async () => {
@@ -522,6 +549,7 @@ test('the console behind nginx', MANY_SUBTESTS, async (suite) => {
     for (const [view, plugin] of [
       ['Locks', 'coordination'],
       ['Rate limits', 'coordination'],
+      ['Caches', 'cache'],
       ['Tokens', 'auth'],
       ['Backups', 'backup'],
       ['Audit', "'audit-log'"],

@@ -1,0 +1,78 @@
+/** The caches that the token may read, with their sizes: clear one. */
+import type { VNode } from 'preact'
+import { may, useRights } from './keys/rights.ts'
+import { labelOf } from './keys/text.ts'
+import { call } from './shared/api.ts'
+import { type Column, Empty, NeedsPlugin, Panel, Problem, Show, Table } from './shared/components.tsx'
+import { confirm, notify } from './shared/dialogs.tsx'
+import { bytes, count } from './shared/format.ts'
+import { useAction, useLoad } from './shared/hooks.ts'
+
+const REFRESH_MS = 2000
+
+interface Cache {
+  readonly name: string
+  readonly items: number
+  readonly bytes: number
+}
+
+interface CacheList {
+  readonly caches: readonly Cache[]
+  readonly bytes: number
+  readonly maxBytes: number
+}
+
+const COLUMNS: readonly Column<Cache>[] = [
+  { title: 'Cache', kind: 'wide', cell: ({ name }) => <span class="mono">{labelOf(name)}</span> },
+  { title: 'Items', kind: 'number', cell: ({ items }) => count(items) },
+  { title: 'Size', kind: 'number', cell: (cache) => bytes(cache.bytes) },
+]
+
+async function clear(name: string): Promise<void> {
+  const text = 'All items of this cache are deleted, and the application has to load them again.'
+  if (!(await confirm({ title: `Clear ${labelOf(name)}?`, text, action: 'Clear' }))) return
+  await call('POST', 'caches/clear', { body: { name } })
+  notify(`Cleared ${labelOf(name)}.`)
+}
+
+function Caches(): VNode {
+  const list = useLoad((signal) => call<CacheList>('GET', 'caches/list', { signal }), [], REFRESH_MS)
+  const { data: rights } = useRights()
+  const { run, isBusy, error } = useAction()
+  const actions: Column<Cache> = {
+    title: 'Actions',
+    kind: 'actions',
+    cell: ({ name }) =>
+      rights !== undefined &&
+      may(rights, 'write', `cache/${name}`) && (
+        <button aria-disabled={isBusy} onClick={() => run(() => clear(name).finally(list.reload))}>
+          Clear…
+        </button>
+      ),
+  }
+  const usage = list.data && (
+    <span class="muted">
+      {bytes(list.data.bytes)} of {bytes(list.data.maxBytes)} used
+    </span>
+  )
+  return (
+    <Panel title="Caches" actions={usage}>
+      <Problem error={error} isSticky />
+      <Show of={list} what="caches">
+        {({ caches }) =>
+          caches.length === 0 ? (
+            <Empty>No caches.</Empty>
+          ) : (
+            <Table label="Caches" columns={[...COLUMNS, actions]} rows={caches} rowKey={({ name }) => name} />
+          )
+        }
+      </Show>
+    </Panel>
+  )
+}
+
+export const CachesView = (): VNode => (
+  <NeedsPlugin name="cache">
+    <Caches />
+  </NeedsPlugin>
+)
