@@ -30,6 +30,7 @@ export function notFoundIn(
 export const OWNERS: Readonly<Record<string, string>> = {
   audit: 'audit-log',
   backups: 'backup',
+  caches: 'cache',
   'can-i': 'auth',
   'compact-history': 'event-stream',
   count: 'query',

@@ -484,6 +484,7 @@ describe('errors', () => {
       'audit-log': { dir },
       auth: true,
       backup: { dir },
+      cache: true,
       coordination: true,
       'event-stream': true,
       query: true,

@@ -48,9 +48,12 @@ async function backup(db: Store): Promise<{ name: string }> {
   return { name: (await backups.get(db)!).name }
 }
 
-/** The name of a cache that has the key `a`, with the tag `t`. */
+/**
+ * The name of a cache that has the key `a`. No sample invalidates or clears an item: it would be removed by a write in the
+ * background, while the order is checked.
+ */
 async function cache(db: Store, name: string): Promise<string> {
-  await db.cache(name).set('a', 1, { tags: ['t'] })
+  await db.cache(name).set('a', 1)
   return name
 }
 
@@ -117,14 +120,14 @@ const ARGUMENTS: Readonly<Record<string, Arguments>> = {
   'caches.set': onCache({ key: 'a', value: 2 }),
   'caches.delete': onCache({ key: 'a' }),
   'caches.invalidate': onCache({ tags: ['t'] }),
-  'caches.clear': onCache(),
+  'caches.clear': async (db, id) => [{ name: `${await cache(db, id)}-empty` }],
   'cache().get': onHandle('a'),
   'cache().set': onHandle('a', 2),
   'cache().getOrSet': onHandle('b', () => 2),
   'cache().lookup': onHandle('a'),
   'cache().delete': onHandle('a'),
   'cache().invalidate': onHandle({ tags: ['t'] }),
-  'cache().clear': onHandle(),
+  'cache().clear': async (db, id) => [`${await cache(db, id)}-empty`],
   'cache().keys': onHandle(),
 
   'console.keys': none,

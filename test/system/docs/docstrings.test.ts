@@ -28,6 +28,7 @@ const ENTRIES = [
   'runtime/adapters/unstorage.ts',
   'plugins/audit-log/index.ts',
   'plugins/auth/index.ts',
+  'plugins/cache/index.ts',
   'plugins/console/index.ts',
   'plugins/coordination/index.ts',
   'plugins/event-stream/index.ts',
