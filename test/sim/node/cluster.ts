@@ -15,6 +15,7 @@ import { ScheduleChecker } from '../../support/coordination/schedule-checker.ts'
 import type { ScheduleWorkload } from '../../support/coordination/schedule-workload.ts'
 import type { CoordinationWorkload } from '../../support/coordination/workload.ts'
 import type { WatchChecker } from '../../support/watches/watch-checker.ts'
+import { CacheChecker } from './cache-checker.ts'
 import { type Counters, createCounters } from './counters.ts'
 import { DurableLog } from './durable-log.ts'
 import { History } from './history.ts'
@@ -58,6 +59,8 @@ export interface SimulatedCluster {
   readonly schedule: ScheduleChecker
   /** Undefined if no application publishes in this run. */
   readonly messages: Messages | undefined
+  /** Undefined if the plugin `cache` is off in this run. */
+  readonly cache: CacheChecker | undefined
   /**
    * Streams of these applications. Those of killed processes end with the run, because a pending stream is
    * kept until it ends.
@@ -129,6 +132,7 @@ export function createCluster(plan: Plan, trace?: (line: string) => void): Simul
     coordination: profile.hasCoordination ? new CoordinationChecker() : undefined,
     schedule: new ScheduleChecker(),
     messages: profile.hasMessages ? new Messages() : undefined,
+    cache: profile.cacheBytes === undefined ? undefined : new CacheChecker(),
     streams: new Set(),
     counters,
     states: new Map(),

@@ -77,6 +77,9 @@ export function createCounters() {
     messagesPublished: 0,
     messagesReceived: 0,
     messagesMissed: 0,
+    cacheHits: 0,
+    cacheLoads: 0,
+    cacheInvalidations: 0,
   }
 }
 

@@ -3,11 +3,13 @@ import { pino, type Logger } from 'pino'
 import { type ResolvedConfig, resolveConfig } from '../../../runtime/config/index.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import type { AnyDefinition } from '../../../core/host/definition.ts'
+import { cache } from '../../../plugins/cache/index.ts'
 import { coordination } from '../../../plugins/coordination/index.ts'
 import { eventStream } from '../../../plugins/event-stream/index.ts'
 import { query } from '../../../plugins/query/index.ts'
 import { DIRECTORY } from '../../../runtime/testing/computer.ts'
 import { Violation } from '../raft/invariants.ts'
+import { startCache } from './cache.ts'
 import { startWorkload } from './coordination.ts'
 import { LostTail } from './durable-log.ts'
 import { startMessages } from './messages.ts'
@@ -29,6 +31,7 @@ export function start(cluster: SimulatedCluster, member: Member): void {
       cluster.counters.restarts++
       startWorkload(cluster, member, node)
       startMessages(cluster, member, node)
+      startCache(cluster, member, node)
       void node.closed.then(({ error }) => ended(cluster, member, error))
     },
     (error: unknown) => {
@@ -141,6 +144,7 @@ export function configOf(cluster: SimulatedCluster, member: Member): ResolvedCon
       'event-stream': { retainBytes, retainMs: 0 },
       query: { indexes: [] },
       ...(cluster.coordination && { coordination: {} }),
+      ...(cluster.cache && { cache: { maxBytes: cluster.profile.cacheBytes } }),
     },
     definitions: {
       ...config.definitions,
@@ -148,6 +152,7 @@ export function configOf(cluster: SimulatedCluster, member: Member): ResolvedCon
       'event-stream': eventStream as unknown as AnyDefinition,
       query: query as unknown as AnyDefinition,
       ...(cluster.coordination && { coordination: coordination as unknown as AnyDefinition }),
+      ...(cluster.cache && { cache: cache as unknown as AnyDefinition }),
     },
   }
 }

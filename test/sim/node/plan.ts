@@ -32,14 +32,26 @@ export interface Profile {
   readonly hasCoordination: boolean
   /** Every process publishes and subscribes. */
   readonly hasMessages: boolean
+  /** The budget of the caches that every process uses, in place of most other operations. Undefined: the plugin is off. */
+  readonly cacheBytes: number | undefined
   /** The run ends with lock-failover.ts, which takes as many events again. */
   readonly hasLockFailover: boolean
   /** The operation of history-changes.ts that replaces half of the commands of the slice. */
   readonly historyChange: 'restore' | 'compactHistory' | undefined
 }
 
-/** With `--directed`, every seed has `hasCoordination`, or also `hasLockFailover`, or this `historyChange`, or `hasMessages`. */
-export const DIRECTIONS = ['coordination', 'lock-failover', 'restore', 'compactHistory', 'messages'] as const
+/** With `--directed`, every seed has `hasCoordination`, or also `hasLockFailover`, or this `historyChange`, or `hasMessages`, or `cacheBytes`. */
+export const DIRECTIONS = [
+  'coordination',
+  'lock-failover',
+  'restore',
+  'compactHistory',
+  'messages',
+  'cache',
+] as const
+
+/** The small ones are less than a config allows, so that a short run evicts. */
+const CACHE_BUDGETS = [1 << 13, 1 << 15, 1 << 20]
 
 export type OperationKind = (typeof OPERATIONS)[number]
 
@@ -102,7 +114,12 @@ export function drawPlan(options: PlanOptions): Plan {
     options,
     profile,
     faults: drawFaults(options.seed, swarm, profile, horizonMs),
-    operations: drawOperations(options.seed, swarm, horizonMs, profile.hasCoordination ? 0.1 : 1),
+    operations: drawOperations(
+      options.seed,
+      swarm,
+      horizonMs,
+      profile.hasCoordination || profile.cacheBytes !== undefined ? 0.1 : 1,
+    ),
     watches: drawWatches(new Stream(options.seed, 'watches')),
     horizonMs,
   }
@@ -133,8 +150,10 @@ function drawProfile(options: PlanOptions, swarm: Stream): Profile {
     valueBytes: swarm.chance(0.7) ? 8 : Math.floor(swarm.scaled(8, 2000)),
     retainBytes: history.chance(0.5) ? 1 << 26 : Math.floor(history.scaled(4096, 65_536)),
     hasCoordination:
-      (directed !== undefined && !isOfHistory && directed !== 'messages') || coordination < 0.2,
+      (directed !== undefined && !isOfHistory && directed !== 'messages' && directed !== 'cache') ||
+      coordination < 0.2,
     hasMessages: directed === 'messages' || new Stream(options.seed, 'messages').chance(0.2),
+    cacheBytes: directed === 'cache' ? new Stream(options.seed, 'cache').pick(CACHE_BUDGETS) : undefined,
     hasLockFailover: directed === 'lock-failover' || coordination < 0.04,
     historyChange: isOfHistory ? directed : drawnChange,
   }

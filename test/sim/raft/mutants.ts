@@ -4,6 +4,7 @@
  * code 1. For a mutant that names a test, that test runs instead.
  */
 import { parseArgs } from 'node:util'
+import { cacheMutants } from './mutants/cache.ts'
 import { changeMutants } from './mutants/changes.ts'
 import { coordinationMutants } from './mutants/coordination.ts'
 import { deployMutants } from './mutants/deploys.ts'
@@ -41,6 +42,7 @@ const wanted = [
   ...nodeMutants,
   ...forwardMutants,
   ...messageMutants,
+  ...cacheMutants,
   ...changeMutants,
   ...coordinationMutants,
   ...scheduleMutants,

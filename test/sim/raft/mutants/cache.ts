@@ -1,0 +1,49 @@
+/** Bugs that make the cache stale, `K`. */
+import type { Mutant } from './mutant.ts'
+
+const mutant = (id: string, name: string, file: string, find: string, put: string): Mutant => ({
+  id,
+  name,
+  needs: 'node',
+  directed: 'cache',
+  edits: [{ file: `plugins/cache/${file}`, find, put }],
+})
+
+export const cacheMutants: readonly Mutant[] = [
+  mutant(
+    'K01',
+    'stores a value whose load began before an invalidation',
+    'slice.ts',
+    'ticket[1] < changedAt',
+    'false',
+  ),
+  mutant(
+    'K02',
+    'shares a load that began before an invalidation',
+    'shared-loads.ts',
+    'changedAt <= Number(revision)',
+    'true',
+  ),
+  mutant(
+    'K03',
+    'shares an earlier load while the store is unreachable',
+    'shared-loads.ts',
+    '!isCurrent(load, miss)',
+    "miss.ticket !== '' && !isCurrent(load, miss)",
+  ),
+  mutant('K04', 'reads a cache on a node that is behind', 'items.ts', "await call.space.get('none')", ''),
+  mutant(
+    'K05',
+    'serves the items of an invalidated tag until they are removed',
+    'items.ts',
+    'awaitsSweep(local, generation, item)',
+    'false',
+  ),
+  mutant(
+    'K06',
+    'accepts a load from before a forgotten invalidation',
+    'records.ts',
+    'let latest = floor',
+    'let latest = 0',
+  ),
+]
