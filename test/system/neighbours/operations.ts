@@ -65,7 +65,7 @@ const contractSamples = await builtinSamples()
 
 function preparationOf(
   name: string,
-  { prepare, beginsEmpty }: Partial<Sample> = {},
+  { prepare, call, beginsEmpty }: Partial<Sample> = {},
 ): TestedOperation['prepareCall'] {
   if (prepare === undefined) {
     const sample = contractSamples.find((one) => one.name === name)
@@ -74,7 +74,7 @@ function preparationOf(
   }
   return async (db, id, scene) => {
     const given = await prepare(db, id, scene)
-    return () => resultOf(callByName(db, name, given), beginsEmpty ? 1 : 0)
+    return () => resultOf(call?.(db, id) ?? callByName(db, name, given), beginsEmpty ? 1 : 0)
   }
 }
 

@@ -19,6 +19,8 @@ type Check = (result: unknown, db: Store, id: string, scene: Scene) => boolean |
 export interface Sample {
   /** Prepares a call, and returns its arguments. No other call uses `id`. Default: the contract's sample, which has its own id. */
   readonly prepare?: Prepare
+  /** Makes the call after `prepare`, for a method that only returns a handle. */
+  readonly call?: (db: Store, id: string) => Promise<unknown>
   /** Whether the call has done its work. It runs when all calls have ended. */
   readonly check: Check
   /** Runs in the same tick as the call. */
@@ -99,6 +101,11 @@ const onElected = after((db, id) => new Promise((onLeader) => void db.elect(id, 
 const onMessage =
   (selectionOf: (id: string) => object): Prepare =>
   async (db, id) => [{ ...selectionOf(id), after: (await db.publish(id, 1)).revision - 1 }]
+const onItem = after((db, id) => db.cache(id).set(id, 1, { tags: [id] }))
+const caches =
+  (value: unknown): Check =>
+  async (_, db, id) =>
+    (await db.cache(id).get(id)) === value
 
 /** By the name of the operation. Words after the name describe a further form of the call, which gets its own test. */
 export const SAMPLES: Readonly<Record<string, Sample>> = {
@@ -340,6 +347,25 @@ export const SAMPLES: Readonly<Record<string, Sample>> = {
     beginsEmpty: true,
     check: mentionsId,
   },
+
+  cache: { prepare: () => [], call: (db, id) => db.cache(id).getOrSet(id, () => 2), check: caches(2) },
+  'cache beyond its budget': {
+    plugins: { cache: { maxBytes: 65_536 } },
+    prepare: () => [],
+    call: (db, id) => db.cache('pages').set(id, 'x'.repeat(8000), { ttl, tags: [id] }),
+    check: is(''),
+  },
+  'caches.get': { prepare: onItem((name) => [{ name, key: name }]), check: is('value', 1) },
+  'caches.keys': { prepare: onItem((name) => [{ name }]), check: mentionsId },
+  'caches.list': {
+    prepare: after((db) => db.cache('pages').set('a', 1))(() => []),
+    check: is('caches.0.items', 1),
+  },
+  'caches.begin': { prepare: (_, name) => [{ name }], check: has('ticket') },
+  'caches.set': { prepare: (_, name) => [{ name, key: name, value: 2 }], check: caches(2) },
+  'caches.delete': { prepare: onItem((name) => [{ name, key: name }]), check: is('deleted') },
+  'caches.invalidate': { prepare: onItem((name) => [{ name, tags: [name] }]), check: caches(undefined) },
+  'caches.clear': { prepare: onItem((name) => [{ name }]), check: caches(undefined) },
 
   query: { prepare: onPrefix, check: is('value', 1) },
   queryPage: { prepare: onPrefix, check: is('entries.length', 1) },
