@@ -77,15 +77,21 @@ export class Collection<T = unknown> {
   }
 
   async has(name: string): Promise<boolean> {
-    return (await (await this.#db).ttl(this.keyOf(name))) !== undefined
+    return (await this.ttl(name)) !== undefined
   }
 
-  /** `ttl` in seconds. A value whose time is over already deletes the previous one. */
-  async put(name: string, value: T, ttl: number | undefined): Promise<void> {
-    if (typeof ttl === 'number' && ttl <= 0) return void (await this.delete(name))
+  /** Seconds left; null without an expiry, undefined for an absent name. */
+  async ttl(name: string): Promise<number | null | undefined> {
+    return (await this.#db).ttl(this.keyOf(name))
+  }
+
+  /** `ttl` in seconds. A value whose time is over already deletes the previous one. Only a cache resolves with false, for a value that it has not stored. */
+  async put(name: string, value: T, ttl: number | undefined): Promise<boolean> {
+    if (typeof ttl === 'number' && ttl <= 0) return this.delete(name).then(() => true)
     const item = this.itemOf(name, copyArgument(value))
     const isEndless = typeof ttl === 'number' && ttl > MAX_TTL_SECONDS
     await putRepeatedly(await this.#db, { op: 'put', ...item, ttl: isEndless ? undefined : ttl })
+    return true
   }
 
   async delete(name: string): Promise<boolean> {

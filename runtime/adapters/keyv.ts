@@ -4,12 +4,18 @@ import { EventEmitter } from 'node:events'
 import { ConcordError } from '../../core/errors.ts'
 import { systemPorts } from '../system/system-ports.ts'
 import { type StoreSource, checkOptions, checkPrefix, checkStore } from './arguments.ts'
-import { Collection, keyPart, mapInWindows } from './collection.ts'
+import { type Items, checkCache, itemsOf } from './cached-items.ts'
+import { keyPart, mapInWindows } from './collection.ts'
 
 /** Options of `keyvStore` and `keyv5Store`. */
 export interface KeyvStoreOptions {
   /** The beginning of its keys: at most 256 bytes, ending in `/` or `:`. Default `keyv/`. */
   readonly prefix?: string | undefined
+  /**
+   * The name of a cache of the plugin `cache`, which then holds the items, and evicts them to stay within its budget. Default: none,
+   * the items are keys of the store.
+   */
+  readonly cache?: string | undefined
 }
 
 const MAX_NAMESPACE_BYTES = 256
@@ -28,11 +34,13 @@ abstract class KeyvAdapter extends EventEmitter {
   declare rawListeners: (event: string | symbol) => (() => void)[]
   readonly #db: StoreSource
   readonly #prefix: string
+  readonly #cache: string | undefined
 
   constructor(db: StoreSource, options: KeyvStoreOptions) {
     super()
     checkStore(db)
-    checkOptions(options, ['prefix'])
+    checkOptions(options, ['prefix', 'cache'])
+    this.#cache = checkCache(options.cache)
     this.#db = db
     this.#prefix = checkPrefix(options.prefix ?? 'keyv/')
   }
@@ -70,14 +78,13 @@ abstract class KeyvAdapter extends EventEmitter {
   async disconnect(): Promise<void> {}
 
   protected async put(key: string, value: unknown, ttlMs: number | undefined): Promise<boolean> {
-    await this.#values().put(key, value, typeof ttlMs === 'number' ? ttlMs / 1000 : undefined)
-    return true
+    return this.#values().put(key, value, typeof ttlMs === 'number' ? ttlMs / 1000 : undefined)
   }
 
-  #values(): Collection {
+  #values(): Items {
     // With a slash in it, one namespace would contain another.
     const escaped = (this.namespace ?? '').replaceAll('%', '%25').replaceAll('/', '%2F')
-    return new Collection(this.#db, `${this.#prefix}${keyPart(escaped, MAX_NAMESPACE_BYTES)}/`)
+    return itemsOf(this.#db, `${this.#prefix}${keyPart(escaped, MAX_NAMESPACE_BYTES)}/`, this.#cache)
   }
 }
 

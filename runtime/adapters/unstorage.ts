@@ -5,12 +5,18 @@ import { invalidArgument } from '../../core/base/arguments.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { type Config, connect, open } from '../index.ts'
 import { type StoreSource, checkOptions, checkPrefix, checkSeconds, checkStore } from './arguments.ts'
-import { Collection, mapInWindows } from './collection.ts'
+import { checkCache, itemsOf } from './cached-items.ts'
+import { mapInWindows } from './collection.ts'
 
 /** Options of `storageDriver`. */
 export interface StorageDriverOptions {
   /** The beginning of its keys: at most 256 bytes, ending in `/` or `:`. Default `unstorage/`. */
   readonly prefix?: string | undefined
+  /**
+   * The name of a cache of the plugin `cache`, which then holds the items, and evicts them to stay within its budget. Default: none,
+   * the items are keys of the store.
+   */
+  readonly cache?: string | undefined
   /** Seconds that an item lives if the call has no `ttl`. Default 0: it does not expire. */
   readonly ttl?: number | undefined
 }
@@ -62,7 +68,7 @@ export interface StorageDriver {
   setItemRaw(key: string, value: unknown, options?: ItemOptions): Promise<void>
   /** Deletes an item. */
   removeItem(key: string): Promise<void>
-  /** `ttl`: the seconds left, for an item that expires. Null if the item is absent. */
+  /** `ttl`: the seconds left, for an item that expires, except with `cache`. Null if the item is absent. */
   getMeta(key: string): Promise<{ ttl?: number } | null>
   /** The keys that begin with `base`. */
   getKeys(base?: string): Promise<string[]>
@@ -78,7 +84,7 @@ export interface StorageDriver {
  */
 export function storageDriver(db: StoreSource, options: StorageDriverOptions = {}): StorageDriver {
   checkStore(db)
-  checkOptions(options, ['prefix', 'ttl'])
+  checkOptions(options, ['prefix', 'ttl', 'cache'])
   return driverOn(db, options)
 }
 
@@ -121,7 +127,7 @@ interface OwnStore {
 }
 
 function checkMount(options: MountOptions): void {
-  checkOptions(options, ['prefix', 'ttl', 'connect', 'open', 'tokenEnv', 'ca', 'driver'], {
+  checkOptions(options, ['prefix', 'ttl', 'cache', 'connect', 'open', 'tokenEnv', 'ca', 'driver'], {
     timeoutMs: { minimum: 1, maximum: 2 ** 31 - 1 },
   })
   const { connect: target, open: config, tokenEnv, ca } = options
@@ -170,12 +176,12 @@ async function openStore({
 }
 
 function driverOn(db: StoreSource, options: StorageDriverOptions): StorageDriver {
-  const items = new Collection(db, checkPrefix(options.prefix ?? 'unstorage/'))
+  const items = itemsOf(db, checkPrefix(options.prefix ?? 'unstorage/'), checkCache(options.cache))
   const defaultTtl = checkSeconds('ttl', options.ttl ?? 0, { allowZero: true })
   const get = async (key: string): Promise<StorageValue> => (await items.get(key)) ?? null
-  const set = (key: string, value: unknown, itemOptions: ItemOptions): Promise<void> => {
+  const set = async (key: string, value: unknown, itemOptions: ItemOptions): Promise<void> => {
     const ttl = itemOptions?.ttl ?? defaultTtl
-    return items.put(key, value, ttl === 0 ? undefined : ttl)
+    await items.put(key, value, ttl === 0 ? undefined : ttl)
   }
   return {
     name: 'concord',
@@ -189,9 +195,9 @@ function driverOn(db: StoreSource, options: StorageDriverOptions): StorageDriver
       void (await mapInWindows(list, (item) => set(item.key, item.value, item.options))),
     removeItem: async (key) => void (await items.delete(key)),
     async getMeta(key) {
-      const entry = await items.getEntry(key)
-      if (entry === undefined) return null
-      return entry.ttl === null ? {} : { ttl: entry.ttl }
+      const ttl = await items.ttl(key)
+      if (ttl === undefined) return null
+      return ttl === null ? {} : { ttl }
     },
     getKeys: (base) => items.names(base),
     clear: (base) => items.clear(base),

@@ -17,14 +17,17 @@ import { AWKWARD_NAMES, keysOf } from './support.ts'
 
 const HOUR_MS = 3_600_000
 const VALUES = [0, '', 'text', '12', false, null, { a: [1, { b: 'c' }] }]
+const RUNS = [...seeds(20)].flatMap((seed) => [undefined, 'pages'].map((cache) => ({ seed, cache })))
 const byKey = (a: unknown[], b: unknown[]) => (String(a[0]) < String(b[0]) ? -1 : 1)
 
 /** Without `db`, on the library's memory store. The calls that the tests make are the same in both versions. */
-const versions: Record<string, (namespace: string, db?: Store) => Keyv> = {
-  'keyv 6': (namespace, db) =>
-    new Keyv(db ? (keyvStore(db) satisfies KeyvStorageAdapter) : new Map(), { namespace }),
-  'keyv 5': (namespace, db) =>
-    new Keyv5(db ? (keyv5Store(db) satisfies KeyvStoreAdapter) : new Map(), { namespace }) as unknown as Keyv,
+const versions: Record<string, (namespace: string, db?: Store, cache?: string) => Keyv> = {
+  'keyv 6': (namespace, db, cache) =>
+    new Keyv(db ? (keyvStore(db, { cache }) satisfies KeyvStorageAdapter) : new Map(), { namespace }),
+  'keyv 5': (namespace, db, cache) =>
+    new Keyv5(db ? (keyv5Store(db, { cache }) satisfies KeyvStoreAdapter) : new Map(), {
+      namespace,
+    }) as unknown as Keyv,
 }
 
 async function listed(keyv: Keyv): Promise<unknown[][]> {
@@ -35,11 +38,14 @@ async function listed(keyv: Keyv): Promise<unknown[][]> {
 
 for (const [version, create] of Object.entries(versions)) {
   describe(version, () => {
-    for (const seed of seeds(20)) {
-      test(`answers like the memory store, in namespaces that look nested (seed ${seed})`, async (t) => {
-        const db = await memoryNode(t, { limits: { batch: 2 } })
+    for (const { seed, cache } of RUNS) {
+      test(`answers like the memory store, in namespaces that look nested (seed ${seed}, cache ${cache})`, async (t) => {
+        const db = await memoryNode(t, { limits: { batch: 2 }, plugins: { cache: cache !== undefined } })
         await db.put('keyv', 'of the application')
-        const pairs = ['a', 'a/b', 'a%2Fb', 'n'.repeat(2000)].map((name) => [create(name), create(name, db)])
+        const pairs = ['a', 'a/b', 'a%2Fb', 'n'.repeat(2000)].map((name) => [
+          create(name),
+          create(name, db, cache),
+        ])
         const random = new Stream(seed, 'keyv')
         const name = () => random.pick(['k', 'b/k', 'b:k', ...AWKWARD_NAMES])
         for (let step = 0; step < 200; step++) {
@@ -91,6 +97,41 @@ for (const [version, create] of Object.entries(versions)) {
   })
 }
 
+for (const library of [...Object.keys(versions), 'unstorage']) {
+  function create(db: Store): {
+    get(key: string): Promise<unknown>
+    set(key: string, value: string): Promise<unknown>
+  } {
+    if (library === 'unstorage')
+      return createStorage({ driver: storageDriver(db, { cache: 'pages', ttl: 3600 }) })
+    const keyv = versions[library]!('a', db, 'pages')
+    return { get: (key) => keyv.get(key), set: (key, value) => keyv.set(key, value, HOUR_MS) }
+  }
+
+  test(`${library} on a cache evicts, drops a value that is too large, and expires`, async (t) => {
+    const clock = stopSystemClock(t)
+    const db = await memoryNode(t, { limits: { memoryBytes: 4 * 1024 * 1024 }, plugins: { cache: true } })
+    const pages = create(db)
+    const page = 'x'.repeat(50_000)
+    for (let at = 0; at < 100; at++) await pages.set(`page-${at}`, page)
+    assert.equal((await pages.get('page-0')) ?? null, null)
+    assert.equal(await pages.get('page-99'), page)
+    await pages.set('page-99', page.repeat(30))
+    assert.equal((await pages.get('page-99')) ?? null, null)
+    await db.put('session', page)
+    assert.deepEqual(await keysOf(db), ['session'])
+    await clock.advance(HOUR_MS / 2)
+    assert.equal(await pages.get('page-98'), page)
+    await clock.advance(HOUR_MS)
+    assert.deepEqual(await db.cache('pages').keys(), [])
+  })
+}
+
+test('without the plugin, the option cache is an error and not a miss', async (t) => {
+  const storage = createStorage({ driver: storageDriver(await memoryNode(t), { cache: 'pages' }) })
+  await assert.rejects(storage.getItem('a'), { code: 'PLUGIN_NOT_ENABLED' })
+})
+
 test('keyv 5 refuses the adapter for keyv 6', async (t) => {
   const store = keyvStore(await memoryNode(t))
   assert.throws(() => new Keyv5({ store }), /use keyv5Store\(\) with keyv 5/)
@@ -106,13 +147,13 @@ test('an adapter takes the promise of a shared node', async (t) => {
 })
 
 describe('unstorage', () => {
-  for (const seed of seeds(20)) {
-    test(`answers like the memory driver, also as a mount (seed ${seed})`, async (t) => {
-      const db = await memoryNode(t, { limits: { batch: 2 } })
+  for (const { seed, cache } of RUNS) {
+    test(`answers like the memory driver, also as a mount (seed ${seed}, cache ${cache})`, async (t) => {
+      const db = await memoryNode(t, { limits: { batch: 2 }, plugins: { cache: cache !== undefined } })
       await db.put('unstorage2/a', 'of the application')
       const expected = createStorage().mount('m', createStorage().getMount().driver)
-      const actual = createStorage({ driver: storageDriver(db) satisfies Driver })
-      actual.mount('m', storageDriver(db, { prefix: 'mounted:' }))
+      const actual = createStorage({ driver: storageDriver(db, { cache }) satisfies Driver })
+      actual.mount('m', storageDriver(db, { prefix: 'mounted:', cache }))
       const random = new Stream(seed, 'unstorage')
       const bases = ['', 'a', 'a:b', 'ab', 'm', 'm:a', '#a', 'x'.repeat(2000)]
       const name = () => `${random.pick(bases)}/${random.pick(['k', ...AWKWARD_NAMES])}`
@@ -211,6 +252,7 @@ describe('the default export for unstorage', () => {
       [{ open: true, tokenEnv: 1 }, /tokenEnv: found 1/],
       [{ open: true, timeoutMs: 0 }, /timeoutMs: found 0/],
       [{ open: true, prefix: 'a' }, /prefix: found "a"/],
+      [{ open: true, cache: true }, /cache: found true, expected the name of a cache/],
       [{ conect: './data' }, /Did you mean "connect"/],
     ] as const) {
       assert.throws(() => mountedDriver(options as never), { code: 'INVALID_OPTION', message })

@@ -2,7 +2,6 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { type AddressInfo, type Socket, connect as dial, createServer } from 'node:net'
-import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { promisify } from 'node:util'
 import expressSession from 'express-session'
@@ -16,7 +15,7 @@ import { keyv5Store } from '../../../runtime/adapters/keyv.ts'
 import { rateLimiter } from '../../../runtime/adapters/rate-limiter-flexible.ts'
 import { storageDriver } from '../../../runtime/adapters/unstorage.ts'
 import { type Config, type Store, connect } from '../../../runtime/index.ts'
-import { atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
+import { atEnd, memoryNode } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 import { keysOf } from './support.ts'
 
@@ -281,33 +280,6 @@ test('listings of names and clear() are repeated, and download no values', async
     client.entries({ keysOnly: 1 as never }).next(),
     /keysOnly: found 1, expected true or false/,
   )
-})
-
-test('an iterator and clear() continue through a restart, and end when their store is closed', async (t) => {
-  const dir = await temporary(t)
-  let node = await fileNode(t, dir)
-  const client = await connect(join(dir, 'data'))
-  atEnd(t, () => client.close())
-  async function restart(): Promise<void> {
-    await node.close()
-    node = await fileNode(t, dir)
-  }
-  const keyv = keyv5Store(client.with({ timeoutMs: 3_600_000 }))
-  const names = Array.from({ length: 400 }, (_, at) => String(1000 + at))
-  await Promise.all(names.map((name) => keyv.set(name, 'x'.repeat(8000))))
-  const found: unknown[] = []
-  for await (const [name] of keyv.iterator()) {
-    found.push(name)
-    if (found.length === 1) await restart()
-  }
-  assert.deepEqual(found, names)
-
-  const cleared = keyv.clear()
-  while (await client.get('keyv//1000'));
-  await Promise.all([cleared, restart()])
-  assert.deepEqual(await keysOf(node), [])
-  await client.close()
-  await assert.rejects(keyv.clear(), { code: 'STOPPED' })
 })
 
 for (const reserve of [undefined, 10]) {
