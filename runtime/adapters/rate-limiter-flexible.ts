@@ -134,6 +134,7 @@ export function rateLimiter<Limiter>(
      */
     override _afterConsume(...[resolve, reject, key, points, result, callOptions]: Consumed): void {
       const mayBlock = result.isRepeated && result.leftMs < this.msBlockDuration
+      // oxlint-disable-next-line no-underscore-dangle -- the library's name
       super._afterConsume(resolve, reject, key, mayBlock ? result.count : points, result, callOptions)
     }
   }
