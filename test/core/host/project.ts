@@ -33,6 +33,7 @@ const ENTRIES = {
   './adapters/fastify-rate-limit': 'runtime/adapters/fastify-rate-limit.ts',
   './adapters/fastify-session': 'runtime/adapters/fastify-session.ts',
   './adapters/keyv': 'runtime/adapters/keyv.ts',
+  './adapters/next': 'runtime/adapters/next.ts',
   './adapters/openfeature': 'runtime/adapters/openfeature.ts',
   './adapters/rate-limiter-flexible': 'runtime/adapters/rate-limiter-flexible.ts',
   './adapters/socket.io': 'runtime/adapters/socket.io.ts',

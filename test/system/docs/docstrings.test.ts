@@ -22,6 +22,7 @@ const ENTRIES = [
   'runtime/adapters/fastify-rate-limit.ts',
   'runtime/adapters/fastify-session.ts',
   'runtime/adapters/keyv.ts',
+  'runtime/adapters/next.ts',
   'runtime/adapters/openfeature.ts',
   'runtime/adapters/rate-limiter-flexible.ts',
   'runtime/adapters/socket.io.ts',

@@ -2,33 +2,37 @@
 // and that are then run: first without the optional packages, then with them.
 
 import assert from 'node:assert/strict'
-import { type ChildProcessByStdio, spawn } from 'node:child_process'
 import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { once } from 'node:events'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
-import type { Readable } from 'node:stream'
 import { after, before, describe, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { variants } from '../../support/repeats.ts'
-import { environment, INSTALL, ok, pack, root } from './shell.ts'
+import { CACHE_BYTES, testNextCache } from './next-cache.ts'
+import { buildNext, startNext } from './next-server.ts'
+import { INSTALL, ok, pack, root } from './shell.ts'
 
 const MISSING = 'plugin "http" needs fastify: npm install fastify@5'
 
 let temp = ''
 let project = ''
 
-before(() => {
-  temp = mkdtempSync(join(tmpdir(), 'concord-bundled-'))
-  project = join(temp, 'application')
-  cpSync(fileURLToPath(new URL('fixtures/bundled', import.meta.url)), project, { recursive: true })
-  const page = readFileSync(join(root, 'docs/bundling.md'), 'utf8')
+/** Writes the two JavaScript files of a page of the manual into the project. */
+function writeFilesOf(path: string): void {
+  const page = readFileSync(join(root, path), 'utf8')
   const blocks = [...page.matchAll(/^```js (.+)\n([^]*?)^```$/gm)]
   assert.equal(blocks.length, 2)
   for (const [, name, text] of blocks) {
     mkdirSync(dirname(join(project, name!)), { recursive: true })
     writeFileSync(join(project, name!), text!)
   }
+}
+
+before(() => {
+  temp = mkdtempSync(join(tmpdir(), 'concord-bundled-'))
+  project = join(temp, 'application')
+  cpSync(fileURLToPath(new URL('fixtures/bundled', import.meta.url)), project, { recursive: true })
+  writeFilesOf('docs/bundling.md')
   writeFileSync(join(project, 'package.json'), JSON.stringify({ name: 'application', type: 'module' }))
   // prettier-ignore
   ok('npm', [
@@ -77,40 +81,18 @@ function built(by: keyof typeof BUNDLERS, name: string, ...more: string[]): stri
   return output(join(out, file))
 }
 
-/** Reads all that a server prints, so that it never waits for a reader. Rejects when the server ends before it is up. */
-function urlSaidBy(server: ChildProcessByStdio<null, Readable, Readable>): Promise<string> {
-  return new Promise((resolve, reject) => {
-    let said = ''
-    for (const stream of [server.stdout, server.stderr]) {
-      stream.setEncoding('utf8').on('data', (text: string) => {
-        said += text
-        const [url] = /http:\/\/127\.0\.0\.1:[1-9]\d*/.exec(said) ?? []
-        if (url !== undefined) resolve(url)
-      })
-    }
-    server.on('error', reject).on('exit', () => reject(new Error(`the server has ended: ${said}`)))
-  })
-}
-
 /** What two routes answer when `next build` has built them, and `next start` serves them on this machine alone. */
 async function servedByNext(): Promise<unknown[]> {
-  const next = join(project, 'node_modules/next/dist/bin/next')
-  ok(process.execPath, [next, 'build'], project)
-  const server = spawn(process.execPath, [next, 'start', '-H', '127.0.0.1', '-p', '0'], {
-    cwd: project,
-    env: { ...environment(), DATA_DIR: join(temp, 'next.data') },
-    stdio: ['ignore', 'pipe', 'pipe'],
-  })
+  buildNext(project)
+  const server = await startNext(project, { DATA_DIR: join(temp, 'next.data') })
   try {
-    const url = await urlSaidBy(server)
     const answers = []
     for (const path of ['hits', 'hits', 'store']) {
-      answers.push(await (await fetch(`${url}/api/${path}`, { method: 'POST' })).json())
+      answers.push(await (await fetch(`${server.url}/api/${path}`, { method: 'POST' })).json())
     }
     return answers
   } finally {
-    server.kill()
-    if (server.exitCode === null && server.signalCode === null) await once(server, 'exit')
+    await server.stop()
   }
 }
 
@@ -157,6 +139,12 @@ describe('with the optional packages', () => {
 
   before(() => {
     ok('npm', [...INSTALL, '--ignore-scripts', 'fastify@5', 'swagger-ui-dist@5'], project)
+    // The second build of Next.js also has the cache handler, and pages that use it.
+    cpSync(fileURLToPath(new URL('fixtures/next-cache', import.meta.url)), project, { recursive: true })
+    writeFilesOf('docs/guides/cache.md')
+    const store = join(project, 'store.js')
+    const plugins = `plugins: { cache: { maxBytes: ${CACHE_BYTES} } }`
+    writeFileSync(store, readFileSync(store, 'utf8').replace('shared: true', `$&, ${plugins}`))
   })
 
   test('webpack', () => {
@@ -170,4 +158,6 @@ describe('with the optional packages', () => {
   test('Next.js, where the data of the last run is still there', async () => {
     assert.deepEqual(await servedByNext(), [3, 4, ['from-the-config', 200]])
   })
+
+  describe('Next.js, two instances of that build with one cache', () => testNextCache(() => project))
 })
