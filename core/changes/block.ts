@@ -83,8 +83,10 @@ export class Block implements ChangeBlock {
   /** The block is complete: releases the unused part of its buffer. Batches decoded earlier keep the old buffer. */
   trim(): void {
     const bytes = this.#bytes
-    if (bytes !== undefined && this.sizeBytes < bytes.length * MIN_USED_SHARE)
-      this.#bytes = Buffer.from(bytes.subarray(0, this.sizeBytes))
+    if (bytes === undefined || this.sizeBytes >= bytes.length * MIN_USED_SHARE) return
+    this.#bytes = Buffer.from(bytes.subarray(0, this.sizeBytes))
+    // Otherwise the reader would hold the old buffer, which `heldBytes` no longer counts.
+    this.#reader?.extend(this.#bytes, this.sizeBytes)
   }
 
   /**

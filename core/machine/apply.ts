@@ -116,7 +116,7 @@ export function apply(
       restored,
       history,
     }
-    recorder?.begin(entry, machine.clusterTime)
+    recorder?.begin(entry, machine.clusterTime, commands.every(isForUsers))
     for (let at = 0; at < commands.length; at++) {
       const command = commands[at]!
       if (at % GROUP === 0) preloadWrites(machine.users, commands, at)
@@ -136,6 +136,8 @@ export function apply(
   machine.appliedIndex = entry.index
   return applied
 }
+
+const isForUsers = ({ header }: Command): boolean => header.space === USERS
 
 function applyCommand(run: Run, command: Command): CommandResult {
   const { machine } = run

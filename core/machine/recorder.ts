@@ -86,6 +86,7 @@ export class Recorder {
   #revision = 0
   #hasHead = false
   #hasData = false
+  #mayCopyData = false
   #caller: Caller = NO_CALLER
   /** Larger previous values are omitted from the current entry. */
   #maxPreviousBytes = Infinity
@@ -106,8 +107,13 @@ export class Recorder {
     return this.#clusterTime
   }
 
-  /** Starts an entry. Nothing is written unless it changes users' keys. */
-  begin(entry: Entry, clusterTime: number): void {
+  /**
+   * Starts an entry. Nothing is written unless it changes users' keys.
+   *
+   * @param mayCopyData false if the entry has commands of plugins, whose values must not take up the history.
+   */
+  begin(entry: Entry, clusterTime: number, mayCopyData: boolean): void {
+    this.#mayCopyData = mayCopyData
     this.#entry = entry
     this.#clusterTime = clusterTime
     this.#start = this.writer.length
@@ -129,7 +135,7 @@ export class Recorder {
     caller: Caller,
   ): void {
     if (!this.#hasRoom()) return
-    const inData = value.lasting && isKeyBefore(value, key)
+    const inData = this.#mayCopyData && value.lasting && isKeyBefore(value, key)
     if (!this.#hasHead) this.#begin(revision)
     if (inData) this.#copyData()
     const flags = inData ? CHANGE_FLAG.inData : 0
