@@ -7,7 +7,7 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
-import { connect, type RemoteStore } from '../../../runtime/index.ts'
+import { connect } from '../../../runtime/index.ts'
 import { until } from '../../support/until.ts'
 import { type NextServer, startNext } from './next-server.ts'
 
@@ -48,7 +48,7 @@ export function testNextCache(project: () => string): void {
   const servers: NextServer[] = []
   let owner: NextServer
   let other: NextServer
-  let db: RemoteStore
+  let db: Awaited<ReturnType<typeof connect>>
   const dataDir = (): string => join(project(), '../cache.data')
 
   async function start(env: NodeJS.ProcessEnv = {}): Promise<NextServer> {

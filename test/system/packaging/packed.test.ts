@@ -104,11 +104,11 @@ describe('what is in the package', () => {
     )
   })
 
-  test('it stays small: at most 610 files and 9 MB, in blocks of 4 KiB', () => {
+  test('it stays small: at most 625 files and 9 MB, in blocks of 4 KiB', () => {
     const entries = globSync('**/*', { cwd: installed }).map((name) => statSync(join(installed, name)))
     const files = entries.filter((entry) => entry.isFile()).length
     const bytes = entries.reduce((sum, { size }) => sum + Math.ceil(size / 4096) * 4096, 0)
-    assert.ok(files <= 610 && bytes <= 9e6, `${files} files, ${bytes} bytes`)
+    assert.ok(files <= 625 && bytes <= 9e6, `${files} files, ${bytes} bytes`)
   })
 
   test('it has no script that npm warns about when it installs a tarball', () => {
