@@ -36,6 +36,7 @@ const ALONE: readonly string[] = [
   'test/runtime/client/resumable-stream.slow.test.ts',
   'test/runtime/server/hostile.slow.test.ts',
   'test/runtime/transport/hostile.slow.test.ts',
+  'test/system/neighbours/cache-flood.slow.test.ts',
   'test/system/tools/postgres/restart.test.ts',
   // They change which modules are found, or see which are loaded.
   'test/core/host/resolve.test.ts',

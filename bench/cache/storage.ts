@@ -1,5 +1,5 @@
 /**
- * What a cached byte costs on the disk and on PostgreSQL, with the defaults of both. New items of 16 KiB pass through a full
+ * What a cached byte costs on the disk and on PostgreSQL, with the defaults of both. New items of 64 KiB pass through a full
  * cache. Each snapshot writes the whole cache again, so the cost depends on the budget. Needs Linux, for the figures of /proc.
  */
 import { globSync, statSync } from 'node:fs'
@@ -23,7 +23,7 @@ interface Storage {
 
 const MIB = 2 ** 20
 /** Each writes one item of a batch of 1 MiB. */
-const CALLERS = 64
+const CALLERS = 16
 const MIB_PER_SAMPLE = 4
 /** In MiB. `passed` is a multiple of the default of `snapshot.logBytes`. */
 const SIZES = { budgets: [32, 256], passed: 256 }
@@ -54,7 +54,7 @@ export const storageCosts: Suite = async ({ quick }, say) => {
 /** Caches this many MiB under new keys. Resolves with the largest size of the storage meanwhile. */
 async function pass(storage: Storage, prefix: string, mebibytes: number): Promise<number> {
   const cache = storage.db.cache('pages')
-  const values = randomStrings(MIB / CALLERS, 1024)
+  const values = randomStrings(MIB / CALLERS)
   let [largest, count] = [0, 0]
   const set = (): Promise<boolean> => cache.set(`${prefix}/${++count}`, pick(values, count))
   for (let batch = 1; batch <= mebibytes; batch++) {

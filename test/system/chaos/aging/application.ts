@@ -21,7 +21,8 @@ const methods = {
     if (config.shared !== true) opened.on('restart', () => restarts++)
     const { port } = config.plugins!.http as { readonly port: number }
     const { dir } = config.storage as { readonly dir?: string }
-    workload = new Workload(opened, { name, connect, httpPort: port, dir, signal })
+    const hasCache = 'cache' in config.plugins!
+    workload = new Workload(opened, { name, connect, httpPort: port, dir, signal, hasCache })
     await persist('it is ready', () => opened.ready(PATIENCE))
     await workload.write()
   },

@@ -3,6 +3,7 @@
  * Its figures are taken after each round, and none may grow.
  */
 import { once } from 'node:events'
+import { existsSync } from 'node:fs'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
@@ -43,10 +44,10 @@ export async function runAging(plan: AgingPlan): Promise<number> {
   const dir = await mkdtemp(join(tmpdir(), 'concord-aging-'))
   const collector = createServer((request, response) => request.resume().once('end', () => response.end()))
   await once(collector.listen(0, '127.0.0.1'), 'listening')
+  const root = plan.from ?? join(import.meta.dirname, '../../../..')
   const sitePlan = {
-    entry: pathToFileURL(
-      resolve(plan.from ?? join(import.meta.dirname, '../../../..'), 'dist/runtime/index.js'),
-    ).href,
+    entry: pathToFileURL(resolve(root, 'dist/runtime/index.js')).href,
+    hasCache: existsSync(join(root, 'plugins/cache')),
     collectorUrl: `http://127.0.0.1:${(collector.address() as AddressInfo).port}`,
     isShort: plan.isShort,
   }

@@ -23,6 +23,8 @@ export interface SitePlan {
   readonly entry: string
   readonly collectorUrl: string
   readonly isShort: boolean
+  /** Whether the tested build has the plugin `cache`. */
+  readonly hasCache: boolean
 }
 
 const MIB = 1024 * 1024
@@ -71,6 +73,7 @@ export class Site {
         auth: { bootstrapToken: TOKEN, staleMs: 60_000 },
         autopilot: { failoverMs: 2000, removeAfterMs: 3000 },
         backup: { dir: this.dataOf('backups') },
+        ...(this.#plan.hasCache && { cache: { maxBytes: MIB } }),
         compression: true,
         console: true,
         coordination: true,

@@ -1,6 +1,6 @@
 /**
  * What an application does with its store for months. Its data has a constant size: all that gets a new name is also removed,
- * or expires. It loads nothing of Concord, so that it runs on any built version.
+ * evicted, or expires. It loads nothing of Concord, so that it runs on any built version.
  */
 import { randomBytes, randomUUID } from 'node:crypto'
 import { once } from 'node:events'
@@ -52,6 +52,7 @@ export interface Surroundings {
   readonly dir: string | undefined
   /** Lives as long as the process, as a signal for its shutdown does. */
   readonly signal: AbortSignal
+  readonly hasCache: boolean
 }
 
 export class Workload {
@@ -128,8 +129,24 @@ export class Workload {
       case 8:
         return db.publish(`news/${user}`, n)
       default:
-        return db.get(`user/${user}`)
+        return Promise.all([db.get(`user/${user}`), this.#around.hasCache && this.#crawl(user)])
     }
+  }
+
+  /** Caches a page under a new key and a new tag. Most pages leave only by eviction. */
+  async #crawl(user: number): Promise<void> {
+    const key = randomUUID()
+    const cache = this.#db.cache(user < 2 ? key : 'pages')
+    const options = {
+      tags: [key, `user/${user}`],
+      signal: this.#around.signal,
+      ...(user === 2 && { ttl: 1 }),
+    }
+    await cache.getOrSet(key, () => DOCUMENT, options)
+    await cache.get(key)
+    if (user === 0) await cache.clear()
+    else if (user === 3) await cache.delete(key)
+    else if (user === 4) await cache.invalidate({ tags: options.tags })
   }
 
   /** One of everything comes and goes. By `turn`, it uses the store itself, or a client over HTTP or the socket. */
