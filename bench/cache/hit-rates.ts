@@ -9,13 +9,13 @@ import { openStore } from '../stores.ts'
 import type { Suite } from '../suite.ts'
 import { pick, randomStrings } from '../values.ts'
 
-const KEYS = 100_000
+const KEYS = 10_000
 /** That of YCSB. */
 const EXPONENT = 0.99
 /** The first half fills the cache, and is not counted. */
-const REQUESTS = 80_000
+const REQUESTS = 20_000
 const QUICK_REQUESTS = 4000
-const BUDGETS_MIB = [2, 12]
+const BUDGETS_MIB = [0.25, 1.5]
 const REQUESTS_PER_COUNT = 500
 
 export const hitRates: Suite = async ({ quick }, say) => {

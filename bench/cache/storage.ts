@@ -26,7 +26,7 @@ const MIB = 2 ** 20
 const CALLERS = 16
 const MIB_PER_SAMPLE = 4
 /** In MiB. `passed` is a multiple of the default of `snapshot.logBytes`. */
-const SIZES = { budgets: [32, 256], passed: 256 }
+const SIZES = { budgets: [32, 256], passed: 128 }
 const QUICK_SIZES = { budgets: [4], passed: 4 }
 
 export const storageCosts: Suite = async ({ quick }, say) => {
