@@ -13,11 +13,11 @@ export interface CacheHandlerOptions {
   readonly cache?: string | undefined
 }
 
-/** A result of a function with `'use cache'`: `CacheEntry` of `next/cache`. */
+/** A result of a function with `'use cache'`, as Next.js passes it. */
 export interface CachedResult {
   /** The serialized result. It can be read once. */
   value: ReadableStream<Uint8Array>
-  /** The tags of `cacheTag()`. */
+  /** The tags that the function has set. */
   tags: string[]
   /** When the function was called, in ms since 1970. */
   timestamp: number
@@ -41,7 +41,7 @@ export interface RequestCacheHandler {
   resetRequestCache(): void
 }
 
-/** A class for the setting `cacheHandler`, whose static methods serve the setting `cacheHandlers`. Only Next.js calls it. */
+/** A class for the setting "cacheHandler", whose static methods serve the setting "cacheHandlers". Only Next.js calls it. */
 export interface NextCacheHandler {
   /** Creates the handler of one request. */
   new (context: object): RequestCacheHandler
@@ -58,7 +58,7 @@ export interface NextCacheHandler {
 }
 
 /**
- * The default export for the file that `cacheHandler` and `cacheHandlers` name in the config of Next.js. The store needs the
+ * The default export for the file that "cacheHandler" and "cacheHandlers" name in the config of Next.js. The store needs the
  * plugin `cache`. A read or write that fails counts as a miss, and causes a process warning, at most one a minute.
  *
  * @param store opens the store. It is called at the first request, again after it has failed, and never by `next build`.

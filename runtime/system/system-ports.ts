@@ -68,3 +68,6 @@ const entropy: Entropy = {
 }
 
 export const systemPorts: SystemPorts = { clock, entropy }
+
+/** The monotonic clock in ms since 1970, for comparisons with the timestamps of a library that uses it, such as Next.js. */
+export const timestamp = (): number => performance.timeOrigin + performance.now()

@@ -6,7 +6,7 @@ export interface Build {
   readonly id: string
   /** The value of the header `x-prerender-revalidate` in a request of `res.revalidate()`. */
   readonly revalidateSecret: string
-  /** The paths, as in the keys of pages, for which `getStaticProps` returned `notFound` during the build. */
+  /** The paths, as in the keys of pages, that the Pages Router did not find during the build. */
   readonly notFound: ReadonlySet<string>
 }
 
@@ -28,7 +28,7 @@ function readBuild(serverDir: string): Build {
   const read = (name: string): string => readFileSync(join(serverDir, '..', name), 'utf8')
   const { notFoundRoutes, preview } = JSON.parse(read('prerender-manifest.json')) as PrerenderManifest
   return {
-    // With the setting `deploymentId`, all builds have the same BUILD_ID.
+    // With a deployment id in the config, all builds have the same BUILD_ID.
     id: `${read('BUILD_ID').trim()}:${process.env['NEXT_DEPLOYMENT_ID'] ?? ''}`,
     revalidateSecret: preview.previewModeId,
     notFound: new Set(notFoundRoutes.map((path) => (path === '/' ? '/index' : path))),

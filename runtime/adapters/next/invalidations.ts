@@ -2,10 +2,12 @@
  * Sends revalidated tags to the store until it has them. A route handler of Next.js answers before its revalidation is
  * applied, and only logs a failure, so the application cannot repeat it.
  */
+import type { Store } from '../../../core/api/store.ts'
 import { OneAtATime } from '../../../core/base/one-at-a-time.ts'
 import { withDeadline } from '../../../core/base/time.ts'
-import type { Cache } from '../../../plugins/cache/index.ts'
 import { systemPorts } from '../../system/system-ports.ts'
+
+export type Cache = ReturnType<Store['cache']>
 
 /** The most tags in one call of the cache. */
 const MAX_TAGS = 256

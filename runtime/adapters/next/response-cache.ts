@@ -5,9 +5,10 @@
  * such a page is still fresh. The first request renders it again.
  */
 import { isBytes, isMap } from '../../../core/codec/kinds.ts'
+import { timestamp } from '../../system/system-ports.ts'
 import type { RequestCacheHandler } from '../next.ts'
 import { type Build, buildOf } from './build.ts'
-import { isBuilding, type SharedCache, timestamp } from './shared-cache.ts'
+import { isBuilding, type SharedCache } from './shared-cache.ts'
 
 export interface ServerContext {
   readonly serverDistDir?: string

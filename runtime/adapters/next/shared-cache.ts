@@ -1,10 +1,9 @@
 /** The cache as both handlers of Next.js use it: opened on demand, and without errors in reads and writes. */
 import { LogThrottle } from '../../../core/base/log-throttle.ts'
 import { MAX_TTL_SECONDS, withDeadline } from '../../../core/base/time.ts'
-import type { Cache } from '../../../plugins/cache/index.ts'
-import { outside, systemPorts } from '../../system/system-ports.ts'
+import { outside, systemPorts, timestamp } from '../../system/system-ports.ts'
 import type { StoreSource } from '../arguments.ts'
-import { Invalidations, withinTagLimit } from './invalidations.ts'
+import { type Cache, Invalidations, withinTagLimit } from './invalidations.ts'
 
 /** How long after the first attempt to open the store requests wait for it. Later ones render without the cache. */
 const OPEN_WAIT_MS = 5000
@@ -26,9 +25,6 @@ interface Storing {
   /** From before the render. Without one, nothing is stored. */
   readonly ticket: string | undefined
 }
-
-/** The clock of the timestamps of Next.js, in ms since 1970. */
-export const timestamp = (): number => performance.timeOrigin + performance.now()
 
 export const isBuilding = (): boolean => process.env['NEXT_PHASE'] === 'phase-production-build'
 
