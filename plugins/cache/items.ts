@@ -8,6 +8,7 @@ import {
   invalidArgument,
 } from '../../core/plugin.ts'
 import { Budget, type CacheContext } from './budget.ts'
+import { byteKindsOf, restoreBuffers } from './buffers.ts'
 import {
   type Item,
   KEPT_LENGTH,
@@ -88,6 +89,7 @@ export class Items {
     if (state === undefined) return { ticket }
     if (value === undefined)
       return { ticket, changedAt: latestOf(local, state[1], invalidationsOf(name, id, readTags)) }
+    restoreBuffers(value, found!.byteKinds)
     return { ticket, value: found!.bytes > SMALL_BYTES ? call.memory.keep(value, found!.bytes) : value }
   }
 
@@ -101,18 +103,22 @@ export class Items {
   }
 
   /** The record of a value that is not invalid. It may have expired. */
-  #find(name: string, id: string, readTags: readonly string[]): { key: string; bytes: number } | undefined {
+  #find(
+    name: string,
+    id: string,
+    readTags: readonly string[],
+  ): { key: string; bytes: number; byteKinds: string } | undefined {
     const local = this.#local
     const generation = local.get<Totals>(`c/${name}`)?.[0]
     if (generation === undefined || this.#budget.isOutdated) return undefined
     const item = local.get<Item>(`m/${generation}/${id}`)
     if (item === undefined || awaitsSweep(local, generation, item)) return undefined
-    const [, loadedAt, bytes, , , tags] = item
+    const [, loadedAt, bytes, , , tags, , byteKinds] = item
     const others = readTags
       .filter((tag) => !tags.includes(tag))
       .map((tag) => invalidationKey(name, 'tag', tag))
     if (others.length > 0 && latestOf(local, local.get<State>(STATE)![1], others) > loadedAt) return undefined
-    return { key: `v/${generation}/${id}`, bytes }
+    return { key: `v/${generation}/${id}`, bytes, byteKinds }
   }
 
   async keys(call: Call, { name, prefix = '', after }: Input<'keys'>): Result<'keys'> {
@@ -165,6 +171,7 @@ export class Items {
           key: key === id ? null : key,
           value: value as Value,
           valueBytes,
+          byteKinds: byteKindsOf(value),
           ttlMs,
           tags,
           ticket,

@@ -1,10 +1,10 @@
 /** Lets the callers of one store go on without the cache while the store does not answer. */
 import { codesOf } from '../../core/base/temporary-errors.ts'
-import { type Clock, ConcordError, withDeadline } from '../../core/plugin.ts'
+import { type Clock, ConcordError, type Timer } from '../../core/plugin.ts'
 
 /** An outage begins after two such periods without any answer. One could be a pause of this process. */
 const SILENCE_MS = 500
-/** How long the one caller waits whose call tests the store during an outage. */
+/** How long callers wait whose calls test the store during an outage. */
 const PROBE_MS = 100
 
 const UNAVAILABLE = codesOf([
@@ -21,6 +21,9 @@ export const isUnavailable = (error: unknown): error is ConcordError =>
 
 export class Outage {
   readonly #clock: Clock
+  /** Released together, so that they share their loads. */
+  readonly #waiting = new Set<(result: undefined) => void>()
+  #timer: Timer
   #isOn = false
   #pending = 0
   #answers = 0
@@ -30,33 +33,45 @@ export class Outage {
   }
 
   /** The result of `call`; undefined if the store is unavailable or silent. Other errors are passed on. */
-  async attempt<R>(call: () => Promise<R>): Promise<R | undefined> {
-    if (this.#isOn && this.#pending > 0) return undefined
-    const waitMs = this.#isOn ? PROBE_MS / 2 : SILENCE_MS
-    const result = this.#follow(call())
-    for (let silences = 0; silences < 2;) {
-      const answers = this.#answers
-      const found = await withDeadline(this.#clock, waitMs, result, () => null)
-      if (found !== null) return found
-      // A store that answers others is only busy, and loading instead would add to the load.
-      silences = answers === this.#answers ? silences + 1 : 0
+  attempt<R>(call: () => Promise<R>): Promise<R | undefined> {
+    // Callers may join a test that has just begun.
+    if (this.#isOn && this.#pending > 0 && this.#waiting.size === 0) return Promise.resolve(undefined)
+    const { promise, resolve, reject } = Promise.withResolvers<R | undefined>()
+    const result = call()
+    this.#pending++
+    if (this.#waiting.add(resolve).size === 1) this.#watch(0)
+    const end = (): void => {
+      this.#pending--
+      this.#waiting.delete(resolve)
+      if (this.#waiting.size === 0) this.#clock.cancel(this.#timer)
     }
-    this.#isOn = true
-    return undefined
+    result.then(
+      (found) => {
+        end()
+        this.#answers++
+        this.#isOn = false
+        resolve(found)
+      },
+      (error: unknown) => {
+        end()
+        // With a short deadline, calls fail before the silence shows.
+        this.#isOn = isUnavailable(error)
+        if (this.#isOn) resolve(undefined)
+        else reject(error)
+      },
+    )
+    return promise
   }
 
-  async #follow<R>(call: Promise<R>): Promise<R | undefined> {
-    this.#pending++
-    try {
-      const result = await call
-      this.#answers++
-      this.#isOn = false
-      return result
-    } catch (error) {
-      if (!isUnavailable(error)) throw error
-      return undefined
-    } finally {
-      this.#pending--
-    }
+  #watch(silences: number): void {
+    const answers = this.#answers
+    this.#timer = this.#clock.after(this.#isOn ? PROBE_MS / 2 : SILENCE_MS, () => {
+      // A store that answers others is only busy, and loading instead would add to the load.
+      if (answers !== this.#answers) return this.#watch(0)
+      if (silences === 0) return this.#watch(1)
+      this.#isOn = true
+      for (const release of this.#waiting) release(undefined)
+      this.#waiting.clear()
+    })
   }
 }

@@ -38,6 +38,8 @@ export type Item = readonly [
   tags: readonly string[],
   /** Null if the id is the key. */
   key: string | null,
+  /** See `byteKindsOf`. */
+  byteKinds: string,
 ]
 export type Invalidation = readonly [revision: Revision, serial: number]
 

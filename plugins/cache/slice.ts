@@ -132,6 +132,7 @@ function isChange(change: Change | undefined): boolean {
   return (
     (key === null || typeof key === 'string') &&
     (ticket === null || isCount(ticket?.[1])) &&
+    typeof change.byteKinds === 'string' &&
     value !== undefined &&
     isCount(valueBytes) &&
     isCount(ttlMs) &&

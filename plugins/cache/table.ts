@@ -28,6 +28,7 @@ export interface NewItem {
   readonly value: Value
   /** Encoded. */
   readonly valueBytes: number
+  readonly byteKinds: string
   /** 0: none. */
   readonly ttlMs: number
   readonly tags: readonly string[]
@@ -83,7 +84,7 @@ export class Table {
 
   /** The key must have no item. `again`: the eviction of one step has not freed enough. */
   add(
-    { name, id, key, value, valueBytes, ttlMs, tags }: NewItem,
+    { name, id, key, value, valueBytes, byteKinds, ttlMs, tags }: NewItem,
     loadedAt: Revision,
   ): 'done' | 'again' | 'too-large' {
     const space = this.#space
@@ -92,7 +93,8 @@ export class Table {
     // Eviction may end the generation, so sizes assume the highest one.
     const longest = `m/${serial}/${id}`
     const textsBytes = tags.reduce((sum, tag) => sum + textBytes(tag), textBytes(name) + textBytes(key ?? ''))
-    let bytes = recordBytes(longest, valueBytes) + recordBytes(longest, NUMBERS_BYTES + textsBytes)
+    let bytes =
+      recordBytes(longest, valueBytes) + recordBytes(longest, NUMBERS_BYTES + textsBytes + byteKinds.length)
     for (const index of indexKeys(serial, serial, deadline, tags))
       bytes += recordBytes(index, textBytes(longest))
     const neededBytes = bytes + recordBytes(`c/${name}`, NUMBERS_BYTES)
@@ -104,7 +106,7 @@ export class Table {
     const ref = `${generation}/${id}`
     space.put(`c/${name}`, [generation, items + 1, totalBytes + bytes] satisfies Totals)
     space.put(`v/${ref}`, value, ttlMs === 0 ? undefined : { ttlMs })
-    space.put(`m/${ref}`, [serial, loadedAt, bytes, deadline, name, tags, key] satisfies Item)
+    space.put(`m/${ref}`, [serial, loadedAt, bytes, deadline, name, tags, key, byteKinds] satisfies Item)
     for (const index of indexKeys(generation, serial, deadline, tags)) space.put(index, ref)
     this.#bytes += totals === undefined ? neededBytes : bytes
     return 'done'

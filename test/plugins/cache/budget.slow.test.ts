@@ -17,7 +17,8 @@ test('random calls never exceed the budget as the quota counts it, read no old v
   })
   const { db } = await cluster.leader()
   const usedBytes = async () => (await db.status()).memory.usedBytes
-  const before = await usedBytes()
+  await db.caches.begin({ name: 'a' })
+  const before = (await usedBytes()) - (await db.caches.list()).bytes
   let seed = 7
   const below = (bound: number) => (seed = (seed * 48_271) % 2_147_483_647) % bound
   const text = (count: number) => ['k', 'é', '語'][below(3)]!.repeat([1, 200, 900][below(3)]!) + below(count)

@@ -62,7 +62,14 @@ test('concurrent calls share one load, get copies of its value, and do not cache
   const first = await loading(cache)
   const others = Array.from({ length: 20 }, () => cache.getOrSet('k', () => assert.fail(), { tags: ['tag'] }))
   await cache.delete('unrelated')
-  const value = { body: Buffer.from('page') }
+  const value = {
+    z: Buffer.from('page'),
+    a: new Uint8Array(2),
+    parts: new Map([
+      ['z', Buffer.alloc(5000)],
+      ['a', new Uint8Array(1)],
+    ]),
+  }
   const all = await Promise.all([first.finish(value), ...others])
   assert.equal(new Set(all).size, 21)
   for (const each of [...all, await cache.get('k')]) assert.deepEqual(each, value)

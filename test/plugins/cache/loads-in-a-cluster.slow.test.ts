@@ -15,10 +15,10 @@ test('a node without a leader answers from the loader, waits only at first, and 
   await leader.db.cache('a').delete('k')
   let loads = 0
   const read = () => cache.getOrSet('k', async () => ++loads)
-  const startedMs = cluster.nowMs
+  const startedMs = cluster.now
   assert.deepEqual(await Promise.all([read(), read(), read()]), [1, 1, 1])
   for (let count = 2; count <= 50; count++) assert.equal(await read(), count)
-  assert.ok(cluster.nowMs - startedMs < 1500)
+  assert.ok(cluster.now - startedMs < 1500)
   await assert.rejects(cache.invalidate({ tags: ['tag'] }), { code: /NO_LEADER|TIMEOUT|_LOST/ })
   await assert.rejects(cache.get('k'), { code: /NO_LEADER|TIMEOUT/ })
 
