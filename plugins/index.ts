@@ -28,7 +28,7 @@ export type {
   Cache,
   CacheItemOptions,
   CacheList,
-  CacheLookup,
+  CacheLookupResult,
   CacheReadOptions,
   CacheSetOptions,
 } from './cache/index.ts'

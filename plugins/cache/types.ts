@@ -33,7 +33,7 @@ export interface CacheSetOptions extends CacheItemOptions {
 }
 
 /** The result of `Cache.lookup`. */
-export interface CacheLookup<T> {
+export interface CacheLookupResult<T> {
   /** Undefined after a miss. */
   readonly value: T | undefined
   /** Identifies this moment, for a `set` of any key. Empty if the store is unreachable: such a `set` stores nothing. */
@@ -59,7 +59,7 @@ export interface Cache {
     options?: CacheItemOptions & CacheReadOptions,
   ): Promise<T>
   /** The first half of `getOrSet`, for code that stores in a later call. An unreachable store is a miss. */
-  lookup<T = unknown>(key: string, options?: CacheReadOptions): Promise<CacheLookup<T>>
+  lookup<T = unknown>(key: string, options?: CacheReadOptions): Promise<CacheLookupResult<T>>
   /** Resolves with whether the key had a value. */
   delete(key: string, options?: CallOptions): Promise<boolean>
   /** Deletes the items that have one of at most 256 tags. Its time does not depend on their number. */
@@ -80,7 +80,8 @@ export interface CacheList {
   readonly maxBytes: number
 }
 
-type Of<Required extends string, Optional extends string = never> = CallOptions &
+/** The name of a cache, further strings, and the options of the call. */
+type CacheInput<Required extends string, Optional extends string = never> = CallOptions &
   Record<'name' | Required, string> &
   Partial<Record<Optional, string | undefined>>
 
@@ -89,17 +90,21 @@ export interface CacheOperations {
   /** The caches and their sizes. */
   list(options?: CallOptions): Promise<CacheList>
   /** After a miss, `changedAt` is a revision since which the item was not invalidated. */
-  get(input: Of<'key'> & CacheReadOptions): Promise<{ ticket: string; value?: unknown; changedAt?: number }>
+  get(
+    input: CacheInput<'key'> & CacheReadOptions,
+  ): Promise<{ ticket: string; value?: unknown; changedAt?: number }>
   /** One page of keys; `next` is null on the last one. */
-  keys(input: Of<never, 'prefix' | 'after'>): Promise<{ keys: string[]; next: string | null }>
+  keys(input: CacheInput<never, 'prefix' | 'after'>): Promise<{ keys: string[]; next: string | null }>
   /** The first write, after which reads return a ticket. Its own is empty while a member lacks the plugin. */
-  begin(input: Of<never>): Promise<{ ticket: string }>
+  begin(input: CacheInput<never>): Promise<{ ticket: string }>
   /** One attempt of `Cache.set`. */
-  set(input: Of<'key', 'writeId'> & CacheSetOptions & Record<'value', unknown>): Promise<{ stored: boolean }>
+  set(
+    input: CacheInput<'key', 'writeId'> & CacheSetOptions & Record<'value', unknown>,
+  ): Promise<{ stored: boolean }>
   /** One attempt of `Cache.delete`. Also cancels a delayed `set` with the same `writeId`. */
-  delete(input: Of<'key', 'writeId'>): Promise<{ deleted: boolean }>
+  delete(input: CacheInput<'key', 'writeId'>): Promise<{ deleted: boolean }>
   /** One attempt of `Cache.invalidate`. */
-  invalidate(input: Of<never> & Pick<CacheItemOptions, 'tags'>): Promise<{ ok: boolean }>
+  invalidate(input: CacheInput<never> & Pick<CacheItemOptions, 'tags'>): Promise<{ ok: boolean }>
   /** One attempt of `Cache.clear`. */
-  clear(input: Of<never>): Promise<{ ok: boolean }>
+  clear(input: CacheInput<never>): Promise<{ ok: boolean }>
 }

@@ -33,7 +33,7 @@ test('each kind of scan logs an unknown option once', async (t) => {
     apiVersion: 1,
     slice: {
       version: 1,
-      apply: (space, _: true) => [
+      apply: (space, _command: true) => [
         ...space.scan({ end: 'z' } as never),
         ...space.users.scan({ overdue: true, from: 'a' } as never),
       ],

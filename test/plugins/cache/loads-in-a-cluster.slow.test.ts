@@ -19,6 +19,13 @@ test('a node without a leader answers from the loader, waits only at first, and 
   assert.deepEqual(await Promise.all([read(), read(), read()]), [1, 1, 1])
   for (let count = 2; count <= 50; count++) assert.equal(await read(), count)
   assert.ok(cluster.now - startedMs < 1500)
+  const [begun, loaded] = [Promise.withResolvers<void>(), Promise.withResolvers<string>()]
+  const earlier = cache.getOrSet('slow', () => (begun.resolve(), loaded.promise))
+  await begun.promise
+  const later = cache.getOrSet('slow', () => 'new')
+  await cluster.advance(2000)
+  loaded.resolve('old')
+  assert.deepEqual([await earlier, await later], ['old', 'new'])
   await assert.rejects(cache.invalidate({ tags: ['tag'] }), { code: /NO_LEADER|TIMEOUT|_LOST/ })
   await assert.rejects(cache.get('k'), { code: /NO_LEADER|TIMEOUT/ })
 
