@@ -117,7 +117,7 @@ export class Items {
     const others = readTags
       .filter((tag) => !tags.includes(tag))
       .map((tag) => invalidationKey(name, 'tag', tag))
-    if (others.length > 0 && latestOf(local, local.get<State>(STATE)![1], others) > loadedAt) return undefined
+    if (others.length > 0 && latestOf(local, local.get<State>(STATE)![6], others) > loadedAt) return undefined
     return { key: `v/${generation}/${id}`, bytes, byteKinds }
   }
 
@@ -180,6 +180,11 @@ export class Items {
       }
     } catch (error) {
       if (!hasCode(error, 'VALUE_TOO_LARGE', 'OVERLOADED', 'STORAGE_FULL')) throw error
+    }
+    if (ticket !== null) {
+      // After a miss there is nothing to delete, and an invalidation would keep running loads from being shared.
+      await call.space.get('none')
+      if (this.#find(name, id, NO_TAGS) === undefined) return false
     }
     await this.change(call, { op: 'delete', name, id, writeId: null })
     return false

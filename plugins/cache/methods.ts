@@ -192,8 +192,11 @@ async function cache(
       const { value, ticket } = await lookup(ctx, inputOf(name, escaped('key', first), second))
       return { value, ticket }
     }
-    case 'set':
-      return set(ctx, inputOf(name, escaped('key', first), third), second)
+    case 'set': {
+      const input = inputOf(name, escaped('key', first), third)
+      if (!input.ticket) return set(ctx, input, second)
+      return (await callerOf(ctx).writes.attempt(() => set(ctx, input, second))) ?? false
+    }
     case 'getOrSet':
       return getOrSet(ctx, inputOf(name, escaped('key', first), third), second)
     case 'delete':

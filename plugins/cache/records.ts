@@ -24,6 +24,8 @@ export type State = readonly [
   bytes: number,
   invalidationBytes: number,
   sweeps: number,
+  /** Like `floor`, for tags alone. */
+  tagFloor: Revision,
 ]
 export type Totals = readonly [generation: number, items: number, bytes: number]
 export type Item = readonly [
@@ -68,6 +70,8 @@ export const tagPrefix = (generation: number, tag: string): string => `t/${gener
 /** `write` cancels one `set` whose answer was lost. */
 export const invalidationKey = (name: string, kind: 'key' | 'tag' | 'all' | 'write', id = ''): string =>
   `i/${name}\n${kind} ${id}`
+
+export const isOfTag = (invalidation: string): boolean => /^[^\n]*\ntag /.test(invalidation)
 
 /** At least what a string takes in memory, and encoded. */
 export const textBytes = (text: string): number => {

@@ -5,7 +5,7 @@
 import { deserialize, serialize } from 'node:v8'
 import { type Clock, withDeadline } from '../../core/plugin.ts'
 
-/** An older load may never end, so it gets no more callers. */
+/** An older load may never end, so the callers that have joined it begin another. */
 const MAX_SHARED_MS = 30_000
 /** Without the store, a caller waits so long for an earlier load to end, and shares the next one with those who came meanwhile. */
 const QUEUE_MS = 1000
@@ -47,6 +47,7 @@ export class SharedLoads {
       load = this.#running.get(id)
     }
     const nowMs = this.#clock.monotonicMs()
+    const joined = load
     if (
       load === undefined ||
       nowMs - load.startedMs > MAX_SHARED_MS ||
@@ -59,7 +60,11 @@ export class SharedLoads {
       this.#running.set(id, (load = { number, startedMs: nowMs, ticket: miss.ticket, value, callers: 0 }))
     }
     load.callers++
-    const value = await load.value
+    const leftMs = load.startedMs + MAX_SHARED_MS - nowMs
+    const again = (): Promise<unknown> => this.share(id, countAtCall, miss, run)
+    const value = await (load === joined
+      ? withDeadline(this.#clock, leftMs + 1, load.value, again)
+      : load.value)
     // Each caller may change its value, as after a hit. Unlike `structuredClone`, this copy keeps Buffers.
     return --load.callers === 0 || typeof value !== 'object' ? value : deserialize(serialize(value))
   }

@@ -6,6 +6,7 @@ import {
   STATE,
   type State,
   type Totals,
+  isOfTag,
   recordBytes,
   sortable,
   tagPrefix,
@@ -17,7 +18,7 @@ const STEP_RECORDS = 2048
 /** The part of the budget for recent invalidations. A load that outlasts them is not stored. */
 const INVALIDATIONS = { share: 1 / 16, maxBytes: 4 * 2 ** 20 } as const
 /** More than the numbers of any record take. */
-const NUMBERS_BYTES = 64
+const NUMBERS_BYTES = 72
 export const STATE_BYTES = recordBytes(STATE, NUMBERS_BYTES)
 
 export interface NewItem {
@@ -59,6 +60,7 @@ export class Table {
   #bytes: number
   #invalidationBytes: number
   #sweeps: number
+  #tagFloor: Revision
   #deleted = 0
 
   constructor(space: SliceSpace, meta: ApplyMeta, budget: number) {
@@ -66,8 +68,24 @@ export class Table {
     this.#nowMs = meta.clusterTime
     this.#budget = budget
     this.revision = meta.revision + 1
-    const state = space.get<State>(STATE) ?? [Math.floor(meta.wallTime), this.revision, 0, STATE_BYTES, 0, 0]
-    ;[this.epoch, this.floor, this.#serial, this.#bytes, this.#invalidationBytes, this.#sweeps] = state
+    const state = space.get<State>(STATE) ?? [
+      Math.floor(meta.wallTime),
+      this.revision,
+      0,
+      STATE_BYTES,
+      0,
+      0,
+      0,
+    ]
+    ;[
+      this.epoch,
+      this.floor,
+      this.#serial,
+      this.#bytes,
+      this.#invalidationBytes,
+      this.#sweeps,
+      this.#tagFloor,
+    ] = state
   }
 
   save(): void {
@@ -78,6 +96,7 @@ export class Table {
       this.#bytes,
       this.#invalidationBytes,
       this.#sweeps,
+      this.#tagFloor,
     ]
     this.#space.put(STATE, state)
   }
@@ -195,6 +214,7 @@ export class Table {
   #forgetInvalidation(): void {
     const { key: position, value: key } = this.#first<string>('j/')!
     this.floor = this.#space.get<Invalidation>(key)![0]
+    if (isOfTag(key)) this.#tagFloor = this.floor
     this.#space.delete(key)
     this.#space.delete(position)
     this.#deleted += 2

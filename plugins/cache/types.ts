@@ -28,7 +28,7 @@ export interface CacheItemOptions extends CallOptions {
 
 /** The options of `Cache.set`. */
 export interface CacheSetOptions extends CacheItemOptions {
-  /** Of a `lookup`: nothing is changed if the key was set since, or if it, one of `tags` or the cache was invalidated. */
+  /** Of a `lookup`: nothing is changed if the key has a newer value, or if it, one of `tags` or the cache was invalidated since. */
   readonly ticket?: string | undefined
 }
 

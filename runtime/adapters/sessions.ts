@@ -190,7 +190,10 @@ export class Sessions {
             ],
           })
         } catch (error) {
-          if (!ConcordError.is(error) || error.code !== 'MEMORY_FULL') throw error
+          if (!ConcordError.is(error)) throw error
+          // A token that may only delete can still clear the sessions.
+          const mayOnlyDelete = error.code === 'FORBIDDEN' && tombstone === this.#commonTombstone
+          if (error.code !== 'MEMORY_FULL' && !mayOnlyDelete) throw error
         }
       }
       return store.delete(key)

@@ -151,7 +151,9 @@ export function atDate<T>(date: number, work: () => T): T {
   const { random } = Math
   let draws = 0
   // Bounded, because a loop may draw until it gets another number.
-  Math.random = () => (draws++ < 10_000 ? random() * 1e-6 + (date === FIRST_DATE ? 0 : 0.999_998) : random())
+  const fixed = (): number =>
+    ++draws < 10_000 ? draws * 1e-10 + (date === FIRST_DATE ? 0 : 0.999_998) : (draws * Math.SQRT2) % 1
+  Object.assign(Math, { random: fixed })
   globalThis.Date = new Proxy(RealDate, {
     construct: (target, args: unknown[], asked) =>
       Reflect.construct(target, args.length === 0 ? [date] : args, asked) as Date,
@@ -162,6 +164,6 @@ export function atDate<T>(date: number, work: () => T): T {
     return work()
   } finally {
     globalThis.Date = RealDate
-    Math.random = random
+    Object.assign(Math, { random })
   }
 }

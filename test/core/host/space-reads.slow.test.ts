@@ -15,13 +15,14 @@ import { memoryNode } from '../../support/node.ts'
 import { call, declared, pluginOf } from './surfaces.ts'
 
 for (const consistency of ['leader', 'eventual'] as const)
-  test(`strong reads on a follower have every acknowledged write, where the default is ${consistency}`, async () => {
+  test(`strong reads on a follower have every acknowledged write, where the default is ${consistency}`, async (t) => {
     const plugins = { bans: true, query: true, coordination: true, auth: { embedded: 'trusted' } } as const
-    await using cluster = await testCluster({
+    const cluster = await testCluster({
       nodes: 3,
       seed: 1,
       config: { use: [bans], plugins, reads: { consistency } },
     })
+    t.after(() => cluster.close())
     const { db, name: leader } = await cluster.leader()
     const [follower, third] = cluster.nodes.filter(({ name }) => name !== leader)
     const pairs: [(name: string) => unknown, (store: Store) => Promise<unknown>][] = [
@@ -55,7 +56,7 @@ test('a scan works after its operation has returned', async (t) => {
   assert.deepEqual(await valuesOf(space.scan()), [])
 })
 
-test('a scan needs no leader while plugins start and close, and one in between', async () => {
+test('a scan needs no leader while plugins start and close, and one in between', async (t) => {
   const seen = []
   const loader = definePlugin({
     name: 'loader',
@@ -68,11 +69,12 @@ test('a scan needs no leader while plugins start and close, and one in between',
       return { list }
     },
   })
-  await using cluster = await testCluster({
+  const cluster = await testCluster({
     nodes: 3,
     seed: 1,
     config: { use: [loader], plugins: { loader: true } as never },
   })
+  t.after(() => cluster.close())
   for (const { name } of cluster.nodes) await cluster.stop(name)
   await cluster.start(cluster.nodes[0]!.name)
   assert.equal(seen.length, 7)

@@ -9,12 +9,13 @@ import { memoryNode } from '../../support/node.ts'
 const times = <T>(length: number, call: (at: number) => Promise<T>) =>
   Promise.all(Array.from({ length }, (_, at) => call(at)))
 
-test('random calls never exceed the budget as the quota counts it, read no old value, and leave nothing behind', async () => {
-  await using cluster = await testCluster({
+test('random calls never exceed the budget as the quota counts it, read no old value, and leave nothing behind', async (t) => {
+  const cluster = await testCluster({
     nodes: 1,
     seed: 1,
     config: { plugins: { cache: { maxBytes: 100_000 } } },
   })
+  t.after(() => cluster.close())
   const { db } = await cluster.leader()
   const usedBytes = async () => (await db.status()).memory.usedBytes
   await db.caches.begin({ name: 'a' })
@@ -58,12 +59,13 @@ test('random calls never exceed the budget as the quota counts it, read no old v
   assert.ok(left.bytes < 100_000 / 16 + 200)
 })
 
-test('cleared, invalidated and expired items leave before the oldest, and reads write nothing', async () => {
-  await using cluster = await testCluster({
+test('cleared, invalidated and expired items leave before the oldest, and reads write nothing', async (t) => {
+  const cluster = await testCluster({
     nodes: 1,
     seed: 1,
     config: { plugins: { cache: { maxBytes: 100_000 } } },
   })
+  t.after(() => cluster.close())
   const { db } = await cluster.leader()
   const [cache, other, value] = [db.cache('a'), db.cache('b'), 'x'.repeat(22_000)]
   await cache.set('oldest', value)
@@ -94,9 +96,10 @@ test('a large value displaces many small ones in several commands', async (t) =>
   assert.ok((await db.status()).revision >= revision + 3)
 })
 
-test('the cache gives way to other data, and a full store fails none of its calls', async () => {
+test('the cache gives way to other data, and a full store fails none of its calls', async (t) => {
   const config = { limits: { memoryBytes: 2 ** 22 }, plugins: { cache: { maxBytes: 2 ** 30 } } }
-  await using cluster = await testCluster({ nodes: 1, seed: 1, config })
+  const cluster = await testCluster({ nodes: 1, seed: 1, config })
+  t.after(() => cluster.close())
   const { db } = await cluster.leader()
   const [cache, value] = [db.cache('a'), 'x'.repeat(100_000)]
   const [stored] = await Promise.all([
@@ -114,7 +117,9 @@ test('the cache gives way to other data, and a full store fails none of its call
     { code: 'MEMORY_FULL' },
   )
   assert.equal(await cache.set('k', value), false)
+  const { revision } = await db.status()
   assert.equal(await cache.getOrSet('k', () => value), value)
+  assert.equal((await db.status()).revision, revision)
   await Promise.all([cache.delete('k'), cache.invalidate({ tags: ['tag'] }), cache.clear()])
 })
 

@@ -115,8 +115,9 @@ test('an aborted caller leaves the load to the others', async (t) => {
 })
 
 test('the tags of a read also apply to an item without them', async (t) => {
-  const cache = await opened(t)
+  const cache = await opened(t, 65_536)
   await cache.set('k', 1)
+  await Promise.all(Array.from({ length: 100 }, (_, at) => cache.delete(`other${at}`)))
   assert.equal(await cache.get('k', { tags: ['path'] }), 1)
   await cache.invalidate({ tags: ['path'] })
   assert.deepEqual([await cache.get('k', { tags: ['path'] }), await cache.get('k')], [undefined, 1])

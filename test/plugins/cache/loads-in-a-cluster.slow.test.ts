@@ -4,13 +4,15 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { testCluster } from '../../../runtime/testing/index.ts'
 
-test('a node without a leader answers from the loader, waits only at first, and caches again afterwards', async () => {
+test('a node without a leader answers from the loader, waits only at first, and caches again afterwards', async (t) => {
   const config = { plugins: { cache: true }, reads: { consistency: 'eventual' } } as const
-  await using cluster = await testCluster({ nodes: 3, seed: 1, config })
+  const cluster = await testCluster({ nodes: 3, seed: 1, config })
+  t.after(() => cluster.close())
   const leader = await cluster.leader()
   const [alone, third] = cluster.nodes.filter(({ name }) => name !== leader.name)
   const cache = alone!.db.cache('a')
   await cache.set('k', 'old')
+  const { ticket } = await cache.lookup('other')
   cluster.partition([alone!.name], [leader.name, third!.name])
   await leader.db.cache('a').delete('k')
   let loads = 0
@@ -26,6 +28,7 @@ test('a node without a leader answers from the loader, waits only at first, and 
   await cluster.advance(2000)
   loaded.resolve('old')
   assert.deepEqual([await earlier, await later], ['old', 'new'])
+  assert.equal(await cache.set('other', 1, { ticket }), false)
   await assert.rejects(cache.invalidate({ tags: ['tag'] }), { code: /NO_LEADER|TIMEOUT|_LOST/ })
   await assert.rejects(cache.get('k'), { code: /NO_LEADER|TIMEOUT/ })
 
@@ -34,8 +37,23 @@ test('a node without a leader answers from the loader, waits only at first, and 
   assert.deepEqual([await read(), await read()], [51, 51])
 })
 
-test('no call fails during the deploy that turns the plugin on, and the next deploy keeps the items', async () => {
-  await using cluster = await testCluster({ nodes: 3, seed: 1 })
+test('the callers that have joined a load that never ends share another one', async (t) => {
+  const cluster = await testCluster({ nodes: 1, seed: 1, config: { plugins: { cache: true } } })
+  t.after(() => cluster.close())
+  const cache = (await cluster.leader()).db.cache('a')
+  const stuck = Promise.withResolvers<number>()
+  const first = cache.getOrSet('k', () => stuck.promise)
+  await cluster.advance(1000)
+  let loads = 0
+  const others = Promise.all([1, 2, 3].map(() => cache.getOrSet('k', () => ++loads)))
+  await cluster.advance(31_000)
+  stuck.resolve(0)
+  assert.deepEqual([await first, await others], [0, [1, 1, 1]])
+})
+
+test('no call fails during the deploy that turns the plugin on, and the next deploy keeps the items', async (t) => {
+  const cluster = await testCluster({ nodes: 3, seed: 1 })
+  t.after(() => cluster.close())
   const results = []
   for (const { name } of [...cluster.nodes, ...cluster.nodes]) {
     await cluster.stop(name)

@@ -64,7 +64,7 @@ for (const route of routesToServer()) {
       for (const end of endings.reverse()) await end()
     })
 
-    test("a scan of a plugin's space has what another node has written", async () => {
+    test("a scan of a plugin's space has what another node has written", async (t) => {
       const storage = route.storage() as { postgres: { name: string } }
       const config = {
         storage: { postgres: { ...storage.postgres, name: `${storage.postgres.name}_bans` } },
@@ -73,8 +73,10 @@ for (const route of routesToServer()) {
         use: [bans],
         plugins: { bans: true },
       } as Config
-      await using writer = await open(config)
-      await using reader = await open(config)
+      const writer = await open(config)
+      t.after(() => writer.close())
+      const reader = await open(config)
+      t.after(() => reader.close())
       for (let count = 1; count <= 20; count++) {
         await writer.bans.add({ user: `user${count}` })
         assert.equal((await reader.bans.list()).length, count)
