@@ -3,6 +3,7 @@ import {
   ConcordError,
   type Counter,
   type OperationCall,
+  type Revision,
   type Value,
   encodeBody,
   invalidArgument,
@@ -49,8 +50,21 @@ function parseTicket(text: string): Ticket {
   return [Number(epoch), Number(revision)]
 }
 
+/** At least the size of a value. Throws like `encodeBody`. */
+const encodedBytes = (value: unknown): number =>
+  typeof value === 'string' && value.isWellFormed() ? 6 + Buffer.byteLength(value) : encodeBody(value).length
+
 const hasCode = (error: unknown, ...codes: string[]): boolean =>
   ConcordError.is(error) && codes.includes(error.code)
+
+/** The records that every read needs, decoded once for each revision of the store. */
+interface View {
+  readonly revision: Revision
+  readonly state: State | undefined
+  readonly ticket: string
+  /** Of the caches that have been read, and have items. */
+  readonly generations: Map<string, number>
+}
 
 export class Items {
   readonly #local: CacheContext['space']['local']
@@ -58,6 +72,7 @@ export class Items {
   readonly #hits: Counter<'cache'>
   readonly #misses: Counter<'cache'>
   #pendingBytes = 0
+  #lastView: View | undefined
 
   constructor(ctx: CacheContext, maxBytes: number | undefined) {
     this.#local = ctx.space.local
@@ -82,10 +97,9 @@ export class Items {
       await room
       found = this.#find(name, id, readTags)
     }
-    const state = local.get<State>(STATE)
+    const { state, ticket } = this.#view()
     const value = found && local.get(found.key)
     ;(value === undefined ? this.#misses : this.#hits).add(1, { cache: name })
-    const ticket = this.#ticket(state)
     if (state === undefined) return { ticket }
     if (value === undefined)
       return { ticket, changedAt: latestOf(local, state[1], invalidationsOf(name, id, readTags)) }
@@ -95,11 +109,22 @@ export class Items {
 
   async begin(call: Call): Result<'begin'> {
     await this.change(call, { op: 'trim' })
-    return { ticket: this.#ticket(this.#local.get<State>(STATE)) }
+    return { ticket: this.#view().ticket }
   }
 
-  #ticket(state: State | undefined): string {
-    return state === undefined ? '' : `${state[0]}.${this.#local.storeRevision()}`
+  #view(): View {
+    const revision = this.#local.storeRevision()
+    if (this.#lastView?.revision === revision) return this.#lastView
+    const state = this.#local.get<State>(STATE)
+    const ticket = state === undefined ? '' : `${state[0]}.${revision}`
+    return (this.#lastView = { revision, state, ticket, generations: new Map() })
+  }
+
+  #generationOf(name: string): number | undefined {
+    const { generations } = this.#view()
+    const generation = generations.get(name) ?? this.#local.get<Totals>(`c/${name}`)?.[0]
+    if (generation !== undefined) generations.set(name, generation)
+    return generation
   }
 
   /** The record of a value that is not invalid. It may have expired. */
@@ -109,15 +134,17 @@ export class Items {
     readTags: readonly string[],
   ): { key: string; bytes: number; byteKinds: string } | undefined {
     const local = this.#local
-    const generation = local.get<Totals>(`c/${name}`)?.[0]
+    const generation = this.#generationOf(name)
     if (generation === undefined || this.#budget.isOutdated) return undefined
     const item = local.get<Item>(`m/${generation}/${id}`)
-    if (item === undefined || awaitsSweep(local, generation, item)) return undefined
+    if (item === undefined) return undefined
+    const [, , , , , sweeps, tagFloor] = this.#view().state!
+    if (sweeps > 0 && awaitsSweep(local, generation, item)) return undefined
     const [, loadedAt, bytes, , , tags, , byteKinds] = item
     const others = readTags
       .filter((tag) => !tags.includes(tag))
       .map((tag) => invalidationKey(name, 'tag', tag))
-    if (others.length > 0 && latestOf(local, local.get<State>(STATE)![6], others) > loadedAt) return undefined
+    if (others.length > 0 && latestOf(local, tagFloor, others) > loadedAt) return undefined
     return { key: `v/${generation}/${id}`, bytes, byteKinds }
   }
 
@@ -161,7 +188,7 @@ export class Items {
     const ticket = input.ticket === undefined ? null : parseTicket(input.ticket)
     const writeId = input.writeId === undefined ? null : idOf(input.writeId)
     try {
-      const valueBytes = encodeBody(value).length
+      const valueBytes = encodedBytes(value)
       if (this.#pendingBytes < MAX_PENDING_BYTES && valueBytes <= this.#budget.bytes / 2) {
         const ttlMs = Math.ceil(ttl * 1000)
         return await this.#store(call, {

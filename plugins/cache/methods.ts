@@ -55,6 +55,7 @@ function callerOf({ signal, clock, entropy }: MethodContext): Caller {
 /** Operations refuse lone surrogates, so they are written as U+FFFF and four hex digits, like that character itself. */
 function escaped(field: string, text: unknown): string {
   if (typeof text !== 'string') throw invalidArgument(field, text, 'a string', { prefix: 'cache' })
+  if (text.isWellFormed() && !text.includes('\uffff')) return text
   return text.replace(/[\p{Surrogate}\uffff]/gu, (unit) => `\uffff${unit.charCodeAt(0).toString(16)}`)
 }
 

@@ -5,11 +5,9 @@
 import { MAX_TTL_SECONDS } from '../../core/base/time.ts'
 import type { Revision, Slice, SliceSpace } from '../../core/plugin.ts'
 import {
-  type Item,
   MAX_ID_LENGTH,
   MAX_NAME_LENGTH,
   MAX_TAGS,
-  type Totals,
   awaitsSweep,
   invalidationKey,
   invalidationsOf,
@@ -60,7 +58,7 @@ function applyChange(space: SliceSpace, table: Table, change: Change): Answer[0]
       const { name, id, writeId } = change
       table.recordInvalidation(invalidationKey(name, 'key', id))
       if (writeId !== null) table.recordInvalidation(invalidationKey(name, 'write', writeId))
-      const found = find(space, name, id)
+      const found = table.find(name, id)
       return (
         found !== undefined &&
         table.remove(found.ref, found.item) &&
@@ -78,7 +76,7 @@ function applyChange(space: SliceSpace, table: Table, change: Change): Answer[0]
       table.beginSweep(change.name)
       return true
     case 'trim':
-      table.cleanUp()
+      table.removeUnusable(0)
       return true
   }
 }
@@ -86,7 +84,7 @@ function applyChange(space: SliceSpace, table: Table, change: Change): Answer[0]
 function set(space: SliceSpace, table: Table, change: SetChange): Answer[0] {
   const { name, id, tags, ticket, writeId } = change
   if (writeId !== null && space.get(invalidationKey(name, 'write', writeId)) !== undefined) return false
-  const found = find(space, name, id)
+  const found = table.find(name, id)
   if (ticket !== null) {
     const changedAt = Math.max(
       found?.item[1] ?? 0,
@@ -94,24 +92,11 @@ function set(space: SliceSpace, table: Table, change: SetChange): Answer[0] {
     )
     if (ticket[0] !== table.epoch || ticket[1] < changedAt || ticket[1] >= table.revision) return false
   }
-  if (found !== undefined) table.remove(found.ref, found.item)
-  const added = table.add(change, ticket?.[1] ?? table.revision)
+  const added = table.put(change, ticket?.[1] ?? table.revision, found)
   if (added === 'done') return true
   // No item shows that the key has changed, so an earlier load could store the old value.
   if (ticket === null) table.recordInvalidation(invalidationKey(name, 'key', id))
   return added === 'again' && (ticket ?? [table.epoch, table.revision])
-}
-
-function find(
-  space: SliceSpace,
-  name: string,
-  id: string,
-): { generation: number; ref: string; item: Item } | undefined {
-  const generation = space.get<Totals>(`c/${name}`)?.[0]
-  if (generation === undefined) return undefined
-  const ref = `${generation}/${id}`
-  const item = space.get<Item>(`m/${ref}`)
-  return item && { generation, ref, item }
 }
 
 const isCount = (found: unknown): boolean => Number.isSafeInteger(found) && (found as number) >= 0

@@ -17,6 +17,8 @@ import {
 const STEP_RECORDS = 2048
 /** The part of the budget for recent invalidations. A load that outlasts them is not stored. */
 const INVALIDATIONS = { share: 1 / 16, maxBytes: 4 * 2 ** 20 } as const
+/** A full cache evicts this much more than a new item needs, so that many items share the scans of one eviction. */
+const SLACK = { share: 1 / 256, maxBytes: 64 * 1024 } as const
 /** More than the numbers of any record take. */
 const NUMBERS_BYTES = 72
 export const STATE_BYTES = recordBytes(STATE, NUMBERS_BYTES)
@@ -33,6 +35,13 @@ export interface NewItem {
   /** 0: none. */
   readonly ttlMs: number
   readonly tags: readonly string[]
+}
+
+/** A stored item, which may be invalid or have expired. */
+export interface Found {
+  readonly generation: number
+  readonly ref: string
+  readonly item: Item
 }
 
 const invalidationBytes = (key: string): number =>
@@ -56,6 +65,9 @@ export class Table {
   readonly #space: SliceSpace
   readonly #nowMs: number
   readonly #budget: number
+  /** By name. Undefined: the cache has no record. Those in `#changed` are written by `save`. */
+  readonly #totals = new Map<string, Totals | undefined>()
+  readonly #changed = new Set<string>()
   #serial: number
   #bytes: number
   #invalidationBytes: number
@@ -89,6 +101,11 @@ export class Table {
   }
 
   save(): void {
+    for (const name of this.#changed) {
+      const totals = this.#totals.get(name)!
+      if (totals[1] > 0) this.#space.put(`c/${name}`, totals)
+      else this.#deleteCounted(`c/${name}`)
+    }
     const state: State = [
       this.epoch,
       this.floor,
@@ -101,60 +118,94 @@ export class Table {
     this.#space.put(STATE, state)
   }
 
-  /** The key must have no item. `again`: the eviction of one step has not freed enough. */
-  add(
+  find(name: string, id: string): Found | undefined {
+    const generation = this.#totalsOf(name)?.[0]
+    if (generation === undefined) return undefined
+    const ref = `${generation}/${id}`
+    const item = this.#space.get<Item>(`m/${ref}`)
+    return item && { generation, ref, item }
+  }
+
+  /**
+   * Replaces the `earlier` item of the key, which is gone whatever the result is. `again`: the eviction of one step has not
+   * freed enough.
+   */
+  put(item: NewItem, loadedAt: Revision, earlier: Found | undefined): 'done' | 'again' | 'too-large' {
+    // Its two records are overwritten, which is cheaper than deleting and adding them.
+    if (earlier !== undefined) this.#unlink(earlier.generation, earlier.item)
+    const result = this.#add(item, loadedAt)
+    if (earlier !== undefined && result !== 'done') this.#deleteRecords(earlier.ref)
+    return result
+  }
+
+  #add(
     { name, id, key, value, valueBytes, byteKinds, ttlMs, tags }: NewItem,
     loadedAt: Revision,
   ): 'done' | 'again' | 'too-large' {
     const space = this.#space
     const serial = ++this.#serial
     const deadline = ttlMs === 0 ? 0 : Math.ceil(this.#nowMs + ttlMs)
-    // Eviction may end the generation, so sizes assume the highest one.
-    const longest = `m/${serial}/${id}`
+    const generation = this.#totalsOf(name)?.[0] ?? serial
+    const ref = `${generation}/${id}`
+    const refBytes = textBytes(ref)
+    const indexes = indexKeys(generation, serial, deadline, tags)
     const textsBytes = tags.reduce((sum, tag) => sum + textBytes(tag), textBytes(name) + textBytes(key ?? ''))
+    const [valueKey, itemKey] = [`v/${ref}`, `m/${ref}`]
     let bytes =
-      recordBytes(longest, valueBytes) + recordBytes(longest, NUMBERS_BYTES + textsBytes + byteKinds.length)
-    for (const index of indexKeys(serial, serial, deadline, tags))
-      bytes += recordBytes(index, textBytes(longest))
-    const neededBytes = bytes + recordBytes(`c/${name}`, NUMBERS_BYTES)
+      recordBytes(valueKey, valueBytes) + recordBytes(itemKey, NUMBERS_BYTES + textsBytes + byteKinds.length)
+    for (const index of indexes) bytes += recordBytes(index, refBytes)
+    const neededBytes = bytes + (generation === serial ? recordBytes(`c/${name}`, NUMBERS_BYTES) : 0)
     if (neededBytes > this.#budget / 2) return 'too-large'
     if (!this.makeRoom(neededBytes)) return 'again'
 
-    const totals = space.get<Totals>(`c/${name}`)
-    const [generation, items, totalBytes] = totals ?? [serial, 0, 0]
-    const ref = `${generation}/${id}`
-    space.put(`c/${name}`, [generation, items + 1, totalBytes + bytes] satisfies Totals)
-    space.put(`v/${ref}`, value, ttlMs === 0 ? undefined : { ttlMs })
-    space.put(`m/${ref}`, [serial, loadedAt, bytes, deadline, name, tags, key, byteKinds] satisfies Item)
-    for (const index of indexKeys(generation, serial, deadline, tags)) space.put(index, ref)
-    this.#bytes += totals === undefined ? neededBytes : bytes
+    const [, items, totalBytes] = this.#totalsOf(name) ?? [generation, 0, 0]
+    this.#setTotals(name, [generation, items + 1, totalBytes + bytes])
+    space.put(valueKey, value, ttlMs === 0 ? undefined : { ttlMs })
+    space.put(itemKey, [serial, loadedAt, bytes, deadline, name, tags, key, byteKinds] satisfies Item)
+    for (const index of indexes) space.put(index, ref)
+    this.#bytes += neededBytes
     return 'done'
   }
 
   /** Returns false if the item had expired. */
   remove(ref: string, item = this.#space.get<Item>(`m/${ref}`)!): boolean {
-    const space = this.#space
-    const [serial, , bytes, deadline, name, tags] = item
-    const generation = Number.parseInt(ref, 10)
-    space.delete(`m/${ref}`)
-    for (const index of indexKeys(generation, serial, deadline, tags)) space.delete(index)
-    this.#deleted += 4 + tags.length
-    this.#bytes -= bytes
-    const totals = space.get<Totals>(`c/${name}`)
-    if (totals?.[0] === generation) {
-      if (totals[1] === 1) this.#deleteCounted(`c/${name}`)
-      else space.put(`c/${name}`, [generation, totals[1] - 1, totals[2] - bytes] satisfies Totals)
-    }
-    return space.delete(`v/${ref}`)
+    this.#unlink(Number.parseInt(ref, 10), item)
+    return this.#deleteRecords(ref)
   }
 
-  /** Makes all items of a cache invalid, or those with a tag, without visiting them. */
+  /** Takes an item out of the indexes and the totals. */
+  #unlink(generation: number, [serial, , bytes, deadline, name, tags]: Item): void {
+    for (const index of indexKeys(generation, serial, deadline, tags)) this.#space.delete(index)
+    this.#deleted += 4 + tags.length
+    this.#bytes -= bytes
+    const totals = this.#totalsOf(name)
+    if (totals?.[0] === generation) this.#setTotals(name, [generation, totals[1] - 1, totals[2] - bytes])
+  }
+
+  #deleteRecords(ref: string): boolean {
+    this.#space.delete(`m/${ref}`)
+    return this.#space.delete(`v/${ref}`)
+  }
+
+  #totalsOf(name: string): Totals | undefined {
+    if (!this.#totals.has(name)) this.#totals.set(name, this.#space.get<Totals>(`c/${name}`))
+    return this.#totals.get(name)
+  }
+
+  #setTotals(name: string, totals: Totals): void {
+    this.#totals.set(name, totals)
+    this.#changed.add(name)
+  }
+
+  /** Makes all items of a cache invalid, or those with a tag, without visiting them. It must precede any removal. */
   beginSweep(name: string, tag?: string): void {
-    const generation = this.#space.get<Totals>(`c/${name}`)?.[0]
+    const generation = this.#totalsOf(name)?.[0]
     if (generation === undefined) return
     const prefix = tag === undefined ? `m/${generation}/` : tagPrefix(generation, tag)
-    if (tag === undefined) this.#deleteCounted(`c/${name}`)
-    else if (this.#first(prefix) === undefined) return
+    if (tag === undefined) {
+      this.#deleteCounted(`c/${name}`)
+      this.#totals.set(name, undefined)
+    } else if (this.#first(prefix) === undefined) return
     const key = `s/${prefix}`
     if (this.#space.get(key) === undefined) {
       this.#sweeps++
@@ -175,38 +226,35 @@ export class Table {
   makeRoom(bytes: number): boolean {
     const keptBytes = Math.min(INVALIDATIONS.maxBytes, this.#budget * INVALIDATIONS.share)
     while (this.#invalidationBytes > keptBytes && this.#deleted < STEP_RECORDS) this.#forgetInvalidation()
-    while (this.#bytes + bytes > this.#budget) {
+    const limit = this.#budget - bytes
+    if (this.#bytes <= limit) return true
+    const goal = limit - Math.min(SLACK.maxBytes, this.#budget * SLACK.share)
+    if (this.removeUnusable(goal) && this.#bytes > limit) this.#removeListed('o/', undefined, goal)
+    return this.#bytes <= limit
+  }
+
+  /** One step of removing invalid and expired items, until the caches have `goal` bytes. Returns whether none is left. */
+  removeUnusable(goal: number): boolean {
+    while (this.#sweeps > 0) {
       if (this.#deleted >= STEP_RECORDS) return false
-      if (this.#removeUnusable()) continue
-      const oldest = this.#first<string>('o/')
-      if (oldest === undefined) return false
-      this.remove(oldest.value)
-      this.evicted++
-    }
-    return true
-  }
-
-  /** One step of removing invalid and expired items, although there is room. */
-  cleanUp(): void {
-    while (this.#deleted < STEP_RECORDS) if (!this.#removeUnusable()) return
-  }
-
-  /** Removes an invalid item, a finished sweep or an expired item. False if there is none. */
-  #removeUnusable(): boolean {
-    if (this.#sweeps === 0) {
-      const next = this.#first<string>('x/')
-      if (next === undefined || next.key >= `x/${sortable(Math.floor(this.#nowMs) + 1)}`) return false
-      this.remove(next.value)
-      return true
-    }
-    const sweep = this.#first<number>('s/')!
-    const prefix = sweep.key.slice(2)
-    const next = this.#first<Item | string>(prefix)
-    if (typeof next?.value === 'object') this.remove(next.key.slice(2), next.value)
-    else if (next !== undefined && next.key <= prefix + sortable(sweep.value)) this.remove(next.value)
-    else {
-      this.#deleteCounted(sweep.key)
+      const { key, value: serial } = this.#first<number>('s/')!
+      const prefix = key.slice(2)
+      const end = prefix.startsWith('t/') ? prefix + sortable(serial + 1) : undefined
+      if (!this.#removeListed(prefix, end, goal)) return false
+      this.#deleteCounted(key)
       this.#sweeps--
+    }
+    return this.#removeListed('x/', `x/${sortable(Math.floor(this.#nowMs) + 1)}`, goal)
+  }
+
+  /** Like `removeUnusable`, for the items that the records with a prefix list, before the key `end`. */
+  #removeListed(prefix: string, end: string | undefined, goal: number): boolean {
+    for (const { key, value } of this.#space.scan<Item | string>({ prefix })) {
+      if (end !== undefined && key >= end) break
+      if (this.#bytes <= goal || this.#deleted >= STEP_RECORDS) return false
+      if (typeof value === 'string') this.remove(value)
+      else this.remove(key.slice(2), value)
+      if (prefix === 'o/') this.evicted++
     }
     return true
   }
