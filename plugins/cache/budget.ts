@@ -2,7 +2,7 @@
 import { IS_SLICE_ACTIVE } from '../../core/base/active-slice.ts'
 import { untilBeat } from '../../core/base/time.ts'
 import { ConcordError, type Context, type Counter, sleep } from '../../core/plugin.ts'
-import { STATE, type State } from './records.ts'
+import { type Item, STATE, type State, valueKey } from './records.ts'
 import type { Answer, Change, Command } from './slice.ts'
 import { STATE_BYTES } from './table.ts'
 
@@ -120,6 +120,7 @@ export class Budget {
     const [, , , bytes, , sweeps] = state
     if (bytes > this.bytes || sweeps > 0) return true
     const [next] = space.local.scan<string>({ prefix: 'x/', limit: 1 })
-    return next !== undefined && space.local.revision(`v/${next.value}`) === 0
+    if (next === undefined) return false
+    return space.local.revision(valueKey(next.value, space.local.get<Item>(`m/${next.value}`)!)) === 0
   }
 }

@@ -14,6 +14,7 @@ import {
   type Item,
   KEPT_LENGTH,
   MAX_TAGS,
+  SMALL_BYTES,
   STATE,
   type State,
   type Totals,
@@ -22,6 +23,7 @@ import {
   invalidationKey,
   invalidationsOf,
   latestOf,
+  valueKey,
 } from './records.ts'
 import type { Answer, Change, Command, SetChange, Ticket } from './slice.ts'
 import type { CacheList, CacheOperations } from './types.ts'
@@ -34,8 +36,6 @@ type Result<N extends keyof CacheOperations> = ReturnType<CacheOperations[N]>
 const MAX_PENDING_BYTES = 16 * 2 ** 20
 /** Enough steps of eviction for a value of 1 MiB among the smallest items. */
 const MAX_ATTEMPTS = 8
-/** Smaller reads do not wait for the read budget. */
-const SMALL_BYTES = 4096
 const PAGE = { keys: 1000, length: 2 ** 18 } as const
 const NO_TAGS: readonly string[] = []
 
@@ -91,6 +91,11 @@ export class Items {
     const [id, readTags] = [idOf(key), tagIds(tags)]
     // Makes this node current. The rest is read locally, at one moment, and writes no expiry.
     await call.space.get('none')
+    const small = readTags.length === 0 ? this.#smallValue(name, id) : undefined
+    if (small !== undefined) {
+      this.#hits.add(1, { cache: name })
+      return { ticket: this.#view().ticket, value: small }
+    }
     let found = this.#find(name, id, readTags)
     const room = found !== undefined && found.bytes > SMALL_BYTES ? call.memory.wait(found.bytes) : undefined
     if (room !== undefined) {
@@ -120,11 +125,21 @@ export class Items {
     return (this.#lastView = { revision, state, ticket, generations: new Map() })
   }
 
+  /** Undefined if the cache has no item to serve. */
   #generationOf(name: string): number | undefined {
+    if (this.#budget.isOutdated) return undefined
     const { generations } = this.#view()
     const generation = generations.get(name) ?? this.#local.get<Totals>(`c/${name}`)?.[0]
     if (generation !== undefined) generations.set(name, generation)
     return generation
+  }
+
+  /** Most hits need one record: without a sweep, every item of the current generation is valid. */
+  #smallValue(name: string, id: string): unknown {
+    const generation = this.#generationOf(name)
+    if (generation === undefined) return undefined
+    const [, , , , , sweeps] = this.#view().state!
+    return sweeps === 0 ? this.#local.get(`v/${generation}/${id}`) : undefined
   }
 
   /** The record of a value that is not invalid. It may have expired. */
@@ -135,7 +150,7 @@ export class Items {
   ): { key: string; bytes: number; byteKinds: string } | undefined {
     const local = this.#local
     const generation = this.#generationOf(name)
-    if (generation === undefined || this.#budget.isOutdated) return undefined
+    if (generation === undefined) return undefined
     const item = local.get<Item>(`m/${generation}/${id}`)
     if (item === undefined) return undefined
     const [, , , , , sweeps, tagFloor] = this.#view().state!
@@ -145,7 +160,7 @@ export class Items {
       .filter((tag) => !tags.includes(tag))
       .map((tag) => invalidationKey(name, 'tag', tag))
     if (others.length > 0 && latestOf(local, tagFloor, others) > loadedAt) return undefined
-    return { key: `v/${generation}/${id}`, bytes, byteKinds }
+    return { key: valueKey(`${generation}/${id}`, item), bytes, byteKinds }
   }
 
   async keys(call: Call, { name, prefix = '', after }: Input<'keys'>): Result<'keys'> {

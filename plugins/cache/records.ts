@@ -3,7 +3,8 @@
  *
  *   state                        `State`
  *   c/NAME                       `Totals` of a cache. `clear` deletes it, so the next item begins a new generation
- *   v/REF, m/REF                 the value of an item, with its TTL, and its `Item`. REF is GENERATION/ID
+ *   m/REF                        an `Item`. REF is GENERATION/ID
+ *   v/REF or w/REF               its value, with its TTL: see `valueKey`
  *   o/SERIAL                     REF, oldest first
  *   x/DEADLINE SERIAL            REF, by the end of its TTL
  *   t/GENERATION/TAG/SERIAL      REF, by tag
@@ -62,6 +63,13 @@ export const idOf = (text: string): string =>
   text.length < MAX_ID_LENGTH
     ? text
     : text.slice(0, KEPT_LENGTH).toWellFormed() + createHash('sha256').update(text).digest('hex')
+
+/** Items up to this size are read without waiting for the read budget. */
+export const SMALL_BYTES = 4096
+
+/** A value below `v/` is small and has no Buffer, so a read can return it without its `Item`. */
+export const valueKey = (ref: string, [, , bytes, , , , , byteKinds]: Item): string =>
+  `${bytes <= SMALL_BYTES && !byteKinds.includes('b') ? 'v' : 'w'}/${ref}`
 
 /** Sorts like the number. */
 export const sortable = (number: number): string => String(number).padStart(16, '0')

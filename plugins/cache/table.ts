@@ -11,6 +11,7 @@ import {
   sortable,
   tagPrefix,
   textBytes,
+  valueKey,
 } from './records.ts'
 
 /** A command evicts until it has deleted so many records: a few milliseconds of work. */
@@ -133,14 +134,15 @@ export class Table {
   put(item: NewItem, loadedAt: Revision, earlier: Found | undefined): 'done' | 'again' | 'too-large' {
     // Its two records are overwritten, which is cheaper than deleting and adding them.
     if (earlier !== undefined) this.#unlink(earlier.generation, earlier.item)
-    const result = this.#add(item, loadedAt)
-    if (earlier !== undefined && result !== 'done') this.#deleteRecords(earlier.ref)
+    const result = this.#add(item, loadedAt, earlier)
+    if (earlier !== undefined && result !== 'done') this.#deleteRecords(earlier.ref, earlier.item)
     return result
   }
 
   #add(
     { name, id, key, value, valueBytes, byteKinds, ttlMs, tags }: NewItem,
     loadedAt: Revision,
+    earlier: Found | undefined,
   ): 'done' | 'again' | 'too-large' {
     const space = this.#space
     const serial = ++this.#serial
@@ -150,9 +152,9 @@ export class Table {
     const refBytes = textBytes(ref)
     const indexes = indexKeys(generation, serial, deadline, tags)
     const textsBytes = tags.reduce((sum, tag) => sum + textBytes(tag), textBytes(name) + textBytes(key ?? ''))
-    const [valueKey, itemKey] = [`v/${ref}`, `m/${ref}`]
+    const itemKey = `m/${ref}`
     let bytes =
-      recordBytes(valueKey, valueBytes) + recordBytes(itemKey, NUMBERS_BYTES + textsBytes + byteKinds.length)
+      recordBytes(itemKey, valueBytes) + recordBytes(itemKey, NUMBERS_BYTES + textsBytes + byteKinds.length)
     for (const index of indexes) bytes += recordBytes(index, refBytes)
     const neededBytes = bytes + (generation === serial ? recordBytes(`c/${name}`, NUMBERS_BYTES) : 0)
     if (neededBytes > this.#budget / 2) return 'too-large'
@@ -160,8 +162,11 @@ export class Table {
 
     const [, items, totalBytes] = this.#totalsOf(name) ?? [generation, 0, 0]
     this.#setTotals(name, [generation, items + 1, totalBytes + bytes])
-    space.put(valueKey, value, ttlMs === 0 ? undefined : { ttlMs })
-    space.put(itemKey, [serial, loadedAt, bytes, deadline, name, tags, key, byteKinds] satisfies Item)
+    const item: Item = [serial, loadedAt, bytes, deadline, name, tags, key, byteKinds]
+    const [newKey, oldKey] = [valueKey(ref, item), earlier && valueKey(ref, earlier.item)]
+    if (oldKey !== undefined && oldKey !== newKey) space.delete(oldKey)
+    space.put(newKey, value, ttlMs === 0 ? undefined : { ttlMs })
+    space.put(itemKey, item)
     for (const index of indexes) space.put(index, ref)
     this.#bytes += neededBytes
     return 'done'
@@ -170,7 +175,7 @@ export class Table {
   /** Returns false if the item had expired. */
   remove(ref: string, item = this.#space.get<Item>(`m/${ref}`)!): boolean {
     this.#unlink(Number.parseInt(ref, 10), item)
-    return this.#deleteRecords(ref)
+    return this.#deleteRecords(ref, item)
   }
 
   /** Takes an item out of the indexes and the totals. */
@@ -182,9 +187,9 @@ export class Table {
     if (totals?.[0] === generation) this.#setTotals(name, [generation, totals[1] - 1, totals[2] - bytes])
   }
 
-  #deleteRecords(ref: string): boolean {
+  #deleteRecords(ref: string, item: Item): boolean {
     this.#space.delete(`m/${ref}`)
-    return this.#space.delete(`v/${ref}`)
+    return this.#space.delete(valueKey(ref, item))
   }
 
   #totalsOf(name: string): Totals | undefined {
