@@ -321,7 +321,7 @@ export class EndpointClient implements Links {
   #stopDialling(): void {
     this.#closing.abort(closed())
     this.clock.cancel(this.#redial)
-    this.#waiting.rejectAll(closed())
+    this.#waiting.reject(closed())
   }
 
   /**
@@ -334,15 +334,18 @@ export class EndpointClient implements Links {
     const { deadlineMs, signal } = deadline
     const untilMs = Number.isFinite(deadlineMs) ? deadlineMs : this.nowMs() + HANDSHAKE_MS
     // While other calls wait, the next attempt is due soon.
-    if (this.#attempt === undefined && this.#waiting.size === 0) this.#dial()
-    return this.#waiting.add({ deadlineMs: untilMs, signal }, held, run)
+    const isFirst = this.#attempt === undefined && this.#waiting.size === 0
+    const result = this.#waiting.add({ deadlineMs: untilMs, signal }, held, run)
+    if (isFirst) this.#dial()
+    return result
   }
 
   #dial(): void {
     this.clock.cancel(this.#redial)
+    const { added } = this.#waiting
     this.#attempt = this.#connect()
       .then((connection) => this.#succeeded(connection))
-      .catch((error: unknown) => this.#failed(error))
+      .catch((error: unknown) => this.#failed(error, added))
   }
 
   #succeeded(connection: Connection): void {
@@ -361,8 +364,12 @@ export class EndpointClient implements Links {
     if (this.#waiting.size > 0 && this.#attempt === undefined) this.#dial()
   }
 
-  /** Dials again, or rejects the waiting calls. The next call then tries again, so a refused token is not sent over and over. */
-  async #failed(error: unknown): Promise<void> {
+  /**
+   * Dials again, or rejects the waiting calls. The next call then tries again, so a refused token is not sent over and over.
+   *
+   * @param added the number of calls that were made before this attempt began.
+   */
+  async #failed(error: unknown, added: number): Promise<void> {
     const { standby } = this.#dialer
     // Forget the error if a shared node has ended during the handshake: calls now wait for its successor.
     const isOwnerGone = standby !== undefined && this.#handshaking !== undefined && isBrokenOff(error)
@@ -378,7 +385,12 @@ export class EndpointClient implements Links {
     const mayWait = standby === undefined && (this.isLazy ? mayPass(error) : isRestoring(error))
     const isAway = mayPass(error) && this.#finished !== undefined
     if (this.isClosed || isAway) return this.#stopDialling()
-    if (!mayWait) return this.#waiting.rejectAll(error)
+    if (!mayWait) {
+      // A node may have started between the attempt and a later call, so that call gets an attempt of its own.
+      this.#waiting.reject(error, standby === undefined && mayPass(error) ? added : undefined)
+      if (this.#waiting.size > 0) this.#dial()
+      return
+    }
     if (this.#waiting.size === 0 && this.#onFirst === undefined) return
     const longestMs = this.#waiting.size > 0 ? REDIAL_MS : this.#idlePauses.next()
     this.#redial = this.clock.after(Backoff.jitter(longestMs, this.#entropy), () => this.#dial())

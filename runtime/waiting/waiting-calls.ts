@@ -19,6 +19,8 @@ export interface WaitingRules {
 }
 
 interface Waiter<T> {
+  /** The number of calls that were added before it. */
+  readonly number: number
   readonly start: (awaited: T) => void
   readonly fail: (error: unknown) => void
 }
@@ -28,6 +30,7 @@ export class WaitingCalls<T = void> {
   readonly #rules: WaitingRules
   readonly #waiters = new Set<Waiter<T>>()
   #bytes = 0
+  #added = 0
 
   constructor(rules: WaitingRules) {
     this.#rules = rules
@@ -37,11 +40,16 @@ export class WaitingCalls<T = void> {
     return this.#waiters.size
   }
 
+  /** The number of calls so far, including those that have left. */
+  get added(): number {
+    return this.#added
+  }
+
   /**
    * Settles as `run` does, which `release` calls. Keeps the process alive until then.
    *
    * @param held the arguments that the call keeps meanwhile.
-   * @throws the errors of the rules and of `rejectAll`, `AbortError`.
+   * @throws the errors of the rules and of `reject`, `AbortError`.
    */
   add<R>({ deadlineMs, signal }: Deadline, held: unknown, run: (awaited: T) => R): Promise<Awaited<R>> {
     const { clock, maxCalls, maxBytes = Infinity, overloaded, tooLate } = this.#rules
@@ -64,7 +72,7 @@ export class WaitingCalls<T = void> {
           throw error
         })
       const abort = (): void => fail(new AbortError(signal?.reason, 'not-applied'))
-      const waiter: Waiter<T> = { start: (awaited) => end(() => run(awaited)), fail }
+      const waiter: Waiter<T> = { number: this.#added++, start: (awaited) => end(() => run(awaited)), fail }
       const leftMs = Math.max(0, deadlineMs - clock.monotonicMs())
       const timer = clock.after(leftMs, () => fail(tooLate()), { keepAlive: true })
       this.#waiters.add(waiter)
@@ -79,8 +87,9 @@ export class WaitingCalls<T = void> {
     for (const { start } of Array.from(this.#waiters)) start(awaited)
   }
 
-  rejectAll(error: unknown): void {
-    for (const { fail } of this.#waiters) fail(error)
+  /** @param added an earlier value of `added`, to keep the calls that have come since. */
+  reject(error: unknown, added = this.#added): void {
+    for (const { number, fail } of this.#waiters) if (number < added) fail(error)
   }
 }
 

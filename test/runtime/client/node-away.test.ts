@@ -1,6 +1,8 @@
 // What a client does when it is closed, and while its node is away or comes back changed.
 
 import assert from 'node:assert/strict'
+import { promises } from 'node:fs'
+import { syncBuiltinESMExports } from 'node:module'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { setFlagsFromString } from 'node:v8'
@@ -10,7 +12,7 @@ import { KIND } from '../../../runtime/protocol/frames.ts'
 import { stopSystemClock } from '../../support/clock.ts'
 import { fakeNode } from '../../support/endpoint.ts'
 import { atEnd, fileNode, temporary } from '../../support/node.ts'
-import { fails, outcome } from '../../support/outcome.ts'
+import { fails, outcome, rejection } from '../../support/outcome.ts'
 import { until } from '../../support/until.ts'
 
 const LONG = { timeoutMs: 60_000 }
@@ -64,6 +66,30 @@ for (const lazy of [false, true]) {
     await until('the option is known', () => d.put('k', 1, { compress: true }).catch(() => undefined))
   })
 }
+
+test('a call does not fail by an attempt to connect that began before it', async (t) => {
+  const dir = await temporary(t)
+  const previous = await fileNode(t, dir)
+  const db = await clientOf(t, join(dir, 'data'))
+  await previous.close()
+  await until('the client has no node', async () => (await rejection(db.get('k'))).code === 'CANNOT_CONNECT')
+  // The next attempt finds no node, and reports that only after one has started.
+  const [missed, started] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+  const delayed = t.mock.method(promises, 'stat', async (path: string) => {
+    delayed.mock.restore()
+    syncBuiltinESMExports()
+    missed.resolve()
+    await started.promise
+    return promises.stat(path)
+  })
+  syncBuiltinESMExports()
+  const early = fails(db.get('k'), 'CANNOT_CONNECT')
+  await missed.promise
+  await (await fileNode(t, dir)).put('k', 1)
+  const late = db.get('k')
+  started.resolve()
+  assert.equal((await Promise.all([late, early]))[0], 1)
+})
 
 test('close() does not wait for a node that is away', async (t) => {
   const dir = await temporary(t)
