@@ -26,6 +26,15 @@ export async function toArray<T>(records: AsyncIterable<T>): Promise<T[]> {
   return list
 }
 
+/** Like `decodedBytes`, for an argument that is not checked yet. A cycle has no size, and is refused when it is encoded. */
+export function heldBytes(held: unknown): number {
+  try {
+    return held === undefined ? 0 : decodedBytes(held)
+  } catch {
+    return 0
+  }
+}
+
 /** Estimated memory of a decoded value, in bytes. */
 export function decodedBytes(value: unknown): number {
   if (typeof value === 'string') return value.length

@@ -4,7 +4,7 @@
  */
 import { addAbortListener, removeAbortListener } from '../../core/base/abort-listeners.ts'
 import type { Clock, Deadline } from '../../core/base/time.ts'
-import { decodedBytes } from '../../core/base/to-array.ts'
+import { heldBytes } from '../../core/base/to-array.ts'
 import { AbortError } from '../../core/errors.ts'
 
 export interface WaitingRules {
@@ -55,7 +55,7 @@ export class WaitingCalls<T = void> {
     const { clock, maxCalls, maxBytes = Infinity, overloaded, tooLate } = this.#rules
     return new Promise((resolve, reject) => {
       if (this.size >= maxCalls || this.#bytes > maxBytes) return reject(overloaded(this.size, this.#bytes))
-      const bytes = sizeOf(held)
+      const bytes = heldBytes(held)
       const end = (outcome: () => R): void => {
         if (!this.#waiters.delete(waiter)) return
         this.#bytes -= bytes
@@ -90,14 +90,5 @@ export class WaitingCalls<T = void> {
   /** @param added an earlier value of `added`, to keep the calls that have come since. */
   reject(error: unknown, added = this.#added): void {
     for (const { number, fail } of this.#waiters) if (number < added) fail(error)
-  }
-}
-
-/** A cycle has no size, and is refused when the call is made. */
-function sizeOf(held: unknown): number {
-  try {
-    return held === undefined ? 0 : decodedBytes(held)
-  } catch {
-    return 0
   }
 }

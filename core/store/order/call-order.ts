@@ -19,7 +19,7 @@
 import { assert } from '../../base/assert.ts'
 import { LinkedList } from '../../base/linked-list.ts'
 import type { Clock, Deadline } from '../../base/time.ts'
-import { decodedBytes } from '../../base/to-array.ts'
+import { heldBytes } from '../../base/to-array.ts'
 import { ConcordError } from '../../errors.ts'
 import { DirectWrites } from './direct-writes.ts'
 import { Overlaps, type Touches } from './overlaps.ts'
@@ -196,7 +196,7 @@ export class CallOrder {
     { prepared, touches, isOptimistic = false }: QueuedCall = {},
   ): Promise<Awaited<R>> {
     if (this.#heldBytes > this.#limitBytes) throw tooManyWait()
-    const bytes = WAITING_BYTES + sizeOf(held)
+    const bytes = WAITING_BYTES + heldBytes(held)
     const turn = this.take(isOptimistic ? OPTIMISTIC : WRITE, touches)
     this.#heldBytes += bytes
     try {
@@ -336,15 +336,6 @@ export class CallOrder {
     if (first === undefined) return
     const lacksMembers = this.#ticks - (first.asksSinceTick ?? Infinity) >= MEMBERS_TICKS
     if (lacksMembers || this.#isOverdue(first)) this.#letOthersPass(first)
-  }
-}
-
-/** A cycle has no size, and is refused when the write is made. */
-function sizeOf(held: unknown): number {
-  try {
-    return decodedBytes(held)
-  } catch {
-    return 0
   }
 }
 

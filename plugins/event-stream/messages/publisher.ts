@@ -6,7 +6,7 @@
  */
 import { limitsOf } from '../../../core/base/call-limits.ts'
 import { codesOf } from '../../../core/base/temporary-errors.ts'
-import { decodedBytes } from '../../../core/base/to-array.ts'
+import { heldBytes } from '../../../core/base/to-array.ts'
 import {
   AbortError,
   addAbortListener,
@@ -120,7 +120,7 @@ class Publisher {
       number: ++this.#lastNumber,
       channel,
       message,
-      bytes: MESSAGE_OVERHEAD_BYTES + channel.length + sizeOf(message),
+      bytes: MESSAGE_OVERHEAD_BYTES + channel.length + heldBytes(message),
       store,
       calledMs: this.#ctx.clock.monotonicMs(),
       result: Promise.withResolvers(),
@@ -261,15 +261,6 @@ class Publisher {
     this.#pendingBytes -= pending.bytes
     pending.stopWatching?.()
     return true
-  }
-}
-
-/** A cycle has no size, and is refused when the message is encoded. */
-function sizeOf(message: Value): number {
-  try {
-    return decodedBytes(message)
-  } catch {
-    return 0
   }
 }
 
