@@ -136,6 +136,7 @@ const ofCache: OperationNames = {
   'caches.keys': 'promise',
   'caches.list': 'promise',
   'caches.begin': 'promise',
+  'caches.deleteMany': 'promise',
   'caches.set': 'promise',
   'caches.delete': 'promise',
   'caches.invalidate': 'promise',

@@ -52,7 +52,7 @@ const isWrite = ({ access, operation, isDryRun }: CallRequest, adminChanges: Rea
 const isPoll = ({ caller, actor, operation, code }: TelemetryEvents['call.finished']): boolean =>
   caller === 'plugin' && actor === undefined && code === 'OK' && /^(?:cluster\.)?status$/.test(operation)
 
-const ITEM_OPERATIONS = ['get', 'keys', 'begin', 'set', 'delete', 'invalidate'].map(
+const ITEM_OPERATIONS = ['get', 'keys', 'begin', 'set', 'delete', 'deleteMany', 'invalidate'].map(
   (name) => `caches.${name}`,
 )
 

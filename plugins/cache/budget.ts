@@ -2,7 +2,7 @@
 import { IS_SLICE_ACTIVE } from '../../core/base/active-slice.ts'
 import { untilBeat } from '../../core/base/time.ts'
 import { ConcordError, type Context, type Counter, sleep } from '../../core/plugin.ts'
-import { type Item, STATE, type State, valueKey } from './records.ts'
+import { type Item, OUTDATED, STATE, type State, valueKey } from './records.ts'
 import type { Answer, Change, Command } from './slice.ts'
 import { STATE_BYTES } from './table.ts'
 
@@ -25,8 +25,9 @@ export class Budget {
   #measuredAt = -1
   /** On PostgreSQL no process leads, so each one trims. */
   #trims: boolean
-  /** The caches to clear, because PostgreSQL has lost writes, and perhaps invalidations. */
-  #outdated: string[] = []
+  /** No item may be served until the caches are cleared: PostgreSQL has lost writes, and perhaps invalidations. */
+  isOutdated = false
+  #wasActive = false
 
   constructor(ctx: CacheContext, maxBytes: number | undefined) {
     this.#ctx = ctx
@@ -56,8 +57,7 @@ export class Budget {
     })
     ctx.onReady(() => {
       this.#evictions.add(0)
-      if (hasLostWrites)
-        this.#outdated = Array.from(ctx.space.local.scan({ prefix: 'c/' }), ({ key }) => key.slice(2))
+      this.isOutdated = hasLostWrites && this.usedBytes > 0
       void this.#keepTrimming()
     })
   }
@@ -66,9 +66,16 @@ export class Budget {
     return this.#ctx.space.local.get<State>(STATE)?.[3] ?? 0
   }
 
-  /** Whether no item may be served, because the caches have yet to be cleared. */
-  get isOutdated(): boolean {
-    return this.#outdated.length > 0
+  /** False before the first command, and once the slice is retired. */
+  get isActive(): boolean {
+    const isActive = Reflect.get(this.#ctx.space, IS_SLICE_ACTIVE) === true
+    this.#wasActive ||= isActive
+    return isActive
+  }
+
+  /** Whether the slice was retired while this node ran. A command would bring it back, and so prevent a rollback. */
+  get wasRetired(): boolean {
+    return !this.isActive && this.#wasActive && this.usedBytes > 0
   }
 
   get bytes(): number {
@@ -87,19 +94,20 @@ export class Budget {
 
   async propose(proposer: Proposer, change: Change): Promise<Answer[0]> {
     const [outcome, evicted] = await proposer.propose([this.bytes, change], WITHIN_BUDGET)
+    this.#wasActive = true
     if (evicted > 0) this.#evictions.add(evicted)
     return outcome
   }
 
   /** Never rejects. */
   async #keepTrimming(): Promise<void> {
-    const { clock, signal, slice, log } = this.#ctx
+    const { clock, signal, slice, space, log } = this.#ctx
     while (!signal.aborted) {
       try {
         // The quota can change without a write.
         this.#measuredAt = -1
-        for (; this.isOutdated; this.#outdated.pop())
-          await this.propose(slice, { op: 'clear', name: this.#outdated.at(-1)! })
+        const isMarked = this.isActive && this.#trims && space.local.revision(OUTDATED) > 0
+        if (this.isOutdated || isMarked) await this.#clearAll()
         while (this.#trims && this.#needsTrim()) {
           await this.propose(slice, { op: 'trim' })
           // Also bounds the rate of commands while items keep expiring.
@@ -112,11 +120,19 @@ export class Budget {
     }
   }
 
+  async #clearAll(): Promise<void> {
+    const { slice, space } = this.#ctx
+    await this.propose(slice, { op: 'newEpoch' })
+    for (const { key } of Array.from(space.local.scan({ prefix: 'c/' })))
+      await this.propose(slice, { op: 'clear', name: key.slice(2) })
+    await space.delete(OUTDATED)
+    this.isOutdated = false
+  }
+
   #needsTrim(): boolean {
     const { space } = this.#ctx
     const state = space.local.get<State>(STATE)
-    // A command would bring a retired slice back.
-    if (state === undefined || Reflect.get(space, IS_SLICE_ACTIVE) !== true) return false
+    if (state === undefined || !this.isActive) return false
     const [, , , bytes, , sweeps] = state
     if (bytes > this.bytes || sweeps > 0) return true
     const [next] = space.local.scan<string>({ prefix: 'x/', limit: 1 })

@@ -10,10 +10,12 @@ import {
 } from '../../core/plugin.ts'
 import { Budget, type CacheContext } from './budget.ts'
 import { byteKindsOf, restoreBuffers } from './buffers.ts'
+import { MAX_PENDING, weightOf } from './limits.ts'
 import {
   type Item,
   KEPT_LENGTH,
   MAX_TAGS,
+  OUTDATED,
   SMALL_BYTES,
   STATE,
   type State,
@@ -32,8 +34,6 @@ export type Call = OperationCall<Items, Command, Answer>
 type Input<N extends keyof CacheOperations> = Parameters<CacheOperations[N]>[0]
 type Result<N extends keyof CacheOperations> = ReturnType<CacheOperations[N]>
 
-/** Further values are not cached while so much waits for the log, whose queue all writes share. */
-const MAX_PENDING_BYTES = 16 * 2 ** 20
 /** Enough steps of eviction for a value of 1 MiB among the smallest items. */
 const MAX_ATTEMPTS = 8
 const PAGE = { keys: 1000, length: 2 ** 18 } as const
@@ -60,6 +60,7 @@ const hasCode = (error: unknown, ...codes: string[]): boolean =>
 /** The records that every read needs, decoded once for each revision of the store. */
 interface View {
   readonly revision: Revision
+  /** Undefined while no item may be served. */
   readonly state: State | undefined
   readonly ticket: string
   /** Of the caches that have been read, and have items. */
@@ -71,7 +72,8 @@ export class Items {
   readonly #budget: Budget
   readonly #hits: Counter<'cache'>
   readonly #misses: Counter<'cache'>
-  #pendingBytes = 0
+  /** Of the sets that wait for the log. */
+  #weight = 0
   #lastView: View | undefined
 
   constructor(ctx: CacheContext, maxBytes: number | undefined) {
@@ -91,6 +93,10 @@ export class Items {
     const [id, readTags] = [idOf(key), tagIds(tags)]
     // Makes this node current. The rest is read locally, at one moment, and writes no expiry.
     await call.space.get('none')
+    if (!this.#budget.isActive) {
+      this.#misses.add(1, { cache: name })
+      return { ticket: '' }
+    }
     const small = readTags.length === 0 ? this.#smallValue(name, id) : undefined
     if (small !== undefined) {
       this.#hits.add(1, { cache: name })
@@ -120,15 +126,15 @@ export class Items {
   #view(): View {
     const revision = this.#local.storeRevision()
     if (this.#lastView?.revision === revision) return this.#lastView
-    const state = this.#local.get<State>(STATE)
+    const state = this.#local.revision(OUTDATED) > 0 ? undefined : this.#local.get<State>(STATE)
     const ticket = state === undefined ? '' : `${state[0]}.${revision}`
     return (this.#lastView = { revision, state, ticket, generations: new Map() })
   }
 
   /** Undefined if the cache has no item to serve. */
   #generationOf(name: string): number | undefined {
-    if (this.#budget.isOutdated) return undefined
-    const { generations } = this.#view()
+    const { state, generations } = this.#view()
+    if (state === undefined || this.#budget.isOutdated) return undefined
     const generation = generations.get(name) ?? this.#local.get<Totals>(`c/${name}`)?.[0]
     if (generation !== undefined) generations.set(name, generation)
     return generation
@@ -204,7 +210,7 @@ export class Items {
     const writeId = input.writeId === undefined ? null : idOf(input.writeId)
     try {
       const valueBytes = encodedBytes(value)
-      if (this.#pendingBytes < MAX_PENDING_BYTES && valueBytes <= this.#budget.bytes / 2) {
+      if (this.#weight < MAX_PENDING.node && valueBytes <= this.#budget.bytes / 2) {
         const ttlMs = Math.ceil(ttl * 1000)
         return await this.#store(call, {
           op: 'set',
@@ -233,25 +239,28 @@ export class Items {
   }
 
   async #store(call: Call, change: SetChange): Promise<boolean> {
-    this.#pendingBytes += change.valueBytes
+    const weight = weightOf(change.valueBytes, change.tags.length)
+    this.#weight += weight
     try {
       let outcome = await this.change(call, change)
       for (let attempts = 1; typeof outcome === 'object' && attempts < MAX_ATTEMPTS; attempts++)
         outcome = await this.change(call, { ...change, ticket: outcome })
       return outcome === true
     } finally {
-      this.#pendingBytes -= change.valueBytes
+      this.#weight -= weight
     }
   }
 
-  /** The first command needs the plugin on every member. Until then there is no item and no ticket, so nothing to invalidate. */
+  /** Resolves with false while a member lacks the plugin, and once the slice is retired. */
   async change(call: Call, change: Change): Promise<Answer[0]> {
     try {
-      return await this.#budget.propose(call, change)
+      if (!this.#budget.wasRetired) return await this.#budget.propose(call, change)
     } catch (error) {
-      if (hasCode(error, 'SLICE_MISSING', 'NOT_READY') && (await call.space.get(STATE)) === undefined)
-        return false
-      throw error
+      if (!hasCode(error, 'SLICE_MISSING', 'NOT_READY') || this.#budget.isActive) throw error
     }
+    const invalidates = change.op === 'set' ? change.ticket === null : change.op !== 'trim'
+    // Before the first command there is no item and no ticket, so nothing to invalidate.
+    if (invalidates && (await call.space.get(STATE)) !== undefined) await call.space.put(OUTDATED, true)
+    return false
   }
 }

@@ -2,6 +2,7 @@
 import { limitsOf } from '../../core/base/call-limits.ts'
 import { asFallback } from '../../core/base/fallback-methods.ts'
 import { MAX_TTL_SECONDS } from '../../core/base/time.ts'
+import { heldBytes } from '../../core/base/to-array.ts'
 import {
   AbortError,
   Backoff,
@@ -13,9 +14,11 @@ import {
   sleep,
   withDeadline,
 } from '../../core/plugin.ts'
+import { MAX_PENDING, weightOf } from './limits.ts'
 import { Outage, isUnavailable } from './outage.ts'
 import { SharedLoads } from './shared-loads.ts'
 import type { Cache, CacheOperations, CacheReadOptions, CacheSetOptions } from './types.ts'
+import { UnstoredKeys } from './unstored-keys.ts'
 
 /** The input of an operation: the name of the cache, the key, and the options of the call. */
 type Input = CacheReadOptions &
@@ -28,8 +31,11 @@ interface Caller {
   readonly reads: Outage
   readonly writes: Outage
   readonly loads: SharedLoads
+  readonly unstored: UnstoredKeys
   readonly id: string
   sets: number
+  /** Of the sets in progress. */
+  weight: number
   repeating: number
 }
 
@@ -45,8 +51,10 @@ function callerOf({ signal, clock, entropy }: MethodContext): Caller {
       reads: new Outage(clock),
       writes: new Outage(clock),
       loads: new SharedLoads(clock),
+      unstored: new UnstoredKeys(),
       id: entropy.id(),
       sets: 0,
+      weight: 0,
       repeating: 0,
     })
   return callers.get(signal)!
@@ -115,9 +123,44 @@ async function lookup(ctx: MethodContext, input: Input): Promise<Read> {
 
 async function set(ctx: MethodContext, input: Input, value: unknown): Promise<boolean> {
   if (input.ticket === '') return false
-  const { caches } = ctx.store
   const caller = callerOf(ctx)
-  const writeId = caller.id + ++caller.sets
+  if (caller.weight >= MAX_PENDING.caller) {
+    // A value with a ticket is only a copy of its source, so the earlier one stays valid.
+    if (input.ticket === undefined) await deleteUnstored(ctx, input)
+    return false
+  }
+  const weight = weightOf(heldBytes(value) + input.key.length, Number(input.tags?.length) || 0)
+  caller.weight += weight
+  try {
+    return await send(ctx, input, value, caller.id + ++caller.sets)
+  } finally {
+    caller.weight -= weight
+  }
+}
+
+/** The deletion is shared, so only the wait for it has the deadline and the signal of this call. */
+function deleteUnstored(ctx: MethodContext, { name, key, token, ...given }: Input): Promise<unknown> {
+  const { store } = ctx
+  const limits = limitsOf(store)
+  const shared = { name, token, signal: ctx.signal } as Input
+  const deleted = callerOf(ctx).unstored.delete(
+    JSON.stringify([callerKey(store), token, name]),
+    key,
+    (keys) =>
+      repeated(ctx, shared, (each) =>
+        keys === undefined ? store.caches.clear(each) : store.caches.deleteMany({ ...each, keys }),
+      ),
+  )
+  const { timeoutMs = limits.timeoutMs, signal = limits.signal } = given
+  const late = (): never => {
+    const text = `cache: the value was not stored, and the earlier one was not deleted within ${timeoutMs} ms`
+    throw new ConcordError('TIMEOUT', text, { outcome: 'unknown' })
+  }
+  return withDeadline(ctx.clock, timeoutMs, deleted, late, { signal })
+}
+
+async function send(ctx: MethodContext, input: Input, value: unknown, writeId: string): Promise<boolean> {
+  const { caches } = ctx.store
   const startedMs = ctx.clock.monotonicMs()
   try {
     return (await caches.set(Object.assign({ value, writeId }, input))).stored

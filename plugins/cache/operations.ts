@@ -2,6 +2,7 @@
 import { tableText } from '../../core/base/table-text.ts'
 import { type Access, type Operations, type Touched, invalidArgument, operation } from '../../core/plugin.ts'
 import { type Call, type Items, tagIds } from './items.ts'
+import { MAX_DELETED_KEYS } from './limits.ts'
 import { MAX_NAME_LENGTH, idOf } from './records.ts'
 import type { CacheList } from './types.ts'
 
@@ -178,6 +179,23 @@ export const operations: Operations<Items> = {
           writeId: cancelled,
         }),
       }
+    },
+  }),
+
+  'caches.deleteMany': operation({
+    ...write,
+    summary: 'delete several items of a cache',
+    input: { name, keys: { ...tags, description: 'at most 1,024 keys' } },
+    result: OK,
+    verb: false,
+    route: { tag, examples: [{ summary: 'Two pages', body: { name: 'pages', keys: ['/', page.key] } }] },
+    async run(call: Call, { name: cache, keys }) {
+      if (keys.length > MAX_DELETED_KEYS)
+        throw invalidArgument('keys.length', keys.length, `at most ${MAX_DELETED_KEYS}`)
+      const change = { op: 'deleteMany', name: cache, ids: keys.map(idOf) } as const
+      // Each command does one step of the work.
+      while ((await call.service.change(call, change)) === 'again');
+      return { ok: true }
     },
   }),
 

@@ -2,6 +2,7 @@
  * The records of all caches in the plugin's space. Their keys, shapes and counted sizes are a stored format.
  *
  *   state                        `State`
+ *   outdated                     an invalidation came while the slice was retired, so all caches must be cleared
  *   c/NAME                       `Totals` of a cache. `clear` deletes it, so the next item begins a new generation
  *   m/REF                        an `Item`. REF is GENERATION/ID
  *   v/REF or w/REF               its value, with its TTL: see `valueKey`
@@ -43,6 +44,8 @@ export type Item = readonly [
   key: string | null,
   /** See `byteKindsOf`. */
   byteKinds: string,
+  /** Whether it was stored with a ticket. */
+  isLoaded: boolean,
 ]
 export type Invalidation = readonly [revision: Revision, serial: number]
 
@@ -52,6 +55,7 @@ export interface Records {
 }
 
 export const STATE = 'state'
+export const OUTDATED = 'outdated'
 export const MAX_NAME_LENGTH = 64
 export const MAX_TAGS = 256
 /** An id begins with so many characters of its key. */

@@ -4,6 +4,7 @@
  */
 import { MAX_TTL_SECONDS } from '../../core/base/time.ts'
 import type { Revision, Slice, SliceSpace } from '../../core/plugin.ts'
+import { MAX_DELETED_KEYS } from './limits.ts'
 import {
   MAX_ID_LENGTH,
   MAX_NAME_LENGTH,
@@ -28,14 +29,20 @@ export interface SetChange extends NewItem {
 export type Change =
   | SetChange
   | { readonly op: 'delete'; readonly name: string; readonly id: string; readonly writeId: string | null }
+  | { readonly op: 'deleteMany'; readonly name: string; readonly ids: readonly string[] }
   | { readonly op: 'invalidate'; readonly name: string; readonly tags: readonly string[] }
   | { readonly op: 'clear'; readonly name: string }
   | { readonly op: 'trim' }
+  /** Makes all tickets invalid. */
+  | { readonly op: 'newEpoch' }
 
 export type Command = readonly [budget: number, change: Change]
 
-/** `outcome`: whether an item was stored or deleted; or the ticket for another attempt of a `set` that needs more room. */
-export type Answer = readonly [outcome: boolean | Ticket, evicted: number]
+/**
+ * `outcome`: whether an item was stored or deleted; the ticket for another attempt of a `set` that needs more room; or `again` for
+ * an unfinished `deleteMany`.
+ */
+export type Answer = readonly [outcome: boolean | Ticket | 'again', evicted: number]
 
 export const slice: Slice<Command, Answer> = {
   version: 1,
@@ -65,6 +72,15 @@ function applyChange(space: SliceSpace, table: Table, change: Change): Answer[0]
         !awaitsSweep(space, found.generation, found.item)
       )
     }
+    case 'deleteMany':
+      // One invalidation instead of one for each key.
+      table.recordInvalidation(invalidationKey(change.name, 'all'))
+      for (const id of change.ids) {
+        if (table.isStepOver) return 'again'
+        const found = table.find(change.name, id)
+        if (found !== undefined) table.remove(found.ref, found.item)
+      }
+      return true
     case 'invalidate':
       for (const tag of change.tags) {
         table.recordInvalidation(invalidationKey(change.name, 'tag', tag))
@@ -77,6 +93,9 @@ function applyChange(space: SliceSpace, table: Table, change: Change): Answer[0]
       return true
     case 'trim':
       table.removeUnusable(0)
+      return true
+    case 'newEpoch':
+      table.beginEpoch()
       return true
   }
 }
@@ -92,7 +111,7 @@ function set(space: SliceSpace, table: Table, change: SetChange): Answer[0] {
     )
     if (ticket[0] !== table.epoch || ticket[1] < changedAt || ticket[1] >= table.revision) return false
   }
-  const added = table.put(change, ticket?.[1] ?? table.revision, found)
+  const added = table.put(change, ticket?.[1], found)
   if (added === 'done') return true
   // No item shows that the key has changed, so an earlier load could store the old value.
   if (ticket === null) table.recordInvalidation(invalidationKey(name, 'key', id))
@@ -102,15 +121,16 @@ function set(space: SliceSpace, table: Table, change: SetChange): Answer[0] {
 const isCount = (found: unknown): boolean => Number.isSafeInteger(found) && (found as number) >= 0
 const isId = (found: unknown): boolean =>
   typeof found === 'string' && found.length <= MAX_ID_LENGTH && found.isWellFormed()
-const areTags = (found: unknown): boolean =>
-  Array.isArray(found) && found.length <= MAX_TAGS && found.every(isId)
+const areIds = (found: unknown, max: number): boolean =>
+  Array.isArray(found) && found.length <= max && found.every(isId)
 
 /** A slice refuses a malformed command by its answer. */
 function isChange(change: Change | undefined): boolean {
-  if (change?.op === 'trim') return true
+  if (change?.op === 'trim' || change?.op === 'newEpoch') return true
   if (!change || !isId(change.name) || change.name.length > MAX_NAME_LENGTH) return false
   if (change.op === 'clear') return true
-  if (change.op === 'invalidate') return areTags(change.tags)
+  if (change.op === 'invalidate') return areIds(change.tags, MAX_TAGS)
+  if (change.op === 'deleteMany') return areIds(change.ids, MAX_DELETED_KEYS)
   if (!isId(change.id) || (change.writeId !== null && !isId(change.writeId))) return false
   if (change.op !== 'set') return change.op === 'delete'
   const { key, value, valueBytes, ttlMs, tags, ticket } = change
@@ -122,6 +142,6 @@ function isChange(change: Change | undefined): boolean {
     isCount(valueBytes) &&
     isCount(ttlMs) &&
     ttlMs <= MAX_TTL_SECONDS * 1000 &&
-    areTags(tags)
+    areIds(tags, MAX_TAGS)
   )
 }

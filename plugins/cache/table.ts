@@ -6,6 +6,7 @@ import {
   STATE,
   type State,
   type Totals,
+  invalidationKey,
   isOfTag,
   recordBytes,
   sortable,
@@ -17,7 +18,7 @@ import {
 /** A command evicts until it has deleted so many records: a few milliseconds of work. */
 const STEP_RECORDS = 2048
 /** The part of the budget for recent invalidations. A load that outlasts them is not stored. */
-const INVALIDATIONS = { share: 1 / 16, maxBytes: 4 * 2 ** 20 } as const
+const INVALIDATIONS = { share: 1 / 16, maxBytes: 4 * 2 ** 20, slack: 1 / 256 } as const
 /** A full cache evicts this much more than a new item needs, so that many items share the scans of one eviction. */
 const SLACK = { share: 1 / 256, maxBytes: 64 * 1024 } as const
 /** More than the numbers of any record take. */
@@ -57,7 +58,7 @@ function indexKeys(generation: number, serial: number, deadline: number, tags: r
 }
 
 export class Table {
-  readonly epoch: number
+  epoch: number
   floor: Revision
   /** Of this command. */
   readonly revision: Revision
@@ -65,6 +66,7 @@ export class Table {
   evicted = 0
   readonly #space: SliceSpace
   readonly #nowMs: number
+  readonly #wallMs: number
   readonly #budget: number
   /** By name. Undefined: the cache has no record. Those in `#changed` are written by `save`. */
   readonly #totals = new Map<string, Totals | undefined>()
@@ -79,17 +81,10 @@ export class Table {
   constructor(space: SliceSpace, meta: ApplyMeta, budget: number) {
     this.#space = space
     this.#nowMs = meta.clusterTime
+    this.#wallMs = Math.floor(meta.wallTime)
     this.#budget = budget
     this.revision = meta.revision + 1
-    const state = space.get<State>(STATE) ?? [
-      Math.floor(meta.wallTime),
-      this.revision,
-      0,
-      STATE_BYTES,
-      0,
-      0,
-      0,
-    ]
+    const state = space.get<State>(STATE) ?? [this.#wallMs, this.revision, 0, STATE_BYTES, 0, 0, 0]
     ;[
       this.epoch,
       this.floor,
@@ -99,6 +94,15 @@ export class Table {
       this.#sweeps,
       this.#tagFloor,
     ] = state
+  }
+
+  /** Whether this command has done as much work as it may. */
+  get isStepOver(): boolean {
+    return this.#deleted >= STEP_RECORDS
+  }
+
+  beginEpoch(): void {
+    this.epoch = Math.max(this.epoch + 1, this.#wallMs)
   }
 
   save(): void {
@@ -130,8 +134,14 @@ export class Table {
   /**
    * Replaces the `earlier` item of the key, which is gone whatever the result is. `again`: the eviction of one step has not
    * freed enough.
+   *
+   * @param loadedAt undefined for a set without a ticket.
    */
-  put(item: NewItem, loadedAt: Revision, earlier: Found | undefined): 'done' | 'again' | 'too-large' {
+  put(
+    item: NewItem,
+    loadedAt: Revision | undefined,
+    earlier: Found | undefined,
+  ): 'done' | 'again' | 'too-large' {
     // Its two records are overwritten, which is cheaper than deleting and adding them.
     if (earlier !== undefined) this.#unlink(earlier.generation, earlier.item)
     const result = this.#add(item, loadedAt, earlier)
@@ -141,7 +151,7 @@ export class Table {
 
   #add(
     { name, id, key, value, valueBytes, byteKinds, ttlMs, tags }: NewItem,
-    loadedAt: Revision,
+    loadedAt: Revision | undefined,
     earlier: Found | undefined,
   ): 'done' | 'again' | 'too-large' {
     const space = this.#space
@@ -162,7 +172,17 @@ export class Table {
 
     const [, items, totalBytes] = this.#totalsOf(name) ?? [generation, 0, 0]
     this.#setTotals(name, [generation, items + 1, totalBytes + bytes])
-    const item: Item = [serial, loadedAt, bytes, deadline, name, tags, key, byteKinds]
+    const item: Item = [
+      serial,
+      loadedAt ?? this.revision,
+      bytes,
+      deadline,
+      name,
+      tags,
+      key,
+      byteKinds,
+      loadedAt !== undefined,
+    ]
     const [newKey, oldKey] = [valueKey(ref, item), earlier && valueKey(ref, earlier.item)]
     if (oldKey !== undefined && oldKey !== newKey) space.delete(oldKey)
     space.put(newKey, value, ttlMs === 0 ? undefined : { ttlMs })
@@ -173,7 +193,7 @@ export class Table {
   }
 
   /** Returns false if the item had expired. */
-  remove(ref: string, item = this.#space.get<Item>(`m/${ref}`)!): boolean {
+  remove(ref: string, item: Item): boolean {
     this.#unlink(Number.parseInt(ref, 10), item)
     return this.#deleteRecords(ref, item)
   }
@@ -219,18 +239,18 @@ export class Table {
     this.#space.put(key, this.#serial)
   }
 
-  recordInvalidation(key: string): void {
+  recordInvalidation(key: string, revision = this.revision): void {
     const earlier = this.#space.get<Invalidation>(key)
     if (earlier === undefined) this.#countInvalidation(invalidationBytes(key))
     else this.#space.delete(`j/${sortable(earlier[1])}`)
-    this.#space.put(key, [this.revision, ++this.#serial] satisfies Invalidation)
+    this.#space.put(key, [Math.max(revision, earlier?.[0] ?? 0), ++this.#serial] satisfies Invalidation)
     this.#space.put(`j/${sortable(this.#serial)}`, key)
+    this.#forgetInvalidations()
   }
 
   /** Removes invalid and expired items, and then the oldest, until so many more bytes fit. False if they do not yet. */
   makeRoom(bytes: number): boolean {
-    const keptBytes = Math.min(INVALIDATIONS.maxBytes, this.#budget * INVALIDATIONS.share)
-    while (this.#invalidationBytes > keptBytes && this.#deleted < STEP_RECORDS) this.#forgetInvalidation()
+    this.#forgetInvalidations()
     const limit = this.#budget - bytes
     if (this.#bytes <= limit) return true
     const goal = limit - Math.min(SLACK.maxBytes, this.#budget * SLACK.share)
@@ -241,7 +261,7 @@ export class Table {
   /** One step of removing invalid and expired items, until the caches have `goal` bytes. Returns whether none is left. */
   removeUnusable(goal: number): boolean {
     while (this.#sweeps > 0) {
-      if (this.#deleted >= STEP_RECORDS) return false
+      if (this.isStepOver) return false
       const { key, value: serial } = this.#first<number>('s/')!
       const prefix = key.slice(2)
       const end = prefix.startsWith('t/') ? prefix + sortable(serial + 1) : undefined
@@ -256,22 +276,39 @@ export class Table {
   #removeListed(prefix: string, end: string | undefined, goal: number): boolean {
     for (const { key, value } of this.#space.scan<Item | string>({ prefix })) {
       if (end !== undefined && key >= end) break
-      if (this.#bytes <= goal || this.#deleted >= STEP_RECORDS) return false
-      if (typeof value === 'string') this.remove(value)
+      if (this.#bytes <= goal || this.isStepOver) return false
+      if (typeof value === 'string') this.#retire(value, prefix === 'o/')
       else this.remove(key.slice(2), value)
-      if (prefix === 'o/') this.evicted++
     }
     return true
   }
 
-  #forgetInvalidation(): void {
-    const { key: position, value: key } = this.#first<string>('j/')!
-    this.floor = this.#space.get<Invalidation>(key)![0]
-    if (isOfTag(key)) this.#tagFloor = this.floor
-    this.#space.delete(key)
-    this.#space.delete(position)
-    this.#deleted += 2
-    this.#countInvalidation(-invalidationBytes(key))
+  /** Removes an item of a cache that goes on. One that was set without a ticket has kept earlier loads of its key from being stored. */
+  #retire(ref: string, isEvicted: boolean): void {
+    const item = this.#space.get<Item>(`m/${ref}`)!
+    const [, setAt, , , name, , , , isLoaded] = item
+    this.remove(ref, item)
+    if (isEvicted) this.evicted++
+    if (isLoaded || setAt <= this.floor) return
+    // Hardly any load is older than the oldest item, so refusing all of them costs little.
+    if (isEvicted) this.floor = setAt
+    else this.recordInvalidation(invalidationKey(name, 'key', ref.slice(ref.indexOf('/') + 1)), setAt)
+  }
+
+  /** Keeps the invalidations within their part of the budget. */
+  #forgetInvalidations(): void {
+    const keptBytes = Math.min(INVALIDATIONS.maxBytes, this.#budget * INVALIDATIONS.share)
+    if (this.#invalidationBytes <= keptBytes) return
+    for (const { key: position, value: key } of this.#space.scan<string>({ prefix: 'j/' })) {
+      if (this.#invalidationBytes <= keptBytes * (1 - INVALIDATIONS.slack) || this.isStepOver) return
+      const [revision] = this.#space.get<Invalidation>(key)!
+      this.floor = Math.max(this.floor, revision)
+      if (isOfTag(key)) this.#tagFloor = revision
+      this.#space.delete(key)
+      this.#space.delete(position)
+      this.#deleted += 2
+      this.#countInvalidation(-invalidationBytes(key))
+    }
   }
 
   #countInvalidation(bytes: number): void {

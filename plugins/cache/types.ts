@@ -47,7 +47,7 @@ export interface CacheLookupResult<T> {
 export interface Cache {
   /** Undefined after a miss. */
   get<T = unknown>(key: string, options?: CacheReadOptions): Promise<T | undefined>
-  /** Resolves with false if the value is too large, has no room, or the answer was lost. The earlier value is gone then, too. */
+  /** Resolves with false if the value is too large, has no room, is part of a large burst, or the answer was lost. The earlier value is gone then, too. */
   set(key: string, value: Value, options?: CacheSetOptions): Promise<boolean>
   /**
    * The cached value, or else the result of `load`, which is stored unless it is undefined or was invalidated meanwhile. Concurrent
@@ -103,6 +103,8 @@ export interface CacheOperations {
   ): Promise<{ stored: boolean }>
   /** One attempt of `Cache.delete`. Also cancels a delayed `set` with the same `writeId`. */
   delete(input: CacheInput<'key', 'writeId'>): Promise<{ deleted: boolean }>
+  /** Deletes at most 1,024 keys whose sets were not sent. No load of the cache that has begun is stored. */
+  deleteMany(input: CacheInput<never> & Record<'keys', readonly string[]>): Promise<{ ok: boolean }>
   /** One attempt of `Cache.invalidate`. */
   invalidate(input: CacheInput<never> & Pick<CacheItemOptions, 'tags'>): Promise<{ ok: boolean }>
   /** One attempt of `Cache.clear`. */

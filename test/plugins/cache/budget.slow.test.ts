@@ -1,10 +1,12 @@
 // What a cache evicts, and what it leaves to other data.
 
 import assert from 'node:assert/strict'
+import { join } from 'node:path'
 import { test } from 'node:test'
 import { cache as plugin } from '../../../plugins/cache/index.ts'
+import { connect } from '../../../runtime/index.ts'
 import { pluginConformance, testCluster } from '../../../runtime/testing/index.ts'
-import { memoryNode } from '../../support/node.ts'
+import { atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
 
 const times = <T>(length: number, call: (at: number) => Promise<T>) =>
   Promise.all(Array.from({ length }, (_, at) => call(at)))
@@ -94,6 +96,47 @@ test('a large value displaces many small ones in several commands', async (t) =>
   const { revision } = await db.status()
   assert.equal(await cache.set('large', Buffer.alloc(1_000_000)), true)
   assert.ok((await db.status()).revision >= revision + 3)
+})
+
+test('a burst of sets through a client fails no call, and leaves no earlier value', async (t) => {
+  const dir = await temporary(t)
+  await fileNode(t, dir, { plugins: { cache: true } })
+  const db = await connect(join(dir, 'data'), { timeoutMs: 60_000 })
+  atEnd(t, () => db.close())
+  const [cache, value] = [db.cache('a'), 'x'.repeat(100_000)]
+  const tags = Array.from({ length: 20 }, (_, at) => `tag/${at}`)
+  await cache.set('unrelated', 1)
+  await times(300, (at) => cache.set(String(at), 'earlier', { tags }))
+  const [stored] = await Promise.all([
+    times(1200, (at) => cache.set(String(at), value)),
+    db.put('session', 1),
+  ])
+  assert.deepEqual([stored[0], stored[100]], [true, false])
+  const kept = [...stored.keys()].filter((at) => stored[at]).map(String)
+  assert.deepEqual(await cache.keys(), [...kept.sort(), 'unrelated'])
+})
+
+test('a load does not follow a later set whose item has expired or was evicted', async (t) => {
+  const cluster = await testCluster({
+    nodes: 1,
+    seed: 1,
+    config: { plugins: { cache: { maxBytes: 100_000 } } },
+  })
+  t.after(() => cluster.close())
+  const cache = (await cluster.leader()).db.cache('a')
+  const { ticket } = await cache.lookup('k')
+  await cache.set('expired', 'new', { ttl: 1 })
+  await cluster.advance(3000)
+  assert.deepEqual(
+    [await cache.set('expired', 'old', { ticket }), await cache.set('other', 1, { ticket })],
+    [false, true],
+  )
+  await cache.set('evicted', 'new')
+  await times(5, (at) => cache.set(String(at), 'x'.repeat(30_000)))
+  assert.deepEqual(
+    [await cache.get('evicted'), await cache.set('evicted', 'old', { ticket })],
+    [undefined, false],
+  )
 })
 
 test('the cache gives way to other data, and a full store fails none of its calls', async (t) => {

@@ -64,3 +64,28 @@ test('no call fails during the deploy that turns the plugin on, and the next dep
   }
   assert.deepEqual(results, [0, 1, 2, 2, 2, 2])
 })
+
+test('a retired cache stays retired under traffic, fails no call, and comes back without old values', async (t) => {
+  const cluster = await testCluster({ nodes: 3, seed: 1, config: { plugins: { cache: true } } })
+  t.after(() => cluster.close())
+  const { db, name: leader } = await cluster.leader()
+  const { name } = cluster.nodes.find((node) => node.name !== leader)!
+  const restart = async (isOn: boolean) => {
+    await cluster.stop(name)
+    const node = await cluster.start(name, {}, { plugins: { cache: isOn } })
+    await cluster.advance(5000)
+    return node.db
+  }
+  const cache = db.cache('a')
+  await cache.set('k', 'old')
+  await db.cluster.retire('cache')
+  assert.equal(await cache.getOrSet('k', () => 'loaded'), 'loaded')
+  assert.equal(await cache.set('other', 1), false)
+  await (await restart(false)).put('works', true)
+  await cache.delete('k')
+
+  const again = (await restart(true)).cache('a')
+  assert.deepEqual([await again.getOrSet('k', () => 'new'), await cache.get('k')], ['new', undefined])
+  await cluster.advance(3000)
+  assert.deepEqual([await again.getOrSet('k', () => 'newer'), await cache.get('k')], ['newer', 'newer'])
+})

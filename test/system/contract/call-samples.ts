@@ -117,6 +117,7 @@ const ARGUMENTS: Readonly<Record<string, Arguments>> = {
   'caches.keys': onCache(),
   'caches.list': none,
   'caches.begin': onCache(),
+  'caches.deleteMany': onCache({ keys: ['k'] }),
   'caches.set': onCache({ key: 'a', value: 2 }),
   'caches.delete': onCache({ key: 'a' }),
   'caches.invalidate': onCache({ tags: ['t'] }),

@@ -364,6 +364,7 @@ export const SAMPLES: Readonly<Record<string, Sample>> = {
   'caches.begin': { prepare: (_, name) => [{ name }], check: has('ticket') },
   'caches.set': { prepare: (_, name) => [{ name, key: name, value: 2 }], check: caches(2) },
   'caches.delete': { prepare: onItem((name) => [{ name, key: name }]), check: is('deleted') },
+  'caches.deleteMany': { prepare: onItem((name) => [{ name, keys: [name] }]), check: caches(undefined) },
   'caches.invalidate': { prepare: onItem((name) => [{ name, tags: [name] }]), check: caches(undefined) },
   'caches.clear': { prepare: onItem((name) => [{ name }]), check: caches(undefined) },
 

@@ -127,6 +127,7 @@ const EXAMPLES: Readonly<Record<string, Example | readonly Example[]>> = {
   'caches.keys': onCache('read'),
   'caches.list': example([]),
   'caches.begin': onCache('write'),
+  'caches.deleteMany': onCache('write', { keys: ['k'] }),
   'caches.set': onCache('write', { key: 'a', value: 2 }),
   'caches.delete': onCache('write', { key: 'a' }),
   'caches.invalidate': onCache('write', { tags: ['t'] }),

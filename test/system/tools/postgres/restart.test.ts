@@ -99,6 +99,23 @@ for (const thread of [false, true]) {
   })
 }
 
+test('a cache serves no item, and stores no load, whose deletion the database has lost', async (t) => {
+  const { config, mark } = await storeOf(t, 'cache', { plugins: { cache: true } })
+  const db = await opened(t, config)
+  const [full, empty] = [db.cache('full'), db.cache('empty')]
+  await full.set('k', 'old')
+  const { ticket } = await empty.lookup('k')
+  const restore = await mark()
+  await Promise.all([full.delete('k'), empty.delete('k')])
+  await loseWrite(db, async () => restore)
+  assert.equal(await full.get('k'), undefined)
+  await until('the caches are cleared', async () => (await db.caches.list()).caches.length === 0)
+  assert.equal(await empty.set('k', 'old', { ticket }), false)
+  await until('loads are stored again', async () =>
+    empty.set('k', 'new', { ticket: (await empty.lookup('k')).ticket }),
+  )
+})
+
 test('a process that sees the hashes of the new history before it sees the loss starts again too', async (t) => {
   const { config, mark } = await storeOf(t, 'hashes')
   const late = await opened(t, {
