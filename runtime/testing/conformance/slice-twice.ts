@@ -24,24 +24,20 @@ export function callTwice(definition: AnyDefinition): {
   const { slice } = definition
   let difference: string | undefined
   const twice =
-    <S extends object, I, M, R>(
-      name: string,
-      run: (space: S, input: I, meta: M) => R,
-      copy: (input: I) => I,
-    ) =>
-    (space: S, input: I, meta: M): R => {
-      const again = copy(input)
+    <S extends object, Given extends unknown[], R>(name: string, run: (space: S, ...given: Given) => R) =>
+    (space: S, ...given: Given): R => {
+      const again = copyArgument(given)
       const uses: Use[] = []
-      const result = run(intercepted(space, recorder(uses)), input, meta)
+      const result = run(intercepted(space, recorder(uses)), ...given)
       // Such a slice fails anyway, and a second promise would have no handler.
       if (result instanceof Promise) return result
       try {
-        const second = run(intercepted(space, player(uses.reverse())), again, meta)
+        const second = run(intercepted(space, player(uses.reverse())), ...again)
         if (uses.length === 0 && isDeepStrictEqual(result, second)) return result
       } catch {
         // The first call has not thrown.
       }
-      difference ??= `${name} acts differently when it gets ${shown(again)} again in the same state: a slice may depend on nothing but its arguments`
+      difference ??= `${name} acts differently when it gets ${shown(again[0])} again in the same state: a slice may depend on nothing but its arguments`
       return result
     }
   const repeating: AnyDefinition =
@@ -51,8 +47,10 @@ export function callTwice(definition: AnyDefinition): {
           ...definition,
           slice: {
             ...slice,
-            apply: twice('apply', slice.apply.bind(slice), copyArgument),
-            ...(slice.change && { change: twice('change', slice.change.bind(slice), (change) => change) }),
+            apply: twice('apply', slice.apply.bind(slice)),
+            ...(slice.change && { change: twice('change', slice.change.bind(slice)) }),
+            ...(slice.check && { check: twice('check', slice.check.bind(slice)) }),
+            ...(slice.configure && { configure: twice('configure', slice.configure.bind(slice)) }),
           },
         }
   return { repeating, difference: () => difference }

@@ -96,6 +96,20 @@ for (const [what, bug, rule, message] of BUGS) {
   })
 }
 
+for (const name of ['check', 'configure'] as const) {
+  test(`quotas is reported if only the first call of ${name} refuses or writes`, async () => {
+    const { default: plugin } = await example<{ default: WithSlice }>('quotas')
+    let calls = 0
+    const bugs: Pick<WithSlice['slice'], typeof name> = {
+      check: (_, { key }) => (key === 'acme:a' && calls++ === 0 ? 'not yet' : undefined),
+      configure: (space) => void (calls++ === 0 && space.put('first', { keys: 0, bytes: 0 })),
+    }
+    const broken = { ...plugin, slice: { ...plugin.slice, [name]: bugs[name] } }
+    const findings = await pluginConformance(broken, { exercise: (_, db) => exercise(_, db).catch(() => {}) })
+    assert.match(findings[0]?.message ?? '', new RegExp(`^${name} acts differently`))
+  })
+}
+
 test('a slice gets neither the writes before its first command nor those that the store refuses', async () => {
   const plugin = definePlugin({
     name: 'counter',
