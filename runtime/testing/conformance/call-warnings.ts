@@ -8,7 +8,7 @@ import { resolveConfig } from '../../config/index.ts'
 import { openResolved } from '../../open/open.ts'
 import { systemPorts } from '../../system/system-ports.ts'
 import { TIMEOUT_MS } from './beside/checks.ts'
-import { callByName, callOperation } from './beside/samples.ts'
+import { callOperation, repeatCall } from './beside/samples.ts'
 import {
   type Breach,
   type CallSample,
@@ -121,9 +121,9 @@ function samplesOf(
     const kind = operation.effect === 'read' && operation.timeoutMs !== undefined ? 'live' : 'operation'
     add({ name: step.operation, kind, isOrdered: takesTurn(operation) }, (db) => callOperation(db, step))
   }
-  for (const { method, given, isLive } of methods)
-    add({ name: method, kind: isLive ? 'live' : 'method', isOrdered: true }, (db) =>
-      callByName(db, method, given),
+  for (const { method, given, isLive, mayWait } of methods)
+    add({ name: method, kind: isLive || mayWait ? 'live' : 'method', isOrdered: true }, (db) =>
+      repeatCall(db, method, given, mayWait),
     )
   return [...samples.values()]
 }

@@ -27,6 +27,8 @@ export interface MethodUse {
   readonly given: readonly unknown[]
   /** Its result has functions, as an object has that lives until it is closed. */
   readonly isLive: boolean
+  /** An operation that may wait was called meanwhile. */
+  readonly mayWait: boolean
 }
 
 /** A command for the plugin's slice. A slice sees no changes before its first one. */
@@ -45,13 +47,16 @@ export function recordUsage(definition: AnyDefinition): {
   const methodUses: MethodUse[] = []
   const steps: Step[] = []
   let nodes = 0
+  let waits = 0
   const add = (step: Step): void => {
     if (nodes === 1 && steps.length < MAX_STEPS) steps.push(copyArgument(step))
   }
   const recording = ([name, operation]: [string, Operation]): [string, Operation] => {
     if (operation.stream === true) return [name, operation]
     const run: Operation['run'] = (call, input) => {
-      add({ operation: name, input, mayWait: operation.timeoutMs !== undefined })
+      const mayWait = operation.timeoutMs !== undefined
+      if (mayWait) waits++
+      add({ operation: name, input, mayWait })
       return operation.run(call, input)
     }
     return [name, { ...operation, run }]
@@ -65,12 +70,14 @@ export function recordUsage(definition: AnyDefinition): {
     Object.assign<ClientMethods[string], object>(async (ctx, ...given) => {
       // A callback belongs to `exercise`, which does not expect further calls.
       const copied = nodes === 1 && !given.some(hasFunction) ? given.map(copyArgument) : undefined
+      const earlierWaits = waits
       const result = await method.call(methods, ctx, ...given)
       if (copied !== undefined && methodUses.length < MAX_STEPS)
         methodUses.push({
           method: name,
           given: copied,
           isLive: hasFunction(result) || Symbol.asyncDispose in Object(result),
+          mayWait: waits > earlierWaits,
         })
       return result
     }, method),

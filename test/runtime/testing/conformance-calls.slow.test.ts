@@ -67,7 +67,7 @@ test('each broken promise is a warning that names the call', async (t) => {
   )
 })
 
-test('a repeated operation that waits for another caller is aborted, without a warning', async (t) => {
+test('a repeated operation or method that waits for another caller is aborted, without a warning', async (t) => {
   useRealClock(t)
   let isExercising = false
   let repeats = 0
@@ -80,11 +80,12 @@ test('a repeated operation that waits for another caller is aborted, without a w
       await new Promise((resolve) => signal.addEventListener('abort', resolve))
     },
   })
-  const findings = await pluginConformance(pluginOf({ wait }, 'sample') as never, {
+  const pass = ({ store }: MethodContext) => call(store, 'wait')
+  const findings = await pluginConformance(pluginOf({ wait }, 'sample', { methods: { pass } }) as never, {
     config: { plugins: { auth: false, http: false, otel: false, prometheus: false, console: false } },
     async exercise(_, db) {
       isExercising = true
-      await call(db, 'wait')
+      await call(db, 'pass')
       isExercising = false
     },
     onSkipped: ({ check, reason }) => assert.match(check, /^beside /, reason),

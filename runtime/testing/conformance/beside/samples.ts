@@ -70,17 +70,25 @@ export class Sample {
   }
 }
 
-/** Repeats a call. One that waits is aborted and resolves with undefined, because no other caller is there to end it. */
-export async function callOperation(
+export const callOperation = (
   db: Store,
   { operation, input, mayWait }: OperationUse,
+  clock?: Clock,
+): Promise<unknown> => repeatCall(db, operation, [input], mayWait, clock)
+
+/** A call that waits is aborted and resolves with undefined, because no other caller is there to end it. */
+export async function repeatCall(
+  db: Store,
+  name: string,
+  given: readonly unknown[],
+  mayWait: boolean,
   clock: Clock = systemPorts.clock,
 ): Promise<unknown> {
-  if (!mayWait) return callByName(db, operation, [input])
+  if (!mayWait) return callByName(db, name, given)
   const waiting = new AbortController()
   const timer = clock.after(MAX_WAIT_MS, () => waiting.abort())
   try {
-    return await callByName(db, operation, [{ ...(input as object), signal: waiting.signal }])
+    return await callByName(db.with({ signal: waiting.signal }), name, given)
   } catch (error) {
     if (!waiting.signal.aborted) throw error
     return undefined
