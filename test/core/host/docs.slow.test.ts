@@ -4,14 +4,16 @@
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { after, before, describe, test, type TestContext } from 'node:test'
+import { pathToFileURL } from 'node:url'
 import { openResolved } from '../../../runtime/open/open.ts'
 import { loadConfig, resolveConfig } from '../../../runtime/config/index.ts'
 import { usedPlugin } from '../../../runtime/config/load/plugin-source.ts'
 import { builtins } from '../../../plugins/index.ts'
-import { type Context, definePlugin } from '../../../core/plugin.ts'
+import { type Context, type Operation, definePlugin } from '../../../core/plugin.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { fails } from '../../support/outcome.ts'
 import { acmePackage, project, type Project } from './project.ts'
+import { call } from './surfaces.ts'
 
 interface Block {
   readonly language: string
@@ -108,6 +110,19 @@ describe('the plugin reference', () => {
     const candidate = await usedPlugin('concord-plugin-acme', 'use[0]', at.path('concord.config.ts'))
     assert.equal(candidate.name, 'acme')
     assert.equal((await candidate.load()).name, 'acme')
+  })
+})
+
+test('claim.ts refuses a second claim with its reason, as not applied', async (t) => {
+  const { claim } = (await import(pathToFileURL(at.path('claim.ts')).href)) as { claim: Operation }
+  const tasks = { name: 'tasks', version: '1.0.0', apiVersion: 1, setup() {}, operations: { claim } }
+  const config = { storage: 'memory', use: [tasks], plugins: { tasks: true } } as never
+  const db = await openResolved(await resolveConfig(config, { builtins }))
+  t.after(() => db.close())
+  await call(db, 'claim', { task: 'a' })
+  await assert.rejects(call(db, 'claim', { task: 'a' }), {
+    outcome: 'not-applied',
+    details: { reason: 'tasks.taken' },
   })
 })
 
