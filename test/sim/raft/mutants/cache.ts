@@ -24,7 +24,13 @@ export const cacheMutants: readonly Mutant[] = [
     'changedAt <= Number(revision)',
     'true',
   ),
-  mutant('K03', 'reads a cache on a node that is behind', 'items.ts', "await call.space.get('none')", ''),
+  mutant(
+    'K03',
+    'reads a cache on a node that is behind',
+    'items.ts',
+    "await call.space.get('none')\n    let found",
+    'let found',
+  ),
   mutant(
     'K04',
     'serves the items of an invalidated tag until they are removed',
