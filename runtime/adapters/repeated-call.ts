@@ -18,7 +18,7 @@ const MAX_WAITING = 16_384
 
 const LOST = codesOf(['connectionLost'])
 /** `isTemporary` has its own rule for `STOPPED`. */
-const UNAVAILABLE = codesOf(['noLeader', 'nodeUnavailable'], { except: ['STOPPED'] })
+const UNAVAILABLE = codesOf(['noLeader', 'nodeUnavailable', 'overloaded'], { except: ['STOPPED'] })
 
 /** An earlier attempt that may have taken effect. Others may have written since. */
 export interface LostAttempt {
@@ -33,7 +33,7 @@ export interface LostAttempt {
 export interface RepeatableCall<R> {
   /** @param lost undefined while no attempt can have taken effect. */
   attempt(store: Store, lost: LostAttempt | undefined): Promise<R>
-  /** It is also repeated if it finds no node at first. Other calls then fail at once, as the reads beside them do. */
+  /** It is also repeated if it finds no node, or a full queue, at first. Other calls then fail at once, as the reads beside them do. */
   readonly awaitsNode?: boolean | undefined
 }
 

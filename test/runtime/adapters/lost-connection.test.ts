@@ -239,6 +239,16 @@ test('a logout passes at the quota, and a repeated save does not undo it', async
   assert.deepEqual([outcome, await there.get(id)], [UNKNOWN, undefined])
 })
 
+test('a logout and a save wait while other writes fill the queue', async (t) => {
+  const db = await memoryNode(t, { limits: { queueBytes: 2 ** 20 } })
+  const sessions = sessionsOn(db)
+  await sessions.set('a', { user: 'ann' })
+  const burst = Promise.all([1, 2, 3].map((n) => db.put(`page/${n}`, new Uint8Array(600_000))))
+  const refused = assert.rejects(burst, { code: 'OVERLOADED' })
+  await Promise.all([refused, sessions.destroy('a'), sessions.set('b', { user: 'bob' })])
+  assert.deepEqual([await sessions.get('a'), await sessions.get('b')], [undefined, { user: 'bob' }])
+})
+
 test('a repeated put undoes no later write of another process', async (t) => {
   const { node, client, interrupt } = await setUp(t)
   for (const create of [keyv5Store, secondaryStorage]) {
