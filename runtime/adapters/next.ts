@@ -83,6 +83,7 @@ export function cacheHandler(store: () => StoreSource, options: CacheHandlerOpti
 
     constructor(context: ServerContext) {
       super(shared, context)
+      functions.serverDir = context.serverDistDir
     }
   }
 }

@@ -1,6 +1,6 @@
 // The handler, called as Next.js calls it. test/system/packaging/next-cache.ts runs it in Next.js itself.
 import assert from 'node:assert/strict'
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, rmSync, utimesSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
@@ -48,21 +48,28 @@ function setVariable(t: TestContext, name: string, value: string): void {
   t.after(() => delete process.env[name])
 }
 
+/** `.next/server` of a build that ended at a time, in seconds. */
+function serverDirOf(t: TestContext, buildId: string, builtAt = 1000): string {
+  const dir = mkdtempSync(join(tmpdir(), 'concord-next-'))
+  t.after(() => rmSync(dir, { recursive: true }))
+  writeFileSync(join(dir, 'BUILD_ID'), buildId)
+  utimesSync(join(dir, 'BUILD_ID'), builtAt, builtAt)
+  writeFileSync(
+    join(dir, 'prerender-manifest.json'),
+    '{ "notFoundRoutes": [], "preview": { "previewModeId": "secret" } }',
+  )
+  return join(dir, 'server')
+}
+
 /** A server of a build. The function that it returns begins a request. */
 function server(
   t: TestContext,
   store: () => Store | Promise<Store>,
   buildId = 'build',
 ): (headers?: object) => RequestCacheHandler {
-  const dir = mkdtempSync(join(tmpdir(), 'concord-next-'))
-  t.after(() => rmSync(dir, { recursive: true }))
-  writeFileSync(join(dir, 'BUILD_ID'), buildId)
-  writeFileSync(
-    join(dir, 'prerender-manifest.json'),
-    '{ "notFoundRoutes": [], "preview": { "previewModeId": "secret" } }',
-  )
+  const serverDistDir = serverDirOf(t, buildId)
   const Handler: NextCacheHandler = cacheHandler(store)
-  return (headers = {}) => new Handler({ serverDistDir: join(dir, 'server'), _requestHeaders: headers })
+  return (headers = {}) => new Handler({ serverDistDir, _requestHeaders: headers })
 }
 
 async function render(
@@ -89,6 +96,29 @@ test('builds share data and revalidations, but no pages', async (t) => {
 
   await next().revalidateTag('a')
   assert.equal(await old().get('/a', PAGE), null)
+})
+
+test('builds with the same configured id share no pages and no results of functions; copies of one build do', async (t) => {
+  const db = await openStore(t)
+  /** Whether an instance finds the page and the result. It then stores its own. */
+  async function finds(buildId: string, builtAt: number): Promise<boolean[]> {
+    const Handler = cacheHandler(() => db)
+    const request = new Handler({ serverDistDir: serverDirOf(t, buildId, builtAt) })
+    const found = [await request.get('/a', PAGE), await Handler.get('key', [])]
+    await request.set('/a', page('a'), PAGE)
+    await Handler.set('key', Promise.resolve(result('a')))
+    return found.map(Boolean)
+  }
+  await finds('constant', 1000.5)
+  assert.deepEqual(await finds('constant', 1000), [true, true], 'tar keeps whole seconds')
+  assert.deepEqual(await finds('constant', 2000), [false, false])
+
+  await finds('V1StGXR8_Z5jdHi6B-myT', 1000)
+  assert.deepEqual(await finds('V1StGXR8_Z5jdHi6B-myT', 2000), [true, true], 'a random id needs no time')
+  assert.deepEqual(await finds('Uakgb_J5m9g-0JDMbcJqL', 3000), [false, true], 'Next.js decides by the key')
+  setVariable(t, 'NEXT_DEPLOYMENT_ID', 'constant')
+  await finds('V1StGXR8_Z5jdHi6B-myT', 1000)
+  assert.deepEqual(await finds('Uakgb_J5m9g-0JDMbcJqL', 3000), [false, false])
 })
 
 test('res.revalidate() reaches other builds and renders in progress, but only with the secret', async (t) => {
@@ -192,7 +222,7 @@ test('next build opens no store', async (t) => {
   setVariable(t, 'NEXT_PHASE', 'phase-production-build')
   const store = t.mock.fn(() => openStore(t))
   const Handler = cacheHandler(store)
-  await render(new Handler({}), '/a', page('a'))
+  await render(new Handler({ serverDistDir: 'not/written/yet' }), '/a', page('a'))
   await Handler.get('key', [])
   await Handler.set('key', Promise.resolve(result('built')))
   await Handler.updateTags(['a'])
