@@ -4,7 +4,6 @@
  * The pages that `next build` has written are never served: the cache forgets old revalidations, so it cannot tell whether
  * such a page is still fresh. The first request renders it again.
  */
-import { isBytes, isMap } from '../../../core/codec/kinds.ts'
 import { timestamp } from '../../system/system-ports.ts'
 import type { RequestCacheHandler } from '../next.ts'
 import { type Build, buildOf } from './build.ts'
@@ -43,15 +42,6 @@ const isData = (kind: string | undefined): boolean => kind === 'FETCH' || kind =
 /** The tag of one page in all builds. */
 const pageTag = (key: string): string => `_concord/page${key}`
 const pathOf = (key: string): string => key.replace(/^\/route-cache\/.*?\/\$(?=\/)/, '')
-
-/** The store returns a `Uint8Array` for a `Buffer`. Next.js has buffers in the fields of a value, and in a map of segments. */
-function withBuffers(value: Value): Value {
-  const restored = ([name, field]: [unknown, unknown]): [unknown, unknown] => {
-    if (isMap(field)) return [name, new Map([...field].map(restored))]
-    return [name, isBytes(field) ? Buffer.from(field.buffer, field.byteOffset, field.length) : field]
-  }
-  return Object.fromEntries(Object.entries(value).map(restored)) as Value
-}
 
 /** Next.js creates one for each request, and one for all images. */
 export class ResponseCache implements RequestCacheHandler {
@@ -96,7 +86,7 @@ export class ResponseCache implements RequestCacheHandler {
   async #read(key: string, softTags: readonly string[]): Promise<StoredResponse | null> {
     const { value: stored, ticket } = await this.#shared.lookup<StoredResponse>(key, softTags)
     this.#firstRead ??= { ticket }
-    return stored ? { ...stored, value: stored.value && withBuffers(stored.value) } : null
+    return stored ?? null
   }
 
   /**
