@@ -4,15 +4,29 @@ import { type Compression, packCompressed, valueBody } from './compressed.ts'
 import { openStored } from './decode-value.ts'
 import { encodeValue } from './encode-value.ts'
 
+const SCRATCH_BYTES = 64 * 1024
+/** Small values are encoded here and copied: a new writer would allocate a whole slab for each. */
+let scratch = new Writer()
+
 /**
  * The encoding of a value that a compressor gets, in a buffer of its own.
  *
  * @throws `INVALID_VALUE`, and `VALUE_TOO_LARGE` above 16 MiB, like a write.
  */
 export function encodeBody(value: unknown): Uint8Array {
-  const writer = new Writer(256)
-  encodeValue(writer, value)
-  return valueBody(writer.take())
+  // Busy: a getter of the value that is being encoded has called this function.
+  const writer = scratch.busy ? new Writer() : scratch
+  try {
+    encodeValue(writer, value)
+    const body = valueBody(writer.buffer.subarray(0, writer.length))
+    if (writer.buffer.length > SCRATCH_BYTES) return body
+    const copy = Buffer.allocUnsafeSlow(body.length)
+    copy.set(body)
+    return copy
+  } finally {
+    writer.truncate(0)
+    if (writer === scratch && writer.buffer.length > SCRATCH_BYTES) scratch = new Writer()
+  }
 }
 
 /**
