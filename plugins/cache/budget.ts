@@ -106,8 +106,10 @@ export class Budget {
       try {
         // The quota can change without a write.
         this.#measuredAt = -1
-        const isMarked = this.isActive && this.#trims && space.local.revision(OUTDATED) > 0
-        if (this.isOutdated || isMarked) await this.#clearAll()
+        const isMarked = space.local.revision(OUTDATED) > 0
+        // Processes without the plugin will change the sources, and invalidate nothing.
+        if (this.wasRetired && this.#trims && !isMarked) await space.put(OUTDATED, true)
+        if (this.isActive && (this.isOutdated || (this.#trims && isMarked))) await this.#clearAll()
         while (this.#trims && this.#needsTrim()) {
           await this.propose(slice, { op: 'trim' })
           // Also bounds the rate of commands while items keep expiring.

@@ -2,7 +2,7 @@
  * The records of all caches in the plugin's space. Their keys, shapes and counted sizes are a stored format.
  *
  *   state                        `State`
- *   outdated                     an invalidation came while the slice was retired, so all caches must be cleared
+ *   outdated                     the slice was retired, and may have missed invalidations, so all caches must be cleared
  *   c/NAME                       `Totals` of a cache. `clear` deletes it, so the next item begins a new generation
  *   m/REF                        an `Item`. REF is GENERATION/ID
  *   v/REF or w/REF               its value, with its TTL: see `valueKey`

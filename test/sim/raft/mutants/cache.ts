@@ -28,8 +28,8 @@ export const cacheMutants: readonly Mutant[] = [
     'K03',
     'reads a cache on a node that is behind',
     'items.ts',
-    "await call.space.get('none')\n    let found",
-    'let found',
+    "await call.space.get('none')\n    if (!this",
+    'if (!this',
   ),
   mutant(
     'K04',
