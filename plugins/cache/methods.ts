@@ -146,9 +146,9 @@ function deleteUnstored(ctx: MethodContext, { name, key, token, ...given }: Inpu
   const deleted = callerOf(ctx).unstored.delete(
     JSON.stringify([callerKey(store), token, name]),
     key,
-    (keys) =>
+    (batch) =>
       repeated(ctx, shared, (each) =>
-        keys === undefined ? store.caches.clear(each) : store.caches.deleteMany({ ...each, keys }),
+        batch === undefined ? store.caches.clear(each) : store.caches.deleteMany({ ...each, keys: batch }),
       ),
   )
   const { timeoutMs = limits.timeoutMs, signal = limits.signal } = given
