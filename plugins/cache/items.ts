@@ -112,8 +112,11 @@ export class Items {
     const value = found && local.get(found.key)
     ;(value === undefined ? this.#misses : this.#hits).add(1, { cache: name })
     if (state === undefined) return { ticket }
-    if (value === undefined)
-      return { ticket, changedAt: latestOf(local, state[1], invalidationsOf(name, id, readTags)) }
+    if (value === undefined) {
+      // An expired item may have been set after a running load began.
+      const floor = Math.max(state[1], found?.loadedAt ?? 0)
+      return { ticket, changedAt: latestOf(local, floor, invalidationsOf(name, id, readTags)) }
+    }
     restoreBuffers(value, found!.byteKinds)
     return { ticket, value: found!.bytes > SMALL_BYTES ? call.memory.keep(value, found!.bytes) : value }
   }
@@ -153,7 +156,7 @@ export class Items {
     name: string,
     id: string,
     readTags: readonly string[],
-  ): { key: string; bytes: number; byteKinds: string } | undefined {
+  ): { key: string; bytes: number; byteKinds: string; loadedAt: Revision } | undefined {
     const local = this.#local
     const generation = this.#generationOf(name)
     if (generation === undefined) return undefined
@@ -166,7 +169,7 @@ export class Items {
       .filter((tag) => !tags.includes(tag))
       .map((tag) => invalidationKey(name, 'tag', tag))
     if (others.length > 0 && latestOf(local, tagFloor, others) > loadedAt) return undefined
-    return { key: valueKey(`${generation}/${id}`, item), bytes, byteKinds }
+    return { key: valueKey(`${generation}/${id}`, item), bytes, byteKinds, loadedAt }
   }
 
   async keys(call: Call, { name, prefix = '', after }: Input<'keys'>): Result<'keys'> {

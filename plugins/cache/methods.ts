@@ -142,6 +142,8 @@ async function set(ctx: MethodContext, input: Input, value: unknown): Promise<bo
 function deleteUnstored(ctx: MethodContext, { name, key, token, ...given }: Input): Promise<unknown> {
   const { store } = ctx
   const limits = limitsOf(store)
+  const { timeoutMs = limits.timeoutMs, signal = limits.signal } = given
+  if (signal?.aborted === true) throw new AbortError(signal.reason, 'not-applied')
   const shared = { name, token, signal: ctx.signal } as Input
   const deleted = callerOf(ctx).unstored.delete(
     JSON.stringify([callerKey(store), token, name]),
@@ -151,12 +153,13 @@ function deleteUnstored(ctx: MethodContext, { name, key, token, ...given }: Inpu
         batch === undefined ? store.caches.clear(each) : store.caches.deleteMany({ ...each, keys: batch }),
       ),
   )
-  const { timeoutMs = limits.timeoutMs, signal = limits.signal } = given
   const late = (): never => {
     const text = `cache: the value was not stored, and the earlier one was not deleted within ${timeoutMs} ms`
     throw new ConcordError('TIMEOUT', text, { outcome: 'unknown' })
   }
-  return withDeadline(ctx.clock, timeoutMs, deleted, late, { signal })
+  return withDeadline(ctx.clock, timeoutMs, deleted, late, { signal }).catch((error: unknown) => {
+    throw error instanceof AbortError ? new AbortError(error.cause, 'unknown') : error
+  })
 }
 
 async function send(ctx: MethodContext, input: Input, value: unknown, writeId: string): Promise<boolean> {

@@ -192,9 +192,12 @@ export const operations: Operations<Items> = {
     async run(call: Call, { name: cache, keys }) {
       if (keys.length > MAX_DELETED_KEYS)
         throw invalidArgument('keys.length', keys.length, `at most ${MAX_DELETED_KEYS}`)
-      const change = { op: 'deleteMany', name: cache, ids: keys.map(idOf) } as const
+      const ids = keys.map(idOf)
       // Each command does one step of the work.
-      while ((await call.service.change(call, change)) === 'again');
+      while (ids.length > 0) {
+        const passed = await call.service.change(call, { op: 'deleteMany', name: cache, ids })
+        ids.splice(0, typeof passed === 'number' ? passed : ids.length)
+      }
       return { ok: true }
     },
   }),

@@ -39,10 +39,10 @@ export type Change =
 export type Command = readonly [budget: number, change: Change]
 
 /**
- * `outcome`: whether an item was stored or deleted; the ticket for another attempt of a `set` that needs more room; or `again` for
- * an unfinished `deleteMany`.
+ * `outcome`: whether an item was stored or deleted; the ticket for another attempt of a `set` that needs more room; or how many
+ * keys an unfinished `deleteMany` has passed.
  */
-export type Answer = readonly [outcome: boolean | Ticket | 'again', evicted: number]
+export type Answer = readonly [outcome: boolean | Ticket | number, evicted: number]
 
 export const slice: Slice<Command, Answer> = {
   version: 1,
@@ -75,8 +75,8 @@ function applyChange(space: SliceSpace, table: Table, change: Change): Answer[0]
     case 'deleteMany':
       // One invalidation instead of one for each key.
       table.recordInvalidation(invalidationKey(change.name, 'all'))
-      for (const id of change.ids) {
-        if (table.isStepOver) return 'again'
+      for (const [at, id] of change.ids.entries()) {
+        if (table.isStepOver && at > 0) return at
         const found = table.find(change.name, id)
         if (found !== undefined) table.remove(found.ref, found.item)
       }
@@ -110,6 +110,7 @@ function set(space: SliceSpace, table: Table, change: SetChange): Answer[0] {
       latestOf(space, table.floor, invalidationsOf(name, id, tags)),
     )
     if (ticket[0] !== table.epoch || ticket[1] < changedAt || ticket[1] >= table.revision) return false
+    if (found !== undefined) table.rememberSet(found.ref, found.item)
   }
   const added = table.put(change, ticket?.[1], found)
   if (added === 'done') return true

@@ -283,16 +283,21 @@ export class Table {
     return true
   }
 
-  /** Removes an item of a cache that goes on. One that was set without a ticket has kept earlier loads of its key from being stored. */
+  /** Removes an item of a cache that goes on. */
   #retire(ref: string, isEvicted: boolean): void {
     const item = this.#space.get<Item>(`m/${ref}`)!
-    const [, setAt, , , name, , , , isLoaded] = item
     this.remove(ref, item)
-    if (isEvicted) this.evicted++
-    if (isLoaded || setAt <= this.floor) return
+    if (!isEvicted) return this.rememberSet(ref, item)
+    this.evicted++
+    const [, setAt, , , , , , , isLoaded] = item
     // Hardly any load is older than the oldest item, so refusing all of them costs little.
-    if (isEvicted) this.floor = setAt
-    else this.recordInvalidation(invalidationKey(name, 'key', ref.slice(ref.indexOf('/') + 1)), setAt)
+    if (!isLoaded) this.floor = Math.max(this.floor, setAt)
+  }
+
+  /** An item that was set without a ticket keeps earlier loads of its key from being stored. When it leaves, an invalidation does. */
+  rememberSet(ref: string, [, setAt, , , name, , , , isLoaded]: Item): void {
+    if (isLoaded || setAt <= this.floor) return
+    this.recordInvalidation(invalidationKey(name, 'key', ref.slice(ref.indexOf('/') + 1)), setAt)
   }
 
   /** Keeps the invalidations within their part of the budget. */

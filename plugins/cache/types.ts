@@ -28,7 +28,7 @@ export interface CacheItemOptions extends CallOptions {
 
 /** The options of `Cache.set`. */
 export interface CacheSetOptions extends CacheItemOptions {
-  /** Of a `lookup`: nothing is changed if the key has a newer value, or if it, one of `tags` or the cache was invalidated since. */
+  /** Of a `lookup`: nothing is stored if the key has a newer value, or if it, one of `tags` or the cache was invalidated since. */
   readonly ticket?: string | undefined
 }
 
@@ -47,7 +47,7 @@ export interface CacheLookupResult<T> {
 export interface Cache {
   /** Undefined after a miss. */
   get<T = unknown>(key: string, options?: CacheReadOptions): Promise<T | undefined>
-  /** Resolves with false if the value is too large, has no room, is part of a large burst, or the answer was lost. The earlier value is gone then, too. */
+  /** Resolves with false if the value is too large, has no room, is part of a large burst, or the answer was lost. Without a ticket, the earlier value is gone then, too. */
   set(key: string, value: Value, options?: CacheSetOptions): Promise<boolean>
   /**
    * The cached value, or else the result of `load`, which is stored unless it is undefined or was invalidated meanwhile. Concurrent

@@ -7,6 +7,7 @@ import { cache as plugin } from '../../../plugins/cache/index.ts'
 import { connect } from '../../../runtime/index.ts'
 import { pluginConformance, testCluster } from '../../../runtime/testing/index.ts'
 import { atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
+import { outcome } from '../../support/outcome.ts'
 
 const times = <T>(length: number, call: (at: number) => Promise<T>) =>
   Promise.all(Array.from({ length }, (_, at) => call(at)))
@@ -131,12 +132,27 @@ test('a load does not follow a later set whose item has expired or was evicted',
     [await cache.set('expired', 'old', { ticket }), await cache.set('other', 1, { ticket })],
     [false, true],
   )
+  await cache.set('replaced', 'new')
+  await cache.set('replaced', 'new', { ttl: 1, ticket: (await cache.lookup('replaced')).ticket })
+  await cluster.advance(3000)
+  assert.equal(await cache.set('replaced', 'old', { ticket }), false)
   await cache.set('evicted', 'new')
   await times(5, (at) => cache.set(String(at), 'x'.repeat(30_000)))
   assert.deepEqual(
     [await cache.get('evicted'), await cache.set('evicted', 'old', { ticket })],
     [undefined, false],
   )
+})
+
+test('deleteMany ends although its first keys are set again and again', async (t) => {
+  const db = await memoryNode(t, { plugins: { cache: true } })
+  const cache = db.cache('a')
+  const tags = Array.from({ length: 20 }, (_, at) => `tag/${at}`)
+  const fill = (count: number) => times(count, (at) => cache.set(String(at), at, { tags }))
+  await fill(300)
+  const deleted = outcome(db.caches.deleteMany({ name: 'a', keys: await cache.keys() }))
+  for (let round = 0; round < 8; round++) await fill(200)
+  assert.deepEqual([deleted.value, await cache.get('299')], [{ ok: true }, undefined])
 })
 
 test('the cache gives way to other data, and a full store fails none of its calls', async (t) => {
