@@ -262,7 +262,7 @@ export class Items {
       if (!hasCode(error, 'SLICE_MISSING', 'NOT_READY') || this.#budget.isActive) throw error
     }
     const invalidates = change.op === 'set' ? change.ticket === null : change.op !== 'trim'
-    // Before the first command there is no item and no ticket, so nothing to invalidate.
+    // Items and tickets exist only after the first command, which creates the state.
     if (invalidates && (await call.space.get(STATE)) !== undefined) await call.space.put(OUTDATED, true)
     return false
   }

@@ -9,5 +9,5 @@ export const MAX_DELETED_KEYS = 1024
  */
 export const MAX_PENDING = { caller: 8 * 2 ** 20, node: 16 * 2 ** 20 } as const
 
-/** The cost of a set, in bytes of a value that take as long. */
+/** The size of a set's value in bytes, plus an allowance for the work on its records and tags. */
 export const weightOf = (valueBytes: number, tags: number): number => valueBytes + 1024 * (2 + tags)

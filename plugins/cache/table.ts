@@ -15,7 +15,7 @@ import {
   valueKey,
 } from './records.ts'
 
-/** A command evicts until it has deleted so many records: a few milliseconds of work. */
+/** A command evicts until it has deleted so many records, which bounds its time on the event loop. */
 const STEP_RECORDS = 2048
 /** The part of the budget for recent invalidations. A load that outlasts them is not stored. */
 const INVALIDATIONS = { share: 1 / 16, maxBytes: 4 * 2 ** 20, slack: 1 / 256 } as const
@@ -277,14 +277,14 @@ export class Table {
     for (const { key, value } of this.#space.scan<Item | string>({ prefix })) {
       if (end !== undefined && key >= end) break
       if (this.#bytes <= goal || this.isStepOver) return false
-      if (typeof value === 'string') this.#retire(value, prefix === 'o/')
+      if (typeof value === 'string') this.#discard(value, prefix === 'o/')
       else this.remove(key.slice(2), value)
     }
     return true
   }
 
-  /** Removes an item of a cache that goes on. */
-  #retire(ref: string, isEvicted: boolean): void {
+  /** Removes an expired, invalidated or evicted item, and keeps refusing the loads that it has refused. */
+  #discard(ref: string, isEvicted: boolean): void {
     const item = this.#space.get<Item>(`m/${ref}`)!
     this.remove(ref, item)
     if (!isEvicted) return this.rememberSet(ref, item)
