@@ -128,6 +128,7 @@ export const TARGETS: readonly Target[] = [
   ...peers('C8', 'cache in the process', 'cache in the process', { Redis: 2 }),
   ...peers('C8', 'cache by socket', 'cache by socket', { Redis: 0.7 }),
   target('C9', 'cache: hits below an exact LRU', 'in points', 'cache: hits below an LRU, points', atMost(8)),
+  single('C10', 'reconnect of 5,000 sockets', 'CPU time', 2, 'the adapter in memory'),
   ...peers('F1', 'PostgreSQL: put, 1 caller', `on PostgreSQL: ${PUT_ONE}`, { pg: 0.5 }),
   ...peers('F2', 'PostgreSQL: put, 64 callers', 'on PostgreSQL: put 100 B, 64 callers, fsync', {
     pg: 4,
@@ -165,7 +166,7 @@ function cost(number: string, what: string, against: string, ratio: string, most
   return target(number, `CPU time of ${what}`, against, `CPU time: ${ratio}`, atMost(most))
 }
 
-/** A figure of the suites `single`, `overhead`, `messages` and `neighbours`. */
+/** A figure of the suites `single`, `overhead`, `messages`, `sockets` and `neighbours`. */
 function single(number: string, what: string, figure: string, most: number, peer = 'Redis'): Target {
   return target(number, `${what}: ${figure}`, peer, `${what}: ${figure} / ${peer}`, atMost(most))
 }

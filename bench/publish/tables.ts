@@ -20,6 +20,7 @@ export const SUITE_TABLES: Readonly<Record<string, (suite: SuiteResult) => strin
   scenarios: (suite) => comparisonTable(comparisonsOf(suite, scenariosIn(suite))),
   single: (suite) => pairTable(suite, ['Concord', 'Redis']),
   messages: (suite) => pairTable(suite, ['Concord', 'Redis']),
+  sockets: (suite) => pairTable(suite, ['Concord', 'in memory']),
   overhead: (suite) => pairTable(suite, ['measured', 'reference']),
   setups: setupsTable,
   growth: sizeTables,

@@ -61,6 +61,10 @@ export const SUITES: Readonly<Record<string, ListedSuite>> = {
     about: 'publish and subscribe, beside PUBLISH of Redis; builds dist/',
     load: async () => (await import('./messages.ts')).messagesSuite,
   },
+  sockets: {
+    about: 'Socket.IO: 5,000 clients of two servers reconnect, beside the adapter in memory; builds dist/',
+    load: async () => (await import('./sockets.ts')).socketsSuite,
+  },
   cache: {
     about:
       'the plugin cache beside Redis and an exact LRU; what it writes to the disk and to PostgreSQL; builds dist/',
