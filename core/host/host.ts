@@ -153,7 +153,7 @@ export class PluginHost {
       for (const plugin of this.#sorted) await this.#setUp(plugin)
       for (const name of this.names)
         for (const route of routesOf(this.operations, name, { areFallbacks: true }))
-          if (!this.#routes.has(route)) this.#routes.add(name, route)
+          this.#routes.addFallback(name, route)
     } catch (error) {
       await this.close().catch((also: unknown) =>
         this.#options.log.error({ err: also }, 'plugins failed to close'),

@@ -113,6 +113,12 @@ export interface Route {
    */
   readonly localFields?: readonly string[] | undefined
   /**
+   * It is served instead of the derived route of an operation with `isFallback`, and is left out whenever that one is.
+   *
+   * @internal
+   */
+  readonly replacesFallback?: true | undefined
+  /**
    * The plugin's operation that `handle` carries out without a call of the store, such as `tickets.list`: the events of
    * calls, and so metrics and the audit log, report each call of the route under this name. The `target` of the operation is
    * taken from the path. Default: only the store calls of `handle` have events.
@@ -252,14 +258,16 @@ const placeOf = ({ method, path, atRoot }: Route): string =>
 export class Routes {
   readonly #offered: OfferedRoute[] = []
   readonly #taken = new Map<string, string>()
+  readonly #replacements = new Map<string, Route>()
 
   get all(): readonly OfferedRoute[] {
     return this.#offered
   }
 
-  /** Whether a route with this method and path exists. */
-  has(route: Route): boolean {
-    return this.#taken.has(placeOf(route))
+  /** Adds the route or its replacement, unless one with this method and path exists. */
+  addFallback(plugin: string, route: Route): void {
+    const place = placeOf(route)
+    if (!this.#taken.has(place)) this.add(plugin, this.#replacements.get(place) ?? route)
   }
 
   /** @throws `PLUGIN_INVALID` - a route without a permission, or one that another plugin has. */
@@ -284,6 +292,8 @@ export class Routes {
       throw invalid('responses', responses, 'its responses, by status')
     }
     const place = placeOf(route)
+    const { replacesFallback, ...replacement } = route
+    if (replacesFallback === true) return void this.#replacements.set(place, replacement)
     const owner = this.#taken.get(place)
     if (owner !== undefined) {
       const text = `plugin "${plugin}": the route ${at} exists already, in plugin "${owner}"`

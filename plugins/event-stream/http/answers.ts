@@ -1,4 +1,4 @@
-/** Responds to a request for a watch: with events, lines of JSON, or a long poll. */
+/** Responds to a request for a watch or a subscription: with events, lines of JSON, or a long poll. */
 import { escapeLine } from '../../../core/base/control-characters.ts'
 import {
   answer,
@@ -9,8 +9,11 @@ import {
   withDeadline,
   type Revision,
   type RouteCall,
+  type Store,
 } from '../../../core/plugin.ts'
-import type { WatchBatch, WatchOptions } from '../methods.ts'
+import { pubsubOf } from '../messages/protocol.ts'
+import { setOf } from '../messages/receive.ts'
+import type { WatchBatch } from '../methods.ts'
 import { requestOf, selectedBy } from './input.ts'
 import { snapshotFormatter, poll, POSITION_MS } from './long-poll.ts'
 import type { Admission, Tickets } from './tickets.ts'
@@ -24,6 +27,11 @@ const HEADERS = { 'cache-control': 'no-store', 'x-accel-buffering': 'no' } as co
 
 /** A long poll waits at least this long for the revision at which it begins: longer than a call's default deadline. */
 const FIRST_BATCH_MS = 10_000
+
+/** What the formats read of a batch of changes or messages. */
+type Batch = Pick<WatchBatch, 'revision' | 'mark' | 'snapshot' | 'leaderlessMs'> & {
+  readonly clusterTime?: number
+}
 
 export interface WatchOwner {
   readonly clock: Clock
@@ -46,24 +54,51 @@ export async function answerWatch(
   }
   const admission = ticket === undefined ? undefined : await owner.tickets.admit(ticket, selectedBy(options))
   const heartbeatMs = waitMs === undefined ? options.heartbeatMs : POSITION_MS
-  const stream = openWatch(owner, call, admission, { ...options, heartbeatMs })
+  const stream = callerOf(owner, call, admission).watch({
+    ...options,
+    heartbeatMs,
+    ...call.memory.options,
+    signal: call.streamSignal,
+  })
   const beginsNow = options.after === undefined && options.snapshot !== true
   const limitMs = waitMs !== undefined && beginsNow ? Math.max(waitMs, FIRST_BATCH_MS) : undefined
   const first = await firstBatch(stream, owner.clock, limitMs)
   if (first === undefined) throw new ConcordError('STOPPED', 'the watch has ended', { retryable: true })
-  if (waitMs === undefined) {
-    const form = type === EVENTS ? eventFormatter() : lineOf
-    const body = bodyOf(first, stream, (batch) => {
-      admission?.renewIfDue()
-      return form(batch)
-    })
-    return answer({ headers: HEADERS, raw: { type, body, reader: admission?.id } })
-  }
+  if (waitMs === undefined) return answerStream(type, first, stream, admission)
   const found =
     first.snapshot === undefined ? await poll(first, stream, owner.clock, waitMs, call.memory) : first
   if ('batches' in found) return answer({ headers: HEADERS, data: toJson(found) })
   const body = bodyOf(found, stream, snapshotFormatter(), ({ snapshot }) => snapshot === 'end')
   return answer({ headers: HEADERS, raw: { type: JSON_TYPE, body, reader: admission?.id } })
+}
+
+/** Responds to a request for a subscription with events. */
+export async function answerSubscription(owner: WatchOwner, call: RouteCall): Promise<unknown> {
+  const { options, ticket } = requestOf<{ channel?: string; prefix?: string }>('query', call)
+  const { channel, prefix, ...others } = options
+  const set = setOf({ channel, prefix })
+  // An object, so that it differs from the selection of every watch.
+  const admission = ticket === undefined ? undefined : await owner.tickets.admit(ticket, JSON.stringify(set))
+  const input = { ...set, ...others, ...call.memory.options, signal: call.streamSignal }
+  const stream = pubsubOf(callerOf(owner, call, admission)).receive(input)
+  const { value: first } = await stream.next()
+  if (first === undefined)
+    throw new ConcordError('STOPPED', 'the subscription has ended', { retryable: true })
+  return answerStream(EVENTS, first, stream, admission)
+}
+
+function answerStream(
+  type: string,
+  first: Batch,
+  stream: AsyncIterableIterator<Batch>,
+  admission: Admission | undefined,
+): unknown {
+  const form = type === EVENTS ? eventFormatter() : lineOf
+  const body = bodyOf(first, stream, (batch) => {
+    admission?.renewIfDue()
+    return form(batch)
+  })
+  return answer({ headers: HEADERS, raw: { type, body, reader: admission?.id } })
 }
 
 /** It has the revision at which the watch begins, which a restarted member knows only once it has a leader. */
@@ -79,24 +114,17 @@ async function firstBatch(
   throw new ConcordError('NOT_READY', `this node has not learned the current revision within ${limitMs} ms`)
 }
 
-const lineOf = (batch: WatchBatch): string => `${escapeLine(JSON.stringify(toJson(batch)))}\n`
+const lineOf = (batch: Batch): string => `${escapeLine(JSON.stringify(toJson(batch)))}\n`
 
-function openWatch(
-  { hasAuth }: WatchOwner,
-  { store, memory, streamSignal: signal }: RouteCall,
-  admission: Admission | undefined,
-  options: WatchOptions,
-): AsyncIterableIterator<WatchBatch, undefined> {
-  const caller = admission !== undefined && hasAuth ? store.with({ token: admission.token ?? '' }) : store
-  return caller.watch({ ...options, ...memory.options, signal })
-}
+const callerOf = ({ hasAuth }: WatchOwner, { store }: RouteCall, admission: Admission | undefined): Store =>
+  admission !== undefined && hasAuth ? store.with({ token: admission.token ?? '' }) : store
 
 /** @param isLast ends the response after this batch. Default: the response never ends. */
-const bodyOf = (
-  first: WatchBatch,
-  stream: AsyncIterableIterator<WatchBatch>,
-  form: (batch: WatchBatch) => string,
-  isLast: (batch: WatchBatch) => boolean = () => false,
+const bodyOf = <B>(
+  first: B,
+  stream: AsyncIterableIterator<B>,
+  form: (batch: B) => string,
+  isLast: (batch: B) => boolean = () => false,
 ): AsyncIterable<string> =>
   derivedStream(stream, async function* (others) {
     yield form(first)
@@ -114,7 +142,7 @@ const bodyOf = (
  * For one stream. Batches have no event name, because a page's `onmessage` receives only unnamed events; heartbeats
  * have a name, and no id.
  */
-function eventFormatter(): (batch: WatchBatch) => string {
+function eventFormatter(): (batch: Batch) => string {
   let position: Revision | undefined
   return ({ leaderlessMs, ...batch }) => {
     const { revision, clusterTime, snapshot, mark } = batch
@@ -124,7 +152,8 @@ function eventFormatter(): (batch: WatchBatch) => string {
     const id = mark === undefined ? revision : `${revision}:${mark}`
     const moved = hasMoved || snapshot === 'end' ? `id: ${id}\n${message(batch)}` : ''
     if (leaderlessMs === undefined) return moved
-    return `${moved}event: heartbeat\n${message({ revision, clusterTime, leaderlessMs })}`
+    const heartbeat = { revision, ...(clusterTime !== undefined && { clusterTime }), leaderlessMs }
+    return `${moved}event: heartbeat\n${message(heartbeat)}`
   }
 }
 

@@ -17,6 +17,19 @@ export const wait = {
     'Long poll: responds when there are changes, or without any after this time: `500ms`, `30s`, at most `5m`.',
 } as const
 
+/** Query parameters that replace headers. */
+export const FOR_EVENT_SOURCE = {
+  ticket: {
+    type: 'string',
+    description:
+      'A ticket from `POST /api/v1/watch/tickets`, instead of a token: for browsers, whose `EventSource` cannot set headers.',
+  },
+  lastEventId: {
+    type: 'string',
+    description: 'The same as the header `Last-Event-ID`, for clients that cannot set it.',
+  },
+} as const
+
 /** Schemas for the options of a watch in a query, derived from those for a JSON body. */
 export function inQuery(body: JsonSchema): Record<string, JsonSchema> {
   const { properties } = body as { readonly properties: Readonly<Record<string, JsonSchema>> }
@@ -34,21 +47,13 @@ export function inQuery(body: JsonSchema): Record<string, JsonSchema> {
       type: 'string',
       description: `${String(properties['selections']?.['description'])} As JSON.`,
     },
-    ticket: {
-      type: 'string',
-      description:
-        'A ticket from `POST /api/v1/watch/tickets`, instead of a token: for browsers, whose `EventSource` cannot set headers.',
-    },
-    lastEventId: {
-      type: 'string',
-      description: 'The same as the header `Last-Event-ID`, for clients that cannot set it.',
-    },
+    ...FOR_EVENT_SOURCE,
   }
 }
 
-/** A request for a watch. */
-export interface WatchRequest {
-  readonly options: WatchOptions
+/** A request for a watch or a subscription. */
+export interface StreamRequest<Options> {
+  readonly options: Options
   /** Undefined: the response is a stream. */
   readonly waitMs: number | undefined
   /** Replaces the token. */
@@ -60,10 +65,10 @@ export interface WatchRequest {
  *   a watch in the query, because the watch would differ without it.
  * @throws `INVALID_ARGUMENT` - names the field, the value found and the value expected.
  */
-export function requestOf(
+export function requestOf<Options = WatchOptions>(
   from: 'query' | 'body',
   call: Pick<RouteCall, 'query' | 'body' | 'headers'>,
-): WatchRequest {
+): StreamRequest<Options> {
   if (from === 'body') checkNoOptionsInQuery(call)
   const given = Object.entries((call[from] ?? {}) as Readonly<Record<string, unknown>>)
   const own = Object.fromEntries(given.filter(([name]) => from === 'body' || !CALL_OPTIONS.has(name)))
@@ -77,7 +82,7 @@ export function requestOf(
       ...(types !== undefined && { types: typeof types === 'string' ? types.split(',') : types }),
       ...(selections !== undefined && { selections: selectionsOf(selections) }),
       ...position,
-    } as WatchOptions,
+    } as Options,
     waitMs: waits === undefined ? undefined : durationOf(waits as string),
     ticket: ticket as string | undefined,
   }

@@ -1,8 +1,9 @@
-/** The HTTP routes of a watch: `GET` and `POST /api/v1/watch`, and the tickets with which a page opens one. */
-import { type JsonSchema, operationRoute, type Route } from '../../../core/plugin.ts'
+/** The HTTP routes of streams: `GET` and `POST /api/v1/watch`, `GET /api/v1/subscribe`, and the tickets with which a page opens one. */
+import { ConcordError, type JsonSchema, operationRoute, type Route } from '../../../core/plugin.ts'
+import { subscribeOne } from '../messages/receive.ts'
 import { watch } from '../watch.ts'
-import { answerWatch, EVENTS, LINES, type WatchOwner } from './answers.ts'
-import { inQuery, wait } from './input.ts'
+import { answerSubscription, answerWatch, EVENTS, LINES, type WatchOwner } from './answers.ts'
+import { FOR_EVENT_SOURCE, inQuery, wait } from './input.ts'
 
 export function watchRoutes(owner: WatchOwner): readonly Route[] {
   // The schemas are derived from the declaration of the operation.
@@ -25,7 +26,33 @@ export function watchRoutes(owner: WatchOwner): readonly Route[] {
       handle: (call) => answerWatch(owner, 'query', call),
     },
     ticketRoute(owner),
+    subscribeRoute(owner),
   ]
+}
+
+const ONLY_FOR_EVENTS = {
+  ...FOR_EVENT_SOURCE,
+  marks: { type: 'boolean', description: 'Add a mark to each event id, as in a watch.' },
+} as const
+
+function subscribeRoute(owner: WatchOwner): Route {
+  const derived = operationRoute('event-stream', 'pubsub.subscribe', subscribeOne)
+  const { properties } = derived.query as { readonly properties: object }
+  return {
+    ...derived,
+    replacesFallback: true,
+    description:
+      'With `Accept: text/event-stream`, the response is a stream of events for an `EventSource`, as that of `GET /api/v1/watch`. Otherwise it is a stream of JSON lines, which does not take `ticket`, `lastEventId` or `marks`.',
+    query: { ...derived.query, properties: { ...properties, ...ONLY_FOR_EVENTS } },
+    responses: { 200: { ...derived.responses[200]!, streams: [EVENTS] } },
+    handle(call) {
+      if (call.accepts([EVENTS, LINES]) === EVENTS) return answerSubscription(owner, call)
+      const field = Object.keys(ONLY_FOR_EVENTS).find((name) => call.query[name] !== undefined)
+      if (field === undefined) return derived.handle(call)
+      const text = `subscribe: ${field}: found without "Accept: text/event-stream", expected only together with it`
+      throw new ConcordError('INVALID_ARGUMENT', text, { details: { field } })
+    },
+  }
 }
 
 const polledSchema: JsonSchema = {
@@ -66,9 +93,9 @@ const ticketRoute = ({ tickets }: WatchOwner): Route => ({
   path: '/watch/tickets',
   tag: 'Event stream',
   permission: 'token',
-  summary: 'Create a ticket with which a browser opens a watch',
+  summary: 'Create a ticket with which a browser opens a watch or a subscription',
   description:
-    'For `GET /api/v1/watch?ticket=…`: an `EventSource` cannot send a token. The ticket must open its first stream within 30 s, and can then reopen that stream within three days of its last use, while the token is valid.',
+    'For `GET /api/v1/watch?ticket=…` and `GET /api/v1/subscribe?ticket=…`: an `EventSource` cannot send a token. The ticket must open its first stream within 30 s, and can then reopen that stream within three days of its last use, while the token is valid.',
   responses: {
     200: {
       description: 'The ticket. `expiresIn`: seconds within which it must open its first stream.',

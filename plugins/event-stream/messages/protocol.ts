@@ -59,8 +59,8 @@ interface Operations {
   }): Promise<readonly SendOutcome[]>
   position(input: { channel?: string; prefix?: string; after: Revision | undefined }): Promise<Revision>
   receive(
-    input: ChannelSet & CallOptions & { after?: Revision; afterMark?: string | undefined; marks: true },
-  ): AsyncIterable<MessageBatch>
+    input: ChannelSet & CallOptions & { after?: Revision; afterMark?: string | undefined; marks?: boolean },
+  ): AsyncIterableIterator<MessageBatch, undefined>
 }
 
 /** These operations are not in the types of the store: applications call the methods. */

@@ -57,7 +57,7 @@ interface StreamOptions {
   readonly heartbeatMs?: number | undefined
 }
 
-function setOf({
+export function setOf({
   channel,
   prefix,
 }: {
@@ -128,7 +128,7 @@ export const subscribeOne = operation({
   isFallback: true,
   target: ['channel', 'prefix'],
   verb: { name: 'subscribe', arguments: ['channel'] },
-  route: { path: '/subscribe', tag: 'Messages' },
+  route: { path: '/subscribe', tag: 'Messages' }, // ../http/routes.ts adds events
   run: (call: Call, input) => open(call, setOf(input), input),
 })
 

@@ -130,3 +130,20 @@ test('a ticket opens and reopens the stream until its token is revoked', async (
     ['app/a', 'app/b', 'refused'],
   )
 })
+
+test('a page gets each message of a channel once, through a restart of the node', async (t) => {
+  const { page, url, db, restart } = await world(t, () => '')
+  await page.evaluate(`{
+    globalThis.heard = []
+    globalThis.source = new EventSource('${url}/api/v1/subscribe?channel=news&marks=true')
+    source.onmessage = ({ data }) => heard.push(...JSON.parse(data).messages.map(({ message }) => message))
+    undefined
+  }`)
+  await until('the stream is open', () => page.evaluate<boolean>('source.readyState === EventSource.OPEN'))
+  await db.publish('news', 'a')
+  await until('the message arrives', async () => (await heard(page)).includes('a'))
+  const after = await restart()
+  await Promise.all(['b', 'c'].map((message) => after.publish('news', message)))
+  await until('the messages arrive', async () => (await heard(page)).includes('c'))
+  assert.deepEqual(await heard(page), ['a', 'b', 'c'])
+})
