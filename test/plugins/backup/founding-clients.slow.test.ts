@@ -117,6 +117,28 @@ test('clients with a narrow token wait for the restore; then calls work, mirrors
   for (const mirror of mirrors) assert.deepEqual([...mirror.keys()], ['app/k'])
 })
 
+test('subscriptions report missed messages, and go on in the restored cluster', async (t) => {
+  const app = await instance(t)
+  const first = await app.start()
+  await first.put('app/k', 1)
+  await first.backup.create()
+  const subscribe = async (client: Remote): Promise<unknown[]> => {
+    const got: unknown[] = []
+    const add = (one: unknown): unknown => got.push(one)
+    await client.subscribe('news', add, { onMissed: () => add('missed'), onError: add })
+    return got
+  }
+  const all = await Promise.all((await app.clients()).map(subscribe))
+  await first.publish('news', 'before')
+  await until('the first message arrives', () => all.every((got) => got.length > 0))
+  await kill(first)
+  const second = await app.start()
+  await until('the subscriptions notice the restore', () => all.every((got) => got.length > 1))
+  await second.publish('news', 'after')
+  await until('the second message arrives', () => all.every((got) => got.includes('after')))
+  for (const got of all) assert.deepEqual(got, ['before', 'missed', 'after'])
+})
+
 test('the lock of a client ends in the restored cluster, and its mirror takes the time of that cluster', async (t) => {
   const app = await instance(t)
   const first = await app.start()
