@@ -6,7 +6,11 @@ import { ConcordError } from '../../core/errors.ts'
 import { systemPorts } from '../system/system-ports.ts'
 import { type StoreSource, checkOptions, checkPrefix, checkStore } from './arguments.ts'
 import { type Namespace, adapterClass } from './socket.io/adapter.ts'
+import { type SocketIoEmitter, emitterOf } from './socket.io/emitter.ts'
 import { Link } from './socket.io/link.ts'
+import { Outbox, type Report } from './socket.io/outbox.ts'
+
+export type { SocketIoEmitter }
 
 /** Options of `createAdapter`. */
 export interface SocketIoAdapterOptions {
@@ -16,7 +20,7 @@ export interface SocketIoAdapterOptions {
    */
   readonly prefix?: string | undefined
   /**
-   * How often a server renews its key, in ms, 100 to 600,000. Default 5000. For three times as long after a server was killed, the
+   * How often a server announces itself, in ms, 100 to 600,000. Default 5000. For three times as long after a server was killed, the
    * others still wait for its answers.
    */
   readonly heartbeatInterval?: number | undefined
@@ -24,10 +28,14 @@ export interface SocketIoAdapterOptions {
   readonly onError?: ((error: Error) => unknown) | undefined
 }
 
+/** Options of `createEmitter`. `prefix` must be that of the servers. */
+export type SocketIoEmitterOptions = Pick<SocketIoAdapterOptions, 'prefix' | 'onError'>
+
 /** The argument of `io.adapter()`. It does not name Socket.IO's types, so that a program compiles without them. */
 // oxlint-disable-next-line typescript/no-explicit-any
 export type SocketIoAdapterFactory = (namespace: unknown) => any
 
+const DEFAULT_PREFIX = 'socket.io/'
 /** By default, the same failure is not reported again within this time. */
 const QUIET_MS = 10_000
 
@@ -47,26 +55,48 @@ export function createAdapter(db: StoreSource, options: SocketIoAdapterOptions =
     heartbeatInterval: { minimum: 100, maximum: 600_000 },
     onError: 'function',
   })
-  const { prefix = 'socket.io/', heartbeatInterval = 5000, onError } = options
+  const { prefix = DEFAULT_PREFIX, heartbeatInterval = 5000, onError } = options
   const settings = {
     db,
     prefix: checkPrefix(prefix),
     heartbeatMs: heartbeatInterval,
     report: reporter(onError),
   }
-  const library = loadLibrary()
-  const Adapter = adapterClass(library)
+  const Adapter = adapterClass(loadLibrary())
   const links = new WeakMap<Namespace['server'], Link>()
   // Socket.IO calls it with `new`, which an arrow function refuses.
   return function (namespace) {
     const { server } = namespace as Namespace
     let link = links.get(server)
-    if (link === undefined || link.isClosed) {
+    if (link === undefined || !link.hasNamespaces) {
       const recoveryMs = server.opts.connectionStateRecovery?.maxDisconnectionDuration
-      links.set(server, (link = new Link({ ...settings, recoveryMs }, library.MessageType)))
+      links.set(server, (link = new Link({ ...settings, recoveryMs })))
     }
     return new Adapter(namespace as Namespace, link)
   }
+}
+
+/**
+ * Sends to the clients of all servers from a process without a server, with the methods of `@socket.io/redis-emitter`. It needs no
+ * package of Socket.IO, and with auth `write` on the prefix. `db.close()` waits for its events. Failures go to `onError`.
+ *
+ * @throws `INVALID_ARGUMENT` or `INVALID_OPTION`.
+ *
+ * @example
+ * ```ts
+ * createEmitter(db).to('lobby').emit('news', 'hello')
+ * ```
+ */
+export function createEmitter<Events = Record<string, (...given: unknown[]) => void>>(
+  db: StoreSource,
+  options: SocketIoEmitterOptions = {},
+): SocketIoEmitter<Events> {
+  checkStore(db)
+  checkOptions(options, ['prefix'], { onError: 'function' })
+  const { prefix = DEFAULT_PREFIX, onError } = options
+  const outbox = new Outbox(checkPrefix(prefix), reporter(onError))
+  outbox.use(db)
+  return emitterOf(outbox)
 }
 
 /** `createAdapter` is synchronous, and this entry must load without the package. */
@@ -84,7 +114,7 @@ function loadLibrary(): typeof Library {
   return library
 }
 
-function reporter(onError: SocketIoAdapterOptions['onError']): (what: string, cause: unknown) => void {
+function reporter(onError: SocketIoAdapterOptions['onError']): Report {
   let last = { text: '', ms: 0 }
   const warn = (error: unknown): void => {
     const now = { text: String(error), ms: systemPorts.clock.monotonicMs() }

@@ -1,5 +1,6 @@
 /** `db.subscribe`: checks the call, fixes the position at which the subscription starts, and adds it to the streams of its caller. */
 import { limitsOf } from '../../../core/base/call-limits.ts'
+import { ON_STORE_CLOSE, type StoreCloseSource } from '../../../core/base/store-close.ts'
 import {
   AbortError,
   addAbortListener,
@@ -29,7 +30,7 @@ export async function subscribe(
   channel: string | { readonly prefix: string },
   handler: (message: unknown, info: MessageInfo) => unknown,
   options: SubscribeOptions = {},
-): Promise<MessageSubscription> {
+): Promise<MessageSubscription & StoreCloseSource> {
   const pattern = patternOf(channel)
   if (typeof handler !== 'function')
     throw invalidArgument('handler', handler, 'a function', { prefix: 'subscribe' })
@@ -67,6 +68,7 @@ export async function subscribe(
     },
     close: async () => close(),
     [Symbol.asyncDispose]: async () => close(),
+    [ON_STORE_CLOSE]: ctx.onClose,
   }
 }
 

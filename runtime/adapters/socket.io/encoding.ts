@@ -51,3 +51,7 @@ export function decode<T>({ json, marker, buffers }: Encoded): T {
       : item,
   ) as T
 }
+
+/** An upper bound of the bytes that its JSON and its buffers take in a value of the store. */
+export const encodedBytes = ({ json, buffers }: Encoded): number =>
+  buffers.reduce((sum, { length }) => sum + length + 12, Buffer.byteLength(json))

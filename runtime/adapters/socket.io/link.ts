@@ -1,21 +1,29 @@
 /**
- * The link of one Socket.IO server to the others. All its namespaces share it, so an idle namespace costs nothing. Below the prefix:
- *
- *   channel `all`        events and requests, for every server
- *   channel `to/ID`      the answers for one server
- *   key `servers/ID`     exists while the server is expected to answer
- *   key `recent/ID`      with recovery: exists while the server's sessions can be recovered
- *   key `sessions/HASH`  with recovery: the rooms and data of a socket (recovery.ts)
+ * The link of one Socket.IO server to the others: its subscriptions and its heartbeat. All its namespaces share it, so an idle
+ * namespace costs nothing.
  */
-import { randomBytes } from 'node:crypto'
-import type { ClusterMessage, ClusterResponse, MessageType } from 'socket.io-adapter'
 import type { Store } from '../../../core/api/store.ts'
-import { sleep } from '../../../core/base/time.ts'
+import { ON_STORE_CLOSE, type StoreCloseSource } from '../../../core/base/store-close.ts'
+import { sleep, withDeadline } from '../../../core/base/time.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import { systemPorts } from '../../system/system-ports.ts'
 import type { StoreSource } from '../arguments.ts'
-import { listKeys } from '../listing.ts'
-import { type Encoded, decode, encode } from './encoding.ts'
+import { Backlog } from './backlog.ts'
+import { decode } from './encoding.ts'
+import { Outbox, type Report } from './outbox.ts'
+import { PartJoiner, type Published } from './parts.ts'
+import type { Position } from './position.ts'
+import {
+  type Answer,
+  type Command,
+  type Envelope,
+  type Message,
+  type Request,
+  type Takeover,
+  Type,
+} from './protocol.ts'
+import { type RequestPort, Requests } from './requests.ts'
+import { Roster, type Servers } from './roster.ts'
 
 export interface LinkSettings {
   readonly db: StoreSource
@@ -23,77 +31,76 @@ export interface LinkSettings {
   readonly heartbeatMs: number
   /** Socket.IO's `maxDisconnectionDuration`; undefined without connection state recovery. */
   readonly recoveryMs: number | undefined
-  readonly report: (what: string, cause: unknown) => void
+  readonly report: Report
 }
-
-/** Says that a client is recovering its session on the sender. */
-export interface Takeover {
-  readonly type: 'takeover'
-  readonly nsp: string
-  readonly sid: string
-}
-
-/** Says that the sender has closed, and answers no more requests. It is for all namespaces. */
-interface Farewell {
-  readonly type: 'farewell'
-  readonly nsp: ''
-}
-
-/** `absent` marks the answer of a server that does not have the namespace. */
-export type Message = ClusterMessage | (ClusterResponse & { readonly absent?: true }) | Takeover
-
-/** What is published. `number` counts the messages of the server `from`. */
-export type Envelope = Encoded & { readonly from: string; readonly number: number }
 
 /** The adapter of a namespace. */
 export interface Receiver {
-  receive(message: Message, revision: number): void
+  receive(message: Request | Command | Takeover, envelope: Envelope): void
   /** Messages were lost. */
   missed(): void
-  /** Another server has closed. */
-  left(server: string): void
   heartbeat(): void
 }
 
-type Subscription = Awaited<ReturnType<Store['subscribe']>>
+type Subscription = Awaited<ReturnType<Store['subscribe']>> & StoreCloseSource
+
+/** The operation behind `POST /publish`. Unlike the method `db.publish`, it can be called while the store closes. */
+interface PublishOperation {
+  readonly pubsub: { publish(input: { channel: string; message: unknown }): Promise<unknown> }
+}
 
 const BEATS_TO_LIVE = 3
 /** The pause after a failed heartbeat, unless the interval is shorter. */
 const RETRY_MS = 1000
-/** How many writes may wait for the subscriptions. Afterwards the bounds of the store apply. */
-const MAX_WAITING = 10_000
+/** How long `io.close()` waits for the store. */
+const CLOSE_MS = 5000
 
-export class Link {
-  readonly id = randomBytes(8).toString('hex')
+const { clock } = systemPorts
+
+export class Link implements RequestPort {
   readonly settings: LinkSettings
-  readonly #types: typeof MessageType
+  readonly outbox: Outbox
+  readonly requests = new Requests(this)
+  /** Undefined without connection state recovery. */
+  readonly backlog: Backlog | undefined
+  /** The revision at which this server has subscribed; 0 until then. */
+  firstRevision = 0
+  readonly #roster: Roster
   readonly #receivers = new Map<string, Receiver>()
   readonly #closed = new AbortController()
-  /** Own messages that wait for their place among those of the others, by number. */
-  readonly #awaited = new Map<number, (revision: number | undefined) => void>()
-  /** What `close` waits for. */
-  readonly #writes = new Set<Promise<unknown>>()
+  /** By number: the own messages that are awaited on the channel `all`. */
+  readonly #awaited = new Map<number, (outcome: number | Error) => void>()
+  readonly #eventParts = new PartJoiner()
+  readonly #answerParts = new PartJoiner()
   /** The latest attempt to subscribe. Every message waits for it, so that the server sees the message itself, and its answers. */
   #subscribed: Promise<Store>
   #events: Subscription | undefined
   #answers: Subscription | undefined
-  #isSubscribing = false
-  #lastNumber = 0
+  /** Of the message that is being delivered, or of the last one. */
+  #revision = 0
+  #left: Promise<void> | undefined
+  #forgetStore: (() => void) | undefined
 
-  constructor(settings: LinkSettings, types: typeof MessageType) {
+  constructor(settings: LinkSettings) {
+    const { prefix, report, heartbeatMs, recoveryMs } = settings
     this.settings = settings
-    this.#types = types
-    this.#subscribed = this.#subscribe()
+    this.outbox = new Outbox(prefix, report)
+    this.#roster = new Roster(this.id, prefix, BEATS_TO_LIVE * heartbeatMs)
+    if (recoveryMs !== undefined) this.backlog = new Backlog(`${prefix}all`, recoveryMs)
+    this.outbox.use((this.#subscribed = this.#subscribe()))
     void this.#keepAlive()
   }
 
-  get isClosed(): boolean {
-    return this.#closed.signal.aborted
+  get id(): string {
+    return this.outbox.id
   }
 
-  /** The messages up to this revision have been delivered. */
-  get revision(): number {
-    return this.#events?.revision ?? 0
+  get hasNamespaces(): boolean {
+    return this.#receivers.size > 0
+  }
+
+  get position(): Position {
+    return { revision: this.#revision, server: this.id, number: this.outbox.lastNumber }
   }
 
   /** Resolves when the subscriptions stand. */
@@ -109,162 +116,218 @@ export class Link {
   async remove(namespace: string, receiver: Receiver): Promise<void> {
     if (this.#receivers.get(namespace) !== receiver) return
     this.#receivers.delete(namespace)
-    if (this.#receivers.size > 0) return
+    if (!this.hasNamespaces) await withDeadline(clock, CLOSE_MS, this.#leave(), () => undefined)
+  }
+
+  /** Sends to all servers. Calls `done` once: with the revision, when this server reads the message back, or with an error. */
+  sendAndAwait(message: Message, done: (outcome: number | Error) => void): void {
+    const sentMs = clock.monotonicMs()
+    const { number } = this.outbox.send(message, 'all', (error) => this.#settle(number, error))
+    this.#awaited.set(number, (outcome) => {
+      if (typeof outcome === 'number') this.#caughtUp(sentMs)
+      done(outcome)
+    })
+    if (this.#closed.signal.aborted) this.#settle(number, new Error('this server or its store has closed'))
+  }
+
+  async sendRequest(request: Request): Promise<Servers> {
+    const [outcome, listed] = await Promise.all([
+      new Promise<number | Error>((resolve) => this.sendAndAwait(request, resolve)),
+      this.others(),
+    ])
+    await this.#roster.rollCallEnded()
+    const servers = [...listed, ...this.#roster.byHeartbeat]
+    if (typeof outcome === 'number') return new Map(servers.filter(([, since]) => since < outcome))
+    if (servers.length > 0) throw outcome
+    return new Map()
+  }
+
+  /** If the answer cannot be sent, the server that has asked is told why. */
+  answer(requester: string, answer: Answer): void {
+    const channel = `to/${requester}`
+    this.outbox.send(answer, channel, ({ message: reason }) => {
+      const data = { requestId: answer.data.requestId!, reason }
+      this.outbox.send({ type: 'failure', uid: this.id, nsp: answer.nsp, data }, channel)
+    })
+  }
+
+  /** See `Roster.list`. */
+  others(): Promise<Servers> {
+    return this.#roster.list(this.store)
+  }
+
+  #leave(): Promise<void> {
     this.#closed.abort()
-    await Promise.allSettled(this.#writes)
-    // If the store is closed or down, the key expires.
-    await this.#leave().catch(() => undefined)
-    await Promise.all([this.#events?.close(), this.#answers?.close()])
+    // If the store is down, the others forget this server when its heartbeat has expired.
+    return (this.#left ??= this.#sayFarewell()
+      .catch(() => undefined)
+      .then(async () => {
+        this.#forgetStore?.()
+        this.#failAwaited('this server or its store has closed')
+        await Promise.all([this.#events?.close(), this.#answers?.close()])
+      }))
   }
 
-  /** Runs `write` after the earlier ones have begun. Reports its failure, and resolves with whether it has succeeded. */
-  write(failure: string, write: (db: Store) => Promise<unknown>): Promise<boolean> {
-    const isFull = this.#isSubscribing && this.#writes.size >= MAX_WAITING
-    const store = isFull
-      ? Promise.reject(new ConcordError('OVERLOADED', `${MAX_WAITING} writes already wait for the store`))
-      : this.store
-    const result = store.then(write).then(
-      () => true,
-      (error: unknown) => {
-        this.settings.report(failure, error)
-        return false
-      },
-    )
-    this.#writes.add(result)
-    void result.then(() => this.#writes.delete(result))
-    return result
-  }
-
-  /** Undefined if the message cannot be encoded, which is reported. */
-  envelopeOf(message: Message | Farewell): Envelope | undefined {
-    try {
-      return { ...encode(message), from: this.id, number: ++this.#lastNumber }
-    } catch (error) {
-      this.settings.report(this.#notSent(message.nsp), error)
-      return undefined
-    }
-  }
-
-  /** Sends to all other servers, or to the server `to`. */
-  send(message: Message, to?: string): void {
-    const envelope = this.envelopeOf(message)
-    if (envelope !== undefined) void this.#publish(envelope, message.nsp, to)
-  }
-
-  /**
-   * Sends to all other servers, and calls `deliver` once: with the revision, when the message has its turn among those of the
-   * others, or with undefined if it has failed.
-   */
-  sendInOrder(envelope: Envelope, namespace: string, deliver: (revision: number | undefined) => void): void {
-    this.#awaited.set(envelope.number, deliver)
-    void this.#publish(envelope, namespace).then((isSent) => isSent || this.#deliver(envelope.number))
-  }
-
-  /** The ids of the other servers. */
-  async others(): Promise<Set<string>> {
-    const prefix = `${this.settings.prefix}servers/`
-    const keys = await listKeys(await this.store, prefix)
-    return new Set(keys.map((key) => key.slice(prefix.length)).filter((id) => id !== this.id))
-  }
-
-  async #leave(): Promise<void> {
-    const db = await this.store
+  /** The key goes first, so that a request after the farewell does not find it. */
+  async #sayFarewell(): Promise<void> {
+    await this.outbox.settled()
+    const db = (await this.store) as Store & PublishOperation
     await db.delete(this.#key('servers'))
-    await db.publish(`${this.settings.prefix}all`, this.envelopeOf({ type: 'farewell', nsp: '' })!)
+    const message = this.outbox.seal({ type: 'farewell', nsp: '' }).envelope
+    await db.pubsub.publish({ channel: `${this.settings.prefix}all`, message })
   }
 
   #key(folder: string): string {
     return `${this.settings.prefix}${folder}/${this.id}`
   }
 
-  #notSent(namespace: string): string {
-    return `a message of the namespace ${JSON.stringify(namespace)} was not sent to the other servers`
-  }
-
-  #publish(envelope: Envelope, namespace: string, to?: string): Promise<boolean> {
-    const channel = this.settings.prefix + (to === undefined ? 'all' : `to/${to}`)
-    return this.write(this.#notSent(namespace), (db) => db.publish(channel, envelope))
-  }
-
-  #deliver(number: number, revision?: number): void {
-    const deliver = this.#awaited.get(number)
+  #settle(number: number, outcome: number | Error): void {
+    const done = this.#awaited.get(number)
     this.#awaited.delete(number)
-    try {
-      deliver?.(revision)
-    } catch (error) {
-      this.settings.report('a message was not delivered', error)
-    }
+    done?.(outcome)
   }
 
-  #subscribe(): Promise<Store> {
-    this.#isSubscribing = true
-    return this.#openSubscriptions().finally(() => (this.#isSubscribing = false))
+  #failAwaited(reason: string): void {
+    for (const number of Array.from(this.#awaited.keys())) this.#settle(number, new Error(reason))
   }
 
   /** Goes on where an earlier subscription has ended. */
-  async #openSubscriptions(): Promise<Store> {
+  async #subscribe(): Promise<Store> {
     const { prefix, report } = this.settings
     const db = await this.settings.db
-    const receive = (envelope: Envelope, { revision }: { readonly revision: number }): void =>
-      this.#receive(envelope, revision)
     const onError = (error: unknown): void => report('a message was not received', error)
-    if (!isOpen(this.#answers)) this.#answers = await db.subscribe(this.#key('to'), receive, { onError })
+    if (!isOpen(this.#answers)) {
+      // A request whose answer is missed times out.
+      const options = { onError, onMissed: () => undefined }
+      this.#answers = await db.subscribe(this.#key('to'), this.#receiveAnswer, options)
+    }
+    this.#forgetStore ??= this.#answers![ON_STORE_CLOSE]?.(
+      () => this.#leave(),
+      () => this.outbox.settled(),
+    )
+    const valueBytes = (await db.status().catch(() => undefined))?.settings['valueBytes']
+    if (typeof valueBytes === 'number') this.outbox.valueBytes = valueBytes
     if (!isOpen(this.#events)) {
-      const options = { after: this.#events?.revision, onError, onMissed: () => this.#missed() }
-      this.#events = await db.subscribe(`${prefix}all`, receive, options)
+      const after = this.#events?.revision
+      this.#events = await db.subscribe(`${prefix}all`, this.#receive, {
+        after,
+        onError,
+        onMissed: this.#missed,
+      })
+      if (after === undefined) {
+        this.#revision = this.firstRevision = this.#events.revision
+        this.backlog?.lacks(this.firstRevision)
+      }
     }
     return db
   }
 
-  #missed(): void {
+  readonly #missed = ({ revision }: { readonly revision: number }): void => {
     this.settings.report('messages of other servers may have been lost', 'the store no longer keeps them')
+    this.#revision = revision
+    // The revisions of a store that has lost writes go back.
+    this.firstRevision = Math.min(this.firstRevision, revision)
+    this.backlog?.reset(revision, ++this.outbox.lastNumber)
     for (const receiver of this.#receivers.values()) receiver.missed()
-    for (const number of this.#awaited.keys()) this.#deliver(number)
+    this.#failAwaited('the store no longer keeps the messages that this server has not read')
+    this.#roster.doubt()
+    void this.#renewKeys()
+    this.#sendHeartbeat()
   }
 
-  #receive(envelope: Envelope, revision: number): void {
-    if (envelope.from === this.id) return this.#deliver(envelope.number, revision)
-    const message = decode<Message | Farewell>(envelope)
-    if (message.type === 'farewell') return this.#receivers.forEach((each) => each.left(envelope.from))
-    const receiver = this.#receivers.get(message.nsp)
-    if (receiver === undefined) this.#answerAsAbsent(message)
-    else receiver.receive(message, revision)
+  readonly #receiveAnswer = (published: Published): void => {
+    const envelope = this.#answerParts.add(published)
+    if (typeof envelope === 'object') this.requests.answered(decode<Answer>(envelope))
+  }
+
+  readonly #receive = (published: Published, { revision }: { readonly revision: number }): void => {
+    this.#revision = revision
+    const { from, number, part } = published
+    if (from === this.id) {
+      if (part?.isLast === false) return
+      this.backlog?.confirm(number, revision)
+      return this.#settle(number, revision)
+    }
+    const envelope = this.#eventParts.add(published)
+    if (envelope === 'lost') return this.backlog?.lacks(revision)
+    if (envelope === undefined) return
+    const message = decode<Message>(envelope)
+    if (message.type === 'heartbeat') {
+      this.#roster.heard(from, message)
+      if (message.isRollCall) this.#sendHeartbeat()
+    } else if (message.type === 'farewell') {
+      this.#roster.left(from)
+      // The server's last answers may be queued in the other subscription.
+      clock.soon(() => this.requests.left(from))
+    } else {
+      this.backlog?.addReceived(message, envelope, this.position)
+      const receiver = this.#receivers.get(message.nsp)
+      if (receiver !== undefined) receiver.receive(message, envelope)
+      else if ('data' in message) this.#answerAsAbsent(message)
+    }
   }
 
   /** A dynamic namespace exists only on some servers, but a request waits for all. */
-  #answerAsAbsent(request: Message): void {
-    const types = this.#types
-    if (request.type === 'takeover' || !('data' in request) || !('requestId' in request.data)) return
-    const { requestId } = request.data
+  #answerAsAbsent({ type, uid, nsp, data: { requestId } }: Request | Command): void {
     if (requestId === undefined) return
-    const answer = (type: MessageType, data: object): void => {
-      const response = { uid: this.id, nsp: request.nsp, type, data: { requestId, ...data }, absent: true }
-      this.send(response as Message, request.uid)
-    }
-    if (request.type === types.BROADCAST) answer(types.BROADCAST_CLIENT_COUNT, { clientCount: 0 })
-    if (request.type === types.FETCH_SOCKETS) answer(types.FETCH_SOCKETS_RESPONSE, { sockets: [] })
-    if (request.type === types.SERVER_SIDE_EMIT) answer(types.SERVER_SIDE_EMIT_RESPONSE, {})
+    const answer = (answerType: Answer['type'], data: object): void =>
+      this.answer(uid, {
+        type: answerType,
+        uid: this.id,
+        nsp,
+        data: { requestId, ...data },
+        absent: true,
+      } as Answer)
+    if (type === Type.BROADCAST) answer(Type.CLIENT_COUNT, { clientCount: 0 })
+    if (type === Type.FETCH_SOCKETS) answer(Type.SOCKETS, { sockets: [] })
+    if (type === Type.SERVER_SIDE_EMIT) answer(Type.SERVER_SIDE_ANSWER, {})
   }
 
-  /** Renews the server's keys, and subscribes again after a failure. Its timer does not keep the process alive. */
-  async #keepAlive(): Promise<void> {
+  /** This server has read all that was published before `sentMs`. */
+  #caughtUp(sentMs: number): void {
+    if (this.#roster.caughtUp(sentMs)) this.#sendHeartbeat(true)
+    this.#eventParts.expire(sentMs)
+    this.#answerParts.expire(sentMs)
+  }
+
+  #sendHeartbeat(isRollCall = false): void {
+    if (this.#closed.signal.aborted) return
+    const ttlMs = BEATS_TO_LIVE * this.settings.heartbeatMs
+    const since = this.firstRevision
+    this.sendAndAwait({ type: 'heartbeat', nsp: '', since, ttlMs, isRollCall }, () => undefined)
+  }
+
+  /** Resolves with the error, if there is one. */
+  async #renewKeys(): Promise<Error | undefined> {
+    if (this.#closed.signal.aborted) return undefined
     const { heartbeatMs, recoveryMs } = this.settings
     const ttl = (BEATS_TO_LIVE * heartbeatMs) / 1000
-    const renew = (db: Store): Promise<unknown> =>
+    return this.outbox.write("this server's keys were not renewed", (db) =>
       Promise.all([
         db.put(this.#key('servers'), true, { ttl }),
         recoveryMs !== undefined && db.put(this.#key('recent'), true, { ttl: ttl + recoveryMs / 1000 }),
-      ])
-    for (;;) {
-      const isRenewed = await this.write('this server cannot announce itself to the others', renew)
-      const pauseMs = isRenewed ? heartbeatMs : Math.min(heartbeatMs, RETRY_MS)
-      const wait = { signal: this.#closed.signal, keepAlive: false }
-      await sleep(systemPorts.clock, pauseMs, wait).catch(() => undefined)
-      if (this.isClosed) return
+      ]),
+    )
+  }
+
+  /** Announces the server, and subscribes again after a failure. Its timer does not keep the process alive. */
+  async #keepAlive(): Promise<void> {
+    const { heartbeatMs } = this.settings
+    const { signal } = this.#closed
+    for (let isFirst = true; ; isFirst = false) {
+      const error = await this.#renewKeys()
+      // The store is full or down, so the keys of others may be missing, too.
+      if (isFirst && error !== undefined) this.#roster.doubt()
+      if (isOpen(this.#events)) this.#sendHeartbeat(isFirst)
+      const isReached = error === undefined || (ConcordError.is(error) && error.code === 'MEMORY_FULL')
+      const pauseMs = isReached ? heartbeatMs : Math.min(heartbeatMs, RETRY_MS)
+      await sleep(clock, pauseMs, { signal, keepAlive: false }).catch(() => undefined)
+      if (signal.aborted) return
       if (!isOpen(this.#events) || !isOpen(this.#answers)) {
-        for (const number of this.#awaited.keys()) this.#deliver(number)
-        this.#subscribed = this.#subscribe()
+        this.#failAwaited('the subscription of this server has ended')
+        this.outbox.use((this.#subscribed = this.#subscribe()))
       }
+      this.backlog?.expire()
       for (const receiver of this.#receivers.values()) receiver.heartbeat()
     }
   }

@@ -1,314 +1,251 @@
 /**
- * Connection state recovery for one namespace. A socket's session is saved while it is connected, because a server that is killed
- * saves nothing. The events that a client has missed are read from the change log, after the revision that is its offset.
- *
- * A recovering server publishes a `Takeover`. It reads the log up to that message, and from there on holds the events for the
- * socket until it is connected. So the client gets each event once.
+ * Connection state recovery for one namespace. A client that comes back names the offset of its last event, and its new server
+ * 1. loads the session;
+ * 2. publishes a `Takeover`, at which the earlier server drops the socket, and reads the channel up to that message;
+ * 3. takes the missed events from its backlog;
+ * 4. does that again when the socket has passed the middlewares, for the events that came meanwhile.
+ * If it cannot give the client each event once, the client gets a new session.
  */
-import { createHash } from 'node:crypto'
-import type { ClusterMessage, MessageType, Session } from 'socket.io-adapter'
-import type { Store } from '../../../core/api/store.ts'
-import { withDeadline } from '../../../core/base/time.ts'
-import { ConcordError } from '../../../core/errors.ts'
+import type { Session as RestoredSession } from 'socket.io-adapter'
 import { systemPorts } from '../../system/system-ports.ts'
-import { type Encoded, decode, encode } from './encoding.ts'
-import type { Envelope, Link, Message } from './link.ts'
+import type { Backlog, Item } from './backlog.ts'
+import { decode, encodedBytes } from './encoding.ts'
+import type { Link } from './link.ts'
+import { type Position, covers, offsetOf, parseOffset, withPosition } from './position.ts'
+import type { Broadcast, Envelope, Packet } from './protocol.ts'
+import { type Session, Sessions } from './sessions.ts'
 
 /** What the adapter uses of a socket. */
 export interface Socket {
   readonly id: string
   readonly pid: string
   readonly data: unknown
+  readonly recovered: boolean
   readonly conn: { close(): unknown }
-  disconnect(close?: boolean): unknown
+  packet(packet: Packet): void
+  disconnect(): unknown
 }
 
-export interface Packet {
-  readonly type: number
-  readonly id?: number
-  readonly data: unknown[]
-}
-
-/** Whom a message is for. */
-export interface Audience {
-  readonly rooms: Iterable<string>
-  readonly except?: Iterable<string> | undefined
-  readonly flags?: { readonly volatile?: boolean } | undefined
-}
-
-/** By room, the revision at which the socket has joined it. Earlier events of the room are not for it. */
-type Rooms = Map<string, number>
-
-interface State {
-  readonly sid: string
-  readonly rooms: [string, number][]
-  readonly data: unknown
-}
-
-/** The value of a session's key: an encoded `State`, as of `revision`. `server` is null once the socket has disconnected. */
-type Saved = Encoded & { readonly revision: number; readonly server: string | null }
-
-interface Tracked {
-  readonly rooms: Rooms
+interface Tracked extends Session {
   /** Undefined until the socket has connected. */
   socket?: Socket
-  /** It has missed a message while it was recovering, so it is not saved. */
+  /** Where the server and its backlog were at step 3. */
+  replayed?: { readonly position: Position; readonly version: number }
+  /** It has missed a message, so it is not saved. */
   isInterrupted?: true
-  /** Of the last write, unless that has failed. */
-  saved?: { readonly digest: string; readonly ms: number } | undefined
 }
 
-const EVENT = 2
-/** The key of a connected socket outlives the recovery time by this, and is renewed after half of it. */
-const CONNECTED_TTL_MS = 3_600_000
 /** Bounds of one recovery. Beyond them the client gets a new session. */
 const MAX_EVENTS = 10_000
 const MAX_BYTES = 16 * 1024 * 1024
-const REPLAY_MS = 10_000
-
-/** A client takes the last string of any event for its offset. The `@` keeps a number in a volatile event from passing as one. */
-export const withOffset = (packet: Packet, revision: number): Packet => ({
-  ...packet,
-  data: [...packet.data, `@${revision}`],
-})
-
-export const isRecoverable = (packet: Packet, { flags }: Audience): boolean =>
-  packet.type === EVENT && packet.id === undefined && flags?.volatile === undefined
-
-function isFor(rooms: Rooms, audience: Audience, revision: number): boolean {
-  const has = (room: string): boolean => (rooms.get(room) ?? Infinity) < revision
-  const targets = [...audience.rooms]
-  return (targets.length === 0 || targets.some(has)) && ![...(audience.except ?? [])].some(has)
-}
 
 export class Recovery {
   readonly #link: Link
-  readonly #types: typeof MessageType
+  readonly #backlog: Backlog
   readonly #namespace: string
-  readonly #recoveryMs: number
-  /** These three by socket id. */
+  readonly #sessions: Sessions
+  /** These two by socket id. */
   readonly #tracked = new Map<string, Tracked>()
   readonly #changed = new Set<string>()
-  /** The events for a recovered socket that is not connected yet; undefined after too many, or after `interrupt`. */
-  readonly #held = new Map<string, Packet[] | undefined>()
+  /** By server and socket id: the number up to which the client has got that server's events from the server itself. */
+  readonly #ahead = new Map<string, Map<string, number>>()
 
-  constructor(link: Link, types: typeof MessageType, namespace: string, recoveryMs: number) {
+  constructor(link: Link, backlog: Backlog, namespace: string) {
     this.#link = link
-    this.#types = types
+    this.#backlog = backlog
     this.#namespace = namespace
-    this.#recoveryMs = recoveryMs
+    this.#sessions = new Sessions(link, namespace)
   }
 
-  /** Returns the events that were held for the socket. `socket` is undefined until it has connected. */
-  joined(sid: string, rooms: Iterable<string>, socket: Socket | undefined): Packet[] {
-    const tracked: Tracked = this.#tracked.get(sid) ?? { rooms: new Map() }
+  /** Returns the events of step 4. `socket` is undefined until it has connected. */
+  joined(sid: string, rooms: Iterable<string>, socket: Socket | undefined): unknown[][] {
+    const { position } = this.#link
+    const tracked: Tracked = this.#tracked.get(sid) ?? {
+      rooms: new Map(),
+      seen: [],
+      arrival: position,
+      offset: '',
+    }
     this.#tracked.set(sid, tracked)
-    for (const room of rooms) if (!tracked.rooms.has(room)) tracked.rooms.set(room, this.#link.revision)
+    for (const room of rooms) if (!tracked.rooms.has(room)) tracked.rooms.set(room, position)
     if (socket === undefined) return []
-    tracked.socket = socket
     this.#saveSoon(sid)
-    const held = this.#held.get(sid)
-    // The client connects again, and asks for the events that were too many to hold.
-    if (this.#held.delete(sid) && held === undefined) socket.conn.close()
-    return held ?? []
+    if (tracked.socket !== undefined) return []
+    tracked.socket = socket
+    if (!socket.recovered) tracked.seen = [position]
+    const { replayed } = tracked
+    if (!socket.recovered || replayed?.version === this.#backlog.version) return []
+    // Without `replayed`, another connection has taken the session, and saves it.
+    if (replayed === undefined) this.forget(sid)
+    const events =
+      replayed && this.#replay(tracked, withPosition(tracked.seen, replayed.position), () => true)
+    if (events === undefined) interrupt(tracked)
+    return events ?? []
   }
 
   left(sid: string, room: string): void {
     if (this.#tracked.get(sid)?.rooms.delete(room) === true) this.#saveSoon(sid)
   }
 
+  sent(sid: string, offset: string): void {
+    const tracked = this.#tracked.get(sid)
+    if (tracked !== undefined) tracked.offset = offset
+  }
+
+  /** The sockets that have this event already: their clients have moved here faster than it has. */
+  aheadOf({ from, number }: Envelope): Iterable<string> {
+    const sockets = this.#ahead.get(from)
+    if (sockets === undefined) return []
+    for (const [sid, last] of sockets) if (last < number) sockets.delete(sid)
+    if (sockets.size === 0) this.#ahead.delete(from)
+    return sockets.keys()
+  }
+
   /** The socket has lost its connection, and may come back. `ended` follows. */
   disconnected(sid: string): void {
     const tracked = this.#tracked.get(sid)
-    if (tracked !== undefined) this.#save(tracked, null)
+    if (tracked?.isInterrupted) return
+    this.#save(tracked, false)
     this.forget(sid)
   }
 
-  /** Unless `disconnected` came first, the session cannot be recovered. */
+  /** Unless `disconnected` has saved it, the session cannot be recovered. */
   ended(sid: string): void {
     const socket = this.#tracked.get(sid)?.socket
     this.forget(sid)
-    if (socket !== undefined)
-      void this.#link.write('a session was not deleted', (db) => db.delete(this.#key(socket.pid)))
+    if (socket !== undefined) this.#sessions.delete(socket.pid)
   }
 
   /** Leaves the session's key as it is. */
   forget(sid: string): void {
+    for (const { server } of this.#tracked.get(sid)?.seen ?? []) {
+      const sockets = this.#ahead.get(server)
+      if (sockets?.delete(sid) === true && sockets.size === 0) this.#ahead.delete(server)
+    }
     this.#tracked.delete(sid)
-    this.#held.delete(sid)
+  }
+
+  /** This server has missed messages. */
+  interruptAll(): void {
+    for (const tracked of this.#tracked.values()) if (tracked.socket !== undefined) interrupt(tracked)
   }
 
   /** Saves the sessions that have changed, for nothing tells of a change to `socket.data`. */
   saveAll(): void {
-    for (const tracked of this.#tracked.values()) this.#save(tracked, this.#link.id)
-  }
-
-  hold(packet: Packet, audience: Audience): void {
-    for (const [sid, held] of this.#held) {
-      if (held === undefined || !isFor(this.#tracked.get(sid)!.rooms, audience, Number.MAX_VALUE)) continue
-      if (held.push(packet) > MAX_EVENTS) this.#held.set(sid, undefined)
-    }
+    for (const tracked of this.#tracked.values()) this.#save(tracked, true)
   }
 
   /**
-   * A command to join, leave or disconnect does not reach a socket that is still recovering. Its client connects again, and the
-   * replay then finds the command, and refuses the session.
-   */
-  interrupt(audience: Audience): void {
-    for (const sid of this.#held.keys()) {
-      const tracked = this.#tracked.get(sid)!
-      if (!isFor(tracked.rooms, audience, Number.MAX_VALUE)) continue
-      tracked.isInterrupted = true
-      this.#held.set(sid, undefined)
-    }
-  }
-
-  /**
-   * Undefined if the session has ended, or if the client would miss an event.
+   * Steps 1 to 3. Undefined if the session has ended, or if the client would miss an event.
    * @param dropSocket closes the client's earlier socket, if this server still has it.
    */
   async restore(
     pid: string,
     offset: string,
     dropSocket: (sid: string) => void,
-  ): Promise<Session | undefined> {
-    if (!/^@\d{1,15}$/.test(offset)) return undefined
+  ): Promise<RestoredSession | undefined> {
+    const position = parseOffset(offset)
+    if (position === undefined) return undefined
     const link = this.#link
     const db = await link.store
-    const saved = await db.get<Saved>(this.#key(pid))
-    if (saved === undefined) return undefined
-    if (
-      saved.server !== null &&
-      (await db.get(`${link.settings.prefix}recent/${saved.server}`)) === undefined
-    )
-      return undefined
-    const state = decode<State>(saved)
-    const { sid, data } = state
-    const rooms: Rooms = new Map(state.rooms)
-    const tracked: Tracked = { rooms }
-    const takeover = link.envelopeOf({ type: 'takeover', nsp: this.#namespace, sid })!
-    const isTaken = await new Promise<boolean>((resolve) =>
-      link.sendInOrder(takeover, this.#namespace, (revision) => {
-        resolve(revision !== undefined)
-        if (revision === undefined) return
+    const loaded = await this.#sessions.load(db, pid)
+    if (loaded === undefined) return undefined
+    const { sid, data, rooms, savedAt } = loaded
+    let seen = withPosition(loaded.seen, position)
+    // The client has the last event before the save, so it has missed none until then, however long it was idle.
+    if (offset === loaded.offset) seen = withPosition(seen, savedAt)
+    const { position: returnedAt } = link
+    const arrival = loaded.arrival.server === link.id ? loaded.arrival : returnedAt
+    const tracked: Tracked = { rooms, seen, arrival, offset }
+    const isOwner = (): boolean => this.#tracked.get(sid) === tracked
+    await new Promise<void>((resolve) =>
+      link.sendAndAwait({ type: 'takeover', nsp: this.#namespace, sid }, (outcome) => {
+        resolve()
+        if (typeof outcome !== 'number') return
         dropSocket(sid)
         this.#tracked.set(sid, tracked)
-        this.#held.set(sid, [])
       }),
     )
-    if (!isTaken) return undefined
-    const after = Math.max(Number(offset.slice(1)), rooms.get(sid) ?? 0)
-    let missedPackets: unknown[][] | undefined
     try {
-      missedPackets = await this.#replay(db, after, takeover, rooms, saved.revision)
+      if (isOwner()) await this.#backlog.extend(db, seen[0]!.revision)
+      // Another connection of the client may have taken the session meanwhile.
+      if (!isOwner()) return undefined
+      // A local command is only for the clients that are on the server at that time.
+      const isMissed = (command: Item): boolean =>
+        !covers(command.audience.flags?.local ? returnedAt : savedAt, command)
+      const missedPackets = this.#replay(tracked, seen, isMissed)
+      if (missedPackets === undefined) return undefined
+      tracked.replayed = { position: link.position, version: this.#backlog.version }
+      for (const { server, number } of seen)
+        if (server !== link.id && server !== '')
+          this.#ahead.set(server, (this.#ahead.get(server) ?? new Map<string, number>()).set(sid, number))
+      return { sid, pid, rooms: [...rooms.keys()], data, missedPackets }
     } finally {
-      if (missedPackets === undefined && this.#tracked.get(sid) === tracked) this.forget(sid)
+      if (tracked.replayed === undefined && isOwner()) this.forget(sid)
     }
-    // Another connection of the client may have taken the session meanwhile.
-    if (missedPackets === undefined || this.#tracked.get(sid) !== tracked) return undefined
-    return { sid, pid, rooms: [...rooms.keys()], data, missedPackets }
   }
 
-  async #replay(
-    db: Store,
-    after: number,
-    takeover: Envelope,
-    rooms: Rooms,
-    savedRevision: number,
-  ): Promise<unknown[][] | undefined> {
-    const types = this.#types
-    const events: unknown[][] = []
-    let bytes = 0
-    const done = new AbortController()
-    const result = Promise.withResolvers<unknown[][] | undefined>()
-    const finish = (outcome?: unknown[][]): void => {
-      result.resolve(outcome)
-      done.abort()
-    }
-    const read = (envelope: Envelope, { revision }: { readonly revision: number }): void => {
-      if (envelope.from === takeover.from && envelope.number === takeover.number) return finish(events)
-      const message = decode<Message>(envelope) as ClusterMessage
-      if (message.nsp !== this.#namespace || !('data' in message) || !('opts' in message.data)) return
-      if (message.type === types.FETCH_SOCKETS || !isFor(rooms, message.data.opts, revision)) return
-      if (message.type !== types.BROADCAST) {
-        // The socket was to change its rooms, or to be disconnected, and the saved session does not show it.
-        if (revision > savedRevision) finish()
-        return
-      }
-      const packet = message.data.packet as Packet
-      if (message.data.requestId !== undefined || !isRecoverable(packet, message.data.opts)) return
-      bytes += envelope.buffers.reduce((sum, { length }) => sum + length, envelope.json.length)
-      if (events.push(withOffset(packet, revision).data) > MAX_EVENTS || bytes > MAX_BYTES) finish()
-    }
-    const options = { after, signal: done.signal, onMissed: () => finish(), onError: result.reject }
-    db.subscribe(`${this.#link.settings.prefix}all`, read, options).catch((error: unknown) =>
-      ConcordError.is(error) && error.code === 'REVISION_UNKNOWN' ? finish() : result.reject(error),
+  /**
+   * The arguments of the socket's events after `seen`. Undefined if some are lost or they are too many, or if the socket has missed a
+   * command, because it would keep a room that it was to leave.
+   */
+  #replay(
+    tracked: Tracked,
+    seen: readonly Position[],
+    isMissed: (command: Item) => boolean,
+  ): unknown[][] | undefined {
+    const { rooms, arrival } = tracked
+    const { revision } = seen[0]!
+    const ownNumber = Math.max(
+      arrival.number,
+      seen.find(({ server }) => server === this.#link.id)?.number ?? 0,
     )
-    try {
-      return await withDeadline(systemPorts.clock, REPLAY_MS, result.promise, () => undefined)
-    } finally {
-      done.abort()
-    }
-  }
-
-  /** The private id is a secret of the client, so the key has only its hash. */
-  #key(pid: string): string {
-    const hash = createHash('sha256').update(JSON.stringify([this.#namespace, pid]))
-    return `${this.#link.settings.prefix}sessions/${hash.digest('base64url')}`
+    const backlog = this.#backlog
+    if (
+      !backlog.reaches(revision) ||
+      revision > this.#link.position.revision ||
+      ownNumber < backlog.lostNumber
+    )
+      return undefined
+    const items = backlog.select(this.#namespace, rooms.keys(), (item) => {
+      if (item.revision <= revision || (item.isLocal && item.number <= ownNumber)) return false
+      return !seen.some((at) => covers(at, item)) && isFor(rooms, item) && (!item.isCommand || isMissed(item))
+    })
+    if (items.length > MAX_EVENTS || items.some((item) => item.isCommand || item.envelope === undefined))
+      return undefined
+    if (items.reduce((sum, { envelope }) => sum + encodedBytes(envelope!), 0) > MAX_BYTES) return undefined
+    if (items.length > 0) tracked.offset = offsetOf(items.at(-1)!.position)
+    return items.map((item) => [
+      ...decode<Broadcast>(item.envelope!).data.packet.data,
+      offsetOf(item.position),
+    ])
   }
 
   /** The changes of one turn of the event loop take one write. */
   #saveSoon(sid: string): void {
     if (this.#changed.size === 0) {
       systemPorts.clock.after(0, () => {
-        for (const id of this.#changed) {
-          const tracked = this.#tracked.get(id)
-          if (tracked !== undefined) this.#save(tracked, this.#link.id)
-        }
+        for (const id of this.#changed) this.#save(this.#tracked.get(id), true)
         this.#changed.clear()
       })
     }
     this.#changed.add(sid)
   }
 
-  #save(tracked: Tracked, server: string | null): void {
-    const { socket, saved: last } = tracked
-    if (socket === undefined || tracked.isInterrupted) return
-    const link = this.#link
-    const failure = 'a session was not saved for recovery'
-    let encoded: Encoded | undefined
-    let problem: unknown
-    try {
-      encoded = encode({ sid: socket.id, rooms: [...tracked.rooms], data: socket.data } satisfies State)
-    } catch (error) {
-      problem = error
-    }
-    const saved = {
-      digest: encoded === undefined ? '' : digestOf(encoded),
-      ms: systemPorts.clock.monotonicMs(),
-    }
-    if (server !== null && last?.digest === saved.digest && saved.ms - last.ms < CONNECTED_TTL_MS / 2) return
-    tracked.saved = saved
-    if (encoded === undefined) link.settings.report(failure, problem)
-    const key = this.#key(socket.pid)
-    const ttl = (this.#recoveryMs + (server === null ? 0 : CONNECTED_TTL_MS)) / 1000
-    const value: Saved | undefined = encoded && { ...encoded, revision: link.revision, server }
-    void link.write(failure, async (db) => {
-      try {
-        await (value === undefined ? db.delete(key) : db.put(key, value, { ttl }))
-      } catch (error) {
-        const isLatest = tracked.saved === saved
-        tracked.saved = undefined
-        // An earlier state may have rooms that the socket has left. A deletion also passes at the quota.
-        if (isLatest) await db.delete(key).catch(() => undefined)
-        throw error
-      }
-    })
+  #save(tracked: Tracked | undefined, isConnected: boolean): void {
+    if (tracked?.socket !== undefined && !tracked.isInterrupted)
+      this.#sessions.save(tracked.socket, tracked, isConnected)
   }
 }
 
-function digestOf({ json, marker, buffers }: Encoded): string {
-  const hash = createHash('sha256').update(json.replaceAll(marker, ''))
-  for (const buffer of buffers) hash.update(buffer)
-  return hash.digest('base64')
+/** The client connects again, and learns from `recovered` that it has missed events. */
+function interrupt(tracked: Tracked): void {
+  tracked.isInterrupted = true
+  tracked.socket!.conn.close()
+}
+
+function isFor(rooms: Session['rooms'], item: Item): boolean {
+  const wasIn = (room: string): boolean => rooms.has(room) && !covers(rooms.get(room)!, item)
+  const { audience } = item
+  return (audience.rooms.length === 0 || audience.rooms.some(wasIn)) && !audience.except.some(wasIn)
 }

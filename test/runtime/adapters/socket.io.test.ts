@@ -1,56 +1,15 @@
 /** The adapter for Socket.IO, with real servers and clients in one process. */
 import assert from 'node:assert/strict'
-import { once } from 'node:events'
-import { createServer } from 'node:http'
-import type { AddressInfo } from 'node:net'
-import { type TestContext, describe, test } from 'node:test'
+import { describe, test } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
-import { Server, type ServerOptions } from 'socket.io'
-import type { StoreSource } from '../../../runtime/adapters/arguments.ts'
+import type { Server } from 'socket.io'
 import { createAdapter } from '../../../runtime/adapters/socket.io.ts'
-import type { Concord, Store } from '../../../runtime/index.ts'
-import { atEnd, memoryNode } from '../../support/node.ts'
+import type { Store } from '../../../runtime/index.ts'
+import { memoryNode } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 import { client } from './socket.io-clients.ts'
+import { RECOVERY, names, pair, server, store } from './socket.io-servers.ts'
 import { keysOf } from './support.ts'
-
-interface Instance {
-  readonly io: Server
-  readonly port: number
-  readonly errors: Error[]
-}
-
-const RECOVERY = { connectionStateRecovery: {} }
-
-const store = (t: TestContext, retainBytes = 2 ** 26): Promise<Concord> =>
-  memoryNode(t, { plugins: { 'event-stream': { retainBytes } } })
-
-async function server(
-  t: TestContext,
-  db: StoreSource,
-  options: Partial<ServerOptions> = {},
-): Promise<Instance> {
-  const http = createServer()
-  const errors: Error[] = []
-  const io = new Server(http, options)
-  io.adapter(createAdapter(db, { heartbeatInterval: 500, onError: (error) => errors.push(error) }))
-  atEnd(t, () => io.close())
-  await once(http.listen(0, '127.0.0.1'), 'listening')
-  return { io, port: (http.address() as AddressInfo).port, errors }
-}
-
-async function pair(
-  t: TestContext,
-  db: Store,
-  options?: Partial<ServerOptions>,
-): Promise<[Instance, Instance]> {
-  const a = await server(t, db, options)
-  const b = await server(t, db, options)
-  await until('both servers are known', async () => (await keysOf(db, 'socket.io/servers/')).length === 2)
-  return [a, b]
-}
-
-const names = (events: unknown[][]): unknown[] => events.map(([name]) => name)
 
 describe('the adapter for Socket.IO', () => {
   test('rooms, joining, leaving and disconnecting work across servers', async (t) => {
@@ -173,7 +132,7 @@ describe('the adapter for Socket.IO', () => {
       cycle['self'] = cycle
       io.emit('cycle', cycle)
       await reported(/was not sent to the other servers: Converting circular/)
-      io.emit('large', 'x'.repeat(2 ** 21))
+      io.emit('large', Buffer.alloc(2 ** 25))
       await near.upTo('large')
       await until('the size is reported', () =>
         errors.some(({ cause }) => /TOO_LARGE/.test((cause as { code: string }).code)),
@@ -310,7 +269,7 @@ describe('connection state recovery', () => {
     await user.drop()
     io.emit('lost')
     for (let n = 0; n < 100; n++) await db.put('other', 'x'.repeat(20_000))
-    await user.moveTo(port)
+    await user.moveTo((await server(t, db, RECOVERY)).port)
     assert.deepEqual([user.socket.recovered, names(user.events)], [false, ['seen']])
   })
 

@@ -1,0 +1,153 @@
+/** The writes and messages of one server or emitter. They reach the store in the order of their calls, also before it is open. */
+import { randomBytes } from 'node:crypto'
+import type { Store } from '../../../core/api/store.ts'
+import { isThenable } from '../../../core/base/guards.ts'
+import { ConcordError } from '../../../core/errors.ts'
+import type { StoreSource } from '../arguments.ts'
+import { encode, encodedBytes } from './encoding.ts'
+import { MAX_MESSAGE_BYTES, split } from './parts.ts'
+import type { Answer, Envelope, Message } from './protocol.ts'
+
+export type Report = (what: string, cause: unknown) => void
+
+/** Bounds of what waits for the store to open. Afterwards the bounds of the store apply. */
+const MAX_WAITING = 10_000
+const MAX_WAITING_BYTES = 64 * 1024 * 1024
+/** Bound of the split messages in progress. It leaves room for small ones in the 64 MiB of `db.publish`. */
+const MAX_SPLIT_BYTES = 48 * 1024 * 1024
+const PART_BYTES = 256 * 1024
+/** The fields of an envelope or a part, besides its content. */
+const OVERHEAD_BYTES = 256
+
+/** A message with its number. It has no envelope if it cannot be encoded. */
+export interface Sent {
+  readonly number: number
+  readonly envelope: Envelope | undefined
+}
+
+export class Outbox {
+  readonly id = randomBytes(8).toString('hex')
+  /** The store's `limits.valueBytes`, as far as it is known. */
+  valueBytes = 1024 * 1024
+  lastNumber = 0
+  readonly #prefix: string
+  readonly #report: Report
+  readonly #writes = new Set<Promise<unknown>>()
+  /** Returns the store, or throws why it did not open. Undefined while it is opening. */
+  #store: (() => Store) | undefined
+  #waiting: (() => void)[] = []
+  #waitingBytes = 0
+  #splitBytes = 0
+
+  constructor(prefix: string, report: Report) {
+    this.#prefix = prefix
+    this.#report = report
+  }
+
+  /** Later writes go to this store. */
+  use(source: StoreSource): void {
+    const opened = (store: () => Store): void => {
+      this.#store = store
+      this.#waitingBytes = 0
+      for (const start of this.#waiting.splice(0)) start()
+    }
+    if (!isThenable(source)) return opened(() => source)
+    this.#store = undefined
+    source.then(
+      (db) => opened(() => db),
+      (error: unknown) =>
+        opened(() => {
+          throw error
+        }),
+    )
+  }
+
+  /** Resolves when the writes so far have ended. */
+  settled(): Promise<unknown> {
+    return Promise.all(this.#writes)
+  }
+
+  /**
+   * Calls `write` at once if the store is open, so that `db.close()` waits for it. Never rejects: an error is reported with the
+   * text `failure`, and is the result.
+   */
+  write(failure: string, write: (db: Store) => Promise<unknown>, bytes = 0): Promise<Error | undefined> {
+    const ended = (error?: Error): Error | undefined => {
+      this.#writes.delete(result)
+      if (error !== undefined) this.#report(failure, error)
+      return error
+    }
+    const result: Promise<Error | undefined> = this.#start(write, bytes).then(() => ended(), ended)
+    this.#writes.add(result)
+    return result
+  }
+
+  /** Numbers and encodes a message without sending it. */
+  seal(message: Message | Answer, onFailure?: (error: Error) => void): Sent {
+    let encoded
+    try {
+      encoded = encode(message)
+    } catch (error) {
+      onFailure?.(error as Error)
+    }
+    const number = ++this.lastNumber
+    return { number, envelope: encoded && { ...encoded, from: this.id, number } }
+  }
+
+  /** Publishes on a channel below the prefix. A failure is reported, and passed to `onFailure` after this call. */
+  send(message: Message | Answer, channel = 'all', onFailure?: (error: Error) => void): Sent {
+    const subject =
+      message.nsp === '' ? `a ${message.type}` : `a message of the namespace ${JSON.stringify(message.nsp)}`
+    let problem: Error | undefined
+    const sent = this.seal(message, (error) => (problem = error))
+    const { envelope } = sent
+    const bytes = envelope === undefined ? 0 : encodedBytes(envelope)
+    const publish = (db: Store): Promise<unknown> =>
+      envelope === undefined
+        ? Promise.reject(problem)
+        : this.#publish(db, this.#prefix + channel, envelope, bytes)
+    const result = this.write(`${subject} was not sent to the other servers`, publish, bytes)
+    if (onFailure !== undefined) void result.then((error) => error && onFailure(error))
+    return sent
+  }
+
+  async #start(write: (db: Store) => Promise<unknown>, bytes: number): Promise<unknown> {
+    if (this.#store !== undefined) return write(this.#store())
+    if (this.#waiting.length >= MAX_WAITING || this.#waitingBytes + bytes > MAX_WAITING_BYTES) {
+      const text = `${this.#waiting.length} writes with ${this.#waitingBytes} bytes already wait for the store to open`
+      throw new ConcordError('OVERLOADED', text)
+    }
+    this.#waitingBytes += bytes
+    return new Promise((resolve) => void this.#waiting.push(() => resolve(this.#start(write, bytes))))
+  }
+
+  async #publish(db: Store, channel: string, envelope: Envelope, bytes: number): Promise<unknown> {
+    if (bytes > MAX_MESSAGE_BYTES) {
+      const text = `it has ${bytes} bytes, expected at most ${MAX_MESSAGE_BYTES}`
+      throw new ConcordError('VALUE_TOO_LARGE', text, { details: { bytes, maxBytes: MAX_MESSAGE_BYTES } })
+    }
+    const { valueBytes } = this
+    try {
+      if (bytes + OVERHEAD_BYTES <= valueBytes) return await db.publish(channel, envelope)
+      return await this.#publishParts(db, channel, envelope, bytes)
+    } catch (error) {
+      // The refusal names the store's limit, which is lower than assumed.
+      const limit = ConcordError.is(error) && error.code === 'VALUE_TOO_LARGE' && error.details?.['maxBytes']
+      if (typeof limit !== 'number' || limit >= valueBytes) throw error
+      this.valueBytes = limit
+      return this.#publish(db, channel, envelope, bytes)
+    }
+  }
+
+  async #publishParts(db: Store, channel: string, envelope: Envelope, bytes: number): Promise<void> {
+    if (this.#splitBytes + bytes > MAX_SPLIT_BYTES)
+      throw new ConcordError('OVERLOADED', `${this.#splitBytes} bytes of large messages are still being sent`)
+    this.#splitBytes += bytes
+    try {
+      const parts = split(envelope, Math.min(PART_BYTES, this.valueBytes - OVERHEAD_BYTES))
+      await Promise.all(parts.map((part) => db.publish(channel, part)))
+    } finally {
+      this.#splitBytes -= bytes
+    }
+  }
+}

@@ -1,0 +1,43 @@
+/**
+ * How far a server has delivered events to its sockets. It delivers its own at the call, before they have a revision, and those of
+ * other servers in the order of the log. So a position has both: a revision, and the number of the server's last own message.
+ */
+
+export type Position = {
+  readonly revision: number
+  /** Empty for a position that is only a revision. */
+  readonly server: string
+  readonly number: number
+}
+
+/** A session keeps the positions of so many servers. The messages of earlier ones have long had their revisions. */
+const MAX_SERVERS = 4
+
+export const atRevision = (revision: number): Position => ({ revision, server: '', number: 0 })
+
+/** Whether a message was delivered before `position`. */
+export const covers = (
+  position: Position,
+  { revision, from, number }: { readonly revision: number; readonly from: string; readonly number: number },
+): boolean => revision <= position.revision || (from === position.server && number <= position.number)
+
+/** Adds to a list that has one position for each server. The first of the list has the highest revision. */
+export function withPosition(list: readonly Position[], { revision, server, number }: Position): Position[] {
+  const earlier = list.find((each) => each.server === server)
+  const first = {
+    revision: Math.max(revision, list[0]?.revision ?? 0),
+    server,
+    number: Math.max(number, earlier?.number ?? 0),
+  }
+  return [first, ...list.filter((each) => each !== earlier)].slice(0, MAX_SERVERS)
+}
+
+/** A client takes the last string of any event for its offset. The `@` keeps a number in a volatile event from passing as one. */
+export const offsetOf = ({ revision, server, number }: Position): string =>
+  server === '' ? `@${revision}` : `@${revision}.${server}.${number}`
+
+export function parseOffset(offset: string): Position | undefined {
+  const [, revision, server = '', number = 0] =
+    /^@(\d{1,15})(?:\.([\da-f]{16})\.(\d{1,15}))?$/.exec(offset) ?? []
+  return revision === undefined ? undefined : { revision: Number(revision), server, number: Number(number) }
+}

@@ -1,0 +1,114 @@
+/**
+ * What Socket.IO servers tell each other. A server ignores a message whose type it does not know. Below the prefix:
+ *
+ *   channel `all`        events, requests and heartbeats, for every server
+ *   channel `to/ID`      the answers for one server
+ *   key `servers/ID`     exists while the server is expected to answer (roster.ts)
+ *   key `recent/ID`      with recovery: exists while the server's sessions can be recovered
+ *   key `sessions/HASH`  with recovery: the rooms and data of a socket (sessions.ts)
+ */
+import type { Encoded } from './encoding.ts'
+
+/** The numbers of Socket.IO's `MessageType`, repeated because an emitter runs without that package. */
+export const Type = {
+  BROADCAST: 3,
+  JOIN: 4,
+  LEAVE: 5,
+  DISCONNECT: 6,
+  FETCH_SOCKETS: 7,
+  SOCKETS: 8,
+  SERVER_SIDE_EMIT: 9,
+  SERVER_SIDE_ANSWER: 10,
+  CLIENT_COUNT: 11,
+  CLIENT_ANSWER: 12,
+} as const
+
+type Types<Name extends keyof typeof Type> = (typeof Type)[Name]
+
+/** The `type` of a packet that carries an event. */
+export const EVENT = 2
+
+export interface Packet {
+  readonly type: number
+  /** Set if the client is to acknowledge it. */
+  readonly id?: number
+  readonly data: unknown[]
+}
+
+/** The sockets that are in one of `rooms`, or all if that is empty, and in none of `except`. */
+export interface Audience {
+  readonly rooms: readonly string[]
+  readonly except: readonly string[]
+  readonly flags?:
+    | { readonly volatile?: boolean; readonly compress?: boolean; readonly local?: boolean }
+    | undefined
+}
+
+/** `uid` is the sender, and `nsp` the namespace. With a `requestId`, every server answers. */
+interface Of<T, Data> {
+  readonly type: T
+  readonly uid: string
+  readonly nsp: string
+  readonly data: Data & { readonly requestId?: string }
+}
+
+export type Broadcast = Of<Types<'BROADCAST'>, { readonly packet: Packet; readonly opts: Audience }>
+
+/** Makes sockets join or leave rooms, or disconnects them. */
+export type Command = Of<
+  Types<'JOIN' | 'LEAVE' | 'DISCONNECT'>,
+  { readonly opts: Audience; readonly rooms?: readonly string[]; readonly close?: boolean }
+>
+
+export type Request =
+  | Broadcast
+  | Of<Types<'FETCH_SOCKETS'>, { readonly opts: Audience }>
+  | Of<Types<'SERVER_SIDE_EMIT'>, { readonly packet: readonly unknown[] }>
+
+/** `absent` is set by a server that does not have the namespace. `failure` replaces an answer that could not be sent. */
+export type Answer = { readonly absent?: true } & (
+  | Of<Types<'SOCKETS'>, { readonly sockets: readonly unknown[] }>
+  | Of<Types<'CLIENT_COUNT'>, { readonly clientCount: number }>
+  | Of<Types<'SERVER_SIDE_ANSWER' | 'CLIENT_ANSWER'>, { readonly packet?: unknown }>
+  | Of<'failure', { readonly reason: string }>
+)
+
+/** Says that a client is recovering its session on the sender. */
+export interface Takeover {
+  readonly type: 'takeover'
+  readonly nsp: string
+  readonly sid: string
+}
+
+export interface Heartbeat {
+  readonly type: 'heartbeat'
+  readonly nsp: ''
+  /** The sender answers the requests after this revision. */
+  readonly since: number
+  /** After so long without a heartbeat, it counts as dead. */
+  readonly ttlMs: number
+  /** It asks all others for a heartbeat now. */
+  readonly isRollCall: boolean
+}
+
+/** Says that the sender has closed, and answers no more requests. */
+interface Farewell {
+  readonly type: 'farewell'
+  readonly nsp: ''
+}
+
+/** What the channel `all` carries. */
+export type Message = Request | Command | Takeover | Heartbeat | Farewell
+
+/** What is published. `number` rises with each message of the server or emitter `from`. */
+export type Envelope = Encoded & { readonly from: string; readonly number: number }
+
+export const isCommand = (message: Message): message is Command =>
+  message.type === Type.JOIN || message.type === Type.LEAVE || message.type === Type.DISCONNECT
+
+/** Whether a client that has missed this event gets it when it recovers. */
+export const isRecoverable = ({ data: { packet, opts, requestId } }: Broadcast): boolean =>
+  packet.type === EVENT &&
+  packet.id === undefined &&
+  requestId === undefined &&
+  opts.flags?.volatile === undefined

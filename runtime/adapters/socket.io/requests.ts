@@ -1,0 +1,98 @@
+/**
+ * The requests of one server, and their answers by server. A request is complete when each server that had subscribed before its
+ * revision has answered or has closed. Socket.IO's own adapters only count answers, so one server can stand in for another.
+ */
+import { systemPorts } from '../../system/system-ports.ts'
+import { type Answer, type Request, Type } from './protocol.ts'
+import type { Servers } from './roster.ts'
+
+/** What requests need of their link. */
+export interface RequestPort {
+  readonly store: Promise<unknown>
+  /** Sends the request. Resolves with the servers that get it. */
+  sendRequest(request: Request): Promise<Servers>
+}
+
+interface Pending {
+  /** The servers that have answered or closed. */
+  readonly finished: Set<string>
+  /** Undefined until it is known. */
+  expected: string[] | undefined
+  /** The acknowledgements of clients that servers have announced, less those that have arrived. */
+  clientsLeft: number
+  readonly onAnswer: (answer: Answer) => void
+  readonly end: (error?: Error) => void
+}
+
+/** Socket.IO's default for a request. */
+const TIMEOUT_MS = 5000
+
+export class Requests {
+  readonly #link: RequestPort
+  /** By request id. */
+  readonly #pending = new Map<string, Pending>()
+  #lastId = 0
+
+  constructor(link: RequestPort) {
+    this.#link = link
+  }
+
+  /** Resolves when `onAnswer` has got all answers. The timeout begins once the store is open. */
+  ask(request: Request, timeoutMs: number | undefined, onAnswer: Pending['onAnswer']): Promise<void> {
+    const { clock } = systemPorts
+    const requestId = String(++this.#lastId)
+    const { promise, resolve, reject } = Promise.withResolvers<void>()
+    let timer: unknown
+    const end = (error?: Error): void => {
+      this.#pending.delete(requestId)
+      clock.cancel(timer)
+      if (error === undefined) resolve()
+      else reject(error)
+    }
+    const pending: Pending = { finished: new Set(), expected: undefined, clientsLeft: 0, onAnswer, end }
+    this.#pending.set(requestId, pending)
+    this.#link.store.then(() => {
+      if (this.#pending.has(requestId))
+        timer = clock.after(timeoutMs || TIMEOUT_MS, () => end(timeoutOf(pending)), { keepAlive: true })
+    }, end)
+    this.#link
+      .sendRequest({ ...request, data: { ...request.data, requestId } } as Request)
+      .then((servers) => {
+        pending.expected = [...servers.keys()]
+        endIfComplete(pending)
+      }, end)
+    return promise
+  }
+
+  answered(answer: Answer): void {
+    const pending = this.#pending.get(answer.data.requestId!)
+    if (pending === undefined) return
+    if (answer.type === 'failure')
+      return pending.end(new Error(`another server could not send its answer: ${answer.data.reason}`))
+    if (answer.type === Type.CLIENT_COUNT) pending.clientsLeft += answer.data.clientCount
+    if (answer.type !== Type.CLIENT_ANSWER) pending.finished.add(answer.uid)
+    else if (pending.finished.has(answer.uid)) pending.clientsLeft--
+    // The server's count was lost, so its acknowledgements would pass for those of another.
+    else return
+    if (answer.absent !== true) pending.onAnswer(answer)
+    endIfComplete(pending)
+  }
+
+  /** The acknowledgements that the server has announced are still awaited, as those of a client that disconnects are. */
+  left(server: string): void {
+    for (const pending of this.#pending.values()) {
+      pending.finished.add(server)
+      endIfComplete(pending)
+    }
+  }
+}
+
+function endIfComplete({ expected, finished, clientsLeft, end }: Pending): void {
+  if (clientsLeft === 0 && expected?.every((server) => finished.has(server))) end()
+}
+
+function timeoutOf({ expected, finished }: Pending): Error {
+  if (expected === undefined) return new Error('timeout reached: the other servers are not known yet')
+  const received = expected.filter((server) => finished.has(server)).length
+  return new Error(`timeout reached: only ${received} responses received out of ${expected.length}`)
+}
