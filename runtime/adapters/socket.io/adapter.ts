@@ -53,6 +53,7 @@ export function adapterClass(
     readonly #namespace: Namespace
     readonly #link: Link
     readonly #recovery: Recovery | undefined
+    #isInBroadcastWithAck = false
 
     constructor(namespace: Namespace, link: Link) {
       super(namespace)
@@ -65,6 +66,7 @@ export function adapterClass(
     }
 
     override async close(): Promise<void> {
+      this.#recovery?.close()
       const removed = this.#link.remove(this.#namespace.name, this)
       if (!this.#link.hasNamespaces) await flush(this.#namespace.server)
       await removed
@@ -98,8 +100,12 @@ export function adapterClass(
       this.#recovery?.saveAll()
     }
 
-    /** Socket.IO does not handle a rejection. With an infinite count, its request ends with a timeout. */
+    /** Infinite if the store does not answer. */
     override async serverCount(): Promise<number> {
+      if (this.#isInBroadcastWithAck) {
+        this.#isInBroadcastWithAck = false
+        return 1
+      }
       try {
         return (await this.#link.others()).size + 1
       } catch (error) {
@@ -114,8 +120,8 @@ export function adapterClass(
     }
 
     /**
-     * Socket.IO asks for `serverCount()` right after this call, and completes when it has that many counts of clients, and their
-     * acknowledgements. Servers may come and go meanwhile, so it gets the counts only when the request is complete.
+     * Socket.IO calls `serverCount()` as its next step, and waits for that many counts of clients. Servers come and go, so it is
+     * told of one server, whose count is that of all, and comes when the request is complete.
      */
     override broadcastWithAck(
       packet: Packet,
@@ -130,17 +136,15 @@ export function adapterClass(
         if (answer.type === Type.CLIENT_ANSWER) acknowledge(answer.data.packet)
       }
       const asked = opts.flags?.local
-        ? undefined
+        ? Promise.resolve()
         : this.#link.requests.ask(request, opts.flags?.timeout, onAnswer)
-      void Promise.all([this.#link.others(), asked]).then(
-        ([others]) => {
-          others.forEach(() => countClients(0))
-          countClients(clients)
-        },
+      asked.then(
+        () => countClients(clients),
         // Socket.IO can only end it with its own timeout.
         () => undefined,
       )
       local.broadcastWithAck.call(this, packet, opts, (count) => (clients += count), acknowledge)
+      this.#isInBroadcastWithAck = true
     }
 
     override async addSockets(opts: BroadcastOptions, rooms: string[]): Promise<void> {
@@ -246,7 +250,7 @@ export function adapterClass(
     #everywhere(message: Broadcast | Command, runLocally: () => void): void {
       const { outbox, backlog, settings } = this.#link
       const sent = message.data.opts.flags?.local ? undefined : outbox.send(message)
-      backlog?.addOwn(message, sent ?? outbox.seal(message), this.#link.position)
+      backlog?.addOwn(message, sent ?? outbox.prepare(message), this.#link.position)
       try {
         runLocally()
       } catch (error) {

@@ -6,7 +6,7 @@ import type { Store } from '../../../core/api/store.ts'
 import { withDeadline } from '../../../core/base/time.ts'
 import { systemPorts } from '../../system/system-ports.ts'
 import { decode, encodedBytes } from './encoding.ts'
-import type { Sent } from './outbox.ts'
+import type { NumberedMessage } from './outbox.ts'
 import { PartJoiner, type Published } from './parts.ts'
 import { type Position, atRevision } from './position.ts'
 import { type Audience, type Envelope, type Message, Type, isCommand, isRecoverable } from './protocol.ts'
@@ -71,7 +71,7 @@ export class Backlog {
     if (item !== undefined) this.#append(item)
   }
 
-  addOwn(message: Message, { number, envelope }: Sent, position: Position): void {
+  addOwn(message: Message, { number, envelope }: NumberedMessage, position: Position): void {
     const item = itemOf(message, { from: position.server, number }, envelope, position, this.version)
     if (item === undefined) return
     item.revision = Infinity
@@ -81,7 +81,7 @@ export class Backlog {
 
   /** An own message has been read back. Messages keep their order, so earlier ones that have not been read back have failed. */
   confirm(number: number, revision: number): void {
-    if (number <= this.lostNumber) this.lacks(revision)
+    if (number <= this.lostNumber) this.recordGap(revision)
     for (const item of this.#unconfirmed.values()) {
       if (item.number > number) break
       this.#unconfirmed.delete(item.number)
@@ -91,7 +91,7 @@ export class Backlog {
   }
 
   /** Messages up to this revision may be missing. */
-  lacks(revision: number): void {
+  recordGap(revision: number): void {
     this.#start = Math.max(this.#start, revision)
   }
 
@@ -114,7 +114,7 @@ export class Backlog {
 
   /** Tries to reach back to `revision`. The channel must have a message after the present start, at which the reading ends. */
   async extend(db: Store, revision: number): Promise<void> {
-    // A reading in progress may have begun too late. All that wait for it share the next one.
+    // A read in progress may start after `revision`. All that wait for it share the next one.
     for (
       let readings = 0;
       readings < 2 && !this.reaches(revision) && revision >= this.#lowestStart;
@@ -219,8 +219,11 @@ export class Backlog {
         const items = this.#index.get(key)
         if (items?.delete(item) === true && items.size === 0) this.#index.delete(key)
       }
-      if (item.revision !== Infinity) this.lacks(item.revision)
-      else this.#unconfirmed.delete((this.lostNumber = item.number))
+      if (item.revision !== Infinity) this.recordGap(item.revision)
+      else {
+        this.lostNumber = item.number
+        this.#unconfirmed.delete(item.number)
+      }
     }
     if (count > 0) this.#items = this.#items.slice(count)
   }

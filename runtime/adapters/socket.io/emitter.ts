@@ -81,7 +81,7 @@ export function emitterOf<Events>(
   }
 }
 
-/** A client closes its connection at an event with any other name. */
+/** Refuses reserved names, and names that are neither strings nor numbers: a client would disconnect. */
 function checkEvent(event: unknown[], reserved: readonly string[]): unknown[] {
   const [name] = event
   if (typeof name === 'string' ? reserved.includes(name) : !Number.isFinite(name))

@@ -54,17 +54,22 @@ const BEATS_TO_LIVE = 3
 const RETRY_MS = 1000
 /** How long `io.close()` waits for the store. */
 const CLOSE_MS = 5000
+const CLOSED = 'this server or its store has closed'
+/** In seconds. The next server that starts deletes the key of a killed one earlier. */
+const STARTED_TTL = 7 * 24 * 3600
 
 const { clock } = systemPorts
 
 export class Link implements RequestPort {
   readonly settings: LinkSettings
   readonly outbox: Outbox
-  readonly requests = new Requests(this)
+  readonly requests: Requests
   /** Undefined without connection state recovery. */
   readonly backlog: Backlog | undefined
   /** The revision at which this server has subscribed; 0 until then. */
   firstRevision = 0
+  /** How long a heartbeat lasts. */
+  readonly #ttlMs: number
   readonly #roster: Roster
   readonly #receivers = new Map<string, Receiver>()
   readonly #closed = new AbortController()
@@ -78,14 +83,16 @@ export class Link implements RequestPort {
   #answers: Subscription | undefined
   /** Of the message that is being delivered, or of the last one. */
   #revision = 0
-  #left: Promise<void> | undefined
+  #leaving: Promise<void> | undefined
   #forgetStore: (() => void) | undefined
 
   constructor(settings: LinkSettings) {
     const { prefix, report, heartbeatMs, recoveryMs } = settings
     this.settings = settings
     this.outbox = new Outbox(prefix, report)
-    this.#roster = new Roster(this.id, prefix, BEATS_TO_LIVE * heartbeatMs)
+    this.#ttlMs = BEATS_TO_LIVE * heartbeatMs
+    this.requests = new Requests(this, this.#ttlMs + heartbeatMs)
+    this.#roster = new Roster(this.id, prefix, this.#ttlMs)
     if (recoveryMs !== undefined) this.backlog = new Backlog(`${prefix}all`, recoveryMs)
     this.outbox.use((this.#subscribed = this.#subscribe()))
     void this.#keepAlive()
@@ -103,7 +110,7 @@ export class Link implements RequestPort {
     return { revision: this.#revision, server: this.id, number: this.outbox.lastNumber }
   }
 
-  /** Resolves when the subscriptions stand. */
+  /** Resolves once both subscriptions are open. */
   get store(): Promise<Store> {
     return this.#subscribed
   }
@@ -120,20 +127,20 @@ export class Link implements RequestPort {
   }
 
   /** Sends to all servers. Calls `done` once: with the revision, when this server reads the message back, or with an error. */
-  sendAndAwait(message: Message, done: (outcome: number | Error) => void): void {
+  sendAndReadBack(message: Message, done: (outcome: number | Error) => void): void {
+    if (this.#closed.signal.aborted) return done(new Error(CLOSED))
     const sentMs = clock.monotonicMs()
     const { number } = this.outbox.send(message, 'all', (error) => this.#settle(number, error))
     this.#awaited.set(number, (outcome) => {
       if (typeof outcome === 'number') this.#caughtUp(sentMs)
       done(outcome)
     })
-    if (this.#closed.signal.aborted) this.#settle(number, new Error('this server or its store has closed'))
   }
 
   async sendRequest(request: Request): Promise<Servers> {
     const [outcome, listed] = await Promise.all([
-      new Promise<number | Error>((resolve) => this.sendAndAwait(request, resolve)),
-      this.others(),
+      new Promise<number | Error>((resolve) => this.sendAndReadBack(request, resolve)),
+      this.#roster.byKey(this.store),
     ])
     await this.#roster.rollCallEnded()
     const servers = [...listed, ...this.#roster.byHeartbeat]
@@ -151,29 +158,33 @@ export class Link implements RequestPort {
     })
   }
 
-  /** See `Roster.list`. */
-  others(): Promise<Servers> {
-    return this.#roster.list(this.store)
+  /** The ids of the other servers. */
+  async others(): Promise<Set<string>> {
+    const listed = await this.#roster.byKey(this.store)
+    // A server without a key may have closed, so the channel is read up to the present.
+    if ([...this.#roster.byHeartbeat.keys()].some((server) => !listed.has(server)))
+      await new Promise((resolve) => this.sendAndReadBack(this.#heartbeat(false), resolve))
+    return new Set([...listed.keys(), ...this.#roster.byHeartbeat.keys()])
   }
 
   #leave(): Promise<void> {
     this.#closed.abort()
     // If the store is down, the others forget this server when its heartbeat has expired.
-    return (this.#left ??= this.#sayFarewell()
+    return (this.#leaving ??= this.#sayFarewell()
       .catch(() => undefined)
       .then(async () => {
         this.#forgetStore?.()
-        this.#failAwaited('this server or its store has closed')
+        this.#failAwaited(CLOSED)
         await Promise.all([this.#events?.close(), this.#answers?.close()])
       }))
   }
 
-  /** The key goes first, so that a request after the farewell does not find it. */
+  /** Deletes the keys first, so that a request after the farewell does not find them. */
   async #sayFarewell(): Promise<void> {
     await this.outbox.settled()
     const db = (await this.store) as Store & PublishOperation
-    await db.delete(this.#key('servers'))
-    const message = this.outbox.seal({ type: 'farewell', nsp: '' }).envelope
+    await Promise.allSettled([db.delete(this.#key('started')), db.delete(this.#key('servers'))])
+    const message = this.outbox.prepare({ type: 'farewell', nsp: '' }).envelope
     await db.pubsub.publish({ channel: `${this.settings.prefix}all`, message })
   }
 
@@ -209,6 +220,7 @@ export class Link implements RequestPort {
     if (typeof valueBytes === 'number') this.outbox.valueBytes = valueBytes
     if (!isOpen(this.#events)) {
       const after = this.#events?.revision
+      if (after === undefined) await this.#lookForLapsed(db)
       this.#events = await db.subscribe(`${prefix}all`, this.#receive, {
         after,
         onError,
@@ -216,10 +228,20 @@ export class Link implements RequestPort {
       })
       if (after === undefined) {
         this.#revision = this.firstRevision = this.#events.revision
-        this.backlog?.lacks(this.firstRevision)
+        this.backlog?.recordGap(this.firstRevision)
       }
     }
     return db
+  }
+
+  /** A server that is still running creates its deleted key again with its next heartbeat. */
+  async #lookForLapsed(db: Store): Promise<void> {
+    const keys = await this.#roster.lapsedKeys(db)
+    if (keys.length === 0) return
+    this.#roster.requestRollCall()
+    void sleep(clock, this.#ttlMs, { signal: this.#closed.signal, keepAlive: false })
+      .then(() => Promise.all(keys.map((key) => db.delete(key))))
+      .catch(() => undefined)
   }
 
   readonly #missed = ({ revision }: { readonly revision: number }): void => {
@@ -230,7 +252,7 @@ export class Link implements RequestPort {
     this.backlog?.reset(revision, ++this.outbox.lastNumber)
     for (const receiver of this.#receivers.values()) receiver.missed()
     this.#failAwaited('the store no longer keeps the messages that this server has not read')
-    this.#roster.doubt()
+    this.#roster.requestRollCall()
     void this.#renewKeys()
     this.#sendHeartbeat()
   }
@@ -249,7 +271,10 @@ export class Link implements RequestPort {
       return this.#settle(number, revision)
     }
     const envelope = this.#eventParts.add(published)
-    if (envelope === 'lost') return this.backlog?.lacks(revision)
+    if (envelope === 'lost') {
+      this.settings.report('a message was not received', 'some of its parts are missing')
+      return this.backlog?.recordGap(revision)
+    }
     if (envelope === undefined) return
     const message = decode<Message>(envelope)
     if (message.type === 'heartbeat') {
@@ -290,21 +315,23 @@ export class Link implements RequestPort {
     this.#answerParts.expire(sentMs)
   }
 
+  #heartbeat(isRollCall: boolean): Message {
+    return { type: 'heartbeat', nsp: '', since: this.firstRevision, ttlMs: this.#ttlMs, isRollCall }
+  }
+
   #sendHeartbeat(isRollCall = false): void {
-    if (this.#closed.signal.aborted) return
-    const ttlMs = BEATS_TO_LIVE * this.settings.heartbeatMs
-    const since = this.firstRevision
-    this.sendAndAwait({ type: 'heartbeat', nsp: '', since, ttlMs, isRollCall }, () => undefined)
+    if (!this.#closed.signal.aborted) this.sendAndReadBack(this.#heartbeat(isRollCall), () => undefined)
   }
 
   /** Resolves with the error, if there is one. */
   async #renewKeys(): Promise<Error | undefined> {
     if (this.#closed.signal.aborted) return undefined
-    const { heartbeatMs, recoveryMs } = this.settings
-    const ttl = (BEATS_TO_LIVE * heartbeatMs) / 1000
+    const { recoveryMs } = this.settings
+    const ttl = this.#ttlMs / 1000
     return this.outbox.write("this server's keys were not renewed", (db) =>
       Promise.all([
         db.put(this.#key('servers'), true, { ttl }),
+        db.put(this.#key('started'), true, { ttl: STARTED_TTL }),
         recoveryMs !== undefined && db.put(this.#key('recent'), true, { ttl: ttl + recoveryMs / 1000 }),
       ]),
     )
@@ -317,7 +344,7 @@ export class Link implements RequestPort {
     for (let isFirst = true; ; isFirst = false) {
       const error = await this.#renewKeys()
       // The store is full or down, so the keys of others may be missing, too.
-      if (isFirst && error !== undefined) this.#roster.doubt()
+      if (isFirst && error !== undefined) this.#roster.requestRollCall()
       if (isOpen(this.#events)) this.#sendHeartbeat(isFirst)
       const isReached = error === undefined || (ConcordError.is(error) && error.code === 'MEMORY_FULL')
       const pauseMs = isReached ? heartbeatMs : Math.min(heartbeatMs, RETRY_MS)
@@ -328,6 +355,7 @@ export class Link implements RequestPort {
         this.outbox.use((this.#subscribed = this.#subscribe()))
       }
       this.backlog?.expire()
+      void this.requests.dropDeadServers()
       for (const receiver of this.#receivers.values()) receiver.heartbeat()
     }
   }

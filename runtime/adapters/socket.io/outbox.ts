@@ -20,7 +20,7 @@ const PART_BYTES = 256 * 1024
 const OVERHEAD_BYTES = 256
 
 /** A message with its number. It has no envelope if it cannot be encoded. */
-export interface Sent {
+export interface NumberedMessage {
   readonly number: number
   readonly envelope: Envelope | undefined
 }
@@ -83,7 +83,7 @@ export class Outbox {
   }
 
   /** Numbers and encodes a message without sending it. */
-  seal(message: Message | Answer, onFailure?: (error: Error) => void): Sent {
+  prepare(message: Message | Answer, onFailure?: (error: Error) => void): NumberedMessage {
     let encoded
     try {
       encoded = encode(message)
@@ -95,11 +95,11 @@ export class Outbox {
   }
 
   /** Publishes on a channel below the prefix. A failure is reported, and passed to `onFailure` after this call. */
-  send(message: Message | Answer, channel = 'all', onFailure?: (error: Error) => void): Sent {
+  send(message: Message | Answer, channel = 'all', onFailure?: (error: Error) => void): NumberedMessage {
     const subject =
       message.nsp === '' ? `a ${message.type}` : `a message of the namespace ${JSON.stringify(message.nsp)}`
     let problem: Error | undefined
-    const sent = this.seal(message, (error) => (problem = error))
+    const sent = this.prepare(message, (error) => (problem = error))
     const { envelope } = sent
     const bytes = envelope === undefined ? 0 : encodedBytes(envelope)
     const publish = (db: Store): Promise<unknown> =>

@@ -4,6 +4,7 @@
  *   channel `all`        events, requests and heartbeats, for every server
  *   channel `to/ID`      the answers for one server
  *   key `servers/ID`     exists while the server is expected to answer (roster.ts)
+ *   key `started/ID`     exists until the server closes, so it outlasts an outage
  *   key `recent/ID`      with recovery: exists while the server's sessions can be recovered
  *   key `sessions/HASH`  with recovery: the rooms and data of a socket (sessions.ts)
  */
@@ -23,7 +24,7 @@ export const Type = {
   CLIENT_ANSWER: 12,
 } as const
 
-type Types<Name extends keyof typeof Type> = (typeof Type)[Name]
+type TypeNumber<Name extends keyof typeof Type> = (typeof Type)[Name]
 
 /** The `type` of a packet that carries an event. */
 export const EVENT = 2
@@ -45,32 +46,35 @@ export interface Audience {
 }
 
 /** `uid` is the sender, and `nsp` the namespace. With a `requestId`, every server answers. */
-interface Of<T, Data> {
+interface MessageOf<T, Data> {
   readonly type: T
   readonly uid: string
   readonly nsp: string
   readonly data: Data & { readonly requestId?: string }
 }
 
-export type Broadcast = Of<Types<'BROADCAST'>, { readonly packet: Packet; readonly opts: Audience }>
+export type Broadcast = MessageOf<
+  TypeNumber<'BROADCAST'>,
+  { readonly packet: Packet; readonly opts: Audience }
+>
 
 /** Makes sockets join or leave rooms, or disconnects them. */
-export type Command = Of<
-  Types<'JOIN' | 'LEAVE' | 'DISCONNECT'>,
+export type Command = MessageOf<
+  TypeNumber<'JOIN' | 'LEAVE' | 'DISCONNECT'>,
   { readonly opts: Audience; readonly rooms?: readonly string[]; readonly close?: boolean }
 >
 
 export type Request =
   | Broadcast
-  | Of<Types<'FETCH_SOCKETS'>, { readonly opts: Audience }>
-  | Of<Types<'SERVER_SIDE_EMIT'>, { readonly packet: readonly unknown[] }>
+  | MessageOf<TypeNumber<'FETCH_SOCKETS'>, { readonly opts: Audience }>
+  | MessageOf<TypeNumber<'SERVER_SIDE_EMIT'>, { readonly packet: readonly unknown[] }>
 
 /** `absent` is set by a server that does not have the namespace. `failure` replaces an answer that could not be sent. */
 export type Answer = { readonly absent?: true } & (
-  | Of<Types<'SOCKETS'>, { readonly sockets: readonly unknown[] }>
-  | Of<Types<'CLIENT_COUNT'>, { readonly clientCount: number }>
-  | Of<Types<'SERVER_SIDE_ANSWER' | 'CLIENT_ANSWER'>, { readonly packet?: unknown }>
-  | Of<'failure', { readonly reason: string }>
+  | MessageOf<TypeNumber<'SOCKETS'>, { readonly sockets: readonly unknown[] }>
+  | MessageOf<TypeNumber<'CLIENT_COUNT'>, { readonly clientCount: number }>
+  | MessageOf<TypeNumber<'SERVER_SIDE_ANSWER' | 'CLIENT_ANSWER'>, { readonly packet?: unknown }>
+  | MessageOf<'failure', { readonly reason: string }>
 )
 
 /** Says that a client is recovering its session on the sender. */

@@ -3,7 +3,8 @@
  * 1. loads the session;
  * 2. publishes a `Takeover`, at which the earlier server drops the socket, and reads the channel up to that message;
  * 3. takes the missed events from its backlog;
- * 4. does that again when the socket has passed the middlewares, for the events that came meanwhile.
+ * 4. sends them when the socket has passed the middlewares, with those that came meanwhile. Socket.IO would send them earlier, and
+ *    a client whose attempt fails would keep them, and get them twice.
  * If it cannot give the client each event once, the client gets a new session.
  */
 import type { Session as RestoredSession } from 'socket.io-adapter'
@@ -21,6 +22,7 @@ export interface Socket {
   readonly pid: string
   readonly data: unknown
   readonly recovered: boolean
+  readonly connected: boolean
   readonly conn: { close(): unknown }
   packet(packet: Packet): void
   disconnect(): unknown
@@ -29,8 +31,8 @@ export interface Socket {
 interface Tracked extends Session {
   /** Undefined until the socket has connected. */
   socket?: Socket
-  /** Where the server and its backlog were at step 3. */
-  replayed?: { readonly position: Position; readonly version: number }
+  /** The events of step 3, and where the server and its backlog were then. */
+  replayed?: { readonly events: unknown[][]; readonly position: Position; readonly version: number }
   /** It has missed a message, so it is not saved. */
   isInterrupted?: true
 }
@@ -49,6 +51,7 @@ export class Recovery {
   readonly #changed = new Set<string>()
   /** By server and socket id: the number up to which the client has got that server's events from the server itself. */
   readonly #ahead = new Map<string, Map<string, number>>()
+  #isClosed = false
 
   constructor(link: Link, backlog: Backlog, namespace: string) {
     this.#link = link
@@ -59,6 +62,11 @@ export class Recovery {
 
   /** Returns the events of step 4. `socket` is undefined until it has connected. */
   joined(sid: string, rooms: Iterable<string>, socket: Socket | undefined): unknown[][] {
+    if (this.#isClosed) {
+      // The client has not been told that it is connected, so it keeps its session for another server.
+      socket?.conn.close()
+      return []
+    }
     const { position } = this.#link
     const tracked: Tracked = this.#tracked.get(sid) ?? {
       rooms: new Map(),
@@ -74,13 +82,14 @@ export class Recovery {
     tracked.socket = socket
     if (!socket.recovered) tracked.seen = [position]
     const { replayed } = tracked
-    if (!socket.recovered || replayed?.version === this.#backlog.version) return []
+    const missed = replayed?.events.splice(0) ?? []
+    if (!socket.recovered || replayed?.version === this.#backlog.version) return missed
     // Without `replayed`, another connection has taken the session, and saves it.
     if (replayed === undefined) this.forget(sid)
     const events =
       replayed && this.#replay(tracked, withPosition(tracked.seen, replayed.position), () => true)
     if (events === undefined) interrupt(tracked)
-    return events ?? []
+    return events === undefined ? [] : missed.concat(events)
   }
 
   left(sid: string, room: string): void {
@@ -113,7 +122,16 @@ export class Recovery {
   ended(sid: string): void {
     const socket = this.#tracked.get(sid)?.socket
     this.forget(sid)
-    if (socket !== undefined) this.#sessions.delete(socket.pid)
+    if (socket === undefined) return
+    this.#sessions.delete(socket.pid)
+    // When Socket.IO cleans up an abandoned attempt to recover, it also removes the connected socket that has the same id.
+    void Promise.resolve().then(() => socket.connected && socket.conn.close())
+  }
+
+  /** The namespace gets no more messages, so no session may be saved at a later position. */
+  close(): void {
+    this.#isClosed = true
+    this.#tracked.clear()
   }
 
   /** Leaves the session's key as it is. */
@@ -130,7 +148,7 @@ export class Recovery {
     for (const tracked of this.#tracked.values()) if (tracked.socket !== undefined) interrupt(tracked)
   }
 
-  /** Saves the sessions that have changed, for nothing tells of a change to `socket.data`. */
+  /** Saves the sessions that have changed. Runs at each heartbeat, because a change to `socket.data` emits no event. */
   saveAll(): void {
     for (const tracked of this.#tracked.values()) this.#save(tracked, true)
   }
@@ -159,7 +177,7 @@ export class Recovery {
     const tracked: Tracked = { rooms, seen, arrival, offset }
     const isOwner = (): boolean => this.#tracked.get(sid) === tracked
     await new Promise<void>((resolve) =>
-      link.sendAndAwait({ type: 'takeover', nsp: this.#namespace, sid }, (outcome) => {
+      link.sendAndReadBack({ type: 'takeover', nsp: this.#namespace, sid }, (outcome) => {
         resolve()
         if (typeof outcome !== 'number') return
         dropSocket(sid)
@@ -173,13 +191,13 @@ export class Recovery {
       // A local command is only for the clients that are on the server at that time.
       const isMissed = (command: Item): boolean =>
         !covers(command.audience.flags?.local ? returnedAt : savedAt, command)
-      const missedPackets = this.#replay(tracked, seen, isMissed)
-      if (missedPackets === undefined) return undefined
-      tracked.replayed = { position: link.position, version: this.#backlog.version }
+      const events = this.#replay(tracked, seen, isMissed)
+      if (events === undefined) return undefined
+      tracked.replayed = { events, position: link.position, version: this.#backlog.version }
       for (const { server, number } of seen)
         if (server !== link.id && server !== '')
           this.#ahead.set(server, (this.#ahead.get(server) ?? new Map<string, number>()).set(sid, number))
-      return { sid, pid, rooms: [...rooms.keys()], data, missedPackets }
+      return { sid, pid, rooms: [...rooms.keys()], data, missedPackets: [] }
     } finally {
       if (tracked.replayed === undefined && isOwner()) this.forget(sid)
     }

@@ -11,29 +11,37 @@ export interface RequestPort {
   readonly store: Promise<unknown>
   /** Sends the request. Resolves with the servers that get it. */
   sendRequest(request: Request): Promise<Servers>
+  others(): Promise<ReadonlySet<string>>
 }
 
 interface Pending {
+  /** A list of sockets is also complete without those of a server that has died. */
+  readonly isFetch: boolean
   /** The servers that have answered or closed. */
   readonly finished: Set<string>
   /** Undefined until it is known. */
   expected: string[] | undefined
   /** The acknowledgements of clients that servers have announced, less those that have arrived. */
-  clientsLeft: number
+  pendingAcks: number
   readonly onAnswer: (answer: Answer) => void
   readonly end: (error?: Error) => void
 }
 
 /** Socket.IO's default for a request. */
 const TIMEOUT_MS = 5000
+const MAX_FETCH_TIMEOUT_MS = 30_000
 
 export class Requests {
   readonly #link: RequestPort
   /** By request id. */
   readonly #pending = new Map<string, Pending>()
+  /** The default of `fetchSockets` outlasts a killed server, because a rejection ends the process of Socket.IO's admin UI. */
+  readonly #fetchTimeoutMs: number
   #lastId = 0
 
-  constructor(link: RequestPort) {
+  /** @param forgetMs after so long, `dropDeadServers` has dropped a killed server. */
+  constructor(link: RequestPort, forgetMs: number) {
+    this.#fetchTimeoutMs = Math.min(forgetMs + TIMEOUT_MS, MAX_FETCH_TIMEOUT_MS)
     this.#link = link
   }
 
@@ -49,11 +57,20 @@ export class Requests {
       if (error === undefined) resolve()
       else reject(error)
     }
-    const pending: Pending = { finished: new Set(), expected: undefined, clientsLeft: 0, onAnswer, end }
+    const isFetch = request.type === Type.FETCH_SOCKETS
+    const limitMs = timeoutMs || (isFetch ? this.#fetchTimeoutMs : TIMEOUT_MS)
+    const pending: Pending = {
+      isFetch,
+      finished: new Set(),
+      expected: undefined,
+      pendingAcks: 0,
+      onAnswer,
+      end,
+    }
     this.#pending.set(requestId, pending)
     this.#link.store.then(() => {
       if (this.#pending.has(requestId))
-        timer = clock.after(timeoutMs || TIMEOUT_MS, () => end(timeoutOf(pending)), { keepAlive: true })
+        timer = clock.after(limitMs, () => end(timeoutOf(pending)), { keepAlive: true })
     }, end)
     this.#link
       .sendRequest({ ...request, data: { ...request.data, requestId } } as Request)
@@ -69,13 +86,24 @@ export class Requests {
     if (pending === undefined) return
     if (answer.type === 'failure')
       return pending.end(new Error(`another server could not send its answer: ${answer.data.reason}`))
-    if (answer.type === Type.CLIENT_COUNT) pending.clientsLeft += answer.data.clientCount
+    if (answer.type === Type.CLIENT_COUNT) pending.pendingAcks += answer.data.clientCount
     if (answer.type !== Type.CLIENT_ANSWER) pending.finished.add(answer.uid)
-    else if (pending.finished.has(answer.uid)) pending.clientsLeft--
+    else if (pending.finished.has(answer.uid)) pending.pendingAcks--
     // The server's count was lost, so its acknowledgements would pass for those of another.
     else return
     if (answer.absent !== true) pending.onAnswer(answer)
     endIfComplete(pending)
+  }
+
+  /** Completes each `fetchSockets` that waits only for servers that no longer count as running. Never rejects. */
+  async dropDeadServers(): Promise<void> {
+    const fetches = [...this.#pending.values()].filter(({ isFetch, expected }) => isFetch && expected)
+    const running = fetches.length > 0 ? await this.#link.others().catch(() => undefined) : undefined
+    if (running === undefined) return
+    for (const pending of fetches) {
+      pending.expected = pending.expected!.filter((server) => running.has(server))
+      endIfComplete(pending)
+    }
   }
 
   /** The acknowledgements that the server has announced are still awaited, as those of a client that disconnects are. */
@@ -87,8 +115,8 @@ export class Requests {
   }
 }
 
-function endIfComplete({ expected, finished, clientsLeft, end }: Pending): void {
-  if (clientsLeft === 0 && expected?.every((server) => finished.has(server))) end()
+function endIfComplete({ expected, finished, pendingAcks, end }: Pending): void {
+  if (pendingAcks === 0 && expected?.every((server) => finished.has(server))) end()
 }
 
 function timeoutOf({ expected, finished }: Pending): Error {

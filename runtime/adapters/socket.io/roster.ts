@@ -3,13 +3,13 @@
  * - by a key, which tells a server that has just started;
  * - by heartbeat messages, which pass in a full store, and are remembered when an outage or a restore has removed the keys.
  *
- * After a gap in its own contact with the store, or a start in a full store, a server may not know all others. It then makes a
- * roll call, and its requests stay open until the others have had time to reply.
+ * A server may not know all others if it starts in a full store, or finds a key `started/ID` without its `servers/ID`, or has had
+ * a gap in which keys can have expired. It then makes a roll call, and its requests stay open until the others have had time to reply.
  */
 import type { Store } from '../../../core/api/store.ts'
 import { sleep } from '../../../core/base/time.ts'
 import { systemPorts } from '../../system/system-ports.ts'
-import { listEntries } from '../listing.ts'
+import { listEntries, listKeys } from '../listing.ts'
 import type { Heartbeat } from './protocol.ts'
 
 /** By the id of a server, the revision after which it answers requests. */
@@ -33,7 +33,7 @@ export class Roster {
   /** @param ttlMs how long a heartbeat of this server lasts. */
   constructor(id: string, prefix: string, ttlMs: number) {
     this.#id = id
-    this.#prefix = `${prefix}servers/`
+    this.#prefix = prefix
     this.#ttlMs = ttlMs
   }
 
@@ -46,7 +46,7 @@ export class Roster {
   }
 
   /** Servers may be missing. The next `caughtUp` asks for a roll call. */
-  doubt(): void {
+  requestRollCall(): void {
     this.#isInDoubt = true
   }
 
@@ -57,10 +57,11 @@ export class Roster {
    */
   caughtUp(sentMs: number): boolean {
     const nowMs = clock.monotonicMs()
-    const hadGap = this.#isInDoubt || nowMs - (this.#caughtUpMs ?? nowMs) > this.#ttlMs / 2
+    const gapMs = this.#isInDoubt ? Infinity : nowMs - (this.#caughtUpMs ?? nowMs)
+    const hadGap = gapMs > this.#ttlMs / 2
     this.#caughtUpMs = nowMs
     this.#isInDoubt = false
-    if (hadGap) this.#rollCallEndMs = nowMs + Math.min(ROLL_CALL_MS, this.#ttlMs)
+    if (gapMs > this.#ttlMs) this.#rollCallEndMs = nowMs + Math.min(ROLL_CALL_MS, this.#ttlMs)
     for (const [server, last] of this.#heard) {
       if (hadGap) last.heardMs = nowMs
       else if (sentMs - last.heardMs > last.ttlMs) this.#heard.delete(server)
@@ -78,19 +79,25 @@ export class Roster {
     return new Map(Array.from(this.#heard, ([server, { since }]) => [server, since]))
   }
 
-  /** All other servers. Calls without an `await` between them get the same result. */
-  list(store: Promise<Store>): Promise<Servers> {
-    if (this.#listing === undefined) queueMicrotask(() => (this.#listing = undefined))
-    return (this.#listing ??= this.#list(store))
+  /** The other servers that have a key. The requests of one tick share a listing. */
+  byKey(store: Promise<Store>): Promise<Servers> {
+    return (this.#listing ??= store.finally(() => (this.#listing = undefined)).then((db) => this.#list(db)))
   }
 
-  async #list(store: Promise<Store>): Promise<Servers> {
+  /** The keys `started/ID` of servers that have stopped renewing without closing: they were killed, or the store was down. */
+  async lapsedKeys(db: Store): Promise<string[]> {
+    const prefix = `${this.#prefix}started/`
+    const [started, running] = await Promise.all([listKeys(db, prefix), this.#list(db)])
+    return started.filter((key) => !running.has(key.slice(prefix.length)))
+  }
+
+  async #list(db: Store): Promise<Servers> {
     const servers: Servers = new Map()
-    const options = { prefix: this.#prefix, consistency: 'leader' } as const
+    const prefix = `${this.#prefix}servers/`
     // A server subscribes before it creates its key.
-    for await (const { key, createRevision } of listEntries(await store, options))
-      servers.set(key.slice(this.#prefix.length), createRevision)
+    for await (const { key, createRevision } of listEntries(db, { prefix, consistency: 'leader' }))
+      servers.set(key.slice(prefix.length), createRevision)
     servers.delete(this.#id)
-    return new Map([...servers, ...this.byHeartbeat])
+    return servers
   }
 }

@@ -52,7 +52,7 @@ describe('large messages', () => {
     const errors: Error[] = []
     const emitter = createEmitter(withMethods(db, { publish }), { onError: (error) => errors.push(error) })
     for (const name of ['broken', 'whole']) emitter.emit(name, Buffer.alloc(2 ** 21))
-    assert.deepEqual([names(await far.upTo('whole')), errors.length, b.errors], [['whole'], 1, []])
+    assert.deepEqual([names(await far.upTo('whole')), errors.length, b.errors.length], [['whole'], 1, 1])
   })
 
   test('the parts of a sender that has fallen silent are freed', () => {
@@ -118,6 +118,42 @@ describe('the servers that must answer', () => {
     await db.deleteMany(await keysOf(db, 'socket.io/servers/'))
     await assert.rejects(a.io.timeout(100).fetchSockets(), /timeout reached/)
     slow.release()
+  })
+
+  test('a server that starts after an outage waits for those whose keys have expired', async (t) => {
+    const db = await store(t)
+    const slow = delayable(db)
+    const put: Store['put'] = (key, ...rest) => db.put(key.includes('/servers/') ? 'expired' : key, ...rest)
+    const a = await server(t, withMethods(slow.db, { put }))
+    await client(t, a.port)
+    await a.io.fetchSockets()
+    slow.hold()
+    const b = await server(t, db)
+    await assert.rejects(b.io.timeout(200).fetchSockets(), /timeout reached/)
+    slow.release()
+    assert.equal((await b.io.fetchSockets()).length, 1)
+  })
+
+  test('a request that cannot be sent fails, and a local one needs no store', async (t) => {
+    const db = await store(t)
+    const [a] = await pair(t, db)
+    await assert.rejects(a.io.serverSideEmitWithAck('ask', 1n), /BigInt/)
+    ;(await client(t, a.port)).socket.on('ask', (answer) => answer('yes'))
+    await db.close()
+    assert.deepEqual(await a.io.local.timeout(5000).emitWithAck('ask'), ['yes'])
+  })
+
+  test('a server that subscribes after a request is not awaited', async (t) => {
+    const db = await store(t)
+    // This makes the first server keep its requests open for a roll call.
+    await db.put('socket.io/started/killed', true)
+    const a = await server(t, db)
+    const asked = a.io.fetchSockets()
+    await a.io.sockets.adapter.serverCount()
+    await db.publish('barrier', 1)
+    await server(t, db)
+    assert.deepEqual(await asked, [])
+    await until('the key is deleted', async () => !(await db.get('socket.io/started/killed')))
   })
 
   test('a server that has closed its store has sent its events, and is not awaited', async (t) => {
@@ -187,6 +223,8 @@ describe('recovery on another server', () => {
     await user.upTo('moved')
     slow.release()
     await a.io.fetchSockets()
+    user.socket.once('ping', (answer) => answer())
+    await b.io.timeout(5000).emitWithAck('ping')
     // The server sends this to the lost connection, so the next recovery starts at the client's offset.
     const dropped = user.drop()
     b.io.emit('missed')
@@ -195,7 +233,7 @@ describe('recovery on another server', () => {
     a.io.emit('end')
     assert.deepEqual(
       [names(await user.upTo('end')), user.socket.recovered],
-      [['early', 'moved', 'missed', 'end'], true],
+      [['early', 'moved', 'ping', 'missed', 'end'], true],
     )
   })
 
@@ -224,6 +262,70 @@ describe('recovery on another server', () => {
     await user.drop()
     await user.moveTo(port)
     assert.equal(user.socket.recovered, true)
+  })
+
+  test('a client that reaches a closing server keeps its session, and misses nothing', async (t) => {
+    const db = await store(t)
+    const slow = delayable(db)
+    const a = await server(t, slow.db, { connectionStateRecovery: { skipMiddlewares: false } })
+    const b = await server(t, db, RECOVERY)
+    const user = await client(t, a.port)
+    a.io.emit('seen')
+    await user.upTo('seen')
+    await user.drop()
+    a.io.emit('before')
+    const arrived = new Promise<() => void>((resolve) => a.io.use((_, next) => resolve(next)))
+    user.socket.connect()
+    const pass = await arrived
+    slow.hold()
+    a.io.serverSideEmit('delays the close')
+    const closed = Promise.all([
+      a.io.close(),
+      new Promise((resolve) => user.socket.io.once('close', resolve)),
+    ])
+    pass()
+    await new Promise(setImmediate)
+    b.io.emit('during')
+    await db.publish('barrier', 1)
+    slow.release()
+    await closed
+    await user.moveTo(b.port)
+    assert.deepEqual([user.socket.recovered, names(user.events)], [true, ['seen', 'before', 'during']])
+  })
+
+  test('an abandoned attempt to recover leaves no client connected without a socket', async (t) => {
+    const { io, port } = await server(t, await store(t), {
+      connectionStateRecovery: { skipMiddlewares: false },
+    })
+    const user = await client(t, port)
+    io.emit('seen')
+    await user.upTo('seen')
+    await user.drop()
+    const attempts: (() => void)[] = []
+    io.use((_, next) => attempts.push(next) > 1 && next())
+    user.socket.connect()
+    await until('the first attempt waits', () => attempts.length === 1)
+    await user.drop()
+    await until('its connection is closed', () => io.engine.clientsCount === 0)
+    await user.moveTo(port)
+    attempts[0]!()
+    await until('the client is disconnected', () => user.socket.disconnected)
+    assert.equal(io.sockets.sockets.size, 0)
+  })
+
+  test('a client whose events were displaced by those of others is not recovered', async (t) => {
+    const { io, port } = await server(t, await store(t), RECOVERY)
+    const user = await client(t, port)
+    io.emit('seen')
+    await user.upTo('seen')
+    await user.drop()
+    io.emit('displaced')
+    for (let n = 0; n < 9; n++) {
+      io.to('others').emit('bulk', Buffer.alloc(2 ** 23))
+      await io.fetchSockets()
+    }
+    await user.moveTo(port)
+    assert.equal(user.socket.recovered, false)
   })
 
   test('io.close() sends the events that are queued for a client', async (t) => {

@@ -70,8 +70,8 @@ test('no client misses an event when a server that also owns the store is killed
       (await each.upTo('text 199')).map(([name]) => name),
       texts,
     )
-  await until('the killed server is forgotten', async () => (await ask('servers')) === 2)
   assert.deepEqual(new Set((await ask('sockets')) as string[]), ids)
+  assert.equal(await ask('servers'), 2)
 })
 
 test('without its optional package, the entry loads, and createAdapter says what to install', () => {
