@@ -28,7 +28,7 @@ jobs:
       fail-fast: false
       matrix:
         # The stages of .ci/run; a test compares the two lists.
-        stage: [tests, static, slow, tools, package, windows, simulators, faults]
+        stage: [tests, static, slow, tools, package, windows, simulators, faults, upgrade]
     runs-on: ubuntu-latest
     timeout-minutes: 120
     env:
@@ -45,6 +45,8 @@ jobs:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
+          # The stage `upgrade` builds an earlier commit.
+          fetch-depth: 0
       # The runner's user owns the checkout, and git refuses the repository of another user.
       - run: chown -R "$(id -u):$(id -g)" .
       # For SeaweedFS, and with --release for other versions of PostgreSQL.

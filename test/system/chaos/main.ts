@@ -1,6 +1,7 @@
 /** `npm run chaos`: real processes under faults, with their clients' histories checked. `USAGE` describes the options. */
 import { rmSync } from 'node:fs'
 import { parseArgs } from 'node:util'
+import { MissingHistory, PREVIOUS_BUILD, buildOf } from '../../../scripts/previous-build.ts'
 import { runAging } from './aging/run.ts'
 import { runCombined } from './combined/run.ts'
 import { runDeploys } from './deploys/namespaces.ts'
@@ -21,6 +22,7 @@ npm run chaos -- aging          a million calls on shared, a cluster and Postgre
 npm run chaos -- combined       all plugins at once
 npm run chaos -- deploys        an Express application with autopilot is deployed, scaled and killed, on dist/
 npm run chaos -- postgres       the log in PostgreSQL; each episode has every fault once
+npm run chaos -- upgrade        combined with --from the previous build, ${PREVIOUS_BUILD}; and Socket.IO servers of both builds
 npm run chaos -- MEASUREMENT    prints one line of JSON: ${Object.keys(MEASUREMENTS).join(', ')}
 
 --minutes N     default 1
@@ -81,7 +83,8 @@ const [what] = positionals
 if (values.help) console.log(USAGE)
 else if (what === undefined) process.exitCode = await chaos()
 else if (what === 'aging') process.exitCode = await aging()
-else if (what === 'combined') process.exitCode = await combined()
+else if (what === 'combined') process.exitCode = await combined(values.from)
+else if (what === 'upgrade') process.exitCode = await upgrade()
 else if (what === 'deploys') process.exitCode = await deploys()
 else if (what === 'postgres') process.exitCode = await postgres()
 else process.exitCode = await measure(what)
@@ -99,13 +102,27 @@ function aging(): Promise<number> {
   return runAging({ isShort: short, stores: store, from, hasHeapSnapshots: heap, tell: teller() })
 }
 
-async function combined(): Promise<number> {
+async function upgrade(): Promise<number> {
+  let from: string
+  try {
+    from = values.from ?? buildOf()
+  } catch (error) {
+    if (!(error instanceof MissingHistory)) throw error
+    console.log(`the rolling upgrade cannot run: ${error.message}`)
+    return 0
+  }
+  await (await import('./mixed-socket-io.ts')).checkSocketIo(from)
+  console.log(`ok: Socket.IO servers of ${values.from ?? PREVIOUS_BUILD} and of this build work together`)
+  return combined(from)
+}
+
+async function combined(from: string | undefined): Promise<number> {
   console.log(`combined workload: ${values.minutes} minutes, seed ${values.seed}`)
   const plan = {
     seed: number('seed'),
     seconds: number('minutes') * 60,
     burstKeys: number('burst'),
-    from: values.from,
+    from,
     isOnPostgres: values.postgres,
     tell: teller(),
   }

@@ -5,6 +5,7 @@
  * On PostgreSQL, two of the three members reach the server through PgBouncer, and there is no client by socket.
  */
 import { once } from 'node:events'
+import { existsSync } from 'node:fs'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
@@ -117,6 +118,7 @@ async function play(fleet: Fleet, { seed, seconds, from, isOnPostgres, tell }: C
   await Promise.all([
     isOnPostgres === true ? undefined : fleet.startClient('socket', THIS_VERSION),
     fleet.startClient('http', first),
+    isOnPostgres === true || from === undefined ? undefined : fleet.startClient('earlier-socket', first),
   ])
   const faults = from === undefined ? randomFaults(fleet, new Stream(seed, 'faults')) : upgrade(fleet, first)
   const hasEnoughFaults = (): boolean =>
@@ -176,9 +178,10 @@ class Fleet {
   readonly violations: string[] = []
   /** What this process has done or received. */
   readonly own = { scrapes: 0, exports: 0, faults: 0, runnersKilled: 0, restoresUnderFault: 0 }
-  /** Undefined during an upgrade: the earlier version lacks the plugin. */
+  /** Undefined during an upgrade from a version without schedules. */
   readonly coordination: CoordinationChecker | undefined
   readonly schedule = new ScheduleChecker()
+  readonly #required: readonly string[]
   readonly #dir: string
   readonly #where: Addresses
   readonly #collectorUrl: string
@@ -192,7 +195,12 @@ class Fleet {
 
   constructor(dir: string, where: Addresses, collectorUrl: string, { seed, burstKeys, from }: CombinedPlan) {
     this.#clocks = new Stream(seed, 'clocks')
-    this.coordination = from === undefined ? new CoordinationChecker() : undefined
+    const hasSchedules = from === undefined || existsSync(join(from, 'plugins/coordination/schedules'))
+    this.coordination = hasSchedules ? new CoordinationChecker() : undefined
+    this.#required = REQUIRED.concat(
+      hasSchedules ? REQUIRED_OF_COORDINATION : [],
+      from === undefined ? REQUIRED_OF_FAULTS : [],
+    )
     this.#burstKeys = burstKeys
     this.#dir = dir
     this.#where = where
@@ -210,10 +218,6 @@ class Fleet {
   get missing(): string[] {
     const { counts } = this
     return this.#required.filter((what) => !counts[what])
-  }
-
-  get #required(): string[] {
-    return this.coordination ? [...REQUIRED, ...REQUIRED_OF_COORDINATION, ...REQUIRED_OF_FAULTS] : REQUIRED
   }
 
   /** Also ends at a violation, and after `limitMs`. */
@@ -239,7 +243,7 @@ class Fleet {
     return this.#start(name, entry, { config: this.#configOf(name) })
   }
 
-  startClient(name: 'socket' | 'http', entry: string): Promise<void> {
+  startClient(name: 'socket' | 'earlier-socket' | 'http', entry: string): Promise<void> {
     const urls = Object.values(this.#where.http).map((address) => `http://${address}`)
     return this.#start(name, entry, { connectTo: name === 'http' ? urls : join(this.#dir, 'n1') })
   }

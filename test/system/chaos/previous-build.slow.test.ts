@@ -1,0 +1,33 @@
+/** What the checks against the previous build say in a copy of the source that lacks it. */
+import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
+import { cpSync } from 'node:fs'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { pathToFileURL } from 'node:url'
+import { temporary } from '../../support/node.ts'
+
+test('an archive and a shallow clone name their reason, and a whole history without the build is an error', async (t) => {
+  const dir = await temporary(t)
+  const script = 'scripts/previous-build.mts'
+  cpSync(new URL('../../../scripts/previous-build.ts', import.meta.url), join(dir, script))
+  const git = (...words: string[]) =>
+    execFileSync('git', ['-c', 'user.name=test', '-c', 'user.email=test@example.com', ...words], {
+      cwd: dir,
+      stdio: 'pipe',
+    })
+  const refuses = async (root: string, message: RegExp, isMissingHistory: boolean) => {
+    const { buildOf, MissingHistory } = await import(pathToFileURL(join(root, script)).href)
+    assert.throws(
+      buildOf,
+      (error: Error) => message.test(error.message) && error instanceof MissingHistory === isMissingHistory,
+    )
+  }
+  await refuses(dir, /this copy of the source has none/, true)
+  git('init')
+  git('add', '.')
+  git('commit', '--no-gpg-sign', '-m', 'first')
+  await refuses(dir, /which lacks it/, false)
+  git('clone', '--depth=1', pathToFileURL(dir).href, 'shallow')
+  await refuses(join(dir, 'shallow'), /git fetch --unshallow/, true)
+})
