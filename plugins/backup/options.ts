@@ -44,7 +44,7 @@ export interface BackupOptions {
   /** Also makes a backup after each change, at most once in this many ms, and less often for a large store; three of them are kept. 100 to 300,000. Default: off. */
   readonly afterChangeMs?: number | undefined
   /**
-   * What a new cluster with `autopilot` begins with: the newest backup, for which it waits, or nothing. `drill` restores it too, and never changes the place. Default `restore`.
+   * What a new cluster with `autopilot` begins with: the newest backup, for which it waits, or nothing. `drill` restores it too, and never changes the backup destination. Default `restore`.
    */
   readonly atFounding?: 'restore' | 'empty' | 'drill' | undefined
   /** Number of newest backups to keep. Default 10. */
@@ -168,7 +168,7 @@ export const options = optionsSchema<BackupOptions, BackupConfig>({
       type: 'string',
       enum: ['restore', 'empty', 'drill'],
       description:
-        'What a new cluster with `autopilot` begins with: the newest backup, for which it waits, or nothing. `drill` restores it too, and never changes the place. Default `restore`.',
+        'What a new cluster with `autopilot` begins with: the newest backup, for which it waits, or nothing. `drill` restores it too, and never changes the backup destination. Default `restore`.',
       'x-env': 'CONCORD_BACKUP_AT_FOUNDING',
     },
     keepCount: {

@@ -54,7 +54,7 @@ export async function placeOf(ctx: PlaceContext, config: BackupConfig): Promise<
     Promise.reject(
       new ConcordError(
         'UNSUPPORTED',
-        `${place.name}: a drill changes nothing there (plugins.backup.atFounding)`,
+        `${place.name}: the backup destination is read-only during a restore drill (plugins.backup.atFounding)`,
       ),
     )
   const { name } = place

@@ -106,7 +106,7 @@ export async function runAndWait(
   }
 }
 
-/** The request has been made, so a caller that repeated the call would run the job twice. */
+/** Makes the error non-retryable: a retry would run the job twice. */
 function afterRequest(error: unknown, signal: AbortSignal | undefined): unknown {
   if (signal?.aborted === true) return new AbortError(signal.reason, 'unknown')
   if (error instanceof AbortError) return new AbortError(error.cause, 'unknown')

@@ -248,7 +248,7 @@ test('a drill restores the newest backup, and changes nothing in the place', asy
   ])
   await drill.put('order', 'tried')
   await cluster.advance(3000)
-  await assert.rejects(drill.backup.create(LONG), { message: /a drill changes nothing/ })
+  await assert.rejects(drill.backup.create(LONG), { message: /read-only during a restore drill/ })
   await retire('drill')
   assert.deepEqual([...place.files.keys()], before)
   assert.equal(await (await start('a')).get('order', LONG), 'open')

@@ -70,7 +70,7 @@ test('a write that the plugin would change is refused while a silent member may 
   assert.equal(await wraps(db), true)
 })
 
-test('a restarted member changes its first write, also while another member is down', async (t) => {
+test('a restarted member runs write taps from its first write, also while another member is down', async (t) => {
   const cluster = await testCluster({ config: withWrapping })
   t.after(() => cluster.close())
   await cluster.stop('n3')
