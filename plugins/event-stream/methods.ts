@@ -230,6 +230,7 @@ export interface PublishMethod {
    * Sends a message to the subscribers of a channel, in every process. Resolves when it is committed. After a lost connection or
    * leader it retries by itself, until its deadline and for at most 5 minutes; the message is still committed only once. The messages of
    * a store keep the order of their calls. Needs the permission `write` on the channel's name.
+   * It does not reach watches, or the subscribers of `db.plugin('event-stream')`, which has its own `publish`.
    *
    * @param channel 1 to 900 bytes of UTF-8.
    * @param message any value that the store can hold, of less than `limits.valueBytes`.

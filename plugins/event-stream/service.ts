@@ -31,6 +31,7 @@ export interface EventStream {
   /**
    * Sends a value to all watchers of this key, on every node, without storing it: a `put` and a `delete` in one
    * change. Resolves when it is committed. Requires the permissions `read`, `write` and `delete` on the key.
+   * It does not reach the subscribers of `db.subscribe`: use `db.publish` for those.
    *
    * @throws `CONFLICT` - the key exists. Otherwise like `db.put`.
    */

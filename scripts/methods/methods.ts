@@ -64,7 +64,7 @@ function methodsAt(receiver: string, { name, source, nodes }: Member, operations
 }
 
 /** A method whose input is declared as data. */
-export function operationOf(
+function operationOf(
   path: string,
   source: Source,
   docstring: string,

@@ -3,7 +3,7 @@
 import type { AnyDefinition } from '../../core/host/definition.ts'
 import { builtins } from '../../plugins/index.ts'
 import { type Declaration, type Source, type Sources, ownMembers } from './declarations.ts'
-import { type Method, addedMethods, functionOf, isMethod, methodOf, operationOf } from './methods.ts'
+import { type Method, addedMethods, functionOf, isMethod, methodOf } from './methods.ts'
 import type { Operations } from './operations.ts'
 
 export interface Section {
@@ -79,6 +79,19 @@ const PLUGINS: readonly { name: string; pages: string; service?: string }[] = [
   { name: 'otel', pages: '[tracing](tracing.md)', service: 'OtelService' },
 ]
 
+/**
+ * Calls that serve a plugin's own methods, routes or pages. The reference leaves them out.
+ * A test requires every other call to have a section.
+ */
+export const INTERNAL_CALLS: readonly string[] = [
+  ...['publish', 'subscribe', 'send', 'position', 'receive'].map((name) => `db.pubsub.${name}`),
+  ...['get', 'keys', 'begin', 'set', 'delete', 'deleteMany', 'invalidate', 'clear'].map(
+    (name) => `db.caches.${name}`,
+  ),
+  'db.schedules.runAndWait',
+  'db.console.keys',
+]
+
 /** The files in which plugins add to the interfaces of the core. */
 export const pluginEntries = (sources: Sources): Source[] =>
   PLUGINS.map(({ name }) => sources(`plugins/${name}/index.ts`))
@@ -133,12 +146,8 @@ function storeMethods(source: Source, operations: Operations): Method[] {
   const typed = ['StoreOperations', 'FallbackMethods']
     .flatMap((name) => source.additionsTo(name))
     .flatMap((one) => addedMethods('db', one, operations))
-  const untyped = Object.entries(operations)
-    .filter(([name]) => !typed.some(({ path }) => path === `db.${name}`))
-    .map(([name, { summary }]) => {
-      const text = `The plugin calls this itself, to ${summary}. It is not part of the types.`
-      return operationOf(`db.${name}`, source, text, 'Promise<unknown>', operations)
-    })
   // `db.lock` comes before the group `db.locks`.
-  return [...typed, ...untyped].toSorted((a, b) => a.path.split('.').length - b.path.split('.').length)
+  return typed
+    .filter(({ path }) => !INTERNAL_CALLS.includes(path))
+    .toSorted((a, b) => a.path.split('.').length - b.path.split('.').length)
 }

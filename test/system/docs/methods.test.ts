@@ -6,6 +6,7 @@ import { fileURLToPath } from 'node:url'
 import { builtins } from '../../../plugins/index.ts'
 import { open } from '../../../runtime/index.ts'
 import { methodsPage } from '../../../scripts/methods/page.ts'
+import { INTERNAL_CALLS } from '../../../scripts/methods/sections.ts'
 
 const root = fileURLToPath(new URL('../../../', import.meta.url))
 const read = (file: string) => readFileSync(root + file, 'utf8')
@@ -33,7 +34,7 @@ function methodsOf(path: string, object: object): string[] {
   })
 }
 
-test('every method of a store with the built-in plugins, and of its handles, has a section', async (t) => {
+test('every method of a store with the built-in plugins, and of its handles, has a section or is internal', async (t) => {
   // A store also has the methods of the built-in plugins that are off: they reject with the name of their plugin.
   const db = await open({ storage: 'memory', log: { level: 'silent' }, plugins: { coordination: true } })
   t.after(() => db.close())
@@ -50,7 +51,8 @@ test('every method of a store with the built-in plugins, and of its handles, has
   for (const name of ['lock', 'mirror', 'cluster.members', ...declared])
     assert.ok(methods.includes(`db.${name}`), name)
   // A mirror inherits the reads of a Map. Only `db.register` calls `start`, which the type of a registration lacks.
-  const unlisted = [...methodsOf('mirror', new Map()), 'registration.start']
+  const unlisted = [...methodsOf('mirror', new Map()), 'registration.start', ...INTERNAL_CALLS]
+  for (const call of INTERNAL_CALLS) assert.ok(methods.includes(call) && !headings.includes(call), call)
   assert.deepEqual(
     methods.filter((method) => !headings.includes(method) && !unlisted.includes(method)),
     [],
@@ -60,7 +62,8 @@ test('every method of a store with the built-in plugins, and of its handles, has
 test('the method of a plugin names that plugin', () => {
   for (const [plugin, { operations = {}, methods }] of Object.entries(builtins)) {
     for (const name of [...Object.keys(operations), ...(methods?.names ?? [])])
-      assert.ok(sectionOf(`db.${name}`).includes(`Needs the plugin \`${plugin}\`.`), name)
+      if (!INTERNAL_CALLS.includes(`db.${name}`))
+        assert.ok(sectionOf(`db.${name}`).includes(`Needs the plugin \`${plugin}\`.`), name)
   }
 })
 
