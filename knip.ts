@@ -1,9 +1,9 @@
 import { globSync, readFileSync } from 'node:fs'
 import type { KnipConfig } from 'knip'
 
-/** Commands, types, peers of NestJS, and packages that are loaded by a computed name. */
+/** Commands, types, peers of NestJS, and packages that only the manual imports or that are loaded by a computed name. */
 const NEVER_IMPORTED =
-  /^(?:@arethetypeswrong\/cli|publint|knip|oxlint.*|@types\/.*|@opentelemetry\/exporter-.*|@nestjs\/platform-express|cache-manager|reflect-metadata|rxjs)$/
+  /^(?:@arethetypeswrong\/cli|publint|knip|oxlint.*|@types\/.*|@opentelemetry\/exporter-.*|@nestjs\/platform-express|bullmq|cache-manager|reflect-metadata|rxjs)$/
 
 /**
  * Knip reads only the repository's manifest, so it is told to ignore the packages of the other ones. If it then asks to

@@ -53,6 +53,7 @@ export const TESTED_SLOWLY: Readonly<Record<string, readonly string[]>> = {
   'docs/examples/autopilot/': tools('network'),
   'docs/examples/nestjs/': tools('nestjs'),
   'docs/examples/pm2/': tools('pm2'),
+  'docs/guides/from-redis.md': tools('postgres/bullmq'),
 }
 
 const RELATIVE_PATH = /['"](\.{1,2}\/[^'"\n]*\.[cm]?[jt]s)['"]/g
