@@ -207,7 +207,9 @@ export class FileClaim {
       await nodeDisk.rename(this.#challengePath, this.#holderPath)
     } catch (error) {
       unlessMissing(error)
-      return false
+      // Another contender may have renamed this challenge in place of its own. It gives up if it then reads this name, but
+      // not if the file was still empty. A second challenge outlasts its lease.
+      return isSame(await readUncached(this.#holderPath), this.#own) && this.#challenge(this.#own)
     }
     const holder = await readUncached(this.#holderPath)
     if (holder != null && !this.isOwn(holder)) return false
@@ -247,7 +249,7 @@ export class FileClaim {
   }
 
   #isGone(holder: Holder | null): boolean {
-    return judgeHolder(holder, this.#own) === 'gone'
+    return !isSame(holder, this.#own) && judgeHolder(holder, this.#own) === 'gone'
   }
 }
 
