@@ -239,7 +239,9 @@ test('reconnect repeats admission without interrupting calls', async (t) => {
   await until('the idle ones have met anew', () => a.handshakes.length > before)
   finish()
   await call
-  await until('a knows of the cluster, on every connection', () => a.handshakes.length >= before + 4)
+  // Counts dialled connections only, because a node admits an accepted one twice.
+  const dials = (node: TestNode) => node.handshakes.filter(({ dialled }) => dialled).length
+  await until('each node has dialled both of its connections again', () => dials(a) >= 4 && dials(b) >= 4)
   await Promise.all([connected(a, b), connected(b, a)])
   assert.ok(a.handshakes.slice(before).every(({ hello }) => hello.clusterId === 'founded'))
   a.transport.send(b.id, heartbeat(1))
