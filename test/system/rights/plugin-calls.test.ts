@@ -111,7 +111,10 @@ describe('an operation of a plugin', () => {
   })
 
   test('gives its commands to pluginConformance', async () => {
-    await pluginConformance(tally, { exercise: async (_, db) => void (await run(db, 'tallyCount')) })
+    const findings = await pluginConformance(tally, {
+      exercise: async (_, db) => void (await run(db, 'tallyCount')),
+    })
+    assert.deepEqual(findings, [])
   })
 
   for (const loss of LOSSES) {
