@@ -49,6 +49,28 @@ test('a wait outlasts the default deadline, and the leader', async (t) => {
   assert.equal((await cluster.settle(waiting)).run?.outcome, 'ok')
 })
 
+test('a wait outlasts outages of less than a minute each, and ends in a longer one', async (t) => {
+  const { cluster, leader, a } = await fleet(t, 3)
+  await (await leader.db.schedule(name, NIGHTLY, () => {})).close()
+  let hasEnded = false
+  const waiting = a.db.schedules.run({ name, wait: true, timeoutMs: 300_000 })
+  void Promise.allSettled([waiting]).then(() => (hasEnded = true))
+  for (const outage of ['first', 'second']) {
+    cluster.heal()
+    await cluster.advance(5000)
+    cluster.partition([a.name])
+    await cluster.advance(55_000)
+    assert.equal(hasEnded, false, `the wait has ended in the ${outage} outage`)
+  }
+  await cluster.advance(30_000)
+  assert.equal(hasEnded, true)
+  await assert.rejects(waiting, {
+    outcome: 'unknown',
+    retryable: false,
+    message: /the run has been requested/,
+  })
+})
+
 test('a wait ends with a lost run, also if no process is left to record that', async (t) => {
   const { cluster, a, b } = await fleet(t, 3)
   const started = Promise.withResolvers<void>()

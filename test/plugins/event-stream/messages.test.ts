@@ -261,3 +261,15 @@ test('publish is refused with the reason while a member cannot hide messages', a
   await cluster.leader()
   await assert.rejects(cluster.node('n1').db.publish('a', 2), { code: 'NOT_READY', message: /n3/ })
 })
+
+test('publish is refused while 64 MiB of messages wait, and accepted again once they have ended', async (t) => {
+  const db = await memoryNode(t, { plugins: ON })
+  const message = 'x'.repeat(512 * 1024)
+  const aborting = new AbortController()
+  const waiting = count(128).map(() => codeOf(db.publish('a', message, { signal: aborting.signal })))
+  const refused = db.publish('a', 1)
+  aborting.abort()
+  await assert.rejects(refused, { code: 'OVERLOADED', outcome: 'not-applied', message: /too many messages/ })
+  assert.equal((await Promise.all(waiting)).at(-1), 'ABORT_ERR')
+  assert.equal(await codeOf(db.publish('a', message)), 'ok')
+})
