@@ -8,6 +8,7 @@
  * at most against the other: the reader of a stream often needs an answer before it reads on. If holders wait for more room,
  * the largest continues alone. Holders whose readers do not read are evicted.
  */
+import { assert } from '../base/assert.ts'
 import type { Clock, Deadline, Timer } from '../base/time.ts'
 import { AbortError, ConcordError } from '../errors.ts'
 import { addAbortListener, removeAbortListener } from '../base/abort-listeners.ts'
@@ -137,6 +138,7 @@ export class ReadBudget {
     const abort = (): void => end(new AbortError(signal?.reason, 'not-applied'))
     const end = (error?: Error): void => {
       if (!queue.delete(waiter)) return
+      assert(queues.get(client) === queue, 'the waiting reads of a client share one queue')
       if (queue.size === 0) queues.delete(client)
       this.#clock.cancel(timer)
       removeAbortListener(signal, abort)

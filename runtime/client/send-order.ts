@@ -3,6 +3,7 @@
  * they are held back only around a failure: behind an earlier write that is to be repeated, and while writes are in flight on
  * another connection. No sockets here.
  */
+import { assert } from '../../core/base/assert.ts'
 import { within } from '../../core/base/deadline.ts'
 import { ConcordError } from '../../core/errors.ts'
 import type { Clock, Timer } from '../../core/ports.ts'
@@ -98,6 +99,7 @@ export class SendOrder {
 
   /** The write is due, and is sent now. `answered` must follow. */
   sent(turn: Turn, link: Link): void {
+    assert(!turn.isInFlight, 'a write has one attempt in flight at a time')
     turn.isInFlight = true
     this.#inFlight++
     this.#link = link
@@ -106,6 +108,7 @@ export class SendOrder {
   }
 
   answered(turn: Turn, outcome: 'applied' | 'not-applied' | 'unknown'): void {
+    assert(turn.isInFlight, 'only a write in flight is answered')
     const { number } = turn
     turn.isInFlight = false
     if (outcome === 'applied' && number > this.#applied) this.#applied = number
@@ -122,6 +125,7 @@ export class SendOrder {
 
   end(turn: Turn): void {
     const { earlier, later } = turn
+    assert(later !== undefined || turn === this.#last, 'a write leaves the list once')
     if (turn === this.#next) this.#advance(turn)
     if (earlier !== undefined) earlier.later = later
     if (later === undefined) this.#last = earlier

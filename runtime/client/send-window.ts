@@ -4,6 +4,7 @@
  * effect. So a request is sent only while it has time for its answer, and is refused otherwise: as soon as
  * the rate of the answers shows that its turn will come too late.
  */
+import { assert } from '../../core/base/assert.ts'
 import { decodedBytes } from '../../core/base/to-array.ts'
 import { AbortError, ConcordError } from '../../core/errors.ts'
 import type { Clock } from '../../core/ports.ts'
@@ -71,6 +72,7 @@ export class SendWindow {
 
   settled(frameBytes: number): void {
     this.#sentBytes -= frameBytes + REQUEST_BYTES
+    assert(this.#sentBytes >= this.#abandonedBytes, 'no more bytes are settled than were sent')
   }
 
   /**

@@ -2,6 +2,7 @@
  * Ends the calls of operations that return one result: at their deadline, by the signal of their caller, and when the node
  * closes. Most calls end by themselves within milliseconds, so they get neither an `AbortSignal` nor a timer of their own.
  */
+import { assert } from '../../base/assert.ts'
 import { isThenable } from '../../base/guards.ts'
 import { addAbortListener, removeAbortListener } from '../../base/abort-listeners.ts'
 import type { Timer } from '../../base/time.ts'
@@ -173,12 +174,14 @@ export class RunningCalls {
   }
 
   #addRecent(running: RunningCall): void {
+    assert(running.recentAt === -1, 'a call joins the shared timer once')
     running.recentAt = this.#recent.length
     this.#recent.push(running)
     this.#sharedTimer ??= this.#clock.after(SHARED_TIMER_MS, this.#timeRecent, KEEP_ALIVE)
   }
 
   #removeRecent(running: RunningCall): void {
+    assert(this.#recent[running.recentAt] === running, 'a recent call is at its recorded position')
     const last = this.#recent.pop()!
     if (last !== running) {
       last.recentAt = running.recentAt

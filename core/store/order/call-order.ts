@@ -268,6 +268,8 @@ export class CallOrder {
     } else if (turn.isNearFront) this.#nearFront--
     else if (turn === this.#firstBehind) this.#firstBehind = later
     this.#queue.remove(turn)
+    assert(this.#queue.first !== undefined || this.#nearFront === 0, 'an empty queue counts no call')
+    assert(this.#queue.first?.isNearFront !== false, 'the first call of the queue is near its front')
     this.#advance(later)
     this.#advance(movesUp)
   }

@@ -10,6 +10,7 @@
  * in the queue would always commit before them. So after one from another node has failed on the key, the lock is granted
  * again only after the time that this one needs to run again.
  */
+import { assert } from '../../base/assert.ts'
 import { ConcordError } from '../../errors.ts'
 import type { Clock, Timer } from '../../ports.ts'
 import type { Key, Transaction } from '../../api/types.ts'
@@ -119,6 +120,7 @@ export class KeyLocks {
     const { waitsIn } = owner
     if (waitsIn !== undefined) {
       const at = waitsIn.waiting.findIndex((waiting) => waiting.owner === owner)
+      assert(at !== -1, 'a waiting transaction is in the queue of its key')
       const [waiting] = waitsIn.waiting.splice(at, 1)
       this.#waiting--
       owner.waitsIn = undefined
@@ -150,6 +152,7 @@ export class KeyLocks {
       this.#queues.delete(queue.key)
       return
     }
+    assert(next.owner.waitsIn === queue, 'a lock goes to a transaction that waits for it')
     this.#waiting--
     next.owner.granted(queue.key)
     this.#grant(queue, next.owner)
