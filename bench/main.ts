@@ -1,15 +1,22 @@
 /**
  * `npm run bench`: runs suites, prints the results and the targets, and saves the run as a file under bench/results/.
- * Exits with 1 when a call failed or returned a wrong result, or when a ratio is worse than that of the baseline.
+ * Exits with 1 when a call failed or returned a wrong result, or when `compare` finds a regression.
  */
 import { loadavg } from 'node:os'
 import { parseArgs } from 'node:util'
-import { compareWithBaseline, readRun, storeBaseline } from './baseline.ts'
 import { reportOf } from './child.ts'
 import { combine } from './combine.ts'
 import { environment } from './environment.ts'
-import { publish, quote } from './publish/publish.ts'
-import { describeEnvironment, describeSuite, describeTargets, type Run, save, table } from './report.ts'
+import { publish, PUBLISHED, quote } from './publish/publish.ts'
+import {
+  describeEnvironment,
+  describeSuite,
+  describeTargets,
+  readRun,
+  type Run,
+  save,
+  table,
+} from './report.ts'
 import type { Settings, SuiteResult } from './suite.ts'
 import { SUITES, withImplied } from './suites/index.ts'
 
@@ -19,17 +26,18 @@ const QUICK = { rounds: 2, roundMs: 40 }
 
 const USAGE = `npm run bench                      all suites
 npm run bench -- SUITE ...         only these
-npm run bench -- compare [FILE]    compares the newest run, or the one in a file, with bench/baseline.json
-npm run bench -- baseline [FILE]   stores the ratios of a run in the baseline
+npm run bench -- published         only those that performance.md shows
+npm run bench -- compare [OTHER]   takes turns with the previous build, or with a commit or a built checkout
 npm run bench -- publish [FILE]    writes a run into docs/internals/performance.md, its chart,
                                    bench/README.md, and the pages that repeat their figures
 npm run bench -- quote             only copies the figures of performance.md to the pages that repeat them
 
 --quick          only checks that the suites work: the figures are meaningless
 --full           ops: every operation at 1, 16, 256 and 2048 callers, with 100 B, 1 KiB and 10 KiB
---only SUITE     publish: replaces only the section of this suite
+--only SUITE     publish: replaces only the section of this suite; compare: measures only this group
 --rounds N       default ${ROUNDS}
 --processes N    runs each suite in N processes, one after another, and prints the medians; http has at least ${SUITES['http']!.leastProcesses}
+                 compare: measures each case in at least N pairs of processes
 
 TMPDIR chooses the disk that is measured.`
 
@@ -47,8 +55,8 @@ const { values, positionals } = parseArgs({
 const [verb, file] = positionals
 
 if (values.help) console.log(help())
-else if (verb === 'compare') await compare(file)
-else if (verb === 'baseline') console.log(`baseline: ${await storeBaseline(await readRun(file))}`)
+else if (verb === 'compare') await compareWith(file)
+else if (verb === 'published') await run(PUBLISHED)
 else if (verb === 'publish') console.log((await publish(await readRun(file), values.only)).join('\n'))
 else if (verb === 'quote') console.log((await quote()).join('\n'))
 else await run(positionals.length === 0 ? Object.keys(SUITES) : withImplied(positionals))
@@ -62,7 +70,7 @@ async function run(names: readonly string[]): Promise<void> {
   const unknown = names.find((name) => !(name in SUITES))
   if (unknown !== undefined) {
     throw new Error(
-      `unknown suite ${unknown}: expected ${Object.keys(SUITES).join(', ')}, compare, baseline, publish or quote`,
+      `unknown suite ${unknown}: expected ${Object.keys(SUITES).join(', ')}, published, compare, publish or quote`,
     )
   }
   const { quick, full } = values
@@ -102,10 +110,8 @@ function inProcess(name: string, settings: Settings): Promise<SuiteResult> {
   return reportOf(entry, [name, JSON.stringify(settings)], [])
 }
 
-async function compare(path: string | undefined): Promise<void> {
-  const moved = await compareWithBaseline(await readRun(path))
-  for (const { id, before, now, verdict } of moved) {
-    console.log(`${verdict.padEnd(6)}  ${before.toPrecision(3)} -> ${now.toPrecision(3)}  ${id}`)
-  }
-  if (moved.some(({ verdict }) => verdict === 'worse')) process.exitCode = 1
+async function compareWith(reference: string | undefined): Promise<void> {
+  const { compare } = await import('./compare/compare.ts')
+  if (!(await compare({ reference, only: values.only, processes: countOf('processes') })))
+    process.exitCode = 1
 }

@@ -15,7 +15,7 @@ export interface Ratio {
   readonly high: number
   /** True when a smaller ratio is better: times and bytes. */
   readonly lowerIsBetter?: boolean | undefined
-  /** True for a figure with a unit, which `id` names. It has a target, but depends on the machine: not in the baseline. */
+  /** True for a figure with a unit, which `id` names. It depends on the machine. */
   readonly absolute?: boolean | undefined
 }
 

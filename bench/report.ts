@@ -1,5 +1,5 @@
 /** Formats a run for people, and saves it to a file. */
-import { mkdir, writeFile } from 'node:fs/promises'
+import { mkdir, readdir, readFile, writeFile } from 'node:fs/promises'
 import { fileURLToPath } from 'node:url'
 import type { Environment } from './environment.ts'
 import type { Latency } from './latencies.ts'
@@ -17,13 +17,26 @@ export interface Run {
   readonly suites: Readonly<Record<string, SuiteResult>>
 }
 
-export const RESULTS = fileURLToPath(new URL('./results', import.meta.url))
+const RESULTS = fileURLToPath(new URL('./results', import.meta.url))
 
 export async function save(run: Run): Promise<string> {
   await mkdir(RESULTS, { recursive: true })
   const path = `${RESULTS}/${run.startedAt.replaceAll(':', '-')}.json`
   await writeFile(path, `${JSON.stringify(run, undefined, 2)}\n`)
   return path
+}
+
+/** The newest run, or the one in a file. */
+export async function readRun(path?: string): Promise<Run> {
+  const names = path === undefined ? await readdir(RESULTS).catch(() => []) : []
+  const newest =
+    path ??
+    names
+      .filter((name) => name.endsWith('.json'))
+      .toSorted()
+      .at(-1)
+  if (newest === undefined) throw new Error(`no run in ${RESULTS}: run "npm run bench" first`)
+  return JSON.parse(await readFile(path ?? `${RESULTS}/${newest}`, 'utf8')) as Run
 }
 
 export const ratiosOf = ({ suites }: Run): Ratio[] => Object.values(suites).flatMap(({ ratios }) => ratios)

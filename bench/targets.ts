@@ -1,7 +1,7 @@
 /**
  * The performance targets of Concord: ratios to a floor or a peer in the same run, and a few absolute figures. P12, the
- * time of a failover, is measured by `npm run chaos`. A run prints which are met. Many are not met yet: the limits that detect a
- * regression come from baseline.json.
+ * time of a failover, is measured by `npm run chaos`. A run prints which are met. Many are not met yet, so they fail no run:
+ * `npm run bench -- compare` detects regressions.
  *
  * Further aims, which no run checks:
  * - `events`: 100,000 events per second to each of 10 watches; 0.95 of the puts without the plugin; an event within 50 µs of its

@@ -1,9 +1,8 @@
 /**
  * Writes the results of one run into the manual: the tables of performance.md, the chart of the README, the results in
- * bench/README.md, and the figures that other pages repeat. No figure of an earlier run stays, unless only one suite is published.
+ * bench/README.md, and the figures that other pages repeat. A section that is from another run names it.
  */
 import { writeFile } from 'node:fs/promises'
-import { type Limits, readLimits } from '../baseline.ts'
 import { plain, ratiosOf, type Run } from '../report.ts'
 import type { SuiteResult } from '../suite.ts'
 import { TARGETS } from '../targets.ts'
@@ -20,12 +19,13 @@ const IN_CHART = [0, 1, 3, 5, 6, 7, 10, 12]
 const SHOWN_TARGETS = new Set(['P4', 'P13', 'P14', 'P15', 'P16', 'P17', 'P27', 'P28', 'C4', 'C5', 'C6'])
 /** The suites of the chart, and of the figures that other pages repeat. */
 const REQUIRED = ['peers', 'busy', 'client', 'scenarios', 'setups', 'growth', 'mirrors', 'recovery']
+/** The suites that performance.md shows. Those that a run may lack come last. */
+export const PUBLISHED = [...new Set([...REQUIRED, 'http', 'start', ...Object.keys(SUITE_TABLES)])]
+const RUN_LABEL = 'The run: '
 
 /** @param only the one suite to publish. @returns the files that it has changed. */
-export async function publish(run: Run, only?: string): Promise<readonly string[]> {
-  if (only !== undefined) return rewrite((pages) => withSuite(pages, run, only))
-  const limits = await readLimits()
-  return rewrite((pages) => withRun(pages, run, limits))
+export function publish(run: Run, only?: string): Promise<readonly string[]> {
+  return rewrite((pages) => (only === undefined ? withRun(pages, run) : withSuite(pages, run, only)))
 }
 
 /** Copies the figures of performance.md to the pages that repeat them. @returns the files that it has changed. */
@@ -41,10 +41,11 @@ async function rewrite(change: (pages: Pages) => Pages): Promise<readonly string
 }
 
 /**
- * The pages and the chart with the results of this run. The section of a suite that the run lacks, or has skipped, says so.
- * @throws if the run is quick, or lacks one of `REQUIRED`.
+ * The pages and the chart with the results of this run. The section of a suite that the run lacks, or has skipped, keeps its
+ * tables and names their run.
+ * @throws if the run is quick, or lacks one of `REQUIRED` or a suite whose section has no table.
  */
-export function withRun(pages: Pages, run: Run, limits: Limits): Pages {
+export function withRun(pages: Pages, run: Run): Pages {
   refuseQuick(run)
   const missing = REQUIRED.filter((name) => !(name in run.suites))
   if (missing.length > 0)
@@ -54,12 +55,15 @@ export function withRun(pages: Pages, run: Run, limits: Limits): Pages {
     void files.set(path, withSection(path, files.get(path)!, name, text))
   for (const [name, tablesOf] of Object.entries(SUITE_TABLES)) {
     const suite = run.suites[name]
-    const absent = `Not part of this run; \`npm run bench -- ${name}\` measures it.`
-    replace(PERFORMANCE, name, suite !== undefined && hasFigures(suite) ? tablesOf(suite) : absent)
+    replace(
+      PERFORMANCE,
+      name,
+      suite !== undefined && hasFigures(suite) ? tablesOf(suite) : keptSection(pages, name),
+    )
   }
   replace(PERFORMANCE, 'run', describeRun(run))
   replace(PERFORMANCE, 'results', resultTable(run))
-  replace(METHOD, 'limits', limitTable(run, limits))
+  replace(METHOD, 'targets', targetTable(run))
   return withQuotes(files.set(CHART, chartOfRun(run)))
 }
 
@@ -87,12 +91,27 @@ function refuseQuick({ settings }: Run): void {
 const hasFigures = ({ measured, ratios, facts = {} }: SuiteResult): boolean =>
   measured.length + ratios.length + Object.keys(facts).length > 0
 
+function keptSection(pages: Pages, name: string): string {
+  const page = pages.get(PERFORMANCE)!
+  const textOf = (section: string): string => page.slice(...boundsOf(PERFORMANCE, page, section)).trim()
+  const text = textOf(name)
+  if (!text.startsWith('|'))
+    throw new Error(`the run lacks ${name}, and ${PERFORMANCE} has no earlier table of it`)
+  return text.includes(RUN_LABEL) ? text : `${text}\n\n${textOf('run')}`
+}
+
 function withSection(path: string, page: string, name: string, text: string): string {
+  const [from, to] = boundsOf(path, page, name)
+  return `${page.slice(0, from)}\n\n${text}\n\n${page.slice(to)}`
+}
+
+/** The range between the two comments that enclose a section. */
+function boundsOf(path: string, page: string, name: string): [from: number, to: number] {
   const [start, end] = [`<!-- bench: ${name} -->`, '<!-- /bench -->']
   const from = page.indexOf(start)
   const to = page.indexOf(end, from)
   if (from < 0 || to < 0) throw new Error(`${path} has no section from ${start} to ${end}`)
-  return `${page.slice(0, from)}${start}\n\n${text}\n\n${page.slice(to)}`
+  return [from + start.length, to]
 }
 
 function chartOfRun(run: Run): string {
@@ -115,24 +134,21 @@ function describeRun({ environment, settings, startedAt }: Run): string {
   const { commit, cpu, cores, memoryGiB, filesystem, node, versions, loadAverage } = environment
   const used = Object.entries(versions).filter(([, version]) => /\d/.test(version))
   return (
-    `The run: ${commit === undefined ? '' : `commit ${commit}, `}${startedAt.slice(0, 10)}, ${settings.plan.rounds} rounds; ` +
+    `${RUN_LABEL}${commit === undefined ? '' : `commit ${commit}, `}${startedAt.slice(0, 10)}, ${settings.plan.rounds} rounds; ` +
     `${cpu}, ${cores} cores, ${memoryGiB} GiB, ${filesystem}, load average ${loadAverage[0]} at its start; ` +
     `Node.js ${node}, ${used.map((each) => each.join(' ')).join(', ')}.`
   )
 }
 
-function limitTable(run: Run, limits: Limits): string {
+function targetTable(run: Run): string {
   const ratios = ratiosOf(run)
   const rows = TARGETS.flatMap(({ number, what, against, ratio }) => {
     const found = ratios.find(({ id }) => id === ratio)
     if (found === undefined) return []
     const range = found.low === found.high ? '' : ` (${plain(found.low)} to ${plain(found.high)})`
-    const limit = limits.get(ratio)
-    const bound =
-      limit === undefined ? '' : `${limit.lowerIsBetter ? 'at most' : 'at least'} ${plain(limit.ratio)}`
-    return [[`${number}: ${what} / ${against}`, plain(found.ratio) + range, bound]]
+    return [[`${number}: ${what} / ${against}`, plain(found.ratio) + range]]
   })
-  return markdown(['', 'result (lowest to highest round)', 'regression limit'], rows)
+  return markdown(['', 'result (lowest to highest round)'], rows)
 }
 
 function resultTable(run: Run): string {

@@ -1,5 +1,6 @@
 /** Nodes as operators run them: `concord start` of `dist/`, in a process of its own. */
 import { execFileSync, spawn } from 'node:child_process'
+import { randomBytes } from 'node:crypto'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -9,9 +10,22 @@ import { expect } from '../measure.ts'
 import { freePorts, killWith } from '../servers.ts'
 import { temporaryDirectory } from '../stores.ts'
 
-const COMMAND = fileURLToPath(new URL('../../dist/runtime/cli/concord.js', import.meta.url))
+/** Resolved like an import, which compare/side.ts redirects to another build. */
+const COMMAND = fileURLToPath(import.meta.resolve('../../dist/runtime/cli/concord.js'))
 const TIMEOUT_MS = 120_000
 const POLL_MS = 20
+const TOKEN = `sk_concord_${randomBytes(32).toString('base64url')}`
+
+/** The plugins of production. */
+export const withPlugins = (metricsPort: number): Config => ({
+  plugins: {
+    auth: { bootstrapToken: TOKEN },
+    prometheus: { host: '127.0.0.1', port: metricsPort },
+    'audit-log': true,
+    'event-stream': true,
+    coordination: true,
+  },
+})
 
 export interface Started {
   /** A client by the socket; of the leader, in a cluster. */

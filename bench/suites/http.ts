@@ -14,7 +14,7 @@ import { compare, cpuTime } from '../ratios.ts'
 import { killWith } from '../servers.ts'
 import { merge, type Suite, type SuiteResult } from '../suite.ts'
 
-const CONNECTIONS = 64
+export const CONNECTIONS = 64
 /** The first thousands of requests cost Concord several times as much as later ones. */
 const WARM_REQUESTS = 30_000
 const SERVERS = ['concord', 'fastify', 'node:http'] as const
@@ -62,7 +62,11 @@ async function startServer(stack: AsyncDisposableStack, name: string): Promise<S
 const idOf = (server: string, asked: Asked): string =>
   `HTTP ${asked} of 100 B, ${CONNECTIONS} connections, ${server}`
 
-function caseOf({ name, connections, cpuMicros }: Server, asked: Asked, warmCalls: number | undefined): Case {
+export function caseOf(
+  { name, connections, cpuMicros }: Server,
+  asked: Asked,
+  warmCalls: number | undefined,
+): Case {
   const [request, expected] = [REQUESTS[asked], ANSWERS[asked]]
   return {
     id: idOf(name, asked),

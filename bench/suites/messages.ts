@@ -65,7 +65,7 @@ export const messagesSuite: Suite = async ({ plan, quick }, say) => {
 }
 
 /** A round ends when the subscriber has every message, in order. */
-async function roundsOf(bus: Bus): Promise<Round> {
+export async function roundsOf(bus: Bus): Promise<Round> {
   const messages = randomStrings(200, 1024)
   let [sent, received] = [0, 0]
   let check: (message: unknown) => void

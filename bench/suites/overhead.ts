@@ -2,31 +2,18 @@
  * What a cluster of three costs beyond the floor, idle and for one put, and what the plugins of production add. Needs Linux, for
  * the figures of /proc.
  */
-import { randomBytes } from 'node:crypto'
-import type { Config } from '../../runtime/index.ts'
 import { startFloor } from '../overhead/floor.ts'
 import { etcdPeer } from '../peers/etcd.ts'
 import { skipped } from '../peers/peer.ts'
 import { freePorts } from '../servers.ts'
 import { countsOf, fillByPuts, getFrom, putTo, VALUES } from '../single/calls.ts'
 import { idleRounds } from '../single/idling.ts'
-import { build, startNode, startThree } from '../single/nodes.ts'
+import { build, startNode, startThree, withPlugins } from '../single/nodes.ts'
 import { only, resultOf, takeTurns } from '../single/rounds.ts'
 import { inSequence, merge, type Suite } from '../suite.ts'
 import { pick } from '../values.ts'
 
 const FLOOR = 'the floor'
-const TOKEN = `sk_concord_${randomBytes(32).toString('base64url')}`
-
-const withPlugins = (metricsPort: number): Config => ({
-  plugins: {
-    auth: { bootstrapToken: TOKEN },
-    prometheus: { host: '127.0.0.1', port: metricsPort },
-    'audit-log': true,
-    'event-stream': true,
-    coordination: true,
-  },
-})
 
 export const overheadSuite: Suite = async (settings, say) => {
   if (process.platform !== 'linux') {

@@ -17,7 +17,7 @@ import { pick, randomKeys, randomObjects, randomStrings, scatter } from '../valu
 /** One request of an application. `n` counts the requests; `caller` is the number of the caller that makes it. */
 type Request = (n: number, caller: number) => Promise<void> | void
 
-interface Scenario {
+export interface Scenario {
   readonly name: string
   readonly valueBytes: number
   /** Store what the requests expect to find. */
@@ -107,7 +107,7 @@ const cache: Scenario = {
 const clientKeys = randomKeys(1024, 'client:')
 const WINDOW = { limit: 1_000_000, window: 60 }
 const COUNT_IN_WINDOW = `local n = redis.call('INCR', KEYS[1]) if n == 1 then redis.call('EXPIRE', KEYS[1], ARGV[1]) end return n`
-const limits: Scenario = {
+export const limits: Scenario = {
   name: 'rate limit: fixed window',
   valueBytes: 8,
   concord: (db) => async (n) => {
@@ -125,7 +125,7 @@ const limits: Scenario = {
 
 const RELEASE_IF_OWN = `if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end return 0`
 /** The lock of Redis is the usual one of a single server: without a queue, a fencing token or renewal. */
-const locks: Scenario = {
+export const locks: Scenario = {
   name: 'lock: acquire and release, uncontended',
   valueBytes: 36,
   concord: (db) => async (_, caller) => {
@@ -154,7 +154,7 @@ const puts: Scenario = {
   },
 }
 
-const empty = definePlugin({
+export const empty = definePlugin({
   name: 'empty',
   version: '1.0.0',
   apiVersion: 1,
@@ -174,7 +174,7 @@ const empty = definePlugin({
 interface WithEmpty {
   nothing(input: { readonly key: string }): Promise<boolean>
 }
-const emptyOperations: Scenario = {
+export const emptyOperations: Scenario = {
   name: "a plugin's operation that does nothing",
   valueBytes: 0,
   concord: (db) => async (n) => {
@@ -232,7 +232,7 @@ function onOneNode(scenarios: readonly Scenario[], { config, warmCalls, costs = 
   }
 }
 
-const caseOf = (id: string, { valueBytes }: Scenario, request: Request): Case => ({
+export const caseOf = (id: string, { valueBytes }: Scenario, request: Request): Case => ({
   id,
   callers: CALLERS,
   conditions: { durable: 'fsync', valueBytes },

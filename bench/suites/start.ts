@@ -8,8 +8,9 @@ import { type Case, expect, interleave } from '../measure.ts'
 import { compare, cpuTime } from '../ratios.ts'
 import type { Suite } from '../suite.ts'
 
-const ROOT = fileURLToPath(new URL('../../', import.meta.url))
-const OPENING = `
+/** Resolved like an import, which compare/side.ts redirects to another build. */
+const ROOT = fileURLToPath(new URL('../../', import.meta.resolve('../../dist/runtime/index.js')))
+export const OPENING = `
 const { open } = await import('concord-kv')
 const db = await open({ storage: 'memory', log: { level: 'silent' } })
 await db.put('key', 1)
@@ -29,7 +30,7 @@ export const startSuite: Suite = async ({ plan }, say) => {
   return { measured, ratios: compare(measured, [cpuTime('open() / an empty process', opening.id, empty.id)]) }
 }
 
-function caseOf(id: string, code: string): Case {
+export function caseOf(id: string, code: string): Case {
   let usedMicros = 0
   return {
     id,

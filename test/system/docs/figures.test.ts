@@ -3,7 +3,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { BY_SOCKET, ON_POSTGRES, SETUPS, THROUGHPUT } from '../../../bench/publish/comparisons.ts'
 import { withRun, withSuite } from '../../../bench/publish/publish.ts'
-import { PERFORMANCE, readPages, withQuotes } from '../../../bench/publish/quotes.ts'
+import { type Pages, PERFORMANCE, readPages, withQuotes } from '../../../bench/publish/quotes.ts'
+import { SUITE_TABLES } from '../../../bench/publish/tables.ts'
 import type { Run } from '../../../bench/report.ts'
 import { resultOf } from '../../../bench/single/rounds.ts'
 import type { SuiteResult } from '../../../bench/suite.ts'
@@ -12,7 +13,17 @@ import { TARGETS } from '../../../bench/targets.ts'
 const CHART = 'docs/internals/performance.svg'
 const pages = readPages()
 
-const limits = new Map([['a message, 64 in flight: CPU time / Redis', { ratio: 3.3, lowerIsBetter: true }]])
+const sectionOf = (name: string): RegExp =>
+  new RegExp(`(?<=<!-- bench: ${name} -->).*?(?=<!-- /bench -->)`, 's')
+
+/** The pages with this text in the section of every suite. */
+function pagesWith(text: string): Pages {
+  let page = pages.get(PERFORMANCE)!.replace(sectionOf('run'), 'The run: earlier.')
+  for (const name of Object.keys(SUITE_TABLES)) page = page.replace(sectionOf(name), text)
+  return new Map(pages).set(PERFORMANCE, page)
+}
+
+const earlier = pagesWith('| a table |')
 
 const quotesIn = (page: string): Record<string, string> =>
   Object.fromEntries(
@@ -94,7 +105,7 @@ test('every page repeats the figures of performance.md', () => {
 })
 
 test('publishing a run renews the repeated figures and the chart', () => {
-  const published = withRun(pages, run, limits)
+  const published = withRun(earlier, run)
   assert.deepEqual(quotesIn(published.get('docs/choosing.md')!), {
     'put-1': '500',
     'put-256': '501',
@@ -114,25 +125,36 @@ test('publishing a run renews the repeated figures and the chart', () => {
   assert.match(published.get(CHART)!, />101<\/text>/)
 })
 
-test('bench/README.md gets the results of the run with their regression limits, and no others', () => {
-  const page = withRun(pages, run, limits).get('bench/README.md')!
+test('bench/README.md gets the results of the run, and no others', () => {
+  const page = withRun(earlier, run).get('bench/README.md')!
   assert.deepEqual(page.match(/^\| [A-Z]\d+: .*/gm), [
-    '| P13: restart with 1,000,000 keys / in s | 1.5 (1 to 2) |  |',
-    '| C7: a message, 64 in flight: CPU time / Redis | 3 | at most 3.3 |',
+    '| P13: restart with 1,000,000 keys / in s | 1.5 (1 to 2) |',
+    '| C7: a message, 64 in flight: CPU time / Redis | 3 |',
   ])
 })
 
-test('performance.md gets one run, and keeps no figure of a suite that the run lacks or has skipped', () => {
-  const page = withRun(pages, run, limits).get(PERFORMANCE)!
+test('performance.md gets the figures of the run, and names it once', () => {
+  const page = withRun(earlier, run).get(PERFORMANCE)!
   assert.deepEqual(page.match(/commit \w{8}|\d{4}-\d\d-\d\d/g), ['commit abcd1234', '2030-01-02'])
   assert.match(page, /^\| a message, 64 in flight: CPU time, µs \| 30 \| 10 \| 3 \|$/m)
-  for (const name of ['single', 'overhead'])
-    assert.match(page, new RegExp(`<!-- bench: ${name} -->\\s+Not part of this run;.*\\s+<!-- /bench -->`))
   assert.doesNotMatch(page, /^\| CPU time of an HTTP GET/m)
 })
 
+test('a suite that the run lacks or has skipped keeps its table, and names the run of that table', () => {
+  const page = withRun(withRun(earlier, run), run).get(PERFORMANCE)!
+  for (const name of ['single', 'overhead'])
+    assert.equal(sectionOf(name).exec(page)![0].trim(), '| a table |\n\nThe run: earlier.')
+})
+
+test('a run that would leave a section without a table is refused', () => {
+  assert.throws(
+    () => withRun(pagesWith('No figures.'), run),
+    /the run lacks scenarios, and .* no earlier table/,
+  )
+})
+
 test('publishing one suite changes only its section, which names the run', () => {
-  const section = /<!-- bench: messages -->.*?<!-- \/bench -->/s
+  const section = sectionOf('messages')
   const page = withSuite(pages, run, 'messages').get(PERFORMANCE)!
   assert.match(section.exec(page)![0], /\| 30 \| 10 \| 3 \|\s+The run: commit abcd1234/)
   assert.equal(page.replace(section, ''), pages.get(PERFORMANCE)!.replace(section, ''))
@@ -142,7 +164,7 @@ test('publishing one suite changes only its section, which names the run', () =>
 
 test('a run without the suites of the chart and of the repeated figures is refused', () => {
   const { growth: _, ...suites } = run.suites
-  assert.throws(() => withRun(pages, { ...run, suites }, limits), /the run lacks growth: expected/)
+  assert.throws(() => withRun(earlier, { ...run, suites }), /the run lacks growth: expected/)
 })
 
 test('every published result belongs to a current target', () => {

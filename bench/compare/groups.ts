@@ -1,0 +1,154 @@
+/** What `compare` measures. A turn makes a fixed number of calls, so both builds do the same work. All writes are durable. */
+import { join } from 'node:path'
+import { type Concord, type Config, connect, type Store } from '../../runtime/index.ts'
+import { processMicros } from '../cpu.ts'
+import { Connection } from '../http/connection.ts'
+import { KEY, VALUE } from '../http/requests.ts'
+import { type Case, expect, together } from '../measure.ts'
+import { operations } from '../operations.ts'
+import { freePorts } from '../servers.ts'
+import { type Started, startNode, startThree, withPlugins } from '../single/nodes.ts'
+import type { Figures } from '../single/rounds.ts'
+import { residentBytes, usedBy } from '../single/usage.ts'
+import { spread } from '../spread.ts'
+import { openStore, temporaryDirectory } from '../stores.ts'
+import { fill, strings, type Subject } from '../subject.ts'
+import * as http from '../suites/http.ts'
+import { roundsOf } from '../suites/messages.ts'
+import * as scenarios from '../suites/scenarios.ts'
+import * as start from '../suites/start.ts'
+
+type Turn = () => Promise<Figures>
+
+/** Starts the nodes that its cases share. */
+type Group = (stack: AsyncDisposableStack) => Promise<Record<string, Turn>>
+
+const CPU = 'CPU time, µs'
+const KEYS = 16_384
+const { put, get, putMany } = operations
+
+export const GROUPS: Readonly<Record<string, Group>> = {
+  async process(stack) {
+    const subject = await filled(stack.use(await openStore('fsync')).db)
+    return {
+      'put, 256 callers': turnOf(put(subject, 256), 5000),
+      'put, 1 caller': turnOf(put(subject, 1), 80),
+      'get, 256 callers': turnOf(get(subject, 256), 30_000),
+      'putMany of 500': turnOf(putMany(subject, 4), 16),
+    }
+  },
+
+  async operations(stack) {
+    const config = { use: [scenarios.empty], plugins: { coordination: true, empty: true } } as Config
+    const { db } = stack.use(await openStore('fsync', config))
+    const turnFor = async (scenario: scenarios.Scenario, calls: number): Promise<Turn> =>
+      turnOf(scenarios.caseOf(scenario.name, scenario, await scenario.concord(db)), calls)
+    return {
+      limit: await turnFor(scenarios.limits, 2000),
+      lock: await turnFor(scenarios.locks, 600),
+      "a plugin's empty operation": await turnFor(scenarios.emptyOperations, 15_000),
+    }
+  },
+
+  async socket(stack) {
+    const { db, pids } = await startNode(stack)
+    const subject = await filled(db)
+    return {
+      'put, 256 callers': turnOf(put(subject, 256), 3000, pids),
+      'put, 1 caller': turnOf(put(subject, 1), 80, pids),
+      'get, 256 callers': turnOf(get(subject, 256), 5000, pids),
+      'get, 1 caller': turnOf(get(subject, 1), 400, pids),
+      'putMany of 500': turnOf(putMany(subject, 4), 12, pids),
+    }
+  },
+
+  async cluster(stack) {
+    const { db, pids } = await startThree(stack)
+    const subject = await filled(db)
+    return {
+      'put, 256 callers': turnOf(put(subject, 256), 2000, pids),
+      'put, 1 caller': turnOf(put(subject, 1), 30, pids),
+    }
+  },
+
+  async production(stack) {
+    const [port] = await freePorts(1)
+    const { db, pids } = await startNode(stack, withPlugins(port!))
+    const subject = await filled(db)
+    return {
+      'put, 256 callers': turnOf(put(subject, 256), 2000, pids),
+      'get, 256 callers': turnOf(get(subject, 256), 4000, pids),
+    }
+  },
+
+  async messages(stack) {
+    const { dir } = stack.use(await temporaryDirectory())
+    const { db, pids } = await startNode(stack, { plugins: { 'event-stream': true } }, dir)
+    const listener = stack.use(await connect(join(dir, 'data')))
+    const round = await roundsOf({
+      pids,
+      publish: (message) => db.publish('orders', message),
+      subscribe: (handler) => listener.subscribe('orders', handler),
+    })
+    return { '64 in flight': () => round(1500) }
+  },
+
+  async http(stack) {
+    const [port] = await freePorts(1)
+    const { db, pids } = await startNode(stack, { plugins: { http: { host: '127.0.0.1', port: port! } } })
+    await db.put(KEY, VALUE)
+    const connections = await Promise.all(
+      Array.from({ length: http.CONNECTIONS }, () => Connection.to(port!)),
+    )
+    const server = { name: 'concord', connections, cpuMicros: async () => usedBy(pids).cpuMicros }
+    return {
+      GET: turnOf(http.caseOf(server, 'GET', undefined), 1200),
+      PUT: turnOf(http.caseOf(server, 'PUT', undefined), 600),
+    }
+  },
+
+  async start(stack) {
+    const { dir } = stack.use(await temporaryDirectory())
+    const records = strings(100)
+    const withNode = async <T>(use: (node: Started) => Promise<T>): Promise<T> => {
+      await using own = new AsyncDisposableStack()
+      return await use(await startNode(own, {}, dir))
+    }
+    await withNode(({ db }) => fill(db, records))
+    return {
+      'open() in memory': turnOf(start.caseOf('open()', start.OPENING), 1),
+      'restart with 131,072 keys': () =>
+        withNode(async ({ db, pids }) => {
+          const found = await db.get(records.keys.at(-1)!)
+          expect(found === records.values.at(-1), 'get after a restart', found)
+          return { [CPU]: usedBy(pids).cpuMicros, 'memory, MiB': residentBytes(pids[0]!) / 2 ** 20 }
+        }),
+    }
+  },
+}
+
+async function filled(db: Store): Promise<Subject> {
+  const records = strings(100, KEYS)
+  await fill(db, records)
+  return { ...records, db: db as Concord, durable: 'fsync' }
+}
+
+/** The CPU time of a call, by default in this process and the servers. For one caller also its latency, which shows added waiting. */
+function turnOf(each: Case, calls: number, servers: readonly number[] = []): Turn {
+  const { cpuMicros = () => usedBy(servers).cpuMicros + processMicros() } = each
+  const isTimed = each.callers === 1 && calls > 1
+  let at = 0
+  return async () => {
+    const end = at + calls
+    const timesMs: number[] = []
+    const next = (): number => {
+      if (isTimed) timesMs.push(performance.now())
+      return at < end ? at++ : -1
+    }
+    const before = await cpuMicros()
+    await together(each, () => ({ next }))
+    const used = (await cpuMicros()) - before
+    const latencies = timesMs.slice(1).map((ms, call) => (ms - timesMs[call]!) * 1000)
+    return { [CPU]: used / calls, ...(isTimed && { 'latency, µs': spread(latencies).median }) }
+  }
+}
