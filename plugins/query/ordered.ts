@@ -2,7 +2,7 @@
  * Sorts matches in another order than that of the scan. While all matches are read, a heap keeps the first `limit` of
  * them, with the last one on top; at the end they are sorted, with pauses. The size of the heap is limited in bytes.
  */
-import { isMap, isSet } from 'node:util/types'
+import { decodedBytes } from '../../core/base/to-array.ts'
 import {
   ConcordError,
   type Entry,
@@ -55,7 +55,7 @@ export class OrderedEntries {
     const bytes = values || names !== undefined ? record.bytes : 0
     const before = this.#memory.bytes
     const entry = record.entry(values)
-    this.#memory.hold(sizeOf(by))
+    this.#memory.hold(decodedBytes(by))
     this.#push({ by, key, entry, bytes: bytes + OVERHEAD_BYTES, heldBytes: this.#memory.bytes - before })
     if (this.#bytes <= MAX_KEPT_BYTES) return
     throw new ConcordError(
@@ -122,17 +122,5 @@ export class OrderedEntries {
 }
 
 /** Estimated memory of an entry, for results with a size limit. An entry without its value counts only its key. */
-export const sizeOfEntry = ({ key, value }: Entry): number => OVERHEAD_BYTES + key.length + sizeOf(value)
-
-function sizeOf(value: unknown): number {
-  if (typeof value === 'string') return value.length
-  if (typeof value !== 'object' || value === null) return 8
-  if (ArrayBuffer.isView(value)) return value.byteLength
-  let bytes = 16
-  if (isMap(value) || isSet(value)) {
-    for (const [key, item] of value.entries()) bytes += sizeOf(key) + sizeOf(item)
-  } else {
-    for (const [name, item] of Object.entries(value)) bytes += name.length + sizeOf(item)
-  }
-  return bytes
-}
+export const sizeOfEntry = ({ key, value }: Entry): number =>
+  OVERHEAD_BYTES + key.length + decodedBytes(value)
