@@ -2,7 +2,8 @@
 import '../../core/base/supported-node.cts'
 import { isDeepStrictEqual } from 'node:util'
 import type { Store } from '../../core/api/store.ts'
-import { Backoff, sleep, withDeadline } from '../../core/base/time.ts'
+import { StreamLoop } from '../../core/base/stream-loop.ts'
+import { withDeadline } from '../../core/base/time.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { systemPorts } from '../system/system-ports.ts'
 import { type StoreSource, checkOptions, checkPrefix, checkStore } from './arguments.ts'
@@ -157,7 +158,6 @@ class ConcordProvider {
 
   /** Keeps a mirror open until the signal aborts: the application cannot open it again itself. Never rejects. */
   async #run(signal: AbortSignal): Promise<void> {
-    const { clock, entropy } = systemPorts
     let db: Store
     try {
       db = await this.#db
@@ -165,21 +165,20 @@ class ConcordProvider {
       if (!signal.aborted) this.#giveUp(error, signal)
       return
     }
-    const backoff = new Backoff(200, 5000)
-    while (!signal.aborted) {
-      try {
+    const loop = new StreamLoop(systemPorts, {
+      pausesMs: [200, 5000],
+      read: async () => {
         const flags = await db.mirror({ prefix: this.#prefix, stripPrefix: true, signal })
         signal.throwIfAborted()
-        backoff.reset()
+        loop.resetPause()
         await this.#follow(flags)
-      } catch (error) {
-        if (signal.aborted) return
+      },
+      onError: (error) => {
         this.#noteFailure(error)
-      }
-      const longestMs = codeOf(this.#failure) === 'BATCH_TOO_LARGE' ? TOO_LARGE_PAUSE_MS : backoff.next()
-      const pauseMs = Backoff.jitter(longestMs, entropy)
-      await sleep(clock, pauseMs, { signal, keepAlive: false }).catch(() => undefined)
-    }
+        return codeOf(error) === 'BATCH_TOO_LARGE' ? { pauseMs: TOO_LARGE_PAUSE_MS } : {}
+      },
+    })
+    await loop.run(signal)
   }
 
   /** Replaces the previous mirror, and rejects with the error that ends this one. */

@@ -23,7 +23,7 @@ import { waiterCallsOf } from './waiter-calls.ts'
 import { Wakeups } from './wakeups.ts'
 
 export type ClaimContext = Pick<MethodContext, 'store' | 'clock' | 'signal' | 'onClose'> & {
-  readonly entropy: Pick<MethodContext['entropy'], 'id'>
+  readonly entropy: Pick<MethodContext['entropy'], 'id' | 'random'>
   /** Absent on the node's side, which ends with the node. */
   readonly onRestart?: MethodContext['onRestart']
   /** The node waits for a caller in another process, which it cannot describe. */
@@ -43,8 +43,8 @@ const TURN_MS = 5000
 /** By the signal of a store's handle, which all its views share. */
 const wakeupsByHandle = new WeakMap<AbortSignal, Wakeups>()
 
-function wakeupsOf({ signal, clock }: ClaimContext): Wakeups {
-  if (!wakeupsByHandle.has(signal)) wakeupsByHandle.set(signal, new Wakeups(clock))
+function wakeupsOf({ signal, clock, entropy }: ClaimContext): Wakeups {
+  if (!wakeupsByHandle.has(signal)) wakeupsByHandle.set(signal, new Wakeups({ clock, entropy }))
   return wakeupsByHandle.get(signal)!
 }
 

@@ -1,12 +1,7 @@
 /** `db.leader` and `db.observeLeader`: who holds the lock of an election. */
 import { addAbortListener, removeAbortListener } from '../../../core/base/abort-listeners.ts'
-import {
-  AbortError,
-  type CallOptions,
-  ConcordError,
-  type MethodContext,
-  sleep,
-} from '../../../core/plugin.ts'
+import { StreamLoop } from '../../../core/base/stream-loop.ts'
+import { AbortError, type CallOptions, ConcordError, type MethodContext } from '../../../core/plugin.ts'
 import { checkName } from '../input.ts'
 import { isRepeatable } from '../renewal.ts'
 import { checkLeaderOptions, checkObserverOptions } from './input.ts'
@@ -57,35 +52,19 @@ export async function observeLeader(
   /** Aborts when the observer is closed, or the node starts again. */
   let watching = new AbortController()
   closing.signal.addEventListener('abort', () => watching.abort(closing.signal.reason))
-  const follow = async (): Promise<void> => {
-    let hasRestarted = false
-    const forget = ctx.onRestart(() => {
-      hasRestarted = true
-      watching.abort()
-    })
-    try {
-      for (;;) {
-        try {
-          return await followWatch()
-        } catch (error) {
-          // In a client, only the end of the watch reports a restart, or else that its history is gone.
-          const { code, details } = ConcordError.is(error) ? error : { code: undefined, details: undefined }
-          const isRestart = code === 'STOPPED' && details?.['reason'] !== undefined
-          hasRestarted ||= isRestart
-          const isWaiting = hasRestarted && state !== undefined && isRepeatable(error)
-          const isUndone = watching.signal.aborted || isRestart || code === 'REVISION_UNKNOWN'
-          if (closing.signal.aborted || !(isUndone || isWaiting)) throw error
-          if (state !== undefined) update(state.leader, true)
-        }
-        await sleep(ctx.clock, REOPEN_MS, { signal: closing.signal, keepAlive: false })
-        watching = new AbortController()
-        closing.signal.throwIfAborted()
-      }
-    } finally {
-      forget()
-    }
+  let hasRestarted = false
+  const throwUnlessRestart = (error: unknown): void => {
+    // In a client, only the end of the watch reports a restart, or else that its history is gone.
+    const { code, details } = ConcordError.is(error) ? error : { code: undefined, details: undefined }
+    const isRestart = code === 'STOPPED' && details?.['reason'] !== undefined
+    hasRestarted ||= isRestart
+    const isWaiting = hasRestarted && state !== undefined && isRepeatable(error)
+    const isUndone = watching.signal.aborted || isRestart || code === 'REVISION_UNKNOWN'
+    if (!isUndone && !isWaiting) throw error
+    if (state !== undefined) update(state.leader, true)
   }
-  const followWatch = async (): Promise<void> => {
+  const read = async (): Promise<'done'> => {
+    watching = new AbortController()
     let queue = new Queue()
     let isLoading = true
     const watch = { ...call, prefix, snapshot: true, heartbeatMs: HEARTBEAT_MS, signal: watching.signal }
@@ -101,11 +80,20 @@ export async function observeLeader(
       if (!isLoading) update(leaderOf(queue.tickets[0]), isStale)
       else if (isStale && state !== undefined) update(state.leader, true)
     }
+    return 'done'
   }
 
   if (signal?.aborted === true) throw new AbortError(signal.reason, 'not-applied')
   for (const one of [ctx.signal, signal]) addAbortListener(one, abort)
-  const ended = follow()
+  const forget = ctx.onRestart(() => {
+    hasRestarted = true
+    watching.abort()
+  })
+  const ended = new StreamLoop(ctx, { pausesMs: [REOPEN_MS, REOPEN_MS], read, onError: throwUnlessRestart })
+    .run(closing.signal)
+    .then(() => {
+      if (closing.signal.aborted) throw new AbortError(closing.signal.reason, 'not-applied')
+    })
     .catch((error: unknown) => {
       if (state === undefined) return loaded.reject(ctx.signal.reason ?? error)
       if (closing.signal.aborted) return
@@ -114,6 +102,7 @@ export async function observeLeader(
       notify('onError', onError ?? log, error)
     })
     .finally(() => {
+      forget()
       state &&= { ...state, isStale: true }
       for (const one of [ctx.signal, signal]) removeAbortListener(one, abort)
     })

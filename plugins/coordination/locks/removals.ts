@@ -2,7 +2,8 @@
  * Tells the holders of one process that their tickets were removed, and the runs of schedules that their keys were.
  * Renewals find that out too, but only a third of the TTL later, while the successor is woken at once.
  */
-import { callerKey, untraced, type Clock, type MethodContext, type Timer } from '../../../core/plugin.ts'
+import type { LoopPorts } from '../../../core/base/stream-loop.ts'
+import { callerKey, untraced, type MethodContext, type Timer } from '../../../core/plugin.ts'
 import { type Subscriber, TicketStream } from './wakeups.ts'
 
 /** Most locks are released sooner, and so cost no stream. Holders that are due together open a stream once. */
@@ -14,7 +15,7 @@ const RETRY_WITHOUT_ROOM_MS = 5000
 export type Holder = Omit<Subscriber, 'caller'>
 
 class Removals {
-  readonly #clock: Clock
+  readonly #ports: LoopPorts
   /** Holders that are on no stream, with the time from which they are due for one. */
   readonly #pending = new Map<Holder, number>()
   readonly #streams = new Set<TicketStream>()
@@ -23,14 +24,14 @@ class Removals {
   #timer: Timer
 
   /** @param closed aborts when the store closes. */
-  constructor(clock: Clock, closed: AbortSignal) {
-    this.#clock = clock
-    closed.addEventListener('abort', () => clock.cancel(this.#timer))
+  constructor(ports: LoopPorts, closed: AbortSignal) {
+    this.#ports = ports
+    closed.addEventListener('abort', () => ports.clock.cancel(this.#timer))
   }
 
   /** Returns the function that removes the holder; call it after `wake`, too. */
   add(holder: Holder): () => void {
-    this.#pending.set(holder, this.#clock.monotonicMs() + WATCH_AFTER_MS)
+    this.#pending.set(holder, this.#ports.clock.monotonicMs() + WATCH_AFTER_MS)
     this.#timer ??= this.#checkLater()
     return () => {
       if (!this.#pending.delete(holder)) this.#unsubscribe(holder)
@@ -38,11 +39,13 @@ class Removals {
   }
 
   #checkLater(): Timer {
-    return untraced(() => this.#clock.after(WATCH_AFTER_MS, () => this.#subscribeDue(), { keepAlive: false }))
+    return untraced(() =>
+      this.#ports.clock.after(WATCH_AFTER_MS, () => this.#subscribeDue(), { keepAlive: false }),
+    )
   }
 
   #subscribeDue(): void {
-    const nowMs = this.#clock.monotonicMs()
+    const nowMs = this.#ports.clock.monotonicMs()
     for (const [holder, dueMs] of this.#pending) {
       if (dueMs > nowMs) continue
       if (this.#subscribe(holder)) this.#pending.delete(holder)
@@ -56,7 +59,7 @@ class Removals {
     const subscriber = { ...holder, caller: callerKey(holder.store) }
     let stream = [...this.#streams].find((one) => one.accepts(subscriber))
     if (stream === undefined && this.#streams.size === MAX_STREAMS) return false
-    stream ??= new TicketStream(this.#clock, subscriber, { untilLost: true })
+    stream ??= new TicketStream(this.#ports, subscriber, { untilLost: true })
     this.#streams.add(stream)
     this.#streamOf.set(holder, stream)
     stream.add(subscriber)
@@ -77,7 +80,7 @@ class Removals {
 /** By the signal of a store's handle, which all its views share. */
 const removalsByHandle = new WeakMap<AbortSignal, Removals>()
 
-export function removalsOf({ signal, clock }: Pick<MethodContext, 'signal' | 'clock'>): Removals {
-  if (!removalsByHandle.has(signal)) removalsByHandle.set(signal, new Removals(clock, signal))
+export function removalsOf({ signal, clock, entropy }: LoopPorts & Pick<MethodContext, 'signal'>): Removals {
+  if (!removalsByHandle.has(signal)) removalsByHandle.set(signal, new Removals({ clock, entropy }, signal))
   return removalsByHandle.get(signal)!
 }

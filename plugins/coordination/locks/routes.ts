@@ -110,7 +110,8 @@ async function acquireFor({ clock, log }: RouteContext, call: RouteCall): Promis
   const ctx = {
     store,
     clock,
-    entropy: { id: randomUUID },
+    // No jitter: its stream stays within this node.
+    entropy: { id: randomUUID, random: () => 1 },
     signal: new AbortController().signal,
     onClose: () => () => {},
     isProxy: true,

@@ -2,15 +2,8 @@
  * The queues of all locks in the memory of a node, fed by one reader of the change log. Finding a ticket's place needs no
  * scan, and a change wakes only the callers whose state it changes. The table is loaded when it is first needed.
  */
-import {
-  Backoff,
-  sleep,
-  untraced,
-  type ChangeBatch,
-  type Context,
-  type Key,
-  type Revision,
-} from '../../../core/plugin.ts'
+import { StreamLoop } from '../../../core/base/stream-loop.ts'
+import { untraced, type ChangeBatch, type Context, type Key, type Revision } from '../../../core/plugin.ts'
 import { isRepeatable } from '../renewal.ts'
 import { LOCKS, nameOf, type Queue, queueFor, ticketIn, type TicketState } from './queue.ts'
 
@@ -18,6 +11,10 @@ type TableContext = Pick<Context, 'store' | 'changes' | 'clock' | 'log' | 'signa
 
 /** A `read` tap that refuses an application's own key among the records must not stop their reader (core/hooks/builtin-records.ts). */
 export const ONLY_RECORDS = { [Symbol.for('concord.onlyRecords')]: true }
+
+/** Whether a reader of the change log recovers from this error by loading its keys again. */
+export const isRecoverable = (error: unknown): boolean =>
+  isRepeatable(error) || (error as { code?: string }).code === 'COMPACTED'
 
 /** The keys that a table follows. */
 export interface TicketKind {
@@ -144,33 +141,25 @@ export class LockTable {
   #start(): void {
     if (this.#isStarted) return
     this.#isStarted = true
-    untraced(() => void this.#follow())
-  }
-
-  async #follow(): Promise<void> {
-    const { changes, clock, log, signal } = this.#ctx
+    const { changes, signal } = this.#ctx
     const { prefix, subject } = this.#kind
-    const backoff = new Backoff(10, 250)
-    while (!signal.aborted) {
-      try {
+    const loop = new StreamLoop(this.#ctx, {
+      pausesMs: [10, 250],
+      read: async () => {
         await this.#load()
         await consume(changes.read({ after: this.#revision, prefix, signal }), (batch) => {
           this.#apply(batch)
-          backoff.reset()
+          loop.resetPause()
         })
-      } catch (error) {
-        const isExpected =
-          signal.aborted || isRepeatable(error) || (error as { code?: string }).code === 'COMPACTED'
-        this.#failure = isExpected ? undefined : error
-        if (!isExpected) {
-          log.warn({ err: error }, `cannot read ${subject}`)
-          this.#wakeAll()
-        }
-        await sleep(clock, isExpected ? backoff.next() : 5000, { signal, keepAlive: false }).catch(
-          () => undefined,
-        )
-      }
-    }
+      },
+      onError: (error) => {
+        this.#failure = isRecoverable(error) ? undefined : error
+        if (this.#failure === undefined) return {}
+        this.#wakeAll()
+        return { warning: `cannot read ${subject}`, pauseMs: 5000 }
+      },
+    })
+    untraced(() => void loop.run(signal))
   }
 
   async #load(): Promise<void> {

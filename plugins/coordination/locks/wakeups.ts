@@ -2,15 +2,8 @@
  * Tells the waiters of one process of their turn. Each stream costs the node memory and heartbeats, so waiters share them, and of each lock
  * only those that can be next are on a stream at all.
  */
-import {
-  Backoff,
-  ConcordError,
-  sleep,
-  untraced,
-  type Clock,
-  type Key,
-  type Store,
-} from '../../../core/plugin.ts'
+import { type LoopPorts, StreamLoop } from '../../../core/base/stream-loop.ts'
+import { ConcordError, type Key, type Store } from '../../../core/plugin.ts'
 import { nameOf, type Queue, queueFor, type Ticket, type TicketState } from './queue.ts'
 
 export const TICKETS_PER_STREAM = 256
@@ -32,20 +25,26 @@ type Waiter = Subscriber & Ticket
 /** One stream, for waiters or for holders with the same rights. */
 export class TicketStream {
   readonly subscribers = new Map<Key, Subscriber>()
-  readonly #clock: Clock
   readonly #caller: Pick<Subscriber, 'store' | 'caller' | 'authToken'>
   readonly #input: { readonly untilLost?: true }
-  #reading = new AbortController()
-  #isScheduled = false
+  readonly #loop: StreamLoop
 
   constructor(
-    clock: Clock,
+    ports: LoopPorts,
     { store, caller, authToken }: Subscriber,
     input: { readonly untilLost?: true } = {},
   ) {
-    this.#clock = clock
     this.#input = input
     this.#caller = { store, caller, authToken }
+    this.#loop = new StreamLoop(ports, {
+      pausesMs: [25, 400],
+      read: (signal) => this.#read(signal),
+      // A failure that lasts also fails the renewals, which report it to each subscriber.
+      onError(error) {
+        const isRefused = input.untilLost && ConcordError.is(error) && error.code === 'INVALID_ARGUMENT'
+        return isRefused ? { pauseMs: RETRY_REFUSED_MS } : {}
+      },
+    })
   }
 
   accepts({ key, caller, authToken }: Subscriber): boolean {
@@ -56,67 +55,46 @@ export class TicketStream {
   /** Opens the stream again, once for all subscribers that are added together. */
   add(subscriber: Subscriber): void {
     this.subscribers.set(subscriber.key, subscriber)
-    if (this.#isScheduled) return
-    this.#isScheduled = true
-    this.#clock.soon(() => {
-      this.#isScheduled = false
-      this.stop()
-      this.#reading = new AbortController()
-      untraced(() => void this.#read(this.#reading.signal))
-    })
+    this.#loop.restartSoon()
   }
 
   stop(): void {
-    this.#reading.abort()
+    this.#loop.stop()
   }
 
   async #read(signal: AbortSignal): Promise<void> {
     const { store, authToken: token } = this.#caller
-    const backoff = new Backoff(25, 400)
-    while (!signal.aborted && this.subscribers.size > 0) {
-      const asked = new Map(this.subscribers)
-      const keys = [...asked.keys()]
-      const fencingTokens = keys.map((key) => asked.get(key)!.token)
-      let isRefused = false
-      try {
-        const stream = store.locks.wait({
-          keys,
-          fencingTokens,
-          ...this.#input,
-          token,
-          signal,
-          timeoutMs: 2 * HEARTBEAT_MS,
-        })
-        // The handle of a lock does not keep the process alive; `acquire` does that for waiters.
-        ;(stream as { unref?(): void }).unref?.()
-        for await (const turns of stream) {
-          backoff.reset()
-          for (const { key, state } of turns) {
-            // The next run of a schedule has the same key, and a late report of the previous one must not end it.
-            if (this.subscribers.get(key) === asked.get(key)) asked.get(key)?.wake(state)
-          }
-        }
-      } catch (error) {
-        // A failure that lasts also fails the renewals, which report it to each subscriber.
-        isRefused =
-          this.#input.untilLost === true && ConcordError.is(error) && error.code === 'INVALID_ARGUMENT'
+    const asked = new Map(this.subscribers)
+    const keys = [...asked.keys()]
+    const fencingTokens = keys.map((key) => asked.get(key)!.token)
+    const stream = store.locks.wait({
+      keys,
+      fencingTokens,
+      ...this.#input,
+      token,
+      signal,
+      timeoutMs: 2 * HEARTBEAT_MS,
+    })
+    // The handle of a lock does not keep the process alive; `acquire` does that for waiters.
+    ;(stream as { unref?(): void }).unref?.()
+    for await (const turns of stream) {
+      this.#loop.resetPause()
+      for (const { key, state } of turns) {
+        // The next run of a schedule has the same key, and a late report of the previous one must not end it.
+        if (this.subscribers.get(key) === asked.get(key)) asked.get(key)?.wake(state)
       }
-      await sleep(this.#clock, isRefused ? RETRY_REFUSED_MS : backoff.next(), {
-        signal,
-        keepAlive: false,
-      }).catch(() => undefined)
     }
   }
 }
 
 export class Wakeups {
-  readonly #clock: Clock
+  readonly #ports: LoopPorts
   readonly #queues = new Map<string, Queue<Waiter>>()
   readonly #streams = new Set<TicketStream>()
   readonly #streamOf = new Map<Key, TicketStream>()
 
-  constructor(clock: Clock) {
-    this.#clock = clock
+  constructor(ports: LoopPorts) {
+    this.#ports = ports
   }
 
   /** Returns the function that removes the waiter; call it after `wake`, too. */
@@ -137,7 +115,7 @@ export class Wakeups {
   #subscribe(waiter: Waiter): void {
     if (this.#streamOf.has(waiter.key)) return
     const stream =
-      [...this.#streams].find((one) => one.accepts(waiter)) ?? new TicketStream(this.#clock, waiter)
+      [...this.#streams].find((one) => one.accepts(waiter)) ?? new TicketStream(this.#ports, waiter)
     this.#streams.add(stream)
     this.#streamOf.set(waiter.key, stream)
     stream.add(waiter)

@@ -2,9 +2,9 @@
  * The metrics of schedules. Jobs may run in clients, which export nothing, so every node reports the records of the whole
  * cluster. It follows them in the change log from the first time that an exporter asks.
  */
-import { Backoff, type Context, type Key, sleep, untraced } from '../../../core/plugin.ts'
-import { ONLY_RECORDS } from '../locks/table.ts'
-import { isRepeatable } from '../renewal.ts'
+import { StreamLoop } from '../../../core/base/stream-loop.ts'
+import { type Context, type Key, untraced } from '../../../core/plugin.ts'
+import { isRecoverable, ONLY_RECORDS } from '../locks/table.ts'
 import { infoOf, isRecord, nameOf, runKey, SCHEDULES, type ScheduleRecord } from './record.ts'
 import type { ScheduleInfo } from './types.ts'
 
@@ -102,10 +102,10 @@ class Records {
   }
 
   async #follow(): Promise<void> {
-    const { store, changes, clock, log, signal } = this.#ctx
-    const backoff = new Backoff(100, 5000)
-    while (!signal.aborted) {
-      try {
+    const { store, changes, signal } = this.#ctx
+    const loop = new StreamLoop(this.#ctx, {
+      pausesMs: [100, 5000],
+      read: async () => {
         const values = new Map<Key, ScheduleRecord | undefined>()
         const set = (key: Key, value: unknown): void => {
           if (isRecord(value)) values.set(key, value)
@@ -121,14 +121,11 @@ class Records {
             if (change.type === 'put') set(change.key, change.value)
             else values.delete(change.key)
           }
-          backoff.reset()
+          loop.resetPause()
         }
-      } catch (error) {
-        const isExpected =
-          signal.aborted || isRepeatable(error) || (error as { code?: string }).code === 'COMPACTED'
-        if (!isExpected) log.warn({ err: error }, 'cannot read the records of schedules')
-        await sleep(clock, backoff.next(), { signal, keepAlive: false }).catch(() => undefined)
-      }
-    }
+      },
+      onError: (error) => (isRecoverable(error) ? {} : { warning: 'cannot read the records of schedules' }),
+    })
+    await loop.run(signal)
   }
 }

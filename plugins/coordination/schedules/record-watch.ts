@@ -2,17 +2,8 @@
  * Tells the schedules of one process of changes of their records, such as a request to run now. Schedules with the same
  * rights share a stream.
  */
-import {
-  Backoff,
-  callerKey,
-  type Clock,
-  type Key,
-  type MethodContext,
-  type Revision,
-  sleep,
-  type Store,
-  untraced,
-} from '../../../core/plugin.ts'
+import { type LoopPorts, StreamLoop } from '../../../core/base/stream-loop.ts'
+import { callerKey, type Key, type MethodContext, type Revision, type Store } from '../../../core/plugin.ts'
 
 const KEYS_PER_STREAM = 256
 /** While no stream can be opened, schedules read their records at most this far apart. */
@@ -25,54 +16,36 @@ class RecordStream {
   readonly caller: string
   readonly listeners = new Map<Key, Set<Listener>>()
   readonly #store: Store
-  readonly #clock: Clock
-  #reading = new AbortController()
-  #isScheduled = false
+  readonly #loop: StreamLoop
 
-  constructor(store: Store, clock: Clock) {
+  constructor(store: Store, ports: LoopPorts) {
     this.caller = callerKey(store)
     this.#store = store
-    this.#clock = clock
+    // A failure that lasts also fails the reads of the schedules, which report it.
+    this.#loop = new StreamLoop(ports, { pausesMs: [200, MAX_PAUSE_MS], read: this.#read.bind(this) })
   }
 
   add(key: Key, listener: Listener): void {
     if (this.listeners.get(key)?.add(listener) !== undefined) return
     this.listeners.set(key, new Set([listener]))
-    if (this.#isScheduled) return
-    // Open the stream again, once for all keys that are added together.
-    this.#isScheduled = true
-    this.#clock.soon(() => {
-      this.#isScheduled = false
-      this.#reading.abort()
-      this.#reading = new AbortController()
-      untraced(() => void this.#read(this.#reading.signal))
-    })
+    this.#loop.restartSoon()
   }
 
   remove(key: Key, listener: Listener): void {
     const listeners = this.listeners.get(key)
     listeners?.delete(listener)
     if (listeners?.size === 0) this.listeners.delete(key)
-    if (this.listeners.size === 0) this.#reading.abort()
+    if (this.listeners.size === 0) this.#loop.stop()
   }
 
-  async #read(signal: AbortSignal): Promise<void> {
-    const backoff = new Backoff(200, MAX_PAUSE_MS)
-    while (!signal.aborted && this.listeners.size > 0) {
-      try {
-        // The snapshot covers the time without a stream.
-        const stream = this.#store.watch({ keys: [...this.listeners.keys()], snapshot: true, signal })
-        ;(stream as { unref?(): void }).unref?.()
-        for await (const { changes } of stream) {
-          backoff.reset()
-          for (const change of changes) for (const tell of this.listeners.get(change.key) ?? []) tell(change)
-        }
-      } catch {
-        // A failure that lasts also fails the reads of the schedules, which report it.
-      }
-      await sleep(this.#clock, backoff.next(), { signal, keepAlive: false }).catch(() => undefined)
-      if (signal.aborted) return
-      for (const listeners of this.listeners.values()) for (const tell of listeners) tell()
+  async #read(signal: AbortSignal, isRetry: boolean): Promise<void> {
+    if (isRetry) for (const listeners of this.listeners.values()) for (const tell of listeners) tell()
+    // The snapshot covers the time without a stream.
+    const stream = this.#store.watch({ keys: [...this.listeners.keys()], snapshot: true, signal })
+    ;(stream as { unref?(): void }).unref?.()
+    for await (const { changes } of stream) {
+      this.#loop.resetPause()
+      for (const change of changes) for (const tell of this.listeners.get(change.key) ?? []) tell(change)
     }
   }
 }
@@ -82,7 +55,7 @@ const streamsByHandle = new WeakMap<AbortSignal, Set<RecordStream>>()
 
 /** Returns the function that ends the calls of `listener`. */
 export function watchRecord(
-  { store, clock, signal }: Pick<MethodContext, 'store' | 'clock' | 'signal'>,
+  { store, clock, entropy, signal }: Pick<MethodContext, 'store' | 'clock' | 'entropy' | 'signal'>,
   key: Key,
   listener: Listener,
 ): () => void {
@@ -91,7 +64,7 @@ export function watchRecord(
   const caller = callerKey(store)
   const stream =
     [...streams].find((one) => one.caller === caller && one.listeners.size < KEYS_PER_STREAM) ??
-    new RecordStream(store, clock)
+    new RecordStream(store, { clock, entropy })
   streams.add(stream)
   stream.add(key, listener)
   return () => {

@@ -14,6 +14,7 @@ export interface RunParts {
   readonly name: string
   readonly store: Store
   readonly clock: MethodContext['clock']
+  readonly entropy: MethodContext['entropy']
   /** Aborts when the store closes. */
   readonly signal: AbortSignal
   readonly onRestart: MethodContext['onRestart']

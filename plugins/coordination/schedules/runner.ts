@@ -356,6 +356,7 @@ export class Runner implements OpenSchedule {
           name,
           store: this.#store,
           clock,
+          entropy: this.#ctx.entropy,
           signal,
           onRestart,
           ttl,

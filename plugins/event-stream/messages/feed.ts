@@ -3,16 +3,13 @@
  * A client resumes the stream by itself; the loop here is for the errors that end one, also on a node in this process.
  */
 import { decodedBytes } from '../../../core/base/to-array.ts'
+import { type Reaction, StreamLoop } from '../../../core/base/stream-loop.ts'
 import {
-  Backoff,
   ConcordError,
   type ErrorCode,
-  LogThrottle,
   type MethodContext,
   type Revision,
-  sleep,
   type Store,
-  untraced,
 } from '../../../core/plugin.ts'
 import { ChannelIndex, type ChannelPattern } from './channel-index.ts'
 import { coverOf } from './cover.ts'
@@ -33,27 +30,28 @@ export interface FeedOwner {
 
 export class Feed {
   readonly subscribers = new Set<Subscriber>()
-  readonly #ctx: Pick<MethodContext, 'clock' | 'entropy' | 'log'>
+  readonly #loop: StreamLoop
   readonly #store: Store
   readonly #owner: FeedOwner
   readonly #index = new ChannelIndex<Subscriber>()
   /** The open stream, what it asks for, and the revision up to which it has served all subscribers. */
-  #stream:
-    | { readonly ended: AbortController; readonly cover: ChannelIndex<true>; position: Revision }
-    | undefined
+  #stream: { readonly cover: ChannelIndex<true>; position: Revision } | undefined
   /** The highest position that came with a mark, by which a node notices that it has another history. */
   #marked: { readonly revision: Revision; readonly mark: string } | undefined
-  #isScheduled = false
   /** The caller's grants are narrower than the prefixes that cover its channels. */
   #isExact = false
-  readonly #backoff = new Backoff(100, 2000)
-  readonly #lines: LogThrottle
+  /** The last stream has asked for more than its subscribers want. */
+  #isWidened = false
 
-  constructor({ clock, entropy, log }: MethodContext, store: Store, owner: FeedOwner) {
-    this.#ctx = { clock, entropy, log }
+  constructor(ctx: MethodContext, store: Store, owner: FeedOwner) {
     this.#store = store
     this.#owner = owner
-    this.#lines = new LogThrottle(clock)
+    this.#loop = new StreamLoop(ctx, {
+      pausesMs: [100, 2000],
+      keepAlive: true,
+      read: (signal) => this.#read(signal),
+      onError: (error, signal) => this.#handle(error as Error, signal),
+    })
   }
 
   positionOf({ position }: Subscriber): Revision {
@@ -79,12 +77,7 @@ export class Feed {
   /** Ends the stream, and opens the next one soon: once for all subscribers that are added together. */
   reopen(): void {
     this.#close()
-    if (this.#isScheduled) return
-    this.#isScheduled = true
-    this.#ctx.clock.soon(() => {
-      this.#isScheduled = false
-      if (this.subscribers.size > 0) untraced(() => void this.#read())
-    })
+    this.#loop.restartSoon()
   }
 
   /** Like `reopen`, on a store that has another history. */
@@ -96,19 +89,20 @@ export class Feed {
   #close(): void {
     if (this.#stream === undefined) return
     for (const subscriber of this.subscribers) subscriber.position = this.positionOf(subscriber)
-    this.#stream.ended.abort()
+    this.#loop.stop()
     this.#stream = undefined
   }
 
-  /** Never rejects. */
-  async #read(): Promise<void> {
+  async #read(signal: AbortSignal): Promise<'done' | void> {
+    if (this.subscribers.size === 0) return 'done'
+    for (const subscriber of this.subscribers) subscriber.position = this.positionOf(subscriber)
     const patterns = this.#patterns()
     const asked = this.#isExact ? patterns : coverOf(patterns)
-    const stream = { ended: new AbortController(), cover: new ChannelIndex<true>(), position: Infinity }
+    this.#isWidened = asked !== patterns
+    const stream = { cover: new ChannelIndex<true>(), position: Infinity }
     for (const pattern of asked) stream.cover.add(pattern, true)
     for (const { position } of this.subscribers) stream.position = Math.min(stream.position, position)
     this.#stream = stream
-    const { signal } = stream.ended
     const { position: after } = stream
     const namesOf = (isPrefix: boolean): string[] =>
       asked.filter((one) => one.isPrefix === isPrefix).map(({ name }) => name)
@@ -122,24 +116,17 @@ export class Feed {
       marks: true,
       signal,
     } as const
-    try {
-      const pubsub = pubsubOf(this.#store)
-      // The stream goes back for one subscriber. The positions of the others must still be in the node's history.
-      if (marked !== undefined && marked.revision > after)
-        for await (const _ of pubsub.receive({ ...input, after: marked.revision, afterMark: marked.mark }))
-          break
-      for await (const batch of pubsub.receive(input)) {
-        if (signal.aborted) return
-        const { revision, mark } = batch
-        if (mark !== undefined && revision >= (this.#marked?.revision ?? 0)) this.#marked = { revision, mark }
-        if (revision > stream.position) this.#distribute(stream, batch)
-      }
-    } catch (error) {
-      if (!signal.aborted) await this.#handle(error as Error, asked !== patterns, signal)
+    const pubsub = pubsubOf(this.#store)
+    // The stream goes back for one subscriber. The positions of the others must still be in the node's history.
+    if (marked !== undefined && marked.revision > after)
+      for await (const _ of pubsub.receive({ ...input, after: marked.revision, afterMark: marked.mark }))
+        break
+    for await (const batch of pubsub.receive(input)) {
+      if (signal.aborted) return
+      const { revision, mark } = batch
+      if (mark !== undefined && revision >= (this.#marked?.revision ?? 0)) this.#marked = { revision, mark }
+      if (revision > stream.position) this.#distribute(stream, batch)
     }
-    const { clock, entropy } = this.#ctx
-    await sleep(clock, Backoff.jitter(this.#backoff.next(), entropy), { signal }).catch(() => undefined)
-    if (!signal.aborted) this.reopen()
   }
 
   /** Without duplicates. */
@@ -176,26 +163,25 @@ export class Feed {
       }
     }
     stream.position = revision
-    this.#backoff.reset()
+    this.#loop.resetPause()
     this.#owner.received(this, revision, served)
   }
 
-  /** @param isWidened the stream has asked for more than its subscribers want. */
-  async #handle(error: Error, isWidened: boolean, signal: AbortSignal): Promise<void> {
+  async #handle(error: Error, signal: AbortSignal): Promise<Reaction> {
     const code = ConcordError.is(error) ? error.code : undefined
     const isOtherCluster = code === 'CANNOT_CONNECT' && !(error as ConcordError).retryable
     if (code === undefined || FINAL.has(code) || isOtherCluster) {
       for (const subscriber of Array.from(this.subscribers)) subscriber.end(error)
     } else if (code === 'FORBIDDEN') {
-      if (isWidened) this.#isExact = true
+      if (this.#isWidened) this.#isExact = true
       else await this.#endForbidden(signal)
     } else if (code === 'REVISION_UNKNOWN') {
       const [{ pattern }] = this.subscribers as Iterable<Subscriber> as [Subscriber]
       const revision = await this.#currentRevision(pattern, signal).catch(() => undefined)
       if (revision === undefined || signal.aborted) return
       this.#owner.historyReplaced(revision)
-    } else if (this.#lines.add() > 0) {
-      this.#ctx.log.warn({ err: error }, 'the stream of subscriptions has ended, and is opened again')
+    } else {
+      return { warning: 'the stream of subscriptions has ended, and is opened again' }
     }
   }
 

@@ -1,8 +1,8 @@
 /** `db.mirror`: follows a watch, applies its batches to the content, and keeps track of time, staleness and expiry. */
 import { addAbortListener, removeAbortListener } from '../../../core/base/abort-listeners.ts'
+import { type Reaction, StreamLoop } from '../../../core/base/stream-loop.ts'
 import {
   AbortError,
-  Backoff,
   ConcordError,
   type ErrorCode,
   invalidArgument,
@@ -12,7 +12,6 @@ import {
   LogThrottle,
   type MethodContext,
   type Revision,
-  sleep,
   type Timer,
   untraced,
   withDeadline,
@@ -213,53 +212,49 @@ class LiveMirror<T> implements Mirror<T> {
 
   /** A client resumes a watch by itself. This loop is for the errors that end one, also on a node in this process. */
   async #follow(): Promise<void> {
-    const { store, clock, entropy } = this.#ctx
     const { prefix, heartbeatMs, call } = this.#settings
-    const { signal } = this.#ended
-    const backoff = new Backoff(200, 5000)
-    const lines = new LogThrottle(clock)
     let canResume = false
     let mark: string | undefined
-    while (!signal.aborted) {
+    let isOwnError = false
+    const read = async (signal: AbortSignal): Promise<void> => {
       if (this.#hasRestarted) {
         canResume = this.#hasRestarted = false
         this.#hasOldOffset = true
       }
       const from = canResume && { after: this.#revision, afterMark: mark }
       const options = { ...call, prefix, heartbeatMs, snapshot: true, marks: true, ...from }
-      const watch = (this.#watch = store.watch(options))
+      const watch = (this.#watch = this.#ctx.store.watch(options))
       let snapshot: Update<T> | undefined
-      let isOwnError = false
-      try {
-        for await (const batch of watch) {
-          this.#noteTime(batch)
-          if (batch.snapshot === 'begin') snapshot = newUpdate(true)
-          const update = snapshot ?? newUpdate<T>(false)
-          isOwnError = true
-          await this.#content.collect(update, batch)
-          isOwnError = false
-          if (signal.aborted) return
-          if (batch.snapshot === 'end') snapshot = undefined
-          if (snapshot !== undefined) continue
-          this.#apply(update, batch)
-          canResume = true
-          mark = batch.mark
-          if (!this.isStale) backoff.reset()
-        }
-      } catch (error) {
-        if (isOwnError || !isTemporary(error)) throw error
-        // In a client, only the end of the watch reports a restart.
-        if (error.code === 'STOPPED' && error.details?.['reason'] !== undefined) this.#hasRestarted = true
-        else if (this.#revision === -1) throw error
-        // Another history has its own cluster time.
-        if (error.code === 'REVISION_UNKNOWN') this.#hasOldOffset = true
-        // A snapshot does not have the refused value if the key has been replaced since.
-        if (NEEDS_SNAPSHOT.has(error.code) || isFromReadTap(error)) canResume = false
-        if (!signal.aborted && lines.add() > 0)
-          this.#log.warn({ err: error }, 'the watch of a mirror has ended, and is opened again')
+      for await (const batch of watch) {
+        this.#noteTime(batch)
+        if (batch.snapshot === 'begin') snapshot = newUpdate(true)
+        const update = snapshot ?? newUpdate<T>(false)
+        isOwnError = true
+        await this.#content.collect(update, batch)
+        isOwnError = false
+        if (signal.aborted) return
+        if (batch.snapshot === 'end') snapshot = undefined
+        if (snapshot !== undefined) continue
+        this.#apply(update, batch)
+        canResume = true
+        mark = batch.mark
+        if (!this.isStale) loop.resetPause()
       }
-      await sleep(clock, Backoff.jitter(backoff.next(), entropy), { signal })
     }
+    const onError = (error: unknown): Reaction => {
+      if (isOwnError || !isTemporary(error)) throw error
+      // In a client, only the end of the watch reports a restart.
+      if (error.code === 'STOPPED' && error.details?.['reason'] !== undefined) this.#hasRestarted = true
+      else if (this.#revision === -1) throw error
+      // Another history has its own cluster time.
+      if (error.code === 'REVISION_UNKNOWN') this.#hasOldOffset = true
+      // A snapshot does not have the refused value if the key has been replaced since.
+      if (NEEDS_SNAPSHOT.has(error.code) || isFromReadTap(error)) canResume = false
+      return { warning: 'the watch of a mirror has ended, and is opened again' }
+    }
+    const ports = { ...this.#ctx, log: this.#log }
+    const loop = new StreamLoop(ports, { pausesMs: [200, 5000], keepAlive: true, read, onError })
+    await loop.run(this.#ended.signal)
   }
 
   /** The next node may know the mirror's revision from another history, so only a snapshot removes lost keys for certain. */
