@@ -42,6 +42,8 @@ export interface KnownOperation {
   readonly hasConsistency: boolean
   /** Present if the plugin's declaration of the operation sets it. */
   readonly isAdminChange?: true | undefined
+  /** Present if the declaration has `isRenewed`. */
+  readonly isRenewal?: true | undefined
 }
 
 /** A pino logger. */

@@ -31,7 +31,16 @@ export interface CalledVerb extends Called {
 }
 
 /** Fields that few calls have. */
-type Rare = 'within' | 'target' | 'outcome' | 'records' | 'trace' | 'isPart' | 'isRefused' | 'ttl'
+type Rare =
+  | 'within'
+  | 'target'
+  | 'outcome'
+  | 'records'
+  | 'trace'
+  | 'isPart'
+  | 'isRefused'
+  | 'isRenewed'
+  | 'ttl'
 
 /**
  * Fields that few calls have are added only when they are set, because the time to create a record depends on its size.

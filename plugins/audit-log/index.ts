@@ -52,6 +52,17 @@ const isWrite = ({ access, operation, isDryRun }: CallRequest, adminChanges: Rea
 const isPoll = ({ caller, actor, operation, code }: TelemetryEvents['call.finished']): boolean =>
   caller === 'plugin' && actor === undefined && code === 'OK' && /^(?:cluster\.)?status$/.test(operation)
 
+/**
+ * Whether this is a successful renewal, or its write; both are logged like reads. A write that has changed nothing keeps its
+ * entry, which names the lost key.
+ */
+const hasRenewed = (
+  { isRenewed, within, code, revision }: TelemetryEvents['call.finished'],
+  renewals: ReadonlySet<string>,
+): boolean =>
+  isRenewed === true ||
+  (within !== undefined && renewals.has(within) && code === 'OK' && revision !== undefined)
+
 const ITEM_OPERATIONS = ['get', 'keys', 'begin', 'set', 'delete', 'deleteMany', 'invalidate'].map(
   (name) => `caches.${name}`,
 )
@@ -85,17 +96,20 @@ export const auditLog = definePlugin({
     const guard = ctx.node.isSimulated === true ? undefined : new DirectoryGuard(ctx, dir)
     await guard?.open(config.deadlineMs)
     const unlogged = new Set(config.cacheItems ? [] : itemOperationsOf(ctx))
-    const isLogged = (call: TelemetryEvents['call.finished']): boolean =>
-      !isPoll(call) && !(call.code === 'OK' && unlogged.has(call.operation))
+    const renewals = new Set(ctx.operations.flatMap(({ name, isRenewal }) => (isRenewal ? name : [])))
+    const record = (call: TelemetryEvents['call.finished']): void => {
+      if (isPoll(call) || (call.code === 'OK' && unlogged.has(call.operation))) return
+      log.recorder.finished(hasRenewed(call, renewals) ? { ...call, effect: 'read' } : call)
+    }
     const catchUp = ctx.telemetry.onLater('call.finished', (call) => {
-      if (!mayHaveTrace(call) && isLogged(call)) log.recorder.finished(call)
+      if (!mayHaveTrace(call)) record(call)
     })
     const log = new AuditLog(ctx, config, guard?.path ?? dir, guard, catchUp)
     ctx.telemetry.on('call.finished', (call) => {
       if (!mayHaveTrace(call)) return
       catchUp()
       if (call.isRefused === true && !log.refusedLimits.admit()) return
-      if (isLogged(call)) log.recorder.finished(call)
+      record(call)
     })
     ctx.telemetry.on('request.refused', (request) => log.refusedRequests.add(request))
     ctx.telemetry.on('members.change', (members) => log.membersChanged(members))

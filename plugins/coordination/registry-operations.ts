@@ -16,6 +16,7 @@ const renew = operation({
   access: 'store',
   effect: 'write',
   passes: 'all',
+  isRenewed: ({ touched }: { touched: boolean }) => touched,
   route: false,
   verb: false,
   async run({ store }, { service, id, ttl }): Promise<{ touched: boolean }> {

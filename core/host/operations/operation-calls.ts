@@ -148,6 +148,7 @@ export class OperationCalls implements PluginCalls {
         (done: unknown) => {
           if (record.target !== undefined) record.target = withId(record.target, done)
           if (registered?.operation.isRefusal?.(done as never) === true) record.isRefused = true
+          if (registered?.operation.isRenewed?.(done as never) === true) record.isRenewed = true
           begun.ended({
             error: undefined,
             revision: registered?.operation.effect === 'read' ? undefined : revisionIn(done),

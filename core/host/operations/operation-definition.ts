@@ -20,6 +20,7 @@ const FIELDS = [
   'target',
   'isPart',
   'isRefusal',
+  'isRenewed',
   'requestId',
   'guard',
   'timeoutMs',
@@ -88,9 +89,10 @@ export function checkOperations(plugin: string, operations: unknown): void {
       throw invalid(plugin, `${at}.summary`, summary, 'a sentence for the help')
     if (!EFFECTS.includes(effect)) throw invalid(plugin, `${at}.effect`, effect, EFFECTS.join(', '))
     if (typeof run !== 'function') throw invalid(plugin, `${at}.run`, run, 'a function')
-    const { timeoutMs, isPart, isRefusal, passes, order, touches } = operation
-    if (isRefusal !== undefined && typeof isRefusal !== 'function')
-      throw invalid(plugin, `${at}.isRefusal`, isRefusal, 'a function of the result')
+    const { timeoutMs, isPart, isRefusal, isRenewed, passes, order, touches } = operation
+    for (const [field, test] of Object.entries({ isRefusal, isRenewed }))
+      if (test !== undefined && typeof test !== 'function')
+        throw invalid(plugin, `${at}.${field}`, test, 'a function of the result')
     if (typeof order !== 'function') checkOrder(plugin, name, order, touches)
     if (touches !== undefined && typeof touches !== 'function')
       throw invalid(plugin, `${at}.touches`, touches, 'a function of the input')

@@ -91,11 +91,12 @@ export function knownOperations(ofPlugins: ReadonlyMap<string, Registered>): rea
       hasConsistency: acceptsConsistency,
     })),
     { name: 'entries', plugin: undefined, hasConsistency: true },
-    ...[...ofPlugins.values()].map(({ name, plugin, operation: { isAdminChange } }) => ({
+    ...[...ofPlugins.values()].map(({ name, plugin, operation: { isAdminChange, isRenewed } }) => ({
       name,
       plugin,
       hasConsistency: false,
       ...(isAdminChange && { isAdminChange }),
+      ...(isRenewed && { isRenewal: true as const }),
     })),
   ])
 }

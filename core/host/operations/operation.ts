@@ -312,6 +312,11 @@ export interface OperationDeclaration<F extends Fields, Input> {
    */
   readonly isRefusal?: ((result: never) => boolean) | undefined
   /**
+   * Declares that the operation only renews a lease, and returns whether this result has kept it; it must not throw. The audit log
+   * treats such a call, and the changes that the operation makes, as reads: by default they have no entry.
+   */
+  readonly isRenewed?: ((result: never) => boolean) | undefined
+  /**
    * Callers may pass a `requestId`, and `run` passes `call.requestId` to its single write, so that a retry of the same call
    * changes nothing. Default: the option is refused.
    */

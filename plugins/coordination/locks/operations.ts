@@ -193,6 +193,7 @@ export const renew = operation({
   access: ({ name }) => accessTo('locks.renew', name),
   effect: 'write',
   passes: 'all',
+  isRenewed: ({ state }: { state: TicketState }) => state !== 'lost',
   route: false,
   verb: false,
   // It compares the token itself: the first `guard` of a cluster needs every member, and a renewal only a quorum.

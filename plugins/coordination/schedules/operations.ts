@@ -236,6 +236,7 @@ const renew = operation({
   access: accessTo('schedules.renew', 'read', 'write'),
   effect: 'write',
   passes: 'all',
+  isRenewed: ({ renewed }: { renewed: boolean }) => renewed,
   route: false,
   verb: false,
   async run({ store }: OperationCall, { name, createRevision, ttl }): Promise<{ renewed: boolean }> {
