@@ -6,6 +6,7 @@ import { fdatasync } from 'node:fs'
 import { open, rm, stat, statfs } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { promisify } from 'node:util'
+import { escapeLine } from '../../../core/base/control-characters.ts'
 import { volumeSpace } from '../../../core/base/volume-space.ts'
 import { type ResolvedConfig, filesIn, postgresIn } from '../../config/index.ts'
 import { ConcordError, messageOf } from '../../../core/errors.ts'
@@ -24,8 +25,10 @@ import { WITH_TOKEN, checkPlugins, checkValuePlugins } from './doctor-plugins.ts
 import { CliError, COMMAND } from '../failure.ts'
 import { configOfNode, dataDirectory, loadConfig, runsWithoutConfigFile, withNode } from '../connection.ts'
 import { missingPackages } from '../missing-packages.ts'
-import type { Column } from '../text.ts'
+import { bold } from '../text.ts'
+import { wrap } from '../wrap.ts'
 
+const WIDTH = 80
 const FSYNCS = 20
 const FSYNC_BYTES = 4096
 const DAY_MS = 86_400_000
@@ -40,21 +43,13 @@ interface Check extends Omit<CheckResult, 'result' | 'next'> {
   readonly next: string | null
 }
 
-const COLUMNS: readonly Column<Check>[] = [
-  { title: 'RESULT', cell: ({ result }) => result },
-  { title: 'CHECK', cell: ({ check }) => check },
-  { title: 'FOUND', cell: ({ found }) => found, flexible: true },
-  { title: 'EXPECTED', cell: ({ expected }) => expected },
-]
-
 export async function doctor(cli: Cli): Promise<void> {
   const checks = [
     checkResult('node.js', 'ok', process.versions.node, 'a supported version'),
     ...(await checksOf(cli)),
   ]
-  cli.rows(checks, COLUMNS)
-  if (cli.output === 'table')
-    for (const check of checks) if (check.result !== 'ok') for (const line of hintsFor(check)) cli.hint(line)
+  if (cli.output === 'table') printChecks(cli, checks)
+  else cli.rows(checks, [])
   const failed = checks.filter(({ result }) => result === 'failed')
   if (failed.length === 0) return
   const names = failed.map(({ check }) => check).join(', ')
@@ -65,10 +60,24 @@ export async function doctor(cli: Cli): Promise<void> {
   )
 }
 
-/** What to do, and the whole finding, which the table may have cut off. That of `safety` says what to change. */
-function hintsFor({ check, found, next }: Check): string[] {
-  if (check === 'safety') return [`${check}: ${found}`]
-  return [`${check}: ${next}`, ...(next?.includes(found) === true ? [] : [`  found: ${found}`])]
+/** The findings on stdout, and what to do about them on stderr. */
+function printChecks(cli: Cli, checks: readonly Check[]): void {
+  const nameWidth = Math.max(...checks.map(({ check }) => escapeLine(check).length))
+  const label = (result: string, check: string): string =>
+    `${result.padEnd('warning'.length)}  ${escapeLine(check).padEnd(nameWidth)}  `
+  const indent = label('', '')
+  process.stdout.write(`${bold(`${label('RESULT', 'CHECK')}FOUND`, cli.color)}\n`)
+  for (const { result, check, found, expected } of checks) {
+    const text = result === 'ok' ? found : `${found}\nexpected: ${expected}`
+    cli.line(
+      label(result, check) +
+        wrap(text, WIDTH - indent.length)
+          .map(escapeLine)
+          .join(`\n${indent}`),
+    )
+  }
+  const hints = new Set(checks.flatMap(({ check, next }) => (next === null ? [] : `${check}: ${next}`)))
+  for (const hint of hints) cli.hint(wrap(hint, WIDTH - 2).join('\n  '))
 }
 
 async function checksOf(cli: Cli): Promise<Check[]> {

@@ -49,7 +49,10 @@ test('backups in the data directory do not count, and the log and doctor say wha
   await writeFile(join(cluster.dir, 'concord.config.json'), JSON.stringify(config))
   const doctor = (output: string) =>
     commands(t, cluster.dir)(['--data', join(cluster.dir, 'a'), 'doctor', '-o', output])
-  assert.match((await doctor('table')).stderr, /^safety: .*a new cluster starts empty.*Give plugins\.backup/m)
+  assert.match(
+    (await doctor('table')).stdout.replace(/\n? +/g, ' '),
+    /^warning safety .*a new cluster starts empty.*Give plugins\.backup/m,
+  )
 
   await b![CONTROL].stop({ reason: 'failed', error: new Error('lost') })
   const remedy = /stop all instances.*concord-kv recover/

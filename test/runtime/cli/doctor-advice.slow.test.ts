@@ -71,7 +71,7 @@ cliTest(
     assert.equal(running['voters']!.found, '1, of which none may fail')
     assert.match(
       (await run(['doctor', '-o', 'table'])).stderr,
-      /^backups: set plugins\.backup\.schedule.*\n {2}found: no schedule; the last that n1 knows of: none$/m,
+      /^backups: set plugins\.backup\.schedule, unless a job of your own creates the\n {2}backups$/m,
     )
 
     const page = readFileSync(new URL('../../../docs/production.md', import.meta.url), 'utf8')

@@ -27,10 +27,7 @@ cliTest('with a healthy node no check fails, and no file is left behind', async 
   assert.match(found['node']!.found, /^n1: ready, leader of term \d+$/)
   assert.match(found['quorum']!.found, /^1 of 1 voters answer$/)
   assert.deepEqual(readdirSync(join(cwd, 'data')).sort(), before)
-  assert.match(
-    (await run(['doctor', '-o', 'table'])).stdout,
-    /^RESULT +CHECK +FOUND +EXPECTED\nok +node\.js /,
-  )
+  assert.match((await run(['doctor', '-o', 'table'])).stdout, /^RESULT +CHECK +FOUND\nok +node\.js /)
 })
 
 cliTest('the ignored variables of a .env file are named, without their values', async (t, inDirectory) => {
@@ -75,6 +72,30 @@ cliTest('doctor and config validate name all missing packages in one command', a
   const { code, stderr } = await run(['config', 'validate'])
   assert.equal(code, 0)
   assert.match(stderr, /^ {2}pnpm add absent-a@2 absent-b absent-c$/m)
+})
+
+cliTest('findings are wrapped at 80 columns, except within commands and paths', async (t, inDirectory) => {
+  const cwd = join(await temporary(t), 'a folder with many spaces in a name that is longer than a line')
+  const names = Array.from({ length: 9 }, (_, at) => `absent-package-${at}`)
+  const config = `
+    const packages = () => ${JSON.stringify(names.map((name) => ({ name })))}
+    export default { use: [{ name: 'acme', version: '1.0.0', apiVersion: 1, packages, setup() {} }], plugins: { acme: true } }`
+  put(cwd, {
+    'concord.config.mjs': config,
+    'pnpm-lock.yaml': '',
+    'node_modules/concord-kv/package.json': '{}',
+  })
+  const run = inDirectory(cwd)
+  const { found, next } = (await diagnosis(run, 9))['packages']!
+  const { stdout, stderr } = await run(['doctor', '-o', 'table'])
+  assert.ok(stdout.replace(/\s+/g, ' ').includes(`${found} expected: all that the config needs`), stdout)
+  assert.ok(stdout.includes(join(cwd, 'concord.config.mjs')), stdout)
+  assert.ok(stderr.includes(`packages:\n  ${next}\n`), stderr)
+  const long = (stdout + stderr).split('\n').filter((line) => line.length > 80)
+  assert.deepEqual(
+    long.filter((line) => !/[/\\]|pnpm add/.test(line)),
+    [],
+  )
 })
 
 runAll('doctor', cliTests)
