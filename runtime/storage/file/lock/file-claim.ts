@@ -160,6 +160,8 @@ export class FileClaim {
     const result = await createHolderFile(this.#challengePath, this.#own)
     // Without space for a challenge, the locks of this machine are all there is.
     if (result === 'no-space') {
+      // A second challenge has met another contender, which may hold a lease.
+      if (holder === this.#own) return false
       this.#predecessor = holder
       return true
     }
