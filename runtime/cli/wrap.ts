@@ -1,14 +1,12 @@
 /** Wraps prose for a terminal. What a user may paste stays on one line, even if that line gets too long. */
 
-/** Commands and paths may contain spaces, so they are taken to last until the end of their clause. */
+/** A command lasts until the end of its clause. */
 const COMMAND = /(?:npx|npm|pnpm|yarn|bun|deno|CREATE|ALTER|GRANT) /
-const PATH = /\(?(?:[.~]*|[A-Za-z]:)[/\\]/
+/** A path may contain spaces, so it lasts until the last word of its clause that has a separator. */
+const PATH = /\(?(?:[.~]*|[A-Za-z]:)[/\\](?:(?:(?![.,;:] | [/\\]).)*[/\\])?[^ ]*/
 const QUOTED = /"[^"]*"|`[^`]*`|\B'[^']*'\B/
 const CLAUSE = `(?:${QUOTED.source}|.)*?(?:[.,;:](?= )|$)`
-const PIECE = new RegExp(
-  ` *(?:(?:${COMMAND.source}|${PATH.source})${CLAUSE}|(?:${QUOTED.source}|[^ ])+)`,
-  'g',
-)
+const PIECE = new RegExp(` *(?:${COMMAND.source}${CLAUSE}|${PATH.source}|(?:${QUOTED.source}|[^ ])+)`, 'g')
 
 /** The lines of `text`, of at most `width` characters where it can be broken. Its own line breaks are kept. */
 export function wrap(text: string, width: number): string[] {

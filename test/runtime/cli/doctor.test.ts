@@ -93,7 +93,7 @@ cliTest('findings are wrapped at 80 columns, except within commands and paths', 
   assert.ok(stderr.includes(`packages:\n  ${next}\n`), stderr)
   const long = (stdout + stderr).split('\n').filter((line) => line.length > 80)
   assert.deepEqual(
-    long.filter((line) => !/[/\\]|pnpm add/.test(line)),
+    long.filter((line) => !/[/\\]\S*$|pnpm add/.test(line)),
     [],
   )
 })
