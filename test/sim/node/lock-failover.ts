@@ -31,12 +31,13 @@ export async function requireLockFailover(cluster: SimulatedCluster): Promise<vo
     within(ms + 1, 'time passes', new Promise<void>((resolve) => simulation.after(ms, resolve)))
   const acquire = (member: Member, name: string): Promise<Lock> => member.node!.lock(name)
 
+  const renewalMs = simulation.now + DEFAULT_TTL_MS / 3
   const holders = Promise.all([acquire(victim, 'inherited'), acquire(keeper, 'kept')])
   const [doomed, kept] = await within(CALL_MS, 'a free lock is granted', holders)
   const [inherited, passedOn] = [acquire(heir, 'inherited'), acquire(heir, 'kept')]
   for (const waiting of [inherited, passedOn]) waiting.catch(() => undefined)
-  // Any moment between two renewals.
-  await wait(random.between(0, DEFAULT_TTL_MS / 3))
+  // Any moment between two renewals, and in half of the runs the last: only then does an election outlast a renewal's first attempt.
+  await wait(Math.min(random.between(0, (2 * DEFAULT_TTL_MS) / 3), Math.max(0, renewalMs - simulation.now)))
 
   const fault = random.pick(['kill', 'pause', 'isolate'] as const)
   log(cluster, `lock failover: ${fault} ${victim.name}`)
