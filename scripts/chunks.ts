@@ -42,6 +42,14 @@ export const CHUNKS: readonly Chunk[] = [
   inPlace('runtime/testing/conformance/left-behind.ts'),
   named('audit-files', 'plugins/audit-log/writer/writer-handler.ts'),
   inPlace('plugins/audit-log/writer/writer-port.ts'),
+  named('adapters', 'runtime/adapters/arguments.ts', 'runtime/adapters/listing.ts'),
+  named(
+    'adapter-items',
+    'runtime/adapters/cached-items.ts',
+    'runtime/adapters/counters.ts',
+    'runtime/adapters/sessions.ts',
+  ),
+  named('cli-base', 'runtime/cli/text.ts', 'runtime/cli/npm.ts', 'runtime/cli/dotenv.ts'),
   named('windows-command', 'runtime/cli/child/windows-command.ts'),
   inPlace('runtime/cli/child/guarded.ts'),
 ]
