@@ -30,16 +30,12 @@ import { BlockWriter } from './block-writer.ts'
 import { Compaction } from './compaction.ts'
 import { Dispatcher } from './dispatcher.ts'
 import { BLOCK_BYTES, type BlockStart, type ChangeGap, KeptBlocks } from './kept-blocks.ts'
+import { DecodedBlocks } from './decoded-blocks.ts'
 import { ChangeReader } from './reader.ts'
 import { type Recovered, recoverBlocks } from './recovery.ts'
 import { changesOfKey, lastBatchIn } from './search.ts'
 import { addAbortListener, removeAbortListener } from '../base/abort-listeners.ts'
 
-/**
- * Number of blocks whose decoded changes stay in memory for other readers. With more, the garbage collector copies
- * more than readers read.
- */
-const DECODED_BLOCKS = 4
 /** Leaves space for the entry that fills the block, so that the buffer rarely has to grow. */
 const MEMORY_BYTES = 2 * BLOCK_BYTES
 /** Buffers kept for reuse. Several are in use at once while the disk is slow for a moment. */
@@ -59,6 +55,7 @@ export interface ChangeLogPorts {
 
 export class NodeChangeLog implements ChangeLog {
   readonly retention: ChangeRetention
+  readonly decoded = new DecodedBlocks()
   readonly batchLimit: BatchLimit
   /** Serves the readers that have a prefix. */
   readonly dispatcher = new Dispatcher(() => this.read({ after: this.#revision }))
@@ -229,7 +226,6 @@ export class NodeChangeLog implements ChangeLog {
     const { open } = this.#blocks
     if (open.index === this.#closedIndex) return
     if (this.#store.isVolatile) open.trim()
-    this.#blocks.holdDecoded(DECODED_BLOCKS)
     this.#beginAt(open)
     this.#writer.add(open)
     this.#blocks.retain()

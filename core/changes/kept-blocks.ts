@@ -111,11 +111,6 @@ export class KeptBlocks {
     this.#blocks.pop()
   }
 
-  /** Drops the decoded changes of all blocks except the last `count`. */
-  holdDecoded(count: number): void {
-    this.#blocks.at(-count)?.pass()
-  }
-
   /** Drops all blocks and begins a new one. */
   startOver(from: BlockStart): void {
     this.#blocks.pop()

@@ -18,6 +18,7 @@ type Log = Pick<
   | 'listen'
   | 'unlisten'
   | 'batchLimit'
+  | 'decoded'
   | 'opened'
   | 'closed'
   | 'compaction'
@@ -235,7 +236,8 @@ export class ChangeReader implements ChangeReading, Follower {
     for (;;) {
       const block = this.#enter()
       if (block === undefined || !this.#findPlace(block)) return undefined
-      const batch = this.#own === undefined ? block.at(this.#place!) : this.#own.next()
+      const batch =
+        this.#own === undefined ? this.#log.decoded.batchAt(block, this.#place!) : this.#own.next()
       if (batch === undefined || batch.revision > block.revision) {
         // The rest of the block has no changes of users' keys, unless the block has grown since this reader got its
         // bytes.

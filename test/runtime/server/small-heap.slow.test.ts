@@ -25,7 +25,10 @@ async function first(stream: AsyncIterable<unknown>, records: number): Promise<v
 for (const mode of ['keys', 'hook']) {
   test(`bursts of reads are all answered within a heap of 64 MiB (${mode})`, async (t) => {
     const dir = await temporary(t)
-    const child = fork(FIXTURE, [dir, mode], { execArgv: ['--max-old-space-size=64'], silent: true })
+    const child = fork(FIXTURE, [dir, mode], {
+      execArgv: ['--max-old-space-size=64', '--expose-gc'],
+      silent: true,
+    })
     let stderr = ''
     child.stderr!.on('data', (chunk: Buffer) => (stderr += chunk.toString()))
     const closed = once(child, 'close')
@@ -59,6 +62,15 @@ for (const mode of ['keys', 'hook']) {
       assert.equal(response.status, 200)
     }
     const prefix = 'doc/'
+    const heapBytes = async (): Promise<number> => (child.send('heap'), (await once(child, 'message'))[0])
+    const before = await heapBytes()
+    const { revision: last } = await db.delete(mode === 'hook' ? 'filler/0' : 'filler/0/0'.padEnd(1000))
+    for await (const { revision } of db.watch({ prefix: 'filler/0', after: 0 })) {
+      if (revision < last) continue
+      const grown = (await heapBytes()) - before
+      assert.ok(grown < 4e6, `a watch that has read the history keeps ${grown} bytes of the heap`)
+      break
+    }
     const bursts: Readonly<Record<string, readonly [count: number, read: () => Promise<unknown>]>> = {
       get: [80, () => db.get(KEYS[0]!)],
       getMany: [10, () => db.getMany(KEYS)],
