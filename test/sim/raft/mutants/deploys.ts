@@ -156,11 +156,11 @@ export const deployMutants: readonly Mutant[] = [
     [`${OPEN}/end-watch.ts`, 'this.#mustResume = firstState.keeper?.end !== undefined', ''],
     'stops',
   ),
-  mutant(
+  tested(
     'A30',
     'lets the last voter ignore a claim',
     [DECIDE, "? end : find(marks, 'claimed')", '? end : undefined'],
-    'stops',
+    [TOTAL_STOP, /returns unseen after a claim/],
   ),
   mutant(
     'A31',
@@ -369,7 +369,7 @@ export const deployMutants: readonly Mutant[] = [
     'A63',
     'lets a history that began unasked supersede others',
     [LINEAGE, ' && !this.#isUnasked(state.cluster)', ''],
-    [INTENT, /wrong destination/],
+    [INTENT, /began at a wrong destination/],
   ),
   tested(
     'A64',
