@@ -3,6 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { systemPorts } from '../../../runtime/system/system-ports.ts'
 import { api } from '../../support/http-api.ts'
 
 test('500 values of 10 KB are written and read in one call each', async (t) => {
@@ -26,9 +27,14 @@ test('500 values of 10 KB are written and read in one call each', async (t) => {
 
 test('a large response is written in parts, and other requests are served in between', async (t) => {
   const { call, db, url } = await api(t)
-  const keys = Array.from({ length: 10 }, (_, at) => `k${at}`)
-  const value = { rows: Array.from({ length: 5000 }, (_, id) => ({ id, at: new Date(id) })) }
+  // Each value is a part, and a probe takes several turns of the event loop.
+  const keys = Array.from({ length: 30 }, (_, at) => `k${at}`)
+  const value = { rows: Array.from({ length: 1700 }, (_, id) => ({ id, at: new Date(id) })) }
   for (const key of keys) await db.put(key, value)
+  // Each reading of the clock ends a slice of time, whatever the speed of the machine.
+  const { monotonicMs } = { ...systemPorts.clock }
+  let addedMs = 0
+  t.mock.method(systemPorts.clock, 'monotonicMs', () => monotonicMs() + (addedMs += 2))
   let isOver = false
   let probes = 0
   const large = call('POST', '/api/v1/kv/bulk/get', { body: { keys } }).finally(() => (isOver = true))
@@ -37,7 +43,7 @@ test('a large response is written in parts, and other requests are served in bet
     probes++
   }
   const { body } = await large
-  assert.equal(body.data['k9'].value.rows[4999].at.$date, '1970-01-01T00:00:04.999Z')
+  assert.equal(body.data['k9'].value.rows[1699].at.$date, '1970-01-01T00:00:01.699Z')
   assert.ok(probes > 5, `${probes} probes`)
 })
 
