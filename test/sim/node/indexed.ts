@@ -170,7 +170,7 @@ export async function checkIndexes(cluster: SimulatedCluster, name: string, db: 
   const own = { consistency: 'eventual' } as const
   const all: Indexed[] = []
   for await (const { value } of db.entries({ prefix: PREFIX, ...own })) all.push(value as Indexed)
-  for (const { name: index, unique, isReady } of await db.indexes.list(own)) {
+  for (const { name: index, unique, isReady } of await db.with(own).indexes.list()) {
     const member = UNIQUE.find((one) => one === index)
     if (!unique || !isReady || member === undefined) continue
     const held = all.map((value) => value[member]).filter((one) => one !== null)
