@@ -27,24 +27,30 @@ test('500 values of 10 KB are written and read in one call each', async (t) => {
 
 test('a large response is written in parts, and other requests are served in between', async (t) => {
   const { call, db, url } = await api(t)
-  // Each value is a part, and a probe takes several turns of the event loop.
-  const keys = Array.from({ length: 30 }, (_, at) => `k${at}`)
-  const value = { rows: Array.from({ length: 1700 }, (_, id) => ({ id, at: new Date(id) })) }
-  for (const key of keys) await db.put(key, value)
+  // Each value is a part. They are small, so that a full socket is not what makes the server wait.
+  const keys = Array.from({ length: 500 }, (_, at) => `k${at}`)
+  await Promise.all(keys.map((key) => db.put(key, { text: 'x'.repeat(2000), at: new Date(0) })))
   // Each reading of the clock ends a slice of time, whatever the speed of the machine.
   const { monotonicMs } = { ...systemPorts.clock }
   let addedMs = 0
   t.mock.method(systemPorts.clock, 'monotonicMs', () => monotonicMs() + (addedMs += 2))
+  // The date of a value shows when the value is encoded.
+  const { toISOString } = Date.prototype
+  let encoded = 0
+  t.mock.method(Date.prototype, 'toISOString', function (this: Date) {
+    if (this.getTime() === 0) encoded++
+    return toISOString.call(this)
+  })
   let isOver = false
   let probes = 0
   const large = call('POST', '/api/v1/kv/bulk/get', { body: { keys } }).finally(() => (isOver = true))
   while (!isOver) {
     assert.equal((await fetch(`${url}/livez`)).status, 200)
-    probes++
+    if (encoded > 0 && encoded < keys.length) probes++
   }
   const { body } = await large
-  assert.equal(body.data['k9'].value.rows[1699].at.$date, '1970-01-01T00:00:01.699Z')
-  assert.ok(probes > 5, `${probes} probes`)
+  assert.equal(body.data['k499'].value.at.$date, '1970-01-01T00:00:00.000Z')
+  assert.ok(probes > 5, `${probes} probes while the response was encoded`)
 })
 
 test('an oversized result is 413; a list is paginated', async (t) => {
