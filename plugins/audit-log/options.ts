@@ -9,7 +9,7 @@ export interface AuditOptions {
   /** Number of days for which entries are kept. Default 90. */
   readonly retentionDays?: number | undefined
   /**
-   * Fraction of the reads that is logged: 0.01 is one in a hundred. Refused reads and downloads of backups are always logged.
+   * Fraction of the reads and successful renewals that is logged: 0.01 is one in a hundred. Refused reads and downloads of backups are always logged.
    * Default 0.
    */
   readonly reads?: number | undefined
@@ -88,7 +88,7 @@ export const options = optionsSchema<AuditOptions, AuditConfig>({
     reads: {
       type: 'number',
       description:
-        'Fraction of the reads that is logged: 0.01 is one in a hundred. Refused reads and downloads of backups are always logged.',
+        'Fraction of the reads and successful renewals that is logged: 0.01 is one in a hundred. Refused reads and downloads of backups are always logged.',
       minimum: 0,
       maximum: 1,
       default: 0,

@@ -175,7 +175,7 @@ async function restoreNewest(
       if (answer.action === 'startEmpty') await skipRevisions(call, answer.highest)
       log.warn(
         { place },
-        `this new cluster starts empty: the place has no backup of a cluster named "${state.clusterName}"`,
+        `this new cluster starts empty: the backup destination has no backup of a cluster named "${state.clusterName}"`,
       )
       return 'empty'
     }

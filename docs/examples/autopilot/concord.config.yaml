@@ -1,4 +1,4 @@
-# The environment has the rest: CONCORD_CLUSTER_DISCOVERY_DNS, CONCORD_CLUSTER_SECRET, and the place of the backups.
+# The environment has the rest: CONCORD_CLUSTER_DISCOVERY_DNS, CONCORD_CLUSTER_SECRET, and the backup destination.
 
 storage: { dir: /var/lib/app/data }
 

@@ -103,7 +103,7 @@ async function restore(
 const othersLabel = (place = ''): string =>
   place.startsWith('s3://')
     ? 'Members with the same bucket list the same backups. Other members:'
-    : 'Members that do not share this place list their own backups. Other members:'
+    : 'Members that do not share this backup destination list their own backups. Other members:'
 
 function Backups(): VNode {
   const status = useStatus()

@@ -38,7 +38,7 @@ const ANSWER_MS = 1000
 const JUDGE_MS = 2000
 const WITHOUT_KEEPER =
   "plugins.backup.atFounding: 'empty' (with a config file: CONCORD_BACKUP_AT_FOUNDING=empty)"
-const NO_ANSWER = 'the place of the backups has not answered yet'
+const NO_ANSWER = 'the backup destination has not answered yet'
 
 export interface EndWatchParts {
   readonly clock: Clock
@@ -105,10 +105,10 @@ export class EndWatch {
   get waitsFor(): string | undefined {
     if (this.#verdict?.data === 'outdated') return `an operator, because ${this.#verdict.reason}`
     if (this.#mustResume)
-      return `the place of the backups to record that this last voter continues its cluster: ${this.#obstacle ?? NO_ANSWER}. If no other instance has run since it stopped, ${WITHOUT_KEEPER} lets it continue anyway. Afterwards remove the setting and restart, or the node makes no last backup`
+      return `the backup destination to record that this last voter continues its cluster: ${this.#obstacle ?? NO_ANSWER}. If no other instance has run since it stopped, ${WITHOUT_KEEPER} lets it continue anyway. Afterwards remove the setting and restart, or the node makes no last backup`
     if (this.#obstacle === undefined || this.#node.hasLeader) return this.#floor.waitsFor
     if (this.#isUnjudged || this.#lacksFloor)
-      return `the place of the backups to show that its data is current: ${this.#obstacle}. If it is, ${WITHOUT_KEEPER} lets the node continue anyway. Afterwards remove the setting and restart, or the node makes no last backup`
+      return `the backup destination to show that its data is current: ${this.#obstacle}. If it is, ${WITHOUT_KEEPER} lets the node continue anyway. Afterwards remove the setting and restart, or the node makes no last backup`
     const { membership } = this.#node
     const voters = [...new Set([...membership.voters, ...membership.outgoing])]
     const names = voters.map((id) => id.split('/')[0]).join(', ')
@@ -139,7 +139,7 @@ export class EndWatch {
     this.#mustResume = firstState.keeper?.end !== undefined
     if (!this.#mustResume)
       logger.warn(
-        'this last voter continues its cluster, but cannot record that in the place of the backups: instances that do not reach it may found a new cluster from its last backup',
+        'this last voter continues its cluster, but cannot record that in the backup destination: instances that do not reach it may found a new cluster from its last backup',
       )
   }
 

@@ -30,7 +30,7 @@ const MAX_REASON_LENGTH = 1000
 const AT_STAKE =
   'if all instances are lost with their disks, a new cluster starts empty, and issues fencing tokens again that were used before'
 const REMEDY =
-  'Give plugins.backup a schedule and a place outside the data directory, and leave its atFounding at "restore"'
+  'Give plugins.backup a schedule and a backup destination outside the data directory, and leave its atFounding at "restore"'
 
 export const awaitsState = (founding: Founding | null): boolean => founding?.awaitsState === true
 

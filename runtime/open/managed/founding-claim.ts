@@ -13,7 +13,7 @@ const LISTED_AFTER_MS = LIST_LAG_MS + 5000
 /** The keeper is asked again after this time, because a cluster may have stopped since. */
 const VALID_MS = 60_000
 const RETRY_MS = 1000
-const NO_ANSWER = 'the place of the backups to say whether the former cluster has ended'
+const NO_ANSWER = 'the backup destination to say whether the former cluster has ended'
 
 export class FoundingClaim {
   readonly #clock: Clock

@@ -18,7 +18,7 @@ test('a node that closes as the last voter and returns empty has its data and hi
   const cluster = await localCluster(t, ['a'], { plugins })
   const first = await cluster.start('a')
   await first.put('k', 1)
-  assert.match(cluster.logOf('a'), /this new cluster starts empty: the place has no backup/)
+  assert.match(cluster.logOf('a'), /this new cluster starts empty: the backup destination has no backup/)
   const before = await first.lock('job', ({ token }) => token)
   await first.close()
   cluster.wipe('a')
