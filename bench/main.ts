@@ -41,7 +41,8 @@ npm run bench -- quote             only copies the figures of performance.md to 
 
 TMPDIR chooses the disk that is measured.`
 
-const { values, positionals } = parseArgs({
+const { values, positionals, tokens } = parseArgs({
+  tokens: true,
   allowPositionals: true,
   options: {
     help: { type: 'boolean', short: 'h', default: false },
@@ -111,6 +112,10 @@ function inProcess(name: string, settings: Settings): Promise<SuiteResult> {
 }
 
 async function compareWith(reference: string | undefined): Promise<void> {
+  const options = tokens.flatMap((token) => (token.kind === 'option' ? token.rawName : []))
+  const unused = positionals[2] ?? options.find((option) => option !== '--only' && option !== '--processes')
+  if (unused !== undefined)
+    throw new Error(`compare: found ${unused}, expected only [OTHER] [--only GROUP] [--processes N]`)
   const { compare } = await import('./compare/compare.ts')
   if (!(await compare({ reference, only: values.only, processes: countOf('processes') })))
     process.exitCode = 1

@@ -4,6 +4,7 @@ import { once } from 'node:events'
 import { existsSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { buildOf, PREVIOUS_BUILD } from '../../scripts/previous-build.ts'
+import { onEarlyExit } from '../cleanup.ts'
 import { clearProgress, progress } from '../progress.ts'
 import { ROOT } from '../publish/quotes.ts'
 import { plain, table } from '../report.ts'
@@ -45,6 +46,8 @@ export async function compare({ reference = PREVIOUS_BUILD, only, processes }: O
   const groups = Object.keys(GROUPS)
   if (only !== undefined && !groups.includes(only))
     throw new Error(`--only: found ${only}, expected one of ${groups.join(', ')}`)
+  // Also makes a signal end the process by `exit`, at which `buildOf` removes its directory.
+  onEarlyExit(clearProgress)
   const checkout = existsSync(reference) ? resolve(reference) : buildOf(reference)
   build()
   if (!existsSync(join(checkout, 'dist/runtime/index.js')))
@@ -58,9 +61,11 @@ export async function compare({ reference = PREVIOUS_BUILD, only, processes }: O
   }
   clearProgress()
   console.log(table(['', 'less is better', 'this build', reference, 'ratio', 'by pair'], lines))
-  const worse = lines.filter(([verdict]) => verdict === 'worse').length
+  const [worse, noisy] = ['worse', 'noisy'].map(
+    (kind) => lines.filter(([verdict]) => verdict === kind).length,
+  )
   console.log(
-    `\n${worse} of ${lines.length} figures are worse (limit ${LIMIT}); ${Math.round(process.uptime())} s`,
+    `\n${worse} of ${lines.length} figures are worse (limit ${LIMIT}), ${noisy} noisy; ${Math.round(process.uptime())} s`,
   )
   return worse === 0
 }

@@ -10,7 +10,6 @@ import { freePorts } from '../servers.ts'
 import { type Started, startNode, startThree, withPlugins } from '../single/nodes.ts'
 import type { Figures } from '../single/rounds.ts'
 import { residentBytes, usedBy } from '../single/usage.ts'
-import { spread } from '../spread.ts'
 import { openStore, temporaryDirectory } from '../stores.ts'
 import { fill, strings, type Subject } from '../subject.ts'
 import * as http from '../suites/http.ts'
@@ -133,22 +132,15 @@ async function filled(db: Store): Promise<Subject> {
   return { ...records, db: db as Concord, durable: 'fsync' }
 }
 
-/** The CPU time of a call, by default in this process and the servers. For one caller also its latency, which shows added waiting. */
+/** The CPU time of a call, by default in this process and the servers. */
 function turnOf(each: Case, calls: number, servers: readonly number[] = []): Turn {
   const { cpuMicros = () => usedBy(servers).cpuMicros + processMicros() } = each
-  const isTimed = each.callers === 1 && calls > 1
   let at = 0
   return async () => {
     const end = at + calls
-    const timesMs: number[] = []
-    const next = (): number => {
-      if (isTimed) timesMs.push(performance.now())
-      return at < end ? at++ : -1
-    }
+    const next = (): number => (at < end ? at++ : -1)
     const before = await cpuMicros()
     await together(each, () => ({ next }))
-    const used = (await cpuMicros()) - before
-    const latencies = timesMs.slice(1).map((ms, call) => (ms - timesMs[call]!) * 1000)
-    return { [CPU]: used / calls, ...(isTimed && { 'latency, µs': spread(latencies).median }) }
+    return { [CPU]: ((await cpuMicros()) - before) / calls }
   }
 }

@@ -23,4 +23,9 @@ const { GROUPS } = await import('./groups.ts')
 // The parent ends this process by a signal, upon which cleanup.ts removes the servers and directories.
 const turns = await GROUPS[group!]!(new AsyncDisposableStack())
 process.send!(Object.keys(turns))
-for await (const [name] of on(process, 'message')) process.send!(await turns[name as string]!())
+for await (const [name] of on(process, 'message')) {
+  const startMs = performance.now()
+  const figures = await turns[name as string]!()
+  // The elapsed time shows added waiting, which uses no CPU time.
+  process.send!({ ...figures, 'time of a turn, ms': performance.now() - startMs })
+}
