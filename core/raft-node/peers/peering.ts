@@ -101,7 +101,8 @@ export class Peering implements Network, TransportHandlers {
    * would be lost.
    */
   #begun: boolean
-  #dataRefusal: string | undefined
+  /** Why peers have refused this node's data, by their ids. */
+  readonly #dataRefusals = new Map<NodeId, string>()
 
   constructor(parts: PeeringParts) {
     this.#parts = parts
@@ -190,14 +191,14 @@ export class Peering implements Network, TransportHandlers {
   }
 
   get dataRefusal(): string | undefined {
-    return this.#dataRefusal
+    return [...this.#dataRefusals.values()].at(-1)
   }
 
   get waitsFor(): string | undefined {
     const { identity, otherClusters } = this.#parts
     if (identity.clusterId === '') return this.#bootstrap.waitsFor
     // Do not blame missing voters if they run, and refuse this node's data.
-    return otherClusters?.waitsFor ?? (this.#dataRefusal === undefined ? this.#end?.waitsFor : undefined)
+    return otherClusters?.waitsFor ?? (this.dataRefusal === undefined ? this.#end?.waitsFor : undefined)
   }
 
   get abstains(): boolean {
@@ -356,13 +357,21 @@ export class Peering implements Network, TransportHandlers {
   }
 
   report(notice: TransportNotice): void {
-    const { kind, reason, message } = notice
+    const { kind, reason, message, peer = '' } = notice
     if (kind === 'refusedBy' && reason === 'REMOVED') this.#node.wasRemoved()
     if (kind === 'refusedBy' && (reason === 'REGRESSED' || reason === 'SECOND_RUN')) {
-      this.#dataRefusal = `${reason}: ${message}`
+      this.#forgetRefusals(peer)
+      this.#dataRefusals.set(peer, `${reason}: ${message}`)
     }
-    if (kind === 'connected') this.#dataRefusal = undefined
+    if (kind === 'connected') this.#forgetRefusals(peer)
     this.#parts.report(notice)
+  }
+
+  /** Forgets the refusals of `peer` and of non-members. Those of other members stay: `peer` may know less about this node. */
+  #forgetRefusals(peer: NodeId): void {
+    for (const id of this.#dataRefusals.keys())
+      if (id === peer || !Object.hasOwn(this.#node.consensus.membership.members, id))
+        this.#dataRefusals.delete(id)
   }
 
   async answer(from: Caller, request: Uint8Array): Promise<Uint8Array> {

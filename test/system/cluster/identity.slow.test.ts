@@ -176,6 +176,31 @@ test('H44: an older copy of a directory is refused as REGRESSED, and the node ca
   assert.equal(await anew.get('a'), 4)
 })
 
+test('H44: the errors of an older copy still name its refusal after another member has admitted it', async (t) => {
+  const { startAll, start, copy, wipe, logOf } = await localCluster(t, [...NAMES, 'n4', 'n5'])
+  const nodes = await startAll()
+  await makeLeader(nodes[0]!, 'n1')
+  // n5 does not learn of the later writes. Without n4, each of them needs the acknowledgement of n3.
+  for (const node of nodes.slice(3)) await node.close()
+  copy('n3', 'an hour ago')
+  for (let i = 0; i < 5; i++) await nodes[2]!.put('a', i)
+  await nodes[2]!.close()
+  wipe('n3')
+  copy('an hour ago', 'n3')
+  const older = await start('n3')
+  await until('the refusal is logged', () => logOf('n3').includes('REGRESSED'))
+  for (const node of nodes.slice(0, 2)) await node.close()
+  const logged = logOf('n3').length
+  await start('n5')
+  await until('n5 has admitted the copy', () =>
+    /"peer":"n5\/.*"msg":"connected"/.test(logOf('n3').slice(logged)),
+  )
+  await assert.rejects(older.get('a', { timeoutMs: 300 }), {
+    code: 'NO_LEADER',
+    message: /A member has refused this node with REGRESSED/,
+  })
+})
+
 test('H44: an older copy is refused without the leader that knew it, and elects no other; the rest go on with a majority', async (t) => {
   const { startAll, start, copy, wipe, logOf } = await localCluster(t, NAMES)
   const [first, second, third] = (await startAll()) as [Concord, Concord, Concord]
