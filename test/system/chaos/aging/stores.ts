@@ -132,9 +132,19 @@ async function postgres(site: Site): Promise<AgingStore> {
   }
   const rows = `(xpath('//count/text()', query_to_xml('select count(*) from ' || name, false, true, '')))[1]::text::int`
 
+  /** The lease of a killed writer, or a reader's pin, stops compaction for 30 s: in a short run, that is several rounds. */
+  async function holdsEnded(): Promise<void> {
+    const held = `select from concord.snapshots where state <> 'abandoned' and held_until > clock_timestamp()`
+    await until('no snapshot is held', async () => (await server.query(held)).length === 0, 120_000)
+  }
+
   return {
     residents,
-    takeOver: () => b.ask('close').then(() => moveIn(b, configOfB)),
+    takeOver: () =>
+      b
+        .ask('close')
+        .then(holdsEnded)
+        .then(() => moveIn(b, configOfB)),
     async outage() {
       const visitor = site.spawn('visitor')
       await moveIn(visitor, await configOf('visitor'))
