@@ -17,6 +17,7 @@ import { type FileStorage, openFileStorage } from '../../../runtime/storage/file
 import { Log, c, entryData, load, snapshotBytes } from '../../support/machine.ts'
 import { temporary } from '../../support/node.ts'
 import { rejection } from '../../support/outcome.ts'
+import { until } from '../../support/until.ts'
 
 const configOf = (dir: string) =>
   ({
@@ -126,6 +127,11 @@ test('data of a newer version is unsupported, not damaged', async (t) => {
   await db.put('a', 1)
   await db.cluster.snapshot()
   await db.put('b', 1)
+  // The node allocates them in the background. If it closed before that, the next start would go on with it.
+  await until('both spare files and the ballast exist', async () => {
+    const names = await readdir(original, { recursive: true })
+    return names.filter((name) => name.endsWith('.zeros')).length === 3
+  })
   await db.close()
   for (const [what, makeNewer] of Object.entries(NEWER)) {
     await t.test(what, async () => {
