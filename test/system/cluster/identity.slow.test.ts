@@ -146,6 +146,29 @@ test('H44: a copy of a running node’s directory is refused, and both nodes log
   assert.equal(await nodes[0]!.get('a'), 2)
 })
 
+test('H44: errors no longer name a refusal once that member has admitted the node', async (t) => {
+  const { startAll, start, copy, dir, logOf } = await localCluster(t, [...NAMES, 'n4', 'n5'])
+  // Two of five elect no leader, so the first run acknowledges nothing that the copy lacks.
+  await Promise.all((await startAll()).map((node) => node.close()))
+  copy('n3', 'copy')
+  const logged = logOf('n3').length
+  await start('n1')
+  const first = await start('n3')
+  await until('n1 has admitted the first run', () => logOf('n3').includes('"msg":"connected"', logged))
+  const second = await start('n3', {
+    storage: { dir: join(dir, 'copy') },
+    cluster: { listen: '127.0.0.1:0' },
+  })
+  const failure = () => second.get('a', { timeoutMs: 100 }).then(String, String)
+  await until('errors name the refusal', async () =>
+    /refused this node with SECOND_RUN/.test(await failure()),
+  )
+  await first.close()
+  await until('errors name only the voters', async () =>
+    (await failure()).endsWith('a majority must be running'),
+  )
+})
+
 test('H44: an older copy of a directory is refused as REGRESSED, and the node can return after a wipe', async (t) => {
   const { startAll, start, copy, wipe, logOf } = await localCluster(t, NAMES)
   const nodes = await startAll()
