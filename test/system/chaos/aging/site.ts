@@ -57,8 +57,8 @@ export class Site {
     const [port] = await freePorts(1)
     return {
       storage: { dir: this.dataOf(name), segmentBytes: MIB },
-      // A short run makes too few calls for a snapshot by the default rule, so that its log would only grow.
-      snapshot: { keepBytes: 0, ...(this.#plan.isShort && { logBytes: MIB }) },
+      // By the default rule a snapshot takes a round or longer to become due, and the log until then would look like growth.
+      snapshot: { keepBytes: 0, logBytes: MIB },
       requests: { keepMs: 1000 },
       log: { level, format: 'json' },
       ...PATIENCE,
