@@ -25,7 +25,7 @@ export interface Network extends Pick<Transport, 'send' | 'call'> {
   }
   /** For `status().unsafe`. */
   readonly unsafe?: readonly string[]
-  /** Why a peer has refused this node's data, in words, until that peer admits it. */
+  /** Why a peer has refused this node's data, in words, until that peer or a leader admits it. */
   readonly dataRefusal?: string | undefined
 }
 

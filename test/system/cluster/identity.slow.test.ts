@@ -5,11 +5,12 @@
 import assert from 'node:assert/strict'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { test } from 'node:test'
+import { type TestContext, test } from 'node:test'
 import { nodeExitCodeOf } from '../../../runtime/cli/failure.ts'
 import type { Concord } from '../../../runtime/index.ts'
 import { decodeIdentity, encodeIdentity } from '../../../runtime/storage/file/identity.ts'
 import { identityPath } from '../../../runtime/storage/file/layout.ts'
+import { TIMEOUT_BY_CLOCK } from '../../support/deadlines.ts'
 import { until } from '../../support/until.ts'
 import { rolesOf, localCluster, makeLeader } from '../../support/local-cluster.ts'
 
@@ -146,13 +147,14 @@ test('H44: a copy of a running node’s directory is refused, and both nodes log
   assert.equal(await nodes[0]!.get('a'), 2)
 })
 
-test('H44: errors no longer name a refusal once that member has admitted the node', async (t) => {
+/** Of five members, n1 and n3 run, and n1 has refused a second run of n3. */
+async function refusedSecondRun(t: TestContext) {
   const { startAll, start, copy, dir, logOf } = await localCluster(t, [...NAMES, 'n4', 'n5'])
   // Two of five elect no leader, so the first run acknowledges nothing that the copy lacks.
   await Promise.all((await startAll()).map((node) => node.close()))
   copy('n3', 'copy')
   const logged = logOf('n3').length
-  await start('n1')
+  const refusing = await start('n1')
   const first = await start('n3')
   await until('n1 has admitted the first run', () => logOf('n3').includes('"msg":"connected"', logged))
   const second = await start('n3', {
@@ -163,10 +165,26 @@ test('H44: errors no longer name a refusal once that member has admitted the nod
   await until('errors name the refusal', async () =>
     /refused this node with SECOND_RUN/.test(await failure()),
   )
+  const refusalEnded = () =>
+    until('errors name only the voters', async () => (await failure()).endsWith('a majority must be running'))
+  return { start, refusing, first, second, refusalEnded }
+}
+
+test('H44: errors no longer name a refusal once that member has admitted the node', async (t) => {
+  const { first, refusalEnded } = await refusedSecondRun(t)
   await first.close()
-  await until('errors name only the voters', async () =>
-    (await failure()).endsWith('a majority must be running'),
-  )
+  await refusalEnded()
+})
+
+test('H44: errors no longer name the refusal of a stopped member once the node has had a leader', async (t) => {
+  const { start, refusing, first, second, refusalEnded } = await refusedSecondRun(t)
+  await refusing.close()
+  await first.close()
+  const others = [await start('n2'), await start('n4')]
+  await second.ready(TIMEOUT_BY_CLOCK)
+  await second.put('a', 1, TIMEOUT_BY_CLOCK)
+  for (const node of others) await node.close()
+  await refusalEnded()
 })
 
 test('H44: an older copy of a directory is refused as REGRESSED, and the node can return after a wipe', async (t) => {
