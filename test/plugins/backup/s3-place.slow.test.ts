@@ -417,6 +417,11 @@ suite('backups in a bucket', () => {
       code: 'RequestTimeTooSkewed',
       headers: { date: new Date(Date.now() + aheadMs).toUTCString() },
     })
+    // The SDK sets its clock by every response, so those that succeed must have the server's time, too.
+    server.intercept = (_, response) => {
+      response.setHeader('date', refusal().headers.date)
+      return false
+    }
     server.refuse = ({ headers }) => (skewed(String(headers['x-amz-date'])) ? refusal() : undefined)
     const place = await s3Place({ bucket: 'backups', endpoint: server.endpoint }, lifetime())
     const { file, bytes } = await largeFile(t)
