@@ -1,7 +1,7 @@
 /** Lists the backups in a storage place, from their first and last lines, and verifies them. */
 import { createHash } from 'node:crypto'
 import { isDesktopFile } from '../../core/base/desktop-files.ts'
-import { type Clock, ConcordError, abridge, quote } from '../../core/plugin.ts'
+import { type Clock, ConcordError, abridge, quote, sleep } from '../../core/plugin.ts'
 import { usersKeys } from './format/contents.ts'
 import { type Header, LINE_BYTES_MAX, headerOf, problemOf, trailerOf } from './format/header.ts'
 import type { Keyring } from './format/keyring.ts'
@@ -99,7 +99,7 @@ export class Catalogue {
       const { header, state } = await readBackup(this.#place.read(name), this.#keyring)
       for await (const _ of usersKeys(header, state)) {
         signal?.throwIfAborted()
-        if (++keys % 1024 === 0) await new Promise<void>((resolve) => void this.#clock.after(0, resolve))
+        if (++keys % 1024 === 0) await sleep(this.#clock, 0, { keepAlive: true })
       }
     } catch (error) {
       if (!ConcordError.is(error) || error.code !== 'CORRUPTED') throw error
