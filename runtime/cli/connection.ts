@@ -74,19 +74,29 @@ export async function dataDirectory(cli: Cli): Promise<string> {
 async function nodeOfConfig(cli: Cli): Promise<LocalNode> {
   const file = cli.config === undefined ? await locateConfig(process.cwd()) : resolve(cli.config)
   if (file === undefined) return resolve('data')
-  // Loading a config takes longer than everything else. The endpoint file in the usual place says whether the node
-  // there runs with this config.
-  const usual = join(dirname(file), 'data')
-  const endpoint = await readEndpointFile(usual)
-  const mode = cli.mode ?? (process.env['NODE_ENV'] || 'development')
-  if (endpoint?.config === file && endpoint.mode === mode && !(await isLeftOver(endpoint))) return usual
-  const node = localNodeOf(await loadConfig(cli))
+  const node = await loadConfig(cli).then(localNodeOf, (error: unknown) => nodeBeside(cli, file, error))
   if (node !== undefined) return node
   throw new ConcordError(
     'CANNOT_CONNECT',
     `${file} has storage: 'memory': such a node can be reached only from its own process`,
     { retryable: false, details: { config: file } },
   )
+}
+
+/**
+ * The directory `data` beside a config that cannot be loaded, as in a shell without the node's secrets.
+ *
+ * @throws `loadError` - no node runs there with this config and mode.
+ */
+async function nodeBeside(cli: Cli, file: string, loadError: unknown): Promise<string> {
+  const dir = join(dirname(file), 'data')
+  const endpoint = await readEndpointFile(dir)
+  const mode = cli.mode ?? (process.env['NODE_ENV'] || 'development')
+  if (endpoint?.config !== file || endpoint.mode !== mode || (await isLeftOver(endpoint))) throw loadError
+  cli.hint(
+    `Using the node that runs on ${dir}, because the config cannot be loaded: ${(loadError as Error).message}`,
+  )
+  return dir
 }
 
 /** Whether a node runs on `--data`, or else on `./data`, that has read no config file. */
