@@ -17,7 +17,7 @@ export function within<R>(
   const onTimeout = (): never => {
     throw late()
   }
-  if (leftMs > 0) return withDeadline(clock, leftMs, work, onTimeout, { signal })
+  if (leftMs > 0) return withDeadline(clock, leftMs, work, onTimeout, { signal, keepAlive: true })
   work.then(undefined, () => undefined)
   return Promise.reject(late())
 }

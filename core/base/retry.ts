@@ -37,6 +37,6 @@ export async function retry<R>(
     } catch (error) {
       if (!shouldRetry(error) || clock.monotonicMs() + pauseMs > deadlineMs) throw error
     }
-    await sleep(clock, pauseMs, { signal })
+    await sleep(clock, pauseMs, { signal, keepAlive: true })
   }
 }

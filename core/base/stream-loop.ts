@@ -16,8 +16,8 @@ export type Reaction = { readonly warning?: string; readonly pauseMs?: number } 
 interface Reader {
   /** The first pause and the longest. Jitter shortens each by up to half. */
   readonly pausesMs: readonly [number, number]
-  /** Whether a pause keeps the process alive. Default false. */
-  readonly keepAlive?: boolean
+  /** Whether a pause keeps the process alive. */
+  readonly keepAlive: boolean
   /** Opens the stream, and reads it to its end. `done` ends the loop. */
   read(signal: AbortSignal, isRetry: boolean): Promise<'done' | void>
   /** Throws to end the loop. Not called after an abort. */
@@ -42,7 +42,7 @@ export class StreamLoop {
   /** Resolves when the signal has aborted or the reader is done. Rejects only with what `onError` throws. */
   async run(signal: AbortSignal): Promise<void> {
     const { clock, entropy, log } = this.#ports
-    const { keepAlive = false } = this.#reader
+    const { keepAlive } = this.#reader
     for (let isRetry = false; !signal.aborted; isRetry = true) {
       let reaction: Reaction = undefined
       try {

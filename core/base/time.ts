@@ -137,8 +137,11 @@ export interface WaitOptions {
  *
  * @throws `AbortError` - the signal has aborted.
  */
-export function sleep(clock: Clock, delayMs: number, options?: WaitOptions): Promise<void> {
-  return withDeadline(clock, delayMs, new Promise<never>(() => undefined), () => undefined, options)
+export function sleep(clock: Clock, delayMs: number, { signal, keepAlive }: WaitOptions = {}): Promise<void> {
+  return withDeadline(clock, delayMs, new Promise<never>(() => undefined), () => undefined, {
+    signal,
+    keepAlive,
+  })
 }
 
 /**

@@ -471,7 +471,7 @@ export class NodeChangeLog implements ChangeLog {
         removeAbortListener(signal, done)
         resolve()
       }
-      const timer = this.#clock.after(Math.ceil(limitMs), done)
+      const timer = this.#clock.after(Math.ceil(limitMs), done, { keepAlive: false })
       this.listen(done)
       addAbortListener(signal, done)
     })

@@ -55,7 +55,7 @@ export class Compaction {
         await new Promise<void>((resolve) => clock.soon(resolve))
         const untilMs = clock.monotonicMs() + GRACE_MS
         while (this.#owner.hasReaderBefore(through) && clock.monotonicMs() < untilMs)
-          await sleep(clock, POLL_MS, { signal })
+          await sleep(clock, POLL_MS, { signal, keepAlive: true })
         signal.throwIfAborted()
         this.endedThrough = through
         await this.#owner.erase(through)

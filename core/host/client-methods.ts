@@ -125,7 +125,9 @@ export class MethodRunner {
   started(): Promise<unknown> | undefined {
     if (!this.order.mustWait) return undefined
     const started = this.order.inTurn(NO_DEADLINE, undefined, () => undefined).catch(() => undefined)
-    return withDeadline(this.#ports.clock, this.#ports.shutdownMs, started, () => undefined)
+    return withDeadline(this.#ports.clock, this.#ports.shutdownMs, started, () => undefined, {
+      keepAlive: true,
+    })
   }
 
   /** Aborts the signal of all methods, without running their `onClose` functions. */
@@ -172,6 +174,7 @@ export class MethodRunner {
       shutdownMs,
       Promise.allSettled([this.#unfinished.idle(), ...works.filter((work) => work !== undefined)]),
       () => undefined,
+      { keepAlive: true },
     )
     const runs = cleanups.map(({ run }, at) => {
       const work = works[at]
@@ -182,7 +185,7 @@ export class MethodRunner {
     // A call that was in progress may have added its function since.
     const known = new Set(cleanups)
     for (const late of Array.from(this.#onClose)) if (!known.has(late)) runs.push(late.run())
-    await withDeadline(clock, CLOSE_MS, Promise.all(runs), () => undefined)
+    await withDeadline(clock, CLOSE_MS, Promise.all(runs), () => undefined, { keepAlive: true })
   }
 
   async #run(

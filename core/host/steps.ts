@@ -33,7 +33,13 @@ export class Steps {
       // The synchronous part of the step counts, too.
       const endMs = this.#clock.monotonicMs() + this.#limitMs
       const work = Promise.resolve(fn())
-      return await withDeadline(this.#clock, Math.max(0, endMs - this.#clock.monotonicMs()), work, onTimeout)
+      return await withDeadline(
+        this.#clock,
+        Math.max(0, endMs - this.#clock.monotonicMs()),
+        work,
+        onTimeout,
+        { keepAlive: true },
+      )
     } catch (error) {
       // Errors of the host (a late tap, a missing plugin), of the options and of a directory lock already name the cause.
       if (ConcordError.is(error) && /^(?:PLUGIN_|CONFIG_INVALID$|DIRECTORY_LOCKED$)/.test(error.code)) {

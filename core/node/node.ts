@@ -142,7 +142,7 @@ export abstract class Node<Ports extends NodeState['ports'] = NodeState['ports']
     this.#onDrained = resolve
     this.pacing.release()
     const drained = Promise.all([promise, this.beginDrain(timeoutMs)])
-    await withDeadline(this.ports.clock, timeoutMs, drained, () => undefined)
+    await withDeadline(this.ports.clock, timeoutMs, drained, () => undefined, { keepAlive: true })
   }
 
   /** Called at the end of every turn. */

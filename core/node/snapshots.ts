@@ -257,7 +257,7 @@ export class Snapshots {
     const taken = takeIfDue()
       .then(takeIfDue)
       .catch(() => undefined)
-    await withDeadline(this.#clock, timeoutMs, taken, () => undefined)
+    await withDeadline(this.#clock, timeoutMs, taken, () => undefined, { keepAlive: true })
   }
 
   /** Deletions add little to the log, so the snapshot and the log with the deleted data could stay on disk for ever. */

@@ -148,7 +148,7 @@ export class ReadBudget {
     const waiter = { holder, bytes, end }
     const leftMs = Math.max(0, deadlineMs - this.#clock.monotonicMs())
     const late = (): void => end(this.#overloaded('this call has found no room in time'))
-    const timer = leftMs === Infinity ? undefined : this.#clock.after(leftMs, late)
+    const timer = leftMs === Infinity ? undefined : this.#clock.after(leftMs, late, { keepAlive: false })
     addAbortListener(signal, abort)
     queues.set(client, queue.add(waiter))
     this.#wakeSoon()

@@ -24,8 +24,10 @@ export class UnfinishedCalls {
     const { reads, writes } = this
     if (limitMs === 0 || reads.size + writes.size === 0) return undefined
     return Promise.all([
-      withDeadline(clock, Math.min(limitMs, READS_AT_CLOSE_MS), reads.idle(), () => undefined),
-      withDeadline(clock, limitMs, writes.idle(), () => undefined),
+      withDeadline(clock, Math.min(limitMs, READS_AT_CLOSE_MS), reads.idle(), () => undefined, {
+        keepAlive: true,
+      }),
+      withDeadline(clock, limitMs, writes.idle(), () => undefined, { keepAlive: true }),
     ])
   }
 }

@@ -225,7 +225,7 @@ export class Changes {
       // Pause for as long as the turn took: a write of another member is applied only if it arrives within its epoch.
       const pauseMs = Math.min(clock.monotonicMs() - startMs, MAX_PAUSE_MS)
       if (--this.#turnsWanted === 0 || pauseMs < 1) resolve()
-      else void sleep(clock, pauseMs).then(resolve)
+      else void sleep(clock, pauseMs, { keepAlive: true }).then(resolve)
     }
   }
 }

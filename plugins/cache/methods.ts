@@ -102,7 +102,7 @@ async function repeated<R>(ctx: MethodContext, input: Input, call: (input: Input
     const leftMs = Math.floor(startedMs + timeoutMs - clock.monotonicMs() - pauseMs)
     if (leftMs < 1 || ctx.signal.aborted || caller.repeating >= MAX_REPEATING) throw failure
     caller.repeating++
-    await sleep(clock, pauseMs)
+    await sleep(clock, pauseMs, { keepAlive: true })
     caller.repeating--
     next = { ...input, timeoutMs: leftMs }
   }
@@ -157,9 +157,11 @@ function deleteUnstored(ctx: MethodContext, { name, key, token, ...given }: Inpu
     const text = `cache: the value was not stored, and the earlier one was not deleted within ${timeoutMs} ms`
     throw new ConcordError('TIMEOUT', text, { outcome: 'unknown' })
   }
-  return withDeadline(ctx.clock, timeoutMs, deleted, late, { signal }).catch((error: unknown) => {
-    throw error instanceof AbortError ? new AbortError(error.cause, 'unknown') : error
-  })
+  return withDeadline(ctx.clock, timeoutMs, deleted, late, { signal, keepAlive: true }).catch(
+    (error: unknown) => {
+      throw error instanceof AbortError ? new AbortError(error.cause, 'unknown') : error
+    },
+  )
 }
 
 async function send(ctx: MethodContext, input: Input, value: unknown, writeId: string): Promise<boolean> {

@@ -43,7 +43,9 @@ export class SharedLoads {
   async share(id: string, countAtCall: number, miss: Miss, run: () => Promise<unknown>): Promise<unknown> {
     let load = this.#running.get(id)
     if (load !== undefined && load.number <= countAtCall && miss.ticket === '') {
-      await withDeadline(this.#clock, QUEUE_MS, Promise.allSettled([load.value]), () => undefined)
+      await withDeadline(this.#clock, QUEUE_MS, Promise.allSettled([load.value]), () => undefined, {
+        keepAlive: true,
+      })
       load = this.#running.get(id)
     }
     const nowMs = this.#clock.monotonicMs()
@@ -63,7 +65,7 @@ export class SharedLoads {
     const leftMs = load.startedMs + MAX_SHARED_MS - nowMs
     const again = (): Promise<unknown> => this.share(id, countAtCall, miss, run)
     const value = await (load === joined
-      ? withDeadline(this.#clock, leftMs + 1, load.value, again)
+      ? withDeadline(this.#clock, leftMs + 1, load.value, again, { keepAlive: true })
       : load.value)
     // Each caller may change its value, as after a hit. Unlike `structuredClone`, this copy keeps Buffers.
     return --load.callers === 0 || typeof value !== 'object' ? value : deserialize(serialize(value))

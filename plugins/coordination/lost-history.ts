@@ -33,7 +33,9 @@ export function endHoldingsAfterLoss(ctx: LossContext): void {
   })
   ctx.onReady(async () => {
     if (keptRevision !== undefined)
-      await withDeadline(ctx.clock, READY_MS, endHoldings(ctx, keptRevision), () => undefined)
+      await withDeadline(ctx.clock, READY_MS, endHoldings(ctx, keptRevision), () => undefined, {
+        keepAlive: true,
+      })
   })
 }
 

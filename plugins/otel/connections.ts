@@ -121,6 +121,6 @@ export async function shutDown(
   clock: Clock,
 ): Promise<void> {
   connections.close()
-  await withDeadline(clock, SHUTDOWN_MS, work(), () => undefined).catch(() => undefined)
+  await withDeadline(clock, SHUTDOWN_MS, work(), () => undefined, { keepAlive: true }).catch(() => undefined)
   connections.end()
 }

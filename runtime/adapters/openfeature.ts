@@ -130,7 +130,7 @@ class ConcordProvider {
         const text = `the flags below ${JSON.stringify(this.#prefix)} were not loaded within ${this.#timeoutMs} ms`
         throw new ConcordError('TIMEOUT', withReason(text, cause), { outcome: 'not-applied', cause })
       },
-      { signal: this.#closed.signal },
+      { signal: this.#closed.signal, keepAlive: true },
     )
   }
 
@@ -167,6 +167,7 @@ class ConcordProvider {
     }
     const loop = new StreamLoop(systemPorts, {
       pausesMs: [200, 5000],
+      keepAlive: false,
       read: async () => {
         const flags = await db.mirror({ prefix: this.#prefix, stripPrefix: true, signal })
         signal.throwIfAborted()

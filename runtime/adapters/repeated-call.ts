@@ -132,14 +132,16 @@ async function repeat<R>(
     const pauseMs = backoff.next()
     if (leftMs() <= pauseMs) break
     try {
-      await sleep(clock, pauseMs, { signal })
+      await sleep(clock, pauseMs, { signal, keepAlive: true })
       if (pending.successor === undefined)
         return await call.attempt(store.with({ timeoutMs: Math.max(1, leftMs()) }), lost)
       const succeeded = pending.successor.then(
         () => true,
         () => false,
       )
-      if (await withDeadline(clock, Math.max(1, leftMs()), succeeded, () => false, { signal }))
+      if (
+        await withDeadline(clock, Math.max(1, leftMs()), succeeded, () => false, { signal, keepAlive: true })
+      )
         return undefined
       break
     } catch (next) {

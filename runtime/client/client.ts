@@ -301,7 +301,7 @@ export class EndpointClient implements Links {
     if (limitMs > 0 && (isStarting || calls.size > 0)) {
       const attempt = this.dialNow()
       const idle = isStarting ? attempt!.then(() => calls.idle()) : calls.idle()
-      await withDeadline(this.clock, limitMs, idle, () => undefined)
+      await withDeadline(this.clock, limitMs, idle, () => undefined, { keepAlive: true })
     }
     await this.close()
   }

@@ -73,7 +73,7 @@ export async function sendWithFailover(links: FailoverLinks, request: ClientRequ
         if (links.isLazy === true && failures === 1) continue
         // Without a link, all endpoints have been tried.
         if (link !== undefined && failures % links.alternatives !== 0) continue
-        await sleep(links.clock, PAUSE_MS, { signal: request.signal })
+        await sleep(links.clock, PAUSE_MS, { signal: request.signal, keepAlive: true })
       }
     }
     if (restored === undefined) throw lastError

@@ -81,7 +81,8 @@ export class SendOrder {
   async wait(turn: Turn, request: ClientRequest): Promise<void> {
     if (this.#held >= MAX_HELD)
       throw new ConcordError('OVERLOADED', `${MAX_HELD} writes wait for earlier ones already; slow down`)
-    if (turn === this.#next) this.#recall ??= this.#clock.after(PATIENCE_MS, () => this.#recallWrites())
+    if (turn === this.#next)
+      this.#recall ??= this.#clock.after(PATIENCE_MS, () => this.#recallWrites(), { keepAlive: false })
     this.#held++
     try {
       const woken = new Promise<void>((resolve) => (turn.wake = resolve))

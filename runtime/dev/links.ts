@@ -183,7 +183,7 @@ export class Link {
       } catch (error) {
         if (attempt === ATTEMPTS) throw error
       }
-      if (this.#port !== 0) await sleep(this.#clock, RETRY_MS)
+      if (this.#port !== 0) await sleep(this.#clock, RETRY_MS, { keepAlive: true })
     }
   }
 

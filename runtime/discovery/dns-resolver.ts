@@ -116,6 +116,7 @@ export class SystemResolver implements DnsResolver {
     try {
       return await withDeadline(this.#clock, EDNS_TIMEOUT_MS, response, () => undefined, {
         signal: this.#closing.signal,
+        keepAlive: true,
       })
     } finally {
       socket.removeAllListeners('connect').close()

@@ -173,7 +173,8 @@ class DnsDiscovery implements Discovery {
       }),
     )
     await Promise.race([all, found.promise])
-    if (answers.size < sets.length) await withDeadline(this.#clock, OTHER_VERSION_MS, all, () => undefined)
+    if (answers.size < sets.length)
+      await withDeadline(this.#clock, OTHER_VERSION_MS, all, () => undefined, { keepAlive: true })
     return answers
   }
 

@@ -48,6 +48,7 @@ export async function ownAddress({ clock, listen, hosts, lookUp }: OwnAddressPar
       deadlineMs - clock.monotonicMs(),
       answer,
       (): readonly string[] => [],
+      { keepAlive: true },
     )
     const found = own.find((address) => listed.includes(address)) ?? onlyOfListedVersion(own, listed)
     if (found !== undefined) return found

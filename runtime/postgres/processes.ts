@@ -124,7 +124,7 @@ export class Processes implements OtherMembers {
       const mustWait = this.#rows.some((row) => this.#announcesUnsupported(row))
       await this.#node.readPoint('strong', 0, deadline)
       if (!mustWait) break
-      await sleep(this.#clock, POLL_MS)
+      await sleep(this.#clock, POLL_MS, { keepAlive: true })
     }
     await this.#agree(deadline)
     if (this.#phase === 'joining') this.#phase = 'joined'
@@ -246,7 +246,7 @@ export class Processes implements OtherMembers {
       return count > 0 && count === this.#objectionsTo(question).length
     }
     while (isWorthWaiting() && this.#node.nowMs() < endMs) {
-      await sleep(this.#clock, POLL_MS, { signal: deadline.signal })
+      await sleep(this.#clock, POLL_MS, { signal: deadline.signal, keepAlive: true })
       await this.#refreshBy(deadline)
     }
   }

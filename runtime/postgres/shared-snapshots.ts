@@ -216,7 +216,7 @@ export class SharedSnapshots {
         throw new ConcordError('NOT_READY', 'no snapshot: the processes have different states')
       await this.#work(isWanted).catch(unlessFirstLoss)
       if (!isWanted()) return { index: this.index, revision: this.#newest.revision }
-      await sleep(this.#parts.clock, LOOK_MS.due)
+      await sleep(this.#parts.clock, LOOK_MS.due, { keepAlive: true })
     }
   }
 
@@ -230,7 +230,7 @@ export class SharedSnapshots {
     }
     // Without a writer, only a look at the table is under way, and the database may not answer it.
     if (this.#writer !== undefined || this.#isDue || this.#mustErase)
-      await withDeadline(clock, timeoutMs, finish(), () => undefined)
+      await withDeadline(clock, timeoutMs, finish(), () => undefined, { keepAlive: true })
   }
 
   /** See `Snapshots.beforeClose`. Does not wait for a snapshot that another process is taking. */
@@ -243,7 +243,7 @@ export class SharedSnapshots {
 
   async stop(): Promise<void> {
     const ended = Promise.allSettled([this.#node?.snapshots.stop(), this.#writer && this.#working])
-    await withDeadline(this.#parts.clock, STOP_MS, ended, () => undefined)
+    await withDeadline(this.#parts.clock, STOP_MS, ended, () => undefined, { keepAlive: true })
     await this.#writer?.close()
   }
 

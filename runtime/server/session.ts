@@ -159,22 +159,22 @@ export class ClientSession {
     this.#iterators.closeAll()
     if (writing !== undefined) {
       for (const { abort, head } of this.#inFlight.all()) if (!isWrite(head)) abort.abort(stopped)
-      await withDeadline(clock, timeoutMs, writing, () => undefined)
+      await withDeadline(clock, timeoutMs, writing, () => undefined, { keepAlive: true })
     }
     for (const { abort } of this.#inFlight.all()) abort.abort(stopped)
     if (this.#inFlight.size > 0 && !this.#isOver) {
       const { promise, resolve } = Promise.withResolvers<void>()
       this.#idle = resolve
-      await withDeadline(clock, timeoutMs, promise, () => undefined)
+      await withDeadline(clock, timeoutMs, promise, () => undefined, { keepAlive: true })
     }
     // A TCP socket that is closed while requests arrive is reset, and the client may lose the last answers.
     const awaitsClient = this.#isDismissed && !this.#isOver && !this.#options.isLocal
     this.#end(undefined, awaitsClient)
     if (this.#socket.destroyed) return
     // In case the client does not read the last answers.
-    if (!awaitsClient) return void clock.after(timeoutMs, () => this.#socket.destroy())
+    if (!awaitsClient) return void clock.after(timeoutMs, () => this.#socket.destroy(), { keepAlive: false })
     const closed = new Promise((resolve) => this.#socket.once('close', resolve))
-    await withDeadline(clock, timeoutMs, closed, () => this.#socket.destroy())
+    await withDeadline(clock, timeoutMs, closed, () => this.#socket.destroy(), { keepAlive: true })
   }
 
   /** No request of the queue is started: too many are in flight, or their answers are not read. */

@@ -167,7 +167,9 @@ export class Sessions {
     const successor = this.#options.succession?.appoint(standbys)
     const writing = standbys.flatMap((session) => session.dismiss(session === successor) ?? [])
     if (writing.length === 0) return undefined
-    return withDeadline(this.#options.clock, FINISH_MS, Promise.all(writing), () => undefined)
+    return withDeadline(this.#options.clock, FINISH_MS, Promise.all(writing), () => undefined, {
+      keepAlive: true,
+    })
   }
 
   /** Answers the requests in flight, and refuses new clients. Never rejects. */

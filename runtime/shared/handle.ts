@@ -179,7 +179,9 @@ class SharedHandleState {
     void this.closedClient.close()
     this.#endStreams(new ConcordError('STOPPED', 'the store has been closed'))
     if (this.#calls.size === 0) return
-    await withDeadline(access.client.clock, methods.shutdownLeftMs, this.#calls.idle(), () => undefined)
+    await withDeadline(access.client.clock, methods.shutdownLeftMs, this.#calls.idle(), () => undefined, {
+      keepAlive: true,
+    })
   }
 }
 

@@ -281,7 +281,9 @@ export class Ownership {
     this.#state = { name: 'handing-over', node }
     this.#search.defersToSuccessor = true
     this.#policy.holdProcess(STAND_BY_MS)
-    await withDeadline(clock, config().shutdownMs, this.directCalls.idle(), () => undefined)
+    await withDeadline(clock, config().shutdownMs, this.directCalls.idle(), () => undefined, {
+      keepAlive: true,
+    })
     await node.close()
   }
 }

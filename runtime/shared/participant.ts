@@ -356,7 +356,9 @@ export class Participant implements NodeAccess {
     this.withdraw()
     if (this.#isResigning) {
       const told = this.#sendCandidacy().catch(() => undefined)
-      await withDeadline(this.#options.clock, leaveMsOf(this.#config), told, () => undefined)
+      await withDeadline(this.#options.clock, leaveMsOf(this.#config), told, () => undefined, {
+        keepAlive: true,
+      })
       this.#ownership.withdraw()
     }
     this.#options.clock.cancel(this.#fitTimer)

@@ -59,7 +59,7 @@ export class SimulatedDns {
     return {
       resolve: async (_name, type) => {
         if (type !== 'A') return { values: [] }
-        await sleep(clock, ANSWER_MS)
+        await sleep(clock, ANSWER_MS, { keepAlive: true })
         const { hosts, untilMs } = this.#cached()
         const remainingMs = 1000 * Math.ceil(Math.round(untilMs - this.#simulation.now) / 1000)
         return { values: this.#cut(hosts), ttlMs: this.#lagMs + remainingMs }

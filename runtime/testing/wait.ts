@@ -81,7 +81,7 @@ export class Waiting {
   }
 }
 
-const outside = (): Promise<void> => sleep(systemPorts.clock, OUTSIDE_MS)
+const outside = (): Promise<void> => sleep(systemPorts.clock, OUTSIDE_MS, { keepAlive: true })
 
 interface Holding {
   readonly waiting: Waiting

@@ -86,7 +86,7 @@ export class NodeThread {
     this.#worker.ref()
     this.post({ kind: 'close' })
     await this.ended
-    await withDeadline(systemPorts.clock, EXIT_MS, this.#exited.promise, () => undefined)
+    await withDeadline(systemPorts.clock, EXIT_MS, this.#exited.promise, () => undefined, { keepAlive: true })
     this.#worker.unref()
   }
 

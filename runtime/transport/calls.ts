@@ -56,8 +56,10 @@ export class Calls {
       const abort = (): void => this.#giveUp(id, (outcome) => new AbortError(signal?.reason, outcome))
       const expire = (): void => this.#giveUp(id, (outcome) => tooLate(what, outcome))
       // If this process was paused, the answer may wait in the socket: it is read first.
-      const timer = this.#clock.after(Math.max(0, deadlineMs - this.#clock.monotonicMs()), () =>
-        this.#clock.soon(expire),
+      const timer = this.#clock.after(
+        Math.max(0, deadlineMs - this.#clock.monotonicMs()),
+        () => this.#clock.soon(expire),
+        { keepAlive: false },
       )
       addAbortListener(signal, abort)
       const end = (): void => {

@@ -162,7 +162,7 @@ export class PeerSession implements PeerSessionFacts {
     this.#calls.closed(why)
     this.#finished = Promise.withResolvers()
     this.#endInOrder()
-    await withDeadline(clock, FLUSH_MS, this.#finished.promise, () => undefined)
+    await withDeadline(clock, FLUSH_MS, this.#finished.promise, () => undefined, { keepAlive: true })
   }
 
   /** Accepts nothing new, and ends when the calls in flight have ended. */

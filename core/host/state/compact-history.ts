@@ -84,7 +84,7 @@ async function confirm(
   deadline: Deadline,
 ): Promise<string[]> {
   for (let pauseMs = POLL_MS.first; ; pauseMs = Math.min(2 * pauseMs, POLL_MS.most)) {
-    await sleep(clock, pauseMs, { signal: deadline.signal })
+    await sleep(clock, pauseMs, { signal: deadline.signal, keepAlive: true })
     // With a deadline that has passed, every member would seem not to answer.
     const members = await log.memberStates({ ...deadline, deadlineMs: clock.monotonicMs() + TIMEOUT_MS })
     if (log.isStopped) throw new ConcordError('STOPPED', 'the node has stopped', { outcome: 'unknown' })

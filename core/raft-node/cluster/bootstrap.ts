@@ -458,7 +458,7 @@ export class ClusterBootstrap {
   #pause(delayMs: number): Promise<void> {
     const { clock } = this.#parts
     return new Promise((resolve) => {
-      const timer = clock.after(delayMs, resolve)
+      const timer = clock.after(delayMs, resolve, { keepAlive: false })
       this.#wake = () => {
         clock.cancel(timer)
         resolve()

@@ -295,7 +295,7 @@ export class ClusterChanges implements Leader {
     if (this.#pending.length > 0) {
       // The outcome of a change is unknown to a leader that steps down in the middle of it.
       const changed = new Promise<void>((resolve) => (this.#onNonePending = resolve))
-      await withDeadline(this.#node.ports.clock, timeoutMs / 2, changed, () => undefined)
+      await withDeadline(this.#node.ports.clock, timeoutMs / 2, changed, () => undefined, { keepAlive: true })
     }
     await this.#node.within(this.handOver(), deadline).catch(() => undefined)
   }

@@ -156,7 +156,7 @@ export class NodeSearch {
       try {
         const node = decodeNodeInfo(await ask(address, request))
         answers.set(address, node)
-        if (suffices(node)) timer ??= clock.after(STRAGGLER_MS, enough.resolve)
+        if (suffices(node)) timer ??= clock.after(STRAGGLER_MS, enough.resolve, { keepAlive: false })
       } catch (error) {
         const isOwn = lookUp !== undefined && wasRefusedAs(error, 'itself')
         if (isOwn && this.#own.size < MAX_OWN) this.#own.add(address)

@@ -71,7 +71,7 @@ export async function verifyFiles(call: LocalCommandCall): Promise<AuditReport> 
       'found none, expected the key that signed the log, in this file or in the config',
     )
   if (report.result !== 'incomplete') return report
-  await sleep(RECHECK_MS)
+  await sleep(RECHECK_MS, undefined, { ref: true })
   return check()
 }
 

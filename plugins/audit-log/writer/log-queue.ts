@@ -107,7 +107,9 @@ export class LogQueue {
    */
   request(message: Exclude<Message, { kind: 'entries' }>): Promise<FromWriter> {
     return this.#keepingAlive((resolve, reject) => {
-      const timer = this.#options.clock.after(this.#options.deadlineMs, () => reject(this.refusal()))
+      const timer = this.#options.clock.after(this.#options.deadlineMs, () => reject(this.refusal()), {
+        keepAlive: false,
+      })
       const post = (): void =>
         this.#post(message, 0, (answer) => {
           this.#options.clock.cancel(timer)

@@ -92,7 +92,7 @@ async function waitForTurn(
   if (leftMs === Infinity) return abortable(claim.wait(), signal)
   if (leftMs <= 0) return
   const ended = Promise.withResolvers<void>()
-  const timer = clock.after(leftMs, ended.resolve)
+  const timer = clock.after(leftMs, ended.resolve, { keepAlive: true })
   void claim.wait().then(ended.resolve)
   await abortable(ended.promise, signal).finally(() => clock.cancel(timer))
 }

@@ -130,7 +130,7 @@ class Candidate {
         isFailing = true
         start()
       }
-      await sleep(this.#ctx.clock, backoff.next(), { signal }).catch(() => undefined)
+      await sleep(this.#ctx.clock, backoff.next(), { signal, keepAlive: true }).catch(() => undefined)
     }
   }
 

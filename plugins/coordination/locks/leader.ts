@@ -89,7 +89,12 @@ export async function observeLeader(
     hasRestarted = true
     watching.abort()
   })
-  const ended = new StreamLoop(ctx, { pausesMs: [REOPEN_MS, REOPEN_MS], read, onError: throwUnlessRestart })
+  const ended = new StreamLoop(ctx, {
+    pausesMs: [REOPEN_MS, REOPEN_MS],
+    keepAlive: true,
+    read,
+    onError: throwUnlessRestart,
+  })
     .run(closing.signal)
     .then(() => {
       if (closing.signal.aborted) throw new AbortError(closing.signal.reason, 'not-applied')

@@ -145,6 +145,7 @@ export class LockTable {
     const { prefix, subject } = this.#kind
     const loop = new StreamLoop(this.#ctx, {
       pausesMs: [10, 250],
+      keepAlive: false,
       read: async () => {
         await this.#load()
         await consume(changes.read({ after: this.#revision, prefix, signal }), (batch) => {

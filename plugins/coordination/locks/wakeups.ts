@@ -38,6 +38,7 @@ export class TicketStream {
     this.#caller = { store, caller, authToken }
     this.#loop = new StreamLoop(ports, {
       pausesMs: [25, 400],
+      keepAlive: false,
       read: (signal) => this.#read(signal),
       // A failure that lasts also fails the renewals, which report it to each subscriber.
       onError(error) {

@@ -105,6 +105,7 @@ class Records {
     const { store, changes, signal } = this.#ctx
     const loop = new StreamLoop(this.#ctx, {
       pausesMs: [100, 5000],
+      keepAlive: false,
       read: async () => {
         const values = new Map<Key, ScheduleRecord | undefined>()
         const set = (key: Key, value: unknown): void => {

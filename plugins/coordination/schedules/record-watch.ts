@@ -22,7 +22,11 @@ class RecordStream {
     this.caller = callerKey(store)
     this.#store = store
     // A failure that lasts also fails the reads of the schedules, which report it.
-    this.#loop = new StreamLoop(ports, { pausesMs: [200, MAX_PAUSE_MS], read: this.#read.bind(this) })
+    this.#loop = new StreamLoop(ports, {
+      pausesMs: [200, MAX_PAUSE_MS],
+      keepAlive: false,
+      read: this.#read.bind(this),
+    })
   }
 
   add(key: Key, listener: Listener): void {

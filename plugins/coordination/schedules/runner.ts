@@ -134,7 +134,7 @@ export class Runner implements OpenSchedule {
     if (interrupt) this.#stop()
     else this.#startNoMore()
     if (isFromJob && !interrupt) return
-    await withDeadline(this.#ctx.clock, limitMs, this.#done, () => this.#stop())
+    await withDeadline(this.#ctx.clock, limitMs, this.#done, () => this.#stop(), { keepAlive: true })
   }
 
   wake(): void {
@@ -302,7 +302,8 @@ export class Runner implements OpenSchedule {
   async #sleep(delayMs: number): Promise<void> {
     this.#woken = Promise.withResolvers()
     if (delayMs === Infinity) await this.#woken.promise
-    else await withDeadline(this.#ctx.clock, delayMs, this.#woken.promise, () => undefined)
+    else
+      await withDeadline(this.#ctx.clock, delayMs, this.#woken.promise, () => undefined, { keepAlive: true })
   }
 
   /** Reads the record, changes it if it is still the same, and starts the run that it has claimed. */

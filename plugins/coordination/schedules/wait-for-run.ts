@@ -56,7 +56,7 @@ export async function waitForRun(
 ): Promise<RunInfo> {
   let failingSinceMs: number | undefined
   for (const backoff = new Backoff(5, 250); ;) {
-    await sleep(clock, backoff.next(), { signal })
+    await sleep(clock, backoff.next(), { signal, keepAlive: true })
     let record: ScheduleRecord
     try {
       record = await settledRecordOf(store, name)
@@ -97,7 +97,10 @@ export async function runAndWait(
       throw new ConcordError('TIMEOUT', text)
     }
     const leftMs = startedMs + timeoutMs - clock.monotonicMs()
-    return { plannedMs, run: await withDeadline(clock, leftMs, waiting, timeOut, { signal }) }
+    return {
+      plannedMs,
+      run: await withDeadline(clock, leftMs, waiting, timeOut, { signal, keepAlive: true }),
+    }
   } catch (error) {
     throw afterRequest(ctx.signal.aborted ? ctx.signal.reason : error, input.signal)
   } finally {

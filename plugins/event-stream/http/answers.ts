@@ -108,7 +108,7 @@ async function firstBatch(
   limitMs: number | undefined,
 ): Promise<WatchBatch | undefined> {
   if (limitMs === undefined) return (await stream.next()).value
-  const first = await withDeadline(clock, limitMs, stream.next(), () => undefined)
+  const first = await withDeadline(clock, limitMs, stream.next(), () => undefined, { keepAlive: true })
   if (first !== undefined) return first.value
   await stream.return?.()
   throw new ConcordError('NOT_READY', `this node has not learned the current revision within ${limitMs} ms`)

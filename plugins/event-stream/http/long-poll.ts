@@ -54,7 +54,7 @@ export async function poll(
     while (batches.length < MAX_BATCHES && changes < MAX_CHANGES && length < MAX_LENGTH) {
       const leftMs = untilMs - clock.monotonicMs()
       const limitMs = batches.length === 0 ? Math.max(leftMs, MORE_MS) : MORE_MS
-      const next = await withDeadline(clock, limitMs, stream.next(), () => undefined)
+      const next = await withDeadline(clock, limitMs, stream.next(), () => undefined, { keepAlive: true })
       const batch = next?.done === true ? undefined : next?.value
       isSnapshot = batch?.snapshot !== undefined && batches.length === 0
       if (isSnapshot) return batch!

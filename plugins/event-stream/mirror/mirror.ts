@@ -202,7 +202,7 @@ class LiveMirror<T> implements Mirror<T> {
       throw new ConcordError('TIMEOUT', text, { outcome: 'not-applied' })
     }
     try {
-      await withDeadline(this.#ctx.clock, timeoutMs, promise, onTimeout, { signal })
+      await withDeadline(this.#ctx.clock, timeoutMs, promise, onTimeout, { signal, keepAlive: true })
     } finally {
       this.#waiters.delete(waiter)
     }

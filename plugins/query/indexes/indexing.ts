@@ -118,7 +118,7 @@ export class Indexing {
     const { clock } = this.#ctx
     const checking = this.all.checkValues(name, definition)
     return new Promise((resolve, reject) => {
-      const timer = clock.after(FIRST_CHECK_MS, resolve)
+      const timer = clock.after(FIRST_CHECK_MS, resolve, { keepAlive: true })
       void checking.then(resolve, reject).finally(() => clock.cancel(timer))
     })
   }

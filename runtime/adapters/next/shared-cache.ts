@@ -92,6 +92,7 @@ export class SharedCache {
       OPEN_WAIT_MS,
       Promise.allSettled([opening]),
       () => undefined,
+      { keepAlive: true },
     )
     return this.#firstWait
   }

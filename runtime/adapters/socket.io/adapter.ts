@@ -266,5 +266,5 @@ async function flush({ engine }: Namespace['server']): Promise<void> {
   const endMs = clock.monotonicMs() + FLUSH.limitMs
   const isQueued = (): boolean =>
     Object.values(engine?.clients ?? {}).some((each) => each.writeBuffer?.length)
-  while (isQueued() && clock.monotonicMs() < endMs) await sleep(clock, FLUSH.everyMs)
+  while (isQueued() && clock.monotonicMs() < endMs) await sleep(clock, FLUSH.everyMs, { keepAlive: true })
 }

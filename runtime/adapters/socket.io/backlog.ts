@@ -173,9 +173,15 @@ export class Backlog {
     }
     const options = { after: start, signal: ended.signal, onMissed, onError: reject }
     db.subscribe(this.#channel, read, options).catch(reject)
-    await withDeadline(clock, READ_MS, promise, () => {
-      throw new Error(`the missed events were not read within ${READ_MS} ms`)
-    }).finally(() => ended.abort())
+    await withDeadline(
+      clock,
+      READ_MS,
+      promise,
+      () => {
+        throw new Error(`the missed events were not read within ${READ_MS} ms`)
+      },
+      { keepAlive: true },
+    ).finally(() => ended.abort())
   }
 
   #prepend(read: readonly Item[], start: number): void {

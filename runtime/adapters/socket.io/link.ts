@@ -123,7 +123,8 @@ export class Link implements RequestPort {
   async remove(namespace: string, receiver: Receiver): Promise<void> {
     if (this.#receivers.get(namespace) !== receiver) return
     this.#receivers.delete(namespace)
-    if (!this.hasNamespaces) await withDeadline(clock, CLOSE_MS, this.#leave(), () => undefined)
+    if (!this.hasNamespaces)
+      await withDeadline(clock, CLOSE_MS, this.#leave(), () => undefined, { keepAlive: true })
   }
 
   /** Sends to all servers. Calls `done` once: with the revision, when this server reads the message back, or with an error. */

@@ -71,7 +71,7 @@ export class Roster {
 
   async rollCallEnded(): Promise<void> {
     const leftMs = this.#rollCallEndMs - clock.monotonicMs()
-    if (leftMs > 0) await sleep(clock, leftMs)
+    if (leftMs > 0) await sleep(clock, leftMs, { keepAlive: true })
   }
 
   /** The servers whose heartbeats have arrived. */

@@ -70,7 +70,7 @@ export class ProcessGroup {
     const killAtMs = clock.monotonicMs() + this.#graceMs
     let isAlive = this.kill('SIGTERM')
     while (isAlive && clock.monotonicMs() < killAtMs) {
-      await sleep(clock, Math.min(POLL_MS, killAtMs - clock.monotonicMs()))
+      await sleep(clock, Math.min(POLL_MS, killAtMs - clock.monotonicMs()), { keepAlive: true })
       isAlive = this.kill(0)
     }
     // No wait follows: zombies stay in the group for ever in a container without an init process.

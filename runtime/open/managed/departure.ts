@@ -139,7 +139,7 @@ export class Departure {
       // A node that has not joined yet is announced as leaving when it does, and so never gets a vote.
       if (managed.view().members.length === 0) return undefined
       for (;;) {
-        const outcome = await withDeadline(clock, CHECK_MS, leaving, () => undefined)
+        const outcome = await withDeadline(clock, CHECK_MS, leaving, () => undefined, { keepAlive: true })
         if (outcome !== undefined) return outcome === 'released' ? undefined : outcome
         const view = managed.view()
         const nowMs = clock.monotonicMs()

@@ -60,7 +60,8 @@ export async function saveLast(
     const { term, lastIndex, memory } = log.status()
     // Wait for the writes that other members have forwarded: they may still be acknowledged there.
     if (wasOnlyVoter)
-      while (log.machine.appliedIndex < lastIndex && !log.isStopped) await sleep(clock, POLL_MS, { signal })
+      while (log.machine.appliedIndex < lastIndex && !log.isStopped)
+        await sleep(clock, POLL_MS, { signal, keepAlive: true })
     if (!state.isAwaited)
       await attempts.repeat(
         'the last backup',
@@ -135,7 +136,7 @@ class Attempts {
     }
     const success = Promise.withResolvers<true>()
     const waitFor = <R>(on: Clock, limitMs: number, work: Promise<R>): Promise<R | false> =>
-      withDeadline(on, limitMs, work, () => false as const, { signal })
+      withDeadline(on, limitMs, work, () => false as const, { signal, keepAlive: true })
     const halfLeftMs = (): number => (this.#deadlineMs - stepClock.monotonicMs()) / 2
     const pauses = new Backoff(FIRST_PAUSE_MS, LONGEST_PAUSE_MS)
     // Pause on the node's clock, and count the pauses: in simulated time they use up the limit without taking real time.

@@ -90,7 +90,7 @@ export class RevisionFloor {
     const node = this.#node
     const deadline = (): CallDeadline => ({ deadlineMs: clock.monotonicMs() + STEP_MS, signal })
     while (this.isBelow) {
-      await sleep(clock, POLL_MS, { signal })
+      await sleep(clock, POLL_MS, { signal, keepAlive: true })
       if (!this.isBelow || !node.hasLeader) continue
       try {
         // Apply the whole log first: in an ordinary restart that reaches the floor.

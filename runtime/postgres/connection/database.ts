@@ -203,7 +203,9 @@ export class Database {
     if (abandoned.isEmpty) return
     // A new connection begins with that.
     const last = this.another()
-    await withDeadline(clock, END_MS, last.connect(), () => undefined).catch(() => undefined)
+    await withDeadline(clock, END_MS, last.connect(), () => undefined, { keepAlive: true }).catch(
+      () => undefined,
+    )
     await last.close()
   }
 
@@ -357,7 +359,7 @@ export class Database {
         else this.#drop(connection, new Error(`no response within ${timeoutMs} ms`))
       }
       // If the event loop was blocked, the response may be waiting in the socket: I/O runs before the check.
-      const arm = (): unknown => clock.after(timeoutMs, () => clock.soon(check))
+      const arm = (): unknown => clock.after(timeoutMs, () => clock.soon(check), { keepAlive: false })
       const end = (): void => {
         clock.cancel(timer)
         if (connection.interrupt !== fail) return

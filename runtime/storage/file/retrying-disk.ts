@@ -66,7 +66,7 @@ export class RetryingDisk implements Disk {
           this.#withoutDescriptor -= lacking
           resolve()
         }
-        this.#waits.set(wake, this.#clock.after(backoff.next(), wake))
+        this.#waits.set(wake, this.#clock.after(backoff.next(), wake, { keepAlive: false }))
       })
     }
   }

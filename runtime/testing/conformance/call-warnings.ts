@@ -83,6 +83,7 @@ export async function warningsAboutCalls(
       TIMEOUT_MS,
       check().catch(() => []),
       tooLate,
+      { keepAlive: true },
     )
     for (const { close } of opened.splice(0)) await close()
     for (const { message, error } of breaches) {

@@ -49,7 +49,7 @@ export class Inventory {
     const since = systemPorts.clock.monotonicMs()
     let left = this.#difference()
     while (left.length > 0 && systemPorts.clock.monotonicMs() - since < GRACE_MS) {
-      await sleep(systemPorts.clock, POLL_MS)
+      await sleep(systemPorts.clock, POLL_MS, { keepAlive: true })
       left = this.#difference()
     }
     this.#hook.disable()

@@ -171,7 +171,7 @@ export class FileClaim {
     const logStamp = await this.#readLogStamp()
     const endMs = clock.monotonicMs() + CHALLENGE_MS
     for (let isOver = false; !isOver;) {
-      await sleep(clock, POLL_MS)
+      await sleep(clock, POLL_MS, { keepAlive: true })
       isOver = clock.monotonicMs() >= endMs
       const [pending, current] = [
         await readUncached(this.#challengePath),

@@ -34,12 +34,16 @@ export class IntervalSync {
   /** Schedules an fsync, at most one interval from now. */
   schedule(segment: OpenSegment): void {
     this.#restartIdleTimer()
-    this.#timer ??= this.#clock.after(this.#intervalMs, () => {
-      this.#timer = undefined
-      this.#syncing = Promise.resolve(this.#syncing)
-        .then(() => this.#sync(segment))
-        .catch((error: unknown) => this.#owner.failed(error))
-    })
+    this.#timer ??= this.#clock.after(
+      this.#intervalMs,
+      () => {
+        this.#timer = undefined
+        this.#syncing = Promise.resolve(this.#syncing)
+          .then(() => this.#sync(segment))
+          .catch((error: unknown) => this.#owner.failed(error))
+      },
+      { keepAlive: false },
+    )
   }
 
   async #sync(segment: OpenSegment): Promise<void> {
