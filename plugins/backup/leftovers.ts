@@ -3,7 +3,7 @@
  * The journal is lost with its cluster, and the last voter cannot record its last backup there.
  * The leader does this when it becomes ready: a closing node has no time to verify the backups that stay.
  */
-import { ConcordError, type Context, untraced } from '../../core/plugin.ts'
+import { ConcordError, type Context, sleep, untraced } from '../../core/plugin.ts'
 import { headerIn, nameOf } from './catalogue.ts'
 import type { Header } from './format/header.ts'
 import type { Origin } from './founding.ts'
@@ -16,12 +16,10 @@ import { ABANDONED_MS } from './targets/write-journal.ts'
 /** Longest time between two checks of whether the node is ready. */
 const MAX_POLL_MS = 2000
 
-/** Rejects when the node closes. */
-export async function whenReady({ store, signal }: Context, backups: Backups): Promise<void> {
-  for (let waitMs = 20; !(await store.status()).ready; waitMs = Math.min(2 * waitMs, MAX_POLL_MS)) {
-    await backups.pause(waitMs)
-    signal.throwIfAborted()
-  }
+/** For background work. Rejects when the node closes. */
+export async function whenReady({ clock, store, signal }: Context): Promise<void> {
+  for (let waitMs = 20; !(await store.status()).ready; waitMs = Math.min(2 * waitMs, MAX_POLL_MS))
+    await sleep(clock, waitMs, { signal, keepAlive: false })
 }
 
 /** Only during `setup`. @param startsEmpty the config has `atFounding: 'empty'`, so only records are deleted. */
@@ -35,7 +33,7 @@ export function removeLeftovers(
   const { clock, log, node, signal, state } = ctx
   const startedMs = clock.wallMs()
   const remove = async (): Promise<void> => {
-    await whenReady(ctx, backups)
+    await whenReady(ctx)
     const { role, clusterId, term } = await ctx.store.status()
     if (role !== 'leader') return
     await keeper.removeRecords({ clusterId, signal }).catch((error: unknown) => {

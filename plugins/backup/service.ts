@@ -10,6 +10,7 @@ import {
   type Store,
   VERSION,
   quote,
+  sleep,
 } from '../../core/plugin.ts'
 import { type Caller, isCancelled } from './caller.ts'
 import { forksOf } from './forks.ts'
@@ -584,6 +585,6 @@ export class Backups {
     await this.cleanup({}, this.#ctx.signal, this.#configured, ({ header }) => header?.isLast === true)
   }
 
-  /** Yields to other work for this many ms. */
-  pause = (ms = 0): Promise<void> => new Promise((resolve) => void this.#ctx.clock.after(ms, resolve))
+  /** Yields to other work for this many ms, while a caller waits. */
+  pause = (ms = 0): Promise<void> => sleep(this.#ctx.clock, ms, { keepAlive: true })
 }

@@ -2,7 +2,7 @@
  * Writes the record of this cluster's founding (records.ts). A backup destination that refuses it holds up nothing: `unsafe` says
  * so, and the write is repeated. Every member checks when it starts, because the founder may be gone.
  */
-import { type Context, untraced } from '../../../core/plugin.ts'
+import { type Context, untraced, withDeadline } from '../../../core/plugin.ts'
 import { whenReady } from '../leftovers.ts'
 import type { Backups } from '../service.ts'
 import type { FoundingRecord } from './decide.ts'
@@ -14,9 +14,10 @@ const PATIENCE_MS = 10_000
 
 /** Like `work`, but rejects after `PATIENCE_MS`; the work then goes on. */
 export function briefly<T>({ clock }: Pick<Context, 'clock'>, work: Promise<T>): Promise<T> {
-  const { promise, reject } = Promise.withResolvers<never>()
-  const timer = clock.after(PATIENCE_MS, () => reject(new Error(`no answer within ${PATIENCE_MS} ms`)))
-  return Promise.race([work, promise]).finally(() => clock.cancel(timer))
+  const fail = (): never => {
+    throw new Error(`no answer within ${PATIENCE_MS} ms`)
+  }
+  return withDeadline(clock, PATIENCE_MS, work, fail, { keepAlive: true })
 }
 
 export class Recorder {
@@ -43,7 +44,7 @@ export class Recorder {
     signal.addEventListener('abort', () => clock.cancel(timer))
     ctx.unsafe(() => this.#problem)
     // `whenReady` rejects only when the node closes.
-    ctx.onReady(() => void untraced(() => whenReady(ctx, this.#backups).then(attempt, () => undefined)))
+    ctx.onReady(() => void untraced(() => whenReady(ctx).then(attempt, () => undefined)))
   }
 
   /** Writes nothing if the record exists. Never rejects. */

@@ -99,10 +99,12 @@ export class PlaceTimeouts {
     const aborted = Promise.withResolvers<never>()
     call.signal.addEventListener('abort', () => aborted.reject(call.signal.reason))
     const cancel = (): void => call.abort(signal?.reason)
-    const timer = clock.after(Math.min(Math.max(limitMs, 0), MAX_MS), () => {
+    const expire = (): void => {
       const options = { outcome: 'not-applied', retryable: true, details: { limitMs } } as const
       call.abort(new ConcordError('STORAGE_FAILED', `${this.#place}: ${problem}${this.#hint}`, options))
-    })
+    }
+    // A caller may await the work, and a custom place need not keep the process alive by itself.
+    const timer = clock.after(Math.min(Math.max(limitMs, 0), MAX_MS), expire, { keepAlive: true })
     signal?.addEventListener('abort', cancel)
     this.#running.add(call)
     try {
