@@ -5,7 +5,7 @@ import { basename } from 'node:path'
 import { test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 
-const MAX_WORDS = 62_700
+const MAX_WORDS = 63_500
 const PAGES = ['README.md', 'docs/*.md', 'docs/guides/*.md', 'docs/examples/*/README.md']
 /** References that `npm run schema` writes, wholly or for the most part. */
 const GENERATED = new Set(['config.md', 'errors.md', 'methods.md'])

@@ -104,11 +104,9 @@ describe('what is in the package', () => {
     )
   })
 
-  test('it stays small: at most 625 files and 9 MB, in blocks of 4 KiB', () => {
-    const entries = globSync('**/*', { cwd: installed }).map((name) => statSync(join(installed, name)))
-    const files = entries.filter((entry) => entry.isFile()).length
-    const bytes = entries.reduce((sum, { size }) => sum + Math.ceil(size / 4096) * 4096, 0)
-    assert.ok(files <= 625 && bytes <= 9e6, `${files} files, ${bytes} bytes`)
+  test('it stays small: the tarball has at most 2.25 MB', () => {
+    const { size } = statSync(tarball)
+    assert.ok(size <= 2.25e6, `${size} bytes`)
   })
 
   test('it has no script that npm warns about when it installs a tarball', () => {
