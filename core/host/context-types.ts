@@ -271,7 +271,7 @@ export interface Context<Command = never, Result = never, Settings = unknown> {
   unsafe(text: string | (() => string | undefined)): void
   /**
    * Only during `setup`: adds data of this plugin to `reports` in `db.status()`. `fn` returns plain data and must not
-   * throw.
+   * throw. If its field `trouble` has a text, `concord doctor` shows that as a warning.
    */
   reports(fn: (reader: StatusReader) => object): void
   /**

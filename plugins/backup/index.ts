@@ -53,6 +53,7 @@ export const backup = definePlugin({
       return {
         place: backups.place.name,
         ...backups.outcomes.report,
+        ...(backups.outcomes.hasFailed && { trouble: 'the last backup on this node has failed' }),
         ...planned,
         ...(afterChange && { afterChange: afterChange.report }),
         ...originReport(ctx),

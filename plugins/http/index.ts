@@ -5,6 +5,7 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Duplex } from 'node:stream'
 import { definePlugin } from '../../core/plugin.ts'
+import { checks } from './checks.ts'
 import { options } from './options.ts'
 import { loadPeers, packages } from './optional-packages.ts'
 import { Server } from './server/server.ts'
@@ -40,6 +41,7 @@ export const http = definePlugin({
   async setup(ctx, config): Promise<HttpService> {
     return new Server(ctx, config, await loadPeers(config)).service
   },
+  checks,
 })
 
 declare module '../../core/plugin.ts' {

@@ -11,6 +11,7 @@ import {
   type OperationCall,
   type Timer,
   isTransformRefusal,
+  quote,
 } from '../../../core/plugin.ts'
 import type { QueryService } from '../service.ts'
 import { checkName, readDefinition, shownDefinition, type NewIndex } from './definition.ts'
@@ -48,9 +49,11 @@ export class Indexing {
     this.#ctx = ctx
     checkDeclared(declared)
     this.#declared = new Set(declared)
-    ctx.reports(({ mayReadAllKeys }) => ({
-      missingIndexes: { ...Object.fromEntries(this.#missing), ...this.#unresolved(mayReadAllKeys) },
-    }))
+    ctx.reports(({ mayReadAllKeys }) => {
+      const missingIndexes = { ...Object.fromEntries(this.#missing), ...this.#unresolved(mayReadAllKeys) }
+      const reasons = Object.entries(missingIndexes).map(([name, why]) => `index ${quote(name)}: ${why}`)
+      return { missingIndexes, ...(reasons.length > 0 && { trouble: reasons.join('; ') }) }
+    })
     // The start of the node does not wait for a leader that could create the indexes.
     ctx.onReady(() => void this.#check())
     ctx.onDrain(() => {

@@ -1,4 +1,4 @@
-/** Plugins in `concord doctor`: the checks that they add, and whether the members agree on those that see values. */
+/** Plugins in `concord doctor`: their checks, the trouble that they report, and whether the members agree on those that see values. */
 import type { MemberStatus } from '../../../core/api/types.ts'
 import { within } from '../../../core/base/deadline.ts'
 import { ConcordError, messageOf } from '../../../core/errors.ts'
@@ -35,10 +35,24 @@ export function checkValuePlugins(members: readonly MemberStatus[]): CheckResult
   return [{ ...about, result: 'warning', found: problems.join('; '), next }]
 }
 
+/** A warning for each plugin whose report in the status has a text in `trouble`. */
+export function checkReports(
+  reports: Readonly<Record<string, { readonly trouble?: unknown }>>,
+): CheckResult[] {
+  return Object.entries(reports).flatMap(([name, report]) => {
+    const found = report?.trouble
+    if (typeof found !== 'string' || found === '') return []
+    const next = `read the log of the node, and check the options in plugins.${name}`
+    return { check: `${name} trouble`, result: 'warning' as const, found, expected: 'none', next }
+  })
+}
+
 /** The built-in plugins that have checks. */
-const WITH_CHECKS = ['backup', 'event-stream']
+const WITH_CHECKS = ['backup', 'event-stream', 'http']
 /** Their checks only give advice. One that cannot run, as without a token, has no row. */
 const ADVISING: ReadonlySet<string> = new Set(['event-stream'])
+/** Their checks only read files, so the command runs them if the node refuses to, as without a token. */
+const READING_FILES: ReadonlySet<string> = new Set(['http'])
 
 /**
  * @param isRunning the checks then run on the node, whose user and environment may differ from those of the command.
@@ -87,6 +101,7 @@ async function checkPlugin(
       const call = { arguments: {}, options: {}, signal }
       return (await withNode(cli, (node) => node[RUN_COMMAND](checksVerb(name), call))) as CheckResult[]
     } catch (error) {
+      if (READING_FILES.has(name)) return here()
       // The node runs an earlier version, or was started before the config had the plugin. COMPAT(wire, 1d2f6fa6)
       if (ConcordError.is(error) && error.code === 'PLUGIN_NOT_ENABLED') return here()
       throw error

@@ -6,6 +6,7 @@ import { fdatasync } from 'node:fs'
 import { open, rm, stat, statfs } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { promisify } from 'node:util'
+import { checkCertificateDates } from '../../../core/base/certificate-dates.ts'
 import { escapeLine } from '../../../core/base/control-characters.ts'
 import { volumeSpace } from '../../../core/base/volume-space.ts'
 import { type ResolvedConfig, filesIn, postgresIn } from '../../config/index.ts'
@@ -21,7 +22,7 @@ import type { CheckResult } from '../../../core/plugin.ts'
 import type { Cli } from '../cli.ts'
 import { checkDataPlugins } from './data-plugins.ts'
 import { type Advice, type Running, adviceFor } from './doctor-advice.ts'
-import { WITH_TOKEN, checkPlugins, checkValuePlugins } from './doctor-plugins.ts'
+import { WITH_TOKEN, checkPlugins, checkReports, checkValuePlugins } from './doctor-plugins.ts'
 import { CliError, COMMAND } from '../failure.ts'
 import { configOfNode, dataDirectory, loadConfig, runsWithoutConfigFile, withNode } from '../connection.ts'
 import { missingPackages } from '../missing-packages.ts'
@@ -31,8 +32,6 @@ import { wrap } from '../wrap.ts'
 const WIDTH = 80
 const FSYNCS = 20
 const FSYNC_BYTES = 4096
-const DAY_MS = 86_400_000
-const CERTIFICATE_DAYS = 30
 /** Tolerated clock difference between members, in addition to the duration of the status call. */
 const SKEW_MS = 1000
 const SPARE_SEGMENTS = 4
@@ -105,6 +104,7 @@ async function checksOf(cli: Cli): Promise<Check[]> {
     ...(answered === undefined ? [] : checkMembers(answered, config)),
     ...(files === undefined ? [] : await checkDisk(cli, dir!, files.segmentBytes, config)),
     ...(dir === undefined ? [] : await checkDataPlugins(dir, config, isRunning)).map(asCheck),
+    ...checkReports(answered?.status.reports ?? {}).map(asCheck),
     ...(await checkPlugins(cli, config, isRunning, answered?.status.plugins ?? [])).map(asCheck),
     ...(
       await adviceFor({
@@ -165,14 +165,9 @@ function checkPackages(config: ResolvedConfig, isRunning: boolean): Check[] {
 
 async function checkCertificates(cli: Cli, { cluster, node }: ResolvedConfig): Promise<Check[]> {
   if (cluster?.tls === undefined) return []
-  const expected = `${CERTIFICATE_DAYS} days or more until it expires`
-  const next = `put a new certificate into ${cluster.tls.cert}; a running node reads it within seconds`
   try {
-    const { notNow, endsAtMs } = await readCertificates(cluster.tls, node.id)
-    const days = Math.floor((endsAtMs - systemPorts.clock.wallMs()) / DAY_MS)
-    const ends = `ends on ${new Date(endsAtMs).toISOString().slice(0, 10)}, in ${days} days`
-    if (notNow !== undefined) return [checkResult('certificate', 'failed', notNow, expected, next)]
-    return [checkResult('certificate', by(days >= CERTIFICATE_DAYS, 'warning'), ends, expected, next)]
+    const dates = await readCertificates(cluster.tls, node.id)
+    return [asCheck(checkCertificateDates(cluster.tls.cert, dates, systemPorts.clock.wallMs()))]
   } catch (error) {
     const why = `${COMMAND} config validate${cli.targetFlags}`
     return [
