@@ -8,6 +8,7 @@ import { ConcordError } from '../../core/errors.ts'
 import { pemText } from '../../core/base/text.ts'
 import type { Consistency } from '../../core/api/types.ts'
 import { oddPath } from '../config/validate/odd-paths.ts'
+import { endWithReader } from './exit.ts'
 import { CliError } from './failure.ts'
 import { readInput, textIn } from './input.ts'
 import { toJson } from '../../core/codec/tagged-json.ts'
@@ -131,6 +132,7 @@ export class Cli {
 
   /** Like `write`, for data of any length: waits for a slow reader. */
   async text(text: string): Promise<void> {
+    endWithReader()
     if (!process.stdout.write(forStdout(text)))
       await new Promise((resolve) => process.stdout.once('drain', resolve))
   }
@@ -164,6 +166,7 @@ export class Cli {
 
   /** One record of a stream, printed as it arrives. */
   record(value: unknown): void {
+    endWithReader()
     if (this.output === 'table') this.line(typeof value === 'string' ? inCell(value) : readable(value))
     else this.json(value)
   }
@@ -222,9 +225,12 @@ export class Cli {
     if (!process.stdin.isTTY || !process.stderr.isTTY) {
       throw new CliError('NOT_CONFIRMED', question, '--yes, if you mean it')
     }
-    const { createInterface } = await import('node:readline/promises')
+    const { createInterface } = await import('node:readline')
     const asking = createInterface({ input: process.stdin, output: process.stderr })
-    const answer = await asking.question(`${escapeLine(question)} [y/N] `)
+    // Ctrl-C and Ctrl-D close the interface without an answer.
+    const answer = await new Promise<string>((resolve) =>
+      asking.once('close', () => resolve('')).question(`${escapeLine(question)} [y/N] `, resolve),
+    )
     asking.close()
     if (!/^y(?:es)?$/i.test(answer.trim())) throw new CliError('NOT_CONFIRMED', 'nothing was done')
   }
@@ -235,11 +241,6 @@ function forStdout(data: string | Uint8Array): string | Uint8Array {
   // Line ends and the byte order mark of a Windows file are not worth showing.
   const text = typeof data === 'string' ? data : Buffer.from(data).toString()
   return escapeText(text.replace(/^\ufeff/, '').replaceAll('\r\n', '\n'))
-}
-
-/** The reader has closed the pipe: `concord list | head`. */
-export function endWithReader(error: NodeJS.ErrnoException): void {
-  process.exit(error.code === 'EPIPE' ? 0 : 1)
 }
 
 /** An empty variable counts as unset: Compose files and shells set a missing one to an empty string. */

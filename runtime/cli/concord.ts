@@ -9,7 +9,7 @@ const supported = parts[0] >= 24 || (parts[0] === 22 && parts[1] >= 18)
 
 if (supported) {
   import('./main.ts')
-    .then((cli) => cli.main(process.argv.slice(2)))
+    .then((cli) => cli.runProcess(process.argv.slice(2)))
     .then(
       (code) => {
         process.exitCode = code

@@ -70,17 +70,57 @@ export async function dataDirectory(cli: Cli): Promise<string> {
   )
 }
 
+/** The selected store in words, without passwords. Does not connect. */
+export async function storeName(cli: Cli): Promise<string> {
+  const { endpoints, data } = cli
+  if (endpoints !== undefined)
+    return `the store at ${endpoints.map((url) => url.replace(/(?<=^|\/\/)[^/]*@/, '')).join(', ')}`
+  // A verb that needs the node reports the error when it connects.
+  const node = data === undefined ? await nodeOfConfig(cli).catch(() => undefined) : resolve(data)
+  if (node === undefined) return `the store of ${cli.config ?? 'the config'}`
+  return `the store in ${typeof node === 'string' ? node : `PostgreSQL (${describeStore(node.postgres)})`}`
+}
+
+/** A command chooses its store once, so that it changes the store that its question has named. */
+const chosenNodes = new WeakMap<Cli, Promise<LocalNode>>()
+
 /** The directory or the store that the config names; `./data` without a config. */
-async function nodeOfConfig(cli: Cli): Promise<LocalNode> {
+function nodeOfConfig(cli: Cli): Promise<LocalNode> {
+  if (!chosenNodes.has(cli)) chosenNodes.set(cli, chooseNode(cli))
+  return chosenNodes.get(cli)!
+}
+
+async function chooseNode(cli: Cli): Promise<LocalNode> {
   const file = cli.config === undefined ? await locateConfig(process.cwd()) : resolve(cli.config)
   if (file === undefined) return resolve('data')
-  const node = await loadConfig(cli).then(localNodeOf, (error: unknown) => nodeBeside(cli, file, error))
+  const node = await loadConfigContained(cli).then(localNodeOf, (error: unknown) =>
+    nodeBeside(cli, file, error),
+  )
   if (node !== undefined) return node
   throw new ConcordError(
     'CANNOT_CONNECT',
     `${file} has storage: 'memory': such a node can be reached only from its own process`,
     { retryable: false, details: { config: file } },
   )
+}
+
+/**
+ * Loads the config so that its code cannot disturb the verb. What it prints goes to stderr, and `process.exit()` is an error:
+ * libraries that read or check environment variables do both.
+ */
+export async function loadConfigContained(cli: Cli): Promise<ResolvedConfig> {
+  const { stdout, stderr } = process
+  const [write, exit] = [stdout.write.bind(stdout), process.exit.bind(process)]
+  stdout.write = stderr.write.bind(stderr)
+  process.exit = (code) => {
+    throw new Error(`it has called process.exit(${code ?? ''})`)
+  }
+  try {
+    return await loadConfig(cli)
+  } finally {
+    stdout.write = write
+    process.exit = exit
+  }
 }
 
 /**
@@ -173,5 +213,7 @@ export async function loadConfig(
 ): Promise<ResolvedConfig> {
   const config = await import('../config/index.ts')
   const data = cli.data === undefined ? {} : { CONCORD_DATA_DIR: resolve(cli.data) }
-  return config.loadConfig({ file: cli.config, mode, env: { ...env, ...data, ...known }, builtins })
+  // `mode` has taken this variable into account.
+  const { CONCORD_ENV: _, ...others } = env
+  return config.loadConfig({ file: cli.config, mode, env: { ...others, ...data, ...known }, builtins })
 }

@@ -6,7 +6,8 @@ import { type Command, CommanderError } from 'commander'
 import { escapeText } from '../../core/base/control-characters.ts'
 import { closestTo, optionElsewhere } from '../../core/base/hints.ts'
 import { ConcordError } from '../../core/errors.ts'
-import { targetFlagsOf, Cli, endWithReader, type GlobalFlags } from './cli.ts'
+import { targetFlagsOf, Cli, type GlobalFlags } from './cli.ts'
+import { exitSoon, guardExit } from './exit.ts'
 import {
   CliError,
   COMMAND,
@@ -23,9 +24,16 @@ import type { Parsed } from './watch/watch.ts'
 import { type Program, createProgram } from './program.ts'
 import { hasColor, red } from './text.ts'
 
-export async function main(argv: readonly string[]): Promise<number> {
-  process.stdout.on('error', endWithReader)
+/** Runs the command as the only work of this process, and returns its exit code. */
+export async function runProcess(argv: readonly string[]): Promise<number> {
   const program = createProgram()
+  const exitCode = await guardExit(() => main(argv, program))
+  // The verb of a plugin may leave work behind on purpose.
+  if (program.verb() !== undefined) void exitSoon()
+  return exitCode
+}
+
+export async function main(argv: readonly string[], program: Program = createProgram()): Promise<number> {
   try {
     const line = inOwnSpelling(argv)
     if (asksForPlugins(program, line)) await addVerbsForHelp(program, line)

@@ -16,7 +16,9 @@ import { addWaitingMethods } from '../../core/store/waiting-methods.ts'
 import { builtins } from '../../plugins/index.ts'
 import type { RemoteStore } from '../client/remote-store.ts'
 import { type Cli, seconds } from './cli.ts'
-import { loadConfig, localNode, withNode } from './connection.ts'
+import { confirmChange } from './confirm.ts'
+import { endWithReader } from './exit.ts'
+import { loadConfigContained, localNode, withNode } from './connection.ts'
 import { runStandalone } from './standalone-verb.ts'
 import { type Formatters, commandWithCode, describedVerbs, runDescribed, watchCommand } from './node-verbs.ts'
 import { type Column, inCell, readable } from './text.ts'
@@ -55,7 +57,7 @@ export const isWatch = (verb: PluginVerb): boolean =>
   'run' in verb ? verb.isWatch : verb.watch !== undefined
 
 async function inConfig(cli: Cli): Promise<readonly AnyDefinition[]> {
-  const { definitions } = await loadConfig(cli)
+  const { definitions } = await loadConfigContained(cli)
   return Object.values(definitions).map((definition, _, all) => withoutReplaced(definition, all))
 }
 
@@ -139,7 +141,7 @@ export async function runPluginVerb(
     })
   }
   // A dry run needs no confirmation, so that `--yes` does not become a habit.
-  if (confirm !== undefined && parsed.options['dry-run'] !== true) await cli.confirm(confirm)
+  if (confirm !== undefined && parsed.options['dry-run'] !== true) await confirmChange(cli, confirm)
   if (!('run' in verb)) return runWithoutCode(cli, verb, parsed)
   if (verb.runHere !== undefined && cli.endpoints === undefined) {
     const ended = new AbortController()
@@ -220,6 +222,7 @@ async function print(cli: Cli, verb: Formatters, result: unknown): Promise<numbe
     return print(cli, verb, await lastOf(cli, records, (record) => verb.progress!(record)))
   }
   if (records !== undefined) {
+    endWithReader()
     for await (const record of records) {
       if (isText === true) await cli.text(String(record))
       else if (verb.text !== undefined && cli.output === 'table') cli.line(verb.text(record as never))

@@ -6,6 +6,7 @@ import type { RemoteStore } from '../client/remote-store.ts'
 import { systemPorts } from '../system/system-ports.ts'
 import { VerbCommand } from './child/verb-command.ts'
 import type { Cli } from './cli.ts'
+import { announceChange, confirmChange } from './confirm.ts'
 import { connectNode, localNode } from './connection.ts'
 import type { VerbWithCode } from './plugin-verbs.ts'
 import type { Parsed } from './watch/watch.ts'
@@ -44,7 +45,10 @@ export async function runStandalone(
     signal: ended.signal,
     clock: systemPorts.clock,
     hint: (text) => cli.hint(text),
-    confirm: async () => (verb.confirm === undefined ? undefined : cli.confirm(verb.confirm)),
+    async confirm({ target, isForced = false } = {}) {
+      if (verb.confirm === undefined) return
+      await (isForced ? announceChange(cli, target) : confirmChange(cli, verb.confirm, target))
+    },
     local: () => localNode(cli, verb.plugin),
     connect,
     isStopped: () => connect().then(() => false, isStopped),

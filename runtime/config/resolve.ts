@@ -316,6 +316,11 @@ function warningsAround({ noConfig, cwd, mode, env = {} }: Raw, gathered: Gather
   const warnings: string[] = []
   if (noConfig) warnings.push(`${NO_FILE} from ${cwd}: this is a single node with default options`)
   warnings.push(...warningsOfMode(mode, [...parts.modes.keys()]))
+  const ofCommand = env['CONCORD_ENV']
+  if (ofCommand && ofCommand !== mode)
+    warnings.push(
+      `CONCORD_ENV selects the mode "${ofCommand}" only for the command line. This process uses "${mode}", so the command may show other options, or act on another store. Give NODE_ENV and CONCORD_ENV the same value`,
+    )
   const written = [parts.base, ...parts.modes.values()]
   for (const name of known.used) {
     const isMentioned = written.some((one) => valueAt(one, ['plugins', name]) !== undefined)

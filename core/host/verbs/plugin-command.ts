@@ -138,8 +138,13 @@ export interface StandaloneCommandCall<Service = unknown> extends Pick<
   readonly clock: Clock
   /** Prints a message on stderr, unless `--quiet` is given. */
   hint(text: string): void
-  /** Asks the verb's `confirm` question. Rejects unless the user agrees, or has given `--yes`. */
-  confirm(): Promise<void>
+  /** Names the store, and asks the verb's `confirm` question. Rejects unless the user agrees, or has given `--yes`. */
+  confirm(options?: {
+    /** What the verb changes, such as `the backups in /mnt/a`. Default: the store that the flags or the config select. */
+    readonly target?: string | undefined
+    /** A flag of the verb has answered the question. Default false. */
+    readonly isForced?: boolean | undefined
+  }): Promise<void>
   /** The plugin's options and the node, by the config on this machine. */
   local(): Promise<Pick<LocalCommandCall, 'config' | 'node'>>
   /** Connects to the node, once. Rejects with `CANNOT_CONNECT`. */

@@ -28,6 +28,8 @@ const PREVIEW_OVER = 'preview-over'
 type Given = Pick<Call, 'arguments' | 'options'>
 
 interface Plan {
+  /** The backup destination, if the command writes to it without a node. */
+  readonly target?: string
   /** Undefined if the node cannot tell them. */
   readonly losses: readonly string[] | undefined
   apply(): Promise<unknown>
@@ -67,7 +69,7 @@ export async function choose(call: Call): Promise<unknown> {
   if (plan.losses?.length === 0)
     throw invalid('cluster', 'no other cluster of its name has backups, so this choice would end no fork')
   for (const loss of plan.losses ?? []) call.hint(`To be given up: ${loss}`)
-  await call.confirm()
+  await call.confirm({ target: plan.target })
   return plan.apply()
 }
 
@@ -91,6 +93,7 @@ async function planAt(place: BackupPlace, call: Call): Promise<Plan> {
   const evidence = new EvidencePlace(place, new Spool(undefined))
   const request = requestOf(call)
   return {
+    target: `the backups in ${place.name}`,
     losses: lossesOf(await evidence.read(call.signal), request),
     apply: () => evidence.choose(request.chosen, request.over, call.signal),
   }

@@ -98,7 +98,7 @@ export async function* restore(call: Call): AsyncGenerator<object, void, undefin
   const { force, path: _, ...options } = call.options
   const request = requestOf(call.arguments['name'] as string, options)
   const found = await localBackup(call)
-  if (force !== true && request.dryRun !== true) await call.confirm()
+  if (request.dryRun !== true) await call.confirm({ isForced: force === true })
   if (found === undefined) return yield* (await onNode(call, options)) as AsyncIterable<object>
   const name = temporaryName(found.file.name)
   const report = (await call.isStopped())

@@ -1,6 +1,7 @@
 /** The cluster verbs: members, voters, snapshot, leader. */
 import type { Member } from '../../../core/api/types.ts'
 import type { Cli } from '../cli.ts'
+import { confirmChange } from '../confirm.ts'
 import { withNode } from '../connection.ts'
 import type { Column } from '../text.ts'
 
@@ -23,7 +24,7 @@ export async function add(cli: Cli, address: string): Promise<void> {
 }
 
 export async function remove(cli: Cli, name: string): Promise<void> {
-  await cli.confirm(`remove ${JSON.stringify(name)} from the cluster permanently?`)
+  await confirmChange(cli, `remove ${JSON.stringify(name)} from the cluster permanently?`)
   await withNode(cli, async (node) => {
     await node.cluster.removeMember(name)
     cli.show({ member: name, removed: true }, () => `removed ${name}`)

@@ -5,7 +5,6 @@
  * Consul and etcd.
  */
 import { createReadStream } from 'node:fs'
-import { once } from 'node:events'
 import { TextDecoder } from 'node:util'
 import type { RemoteStore } from '../../client/remote-store.ts'
 import { ConcordError } from '../../../core/errors.ts'
@@ -43,19 +42,14 @@ export async function exportKeys(
       chunk += `${escapeLine(JSON.stringify({ key, value: toJson(value), ...(ttl === null ? {} : { ttl }) }))}\n`
       count++
       if (chunk.length < CHUNK_CHARACTERS) continue
-      await written(chunk)
+      await cli.text(chunk)
       chunk = ''
       cli.progress(`exported ${count}`)
     }
-    await written(chunk)
+    await cli.text(chunk)
     cli.progress()
     cli.hint(`exported ${count} ${count === 1 ? 'key' : 'keys'}`)
   })
-}
-
-/** Waits for a slow reader. */
-async function written(text: string): Promise<void> {
-  if (text !== '' && !process.stdout.write(text)) await once(process.stdout, 'drain')
 }
 
 // --------------------------------------------------------------------------------------------- import

@@ -7,6 +7,8 @@ import type { ConditionalResult, Entry, Revision } from '../../../core/api/types
 import { parseGuard } from '../../../core/store/write/guard.ts'
 import { BATCH_LIMIT } from '../../../core/store/internal.ts'
 import { type Cli, seconds, whole } from '../cli.ts'
+import { endWithReader } from '../exit.ts'
+import { confirmChange } from '../confirm.ts'
 import { CliError, COMMAND } from '../failure.ts'
 import { withNode } from '../connection.ts'
 import { withDryRun } from '../dry-run.ts'
@@ -48,6 +50,7 @@ export interface ListFlags {
 
 export async function list(cli: Cli, prefix: string | undefined, flags: ListFlags): Promise<void> {
   const limit = flags.limit === undefined ? Infinity : whole('--limit', flags.limit)
+  endWithReader()
   await withNode(cli, async (node) => {
     if (flags.count === true) {
       let count = 0
@@ -221,7 +224,7 @@ async function delPrefix(cli: Cli, node: RemoteStore, prefix: string, dryRun: bo
   }
   if (keys.length > 0) {
     const what = keys.length === 1 ? '1 key that begins' : `${keys.length} keys that begin`
-    await cli.confirm(`delete ${what} with ${inCell(prefix)}?`)
+    await confirmChange(cli, `delete ${what} with ${inCell(prefix)}?`)
   }
   let deleted = 0
   let revision = 0

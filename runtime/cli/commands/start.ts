@@ -17,7 +17,8 @@ import { isTextOnStderr } from '../../open/node-log.ts'
 import type { Closed } from '../../../core/api/types.ts'
 import { VERSION } from '../../../core/base/version.ts'
 import { CONTROL } from '../../../core/store/internal.ts'
-import { type Cli, endWithReader } from '../cli.ts'
+import type { Cli } from '../cli.ts'
+import { outputFlushed, unguardExit } from '../exit.ts'
 import { COMMAND, EXIT, nodeExitCodeOf, sentenceOf, type Where } from '../failure.ts'
 import { configOfNode, refuseDataWithPostgres } from '../connection.ts'
 import { ignoredDotenv } from '../dotenv.ts'
@@ -33,7 +34,7 @@ type Place = Pick<Where, 'dir' | 'isOnPostgres'>
 
 /** Ends the process; returns only after a failure to start, or when it is stopped while it stands by. */
 export async function start(cli: Cli, act: StartAct): Promise<number> {
-  ignoreOutputErrors()
+  unguardExit()
   const opening = Promise.withResolvers<Closable>()
   let logFormat: LogConfig['format'] = 'auto'
   const note: Note = (text) => cli.hint(isTextOnStderr(logFormat) ? text : asLogLine(text))
@@ -95,12 +96,6 @@ function withAllPackages(error: unknown, config: ResolvedConfig): unknown {
   if (!ConcordError.is(error) || error.details?.['packages'] === undefined) return error
   const missing = missingPackages(config)
   return missing === undefined ? error : new ConcordError(error.code, textOf(missing), { cause: error })
-}
-
-/** A node keeps running when the reader of its output is gone: `concord start | head -1`. */
-function ignoreOutputErrors(): void {
-  process.stdout.off('error', endWithReader)
-  for (const stream of [process.stdout, process.stderr]) stream.on('error', () => undefined)
 }
 
 /** The level `info` of pino. */
@@ -219,12 +214,9 @@ async function exit(cli: Cli, note: Note, { error }: Closed, place: Place): Prom
   if (error !== undefined)
     process.stderr.write(`${sentenceOf(error, { verb: 'start', ...place, targetFlags: cli.targetFlags })}\n`)
   else note('the node has stopped')
-  await Promise.all([flushed(process.stdout), flushed(process.stderr)])
+  await outputFlushed()
   process.exit(error === undefined ? EXIT.ok : nodeExitCodeOf(error))
 }
-
-const flushed = (stream: NodeJS.WriteStream): Promise<void> =>
-  new Promise((resolve) => void stream.write('', () => resolve()))
 
 const megabytes = (bytes: number): string => `${Math.round(bytes / 1024 / 1024)} MiB`
 

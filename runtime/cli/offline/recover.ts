@@ -6,6 +6,7 @@
 import { ConcordError } from '../../../core/errors.ts'
 import type { SnapshotMeta } from '../../../core/raft/index.ts'
 import type { Cli } from '../cli.ts'
+import { confirmChange } from '../confirm.ts'
 import { onDirectory } from './directory-command.ts'
 import { type Examined, examine, isInDoubt, slicesAt } from './examine.ts'
 import { CliError, COMMAND, EXIT } from '../failure.ts'
@@ -47,7 +48,8 @@ async function recoverLocked(cli: Cli, dir: string, unasked: boolean): Promise<R
   const silent = await checkMembersAreDown(cli, examined.content!.identity, others, unasked)
   cli.hint(facts(recoveryPreview(dir, examined, last, silent)))
   const names = others.map(({ name }) => name).join(', ')
-  await cli.confirm(`make ${examined.content!.identity.name} a cluster by itself, without ${names}?`)
+  const question = `make ${examined.content!.identity.name} a cluster by itself, without ${names}?`
+  await confirmChange(cli, question, `the store in ${dir}`)
   return recoverDirectory(dir, examined)
 }
 

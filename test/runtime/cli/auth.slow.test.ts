@@ -164,7 +164,7 @@ cliTest('a permanently refused change ends with 6, without advice to try again',
   for (const args of refusals) {
     const { code, stderr } = await run(args)
     assert.equal(code, 6, `${args.join(' ')}: ${stderr}`)
-    assert.match(stderr, /^CHANGE_REFUSED: /)
+    assert.match(stderr, /^(?:Acting on .*\n)?CHANGE_REFUSED: /)
     assert.doesNotMatch(stderr, /Try:/, args.join(' '))
   }
   assert.match((await run(['token', 'revoke', id, '--yes'])).stderr, /--force does it/)

@@ -323,7 +323,7 @@ cliTest('a dry run refuses what the real run does, and changes nothing', async (
     assert.equal((await db.status()).revision, before)
     const real = await run(args, { input })
     assert.deepEqual(
-      [dry.stderr.split(':')[0], real.stderr.split(':')[0], dry.code],
+      [dry.stderr.split(':')[0], real.stderr.replace(/^Acting on .*\n/, '').split(':')[0], dry.code],
       [code, code, real.code],
       dry.stderr,
     )

@@ -238,7 +238,7 @@ cliTest('del: keys, and a prefix only with --prefix', async () => {
   assert.deepEqual(await json(['del', 'l/', '--prefix', '--dry-run']), ['l/b', 'l/c'])
   assert.match(
     await failure(['del', 'l/', '--prefix'], 2),
-    /^NOT_CONFIRMED: delete 2 keys that begin with l\/\? Try: --yes/,
+    /^NOT_CONFIRMED: the store in .*data: delete 2 keys that begin with l\/\? Try: --yes/,
   )
   assert.equal(await json(['list', 'l/', '--count']), 2)
   assert.equal(((await json(['del', 'l/', '--prefix', '--yes'])) as { deleted: number }).deleted, 2)
@@ -402,7 +402,7 @@ cliTest('verbs of a plugin are parsed by the command, and run on the node', asyn
     big: { $bigint: '1' },
     'dry-run': true,
   })
-  assert.match(await failure(['stream', 'wipe'], 2), /^NOT_CONFIRMED: wipe everything\?/)
+  assert.match(await failure(['stream', 'wipe'], 2), /^NOT_CONFIRMED: the store in .*data: wipe everything\?/)
   assert.equal((await run(['stream', 'wipe', '-y'])).stdout, '')
   assert.match(await failure(['stream', 'fail'], 8), /plugin "stream": .*what the plugin says/)
 })

@@ -317,7 +317,7 @@ describe('variables', () => {
     const cli = Object.fromEntries(CLI_VARIABLES.map((name) => [name, name === 'CONCORD_CONFIG' ? '' : 'x']))
     const config = await loadConfig({
       cwd: project(t, { 'concord.config.json': '{}' }),
-      env: { ...injected, ...cli },
+      env: { ...injected, ...cli, NODE_ENV: 'x' },
     })
     assert.deepEqual(config.warnings, [])
     assert.deepEqual([...config.sources], [])
