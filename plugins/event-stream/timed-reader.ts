@@ -1,4 +1,5 @@
 /** Waits for the next record of an iterator, with a timeout. One timer serves all records of a reader. */
+import { KeepAlive } from '../../core/base/keep-alive.ts'
 import type { BufferedIterator, Clock, Timer } from '../../core/plugin.ts'
 
 export class TimedReader<T> {
@@ -42,7 +43,7 @@ export class TimedReader<T> {
   /** Cancels the wait, and returns its callback. */
   readonly #cancelWait = (): (() => void) | undefined => {
     const wake = this.#wake
-    if (wake !== undefined) this.#keepAlive.remove()
+    if (wake !== undefined) this.#keepAlive.removeSoon()
     this.#wake = undefined
     return wake
   }
@@ -61,53 +62,5 @@ export class TimedReader<T> {
       this.#timerMs = Infinity
       this.#wakeUp()
     })
-  }
-}
-
-const HOUR_MS = 3_600_000
-
-const known = new WeakMap<Clock, KeepAlive>()
-
-/**
- * Keeps the process alive while a loop waits for changes. One timer serves all loops: setting and cancelling a timer
- * for each batch would cost more than the batch itself.
- */
-class KeepAlive {
-  readonly #clock: Clock
-  #count = 0
-  #timer: Timer
-  #hasTimer = false
-  #isCheckScheduled = false
-
-  private constructor(clock: Clock) {
-    this.#clock = clock
-  }
-
-  static of(clock: Clock): KeepAlive {
-    const keepAlive = known.get(clock) ?? new KeepAlive(clock)
-    known.set(clock, keepAlive)
-    return keepAlive
-  }
-
-  add(): void {
-    this.#count++
-    if (!this.#hasTimer) this.#keep()
-  }
-
-  /** After a batch, a loop usually waits again at once. */
-  remove(): void {
-    if (--this.#count > 0 || this.#isCheckScheduled) return
-    this.#isCheckScheduled = true
-    this.#clock.soon(() => {
-      this.#isCheckScheduled = false
-      if (this.#count > 0) return
-      this.#clock.cancel(this.#timer)
-      this.#hasTimer = false
-    })
-  }
-
-  #keep(): void {
-    this.#hasTimer = true
-    this.#timer = this.#clock.after(HOUR_MS, () => this.#keep(), { keepAlive: true })
   }
 }

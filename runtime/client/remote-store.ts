@@ -4,6 +4,7 @@
  * here as on a node, so that invalid ones are not sent.
  */
 import { isRegExp } from 'node:util/types'
+import { firstBatchMs } from '../../core/base/first-batch.ts'
 import { nameKeyIn } from '../../core/base/arguments.ts'
 import { fromCaller } from '../../core/base/late-rejection.ts'
 import { Writer } from '../../core/codec/bytes.ts'
@@ -12,7 +13,7 @@ import { checkKey, encodeValue } from '../../core/codec/index.ts'
 import { ConcordError } from '../../core/errors.ts'
 import type { MethodRunner } from '../../core/host/client-methods.ts'
 import { BESIDE_INPUT, splitGiven, withTimeOf } from '../../core/host/operations/operation-calls.ts'
-import { OperationStream } from '../../core/host/operations/operation-stream.ts'
+import { type Opened, OperationStream } from '../../core/host/operations/operation-stream.ts'
 import type { ResultFormat, VerbDescription } from '../../core/host/verbs/verb-description.ts'
 import type { CommandCall } from '../../core/plugin.ts'
 import { type Call, OPTIONS, checkTtl, invalidOption } from '../../core/store/call-options.ts'
@@ -275,7 +276,7 @@ export class RemoteStore extends StoreMethods implements Remote {
         : this.#result(name, method, given)
     const input = copyOptions(given)
     const calledAt = this.#revisionOf(name, method, input)
-    const stream = new OperationStream(async (signal) => {
+    const open = async (signal: AbortSignal): Promise<Opened> => {
       this.#client.calls.admit()
       const { sending, call } = this.#buildRequest(name, method, input)
       stream.endWith(call.signal)
@@ -283,6 +284,7 @@ export class RemoteStore extends StoreMethods implements Remote {
         const revision = calledAt?.take()
         const position = new StreamPosition(sending.values![0] as StreamInput, revision && (await revision))
         const resumable = new ResumableStream(this.#calls, sending, { ...call, signal }, position)
+        stream.limitFirstBatch(firstBatchMs(name, input, this.#defaults), () => resumable.lastFailure)
         const records = await resumable.open()
         return { source: async () => records }
       }
@@ -290,7 +292,8 @@ export class RemoteStore extends StoreMethods implements Remote {
       // Created now, so that an end before the first read closes the node's iterator. Records may arrive at any time.
       const records = this.#records(first, { ...call, signal, deadlineMs: Infinity })
       return { source: async () => records }
-    })
+    }
+    const stream = new OperationStream(open, undefined, this.#client.clock)
     return stream
   }
 

@@ -72,6 +72,8 @@ export class ResumableStream {
   /** The pause before the stream is opened again; progress resets it. */
   readonly #backoff = new Backoff(FIRST_PAUSE_MS, MAX_PAUSE_MS)
   #refusals = 0
+  /** The last error after which the stream was to be opened again. */
+  lastFailure: ConcordError | undefined
 
   /**
    * @param sending the request that opens the stream, without its input.
@@ -219,6 +221,7 @@ export class ResumableStream {
     if (isMalformed || isUnknown || isOtherCluster || REFUSING.has(code)) this.#refusals++
     else if (!retryable && !LOST.has(code)) throw this.#located(error)
     if (this.#refusals >= MAX_REFUSALS) throw this.#located(error)
+    this.lastFailure = error
     this.#outage.note(error.message)
     if (code !== 'CONNECTION_LOST' && this.#link !== undefined) client.leave(this.#link)
   }

@@ -2,6 +2,7 @@
  * Takes the calls of a store that has no node at the moment. A call copies its arguments, waits, and is then made with the time
  * that it has left.
  */
+import { firstBatchMs } from '../../core/base/first-batch.ts'
 import type { StoreDefaults } from '../../core/api/store.ts'
 import type { CallOptions, Entries, EntriesOptions, Entry } from '../../core/api/types.ts'
 import type { Clock, Deadline } from '../../core/base/time.ts'
@@ -52,7 +53,7 @@ export class DeferredStore {
   invokePlugin(name: string, method: PluginMethod, given: unknown): unknown {
     const invoke = (input: unknown): unknown => this.#deferral.store()[INVOKE_PLUGIN](name, method, input)
     const input = copyOptions(given)
-    return method.isStream ? this.#stream(input, invoke) : this.#result(input, invoke)
+    return method.isStream ? this.#stream(name, input, invoke) : this.#result(input, invoke)
   }
 
   #hasTimeout({ options }: Call): boolean {
@@ -85,13 +86,14 @@ export class DeferredStore {
    * Waits from the call on, so that a watch begins before the writes that follow it. The stream then gets its whole timeout,
    * which also limits each later page and each attempt to resume it.
    */
-  #stream(input: unknown, invoke: (input: unknown) => unknown): OperationStream {
-    const { clock, wait } = this.#deferral
+  #stream(name: string, input: unknown, invoke: (input: unknown) => unknown): OperationStream {
+    const { clock, wait, defaults } = this.#deferral
     const ended = new AbortController()
-    const stream = new OperationStream(
+    const stream: OperationStream = new OperationStream(
       async () => {
+        stream.limitFirstBatch(firstBatchMs(name, input, defaults))
         const records = await opening
-        return { source: async () => sourceOf(records) }
+        return { source: async () => sourceOf(records.unref()) }
       },
       () => ended.abort(),
       clock,

@@ -3,6 +3,7 @@
  * call's deadline and signal, and reports the start and end through the hooks. HTTP, the command line and clients all
  * call the store's method, which calls this.
  */
+import { firstBatchMs } from '../../base/first-batch.ts'
 import { describe } from '../../base/arguments.ts'
 import { AbortError, ConcordError, messageOf } from '../../errors.ts'
 import { AdmittedCall, type CheckedCall, newPause } from './admitted-call.ts'
@@ -250,6 +251,8 @@ export class OperationCalls implements PluginCalls {
       if (asStep !== undefined) await asStep
       const { call, input, rights } = admitted
       stream.endWith(call.signal)
+      // A client sends a timeout even if its caller has given none, so it applies this limit itself.
+      if (store.caller !== 'client') stream.limitFirstBatch(firstBatchMs(name, input, call.options))
       let isOpened = false
       return {
         source: async (revision) => {

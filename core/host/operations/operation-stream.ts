@@ -1,13 +1,15 @@
 /**
  * The stream that the caller of an operation reads, in every interface. It requests a record from the source only when the
  * reader requests one. `return`, the signal and the close of the node end it at once, even while it waits for a record,
- * which an async generator alone does not support.
+ * which an async generator alone does not support. A pending `next` keeps the process alive, whatever the source waits for.
  */
 import { AbortError, ConcordError } from '../../errors.ts'
 import type { Revision } from '../../api/types.ts'
 import type { BufferedIterator } from '../../base/buffered-iterator.ts'
+import { GRACE_MS, noFirstBatch } from '../../base/first-batch.ts'
+import { KeepAlive } from '../../base/keep-alive.ts'
 import { toArray } from '../../base/to-array.ts'
-import type { Clock } from '../../ports.ts'
+import type { Clock, Timer } from '../../ports.ts'
 import type { AccessMonitor } from '../../store/access-monitor.ts'
 import type { Admission, Admitted } from '../../store/admission.ts'
 import { addAbortListener, removeAbortListener } from '../../base/abort-listeners.ts'
@@ -83,6 +85,12 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
   readonly #open: (signal: AbortSignal) => Promise<Opened>
   readonly #ended: (end: StreamEnd) => void
   readonly #waiting: Set<OperationStream>
+  readonly #clock: Clock | undefined
+  /** Undefined after `unref`. */
+  #keepAlive: KeepAlive | undefined
+  /** Whether `#keepAlive` counts a pending `next` of this stream. */
+  #isCounted = false
+  #firstBatchTimer: Timer
   readonly #abort = new AbortController()
   /** What the last call of `next` returned. */
   #previous: Promise<unknown> = Promise.resolve()
@@ -119,7 +127,7 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
   /**
    * @param open admits the call and starts it; called once, by the first `next` or by `opened`.
    * @param ended called once, however the stream ends.
-   * @param clock that of the stream's process, which is needed if the process may be simulated.
+   * @param clock that of the stream's process. Only a stream that never waits may have none.
    */
   constructor(
     open: (signal: AbortSignal) => Promise<Opened>,
@@ -129,6 +137,8 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
     this.#open = open
     this.#ended = ended
     this.#waiting = waitingIn(clock ?? globalThis)
+    this.#clock = clock
+    this.#keepAlive = clock && KeepAlive.of(clock)
   }
 
   /** Resolves when the call is admitted, before the first record: HTTP has to send its status by then. */
@@ -164,7 +174,7 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
   }
 
   #noteRecord(): void {
-    this.#records++
+    if (this.#records++ === 0) this.#cancelLimit()
     const opened = this.#opened
     // Not for a record without an id: a heartbeat may come between the taps and the record that they ran for.
     if (opened?.takeHasRunTaps !== undefined && this.#iterator?.contentId !== undefined)
@@ -251,13 +261,24 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
 
   #next(): Promise<Result> {
     const recipient = Promise.withResolvers<Result>()
+    if (!this.#isOver) {
+      this.#isCounted = true
+      this.#keepAlive?.add()
+    }
     this.request(recipient)
     return recipient.promise
   }
 
+  #allowExit(): void {
+    if (!this.#isCounted) return
+    this.#isCounted = false
+    if (this.#isOver) this.#keepAlive?.remove()
+    else this.#keepAlive?.removeSoon()
+  }
+
   /**
    * Like `next` without a promise, for a reader that makes one call at a time, after `takeBuffered` has returned nothing.
-   * The recipient is called at once only if the stream has ended.
+   * The recipient is called at once only if the stream has ended. It does not keep the process alive: a node reads this way for its clients.
    */
   request(recipient: Recipient): void {
     this.#recipient = recipient
@@ -299,6 +320,7 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
   #deliver(result: Result): void {
     const recipient = this.#recipient
     this.#recipient = undefined
+    this.#allowExit()
     recipient?.resolve(result)
     // A recipient that pushes records has asked again by now.
     if (this.#recipient !== undefined) return
@@ -343,9 +365,33 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
     await this.return()
   }
 
-  /** From now on, a client whose reader waits for a record of this stream lets its process exit, as a node always does. */
-  unref(): void {
+  /** From now on, a pending `next` lets the process exit: for background work, and for the source of another stream. */
+  unref(): this {
     unreferenced.add(this.#abort.signal)
+    this.#allowExit()
+    this.#keepAlive = undefined
+    return this
+  }
+
+  /**
+   * Ends the stream unless its first record arrives in time. Called at most once, by `open`.
+   *
+   * @param timeoutMs the result of `firstBatchMs`.
+   * @param lastFailure returns the error to report instead of `TIMEOUT`, if there is one.
+   */
+  limitFirstBatch(timeoutMs: number | undefined, lastFailure?: () => Error | undefined): void {
+    const clock = this.#clock
+    if (timeoutMs === undefined || clock === undefined || this.#isOver) return
+    const expire = (): void => {
+      if (this.#records === 0) this.end(lastFailure?.() ?? noFirstBatch(timeoutMs))
+    }
+    // If the event loop was blocked, the record may be waiting in a socket: I/O runs first.
+    this.#firstBatchTimer = clock.after(timeoutMs + GRACE_MS, () => clock.soon(expire), { keepAlive: false })
+  }
+
+  #cancelLimit(): void {
+    this.#clock?.cancel(this.#firstBatchTimer)
+    this.#firstBatchTimer = undefined
   }
 
   /** Ends the stream when the signal aborts. */
@@ -364,6 +410,8 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
     if (ConcordError.is(error) && (error.code === 'UNAUTHORIZED' || error.code === 'FORBIDDEN'))
       this.refusal = error
     this.#waiting.delete(this)
+    this.#allowExit()
+    this.#cancelLimit()
     this.#forgetSignal?.()
     if (this.#signal !== undefined) dropped.unregister(this)
     this.#signal = undefined

@@ -1,30 +1,13 @@
 /** Waits for a lock, and turns each way of not getting it into its own error. */
+import { keepAlive } from '../../../core/base/keep-alive.ts'
 import { addAbortListener, removeAbortListener } from '../../../core/base/abort-listeners.ts'
-import { AbortError, ConcordError, type Clock, type Timer } from '../../../core/plugin.ts'
+import { AbortError, ConcordError, type Clock } from '../../../core/plugin.ts'
 import { isRepeatable } from '../renewal.ts'
 import { Claim, type ClaimContext } from './claim.ts'
-import { type LockRequest, MAX_WAIT_MS } from './input.ts'
+import type { LockRequest } from './input.ts'
 
 /** Tickets in a row that may be lost before their creation is confirmed: the TTL is too short for this cluster then. */
 const MAX_EARLY_LOSSES = 3
-
-/** The timer that keeps the process alive, and the number of callers that need it. */
-const keepers = new WeakMap<Clock, { count: number; timer: Timer }>()
-
-/** Keeps the process alive until the returned function is called. */
-export function keepAlive(clock: Clock): () => void {
-  if (!keepers.has(clock)) keepers.set(clock, { count: 0, timer: undefined })
-  const keeper = keepers.get(clock)!
-  const renew = (): void => {
-    keeper.timer = clock.after(MAX_WAIT_MS, renew, { keepAlive: true })
-  }
-  if (keeper.count++ === 0) renew()
-  let isEnded = false
-  return () => {
-    if (!isEnded && --keeper.count === 0) clock.cancel(keeper.timer)
-    isEnded = true
-  }
-}
 
 /** Settles as `work` does, unless the signal aborts first. */
 function abortable<R>(work: Promise<R>, signal: AbortSignal | undefined): Promise<R> {

@@ -1,4 +1,5 @@
 /** `db.elect`: a candidate holds the lock of the election's name for as long as it can, and queues again after a loss. */
+import { keepAlive } from '../../../core/base/keep-alive.ts'
 import { addAbortListener, removeAbortListener } from '../../../core/base/abort-listeners.ts'
 import {
   AbortError,
@@ -9,7 +10,7 @@ import {
   type MethodContext,
 } from '../../../core/plugin.ts'
 import { isRepeatable } from '../renewal.ts'
-import { acquire, keepAlive } from './acquire.ts'
+import { acquire } from './acquire.ts'
 import type { Claim } from './claim.ts'
 import { lockLost } from './errors.ts'
 import { checkElectOptions, type LockRequest, lockRequest } from './input.ts'

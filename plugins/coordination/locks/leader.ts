@@ -1,5 +1,6 @@
 /** `db.leader` and `db.observeLeader`: who holds the lock of an election. */
 import { addAbortListener, removeAbortListener } from '../../../core/base/abort-listeners.ts'
+import { GRACE_MS } from '../../../core/base/first-batch.ts'
 import { StreamLoop } from '../../../core/base/stream-loop.ts'
 import { AbortError, type CallOptions, ConcordError, type MethodContext } from '../../../core/plugin.ts'
 import { checkName } from '../input.ts'
@@ -57,7 +58,7 @@ export async function observeLeader(
     // In a client, only the end of the watch reports a restart, or else that its history is gone.
     const { code, details } = ConcordError.is(error) ? error : { code: undefined, details: undefined }
     const isRestart = code === 'STOPPED' && details?.['reason'] !== undefined
-    hasRestarted ||= isRestart
+    hasRestarted ||= isRestart || code === 'REVISION_UNKNOWN'
     const isWaiting = hasRestarted && state !== undefined && isRepeatable(error)
     const isUndone = watching.signal.aborted || isRestart || code === 'REVISION_UNKNOWN'
     if (!isUndone && !isWaiting) throw error
@@ -111,7 +112,18 @@ export async function observeLeader(
       state &&= { ...state, isStale: true }
       for (const one of [ctx.signal, signal]) removeAbortListener(one, abort)
     })
-  await loaded.promise
+  const giveUp = (): void => {
+    if (state !== undefined) return
+    const text = `observeLeader: the leader of ${JSON.stringify(name)} was not known within ${call.timeoutMs} ms`
+    loaded.reject(new ConcordError('TIMEOUT', text, { outcome: 'not-applied', retryable: true }))
+    closing.abort()
+  }
+  // The watch limits only its first batch, and begins again after a restart. Its own error comes first, if it has one.
+  const timer =
+    call.timeoutMs === undefined
+      ? undefined
+      : ctx.clock.after(call.timeoutMs + 2 * GRACE_MS, () => ctx.clock.soon(giveUp), { keepAlive: true })
+  await loaded.promise.finally(() => ctx.clock.cancel(timer))
   const close = (): Promise<void> => {
     closing.abort()
     return ended

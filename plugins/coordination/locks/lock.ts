@@ -1,6 +1,7 @@
 /** `db.lock`. */
+import { keepAlive } from '../../../core/base/keep-alive.ts'
 import { invalidArgument, type MethodContext } from '../../../core/plugin.ts'
-import { acquire, keepAlive } from './acquire.ts'
+import { acquire } from './acquire.ts'
 import type { Claim } from './claim.ts'
 import { KEY_GONE, lockLost } from './errors.ts'
 import { checkLockOptions, lockRequest } from './input.ts'

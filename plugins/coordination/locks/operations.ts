@@ -176,7 +176,7 @@ const wait = operation({
       // A client that waits for the first record keeps its process alive, which a holder must not.
       if (untilLost) woken.resolve()
       while (waiting.size > 0 || turns.length > 0) {
-        // An empty record shows the client that the node is alive.
+        // An empty record shows the client that the node is alive. The stream keeps the process of its reader alive.
         await withDeadline(clock, HEARTBEAT_MS, woken.promise, () => undefined, { signal, keepAlive: false })
         woken = Promise.withResolvers()
         yield turns.splice(0)

@@ -13,13 +13,22 @@ export interface ContinuedParts {
   readonly input: StreamInput
   /** Where it begins, unless it says otherwise. */
   readonly calledAt: Revision | undefined
+  /** The result of `firstBatchMs`. */
+  readonly timeoutMs: number | undefined
   /** Opens the stream at the next node. It ends with `NOT_READY` if that is not there within the call's deadline. */
   readonly open: (input: StreamInput) => OperationStream
 }
 
-export function continuedStream({ clock, first, input, calledAt, open }: ContinuedParts): OperationStream {
+export function continuedStream({
+  clock,
+  first,
+  input,
+  calledAt,
+  timeoutMs,
+  open,
+}: ContinuedParts): OperationStream {
   const position = new StreamPosition(input)
-  let current = first
+  let current = first.unref()
   /** Taken from the first stream when that ends: to keep the stream would keep its node in memory. */
   let start: { readonly revision: Revision | undefined } | undefined
   let isOver = false
@@ -35,9 +44,9 @@ export function continuedStream({ clock, first, input, calledAt, open }: Continu
     if (isOver || !(isLate || isRejoining(error) || (beginsAnew && hasEnded(error)))) throw error
     isResuming = true
     start ??= { revision: current.calledAt ?? calledAt }
-    if (beginsAnew) return void (current = open(input))
+    if (beginsAnew) return void (current = open(input).unref())
     position.begin(start.revision)
-    current = open({ ...position.input(false), heartbeatMs: position.heartbeatMs })
+    current = open({ ...position.input(false), heartbeatMs: position.heartbeatMs }).unref()
   }
 
   const next = async (): Promise<IteratorResult<unknown>> => {
@@ -55,12 +64,16 @@ export function continuedStream({ clock, first, input, calledAt, open }: Continu
     }
   }
 
-  return new OperationStream(
-    async () => ({ source: async () => ({ [Symbol.asyncIterator]: () => ({ next }) }) }),
+  const stream: OperationStream = new OperationStream(
+    async () => {
+      stream.limitFirstBatch(timeoutMs)
+      return { source: async () => ({ [Symbol.asyncIterator]: () => ({ next }) }) }
+    },
     () => {
       isOver = true
       void current.return()
     },
     clock,
   )
+  return stream
 }

@@ -2,6 +2,7 @@
  * What `open` returns for a node in this thread that can start again. It offers all that the node does, and passes each call to the
  * current node. What the application holds belongs to the handle: stores of `with`, listeners, and the methods of plugins.
  */
+import { firstBatchMs } from '../../../core/base/first-batch.ts'
 import type { LocalReads, Store, StoreDefaults } from '../../../core/api/store.ts'
 import type {
   CallOptions,
@@ -232,6 +233,7 @@ class RestartingStore extends StoreMethods {
       first: result as OperationStream,
       input: Object(copyOptions(given)) as StreamInput,
       calledAt: this.#mustWait ? undefined : control.appliedRevision,
+      timeoutMs: firstBatchMs(name, given, this.#defaults),
       open: (input) => this.#invokePlugin(name, method, input) as OperationStream,
     })
   }
