@@ -136,7 +136,10 @@ suite('the command line of backups', () => {
 
     await writeFile(join(dir, 'cut.backup'), (await readFile(join(dir, file))).subarray(0, -9))
     assert.equal((await run('verify', 'cut.backup')).code, 9)
-    assert.match((await run('restore', 'cut.backup', '-f', '--data', 'new')).stderr, /^CORRUPTED/)
+    assert.match(
+      (await run('restore', 'cut.backup', '-f', '--data', 'new')).stderr,
+      /^Acting on .*\nCORRUPTED/,
+    )
     assert.equal(JSON.parse((await run('restore', file, '--dry-run', '--data', 'new')).stdout).added, 1)
     await writeFile(
       join(dir, 'member.json'),

@@ -217,7 +217,7 @@ cliTest('a node that does not know --glob refuses the deletion', async (t, inDir
     { operations },
   )
   const ran = await inDirectory(dir)(['delete-where', 'tmp/', '--glob', '*z', '--yes', '--data', dir])
-  assert.match(ran.stderr, /^INVALID_ARGUMENT: deleteWhere: found "glob"/)
+  assert.match(ran.stderr, /^Acting on .*\nINVALID_ARGUMENT: deleteWhere: found "glob"/)
 })
 
 runAll('queries on every surface', cliTests)
