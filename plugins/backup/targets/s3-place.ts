@@ -96,7 +96,9 @@ class S3Place implements BackupPlace {
   }
 
   async remove(name: string): Promise<void> {
-    await this.#requests.send(new this.#requests.s3.DeleteObjectCommand(this.#objectOf(name)))
+    await this.#requests
+      .send(new this.#requests.s3.DeleteObjectCommand(this.#objectOf(name)))
+      .catch(ignoreMissing)
   }
 
   /** Parts of an upload that was not completed are not listed as objects, and are paid for. */
@@ -108,7 +110,9 @@ class S3Place implements BackupPlace {
     const { Uploads = [] } = await requests.send<OfS3.ListMultipartUploadsCommandOutput>(list, signal)
     for (const { Key, UploadId } of Uploads) {
       if (Key === key)
-        await requests.send(new requests.s3.AbortMultipartUploadCommand({ Bucket, Key, UploadId }), signal)
+        await requests
+          .send(new requests.s3.AbortMultipartUploadCommand({ Bucket, Key, UploadId }), signal)
+          .catch(ignoreMissing)
     }
   }
 
@@ -169,6 +173,11 @@ function fileOf(
     isArchived: true,
     unreadable: `a rule of the bucket has moved it to ${StorageClass}: ${next}`,
   }
+}
+
+/** Google Cloud Storage answers the deletion of a missing object with 404, as all services do for a missing upload. */
+function ignoreMissing(error: Error): void {
+  if (statusOf(error) !== 404 || (error.cause as Error).name === 'NoSuchBucket') throw error
 }
 
 const ifRefused =

@@ -145,6 +145,23 @@ suite('backups in a bucket', () => {
     assert.deepEqual([...server.unfinished.keys()], ['of another cluster', 'longer key'])
   })
 
+  test('deleting succeeds if the object or upload is missing, but not if the bucket is', async (t) => {
+    withAws(t, KEYS)
+    const server = await s3Server(t)
+    const db = await opened(t, server)
+    const { name } = await db.backup.create()
+    await db.backup.create()
+    let code = 'NoSuchBucket'
+    server.refuse = ({ method }) => (method === 'DELETE' ? { status: 404, code } : undefined)
+    await assert.rejects(db.backup.cleanup({ keepCount: 1 }), /NoSuchBucket/)
+    code = 'NoSuchKey'
+    assert.deepEqual((await db.backup.cleanup({ keepCount: 1 })).removed, [name])
+    code = 'NoSuchUpload'
+    server.unfinished.set('aborted', name)
+    await db.plugin('backup').place.removeUnfinished!(name, signal)
+    assert.equal(server.requests.at(-1)!.query.get('uploadId'), 'aborted')
+  })
+
   test('all spellings of a prefix mean the same folder', async (t) => {
     withAws(t, KEYS)
     const server = await s3Server(t)
