@@ -24,7 +24,7 @@ import type { BackupInfo, BackupReport, RestoreReport, RestoreRequest } from './
 import type { BackupConfig } from './options.ts'
 import { Outcomes } from './outcomes.ts'
 import { PartUploads } from './parts.ts'
-import { type BackupPlace, placeAt } from './targets/place.ts'
+import { type BackupPlace, directoryOf, placeAt } from './targets/place.ts'
 import { readBackup } from './format/read-file.ts'
 import { checkRequest, Restorer } from './restorer.ts'
 import { type Retention, type Selection, isManagedBy, removeOld, selectOld } from './retention.ts'
@@ -188,7 +188,7 @@ export class Backups {
     this.spool = new Spool(ctx.node.dataDir, ctx.node.verifyDataDir)
     this.place = place
     this.#keyring = new Keyring(config)
-    this.#journal = new WriteJournal(ctx, place)
+    this.#journal = new WriteJournal(ctx, place, directoryOf(ctx.node, config) !== undefined)
     const catalogue = new Catalogue(place, this.#keyring, ctx.clock)
     this.evidence = new EvidencePlace(place, this.spool)
     this.forks = forksOf(ctx, this.evidence)
@@ -282,7 +282,7 @@ export class Backups {
   }
 
   /** Takes no lock, and is not among the `outcomes`: it would hide that scheduled backups fail. */
-  createRecent(creator: Pick<Creator, 'signal' | 'measure'>): Promise<Written> {
+  createRecent(creator: Pick<Creator, 'signal' | 'measure' | 'progress'>): Promise<Written> {
     const write: BackupPlace['write'] = async (name, file, signal) => {
       // The journal costs two replicated writes, so it is used only where no listing shows what a killed write has left.
       const { place, s3 } = this.#config

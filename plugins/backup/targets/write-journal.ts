@@ -22,18 +22,20 @@ interface StartedWrite {
   readonly sinceMs: number
 }
 
-type JournalContext = Pick<Context, 'space' | 'node' | 'clock' | 'log'>
+type JournalContext = Pick<Context, 'space' | 'node' | 'clock' | 'log' | 'figures'>
 
 export class WriteJournal {
   readonly #ctx: JournalContext
   readonly #place: BackupPlace
+  readonly #isDirectory: boolean
   /** Names of the files that this process is writing. */
   readonly #running = new Set<string>()
   #quietUntilMs = -Infinity
 
-  constructor(ctx: JournalContext, place: BackupPlace) {
+  constructor(ctx: JournalContext, place: BackupPlace, isDirectory: boolean) {
     this.#ctx = ctx
     this.#place = place
+    this.#isDirectory = isDirectory
   }
 
   /** Like `BackupPlace.write`; first removes the leftovers of earlier writes. */
@@ -76,8 +78,14 @@ export class WriteJournal {
     for (const { key, value } of records) {
       if (records.some(({ value: other }) => other.name === value.name && mayBeRunning(other))) continue
       await this.#place.removeUnfinished?.(value.name, signal)
-      // Each node may have its own directory: the writer still needs its record.
-      if (value.node === node.id) await space.delete(key)
+      if (!this.#isNeededBy(value.node)) await space.delete(key)
     }
+  }
+
+  /** Whether another member still needs its record: it may have a directory of its own, which only it can clean. */
+  #isNeededBy(writer: string): boolean {
+    return (
+      this.#isDirectory && this.#ctx.figures().members.some(({ name, isSelf }) => name === writer && !isSelf)
+    )
   }
 }
