@@ -17,7 +17,7 @@ plugins:
   coordination: true
   prometheus: { host: '::', port: 9568 } # all addresses, also on a machine without IPv6
   # If all instances are lost at once, the next ones start from the newest backup.
-  # It keeps the scheduled ones of one day: the default of keepDays would keep 8,640.
-  # afterChangeMs cuts the loss to seconds. A versioned bucket keeps all those files until a lifecycle rule expires them:
-  # about 5 GB a day for a busy store of 1 MB, and more for a larger one.
-  backup: { afterChangeMs: 5000, schedule: '*/5 * * * *', keepCount: 288, keepDays: 0 }
+  # Hourly backups stay for two weeks, in 336 files, so that a mistake can be undone when it is noticed late.
+  # afterChangeMs cuts the loss to seconds. Any change, even a heartbeat, uploads the whole store: about 40 GB a day for
+  # 10 MB of sessions. A versioned bucket keeps all those files until a lifecycle rule expires them.
+  backup: { afterChangeMs: 5000, schedule: '0 * * * *', keepDays: 14 }

@@ -52,11 +52,15 @@ test('the containers of the Compose file have time to close, and share the place
   assert.deepEqual(composeApp().volumes, [`backups:${(config.plugins['backup'] as { dir: string }).dir}`])
 })
 
-test('each variable of the manifests takes effect, and the number of backups is bounded', async () => {
+test('each variable of the manifests takes effect, and hourly backups are kept for two weeks', async () => {
   for (const env of [podEnvironment(), composeEnvironment()]) {
     const { warnings, plugins } = await configWith(env)
     assert.deepEqual(warnings, [])
-    assert.partialDeepStrictEqual(plugins['backup'], { afterChangeMs: 5000, keepCount: 288, keepDays: 0 })
+    assert.partialDeepStrictEqual(plugins['backup'], {
+      afterChangeMs: 5000,
+      schedule: '0 * * * *',
+      keepDays: 14,
+    })
   }
 })
 
