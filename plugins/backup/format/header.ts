@@ -45,6 +45,13 @@ export interface Point extends Pick<
   readonly cluster: string
 }
 
+/** A backup that a cluster has restored at founding. */
+interface Branch extends Point {
+  // COMPAT(data, 610fec7c): that build adds none, and keeps those that it finds.
+  /** `Ancestry.restoredMs` of that cluster. The next cluster adds it, so the latest branch has none. */
+  readonly restoredMs?: number | undefined
+}
+
 /** Where the history of a cluster comes from. Times are in ms since 1970 UTC. */
 export interface Ancestry {
   /** When the first cluster of this history was founded. */
@@ -56,7 +63,7 @@ export interface Ancestry {
   /** When this cluster restored a backup at founding; absent if it restored none. */
   readonly restoredMs?: number | undefined
   /** The backups that this cluster and the former ones restored, the latest first. */
-  readonly branches: readonly Point[]
+  readonly branches: readonly Branch[]
   /** `createdMs` of the damaged backups that they passed over. */
   readonly passedOver: readonly number[]
 }
@@ -155,8 +162,8 @@ export function headerOf(line: string): Header {
 function isAncestry(found: unknown): boolean {
   const { beganMs = 0, restoredMs = 0, branches, passedOver } = Object(found) as Record<string, unknown>
   if (!Array.isArray(branches) || !Array.isArray(passedOver)) return false
-  const points = branches.map((one) => Object(one) as Point)
-  const numbers = points.flatMap(({ createdMs, revision, clusterTime }) => [createdMs, revision, clusterTime])
+  const points = branches.map((one) => Object(one) as Branch)
+  const numbers = points.flatMap((one) => [one.createdMs, one.revision, one.clusterTime, one.restoredMs ?? 0])
   return (
     points.every(({ cluster }) => typeof cluster === 'string') &&
     [beganMs, restoredMs, ...(passedOver as unknown[]), ...numbers].every(Number.isFinite)

@@ -3,7 +3,8 @@
  * function; keeper.ts gathers the evidence, and takes the steps that a decision needs.
  *
  * The rule: never become ready on a state while the evidence shows later writes that the state lacks. So a missing mark makes
- * no old data current, and a fork waits for an operator's `Choice`. Only a damaged backup is passed over without one.
+ * no old data current, and a fork waits for an operator's `Choice`. Only a damaged backup and a late upload (lineage.ts) are
+ * passed over without one.
  */
 import { nameOf } from '../catalogue.ts'
 import type { Ancestry, Header, Point } from '../format/header.ts'

@@ -3,11 +3,16 @@
  *
  *   A ── a1 ── a2 ── a3      A wrote on after a2, so a3 and b1 are a fork: neither has the writes of the other
  *              └── B ── b1   unless B has written nothing: then b1 holds what a2 holds, and a3 has all of it
+ *
+ * If A was killed while it uploaded a3, that file may appear after B has restored a2. Such a late upload is no fork: B has gone
+ * on without it, as without the writes that no backup had.
  */
 import type { Ancestry, Header, Point } from '../format/header.ts'
 
 /** Bounds the lists of an `Ancestry`. */
 export const MAX_LISTED = 100
+/** A late upload has begun at most this long before the restore. An older backup was missing for another reason. */
+const LATE_UPLOAD_MS = 300_000
 
 /** A cluster, as one of its backups or disks describes it. */
 export interface Descent extends Pick<Header, 'formerClusters' | 'ancestry'> {
@@ -80,9 +85,14 @@ export class Lineage {
 
   /** Whether `state` has every write that `point` has. */
   contains(state: Point, point: Point): boolean {
+    return this.#holdsForSameWrites(point, (same) => this.isAfter(state, same))
+  }
+
+  /** Whether `test` holds for the point, or for a backup of which it is an unchanged copy. */
+  #holdsForSameWrites(point: Point, test: (same: Point) => boolean): boolean {
     const branches = this.#clusters.get(point.cluster)?.ancestry?.branches ?? []
     for (const same of [point, ...branches]) {
-      if (this.isAfter(state, same)) return true
+      if (test(same)) return true
       if (same.isUnchanged !== true) break
     }
     return false
@@ -126,15 +136,34 @@ export class Lineage {
     return [...line].at(-1)!
   }
 
-  hasPassedOver(cluster: string, { createdMs }: Point): boolean {
-    return this.lineOf(cluster).some((id) => this.#clusters.get(id)?.ancestry?.passedOver.includes(createdMs))
+  /** Whether the history of `cluster` has gone on without a backup that was damaged, or still being uploaded. */
+  hasPassedOver(cluster: string, backup: Point): boolean {
+    return (
+      this.lineOf(cluster).some((id) =>
+        this.#clusters.get(id)?.ancestry?.passedOver.includes(backup.createdMs),
+      ) || this.#holdsForSameWrites(backup, (same) => this.#isLateUpload(cluster, same))
+    )
+  }
+
+  #isLateUpload(cluster: string, backup: Point): boolean {
+    // An orderly stop promises to lose nothing, so only an operator gives up its backup.
+    if (backup.endTerm !== undefined) return false
+    const restoredMs = this.#branchesOf(cluster).find((one) => one.cluster === backup.cluster)?.restoredMs
+    if (restoredMs === undefined) return false
+    return backup.createdMs <= restoredMs && restoredMs - backup.createdMs <= LATE_UPLOAD_MS
+  }
+
+  /** The branches of a cluster, with the time of its own restore in the latest. */
+  #branchesOf(cluster: string): Ancestry['branches'] {
+    const { branches = [], restoredMs } = this.#clusters.get(cluster)?.ancestry ?? {}
+    return branches.map((branch, at) => (at === 0 ? { ...branch, restoredMs } : branch))
   }
 
   /** For a new cluster that restores `backup`. @param damagedMs `createdMs` of the backups that it passes over. */
   ancestryAfter(backup: Point, damagedMs: readonly number[]): Ancestry {
     const { cluster } = backup
-    const { branches = [], passedOver = [] } = this.#clusters.get(cluster)?.ancestry ?? {}
-    const kept = [pointOf(backup), ...branches].slice(0, MAX_LISTED)
+    const { passedOver = [] } = this.#clusters.get(cluster)?.ancestry ?? {}
+    const kept = [pointOf(backup), ...this.#branchesOf(cluster)].slice(0, MAX_LISTED)
     // The clusters that drop out of the lists lie before `beganMs`: see `isDistantPast`.
     const isCut = this.lineOf(cluster).length > MAX_LISTED
     return {

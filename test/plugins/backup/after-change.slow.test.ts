@@ -119,6 +119,50 @@ test('a new leader saves while the upload of the former one hangs, whose late ar
   assert.equal(await (await fleet.found()).db.get('a'), 5)
 })
 
+/** Loses a cluster whose backup of `a = 2` appears only after the next one has restored `a = 1`. */
+async function foundBeforeUpload(fleet: Fleet, downMs = 0): Promise<{ node: TestNode; late: string }> {
+  await fleet.save(await fleet.found(), 1, 2)
+  await fleet.lose()
+  const late = fleet.recent.at(-1)!
+  const bytes = fleet.place.files.get(late)!
+  fleet.place.files.delete(late)
+  await fleet.cluster.advance(downMs)
+  const node = await fleet.found()
+  assert.equal(await node.db.get('a'), 1)
+  fleet.place.files.set(late, bytes)
+  return { node, late }
+}
+
+test('the late upload of a killed cluster is no fork, also once the backups of its successor are deleted', async (t) => {
+  const fleet = await Fleet.of(t)
+  let { node, late } = await foundBeforeUpload(fleet)
+  for (let value = 3; value < 7; value++) {
+    await fleet.save(node, -1, -2, value)
+    await fleet.lose()
+    node = await fleet.start()
+    await fleet.until(async () => {
+      const { ready, waitsFor } = await node.db.status()
+      assert.doesNotMatch(waitsFor ?? '', /forked/)
+      return ready
+    })
+    assert.equal(await node.db.get('a'), value)
+  }
+  await fleet.save(node, 1, 2, 3)
+  assert.deepEqual([fleet.recent.length, fleet.recent[0]], [5, late], 'the only copy of a write stays')
+})
+
+test('a backup that is too old for a late upload is a fork', async (t) => {
+  const fleet = await Fleet.of(t)
+  await fleet.save((await foundBeforeUpload(fleet, 300_000)).node, 3)
+  await fleet.lose()
+  const { db } = await fleet.start()
+  await fleet.until(async () => {
+    const { ready, waitsFor } = await db.status()
+    assert.equal(ready, false)
+    return /forked/.test(waitsFor ?? '')
+  })
+})
+
 test('lost clusters leave a bounded number of files, and requested backups and copies stay', async (t) => {
   const fleet = await Fleet.of(t)
   let node = await fleet.found()

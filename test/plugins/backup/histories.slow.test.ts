@@ -11,6 +11,7 @@ const DEPTH = rounds(5, 6)
 const BACKED_UP = ['founding', 'write', 'backup']
 const RELEASE = 'the other release is deployed'
 const FORKED = [...BACKED_UP, 'loss of all', 'founding', 'write', 'backup', 'loss of all']
+const UPLOADING = [...BACKED_UP, 'write', 'loss of all during an upload', 'founding']
 
 /** The events before the enumeration, so that its depth is spent where histories differ. */
 const STARTS: Readonly<Record<string, readonly string[]>> = {
@@ -28,6 +29,13 @@ const STARTS: Readonly<Record<string, readonly string[]>> = {
     RELEASE,
   ],
   'a late destination': [...BACKED_UP, 'orderly stop', 'a founding at a wrong or late destination'],
+  'a late upload': UPLOADING,
+  'a late upload beside a second cluster with writes': [
+    ...UPLOADING,
+    'write',
+    'backup',
+    'the late upload arrives',
+  ],
   'a fork': [...FORKED, 'continue an old disk unasked', 'write', 'backup'],
 }
 

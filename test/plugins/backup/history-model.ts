@@ -66,6 +66,8 @@ export class World {
   files: readonly File[] = []
   /** A backup that has not arrived, or was deleted by mistake. */
   missing: SavedBackup | undefined
+  /** A backup that a killed cluster has sent, and that the backup destination has yet to store. */
+  late: SavedBackup | undefined
   running: Disk | undefined
   /** As each run has left its disk, the latest first: so an earlier one may be an older copy. */
   disks: readonly Disk[] = []
@@ -175,7 +177,8 @@ export class World {
   }
 
   excuseBackupsBeside(writes: Writes): void {
-    for (const backup of [this.backups, this.missing ?? []].flat()) this.excused |= backup.writes & ~writes
+    for (const backup of [this.backups, this.missing ?? [], this.late ?? []].flat())
+      this.excused |= backup.writes & ~writes
   }
 
   end(disk: Disk): void {
@@ -218,6 +221,7 @@ export class World {
         continue
       }
       await keeper.succeed(backup, signal)
+      if (this.late?.cluster === backup.cluster) this.excused |= this.late.writes & ~backup.writes
       const ancestry = { ...answer.ancestry, restoredMs: this.nowMs }
       const disk = {
         ...this.root(backup.writes),
@@ -268,7 +272,7 @@ export class World {
   choose(chosen: string, over?: string): void {
     const choice = choiceOf(this.evidence, chosen, over)
     assert.ok('givenUp' in choice, 'the printed command is refused')
-    const states = [this.backups, this.disks, this.running ?? [], this.missing ?? []].flat()
+    const states = [this.backups, this.disks, this.running ?? [], this.missing ?? [], this.late ?? []].flat()
     const kept = states.reduce((all, { cluster, writes }) => (cluster === chosen ? all & writes : all), -1)
     for (const { cluster, writes } of states) if (cluster !== chosen) this.excused |= writes & ~kept
     this.files = [...this.files, { choice }]
@@ -351,6 +355,9 @@ async function found(world: World): Promise<unknown> {
   if (disk.formerClusters === undefined)
     assert.equal(world.evidence.backups.length, 0, 'it starts empty, unasked, beside backups of its name')
   requireMarked(world, disk)
+  // A late upload is a fork for a cluster that does not continue its writer.
+  if (world.late !== undefined)
+    world.isOrdinary &&= disk.formerClusters?.includes(world.late.cluster) === true
   world.seen = disk.formerClusters === undefined ? 'empty' : 'restore'
   return world.run(disk)
 }
@@ -397,7 +404,12 @@ async function comeBack(world: World, disk: Disk): Promise<unknown> {
 
 /** Two runs of one cluster from the same state cannot be told apart: the later one counts. */
 function continueUnasked(world: World, disk: Disk): void {
-  for (const { cluster, writes } of [world.backups, world.disks, world.missing ?? []].flat())
+  for (const { cluster, writes } of [
+    world.backups,
+    world.disks,
+    world.missing ?? [],
+    world.late ?? [],
+  ].flat())
     if (cluster === disk.cluster) world.excused |= writes & ~disk.writes
   world.disks = world.disks.filter(
     (one) => one.cluster !== disk.cluster || one.clusterTime <= disk.clusterTime,
@@ -476,6 +488,13 @@ export const EVENTS: Readonly<Record<string, Event>> = {
   retention: running(retain),
   'orderly stop': running((world, disk) => world.end(world.stop(disk))),
   'loss of all': running((world, disk) => world.end(disk)),
+  'the late upload arrives': (world) => {
+    if (world.late === undefined) return false
+    world.files = [...world.files, { backup: world.late }]
+    world.saved |= world.late.writes
+    world.late = undefined
+    return true
+  },
   founding: stopped(found),
   'the last disk returns': withDisk(0, comeBack),
   'an old disk returns': withDisk(1, comeBack),
@@ -523,8 +542,16 @@ export const EVENTS: Readonly<Record<string, Event>> = {
   'the other release is deployed': (world) => ((world.isEarlierBuild = !world.isEarlierBuild), true),
 }
 
-/** Mistakes and interventions of operators. */
+/** Accidents, and the mistakes and interventions of operators. */
 export const RARE_EVENTS: typeof EVENTS = {
+  'loss of all during an upload': running((world, disk) => {
+    if (world.isDown || world.isEarlierBuild || world.late !== undefined) return false
+    const [sender, locked] = [world.clone(), world.appended(disk)]
+    sender.nowMs = world.nowMs++
+    sender.backUp(locked)
+    world.late = sender.backups.at(-1)
+    return world.end(locked)
+  }),
   /** A cluster that the others count as lost still runs. */
   'retention by the other side': (world) => {
     const { cluster } = world.running ?? world.disks[0] ?? {}
