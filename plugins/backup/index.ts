@@ -44,7 +44,7 @@ export const backup = definePlugin({
     const afterChange =
       afterChangeMs === undefined || backups.isDrill
         ? undefined
-        : new AfterChange(ctx, backups, afterChangeMs)
+        : new AfterChange(ctx, backups, afterChangeMs, config.level)
     ctx.reports(() => {
       const next = schedule?.nextMs
       const planned =

@@ -46,11 +46,11 @@ export class AfterChange {
   #failed = 0
 
   /** Only during `setup`. */
-  constructor(ctx: Context, backups: Backups, intervalMs: number) {
+  constructor(ctx: Context, backups: Backups, intervalMs: number, level: number) {
     this.#ctx = ctx
     this.#backups = backups
     this.#intervalMs = intervalMs
-    this.#pace = new Pace(ctx.clock)
+    this.#pace = new Pace(ctx.clock, level)
     this.#rotation = new Rotation(ctx, backups, this.#closing.signal)
     this.#failureLog = new LogThrottle(ctx.clock)
     ctx.metrics.gauge({
@@ -152,9 +152,11 @@ export class AfterChange {
     this.#saved = undefined
     try {
       const { signal } = this.#closing
+      let stateBytes = 0
       const written = await this.#backups.createRecent({
         signal,
-        measure: (file) => this.#pace.measure(file),
+        progress: (bytes) => void (stateBytes = bytes),
+        measure: (file) => this.#pace.measure(file, () => stateBytes),
       })
       if (leaderChanges === this.#leaderChanges) this.#saved = written
       // What is still unsaved has changed since the start. The next check clears this if nothing has.

@@ -4,9 +4,10 @@ import { randomBytes } from 'node:crypto'
 import { readdirSync } from 'node:fs'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { test } from 'node:test'
+import { type TestContext, test } from 'node:test'
 
 import { CONTROL } from '../../../core/store/internal.ts'
+import { Backups } from '../../../plugins/backup/service.ts'
 import type { Concord } from '../../../runtime/index.ts'
 import type { OpenNode } from '../../../runtime/open/embedded-node.ts'
 import { stopSystemClock } from '../../support/clock.ts'
@@ -54,22 +55,39 @@ test('with 1 MB, losing all nodes soon after their leader costs at most 3 s of w
   assert.ok(lostMs <= 3000, `${lostMs} ms`)
 })
 
-test('backups that need 3 s of CPU, as those of 100 MB do, take less than a tenth of the time', async (t) => {
+/** The ms that four backups of a changing store take, if the process uses 3 s of CPU during each. */
+async function timeOfFourBackups(t: TestContext, megabytes: number, level: number): Promise<number> {
+  const data = await temporary(t)
+  const filled = await fileNode(t, data)
+  for (let at = 0; at < megabytes; at++) await filled.put(`${at}`, randomBytes(1_000_000))
+  await filled.close()
   const clock = stopSystemClock(t)
+  const begun = t.mock.method(Backups.prototype, 'createRecent')
   // Each file is made between two readings of the CPU time.
   t.mock.method(process, 'cpuUsage', (before?: NodeJS.CpuUsage) => {
     if (before !== undefined) clock.tick(3000)
     return { user: 3_000_000, system: 0 }
   })
-  const backup = { dir: await temporary(t), afterChangeMs: 1000 }
-  const db = await fileNode(t, await temporary(t), { plugins: { backup } })
+  const backup = { dir: await temporary(t), afterChangeMs: 1000, level }
+  const db = await fileNode(t, data, { plugins: { backup } })
   const startedMs = clock.monotonicMs()
   while ((await madeBy(db)) < 4) {
     await db.put('a', 1)
     clock.tick(250)
+    // The clock stands still during a backup, so the speed of the disk does not count.
+    await until('the end of the backup', async () => (await madeBy(db)) === begun.mock.callCount())
   }
-  const elapsedMs = clock.monotonicMs() - startedMs
+  return clock.monotonicMs() - startedMs
+}
+
+test('backups that need 3 s of CPU, as 4 MB may at level 19, take less than a tenth of the time', async (t) => {
+  const elapsedMs = await timeOfFourBackups(t, 4, 19)
   assert.ok(elapsedMs >= 10 * 4 * 3000, `${elapsedMs} ms`)
+})
+
+test('the CPU time of the application does not postpone the backups of a small store', async (t) => {
+  const elapsedMs = await timeOfFourBackups(t, 1, 3)
+  assert.ok(elapsedMs < 30_000, `${elapsedMs} ms`)
 })
 
 test('a single node deletes the partial files of its killed backups, and no others', async (t) => {
