@@ -135,7 +135,8 @@ async function foundBeforeUpload(fleet: Fleet, downMs = 0): Promise<{ node: Test
 
 test('the late upload of a killed cluster is no fork, also once the backups of its successor are deleted', async (t) => {
   const fleet = await Fleet.of(t)
-  let { node, late } = await foundBeforeUpload(fleet)
+  const { node: successor, late } = await foundBeforeUpload(fleet)
+  let node = successor
   for (let value = 3; value < 7; value++) {
     await fleet.save(node, -1, -2, value)
     await fleet.lose()
