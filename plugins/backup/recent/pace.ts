@@ -7,7 +7,7 @@ const TIME_PER_WORK = 20
 const MAX_SAVED_MS = 10_000
 
 /** The work for one MB of small values on a slow core, in ms. That of zstd doubles about every two levels. */
-const workPerMegabyte = (level: number): number => 30 + 2 ** (level / 2)
+const workPerMegabyte = (level: number): number => 30 + 4 * 2 ** (level / 2)
 
 export class Pace {
   readonly #clock: Pick<Clock, 'monotonicMs'>

@@ -55,20 +55,20 @@ test('with 1 MB, losing all nodes soon after their leader costs at most 3 s of w
   assert.ok(lostMs <= 3000, `${lostMs} ms`)
 })
 
-/** The ms that four backups of a changing store take, if the process uses 3 s of CPU during each. */
-async function timeOfFourBackups(t: TestContext, megabytes: number, level: number): Promise<number> {
+/** The ms that four backups of a changing store take, if the process uses 750 ms of CPU during each. */
+async function timeOfFourBackups(t: TestContext, megabytes: number): Promise<number> {
   const data = await temporary(t)
   const filled = await fileNode(t, data)
-  for (let at = 0; at < megabytes; at++) await filled.put(`${at}`, randomBytes(1_000_000))
+  for (let at = 0; at < megabytes; at++) await filled.put(`${at}`, 'x'.repeat(1_000_000))
   await filled.close()
   const clock = stopSystemClock(t)
   const begun = t.mock.method(Backups.prototype, 'createRecent')
   // Each file is made between two readings of the CPU time.
   t.mock.method(process, 'cpuUsage', (before?: NodeJS.CpuUsage) => {
-    if (before !== undefined) clock.tick(3000)
-    return { user: 3_000_000, system: 0 }
+    if (before !== undefined) clock.tick(750)
+    return { user: 750_000, system: 0 }
   })
-  const backup = { dir: await temporary(t), afterChangeMs: 1000, level }
+  const backup = { dir: await temporary(t), afterChangeMs: 1000 }
   const db = await fileNode(t, data, { plugins: { backup } })
   const startedMs = clock.monotonicMs()
   while ((await madeBy(db)) < 4) {
@@ -80,14 +80,14 @@ async function timeOfFourBackups(t: TestContext, megabytes: number, level: numbe
   return clock.monotonicMs() - startedMs
 }
 
-test('backups that need 3 s of CPU, as 4 MB may at level 19, take less than a tenth of the time', async (t) => {
-  const elapsedMs = await timeOfFourBackups(t, 4, 19)
-  assert.ok(elapsedMs >= 10 * 4 * 3000, `${elapsedMs} ms`)
+test('backups that need 750 ms of CPU, as those of 20 MB may, take less than a tenth of the time', async (t) => {
+  const elapsedMs = await timeOfFourBackups(t, 20)
+  assert.ok(elapsedMs >= 10 * 4 * 750, `${elapsedMs} ms`)
 })
 
 test('the CPU time of the application does not postpone the backups of a small store', async (t) => {
-  const elapsedMs = await timeOfFourBackups(t, 1, 3)
-  assert.ok(elapsedMs < 30_000, `${elapsedMs} ms`)
+  const elapsedMs = await timeOfFourBackups(t, 1)
+  assert.ok(elapsedMs < 10_000, `${elapsedMs} ms`)
 })
 
 test('a single node deletes the partial files of its killed backups, and no others', async (t) => {
