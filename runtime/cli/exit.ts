@@ -1,7 +1,6 @@
 /** How the process of a command ends: with 0 only after its verb has finished and its output is written whole. */
 import { writeFileSync } from 'node:fs'
-import { Socket } from 'node:net'
-import type { Writable } from 'node:stream'
+import { Duplex, type Writable } from 'node:stream'
 import { EXIT } from './failure.ts'
 
 /** How long the process may go on after its verb. */
@@ -50,7 +49,8 @@ export async function exitSoon(): Promise<void> {
 
 /** Node.js ignores that a file has taken only a part of a write, as on a full volume. Writing the rest gives the error. */
 function completeShortWrites(stdout: Writable & { readonly fd: number }): void {
-  if (stdout instanceof Socket) return
+  // A pipe or a terminal.
+  if (stdout instanceof Duplex) return
   stdout._write = (chunk: Buffer, _, done) => {
     try {
       writeFileSync(stdout.fd, chunk)
