@@ -1,11 +1,9 @@
 /** Waits for the next record of an iterator, with a timeout. One timer serves all records of a reader. */
-import { KeepAlive } from '../../core/base/keep-alive.ts'
 import type { BufferedIterator, Clock, Timer } from '../../core/plugin.ts'
 
 export class TimedReader<T> {
   readonly #iterator: BufferedIterator<T>
   readonly #clock: Clock
-  readonly #keepAlive: KeepAlive
   #wake: (() => void) | undefined
   #timer: Timer
   /** When the timer fires. */
@@ -14,7 +12,6 @@ export class TimedReader<T> {
   constructor(iterator: BufferedIterator<T>, clock: Clock) {
     this.#iterator = iterator
     this.#clock = clock
-    this.#keepAlive = KeepAlive.of(clock)
   }
 
   /** The next record, or undefined if there is none by `untilMs` in monotonic time. Rejects like the iterator. */
@@ -32,7 +29,6 @@ export class TimedReader<T> {
   /** Like `whenMore` of the iterator, but also calls `fn` at `untilMs`. Only one wait at a time. */
   whenMore(fn: () => void, untilMs: number): (() => void) | undefined {
     if (this.#iterator.whenMore(this.#wakeUp) === undefined) return undefined
-    if (this.#wake === undefined) this.#keepAlive.add()
     this.#wake = fn
     if (untilMs < this.#timerMs) this.#arm(untilMs)
     return this.#cancelWait
@@ -43,7 +39,6 @@ export class TimedReader<T> {
   /** Cancels the wait, and returns its callback. */
   readonly #cancelWait = (): (() => void) | undefined => {
     const wake = this.#wake
-    if (wake !== undefined) this.#keepAlive.removeSoon()
     this.#wake = undefined
     return wake
   }
@@ -58,9 +53,14 @@ export class TimedReader<T> {
   #arm(untilMs: number): void {
     this.#clock.cancel(this.#timer)
     this.#timerMs = untilMs
-    this.#timer = this.#clock.after(Math.max(0, untilMs - this.#clock.monotonicMs()), () => {
-      this.#timerMs = Infinity
-      this.#wakeUp()
-    })
+    // A node also reads ahead for its clients. If a caller waits, its stream keeps the process alive.
+    this.#timer = this.#clock.after(
+      Math.max(0, untilMs - this.#clock.monotonicMs()),
+      () => {
+        this.#timerMs = Infinity
+        this.#wakeUp()
+      },
+      { keepAlive: false },
+    )
   }
 }

@@ -69,8 +69,8 @@ test('every method and every stream of a built-in plugin has a scenario', () => 
 
 describe('a bare script finishes its call, and then exits', { concurrency: 2 }, () => {
   for (const [name, scenario] of SCENARIOS) {
-    // With `shared`, the process also serves the streams that its locks read in the background.
-    for (const kind of ['open', 'thread', 'connect', ...(name.startsWith('lock') ? ['shared'] : [])]) {
+    // With `shared`, the process also serves its own streams, and reads them ahead.
+    for (const kind of ['open', 'thread', 'connect', ...(/^(?:lock|watch)/.test(name) ? ['shared'] : [])]) {
       test(`${name}, with ${kind}`, async (t) => {
         const dir = await temporary(t)
         const config = configOf(dir, scenario)
