@@ -50,7 +50,9 @@ export async function bench(cli: Cli, given: string | undefined, flags: BenchFla
       cli.progress()
       await load.clean()
     }
-    const millis = (percentile: number): number => histogram.getValueAtPercentile(percentile) / 1000
+    // A percentile is the upper end of its bucket, which may be above the largest value.
+    const millis = (percentile: number): number =>
+      Math.min(histogram.getValueAtPercentile(percentile), histogram.maxValue) / 1000
     const result = {
       kind: plan.kind,
       clients: plan.clients,
