@@ -87,6 +87,7 @@ export const SAME_EVERYWHERE: readonly string[] = [
   'system/deploy',
   'system/docs',
   'system/rights',
+  'system/verbs',
 ]
 
 /** Whether a file runs with `--platform`, where its folder says the opposite. */

@@ -25,6 +25,7 @@ export const TESTED_ELSEWHERE: Readonly<Record<string, readonly string[]>> = {
 
 const tools = (...names: string[]): string[] => names.map((name) => `test/system/tools/${name}.test.ts`)
 const CLUSTER = 'test/system/cluster/'
+const VERBS = 'test/system/verbs/'
 
 /** The slow and tool tests of a source, besides the slow files in the folders of its quick tests. All prefixes that match apply. */
 export const TESTED_SLOWLY: Readonly<Record<string, readonly string[]>> = {
@@ -36,14 +37,14 @@ export const TESTED_SLOWLY: Readonly<Record<string, readonly string[]>> = {
   'core/store/': [CONTRACT, 'test/system/model/', 'test/system/neighbours/'],
   'plugins/auth/': ['test/system/rights/'],
   'plugins/autopilot/': [`${CLUSTER}managed/`, 'test/runtime/rejoin/', 'test/sim/node/deploys/'],
-  'plugins/backup/': tools('seaweedfs'),
+  'plugins/backup/': [VERBS, ...tools('seaweedfs')],
   'plugins/console/': ['test/system/tools/console/'],
   'plugins/coordination/': ['test/system/bare-scripts/'],
   'plugins/event-stream/': tools('event-source', 'nginx'),
   'plugins/http/': [CONTRACT, ...tools('curl', 'many-connections', 'nginx', 'swagger-ui')],
   'plugins/prometheus/': tools('dashboard-panels', 'metrics-page', 'monitoring'),
   'runtime/adapters/': tools('better-auth'),
-  'runtime/cli/': tools('systemd'),
+  'runtime/cli/': [VERBS, ...tools('systemd')],
   'runtime/client/': [CONTRACT],
   'runtime/discovery/': tools('network'),
   'runtime/open/': [CLUSTER, 'test/runtime/rejoin/'],

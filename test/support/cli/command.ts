@@ -22,6 +22,7 @@ export interface Running {
   /** What stdout contained when the node was ready; rejects with stderr when it ends before. */
   readonly ready: Promise<string>
   readonly ended: Promise<Ran>
+  stdout(): string
   stderr(): string
 }
 
@@ -72,7 +73,7 @@ export function launch(t: TestContext, args: readonly string[], { cwd, env }: Op
     child.kill('SIGKILL')
     await ended
   })
-  return { child, ready: ready.promise, ended, stderr: () => stderr }
+  return { child, ready: ready.promise, ended, stdout: () => stdout, stderr: () => stderr }
 }
 
 /** A node that is ready. */
