@@ -53,7 +53,9 @@ export const backup = definePlugin({
       return {
         place: backups.place.name,
         ...backups.outcomes.report,
-        ...(backups.outcomes.hasFailed && { trouble: 'the last backup on this node has failed' }),
+        ...((backups.outcomes.hasFailed || afterChange?.hasFailed === true) && {
+          trouble: 'the last backup on this node has failed',
+        }),
         ...planned,
         ...(afterChange && { afterChange: afterChange.report }),
         ...originReport(ctx),

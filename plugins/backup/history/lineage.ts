@@ -13,6 +13,8 @@ import type { Ancestry, Header, Point } from '../format/header.ts'
 export const MAX_LISTED = 100
 /** A late upload has begun at most this long before the restore. An older backup was missing for another reason. */
 const LATE_UPLOAD_MS = 300_000
+/** A cluster uploads one scheduled and one recent backup at a time. More backups show that it has run on, or that files were hidden. */
+const MAX_LATE_UPLOADS = 2
 
 /** A cluster, as one of its backups or disks describes it. */
 export interface Descent extends Pick<Header, 'formerClusters' | 'ancestry'> {
@@ -35,9 +37,11 @@ const isAtOrBefore = (point: Point, other: Point): boolean =>
 export class Lineage {
   readonly #clusters = new Map<string, Descent>()
   readonly #unasked: Set<string>
+  readonly #descents: readonly Descent[]
 
   /** @param unasked the clusters whose record says that they started empty because they found no backup. */
   constructor(descents: readonly Descent[], unasked: readonly string[] = []) {
+    this.#descents = descents
     this.#unasked = new Set(unasked)
     for (const one of descents) {
       if (one.ancestry?.isUnasked === true) this.#unasked.add(one.cluster)
@@ -148,9 +152,14 @@ export class Lineage {
   #isLateUpload(cluster: string, backup: Point): boolean {
     // An orderly stop promises to lose nothing, so only an operator gives up its backup.
     if (backup.endTerm !== undefined) return false
-    const restoredMs = this.#branchesOf(cluster).find((one) => one.cluster === backup.cluster)?.restoredMs
-    if (restoredMs === undefined) return false
-    return backup.createdMs <= restoredMs && restoredMs - backup.createdMs <= LATE_UPLOAD_MS
+    const branch = this.#branchesOf(cluster).find((one) => one.cluster === backup.cluster)
+    if (branch?.restoredMs === undefined) return false
+    const ageMs = branch.restoredMs - backup.createdMs
+    if (ageMs < 0 || ageMs > LATE_UPLOAD_MS) return false
+    const later = this.#descents.filter(
+      (one) => one.cluster === backup.cluster && one.createdMs > branch.createdMs && one.createdMs < Infinity,
+    )
+    return later.length <= MAX_LATE_UPLOADS
   }
 
   /** The branches of a cluster, with the time of its own restore in the latest. */

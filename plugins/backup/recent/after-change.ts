@@ -44,6 +44,8 @@ export class AfterChange {
   #retryAtMs = -Infinity
   #made = 0
   #failed = 0
+  /** Whether the last attempt on this node has failed. */
+  hasFailed = false
 
   /** Only during `setup`. */
   constructor(ctx: Context, backups: Backups, intervalMs: number, level: number) {
@@ -162,6 +164,7 @@ export class AfterChange {
       // What is still unsaved has changed since the start. The next check clears this if nothing has.
       this.#unsavedSinceMs = this.#startedMs
       this.#made++
+      this.hasFailed = false
       this.#retries.reset()
       log.debug({ name: written.info.name, sizeBytes: written.info.sizeBytes }, 'recent backup created')
       this.#rotation.add(written)
@@ -177,6 +180,7 @@ export class AfterChange {
     // The file may have arrived nevertheless.
     this.#forget()
     this.#failed++
+    this.hasFailed = true
     this.#retryAtMs = clock.monotonicMs() + this.#retries.next()
     const failures = this.#failureLog.add()
     if (failures > 0)

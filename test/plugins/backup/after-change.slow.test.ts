@@ -120,17 +120,25 @@ test('a new leader saves while the upload of the former one hangs, whose late ar
 })
 
 /** Loses a cluster whose backup of `a = 2` appears only after the next one has restored `a = 1`. */
-async function foundBeforeUpload(fleet: Fleet, downMs = 0): Promise<{ node: TestNode; late: string }> {
-  await fleet.save(await fleet.found(), 1, 2)
+async function foundBeforeUpload(
+  fleet: Fleet,
+  downMs = 0,
+  count = 1,
+): Promise<{ node: TestNode; late: string }> {
+  const killed = await fleet.found()
+  await fleet.save(killed, 1)
+  // Further recent backups would displace this one.
+  if (count > 1) await killed.db.backup.create()
+  await fleet.save(killed, ...[4, 3, 2].slice(-count))
   await fleet.lose()
-  const late = fleet.recent.at(-1)!
-  const bytes = fleet.place.files.get(late)!
-  fleet.place.files.delete(late)
+  const { files } = fleet.place
+  const hidden = fleet.recent.slice(-count).map((name) => [name, files.get(name)!] as const)
+  for (const [name] of hidden) files.delete(name)
   await fleet.cluster.advance(downMs)
   const node = await fleet.found()
   assert.equal(await node.db.get('a'), 1)
-  fleet.place.files.set(late, bytes)
-  return { node, late }
+  for (const [name, bytes] of hidden) files.set(name, bytes)
+  return { node, late: hidden.at(-1)![0] }
 }
 
 test('the late upload of a killed cluster is no fork, also once the backups of its successor are deleted', async (t) => {
@@ -152,17 +160,21 @@ test('the late upload of a killed cluster is no fork, also once the backups of i
   assert.deepEqual([fleet.recent.length, fleet.recent[0]], [5, late], 'the only copy of a write stays')
 })
 
-test('a backup that is too old for a late upload is a fork', async (t) => {
-  const fleet = await Fleet.of(t)
-  await fleet.save((await foundBeforeUpload(fleet, 300_000)).node, 3)
-  await fleet.lose()
-  const { db } = await fleet.start()
-  await fleet.until(async () => {
-    const { ready, waitsFor } = await db.status()
-    assert.equal(ready, false)
-    return /forked/.test(waitsFor ?? '')
+for (const [what, downMs, count] of [
+  ['too old', 300_000, 1],
+  ['too many', 0, 3],
+] as const)
+  test(`backups that are ${what} for a late upload are a fork`, async (t) => {
+    const fleet = await Fleet.of(t)
+    await fleet.save((await foundBeforeUpload(fleet, downMs, count)).node, 3)
+    await fleet.lose()
+    const { db } = await fleet.start()
+    await fleet.until(async () => {
+      const { ready, waitsFor } = await db.status()
+      assert.equal(ready, false)
+      return /forked/.test(waitsFor ?? '')
+    })
   })
-})
 
 test('lost clusters leave a bounded number of files, and requested backups and copies stay', async (t) => {
   const fleet = await Fleet.of(t)
