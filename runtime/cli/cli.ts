@@ -2,13 +2,13 @@
  * One run of the command: its global flags, its input and its output. Data goes to stdout, everything else to
  * stderr. Flags win over environment variables, variables over the config.
  */
+import { once } from 'node:events'
 import { escapeLine, escapeText } from '../../core/base/control-characters.ts'
 import { didYouMean, inShell, secondsIn } from '../../core/base/hints.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { pemText } from '../../core/base/text.ts'
 import type { Consistency } from '../../core/api/types.ts'
 import { oddPath } from '../config/validate/odd-paths.ts'
-import { endWithReader } from './exit.ts'
 import { CliError } from './failure.ts'
 import { readInput, textIn } from './input.ts'
 import { toJson } from '../../core/codec/tagged-json.ts'
@@ -130,11 +130,9 @@ export class Cli {
     process.stdout.write(forStdout(data))
   }
 
-  /** Like `write`, for data of any length: waits for a slow reader. */
+  /** Like `write`, for data of any length: waits for a slow reader. exit.ts handles errors. */
   async text(text: string): Promise<void> {
-    endWithReader()
-    if (!process.stdout.write(forStdout(text)))
-      await new Promise((resolve) => process.stdout.once('drain', resolve))
+    if (!process.stdout.write(forStdout(text))) await once(process.stdout, 'drain').catch(() => undefined)
   }
 
   /** Text for people, or JSON. Control characters other than line feeds and tabs are escaped. */
@@ -166,7 +164,6 @@ export class Cli {
 
   /** One record of a stream, printed as it arrives. */
   record(value: unknown): void {
-    endWithReader()
     if (this.output === 'table') this.line(typeof value === 'string' ? inCell(value) : readable(value))
     else this.json(value)
   }

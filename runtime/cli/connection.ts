@@ -5,7 +5,7 @@
 import { readFile } from 'node:fs/promises'
 import { dirname, join, resolve } from 'node:path'
 import { locateConfig } from '../config/load/locate.ts'
-import type { ResolvedConfig } from '../config/index.ts'
+import type { Config, ResolvedConfig } from '../config/index.ts'
 import { describeStore, filesIn, postgresIn } from '../config/storage.ts'
 import {
   type ConnectOptions,
@@ -16,7 +16,8 @@ import {
 } from '../connect.ts'
 import { isLeftOver } from '../protocol/socket-directories.ts'
 import { readEndpointFile } from '../protocol/socket-path.ts'
-import { ConcordError } from '../../core/errors.ts'
+import { escapeText } from '../../core/base/control-characters.ts'
+import { ConcordError, messageOf } from '../../core/errors.ts'
 import type { LocalCommandCall } from '../../core/plugin.ts'
 import { DISCONNECT } from '../../core/store/internal.ts'
 import type { RemoteStore } from '../client/remote-store.ts'
@@ -24,6 +25,7 @@ import { decodeIdentity } from '../storage/file/identity.ts'
 import { identityPath } from '../storage/file/layout.ts'
 import { builtins } from '../../plugins/index.ts'
 import type { Cli } from './cli.ts'
+import { contained } from './config-code.ts'
 import { CliError, COMMAND, lacksName } from './failure.ts'
 
 const NODE_ID = 'CONCORD_NODE_ID'
@@ -93,7 +95,7 @@ function nodeOfConfig(cli: Cli): Promise<LocalNode> {
 async function chooseNode(cli: Cli): Promise<LocalNode> {
   const file = cli.config === undefined ? await locateConfig(process.cwd()) : resolve(cli.config)
   if (file === undefined) return resolve('data')
-  const node = await loadConfigContained(cli).then(localNodeOf, (error: unknown) =>
+  const node = await contained(() => loadConfig(cli)).then(localNodeOf, (error: unknown) =>
     nodeBeside(cli, file, error),
   )
   if (node !== undefined) return node
@@ -105,38 +107,37 @@ async function chooseNode(cli: Cli): Promise<LocalNode> {
 }
 
 /**
- * Loads the config so that its code cannot disturb the verb. What it prints goes to stderr, and `process.exit()` is an error:
- * libraries that read or check environment variables do both.
- */
-export async function loadConfigContained(cli: Cli): Promise<ResolvedConfig> {
-  const { stdout, stderr } = process
-  const [write, exit] = [stdout.write.bind(stdout), process.exit.bind(process)]
-  stdout.write = stderr.write.bind(stderr)
-  process.exit = (code) => {
-    throw new Error(`it has called process.exit(${code ?? ''})`)
-  }
-  try {
-    return await loadConfig(cli)
-  } finally {
-    stdout.write = write
-    process.exit = exit
-  }
-}
-
-/**
  * The directory `data` beside a config that cannot be loaded, as in a shell without the node's secrets.
  *
- * @throws `loadError` - no node runs there with this config and mode.
+ * @throws `loadError` - no node runs there with this config and mode, or the config names another store.
  */
 async function nodeBeside(cli: Cli, file: string, loadError: unknown): Promise<string> {
+  // A config that is only slow may still name another store.
+  if (loadError instanceof CliError) throw loadError
   const dir = join(dirname(file), 'data')
   const endpoint = await readEndpointFile(dir)
   const mode = cli.mode ?? (process.env['NODE_ENV'] || 'development')
   if (endpoint?.config !== file || endpoint.mode !== mode || (await isLeftOver(endpoint))) throw loadError
-  cli.hint(
-    `Using the node that runs on ${dir}, because the config cannot be loaded: ${(loadError as Error).message}`,
-  )
+  if (await namesOtherStore(file, mode, loadError)) throw loadError
+  // Also under --quiet: this may not be the store that the user meant.
+  const why = escapeText(messageOf(loadError))
+  process.stderr.write(`Using the node that runs on ${dir}, because the config cannot be loaded: ${why}\n`)
   return dir
+}
+
+/** Whether an invalid config has a valid section `storage` that is not the directory `data`, as in a drill that lacks a secret. */
+async function namesOtherStore(file: string, mode: string, loadError: unknown): Promise<boolean> {
+  if (!ConcordError.is(loadError) || loadError.code !== 'CONFIG_INVALID') return false
+  const { readConfig } = await import('../config/load/read-file.ts')
+  const { resolveConfig } = await import('../config/index.ts')
+  try {
+    const { storage, env } = (await contained(() => readConfig(file))) as Config
+    const ofStorage = { storage, env: { [mode]: { storage: env?.[mode]?.storage } } }
+    const baseDir = dirname(file)
+    return localNodeOf(await resolveConfig(ofStorage, { baseDir, mode })) !== join(baseDir, 'data')
+  } catch {
+    return false
+  }
 }
 
 /** Whether a node runs on `--data`, or else on `./data`, that has read no config file. */

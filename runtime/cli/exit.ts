@@ -6,7 +6,7 @@ import { EXIT } from './failure.ts'
 /** How long the process may go on after its verb. */
 const LINGER_MS = 200
 
-let endsWithReader = false
+let exitsWithPipe = false
 
 /** Runs the command of this process. Reports an end of the process before that of `command`, and output that is lost. */
 export async function guardExit(command: () => Promise<number>): Promise<number> {
@@ -25,8 +25,8 @@ export async function guardExit(command: () => Promise<number>): Promise<number>
  * From now on a closed pipe ends the process quietly, as in `concord watch | head`. For verbs whose only work is their output.
  * Other verbs finish, and keep their exit code.
  */
-export function endWithReader(): void {
-  endsWithReader = true
+export function exitWhenPipeCloses(): void {
+  exitsWithPipe = true
 }
 
 /** For a node, which keeps running when its output is lost, and ends the process by itself. */
@@ -51,6 +51,7 @@ export async function exitSoon(): Promise<void> {
 function completeShortWrites(stdout: Writable & { readonly fd: number }): void {
   // A pipe or a terminal.
   if (stdout instanceof Duplex) return
+  // oxlint-disable-next-line no-underscore-dangle -- the name is that of Node.js
   stdout._write = (chunk: Buffer, _, done) => {
     try {
       writeFileSync(stdout.fd, chunk)
@@ -64,11 +65,11 @@ function completeShortWrites(stdout: Writable & { readonly fd: number }): void {
 function onOutputError({ code, message }: NodeJS.ErrnoException): void {
   if (code !== 'EPIPE') {
     process.stderr.write(
-      `OUTPUT_FAILED: the output is incomplete: ${message}. Changes that the verb has made remain\n`,
+      `OUTPUT_FAILED: the output is incomplete: ${message}. Any changes that the verb has made remain\n`,
     )
     process.exit(EXIT.unexpected)
   }
-  if (endsWithReader) process.off('exit', onEarlyExit).exit()
+  if (exitsWithPipe) process.off('exit', onEarlyExit).exit()
 }
 
 function onEarlyExit(code: number): void {

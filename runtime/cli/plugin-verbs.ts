@@ -16,9 +16,10 @@ import { addWaitingMethods } from '../../core/store/waiting-methods.ts'
 import { builtins } from '../../plugins/index.ts'
 import type { RemoteStore } from '../client/remote-store.ts'
 import { type Cli, seconds } from './cli.ts'
+import { contained } from './config-code.ts'
 import { confirmChange } from './confirm.ts'
-import { endWithReader } from './exit.ts'
-import { loadConfigContained, localNode, withNode } from './connection.ts'
+import { exitWhenPipeCloses } from './exit.ts'
+import { loadConfig, localNode, withNode } from './connection.ts'
 import { runStandalone } from './standalone-verb.ts'
 import { type Formatters, commandWithCode, describedVerbs, runDescribed, watchCommand } from './node-verbs.ts'
 import { type Column, inCell, readable } from './text.ts'
@@ -57,7 +58,7 @@ export const isWatch = (verb: PluginVerb): boolean =>
   'run' in verb ? verb.isWatch : verb.watch !== undefined
 
 async function inConfig(cli: Cli): Promise<readonly AnyDefinition[]> {
-  const { definitions } = await loadConfigContained(cli)
+  const { definitions } = await contained(() => loadConfig(cli))
   return Object.values(definitions).map((definition, _, all) => withoutReplaced(definition, all))
 }
 
@@ -180,7 +181,11 @@ function runWithoutCode(cli: Cli, verb: VerbDescription, parsed: Parsed): Promis
     const { signal } = new AbortController()
     const { result, formatters } = await runDescribed(cli, node, verb, { ...parsed, signal })
     const isLong = verb.hasProgress && isAsyncIterable(result)
-    return print(cli, formatters, isLong ? inDoubtWhenLost(verb.name, result) : result)
+    return print(
+      cli,
+      { ...formatters, confirm: verb.confirm },
+      isLong ? inDoubtWhenLost(verb.name, result) : result,
+    )
   })
 }
 
@@ -215,14 +220,19 @@ function pluginOffError(error: unknown, { name, plugin }: PluginVerb): unknown {
 }
 
 /** Returns the exit code. */
-async function print(cli: Cli, verb: Formatters, result: unknown): Promise<number> {
+async function print(
+  cli: Cli,
+  verb: Formatters & Pick<PluginCommand, 'confirm'>,
+  result: unknown,
+): Promise<number> {
   const { isText } = verb
   const records = isAsyncIterable(result) ? result : undefined
   if (records !== undefined && verb.progress !== undefined) {
     return print(cli, verb, await lastOf(cli, records, (record) => verb.progress!(record)))
   }
   if (records !== undefined) {
-    endWithReader()
+    // A stream may be endless, but a destructive verb must not stop halfway.
+    if (verb.confirm === undefined) exitWhenPipeCloses()
     for await (const record of records) {
       if (isText === true) await cli.text(String(record))
       else if (verb.text !== undefined && cli.output === 'table') cli.line(verb.text(record as never))

@@ -35,6 +35,8 @@ export function createProgram(): Program {
       ran = verb.parent === program ? verb.name() : `${verb.parent!.name()} ${verb.name()}`
       first = [verb.processedArgs[0]].flat()[0]
       const cli = new Cli(program.opts<GlobalFlags>())
+      // Stdout is for the data of the verb, whatever the code of the config logs meanwhile.
+      if (ran !== 'start') console.log = console.info = console.debug = console.error
       const action = (await load()) as (cli: Cli, ...rest: unknown[]) => Promise<Outcome>
       exitCode = (await action(cli, ...verb.processedArgs, verb.opts())) ?? 0
     }

@@ -46,8 +46,8 @@ export async function runStandalone(
     clock: systemPorts.clock,
     hint: (text) => cli.hint(text),
     async confirm({ target, isForced = false } = {}) {
-      if (verb.confirm === undefined) return
-      await (isForced ? announceChange(cli, target) : confirmChange(cli, verb.confirm, target))
+      if (isForced) await announceChange(cli, target)
+      else if (verb.confirm !== undefined) await confirmChange(cli, verb.confirm, target)
     },
     local: () => localNode(cli, verb.plugin),
     connect,

@@ -142,7 +142,7 @@ export interface StandaloneCommandCall<Service = unknown> extends Pick<
   confirm(options?: {
     /** What the verb changes, such as `the backups in /mnt/a`. Default: the store that the flags or the config select. */
     readonly target?: string | undefined
-    /** A flag of the verb has answered the question. Default false. */
+    /** Only names the target, as when a flag of the verb has answered the question. Default false. */
     readonly isForced?: boolean | undefined
   }): Promise<void>
   /** The plugin's options and the node, by the config on this machine. */

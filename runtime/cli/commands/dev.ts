@@ -12,7 +12,7 @@ import { asRecord, inWords, KEYS, Screen, tableOf } from '../../dev/screen.ts'
 import { VERSION } from '../../../core/base/version.ts'
 import { systemPorts } from '../../system/system-ports.ts'
 import type { Cli } from '../cli.ts'
-import { endWithReader } from '../exit.ts'
+import { exitWhenPipeCloses } from '../exit.ts'
 import { CliError, COMMAND, EXIT, nodeExitCodeOf, sentenceOf } from '../failure.ts'
 import { SAME_SIGNAL_MS, SIGNALS, watchNpm } from '../npm.ts'
 import { facts } from '../text.ts'
@@ -25,7 +25,7 @@ interface Options {
 
 export async function dev(cli: Cli, options: Options): Promise<number> {
   const count = options.nodes === undefined ? undefined : countOf(options.nodes)
-  endWithReader()
+  exitWhenPipeCloses()
   let directory: DevDirectory | undefined
   try {
     const dir = resolve(options.dir ?? '.concord-dev')

@@ -14,6 +14,7 @@ import { checkKey } from '../../../core/codec/index.ts'
 import { checkTtl } from '../../../core/store/call-options.ts'
 import type { TxnRequest } from '../../../core/api/types.ts'
 import { type Cli, seconds } from '../cli.ts'
+import { exitWhenPipeCloses } from '../exit.ts'
 import { type CheckWrites, withDryRun } from '../dry-run.ts'
 import { CliError, EXIT } from '../failure.ts'
 import { toJson } from '../../../core/codec/tagged-json.ts'
@@ -35,6 +36,7 @@ export async function exportKeys(
   prefix: string | undefined,
   { after }: { readonly after?: string | undefined },
 ): Promise<void> {
+  exitWhenPipeCloses()
   await withNode(cli, async (node) => {
     let count = 0
     let chunk = ''

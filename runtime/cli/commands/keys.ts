@@ -7,7 +7,7 @@ import type { ConditionalResult, Entry, Revision } from '../../../core/api/types
 import { parseGuard } from '../../../core/store/write/guard.ts'
 import { BATCH_LIMIT } from '../../../core/store/internal.ts'
 import { type Cli, seconds, whole } from '../cli.ts'
-import { endWithReader } from '../exit.ts'
+import { exitWhenPipeCloses } from '../exit.ts'
 import { confirmChange } from '../confirm.ts'
 import { CliError, COMMAND } from '../failure.ts'
 import { withNode } from '../connection.ts'
@@ -50,7 +50,7 @@ export interface ListFlags {
 
 export async function list(cli: Cli, prefix: string | undefined, flags: ListFlags): Promise<void> {
   const limit = flags.limit === undefined ? Infinity : whole('--limit', flags.limit)
-  endWithReader()
+  exitWhenPipeCloses()
   await withNode(cli, async (node) => {
     if (flags.count === true) {
       let count = 0

@@ -9,6 +9,7 @@ import type { RemoteStore } from '../../client/remote-store.ts'
 import type { Batch } from './batches.ts'
 import { checkCommand } from '../child/command-run.ts'
 import type { Cli } from '../cli.ts'
+import { exitWhenPipeCloses } from '../exit.ts'
 import { CliError } from '../failure.ts'
 import { WatchRuns } from './watch-runs.ts'
 
@@ -68,6 +69,7 @@ export async function runWatch(
   if (alone !== undefined) {
     throw new CliError('USAGE', `--${alone[0]}: found no command`, 'add a command at the end, after --')
   }
+  exitWhenPipeCloses()
   for await (const record of open({}, new AbortController().signal)) cli.record(record)
   return 0
 }

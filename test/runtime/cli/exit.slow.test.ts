@@ -52,7 +52,7 @@ test('a closed pipe ends a stream quietly, and hides no failure', async (t) => {
   assert.equal((await unread('put', 'large', '1', '--if-absent')).code, 6)
 })
 
-test('a verb that does not finish is an error', async (t) => {
+test('a verb that does not finish is an error, and a destructive one finishes without a reader', async (t) => {
   const cwd = await temporary(t)
   const config = `
     import { definePlugin } from ${JSON.stringify(PLUGIN)}
@@ -60,10 +60,18 @@ test('a verb that does not finish is an error', async (t) => {
     const commands = [
       verb('acme sleep', ({ clock }) => new Promise((resolve) => clock.after(600_000, resolve))),
       verb('acme quit', () => process.exit(0)),
+      { ...verb('acme wipe', wipe), confirm: 'Wipe?', isText: true },
     ]
+    async function* wipe({ hint }) {
+      for (let step = 0; step < 20; step++) yield await new Promise((resolve) => setImmediate(resolve, 'step'))
+      hint('wiped')
+    }
     const acme = definePlugin({ name: 'acme', version: '1.0.0', apiVersion: 1, setup() {}, commands })
     export default { use: [acme], plugins: { acme: true } }`
   await writeFile(join(cwd, 'concord.config.mjs'), config)
+  const { child, ended } = launch(t, ['acme', 'wipe'], { cwd })
+  child.stdout!.destroy()
+  assert.partialDeepStrictEqual(await ended, { code: 0, stderr: 'wiped\n' })
   for (const verb of ['sleep', 'quit']) {
     const { code, stderr } = await launch(t, ['acme', verb], { cwd }).ended
     assert.match(stderr, /^UNFINISHED: the process ended before the verb had finished/)

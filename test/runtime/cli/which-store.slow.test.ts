@@ -23,10 +23,11 @@ test('the node on ./data is used only if the config names it, or cannot be loade
   const cwd = await project(
     t,
     `console.log('reading the variables')
-    setInterval(() => {}, 1000)
+    setInterval(() => console.log('connected'), 50)
     if (process.env.MISSING === 'throws') throw new Error('SECRET is not set')
     if (process.env.MISSING === 'exits') process.exit(1)
-    export default { storage: { dir: process.env.STORE_DIR ?? './data' } }`,
+    const timeoutMs = process.env.MISSING === 'invalid' ? NaN : 5000
+    export default { timeoutMs, storage: { dir: process.env.STORE_DIR ?? './data' } }`,
   )
   await startNode(t, cwd)
   const run = (args: string[], env = {}) => launch(t, args, { cwd, env }).ended
@@ -34,8 +35,13 @@ test('the node on ./data is used only if the config names it, or cannot be loade
   const drill = await run(['put', 'key', 'drill'], { STORE_DIR: './drill' })
   assert.equal(drill.code, 5)
   assert.ok(drill.stderr.includes(join(cwd, 'drill')), drill.stderr)
-  for (const [MISSING, why] of Object.entries({ throws: /SECRET is not set/, exits: /process\.exit\(1\)/ })) {
-    const { code, stdout, stderr } = await run(['get', 'key', '--raw'], { MISSING })
+  assert.equal((await run(['put', 'key', 'drill'], { STORE_DIR: './drill', MISSING: 'invalid' })).code, 2)
+  for (const [MISSING, why] of Object.entries({
+    invalid: /timeoutMs/,
+    throws: /SECRET is not set/,
+    exits: /process\.exit\(1\)/,
+  })) {
+    const { code, stdout, stderr } = await run(['get', 'key', '--raw', '--quiet'], { MISSING })
     assert.deepEqual({ code, stdout }, { code: 0, stdout: 'live' })
     assert.ok(stderr.includes(`runs on ${join(cwd, 'data')}, because the config cannot be loaded`), stderr)
     assert.match(stderr, why)
@@ -67,6 +73,7 @@ test('every destructive verb names its store, in its question and under --yes', 
     assert.ok(confirmed.stderr.startsWith(`Acting on ${store}\n`), confirmed.stderr)
   }
   assert.equal((await run(['backup', 'restore', name, '--force'])).stderr, `Acting on ${store}\n`)
+  assert.equal((await run(['backup', 'cleanup'])).stderr, `Acting on ${store}\n`)
   const remote = await run(['member', 'remove', 'n2', '--endpoint', 'http://me:secret@127.0.0.1:4000'])
   assert.match(remote.stderr, /^NOT_CONFIRMED: the store at http:\/\/127\.0\.0\.1:4000: /)
 })

@@ -1,0 +1,29 @@
+/** Keeps the code of a config from disturbing a verb. Libraries that read or check environment variables print, and exit. */
+import { withDeadline } from '../../core/base/time.ts'
+import { systemPorts } from '../system/system-ports.ts'
+import { CliError } from './failure.ts'
+
+const LOAD_MS = 60_000
+
+/**
+ * While `load` runs, output goes to stderr, and `process.exit()` throws.
+ *
+ * @throws a `CliError` - it has not ended within a minute.
+ */
+export async function contained<R>(load: () => Promise<R>): Promise<R> {
+  const { stdout, stderr } = process
+  const [write, exit] = [stdout.write.bind(stdout), process.exit.bind(process)]
+  stdout.write = stderr.write.bind(stderr)
+  process.exit = (code) => {
+    throw new Error(`it has called process.exit(${code ?? ''})`)
+  }
+  const late = (): never => {
+    throw new CliError('USAGE', `the config was not loaded within ${LOAD_MS} ms`, 'check what it awaits')
+  }
+  try {
+    return await withDeadline(systemPorts.clock, LOAD_MS, load(), late, { keepAlive: true })
+  } finally {
+    stdout.write = write
+    process.exit = exit
+  }
+}
