@@ -2,8 +2,8 @@
 import { IS_SLICE_ACTIVE } from '../../core/base/active-slice.ts'
 import { untilBeat } from '../../core/base/time.ts'
 import { ConcordError, type Context, type Counter, sleep } from '../../core/plugin.ts'
-import { type Item, OUTDATED, STATE, type State, valueKey } from './records.ts'
-import type { Answer, Change, Command } from './slice.ts'
+import { type Item, OUTDATED_KEY, PREFIX, STATE, STATE_KEY, type State, valueKey } from './records.ts'
+import type { Answer, Change, Command, Outcome } from './slice.ts'
 import { STATE_BYTES } from './table.ts'
 
 export type CacheContext = Context<Command, Answer>
@@ -63,7 +63,7 @@ export class Budget {
   }
 
   get usedBytes(): number {
-    return this.#ctx.space.local.get<State>(STATE)?.[3] ?? 0
+    return this.#ctx.space.local.get<State>(STATE_KEY)?.[STATE.bytes] ?? 0
   }
 
   /** False before the first command, and once the slice is retired. */
@@ -92,7 +92,7 @@ export class Budget {
     return (this.#bytes = Math.max(STATE_BYTES, Math.floor(bytes)))
   }
 
-  async propose(proposer: Proposer, change: Change): Promise<Answer[0]> {
+  async propose(proposer: Proposer, change: Change): Promise<Outcome> {
     const [outcome, evicted] = await proposer.propose([this.bytes, change], WITHIN_BUDGET)
     this.#wasActive = true
     if (evicted > 0) this.#evictions.add(evicted)
@@ -106,9 +106,9 @@ export class Budget {
       try {
         // The quota can change without a write.
         this.#measuredAt = -1
-        const isMarked = space.local.revision(OUTDATED) > 0
+        const isMarked = space.local.revision(OUTDATED_KEY) > 0
         // Processes without the plugin will change the sources, and invalidate nothing.
-        if (this.wasRetired && this.#trims && !isMarked) await space.put(OUTDATED, true)
+        if (this.wasRetired && this.#trims && !isMarked) await space.put(OUTDATED_KEY, true)
         if (this.isActive && (this.isOutdated || (this.#trims && isMarked))) await this.#clearAll()
         while (this.#trims && this.#needsTrim()) {
           await this.propose(slice, { op: 'trim' })
@@ -125,20 +125,19 @@ export class Budget {
   async #clearAll(): Promise<void> {
     const { slice, space } = this.#ctx
     await this.propose(slice, { op: 'newEpoch' })
-    for (const { key } of Array.from(space.local.scan({ prefix: 'c/' })))
-      await this.propose(slice, { op: 'clear', name: key.slice(2) })
-    await space.delete(OUTDATED)
+    for (const { key } of Array.from(space.local.scan({ prefix: PREFIX.totals })))
+      await this.propose(slice, { op: 'clear', name: key.slice(PREFIX.totals.length) })
+    await space.delete(OUTDATED_KEY)
     this.isOutdated = false
   }
 
   #needsTrim(): boolean {
     const { space } = this.#ctx
-    const state = space.local.get<State>(STATE)
+    const state = space.local.get<State>(STATE_KEY)
     if (state === undefined || !this.isActive) return false
-    const [, , , bytes, , sweeps] = state
-    if (bytes > this.bytes || sweeps > 0) return true
-    const [next] = space.local.scan<string>({ prefix: 'x/', limit: 1 })
+    if (state[STATE.bytes] > this.bytes || state[STATE.sweeps] > 0) return true
+    const [next] = space.local.scan<string>({ prefix: PREFIX.byDeadline, limit: 1 })
     if (next === undefined) return false
-    return space.local.revision(valueKey(next.value, space.local.get<Item>(`m/${next.value}`)!)) === 0
+    return space.local.revision(valueKey(next.value, space.local.get<Item>(PREFIX.item + next.value)!)) === 0
   }
 }

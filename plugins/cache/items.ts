@@ -12,22 +12,27 @@ import { Budget, type CacheContext } from './budget.ts'
 import { byteKindsOf, restoreBuffers } from './buffers.ts'
 import { MAX_PENDING, weightOf } from './limits.ts'
 import {
+  ITEM,
   type Item,
   KEPT_LENGTH,
   MAX_TAGS,
-  OUTDATED,
+  OUTDATED_KEY,
+  PREFIX,
   SMALL_BYTES,
   STATE,
+  STATE_KEY,
   type State,
+  TOTALS,
   type Totals,
   awaitsSweep,
   idOf,
   invalidationKey,
   invalidationsOf,
   latestOf,
+  refOf,
   valueKey,
 } from './records.ts'
-import type { Answer, Change, Command, SetChange, Ticket } from './slice.ts'
+import type { Answer, Change, Command, Outcome, SetChange, Ticket } from './slice.ts'
 import type { CacheList, CacheOperations } from './types.ts'
 
 export type Call = OperationCall<Items, Command, Answer>
@@ -72,7 +77,7 @@ export class Items {
   readonly #budget: Budget
   readonly #hits: Counter<'cache'>
   readonly #misses: Counter<'cache'>
-  /** Of the sets that wait for the log. */
+  /** Total weight of the sets that wait for the log. */
   #weight = 0
   #lastView: View | undefined
 
@@ -114,7 +119,7 @@ export class Items {
     if (state === undefined) return { ticket }
     if (value === undefined) {
       // An expired item may have been set after a running load began.
-      const floor = Math.max(state[1], found?.loadedAt ?? 0)
+      const floor = Math.max(state[STATE.floor], found?.loadedAt ?? 0)
       return { ticket, changedAt: latestOf(local, floor, invalidationsOf(name, id, readTags)) }
     }
     restoreBuffers(value, found!.byteKinds)
@@ -129,8 +134,8 @@ export class Items {
   #view(): View {
     const revision = this.#local.storeRevision()
     if (this.#lastView?.revision === revision) return this.#lastView
-    const state = this.#local.revision(OUTDATED) > 0 ? undefined : this.#local.get<State>(STATE)
-    const ticket = state === undefined ? '' : `${state[0]}.${revision}`
+    const state = this.#local.revision(OUTDATED_KEY) > 0 ? undefined : this.#local.get<State>(STATE_KEY)
+    const ticket = state === undefined ? '' : `${state[STATE.epoch]}.${revision}`
     return (this.#lastView = { revision, state, ticket, generations: new Map() })
   }
 
@@ -138,7 +143,8 @@ export class Items {
   #generationOf(name: string): number | undefined {
     const { state, generations } = this.#view()
     if (state === undefined || this.#budget.isOutdated) return undefined
-    const generation = generations.get(name) ?? this.#local.get<Totals>(`c/${name}`)?.[0]
+    const generation =
+      generations.get(name) ?? this.#local.get<Totals>(PREFIX.totals + name)?.[TOTALS.generation]
     if (generation !== undefined) generations.set(name, generation)
     return generation
   }
@@ -147,8 +153,8 @@ export class Items {
   #smallValue(name: string, id: string): unknown {
     const generation = this.#generationOf(name)
     if (generation === undefined) return undefined
-    const [, , , , , sweeps] = this.#view().state!
-    return sweeps === 0 ? this.#local.get(`v/${generation}/${id}`) : undefined
+    const sweeps = this.#view().state![STATE.sweeps]
+    return sweeps === 0 ? this.#local.get(PREFIX.smallValue + refOf(generation, id)) : undefined
   }
 
   /** The record of a value that is not invalid. It may have expired. */
@@ -160,21 +166,27 @@ export class Items {
     const local = this.#local
     const generation = this.#generationOf(name)
     if (generation === undefined) return undefined
-    const item = local.get<Item>(`m/${generation}/${id}`)
+    const item = local.get<Item>(PREFIX.item + refOf(generation, id))
     if (item === undefined) return undefined
-    const [, , , , , sweeps, tagFloor] = this.#view().state!
-    if (sweeps > 0 && awaitsSweep(local, generation, item)) return undefined
-    const [, loadedAt, bytes, , , tags, , byteKinds] = item
+    const state = this.#view().state!
+    if (state[STATE.sweeps] > 0 && awaitsSweep(local, generation, item)) return undefined
+    const {
+      [ITEM.loadedAt]: loadedAt,
+      [ITEM.bytes]: bytes,
+      [ITEM.tags]: tags,
+      [ITEM.byteKinds]: byteKinds,
+    } = item
     const others = readTags
       .filter((tag) => !tags.includes(tag))
       .map((tag) => invalidationKey(name, 'tag', tag))
-    if (others.length > 0 && latestOf(local, tagFloor, others) > loadedAt) return undefined
-    return { key: valueKey(`${generation}/${id}`, item), bytes, byteKinds, loadedAt }
+    if (others.length > 0 && latestOf(local, state[STATE.tagFloor], others) > loadedAt) return undefined
+    return { key: valueKey(refOf(generation, id), item), bytes, byteKinds, loadedAt }
   }
 
   async keys(call: Call, { name, prefix = '', after }: Input<'keys'>): Result<'keys'> {
-    const generation = (await call.space.get<Totals>(`c/${name}`))?.[0]
-    const start = `m/${generation}/`
+    const generation = (await call.space.get<Totals>(PREFIX.totals + name))?.[TOTALS.generation]
+    if (generation === undefined) return { keys: [], next: null }
+    const start = PREFIX.item + refOf(generation, '')
     // Without half of a surrogate pair at its end.
     const kept = prefix.slice(0, KEPT_LENGTH).replace(/\p{Surrogate}$/u, '')
     const keys: string[] = []
@@ -184,7 +196,7 @@ export class Items {
       after: after === undefined ? undefined : start + after,
     })) {
       const id = record.key.slice(start.length)
-      const key = record.value[6] ?? id
+      const key = record.value[ITEM.key] ?? id
       const found = this.#find(name, id, NO_TAGS)
       if (found !== undefined && this.#local.revision(found.key) > 0 && key.startsWith(prefix)) keys.push(key)
       if (++count === PAGE.keys || (length += key.length) > PAGE.length) return { keys, next: id }
@@ -194,12 +206,10 @@ export class Items {
 
   async list(call: Call): Promise<CacheList> {
     const caches = []
-    for await (const {
-      key,
-      value: [, items, bytes],
-    } of call.space.scan<Totals>({ prefix: 'c/' })) {
-      const name = key.slice(2)
-      if (call.mayRead({ key: `cache/${name}` })) caches.push({ name, items, bytes })
+    for await (const { key, value: totals } of call.space.scan<Totals>({ prefix: PREFIX.totals })) {
+      const name = key.slice(PREFIX.totals.length)
+      if (call.mayRead({ key: `cache/${name}` }))
+        caches.push({ name, items: totals[TOTALS.items], bytes: totals[TOTALS.bytes] })
     }
     return { caches, bytes: this.#budget.usedBytes, maxBytes: this.#budget.bytes }
   }
@@ -255,7 +265,7 @@ export class Items {
   }
 
   /** Resolves with false while a member lacks the plugin, and once the slice is retired. */
-  async change(call: Call, change: Change): Promise<Answer[0]> {
+  async change(call: Call, change: Change): Promise<Outcome> {
     try {
       if (!this.#budget.wasRetired) return await this.#budget.propose(call, change)
     } catch (error) {
@@ -263,7 +273,8 @@ export class Items {
     }
     const invalidates = change.op === 'set' ? change.ticket === null : change.op !== 'trim'
     // Items and tickets exist only after the first command, which creates the state.
-    if (invalidates && (await call.space.get(STATE)) !== undefined) await call.space.put(OUTDATED, true)
+    if (invalidates && (await call.space.get(STATE_KEY)) !== undefined)
+      await call.space.put(OUTDATED_KEY, true)
     return false
   }
 }

@@ -29,12 +29,25 @@ export type State = readonly [
   /** Like `floor`, for tags alone. */
   tagFloor: Revision,
 ]
+/** The positions in a `State`. `TOTALS`, `ITEM` and `INVALIDATION` name those of the other tuples. */
+export const STATE = {
+  epoch: 0,
+  floor: 1,
+  serial: 2,
+  bytes: 3,
+  invalidationBytes: 4,
+  sweeps: 5,
+  tagFloor: 6,
+} as const
+
 export type Totals = readonly [generation: number, items: number, bytes: number]
+export const TOTALS = { generation: 0, items: 1, bytes: 2 } as const
+
 export type Item = readonly [
   serial: number,
   /** The revision at which the load of the value began. */
   loadedAt: Revision,
-  /** Of all its records. */
+  /** The total size of its records. */
   bytes: number,
   /** In cluster time, which is safe because no backup has this space; 0 without a TTL. */
   deadline: number,
@@ -47,15 +60,42 @@ export type Item = readonly [
   /** Whether it was stored with a ticket. */
   isLoaded: boolean,
 ]
+export const ITEM = {
+  serial: 0,
+  loadedAt: 1,
+  bytes: 2,
+  deadline: 3,
+  name: 4,
+  tags: 5,
+  key: 6,
+  byteKinds: 7,
+  isLoaded: 8,
+} as const
+
 export type Invalidation = readonly [revision: Revision, serial: number]
+export const INVALIDATION = { revision: 0, serial: 1 } as const
 
 /** The space in a slice, or the local state of a node. */
 export interface Records {
   get<T>(key: string): T | undefined
 }
 
-export const STATE = 'state'
-export const OUTDATED = 'outdated'
+export const STATE_KEY = 'state'
+export const OUTDATED_KEY = 'outdated'
+/** The beginnings of all other keys. */
+export const PREFIX = {
+  totals: 'c/',
+  item: 'm/',
+  smallValue: 'v/',
+  otherValue: 'w/',
+  byAge: 'o/',
+  byDeadline: 'x/',
+  byTag: 't/',
+  sweep: 's/',
+  invalidation: 'i/',
+  invalidationByAge: 'j/',
+} as const
+
 export const MAX_NAME_LENGTH = 64
 export const MAX_TAGS = 256
 /** An id begins with so many characters of its key. */
@@ -68,20 +108,27 @@ export const idOf = (text: string): string =>
     ? text
     : text.slice(0, KEPT_LENGTH).toWellFormed() + createHash('sha256').update(text).digest('hex')
 
+export const refOf = (generation: number, id: string): string => `${generation}/${id}`
+export const generationIn = (ref: string): number => Number.parseInt(ref, 10)
+export const idIn = (ref: string): string => ref.slice(ref.indexOf('/') + 1)
+
 /** Items up to this size are read without waiting for the read budget. */
 export const SMALL_BYTES = 4096
 
 /** A value below `v/` is small and has no Buffer, so a read can return it without its `Item`. */
-export const valueKey = (ref: string, [, , bytes, , , , , byteKinds]: Item): string =>
-  `${bytes <= SMALL_BYTES && !byteKinds.includes('b') ? 'v' : 'w'}/${ref}`
+export function valueKey(ref: string, item: Item): string {
+  const isSmall = item[ITEM.bytes] <= SMALL_BYTES && !item[ITEM.byteKinds].includes('b')
+  return (isSmall ? PREFIX.smallValue : PREFIX.otherValue) + ref
+}
 
 /** Sorts like the number. */
 export const sortable = (number: number): string => String(number).padStart(16, '0')
-export const tagPrefix = (generation: number, tag: string): string => `t/${generation}/${tag.length}:${tag}/`
+export const tagPrefix = (generation: number, tag: string): string =>
+  `${PREFIX.byTag}${generation}/${tag.length}:${tag}/`
 
 /** `write` cancels one `set` whose answer was lost. */
 export const invalidationKey = (name: string, kind: 'key' | 'tag' | 'all' | 'write', id = ''): string =>
-  `i/${name}\n${kind} ${id}`
+  `${PREFIX.invalidation}${name}\n${kind} ${id}`
 
 export const isOfTag = (invalidation: string): boolean => /^[^\n]*\ntag /.test(invalidation)
 
@@ -98,7 +145,8 @@ export const recordBytes = (key: string, valueBytes: number): number =>
 /** The revision of the latest of these invalidations, or the floor. */
 export function latestOf(records: Records, floor: Revision, keys: readonly string[]): Revision {
   let latest = floor
-  for (const key of keys) latest = Math.max(latest, records.get<Invalidation>(key)?.[0] ?? 0)
+  for (const key of keys)
+    latest = Math.max(latest, records.get<Invalidation>(key)?.[INVALIDATION.revision] ?? 0)
   return latest
 }
 
@@ -110,5 +158,7 @@ export const invalidationsOf = (name: string, id: string, tags: readonly string[
 ]
 
 /** Whether one of the item's tags was invalidated, and its sweep has not reached the item yet. */
-export const awaitsSweep = (records: Records, generation: number, [serial, , , , , tags]: Item): boolean =>
-  tags.some((tag) => (records.get<number>(`s/${tagPrefix(generation, tag)}`) ?? 0) >= serial)
+export const awaitsSweep = (records: Records, generation: number, item: Item): boolean =>
+  item[ITEM.tags].some(
+    (tag) => (records.get<number>(PREFIX.sweep + tagPrefix(generation, tag)) ?? 0) >= item[ITEM.serial],
+  )

@@ -6,6 +6,7 @@ import { MAX_TTL_SECONDS } from '../../core/base/time.ts'
 import type { Revision, Slice, SliceSpace } from '../../core/plugin.ts'
 import { MAX_DELETED_KEYS } from './limits.ts'
 import {
+  ITEM,
   MAX_ID_LENGTH,
   MAX_NAME_LENGTH,
   MAX_TAGS,
@@ -18,6 +19,7 @@ import { type NewItem, Table } from './table.ts'
 
 /** The moment at which the load of a value began. */
 export type Ticket = readonly [epoch: number, revision: Revision]
+const TICKET = { epoch: 0, revision: 1 } as const
 
 export interface SetChange extends NewItem {
   readonly op: 'set'
@@ -39,25 +41,28 @@ export type Change =
 export type Command = readonly [budget: number, change: Change]
 
 /**
- * `outcome`: whether an item was stored or deleted; the ticket for another attempt of a `set` that needs more room; or how many
+ * Whether an item was stored or deleted; the ticket for another attempt of a `set` that needs more room; or how many
  * keys an unfinished `deleteMany` has passed.
  */
-export type Answer = readonly [outcome: boolean | Ticket | number, evicted: number]
+export type Outcome = boolean | Ticket | number
+export type Answer = readonly [outcome: Outcome, evicted: number]
 
 export const slice: Slice<Command, Answer> = {
   version: 1,
   applyVersion: 6,
   apply(space, command, meta) {
-    if (!Array.isArray(command) || !isCount(command[0]) || !isChange(command[1])) return [false, 0]
-    const table = new Table(space, meta, command[0])
-    const outcome = applyChange(space, table, command[1])
+    if (!Array.isArray(command)) return [false, 0]
+    const [budget, change] = command
+    if (!isCount(budget) || !isChange(change)) return [false, 0]
+    const table = new Table(space, meta, budget)
+    const outcome = applyChange(space, table, change)
     table.makeRoom(0)
     table.save()
     return [outcome, table.evicted]
   },
 }
 
-function applyChange(space: SliceSpace, table: Table, change: Change): Answer[0] {
+function applyChange(space: SliceSpace, table: Table, change: Change): Outcome {
   switch (change.op) {
     case 'set':
       return set(space, table, change)
@@ -100,19 +105,20 @@ function applyChange(space: SliceSpace, table: Table, change: Change): Answer[0]
   }
 }
 
-function set(space: SliceSpace, table: Table, change: SetChange): Answer[0] {
+function set(space: SliceSpace, table: Table, change: SetChange): Outcome {
   const { name, id, tags, ticket, writeId } = change
   if (writeId !== null && space.get(invalidationKey(name, 'write', writeId)) !== undefined) return false
   const found = table.find(name, id)
   if (ticket !== null) {
+    const [epoch, loadedAt] = ticket
     const changedAt = Math.max(
-      found?.item[1] ?? 0,
+      found?.item[ITEM.loadedAt] ?? 0,
       latestOf(space, table.floor, invalidationsOf(name, id, tags)),
     )
-    if (ticket[0] !== table.epoch || ticket[1] < changedAt || ticket[1] >= table.revision) return false
+    if (epoch !== table.epoch || loadedAt < changedAt || loadedAt >= table.revision) return false
     if (found !== undefined) table.rememberSet(found.ref, found.item)
   }
-  const added = table.put(change, ticket?.[1], found)
+  const added = table.put(change, ticket?.[TICKET.revision], found)
   if (added === 'done') return true
   // No item shows that the key has changed, so an earlier load could store the old value.
   if (ticket === null) table.recordInvalidation(invalidationKey(name, 'key', id))
@@ -137,7 +143,7 @@ function isChange(change: Change | undefined): boolean {
   const { key, value, valueBytes, ttlMs, tags, ticket } = change
   return (
     (key === null || typeof key === 'string') &&
-    (ticket === null || isCount(ticket?.[1])) &&
+    (ticket === null || isCount(ticket?.[TICKET.revision])) &&
     typeof change.byteKinds === 'string' &&
     value !== undefined &&
     isCount(valueBytes) &&

@@ -1,14 +1,21 @@
 /** Changes the records during one command, and counts their bytes. */
 import type { ApplyMeta, Revision, SliceSpace, Value } from '../../core/plugin.ts'
 import {
+  INVALIDATION,
+  ITEM,
   type Invalidation,
   type Item,
-  STATE,
+  PREFIX,
+  STATE_KEY,
   type State,
+  TOTALS,
   type Totals,
+  generationIn,
+  idIn,
   invalidationKey,
   isOfTag,
   recordBytes,
+  refOf,
   sortable,
   tagPrefix,
   textBytes,
@@ -23,7 +30,7 @@ const INVALIDATIONS = { share: 1 / 16, maxBytes: 4 * 2 ** 20, slack: 1 / 256 } a
 const SLACK = { share: 1 / 256, maxBytes: 64 * 1024 } as const
 /** More than the numbers of any record take. */
 const NUMBERS_BYTES = 72
-export const STATE_BYTES = recordBytes(STATE, NUMBERS_BYTES)
+export const STATE_BYTES = recordBytes(STATE_KEY, NUMBERS_BYTES)
 
 export interface NewItem {
   readonly name: string
@@ -47,20 +54,20 @@ export interface Found {
 }
 
 const invalidationBytes = (key: string): number =>
-  recordBytes(key, 24) + recordBytes(`j/${sortable(0)}`, textBytes(key))
+  recordBytes(key, 24) + recordBytes(PREFIX.invalidationByAge + sortable(0), textBytes(key))
 
 /** The keys of the records that refer to an item. */
 function indexKeys(generation: number, serial: number, deadline: number, tags: readonly string[]): string[] {
   const end = sortable(serial)
-  const keys = [`o/${end}`, ...tags.map((tag) => tagPrefix(generation, tag) + end)]
-  if (deadline > 0) keys.push(`x/${sortable(deadline)}${end}`)
+  const keys = [PREFIX.byAge + end, ...tags.map((tag) => tagPrefix(generation, tag) + end)]
+  if (deadline > 0) keys.push(PREFIX.byDeadline + sortable(deadline) + end)
   return keys
 }
 
 export class Table {
   epoch: number
   floor: Revision
-  /** Of this command. */
+  /** The revision of this command. */
   readonly revision: Revision
   /** Valid items that this command has removed for lack of room. */
   evicted = 0
@@ -84,7 +91,7 @@ export class Table {
     this.#wallMs = Math.floor(meta.wallTime)
     this.#budget = budget
     this.revision = meta.revision + 1
-    const state = space.get<State>(STATE) ?? [this.#wallMs, this.revision, 0, STATE_BYTES, 0, 0, 0]
+    const state = space.get<State>(STATE_KEY) ?? [this.#wallMs, this.revision, 0, STATE_BYTES, 0, 0, 0]
     ;[
       this.epoch,
       this.floor,
@@ -108,8 +115,8 @@ export class Table {
   save(): void {
     for (const name of this.#changed) {
       const totals = this.#totals.get(name)!
-      if (totals[1] > 0) this.#space.put(`c/${name}`, totals)
-      else this.#deleteCounted(`c/${name}`)
+      if (totals[TOTALS.items] > 0) this.#space.put(PREFIX.totals + name, totals)
+      else this.#deleteCounted(PREFIX.totals + name)
     }
     const state: State = [
       this.epoch,
@@ -120,14 +127,14 @@ export class Table {
       this.#sweeps,
       this.#tagFloor,
     ]
-    this.#space.put(STATE, state)
+    this.#space.put(STATE_KEY, state)
   }
 
   find(name: string, id: string): Found | undefined {
-    const generation = this.#totalsOf(name)?.[0]
+    const generation = this.#totalsOf(name)?.[TOTALS.generation]
     if (generation === undefined) return undefined
-    const ref = `${generation}/${id}`
-    const item = this.#space.get<Item>(`m/${ref}`)
+    const ref = refOf(generation, id)
+    const item = this.#space.get<Item>(PREFIX.item + ref)
     return item && { generation, ref, item }
   }
 
@@ -157,21 +164,21 @@ export class Table {
     const space = this.#space
     const serial = ++this.#serial
     const deadline = ttlMs === 0 ? 0 : Math.ceil(this.#nowMs + ttlMs)
-    const generation = this.#totalsOf(name)?.[0] ?? serial
-    const ref = `${generation}/${id}`
+    const generation = this.#totalsOf(name)?.[TOTALS.generation] ?? serial
+    const ref = refOf(generation, id)
     const refBytes = textBytes(ref)
     const indexes = indexKeys(generation, serial, deadline, tags)
     const textsBytes = tags.reduce((sum, tag) => sum + textBytes(tag), textBytes(name) + textBytes(key ?? ''))
-    const itemKey = `m/${ref}`
+    const itemKey = PREFIX.item + ref
     let bytes =
       recordBytes(itemKey, valueBytes) + recordBytes(itemKey, NUMBERS_BYTES + textsBytes + byteKinds.length)
     for (const index of indexes) bytes += recordBytes(index, refBytes)
-    const neededBytes = bytes + (generation === serial ? recordBytes(`c/${name}`, NUMBERS_BYTES) : 0)
+    const neededBytes = bytes + (generation === serial ? recordBytes(PREFIX.totals + name, NUMBERS_BYTES) : 0)
     if (neededBytes > this.#budget / 2) return 'too-large'
     if (!this.makeRoom(neededBytes)) return 'again'
 
-    const [, items, totalBytes] = this.#totalsOf(name) ?? [generation, 0, 0]
-    this.#setTotals(name, [generation, items + 1, totalBytes + bytes])
+    const totals: Totals = this.#totalsOf(name) ?? [generation, 0, 0]
+    this.#setTotals(name, [generation, totals[TOTALS.items] + 1, totals[TOTALS.bytes] + bytes])
     const item: Item = [
       serial,
       loadedAt ?? this.revision,
@@ -194,26 +201,29 @@ export class Table {
 
   /** Returns false if the item had expired. */
   remove(ref: string, item: Item): boolean {
-    this.#unlink(Number.parseInt(ref, 10), item)
+    this.#unlink(generationIn(ref), item)
     return this.#deleteRecords(ref, item)
   }
 
   /** Takes an item out of the indexes and the totals. */
-  #unlink(generation: number, [serial, , bytes, deadline, name, tags]: Item): void {
-    for (const index of indexKeys(generation, serial, deadline, tags)) this.#space.delete(index)
+  #unlink(generation: number, item: Item): void {
+    const { [ITEM.name]: name, [ITEM.bytes]: bytes, [ITEM.tags]: tags } = item
+    for (const index of indexKeys(generation, item[ITEM.serial], item[ITEM.deadline], tags))
+      this.#space.delete(index)
     this.#deleted += 4 + tags.length
     this.#bytes -= bytes
     const totals = this.#totalsOf(name)
-    if (totals?.[0] === generation) this.#setTotals(name, [generation, totals[1] - 1, totals[2] - bytes])
+    if (totals?.[TOTALS.generation] === generation)
+      this.#setTotals(name, [generation, totals[TOTALS.items] - 1, totals[TOTALS.bytes] - bytes])
   }
 
   #deleteRecords(ref: string, item: Item): boolean {
-    this.#space.delete(`m/${ref}`)
+    this.#space.delete(PREFIX.item + ref)
     return this.#space.delete(valueKey(ref, item))
   }
 
   #totalsOf(name: string): Totals | undefined {
-    if (!this.#totals.has(name)) this.#totals.set(name, this.#space.get<Totals>(`c/${name}`))
+    if (!this.#totals.has(name)) this.#totals.set(name, this.#space.get<Totals>(PREFIX.totals + name))
     return this.#totals.get(name)
   }
 
@@ -224,14 +234,14 @@ export class Table {
 
   /** Makes all items of a cache invalid, or those with a tag, without visiting them. It must precede any removal. */
   beginSweep(name: string, tag?: string): void {
-    const generation = this.#totalsOf(name)?.[0]
+    const generation = this.#totalsOf(name)?.[TOTALS.generation]
     if (generation === undefined) return
-    const prefix = tag === undefined ? `m/${generation}/` : tagPrefix(generation, tag)
+    const prefix = tag === undefined ? PREFIX.item + refOf(generation, '') : tagPrefix(generation, tag)
     if (tag === undefined) {
-      this.#deleteCounted(`c/${name}`)
+      this.#deleteCounted(PREFIX.totals + name)
       this.#totals.set(name, undefined)
     } else if (this.#first(prefix) === undefined) return
-    const key = `s/${prefix}`
+    const key = PREFIX.sweep + prefix
     if (this.#space.get(key) === undefined) {
       this.#sweeps++
       this.#bytes += recordBytes(key, NUMBERS_BYTES)
@@ -242,9 +252,12 @@ export class Table {
   recordInvalidation(key: string, revision = this.revision): void {
     const earlier = this.#space.get<Invalidation>(key)
     if (earlier === undefined) this.#countInvalidation(invalidationBytes(key))
-    else this.#space.delete(`j/${sortable(earlier[1])}`)
-    this.#space.put(key, [Math.max(revision, earlier?.[0] ?? 0), ++this.#serial] satisfies Invalidation)
-    this.#space.put(`j/${sortable(this.#serial)}`, key)
+    else this.#space.delete(PREFIX.invalidationByAge + sortable(earlier[INVALIDATION.serial]))
+    this.#space.put(key, [
+      Math.max(revision, earlier?.[INVALIDATION.revision] ?? 0),
+      ++this.#serial,
+    ] satisfies Invalidation)
+    this.#space.put(PREFIX.invalidationByAge + sortable(this.#serial), key)
     this.#forgetInvalidations()
   }
 
@@ -254,7 +267,7 @@ export class Table {
     const limit = this.#budget - bytes
     if (this.#bytes <= limit) return true
     const goal = limit - Math.min(SLACK.maxBytes, this.#budget * SLACK.share)
-    if (this.removeUnusable(goal) && this.#bytes > limit) this.#removeListed('o/', undefined, goal)
+    if (this.removeUnusable(goal) && this.#bytes > limit) this.#removeListed(PREFIX.byAge, undefined, goal)
     return this.#bytes <= limit
   }
 
@@ -262,14 +275,18 @@ export class Table {
   removeUnusable(goal: number): boolean {
     while (this.#sweeps > 0) {
       if (this.isStepOver) return false
-      const { key, value: serial } = this.#first<number>('s/')!
-      const prefix = key.slice(2)
-      const end = prefix.startsWith('t/') ? prefix + sortable(serial + 1) : undefined
+      const { key, value: serial } = this.#first<number>(PREFIX.sweep)!
+      const prefix = key.slice(PREFIX.sweep.length)
+      const end = prefix.startsWith(PREFIX.byTag) ? prefix + sortable(serial + 1) : undefined
       if (!this.#removeListed(prefix, end, goal)) return false
       this.#deleteCounted(key)
       this.#sweeps--
     }
-    return this.#removeListed('x/', `x/${sortable(Math.floor(this.#nowMs) + 1)}`, goal)
+    return this.#removeListed(
+      PREFIX.byDeadline,
+      PREFIX.byDeadline + sortable(Math.floor(this.#nowMs) + 1),
+      goal,
+    )
   }
 
   /** Like `removeUnusable`, for the items that the records with a prefix list, before the key `end`. */
@@ -277,36 +294,38 @@ export class Table {
     for (const { key, value } of this.#space.scan<Item | string>({ prefix })) {
       if (end !== undefined && key >= end) break
       if (this.#bytes <= goal || this.isStepOver) return false
-      if (typeof value === 'string') this.#discard(value, prefix === 'o/')
-      else this.remove(key.slice(2), value)
+      if (typeof value === 'string') this.#discard(value, prefix === PREFIX.byAge)
+      else this.remove(key.slice(PREFIX.item.length), value)
     }
     return true
   }
 
   /** Removes an expired, invalidated or evicted item, and keeps refusing the loads that it has refused. */
   #discard(ref: string, isEvicted: boolean): void {
-    const item = this.#space.get<Item>(`m/${ref}`)!
+    const item = this.#space.get<Item>(PREFIX.item + ref)!
     this.remove(ref, item)
     if (!isEvicted) return this.rememberSet(ref, item)
     this.evicted++
-    const [, setAt, , , , , , , isLoaded] = item
     // Hardly any load is older than the oldest item, so refusing all of them costs little.
-    if (!isLoaded) this.floor = Math.max(this.floor, setAt)
+    if (!item[ITEM.isLoaded]) this.floor = Math.max(this.floor, item[ITEM.loadedAt])
   }
 
   /** An item that was set without a ticket keeps earlier loads of its key from being stored. When it leaves, an invalidation does. */
-  rememberSet(ref: string, [, setAt, , , name, , , , isLoaded]: Item): void {
-    if (isLoaded || setAt <= this.floor) return
-    this.recordInvalidation(invalidationKey(name, 'key', ref.slice(ref.indexOf('/') + 1)), setAt)
+  rememberSet(ref: string, item: Item): void {
+    const setAt = item[ITEM.loadedAt]
+    if (item[ITEM.isLoaded] || setAt <= this.floor) return
+    this.recordInvalidation(invalidationKey(item[ITEM.name], 'key', idIn(ref)), setAt)
   }
 
   /** Keeps the invalidations within their part of the budget. */
   #forgetInvalidations(): void {
     const keptBytes = Math.min(INVALIDATIONS.maxBytes, this.#budget * INVALIDATIONS.share)
     if (this.#invalidationBytes <= keptBytes) return
-    for (const { key: position, value: key } of this.#space.scan<string>({ prefix: 'j/' })) {
+    for (const { key: position, value: key } of this.#space.scan<string>({
+      prefix: PREFIX.invalidationByAge,
+    })) {
       if (this.#invalidationBytes <= keptBytes * (1 - INVALIDATIONS.slack) || this.isStepOver) return
-      const [revision] = this.#space.get<Invalidation>(key)!
+      const revision = this.#space.get<Invalidation>(key)![INVALIDATION.revision]
       this.floor = Math.max(this.floor, revision)
       if (isOfTag(key)) this.#tagFloor = revision
       this.#space.delete(key)

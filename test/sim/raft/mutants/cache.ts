@@ -14,7 +14,7 @@ export const cacheMutants: readonly Mutant[] = [
     'K01',
     'stores a value whose load began before an invalidation',
     'slice.ts',
-    'ticket[1] < changedAt',
+    'loadedAt < changedAt',
     'false',
   ),
   mutant(
