@@ -26,6 +26,7 @@ export type {
 } from './backup/index.ts'
 export type {
   Cache,
+  CacheDefaults,
   CacheItemOptions,
   CacheList,
   CacheLookupResult,
@@ -135,6 +136,7 @@ const ofCache: OperationNames = {
   'caches.get': 'promise',
   'caches.keys': 'promise',
   'caches.list': 'promise',
+  'caches.countUncached': 'promise',
   'caches.begin': 'promise',
   'caches.deleteMany': 'promise',
   'caches.set': 'promise',

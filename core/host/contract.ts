@@ -164,8 +164,8 @@ export interface BuiltinPlugin {
         /** Imports the module. */
         readonly load: () => Promise<{ readonly methods: ClientMethods }>
         /**
-         * Fallback methods that return a handle at once, with the names of its functions: `db.cache(name).get(key)` calls
-         * `cache(ctx, name, 'get', key)`. Default: none.
+         * Fallback methods that return a handle at once, with the names of its functions: `db.cache(name, defaults).get(key)` calls
+         * `cache(ctx, name, defaults, 'get', key)`. Default: none.
          */
         readonly handles?: { readonly [method: string]: readonly string[] } | undefined
       }

@@ -133,7 +133,7 @@ export function addPluginMethod(name: string, method: PluginMethod): void {
     const handle = handleMethodOf(name)
     // Without such a method the plugin is off, or the name is that of an operation, whose input is never a string.
     if (handle !== undefined && (this[IS_BUILTIN_METHOD](name) ?? typeof given[0] === 'string'))
-      return createHandle(this, name, handle, given[0])
+      return createHandle(this, name, handle, given)
     return (
       this[INVOKE_METHOD](name, given) ??
       callWaitingMethod(this, name, given[0]) ??
@@ -143,11 +143,16 @@ export function addPluginMethod(name: string, method: PluginMethod): void {
 }
 
 /** Each function of the handle calls the method `name`. If the store lacks it, the call rejects like an unknown operation. */
-function createHandle(store: Methods, name: string, { plugin, calls }: HandleMethod, id: unknown): object {
+function createHandle(
+  store: Methods,
+  name: string,
+  { plugin, calls }: HandleMethod,
+  [id, defaults]: readonly unknown[],
+): object {
   const handle: Record<string, Method> = {}
   for (const call of calls) {
     handle[call] = (...given) =>
-      store[INVOKE_METHOD](name, [id, call, ...given]) ??
+      store[INVOKE_METHOD](name, [id, defaults, call, ...given]) ??
       store[INVOKE_PLUGIN](name, { plugin, isStream: false }, id)
   }
   return handle

@@ -63,9 +63,16 @@ const hasRenewed = (
   isRenewed === true ||
   (within !== undefined && renewals.has(within) && code === 'OK' && revision !== undefined)
 
-const ITEM_OPERATIONS = ['get', 'keys', 'begin', 'set', 'delete', 'deleteMany', 'invalidate'].map(
-  (name) => `caches.${name}`,
-)
+const ITEM_OPERATIONS = [
+  'get',
+  'keys',
+  'countUncached',
+  'begin',
+  'set',
+  'delete',
+  'deleteMany',
+  'invalidate',
+].map((name) => `caches.${name}`)
 
 /** The operations of the built-in plugin `cache` on items. A plugin of that name that lacks one of them is a user's. */
 function itemOperationsOf(ctx: Context): readonly string[] {

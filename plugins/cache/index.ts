@@ -5,7 +5,7 @@ import { Items } from './items.ts'
 import { methods } from './methods.ts'
 import { operations } from './operations.ts'
 import { slice } from './slice.ts'
-import type { Cache, CacheOperations, CacheOptions } from './types.ts'
+import type { Cache, CacheDefaults, CacheOperations, CacheOptions } from './types.ts'
 
 export type * from './types.ts'
 
@@ -41,8 +41,8 @@ declare module '../../core/base/fallback-methods.ts' {
     cache: typeof cache
   }
   interface FallbackMethods {
-    /** The cache of this name, which has 1 to 64 characters. Makes no call. */
-    cache(name: string): Cache
+    /** The cache of this name, which has 1 to 64 characters. `T` is the type of its values. Makes no call. */
+    cache<T = unknown>(name: string, defaults?: CacheDefaults): Cache<T>
     caches: CacheOperations
   }
 }

@@ -1,6 +1,6 @@
 /** Reads and writes the items of caches for the operations. */
+import { BACKLOG, batchesOf } from '../../core/base/removal-backlog.ts'
 import {
-  ConcordError,
   type Counter,
   type OperationCall,
   type Revision,
@@ -10,12 +10,12 @@ import {
 } from '../../core/plugin.ts'
 import { Budget, type CacheContext } from './budget.ts'
 import { byteKindsOf, restoreBuffers } from './buffers.ts'
-import { MAX_PENDING, weightOf } from './limits.ts'
+import { hasCode } from './error-kinds.ts'
+import { MAX_CACHED_TAGS, MAX_PENDING, MAX_TAGS, type UncachedReason, weightOf } from './limits.ts'
 import {
   ITEM,
   type Item,
   KEPT_LENGTH,
-  MAX_TAGS,
   OUTDATED_KEY,
   PREFIX,
   SMALL_BYTES,
@@ -34,6 +34,7 @@ import {
 } from './records.ts'
 import type { Answer, Change, Command, Outcome, SetChange, Ticket } from './slice.ts'
 import type { CacheList, CacheOperations } from './types.ts'
+import { WIDE_VALUE, type WideValue, wideChangedAt, wideIdOf } from './wide-items.ts'
 
 export type Call = OperationCall<Items, Command, Answer>
 type Input<N extends keyof CacheOperations> = Parameters<CacheOperations[N]>[0]
@@ -43,11 +44,11 @@ type Result<N extends keyof CacheOperations> = ReturnType<CacheOperations[N]>
 const MAX_ATTEMPTS = 8
 const PAGE = { keys: 1000, length: 2 ** 18 } as const
 const NO_TAGS: readonly string[] = []
+/** Further caches get no warning about a value that is too large. */
+const MAX_WARNED = 1024
 
-export function tagIds(tags = NO_TAGS): readonly string[] {
-  if (tags.length > MAX_TAGS) throw invalidArgument('tags.length', tags.length, `at most ${MAX_TAGS}`)
-  return tags.length === 0 ? tags : [...new Set(tags)].map(idOf)
-}
+const tagIds = (tags = NO_TAGS): readonly string[] =>
+  tags.length === 0 ? tags : [...new Set(tags)].map(idOf)
 
 function parseTicket(text: string): Ticket {
   const [, epoch, revision] = /^(\d+)\.(\d+)$/.exec(text) ?? []
@@ -59,8 +60,37 @@ function parseTicket(text: string): Ticket {
 const encodedBytes = (value: unknown): number =>
   typeof value === 'string' && value.isWellFormed() ? 6 + Buffer.byteLength(value) : encodeBody(value).length
 
-const hasCode = (error: unknown, ...codes: string[]): boolean =>
-  ConcordError.is(error) && codes.includes(error.code)
+/** @param tags the ids of the input's tags. @throws like `encodeBody`. */
+function setChangeOf(
+  { name, key, value, ttl = 0, ticket, writeId }: Input<'set'>,
+  tags: readonly string[],
+): SetChange {
+  const isWide = tags.length > MAX_TAGS
+  const id = isWide ? wideIdOf(key) : idOf(key)
+  const stored = isWide ? ([tags, value as Value] satisfies WideValue) : (value as Value)
+  return {
+    op: 'set',
+    name,
+    id,
+    key: key === id ? null : key,
+    value: stored,
+    valueBytes: encodedBytes(stored),
+    byteKinds: byteKindsOf(value),
+    ttlMs: Math.ceil(ttl * 1000),
+    tags: isWide ? NO_TAGS : tags,
+    ticket: ticket === undefined ? null : parseTicket(ticket),
+    writeId: writeId === undefined ? null : idOf(writeId),
+  }
+}
+
+/** An item that can be served. */
+interface Servable {
+  readonly item: Item
+  /** The key of the record that has its value. */
+  readonly valueKey: string
+  /** Only for a wide item, whose check has decoded it. */
+  readonly wide?: WideValue
+}
 
 /** The records that every read needs, decoded once for each revision of the store. */
 interface View {
@@ -77,6 +107,10 @@ export class Items {
   readonly #budget: Budget
   readonly #hits: Counter<'cache'>
   readonly #misses: Counter<'cache'>
+  readonly #uncached: Counter<'cache' | 'reason'>
+  readonly #log: CacheContext['log']
+  /** The caches for which a value that is too large has been logged. */
+  readonly #warned = new Set<string>()
   /** Total weight of the sets that wait for the log. */
   #weight = 0
   #lastView: View | undefined
@@ -91,6 +125,22 @@ export class Items {
       help: 'Reads at this node that found no value.',
       labels,
     })
+    this.#uncached = ctx.metrics.counter({
+      name: 'uncached',
+      help: 'Values that this node and its clients have not cached.',
+      labels: ['cache', 'reason'],
+    })
+    this.#log = ctx.log
+  }
+
+  countUncached(name: string, reason: UncachedReason, count = 1): void {
+    this.#uncached.add(count, { cache: name, reason })
+    if (reason !== 'too_large' || this.#warned.has(name) || this.#warned.size >= MAX_WARNED) return
+    this.#warned.add(name)
+    this.#log.warn(
+      { cache: name, budgetBytes: this.#budget.bytes },
+      'a value is too large for the cache: it exceeds limits.valueBytes or half of the budget. Further ones are only counted',
+    )
   }
 
   async get(call: Call, { name, key, tags }: Input<'get'>): Result<'get'> {
@@ -98,32 +148,37 @@ export class Items {
     const [id, readTags] = [idOf(key), tagIds(tags)]
     // Makes this node current. The rest is read locally, at one moment, and writes no expiry.
     await call.space.get('none')
-    if (!this.#budget.isActive) {
+    if (!this.#budget.isActive || readTags.length > MAX_CACHED_TAGS) {
       this.#misses.add(1, { cache: name })
-      return { ticket: '' }
+      return { ticket: this.#budget.isActive ? this.#view().ticket : '' }
     }
     const small = readTags.length === 0 ? this.#smallValue(name, id) : undefined
     if (small !== undefined) {
       this.#hits.add(1, { cache: name })
       return { ticket: this.#view().ticket, value: small }
     }
-    let found = this.#find(name, id, readTags)
-    const room = found !== undefined && found.bytes > SMALL_BYTES ? call.memory.wait(found.bytes) : undefined
+    let found = this.#find(name, key, readTags)
+    const foundBytes = found?.item[ITEM.bytes] ?? 0
+    const room = foundBytes > SMALL_BYTES ? call.memory.wait(foundBytes) : undefined
     if (room !== undefined) {
+      // A wide value must not stay in memory during the wait.
+      found = undefined
       await room
-      found = this.#find(name, id, readTags)
+      found = this.#find(name, key, readTags)
     }
     const { state, ticket } = this.#view()
-    const value = found && local.get(found.key)
+    const value =
+      found && (found.wide === undefined ? local.get(found.valueKey) : found.wide[WIDE_VALUE.value])
     ;(value === undefined ? this.#misses : this.#hits).add(1, { cache: name })
     if (state === undefined) return { ticket }
-    if (value === undefined) {
-      // An expired item may have been set after a running load began.
-      const floor = Math.max(state[STATE.floor], found?.loadedAt ?? 0)
-      return { ticket, changedAt: latestOf(local, floor, invalidationsOf(name, id, readTags)) }
-    }
-    restoreBuffers(value, found!.byteKinds)
-    return { ticket, value: found!.bytes > SMALL_BYTES ? call.memory.keep(value, found!.bytes) : value }
+    if (value === undefined)
+      return {
+        ticket,
+        changedAt: latestOf(local, this.#floorOf(name, id), invalidationsOf(name, id, readTags)),
+      }
+    const { [ITEM.bytes]: bytes, [ITEM.byteKinds]: byteKinds } = found!.item
+    restoreBuffers(value, byteKinds)
+    return { ticket, value: bytes > SMALL_BYTES ? call.memory.keep(value, bytes) : value }
   }
 
   async begin(call: Call): Result<'begin'> {
@@ -157,30 +212,42 @@ export class Items {
     return sweeps === 0 ? this.#local.get(PREFIX.smallValue + refOf(generation, id)) : undefined
   }
 
-  /** The record of a value that is not invalid. It may have expired. */
-  #find(
-    name: string,
-    id: string,
-    readTags: readonly string[],
-  ): { key: string; bytes: number; byteKinds: string; loadedAt: Revision } | undefined {
-    const local = this.#local
+  /** The stored item, which may be invalid or have expired. */
+  #itemOf(name: string, id: string): Item | undefined {
     const generation = this.#generationOf(name)
-    if (generation === undefined) return undefined
-    const item = local.get<Item>(PREFIX.item + refOf(generation, id))
+    return generation === undefined ? undefined : this.#local.get<Item>(PREFIX.item + refOf(generation, id))
+  }
+
+  /** Values of the key that were loaded before this revision are outdated, even if the item that replaced them has expired. */
+  #floorOf(name: string, id: string): Revision {
+    return Math.max(this.#view().state![STATE.floor], this.#itemOf(name, id)?.[ITEM.loadedAt] ?? 0)
+  }
+
+  #find(name: string, key: string, readTags = NO_TAGS): Servable | undefined {
+    return this.#findById(name, idOf(key), readTags) ?? this.#findWide(name, key, readTags)
+  }
+
+  #findById(name: string, id: string, readTags = NO_TAGS): Servable | undefined {
+    const local = this.#local
+    const item = this.#itemOf(name, id)
     if (item === undefined) return undefined
-    const state = this.#view().state!
+    const [generation, state] = [this.#generationOf(name)!, this.#view().state!]
     if (state[STATE.sweeps] > 0 && awaitsSweep(local, generation, item)) return undefined
-    const {
-      [ITEM.loadedAt]: loadedAt,
-      [ITEM.bytes]: bytes,
-      [ITEM.tags]: tags,
-      [ITEM.byteKinds]: byteKinds,
-    } = item
     const others = readTags
-      .filter((tag) => !tags.includes(tag))
+      .filter((tag) => !item[ITEM.tags].includes(tag))
       .map((tag) => invalidationKey(name, 'tag', tag))
-    if (others.length > 0 && latestOf(local, state[STATE.tagFloor], others) > loadedAt) return undefined
-    return { key: valueKey(refOf(generation, id), item), bytes, byteKinds, loadedAt }
+    if (others.length > 0 && latestOf(local, state[STATE.tagFloor], others) > item[ITEM.loadedAt])
+      return undefined
+    const key = valueKey(refOf(generation, id), item)
+    return local.revision(key) > 0 ? { item, valueKey: key } : undefined
+  }
+
+  #findWide(name: string, key: string, readTags = NO_TAGS): Servable | undefined {
+    const found = this.#findById(name, wideIdOf(key), readTags)
+    const wide = found?.item[ITEM.key] === key ? this.#local.get<WideValue>(found.valueKey) : undefined
+    if (wide === undefined) return undefined
+    const changedAt = wideChangedAt(this.#local, this.#floorOf(name, idOf(key)), name, key, wide)
+    return changedAt > found!.item[ITEM.loadedAt] ? undefined : { ...found!, wide }
   }
 
   async keys(call: Call, { name, prefix = '', after }: Input<'keys'>): Result<'keys'> {
@@ -197,8 +264,10 @@ export class Items {
     })) {
       const id = record.key.slice(start.length)
       const key = record.value[ITEM.key] ?? id
-      const found = this.#find(name, id, NO_TAGS)
-      if (found !== undefined && this.#local.revision(found.key) > 0 && key.startsWith(prefix)) keys.push(key)
+      const isServed = this.#find(name, key)?.item[ITEM.serial] === record.value[ITEM.serial]
+      if (isServed && key.startsWith(prefix)) keys.push(key)
+      // The check of a wide item reads its value.
+      if (id !== idOf(key)) length += record.value[ITEM.bytes]
       if (++count === PAGE.keys || (length += key.length) > PAGE.length) return { keys, next: id }
     }
     return { keys, next: null }
@@ -216,52 +285,104 @@ export class Items {
 
   /** Resolves with whether the value was stored. */
   async set(call: Call, input: Input<'set'>): Promise<boolean> {
-    const { name, key, value, ttl = 0 } = input
-    if (input.ticket === '') return false
-    const [id, tags] = [idOf(key), tagIds(input.tags)]
-    const ticket = input.ticket === undefined ? null : parseTicket(input.ticket)
-    const writeId = input.writeId === undefined ? null : idOf(input.writeId)
+    const refusal = input.ticket === '' ? 'unavailable' : await this.#set(call, input)
+    if (refusal !== undefined) this.countUncached(input.name, refusal)
+    return refusal === undefined
+  }
+
+  async #set(call: Call, input: Input<'set'>): Promise<UncachedReason | undefined> {
+    const { name, key } = input
+    const tags = tagIds(input.tags)
+    let refusal: UncachedReason
     try {
-      const valueBytes = encodedBytes(value)
-      if (this.#weight < MAX_PENDING.node && valueBytes <= this.#budget.bytes / 2) {
-        const ttlMs = Math.ceil(ttl * 1000)
-        return await this.#store(call, {
-          op: 'set',
-          name,
-          id,
-          key: key === id ? null : key,
-          value: value as Value,
-          valueBytes,
-          byteKinds: byteKindsOf(value),
-          ttlMs,
-          tags,
-          ticket,
-          writeId,
-        })
+      const change = setChangeOf(input, tags)
+      if (tags.length > MAX_CACHED_TAGS) refusal = 'too_many_tags'
+      else if (change.valueBytes > this.#budget.bytes / 2) refusal = 'too_large'
+      else if (this.#weight >= MAX_PENDING.node) refusal = 'burst'
+      else if (tags.length > MAX_TAGS) return await this.#storeWide(call, key, change)
+      else {
+        // A set with a ticket leaves no trace when its item is gone, so an earlier wide item would be served again.
+        const deleting = change.ticket === null ? undefined : this.#deleteWide(call, name, key)
+        const storing = this.#store(call, change)
+        if (deleting !== undefined) await Promise.all([deleting, storing])
+        return await storing
       }
     } catch (error) {
       if (!hasCode(error, 'VALUE_TOO_LARGE', 'OVERLOADED', 'STORAGE_FULL')) throw error
+      if (hasCode(error, 'VALUE_TOO_LARGE')) refusal = 'too_large'
+      else refusal = hasCode(error, 'OVERLOADED') ? 'burst' : 'no_room'
     }
-    if (ticket !== null) {
+    if (input.ticket !== undefined) {
       // After a miss there is nothing to delete, and an invalidation would keep running loads from being shared.
       await call.space.get('none')
-      if (this.#find(name, id, NO_TAGS) === undefined) return false
+      if (this.#find(name, key) === undefined) return refusal
     }
-    await this.change(call, { op: 'delete', name, id, writeId: null })
-    return false
+    await this.delete(call, { name, key })
+    return refusal
   }
 
-  async #store(call: Call, change: SetChange): Promise<boolean> {
-    const weight = weightOf(change.valueBytes, change.tags.length)
+  async #store(call: Call, change: SetChange): Promise<UncachedReason | undefined> {
+    const weight = weightOf(change.valueBytes, change.tags)
     this.#weight += weight
     try {
       let outcome = await this.change(call, change)
       for (let attempts = 1; typeof outcome === 'object' && attempts < MAX_ATTEMPTS; attempts++)
         outcome = await this.change(call, { ...change, ticket: outcome })
-      return outcome === true
+      if (outcome === true) return undefined
+      if (!this.#budget.isActive) return 'unavailable'
+      return outcome === false && change.ticket !== null ? 'outdated' : 'no_room'
     } finally {
       this.#weight -= weight
     }
+  }
+
+  /** The slice knows neither the tags of a wide item nor the ordinary item of its key, so both are handled here. */
+  async #storeWide(call: Call, key: string, change: SetChange): Promise<UncachedReason | undefined> {
+    const { name, ticket } = change
+    const [, refusal] = await Promise.all([
+      ticket === null && this.#deleteById(call, name, idOf(key)),
+      this.#store(call, change),
+    ])
+    if (refusal !== undefined || ticket === null) return refusal
+    if (this.#findWide(name, key) === undefined) return 'outdated'
+    if (this.#findById(name, idOf(key)) === undefined) return undefined
+    // Reads would prefer the older, ordinary item. Deleting it makes the new one invalid, too.
+    await this.delete(call, { name, key })
+    return 'outdated'
+  }
+
+  /** Resolves with whether the key had a value. */
+  async delete(call: Call, { name, key, writeId }: Input<'delete'>): Promise<boolean> {
+    const hadWide = this.#findWide(name, key) !== undefined
+    const [deleted, deletedWide] = await Promise.all([
+      this.#deleteById(call, name, idOf(key), writeId),
+      this.#deleteWide(call, name, key),
+    ])
+    return deleted === true || (hadWide && deletedWide === true)
+  }
+
+  #deleteById(call: Call, name: string, id: string, writeId?: string): Promise<Outcome> {
+    return this.change(call, {
+      op: 'delete',
+      name,
+      id,
+      writeId: writeId === undefined ? null : idOf(writeId),
+    })
+  }
+
+  /** Undefined if this node has no wide item of the key. */
+  #deleteWide(call: Call, name: string, key: string): Promise<Outcome> | undefined {
+    const id = wideIdOf(key)
+    return this.#itemOf(name, id) && this.#deleteById(call, name, id)
+  }
+
+  invalidate(call: Call, { name, tags = NO_TAGS }: Input<'invalidate'>): Promise<unknown> {
+    if (tags.length > BACKLOG.tags) return this.change(call, { op: 'clear', name })
+    return Promise.all(
+      batchesOf(tagIds(tags), MAX_TAGS).map((batch) =>
+        this.change(call, { op: 'invalidate', name, tags: batch }),
+      ),
+    )
   }
 
   /** Resolves with false while a member lacks the plugin, and once the slice is retired. */

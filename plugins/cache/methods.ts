@@ -1,209 +1,105 @@
-/** The calls of a `Cache`, which run in the caller's process. Clients load only this module. */
+/** The calls of a `Cache`, which run in the caller's process. Clients load only this module and caller/. */
 import { limitsOf } from '../../core/base/call-limits.ts'
 import { asFallback } from '../../core/base/fallback-methods.ts'
-import { MAX_TTL_SECONDS } from '../../core/base/time.ts'
-import { heldBytes } from '../../core/base/to-array.ts'
+import { BACKLOG, BATCH, batchesOf } from '../../core/base/removal-backlog.ts'
 import {
   AbortError,
-  Backoff,
-  type CallOptions,
-  ConcordError,
   type MethodContext,
   callerKey,
   invalidArgument,
-  sleep,
   withDeadline,
 } from '../../core/plugin.ts'
-import { MAX_PENDING, weightOf } from './limits.ts'
-import { Outage, isUnavailable } from './outage.ts'
-import { SharedLoads } from './shared-loads.ts'
-import type { Cache, CacheOperations, CacheReadOptions, CacheSetOptions } from './types.ts'
-import { UnstoredKeys } from './unstored-keys.ts'
+import { type Call, attempt, awaitRound, callerOf, repeated } from './caller/caller.ts'
+import { type Input, checkDefaults, errorOfCall, escaped, inputOf, ttlOf, unescaped } from './caller/input.ts'
+import { hasCode, isRefusalOfTags } from './error-kinds.ts'
+import { removing, store } from './caller/writes.ts'
+import { MAX_CACHED_TAGS } from './limits.ts'
+import type { Cache, CacheDefaults, CacheLookupResult, CacheOperations } from './types.ts'
 
-/** The input of an operation: the name of the cache, the key, and the options of the call. */
-type Input = CacheReadOptions &
-  CacheSetOptions & { name: string; key: string; prefix?: string; token?: unknown }
 type Read = Awaited<ReturnType<CacheOperations['get']>>
 
-/** What the calls of one node or client have in common. */
-interface Caller {
-  /** Apart, because a store may answer reads and no writes. */
-  readonly reads: Outage
-  readonly writes: Outage
-  readonly loads: SharedLoads
-  readonly unstored: UnstoredKeys
-  readonly id: string
-  sets: number
-  /** Of the sets in progress. */
-  weight: number
-  repeating: number
-}
-
-/** At most so many calls of a store wait to be repeated. Further ones fail with their first error. */
-const MAX_REPEATING = 16_384
+/** A miss after which nothing can be stored. */
 const UNREACHABLE: Read = { ticket: '' }
+const NO_DEFAULTS: CacheDefaults = {}
 
-const callers = new WeakMap<AbortSignal, Caller>()
+/** Carries the error of a user's `load` past `errorOfCall`. */
+class LoadFailure extends Error {}
 
-function callerOf({ signal, clock, entropy }: MethodContext): Caller {
-  if (!callers.has(signal))
-    callers.set(signal, {
-      reads: new Outage(clock),
-      writes: new Outage(clock),
-      loads: new SharedLoads(clock),
-      unstored: new UnstoredKeys(),
-      id: entropy.id(),
-      sets: 0,
-      weight: 0,
-      repeating: 0,
-    })
-  return callers.get(signal)!
-}
+const keyedInput = ({ name }: Call, key: unknown, options: unknown): Input =>
+  inputOf(name, escaped('key', key), options)
 
-/** Operations refuse lone surrogates, so they are written as U+FFFF and four hex digits, like that character itself. */
-function escaped(field: string, text: unknown): string {
-  if (typeof text !== 'string') throw invalidArgument(field, text, 'a string', { prefix: 'cache' })
-  if (text.isWellFormed() && !text.includes('\uffff')) return text
-  return text.replace(/[\p{Surrogate}\uffff]/gu, (unit) => `\uffff${unit.charCodeAt(0).toString(16)}`)
-}
+const ttlFor = ({ defaults }: Call, given: unknown): number | undefined =>
+  ttlOf(given === undefined ? defaults.ttl : given)
 
-const unescaped = (text: string): string =>
-  text.replace(/\uffff([\da-f]{4})/g, (_, hex: string) => String.fromCharCode(Number.parseInt(hex, 16)))
-
-/** The operation checks the rest. */
-function inputOf(name: string, key: string | undefined, options: unknown): Input {
-  if (options === undefined) return { name, key } as Input
-  if (typeof options !== 'object' || options === null || Array.isArray(options))
-    throw invalidArgument('options', options, 'an object', { prefix: 'cache' })
-  const { tags } = options as Input
-  return Object.assign({}, options, {
-    name,
-    key,
-    tags: Array.isArray(tags) ? tags.map((tag, at) => escaped(`tags[${at}]`, tag)) : tags,
-  }) as Input
-}
-
-/** Repeats a call that is safe to repeat, within one deadline, while the store is unavailable. */
-async function repeated<R>(ctx: MethodContext, input: Input, call: (input: Input) => Promise<R>): Promise<R> {
-  const { clock, store } = ctx
-  const startedMs = clock.monotonicMs()
-  const caller = callerOf(ctx)
-  const backoff = new Backoff(20, 250)
-  let failure: ConcordError | undefined
-  for (let next = input; ;) {
-    try {
-      return await call(next)
-    } catch (error) {
-      if (!isUnavailable(error)) throw error
-      if (failure?.outcome !== 'unknown') failure = error
-    }
-    const { timeoutMs = limitsOf(store).timeoutMs }: CallOptions = input
-    const pauseMs = backoff.next()
-    const leftMs = Math.floor(startedMs + timeoutMs - clock.monotonicMs() - pauseMs)
-    if (leftMs < 1 || ctx.signal.aborted || caller.repeating >= MAX_REPEATING) throw failure
-    caller.repeating++
-    await sleep(clock, pauseMs, { keepAlive: true })
-    caller.repeating--
-    next = { ...input, timeoutMs: leftMs }
-  }
-}
-
-const read = ({ store }: MethodContext, input: Input): Promise<Read> =>
-  store.caches.get(Object.assign(input, { consistency: input.consistency ?? 'leader' }))
-
-async function lookup(ctx: MethodContext, input: Input): Promise<Read> {
-  const { reads, writes } = callerOf(ctx)
-  const found = await reads.attempt(() => read(ctx, input))
-  if (found?.ticket !== '') return found ?? UNREACHABLE
-  const { key: _key, tags: _tags, ...call } = input
-  const begin = (): Promise<Read> => ctx.store.caches.begin(call)
-  // A caller that may only read still gets its miss.
-  return (await writes.attempt(begin).catch(() => undefined)) ?? UNREACHABLE
-}
-
-async function set(ctx: MethodContext, input: Input, value: unknown): Promise<boolean> {
-  if (input.ticket === '') return false
-  const caller = callerOf(ctx)
-  if (caller.weight >= MAX_PENDING.caller) {
-    // A value with a ticket is only a copy of its source, so the earlier one stays valid.
-    if (input.ticket === undefined) await deleteUnstored(ctx, input)
-    return false
-  }
-  const weight = weightOf(heldBytes(value) + input.key.length, Number(input.tags?.length) || 0)
-  caller.weight += weight
+async function read(call: Call, input: Input): Promise<Read> {
+  if (input.tags !== undefined && input.tags.length > MAX_CACHED_TAGS) return missWithTicket(call, input)
+  const { ctx, caller } = call
+  const isStale = caller.removals.staleTest(input)
   try {
-    return await send(ctx, input, value, caller.id + ++caller.sets)
-  } finally {
-    caller.weight -= weight
-  }
-}
-
-/** The deletion is shared, so only the wait for it has the deadline and the signal of this call. */
-function deleteUnstored(ctx: MethodContext, { name, key, token, ...given }: Input): Promise<unknown> {
-  const { store } = ctx
-  const limits = limitsOf(store)
-  const { timeoutMs = limits.timeoutMs, signal = limits.signal } = given
-  if (signal?.aborted === true) throw new AbortError(signal.reason, 'not-applied')
-  const shared = { name, token, signal: ctx.signal } as Input
-  const deleted = callerOf(ctx).unstored.delete(
-    JSON.stringify([callerKey(store), token, name]),
-    key,
-    (batch) =>
-      repeated(ctx, shared, (each) =>
-        batch === undefined ? store.caches.clear(each) : store.caches.deleteMany({ ...each, keys: batch }),
-      ),
-  )
-  const late = (): never => {
-    const text = `cache: the value was not stored, and the earlier one was not deleted within ${timeoutMs} ms`
-    throw new ConcordError('TIMEOUT', text, { outcome: 'unknown' })
-  }
-  return withDeadline(ctx.clock, timeoutMs, deleted, late, { signal, keepAlive: true }).catch(
-    (error: unknown) => {
-      throw error instanceof AbortError ? new AbortError(error.cause, 'unknown') : error
-    },
-  )
-}
-
-async function send(ctx: MethodContext, input: Input, value: unknown, writeId: string): Promise<boolean> {
-  const { caches } = ctx.store
-  const startedMs = ctx.clock.monotonicMs()
-  try {
-    return (await caches.set(Object.assign({ value, writeId }, input))).stored
-  } catch (error) {
-    const isTooLarge =
-      ConcordError.is(error) && (error.code === 'VALUE_TOO_LARGE' || error.code === 'BATCH_TOO_LARGE')
-    const timeoutMs = input.timeoutMs ?? limitsOf(ctx.store).timeoutMs
-    const leftMs = Math.floor(startedMs + timeoutMs - ctx.clock.monotonicMs())
-    if (!(isTooLarge || isUnavailable(error)) || leftMs < 1) throw error
-    // A repetition could follow a later invalidation. Deleting is always safe, and cancels the lost attempt.
-    const { ttl: _ttl, tags: _tags, ticket: _ticket, ...call } = input
-    await repeated(ctx, { ...call, timeoutMs: leftMs }, (each) => caches.delete({ ...each, writeId })).catch(
-      () => Promise.reject(error),
+    const found = await ctx.store.caches.get(
+      Object.assign(input, { consistency: input.consistency ?? 'leader' }),
     )
-    return false
+    caller.removals.lastTicket = found.ticket
+    caller.uncached.report(ctx, input)
+    return isStale?.(found.ticket) === true ? UNREACHABLE : found
+  } catch (error) {
+    if (isRefusalOfTags(error)) return missWithTicket(call, input)
+    throw error
   }
 }
 
-async function getOrSet(ctx: MethodContext, { ttl, ...input }: Input, load: unknown): Promise<unknown> {
-  if (typeof load !== 'function') throw invalidArgument('load', load, 'a function', { prefix: 'cache' })
-  if (ttl !== undefined && !(typeof ttl === 'number' && ttl > 0 && ttl <= MAX_TTL_SECONDS))
-    throw invalidArgument('ttl', ttl, `seconds, more than 0 and at most ${MAX_TTL_SECONDS}`, {
-      prefix: 'cache',
-    })
-  const { loads, writes } = callerOf(ctx)
-  const countAtCall = loads.count
-  const found = await lookup(ctx, input)
+/** For a read whose tags the node cannot check. */
+async function missWithTicket(call: Call, input: Input): Promise<Read> {
+  const found = await read(call, { ...input, tags: undefined })
+  return found === UNREACHABLE ? found : { ticket: found.ticket }
+}
+
+/** Like `read`, but an unreachable store is a miss, and a store without any item gives a ticket. */
+async function readForLoad(call: Call, input: Input): Promise<Read> {
+  const found = (await attempt(call, 'reads', () => read(call, input))) ?? UNREACHABLE
+  if (found === UNREACHABLE || found.ticket !== '') return found
+  const { key: _key, tags: _tags, ...options } = input
+  const begin = (): Promise<Read> => call.ctx.store.caches.begin(options)
+  // A caller that may only read still gets its miss.
+  return (await attempt(call, 'writes', begin).catch(() => undefined)) ?? UNREACHABLE
+}
+
+/** Rejects in an outage, unless the cache has `onError`. */
+const reading = <R>(call: Call, work: () => Promise<R>): Promise<R | undefined> =>
+  call.defaults.onError === undefined ? work() : attempt(call, 'reads', work)
+
+async function get(call: Call, key: unknown, options: unknown): Promise<unknown> {
+  const input = keyedInput(call, key, options)
+  return (await reading(call, () => read(call, input)))?.value
+}
+
+async function lookup(call: Call, key: unknown, options: unknown): Promise<CacheLookupResult<unknown>> {
+  const { value, ticket } = await readForLoad(call, keyedInput(call, key, options))
+  return { value, ticket }
+}
+
+function set(call: Call, key: unknown, value: unknown, options: unknown): Promise<boolean> {
+  const input = keyedInput(call, key, options)
+  return store(call, Object.assign(input, { ttl: ttlFor(call, input.ttl) }), value)
+}
+
+async function getOrSet(call: Call, key: unknown, load: unknown, options: unknown): Promise<unknown> {
+  const { ctx, caller } = call
+  const { ttl: givenTtl, ...input } = keyedInput(call, key, options)
+  if (typeof load !== 'function') throw invalidArgument('load', load, 'a function')
+  const ttl = ttlFor(call, givenTtl)
+  const countAtCall = caller.loads.count
+  const found = await readForLoad(call, input)
   if (found.value !== undefined) return found.value
   const { signal = limitsOf(ctx.store).signal, ...shared } = input
   const id = JSON.stringify([callerKey(ctx.store), input.token, input.name, input.key, input.tags])
-  const loading = loads.share(id, countAtCall, found, async () => {
-    const value: unknown = await load()
-    if (value === undefined || found.ticket === '') return value
+  const loading = caller.loads.share(id, countAtCall, found, async () => {
+    const value = await runLoad(load as () => unknown)
     try {
-      await writes.attempt(() => set(ctx, { ...shared, ttl, ticket: found.ticket }, value))
+      if (value !== undefined) await store(call, { ...shared, ttl, ticket: found.ticket }, value)
     } catch (error) {
-      // The signal of the first caller's store concerns no other caller.
-      if (!(error instanceof AbortError)) throw error
+      // The signal of the first caller's store concerns no other caller, and a token may allow only reads.
+      if (!(error instanceof AbortError) && !hasCode(error, 'FORBIDDEN')) throw error
     }
     return value
   })
@@ -212,51 +108,98 @@ async function getOrSet(ctx: MethodContext, { ttl, ...input }: Input, load: unkn
     : withDeadline(ctx.clock, 2 ** 31 - 1, loading, () => loading, { signal, keepAlive: false })
 }
 
-async function keys(ctx: MethodContext, input: Input): Promise<string[]> {
+async function runLoad(load: () => unknown): Promise<unknown> {
+  try {
+    return await load()
+  } catch (cause) {
+    throw new LoadFailure('load has failed', { cause })
+  }
+}
+
+async function deleteKey(call: Call, key: unknown, options: unknown): Promise<boolean> {
+  const input = keyedInput(call, key, options)
+  const work = (): Promise<{ deleted: boolean }> =>
+    repeated(call, input, (each) => call.ctx.store.caches.delete(each))
+  return (await removing(call, input, () => ({ op: 'delete', keys: [input.key] }), work))?.deleted === true
+}
+
+async function invalidate(call: Call, options: unknown): Promise<void> {
+  const { tags, ...input } = inputOf(call.name, undefined, options)
+  if (tags === undefined) throw invalidArgument('tags', tags, 'an array of strings')
+  if (tags.length > BACKLOG.tags) return clear(call, input)
+  // COMPAT(wire, 610fec7c): a node of that build takes only one batch in a call.
+  const batches = tags.length > BATCH.tags ? batchesOf(tags, BATCH.tags) : [tags]
+  const send = (batch: readonly string[]): Promise<unknown> =>
+    repeated(call, { ...input, tags: batch }, (each) => call.ctx.store.caches.invalidate(each))
+  await removing(
+    call,
+    input,
+    () => ({ op: 'invalidate', tags }),
+    () => Promise.all(batches.map(send)),
+  )
+}
+
+async function clear(call: Call, options: unknown): Promise<void> {
+  const input = inputOf(call.name, undefined, options)
+  for (const [field, meant] of [
+    ['key', 'delete(key)'],
+    ['tags', 'invalidate({ tags })'],
+  ] as const) {
+    const found = (options as Input | undefined)?.[field]
+    if (found !== undefined)
+      throw invalidArgument(field, found, 'none, because all items are deleted', { hint: ` Use ${meant}` })
+  }
+  const work = (): Promise<unknown> => repeated(call, input, (each) => call.ctx.store.caches.clear(each))
+  await removing(call, input, () => ({ op: 'clear' }), work)
+}
+
+async function keys(call: Call, options: unknown): Promise<string[]> {
+  const input = inputOf(call.name, undefined, options)
   const prefix = escaped('prefix', input.prefix ?? '')
   const all: string[] = []
   for (let after: string | undefined; ;) {
     const range = { prefix, after, consistency: input.consistency ?? 'leader' }
-    const page = await repeated(ctx, input, (each) => ctx.store.caches.keys({ ...each, ...range }))
+    const readPage = async (each: Input): ReturnType<CacheOperations['keys']> => {
+      // Waits for the backlog instead of omitting keys, because a caller may want to delete all that are listed.
+      const round = call.caller.removals.sent(call.name)
+      if (round !== undefined) await awaitRound(call, each, round)
+      return call.ctx.store.caches.keys({ ...each, ...range })
+    }
+    const page = await reading(call, () => repeated(call, input, readPage))
+    if (page === undefined) return []
     all.push(...page.keys.map(unescaped))
     if (page.next === null) return all
     after = page.next
   }
 }
 
-/** `db.cache(name).get(key)` calls this as `cache(ctx, name, 'get', key)`. */
+const CALLS: Readonly<Record<keyof Cache, (call: Call, ...given: unknown[]) => Promise<unknown>>> = {
+  get,
+  lookup,
+  set,
+  getOrSet,
+  delete: deleteKey,
+  invalidate,
+  clear,
+  keys,
+}
+
+/** `db.cache(name, defaults).get(key)` calls this as `cache(ctx, name, defaults, 'get', key)`. */
 async function cache(
   ctx: MethodContext,
   name: string,
-  call: keyof Cache,
-  first: unknown,
-  second: unknown,
-  third: unknown,
+  defaults: CacheDefaults | undefined,
+  method: keyof Cache,
+  ...given: unknown[]
 ): Promise<unknown> {
-  const { caches } = ctx.store
-  switch (call) {
-    case 'get':
-      return (await read(ctx, inputOf(name, escaped('key', first), second))).value
-    case 'lookup': {
-      const { value, ticket } = await lookup(ctx, inputOf(name, escaped('key', first), second))
-      return { value, ticket }
-    }
-    case 'set': {
-      const input = inputOf(name, escaped('key', first), third)
-      if (!input.ticket) return set(ctx, input, second)
-      return (await callerOf(ctx).writes.attempt(() => set(ctx, input, second))) ?? false
-    }
-    case 'getOrSet':
-      return getOrSet(ctx, inputOf(name, escaped('key', first), third), second)
-    case 'delete':
-      return (
-        await repeated(ctx, inputOf(name, escaped('key', first), second), (each) => caches.delete(each))
-      ).deleted
-    case 'invalidate':
-    case 'clear':
-      return void (await repeated(ctx, inputOf(name, undefined, first), (each) => caches[call](each)))
-    case 'keys':
-      return keys(ctx, inputOf(name, undefined, first))
+  try {
+    if (defaults !== undefined) checkDefaults(defaults)
+    return await CALLS[method](
+      { ctx, caller: callerOf(ctx), name, method, defaults: defaults ?? NO_DEFAULTS },
+      ...given,
+    )
+  } catch (error) {
+    throw error instanceof LoadFailure ? error.cause : errorOfCall(method, error)
   }
 }
 

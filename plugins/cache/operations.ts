@@ -1,8 +1,8 @@
 /** The operations behind `db.cache`, which are also its routes and verbs. */
 import { tableText } from '../../core/base/table-text.ts'
 import { type Access, type Operations, type Touched, invalidArgument, operation } from '../../core/plugin.ts'
-import { type Call, type Items, tagIds } from './items.ts'
-import { MAX_DELETED_KEYS } from './limits.ts'
+import type { Call, Items } from './items.ts'
+import { MAX_DELETED_KEYS, UNCACHED_REASONS } from './limits.ts'
 import { MAX_NAME_LENGTH, idOf } from './records.ts'
 import type { CacheList } from './types.ts'
 
@@ -12,7 +12,7 @@ interface Named {
 
 const name = { type: 'string', minLength: 1, description: 'the name of the cache' } as const
 const key = { type: 'string', description: 'the key of the item' } as const
-const tags = { type: 'array', items: { type: 'string' }, description: 'at most 256 tags' } as const
+const tags = { type: 'array', items: { type: 'string' }, description: 'the tags' } as const
 const optionalTags = { ...tags, optional: true } as const
 const writeId = {
   type: 'string',
@@ -126,6 +126,23 @@ export const operations: Operations<Items> = {
     run: (call: Call) => call.service.list(call),
   }),
 
+  'caches.countUncached': operation({
+    ...read,
+    summary: 'count values that a caller has not sent to a cache',
+    input: {
+      name,
+      reason: { type: 'string', enum: UNCACHED_REASONS, description: 'why they were not cached' },
+      count: { type: 'integer', minimum: 1, description: 'their number' },
+    },
+    result: OK,
+    verb: false,
+    route: false,
+    run(call: Call, input) {
+      call.service.countUncached(input.name, input.reason, input.count)
+      return { ok: true }
+    },
+  }),
+
   'caches.begin': operation({
     ...write,
     summary: 'make the first write, after which reads return a ticket',
@@ -169,17 +186,7 @@ export const operations: Operations<Items> = {
     result: flag('deleted', 'Whether the key had a value.'),
     verb: { name: 'cache delete' },
     route: { tag, examples: [{ summary: 'A page', body: page }] },
-    async run(call: Call, input) {
-      const cancelled = input.writeId === undefined ? null : idOf(input.writeId)
-      return {
-        deleted: await call.service.change(call, {
-          op: 'delete',
-          name: input.name,
-          id: idOf(input.key),
-          writeId: cancelled,
-        }),
-      }
-    },
+    run: async (call: Call, input) => ({ deleted: await call.service.delete(call, input) }),
   }),
 
   'caches.deleteMany': operation({
@@ -210,7 +217,7 @@ export const operations: Operations<Items> = {
     verb: { name: 'cache invalidate' },
     route: { tag, examples: [{ summary: 'A product', body: { name: 'pages', tags: ['product/7'] } }] },
     async run(call: Call, input) {
-      await call.service.change(call, { op: 'invalidate', name: input.name, tags: tagIds(input.tags) })
+      await call.service.invalidate(call, input)
       return { ok: true }
     },
   }),

@@ -12,6 +12,8 @@
  *   s/PREFIX                     a sweep: the items below `m/GENERATION/` or a tag are invalid, up to this serial number
  *   i/NAME KIND ID, j/SERIAL     the latest `Invalidation` of a key, a tag or a cache; and those keys, oldest first
  *
+ * wide-items.ts describes how an item with more than 256 tags uses these records.
+ *
  * Sweeps make stored items invalid at once. Invalidations refuse values whose load began earlier.
  */
 import { createHash } from 'node:crypto'
@@ -97,7 +99,6 @@ export const PREFIX = {
 } as const
 
 export const MAX_NAME_LENGTH = 64
-export const MAX_TAGS = 256
 /** An id begins with so many characters of its key. */
 export const KEPT_LENGTH = 160
 export const MAX_ID_LENGTH = KEPT_LENGTH + 64

@@ -4,12 +4,11 @@
  */
 import { MAX_TTL_SECONDS } from '../../core/base/time.ts'
 import type { Revision, Slice, SliceSpace } from '../../core/plugin.ts'
-import { MAX_DELETED_KEYS } from './limits.ts'
+import { MAX_DELETED_KEYS, MAX_TAGS } from './limits.ts'
 import {
   ITEM,
   MAX_ID_LENGTH,
   MAX_NAME_LENGTH,
-  MAX_TAGS,
   awaitsSweep,
   invalidationKey,
   invalidationsOf,

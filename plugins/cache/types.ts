@@ -1,5 +1,5 @@
 /** The public types of the cache. */
-import type { CallOptions, Consistency, Value } from '../../core/plugin.ts'
+import type { CallOptions, ConcordError, Consistency, Value } from '../../core/plugin.ts'
 
 /** Options in the config under `plugins.cache`. */
 export interface CacheOptions {
@@ -10,9 +10,21 @@ export interface CacheOptions {
   readonly maxBytes?: number | undefined
 }
 
+/** The second argument of `db.cache`. An invalid one makes each call reject with `INVALID_ARGUMENT`. */
+export interface CacheDefaults {
+  /** The `ttl` of a call that gives none, in seconds. Default: items stay until they are evicted. */
+  readonly ttl?: number | null | undefined
+  /**
+   * Gets the error instead of the caller when the store is unreachable or full. Reads then miss, `keys` gives none, `set` and
+   * `delete` give false, and removals are applied later. Calls wait a second for a silent store, and not at all in a known outage.
+   * Invalid input, missing rights, an abort and a closed store still reject. Errors of this function are logged. Default: none.
+   */
+  readonly onError?: ((error: ConcordError) => unknown) | undefined
+}
+
 /** The options of a read of a cache. */
 export interface CacheReadOptions extends CallOptions {
-  /** At most 256. An item is also missed if one of these was invalidated since its load, although it was stored without it. */
+  /** An item is also missed if one of these was invalidated since its load, although it was stored without it. A read with more than 2,048 misses. */
   readonly tags?: readonly string[] | undefined
   /** Default `leader`, whatever the default of the store is. */
   readonly consistency?: Consistency | undefined
@@ -20,9 +32,9 @@ export interface CacheReadOptions extends CallOptions {
 
 /** The options of a new item. */
 export interface CacheItemOptions extends CallOptions {
-  /** Seconds until the item expires, more than 0. Default: it stays until it is evicted. */
-  readonly ttl?: number | undefined
-  /** At most 256 strings, by which `invalidate` finds the item. */
+  /** Seconds until the item expires, more than 0. With null or `Infinity` it stays until it is evicted. Default: the `ttl` of the cache. */
+  readonly ttl?: number | null | undefined
+  /** Any number of strings, by which `invalidate` finds the item. An item with more than 2,048 is not cached. */
   readonly tags?: readonly string[] | undefined
 }
 
@@ -41,28 +53,30 @@ export interface CacheLookupResult<T> {
 }
 
 /**
- * One named cache, which all processes share. Any string is a key. Calls reject with the errors of the store's reads and writes;
- * `delete`, `invalidate` and `clear` repeat themselves until their deadline. With auth, they need `read` or `write` on `cache/NAME`.
+ * One named cache, which all processes share. Any string is a key. Calls reject with the errors of the store's reads and writes,
+ * unless the cache has `onError`. What a failed `delete`, `invalidate`, `clear` or `set` should have removed is removed once the
+ * store answers again; until then, reads of this process miss. With auth, calls need `read` or `write` on `cache/NAME`.
  */
-export interface Cache {
+export interface Cache<V = unknown> {
   /** Undefined after a miss. */
-  get<T = unknown>(key: string, options?: CacheReadOptions): Promise<T | undefined>
-  /** Resolves with false if the value is too large, has no room, is part of a large burst, or the answer was lost. Without a ticket, the earlier value is gone then, too. */
-  set(key: string, value: Value, options?: CacheSetOptions): Promise<boolean>
+  get<T extends V = V>(key: string, options?: CacheReadOptions): Promise<T | undefined>
+  /** Resolves with false if the value is too large, has too many tags or no room, is part of a large burst, or the answer was lost. Without a ticket, the earlier value is gone then, too. */
+  set(key: string, value: V & Value, options?: CacheSetOptions): Promise<boolean>
   /**
    * The cached value, or else the result of `load`, which is stored unless it is undefined or was invalidated meanwhile. Concurrent
-   * calls of one store with the same key, tags and token share a load, and its error. If the store is unreachable, `load` answers.
+   * calls of one store with the same key, tags and token share a load, and its error. If the store is unreachable, or the token
+   * may only read, `load` answers.
    */
-  getOrSet<T>(
+  getOrSet<T extends V | undefined>(
     key: string,
     load: () => T | PromiseLike<T>,
     options?: CacheItemOptions & CacheReadOptions,
   ): Promise<T>
   /** The first half of `getOrSet`, for code that stores in a later call. An unreachable store is a miss. */
-  lookup<T = unknown>(key: string, options?: CacheReadOptions): Promise<CacheLookupResult<T>>
+  lookup<T extends V = V>(key: string, options?: CacheReadOptions): Promise<CacheLookupResult<T>>
   /** Resolves with whether the key had a value. */
   delete(key: string, options?: CallOptions): Promise<boolean>
-  /** Deletes the items that have one of at most 256 tags. Its time does not depend on their number. */
+  /** Deletes the items that have one of the tags; with more than 10,000 tags, all items. Its time does not depend on the number of items. */
   invalidate(options: CallOptions & Required<Pick<CacheItemOptions, 'tags'>>): Promise<void>
   /** Deletes all items. Its time does not depend on their number. */
   clear(options?: CallOptions): Promise<void>
@@ -95,11 +109,16 @@ export interface CacheOperations {
   ): Promise<{ ticket: string; value?: unknown; changedAt?: number }>
   /** One page of keys; `next` is null on the last one. */
   keys(input: CacheInput<never, 'prefix' | 'after'>): Promise<{ keys: string[]; next: string | null }>
+  /** Adds values that a caller has not sent to the metric of uncached values. */
+  countUncached(input: CacheInput<'reason'> & Record<'count', number>): Promise<{ ok: boolean }>
   /** The first write, after which reads return a ticket. Its own is empty while a member lacks the plugin. */
   begin(input: CacheInput<never>): Promise<{ ticket: string }>
   /** One attempt of `Cache.set`. */
   set(
-    input: CacheInput<'key', 'writeId'> & CacheSetOptions & Record<'value', unknown>,
+    input: CacheInput<'key', 'writeId'> &
+      Omit<CacheSetOptions, 'ttl'> &
+      Partial<Record<'ttl', number | undefined>> &
+      Record<'value', unknown>,
   ): Promise<{ stored: boolean }>
   /** One attempt of `Cache.delete`. Also cancels a delayed `set` with the same `writeId`. */
   delete(input: CacheInput<'key', 'writeId'>): Promise<{ deleted: boolean }>

@@ -1,13 +1,21 @@
 /** The values of keyv or unstorage: keys of the store, or with the option `cache` items of the plugin `cache`. */
 import { invalidArgument } from '../../core/base/arguments.ts'
+import type { Removal, RemovalBacklog } from '../../core/base/removal-backlog.ts'
 import { MAX_TTL_SECONDS } from '../../core/base/time.ts'
+import { heldBytes } from '../../core/base/to-array.ts'
+import { ConcordError } from '../../core/errors.ts'
 import { copyArgument } from '../../core/codec/copy-argument.ts'
 import type { Value } from '../../core/api/types.ts'
 import type { StoreSource } from './arguments.ts'
+import { type Cache, backlogFor } from './cache-backlog.ts'
 import { Collection, mapInWindows } from './collection.ts'
 import { callRepeatedly } from './repeated-call.ts'
+import { WriteQueue } from './write-queue.ts'
 
-export type Items = Pick<Collection, 'get' | 'has' | 'ttl' | 'put' | 'delete' | 'entries' | 'names' | 'clear'>
+export type Items = Pick<
+  Collection,
+  'get' | 'has' | 'ttl' | 'put' | 'delete' | 'deleteMany' | 'entries' | 'names' | 'clear'
+>
 
 export function checkCache(cache: unknown): string | undefined {
   if (cache === undefined || (typeof cache === 'string' && cache !== '')) return cache
@@ -17,23 +25,57 @@ export function checkCache(cache: unknown): string | undefined {
 export const itemsOf = (db: StoreSource, prefix: string, cache: string | undefined): Items =>
   cache === undefined ? new Collection(db, prefix) : new CachedItems(db, prefix, cache)
 
+/** Libraries store after every miss, and often await nothing. The metrics count what an outage has left uncached. */
+const IGNORE_OUTAGES = { onError: (): void => undefined } as const
+
+/** The adapters of one store share a queue, as they share its limit for a burst. */
+const queues = new WeakMap<StoreSource, WriteQueue>()
+
 /** Each item has the prefix as its tag, so that `clear` is one write, and leaves the other users of the cache alone. */
 class CachedItems implements Items {
   readonly #db: StoreSource
   readonly #prefix: string
   readonly #cache: string
   readonly #tags: readonly string[]
+  readonly #queue: WriteQueue
+  /** The removals that have failed because the store could not be opened. */
+  readonly #unsent: RemovalBacklog
 
   constructor(db: StoreSource, prefix: string, cache: string) {
     this.#db = db
     this.#prefix = prefix
     this.#cache = cache
     this.#tags = [prefix]
+    this.#queue = queues.get(db) ?? new WriteQueue()
+    queues.set(db, this.#queue)
+    this.#unsent = backlogFor(
+      async () => (await db).cache(cache, IGNORE_OUTAGES),
+      (error) => db instanceof Promise || (ConcordError.is(error) && error.code === 'STOPPED'),
+    )
+  }
+
+  /** Makes a call that removes items, or keeps its `removal` for later if the store cannot be opened. */
+  async #change<R>(
+    removal: Removal,
+    defaults: object | undefined,
+    call: (cache: Cache) => Promise<R>,
+  ): Promise<R> {
+    let cache: Cache
+    try {
+      cache = (await this.#db).cache(this.#cache, defaults)
+    } catch (error) {
+      void this.#unsent.add(removal)
+      throw error
+    }
+    return call(cache)
   }
 
   /** An unreachable store is a miss. */
   async get(name: string): Promise<unknown> {
-    return (await (await this.#db).cache(this.#cache).lookup(this.#prefix + name)).value
+    const key = this.#prefix + name
+    const isStale = this.#unsent.concerns(key)
+    const value = await (await this.#db).cache(this.#cache, IGNORE_OUTAGES).get(key)
+    return isStale ? undefined : value
   }
 
   async has(name: string): Promise<boolean> {
@@ -52,11 +94,21 @@ class CachedItems implements Items {
       ttl: typeof ttl === 'number' && ttl > MAX_TTL_SECONDS ? undefined : ttl,
       tags: this.#tags,
     }
-    return (await this.#db).cache(this.#cache).set(this.#prefix + name, copy, options)
+    const key = this.#prefix + name
+    return this.#queue.run(heldBytes(copy) + key.length, () =>
+      this.#change({ op: 'delete', keys: [key] }, IGNORE_OUTAGES, (cache) => cache.set(key, copy, options)),
+    )
   }
 
   async delete(name: string): Promise<boolean> {
-    return (await this.#db).cache(this.#cache).delete(this.#prefix + name)
+    const key = this.#prefix + name
+    return this.#queue.inOrder(() =>
+      this.#change({ op: 'delete', keys: [key] }, undefined, (cache) => cache.delete(key)),
+    )
+  }
+
+  deleteMany(names: readonly string[]): Promise<boolean[]> {
+    return this.#clearIfFailed(mapInWindows(names, (name) => this.delete(name)))
   }
 
   async *entries(): AsyncGenerator<[name: string, value: unknown], void> {
@@ -75,7 +127,25 @@ class CachedItems implements Items {
   }
 
   async clear(base = ''): Promise<void> {
-    if (base === '') await (await this.#db).cache(this.#cache).invalidate({ tags: this.#tags })
-    else await mapInWindows(await this.names(base), (name) => this.delete(name))
+    if (base === '') return this.#clearAll(undefined)
+    const names = this.#queue.inOrder(() => this.names(base))
+    await this.deleteMany(await this.#clearIfFailed(names))
+  }
+
+  #clearAll(defaults: object | undefined): Promise<void> {
+    const tags = this.#tags
+    return this.#queue.inOrder(() =>
+      this.#change({ op: 'invalidate', tags }, defaults, (cache) => cache.invalidate({ tags })),
+    )
+  }
+
+  /** A removal of several steps ends at its first failure. The cache could not repeat the later steps, so all items are removed. */
+  async #clearIfFailed<R>(step: Promise<R>): Promise<R> {
+    try {
+      return await step
+    } catch (error) {
+      await this.#clearAll(IGNORE_OUTAGES).catch(() => undefined)
+      throw error
+    }
   }
 }

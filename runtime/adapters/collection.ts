@@ -55,6 +55,10 @@ export class Collection<T = unknown> {
     this.#maxNameBytes = MAX_KEY_BYTES - Buffer.byteLength(prefix)
   }
 
+  deleteMany(names: readonly string[]): Promise<boolean[]> {
+    return mapInWindows(names, (name) => this.delete(name))
+  }
+
   keyOf(name: string): string {
     return this.#prefix + keyPart(name, this.#maxNameBytes)
   }

@@ -35,6 +35,7 @@ abstract class KeyvAdapter extends EventEmitter {
   readonly #db: StoreSource
   readonly #prefix: string
   readonly #cache: string | undefined
+  #current: { readonly namespace: string; readonly items: Items } | undefined
 
   constructor(db: StoreSource, options: KeyvStoreOptions) {
     super()
@@ -81,10 +82,18 @@ abstract class KeyvAdapter extends EventEmitter {
     return this.#values().put(key, value, typeof ttlMs === 'number' ? ttlMs / 1000 : undefined)
   }
 
+  protected async deleteAll(keys: readonly string[]): Promise<boolean[]> {
+    return this.#values().deleteMany(keys)
+  }
+
   #values(): Items {
+    const namespace = this.namespace ?? ''
+    if (this.#current?.namespace === namespace) return this.#current.items
     // With a slash in it, one namespace would contain another.
-    const escaped = (this.namespace ?? '').replaceAll('%', '%25').replaceAll('/', '%2F')
-    return itemsOf(this.#db, `${this.#prefix}${keyPart(escaped, MAX_NAMESPACE_BYTES)}/`, this.#cache)
+    const escaped = namespace.replaceAll('%', '%25').replaceAll('/', '%2F')
+    const items = itemsOf(this.#db, `${this.#prefix}${keyPart(escaped, MAX_NAMESPACE_BYTES)}/`, this.#cache)
+    this.#current = { namespace, items }
+    return items
   }
 }
 
@@ -120,7 +129,7 @@ class Keyv6Adapter extends KeyvAdapter {
   }
 
   async deleteMany(keys: string[]): Promise<boolean[]> {
-    return mapInWindows(keys, (key) => this.delete(key))
+    return this.deleteAll(keys)
   }
 }
 

@@ -3,7 +3,7 @@ import { LogThrottle } from '../../../core/base/log-throttle.ts'
 import { MAX_TTL_SECONDS, withDeadline } from '../../../core/base/time.ts'
 import { outside, systemPorts, timestamp } from '../../system/system-ports.ts'
 import type { StoreSource } from '../arguments.ts'
-import { type Cache, Invalidations, withinTagLimit } from './invalidations.ts'
+import { type Cache, backlogFor } from '../cache-backlog.ts'
 
 /** How long after the first attempt to open the store requests wait for it. Later ones render without the cache. */
 const OPEN_WAIT_MS = 5000
@@ -11,6 +11,10 @@ const OPEN_WAIT_MS = 5000
 const REOPEN_MS = 1000
 /** A result is not stored if more tickets than this have arrived during its render. */
 const MAX_TICKETS = 10_000
+/** How long a read waits for the revalidations before it. */
+const READ_WAIT_MS = 1000
+/** COMPAT(wire, 610fec7c): handlers of that build give an item with more than 256 tags only this one, so every revalidation has it. */
+const ANY_TAG = '_concord/any'
 
 interface Found<Value> {
   readonly value?: Value | undefined
@@ -35,7 +39,13 @@ export const isBuilding = (): boolean => process.env['NEXT_PHASE'] === 'phase-pr
 export class SharedCache {
   readonly #store: () => StoreSource
   readonly #name: string
-  readonly #invalidations = new Invalidations(() => this.#open())
+  /** Next.js gives the same tags to each handler, and those calls share one round. */
+  readonly #revalidations = backlogFor(
+    () => this.#open(),
+    () => false,
+  )
+  /** Whether the latest revalidation has ended in time for a read. A route handler answers without waiting for it. */
+  #hasEnded = Promise.resolve(true)
   readonly #warnings = new LogThrottle(systemPorts.clock)
   /** In the order of their arrival. */
   readonly #tickets: { readonly arrivedAt: number; readonly ticket: string }[] = []
@@ -50,8 +60,9 @@ export class SharedCache {
 
   async lookup<Value>(key: string, softTags: readonly string[]): Promise<Found<Value>> {
     const found = await this.#try(async (cache) => {
-      if (!(await this.#invalidations.areApplied())) return undefined
-      return cache.lookup<Value>(key, { tags: withinTagLimit(softTags) })
+      if (this.#revalidations.hasFailed || !(await this.#hasEnded) || this.#revalidations.hasFailed)
+        return undefined
+      return cache.lookup<Value>(key, { tags: softTags })
     })
     if (found === undefined) return {}
     if (found.ticket !== this.#tickets.at(-1)?.ticket) {
@@ -69,11 +80,22 @@ export class SharedCache {
   async set(key: string, value: object, { tags, expire = Infinity, ticket }: Storing): Promise<void> {
     if (ticket === undefined || expire <= 0) return
     const ttl = expire <= MAX_TTL_SECONDS ? expire : undefined
-    await this.#try((cache) => cache.set(key, value, { tags: withinTagLimit(tags), ttl, ticket }))
+    await this.#try((cache) => cache.set(key, value, { tags, ttl, ticket }))
   }
 
   async invalidate(tags: readonly string[]): Promise<void> {
-    if (tags.length > 0 && !isBuilding()) await outside(() => this.#invalidations.add(tags))
+    if (tags.length > 0 && !isBuilding()) await outside(() => this.#revalidate(tags))
+  }
+
+  /** Settles with the first attempt. */
+  async #revalidate(tags: readonly string[]): Promise<void> {
+    const round = this.#revalidations.add({ op: 'invalidate', tags: [ANY_TAG, ...tags] })
+    const ended = Promise.allSettled([round]).then(() => true)
+    const inTime = withDeadline(systemPorts.clock, READ_WAIT_MS, ended, () => false, { keepAlive: true })
+    this.#hasEnded = inTime
+    await ended
+    if (this.#hasEnded === inTime) this.#hasEnded = ended
+    await round
   }
 
   /** The result of `call`, or undefined if it fails or the store is not open. */

@@ -53,6 +53,13 @@ test('a value that is too large is not cached, and the earlier one is gone', asy
   }
 })
 
+test('a value that fits the budget only without its records removes the earlier one', async (t) => {
+  const cache = await opened(t, 65_536)
+  await Promise.all([cache.set('k', 'earlier'), cache.set('other', 1)])
+  assert.equal(await cache.set('k', 'x'.repeat(32_700)), false)
+  assert.deepEqual([await cache.get('k'), await cache.keys()], [undefined, ['other']])
+})
+
 test('concurrent calls share one load, get copies of its value, and do not cache its error', async (t) => {
   const cache = await opened(t)
   await assert.rejects(
@@ -138,7 +145,17 @@ test('bad input is named', async (t) => {
     [cache.set('k', 1, 60 as never), /options: found 60/],
     [cache.set('k', 1, { ttl: 0 }), /ttl: found 0/],
     [cache.set('k', 1, { tag: 'a' } as never), /found "tag".*tags/],
-    [cache.set('k', 1, { tags: Array(257).fill('') }), /found 257, expected at most 256/],
+    [cache.set('k', 1, { tags: 'a' as never }), /cache\.set: tags: found "a"/],
+    [
+      cache.getOrSet('k', () => 1, { ttlMs: 5 } as never),
+      /cache\.getOrSet: found "ttlMs".*"ttl", in seconds/,
+    ],
+    [cache.clear({ key: 'k' } as never), /cache\.clear: key: found "k".*delete\(key\)/],
+    [cache.clear({ tags: ['a'] } as never), /cache\.clear: tags: .*invalidate/],
+    [cache.clear({ prefix: 'a' } as never), /cache\.clear: found "prefix"/],
+    [db.cache('a', { tll: 1 } as never).get('k'), /db\.cache: found "tll"/],
+    [db.cache('a', { ttl: 0 }).get('k'), /ttl of db\.cache: found 0/],
+    [db.cache('a', { onError: 1 as never }).get('k'), /onError: found 1/],
     [cache.set('k', new URL('file:///')), /URL/],
     [cache.getOrSet('k', 1 as never), /load: found 1/],
     [cache.getOrSet('k', () => 1, { ttl: -1 }), /ttl: found -1/],

@@ -20,7 +20,7 @@ export const cacheMutants: readonly Mutant[] = [
   mutant(
     'K02',
     'shares a load that began before an invalidation',
-    'shared-loads.ts',
+    'caller/shared-loads.ts',
     'changedAt <= Number(revision)',
     'true',
   ),

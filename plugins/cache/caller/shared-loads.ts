@@ -2,8 +2,8 @@
  * Shares the loads of `getOrSet` among the callers of one store. A caller takes the value of a load that began after its call, or
  * of an earlier one if its own miss shows that nothing was invalidated since that began.
  */
-import { deserialize, serialize } from 'node:v8'
-import { type Clock, withDeadline } from '../../core/plugin.ts'
+import { type Clock, withDeadline } from '../../../core/plugin.ts'
+import { copyOf } from './values.ts'
 
 /** An older load may never end, so the callers that have joined it begin another. */
 const MAX_SHARED_MS = 30_000
@@ -67,7 +67,7 @@ export class SharedLoads {
     const value = await (load === joined
       ? withDeadline(this.#clock, leftMs + 1, load.value, again, { keepAlive: true })
       : load.value)
-    // Each caller may change its value, as after a hit. Unlike `structuredClone`, this copy keeps Buffers.
-    return --load.callers === 0 || typeof value !== 'object' ? value : deserialize(serialize(value))
+    // Each caller may change its value, as after a hit.
+    return --load.callers === 0 ? value : copyOf(value)
   }
 }

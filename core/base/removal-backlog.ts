@@ -1,0 +1,190 @@
+/**
+ * The removals that one cache has yet to apply. They are sent in rounds, one round at a time, until they succeed.
+ *
+ * Removing more than was asked for, or removing it again, only causes misses. So a backlog that is too large becomes a clear.
+ */
+import { type Clock, untilBeat } from './time.ts'
+import { untraced } from './untraced.ts'
+
+export type Removal =
+  | { readonly op: 'delete'; readonly keys: readonly string[] }
+  | { readonly op: 'invalidate'; readonly tags: readonly string[] }
+  | { readonly op: 'clear' }
+  /** Deletes a key, and keeps a `set` that was sent for it from being applied late. */
+  | { readonly op: 'cancel'; readonly key: string; readonly writeId: string }
+
+export interface RemovalTarget {
+  /** The deadline of one attempt. */
+  readonly timeoutMs: number
+  apply(removal: Removal, timeoutMs: number): Promise<unknown>
+  /** Called after a failed round. If it returns true, the backlog is dropped. */
+  givesUp(error: unknown): boolean
+  onEmpty?(): void
+}
+
+/** The most keys and tags in one call of `apply`. */
+export const BATCH = { keys: 1024, tags: 256 } as const
+/** The total length of a batch, in UTF-16 code units. Its last text may exceed it. */
+const BATCH_LENGTH = 2 ** 17
+/** Beyond these, the cache is cleared instead. */
+export const BACKLOG = { keys: 65_536, tags: 10_000, bytes: 2 ** 24 } as const
+/** More than the sets that one store has in progress. Older ones have ended, so deleting their keys is enough. */
+const MAX_CANCELS = 4096
+const ENTRY_BYTES = 64
+const RETRY_MS = 500
+
+export class RemovalBacklog {
+  /** Whether the last round has failed, and is to be repeated. */
+  hasFailed = false
+  /** About the memory that its keys and tags take. */
+  bytes = 0
+  readonly #clock: Clock
+  readonly #target: RemovalTarget
+  /** Each key and tag has the number of the round that has to send it: one that was added again outlasts the current round. */
+  readonly #keys = new Map<string, number>()
+  readonly #tags = new Map<string, number>()
+  #clearRound: number | undefined
+  /** The keys of cancelled sets by their `writeId`, oldest first. */
+  readonly #cancels = new Map<string, string>()
+  #nextRound = 1
+  #next: PromiseWithResolvers<void> | undefined
+  /** Whether a round runs, or is scheduled. */
+  #isBusy = false
+
+  constructor(clock: Clock, target: RemovalTarget) {
+    this.#clock = clock
+    this.#target = target
+  }
+
+  /** Whether the cached value of the key may be stale. The tags of items are unknown here. */
+  concerns(key: string): boolean {
+    return this.#clearRound !== undefined || this.#tags.size > 0 || this.#keys.has(key)
+  }
+
+  /** Settles like `sent`. */
+  add(removal: Removal): Promise<void> {
+    if (removal.op === 'delete') this.#keep(this.#keys, removal.keys)
+    if (removal.op === 'invalidate') this.#keep(this.#tags, removal.tags)
+    if (removal.op === 'cancel') {
+      this.#keep(this.#keys, [removal.key])
+      this.#cancels.set(removal.writeId, removal.key)
+      if (this.#cancels.size > MAX_CANCELS) this.#cancels.delete(this.#cancels.keys().next().value!)
+    }
+    const isFull =
+      this.#keys.size > BACKLOG.keys || this.#tags.size > BACKLOG.tags || this.bytes > BACKLOG.bytes
+    if (removal.op === 'clear' || isFull) this.#reset(this.#nextRound)
+    return this.sent()
+  }
+
+  /** Settles with the next round, which sends all that was added so far. The caller may ignore a rejection. */
+  sent(): Promise<void> {
+    if (this.#next === undefined) {
+      this.#next = Promise.withResolvers()
+      this.#next.promise.catch(() => undefined)
+    }
+    // Deferred, so that the calls of one turn share a round.
+    if (!this.#isBusy) void Promise.resolve().then(() => untraced(() => this.#run()))
+    this.#isBusy = true
+    return this.#next.promise
+  }
+
+  #keep(pending: Map<string, number>, texts: readonly string[]): void {
+    for (const text of texts) {
+      if (!pending.has(text)) this.bytes += bytesOf(text)
+      pending.set(text, this.#nextRound)
+    }
+  }
+
+  #reset(clearRound: number | undefined): void {
+    this.#clearRound = clearRound
+    this.#keys.clear()
+    this.#tags.clear()
+    this.bytes = 0
+  }
+
+  /** Never rejects. */
+  async #run(): Promise<void> {
+    do {
+      const waiting = this.#next
+      this.#next = undefined
+      try {
+        await this.#send(this.#nextRound++)
+        waiting?.resolve()
+      } catch (error) {
+        waiting?.reject(error)
+        this.hasFailed = !this.#target.givesUp(error)
+        if (this.hasFailed)
+          return void this.#clock.after(RETRY_MS, () => void this.#run(), { keepAlive: false })
+        this.#drop(error)
+      }
+      this.hasFailed = false
+    } while (this.#next !== undefined)
+    this.#isBusy = false
+    this.#target.onEmpty?.()
+  }
+
+  #drop(error: unknown): void {
+    this.#reset(undefined)
+    this.#cancels.clear()
+    this.#next?.reject(error)
+    this.#next = undefined
+  }
+
+  async #send(round: number): Promise<void> {
+    // Cancels come first: the keys stay in the backlog until no late set can follow their deletion.
+    const cancels = [...this.#cancels]
+    while (cancels.length > 0) {
+      const sending = cancels.splice(0, BATCH.tags).map(async ([writeId, key]) => {
+        await this.#apply({ op: 'cancel', key, writeId })
+        this.#cancels.delete(writeId)
+      })
+      await Promise.all(sending)
+    }
+    if (this.#clearRound !== undefined) {
+      await this.#apply({ op: 'clear' })
+      if (this.#clearRound <= round) this.#clearRound = undefined
+    }
+    for (const tags of batchesOf(dueIn(this.#tags, round), BATCH.tags)) {
+      await this.#apply({ op: 'invalidate', tags })
+      this.#forget(this.#tags, tags, round)
+    }
+    for (const keys of batchesOf(dueIn(this.#keys, round), BATCH.keys)) {
+      await this.#apply({ op: 'delete', keys })
+      this.#forget(this.#keys, keys, round)
+    }
+  }
+
+  /** A call holds the process. The retries of all backlogs therefore end together, so that an idle process can exit in their pause. */
+  #apply(removal: Removal): Promise<unknown> {
+    const { timeoutMs } = this.#target
+    return this.#target.apply(removal, this.hasFailed ? untilBeat(this.#clock, timeoutMs) : timeoutMs)
+  }
+
+  #forget(pending: Map<string, number>, texts: readonly string[], round: number): void {
+    for (const text of texts) {
+      if ((pending.get(text) ?? Infinity) > round) continue
+      pending.delete(text)
+      this.bytes -= bytesOf(text)
+    }
+  }
+}
+
+const bytesOf = (text: string): number => ENTRY_BYTES + text.length
+
+const dueIn = (pending: ReadonlyMap<string, number>, round: number): string[] =>
+  [...pending.keys()].filter((text) => pending.get(text)! <= round)
+
+/** Splits keys or tags into batches that fit one call. */
+export function batchesOf(texts: readonly string[], maxCount: number): string[][] {
+  const batches: string[][] = []
+  let length = Infinity
+  for (const text of texts) {
+    if (length >= BATCH_LENGTH || batches.at(-1)!.length === maxCount) {
+      batches.push([])
+      length = 0
+    }
+    batches.at(-1)!.push(text)
+    length += text.length
+  }
+  return batches
+}

@@ -1,0 +1,131 @@
+/** What the calls of one node or client have in common, and how they wait for their store. */
+import { limitsOf } from '../../../core/base/call-limits.ts'
+import {
+  AbortError,
+  Backoff,
+  ConcordError,
+  type MethodContext,
+  sleep,
+  withDeadline,
+} from '../../../core/plugin.ts'
+import { isUnavailable } from '../error-kinds.ts'
+import type { Cache, CacheDefaults } from '../types.ts'
+import { type Input, errorOfCall } from './input.ts'
+import { Outage } from './outage.ts'
+import { Removals } from './removals.ts'
+import { SharedLoads } from './shared-loads.ts'
+import { Uncached } from './uncached.ts'
+
+interface Caller {
+  /** Outages of reads and of writes. They are tracked separately, because a store may answer only reads. */
+  readonly reads: Outage
+  readonly writes: Outage
+  readonly loads: SharedLoads
+  readonly removals: Removals
+  readonly uncached: Uncached
+  /** The `writeId` of a set is this id and the number of the set. */
+  readonly id: string
+  sets: number
+  /** Total weight of the sets in progress. */
+  weight: number
+  /** The number of calls that wait to be repeated. */
+  repeating: number
+}
+
+/** One call of a `Cache`. */
+export interface Call {
+  readonly ctx: MethodContext
+  readonly caller: Caller
+  /** The name of the cache. */
+  readonly name: string
+  readonly method: keyof Cache
+  readonly defaults: CacheDefaults
+}
+
+/** At most so many calls of a store wait to be repeated. Further ones fail with their first error. */
+const MAX_REPEATING = 16_384
+
+const callers = new WeakMap<AbortSignal, Caller>()
+
+export function callerOf({ signal, clock, entropy }: MethodContext): Caller {
+  if (!callers.has(signal)) {
+    const reads = new Outage(clock)
+    const writes = new Outage(clock)
+    callers.set(signal, {
+      reads,
+      writes,
+      loads: new SharedLoads(clock),
+      removals: new Removals(clock, writes),
+      uncached: new Uncached(),
+      id: entropy.id(),
+      sets: 0,
+      weight: 0,
+      repeating: 0,
+    })
+  }
+  return callers.get(signal)!
+}
+
+/** The result of `work`. Undefined if the store is unavailable or silent, which `onError` is told. */
+export function attempt<R>(
+  call: Call,
+  kind: 'reads' | 'writes',
+  work: () => Promise<R>,
+): Promise<R | undefined> {
+  const { caller, ctx, method } = call
+  const { onError } = call.defaults
+  if (onError === undefined) return caller[kind].attempt(work)
+  // A store that answers no reads takes no writes either.
+  const outage = caller.reads.isKnown ? caller.reads : caller[kind]
+  const report = async (): Promise<unknown> => onError(errorOfCall(method, outage.error) as ConcordError)
+  const failed = (): undefined =>
+    void report().catch((err: unknown) => ctx.log.warn({ err, cache: call.name }, 'onError has failed'))
+  if (!outage.isKnown) return outage.attempt(work).then((result) => result ?? failed())
+  // Writes are tested by their backlog.
+  if (kind === 'reads') outage.probe(work)
+  return Promise.resolve().then(failed)
+}
+
+/** Repeats work that is safe to repeat, within one deadline, while the store is unavailable. */
+export async function repeated<R>(
+  { ctx, caller }: Call,
+  input: Input,
+  work: (input: Input) => Promise<R>,
+): Promise<R> {
+  const { clock, store } = ctx
+  const startedMs = clock.monotonicMs()
+  const backoff = new Backoff(20, 250)
+  let failure: ConcordError | undefined
+  for (let next = input; ;) {
+    try {
+      return await work(next)
+    } catch (error) {
+      if (!isUnavailable(error)) throw error
+      if (failure?.outcome !== 'unknown') failure = error
+    }
+    const { timeoutMs = limitsOf(store).timeoutMs } = input
+    const pauseMs = backoff.next()
+    const leftMs = Math.floor(startedMs + timeoutMs - clock.monotonicMs() - pauseMs)
+    if (leftMs < 1 || ctx.signal.aborted || caller.repeating >= MAX_REPEATING) throw failure
+    caller.repeating++
+    await sleep(clock, pauseMs, { keepAlive: true })
+    caller.repeating--
+    next = { ...input, timeoutMs: leftMs }
+  }
+}
+
+/** Waits for a round of a backlog. Rounds are shared, so only this wait has the deadline and the signal of the call. */
+export function awaitRound({ ctx, method }: Call, input: Input, round: Promise<unknown>): Promise<unknown> {
+  const limits = limitsOf(ctx.store)
+  const { timeoutMs = limits.timeoutMs, signal = limits.signal } = input
+  const late = (): never => {
+    const text = `cache.${method}: earlier values were not removed within ${timeoutMs} ms`
+    throw new ConcordError('TIMEOUT', text, { outcome: 'unknown' })
+  }
+  // A lazy client that has never had a node knows no deadline. The round has its own.
+  return withDeadline(ctx.clock, timeoutMs || 2 ** 31 - 1, round, late, { signal, keepAlive: true }).catch(
+    (error: unknown) => {
+      throw error instanceof AbortError ? new AbortError(error.cause, 'unknown') : error
+    },
+  )
+}

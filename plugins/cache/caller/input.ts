@@ -1,0 +1,93 @@
+/** Turns the arguments of a call of `Cache` into the input of an operation, and words the operation's errors for that call. */
+import { checkFields } from '../../../core/base/arguments.ts'
+import { didYouMeanOption, numberHint } from '../../../core/base/hints.ts'
+import { MAX_TTL_SECONDS } from '../../../core/base/time.ts'
+import { ConcordError, invalidArgument, quote } from '../../../core/plugin.ts'
+import type { Cache, CacheDefaults, CacheReadOptions } from '../types.ts'
+
+/** The name of the cache, the key, and the options of the call, which include those of other plugins. */
+export interface Input extends CacheReadOptions {
+  readonly name: string
+  readonly key: string
+  readonly ttl?: number | undefined
+  readonly ticket?: string | undefined
+  readonly prefix?: string | undefined
+}
+
+/** The options of each call, besides those of every call of the store. */
+const OPTIONS: Readonly<Record<keyof Cache, readonly string[]>> = {
+  get: ['tags', 'consistency'],
+  lookup: ['tags', 'consistency'],
+  set: ['ttl', 'tags', 'ticket'],
+  getOrSet: ['ttl', 'tags', 'consistency'],
+  delete: [],
+  invalidate: ['tags'],
+  clear: [],
+  keys: ['prefix'],
+}
+
+/** Operations refuse lone surrogates, so they are written as U+FFFF and four hex digits, like that character itself. */
+export function escaped(field: string, text: unknown): string {
+  if (typeof text !== 'string') throw invalidArgument(field, text, 'a string')
+  if (text.isWellFormed() && !text.includes('\uffff')) return text
+  return text.replace(/[\p{Surrogate}\uffff]/gu, (unit) => `\uffff${unit.charCodeAt(0).toString(16)}`)
+}
+
+export const unescaped = (text: string): string =>
+  text.replace(/\uffff([\da-f]{4})/g, (_, hex: string) => String.fromCharCode(Number.parseInt(hex, 16)))
+
+function checkObject(field: string, found: unknown): asserts found is object {
+  if (typeof found !== 'object' || found === null || Array.isArray(found))
+    throw invalidArgument(field, found, 'an object')
+}
+
+/** The operation checks the options that are not checked here. */
+export function inputOf(name: string, key: string | undefined, options: unknown): Input {
+  if (options === undefined) return { name, key } as Input
+  checkObject('options', options)
+  const { tags } = options as Input
+  return Object.assign({}, options, {
+    name,
+    key,
+    tags: tags === undefined ? undefined : tagsOf(tags),
+  }) as Input
+}
+
+/** Each tag once. */
+function tagsOf(found: unknown): string[] {
+  if (!Array.isArray(found)) throw invalidArgument('tags', found, 'an array of strings')
+  const tags = Array.from(found, (tag, at) => escaped(`tags[${at}]`, tag))
+  return tags.length > 1 ? [...new Set(tags)] : tags
+}
+
+/** Seconds; undefined if the item does not expire. */
+export function ttlOf(found: unknown, field = 'ttl'): number | undefined {
+  if (found === undefined || found === null || found === Infinity) return undefined
+  if (typeof found === 'number' && found > 0 && found <= MAX_TTL_SECONDS) return found
+  const expected = `seconds, more than 0 and at most ${MAX_TTL_SECONDS}, or null or Infinity`
+  throw invalidArgument(field, found, expected, { hint: numberHint(found, 'seconds') })
+}
+
+/** The second argument of `db.cache`. */
+export function checkDefaults(defaults: unknown): void {
+  checkObject('the options of db.cache', defaults)
+  checkFields(defaults, ['ttl', 'onError'], 'the options of db.cache')
+  const { ttl, onError } = defaults as CacheDefaults
+  ttlOf(ttl, 'the ttl of db.cache')
+  if (onError !== undefined && typeof onError !== 'function')
+    throw invalidArgument('onError', onError, 'a function')
+}
+
+/** The error with the name and the options of the user's call, instead of those of an operation. */
+export function errorOfCall(call: keyof Cache, error: unknown): unknown {
+  if (!ConcordError.is(error)) return error
+  const { code, message, outcome, retryable, details, cause } = error
+  let text = message.replace(/\bcaches\.[a-z]\w+/, `cache.${call}`)
+  if (code.startsWith('INVALID_') && !text.startsWith('cache.')) text = `cache.${call}: ${text}`
+  const option = details?.['field'] ?? details?.['option']
+  if (typeof option === 'string' && text.includes('; it takes ')) {
+    const known = [...OPTIONS[call], 'timeoutMs', 'signal']
+    text = `cache.${call}: found ${quote(option)}; it takes ${known.join(', ')}.${didYouMeanOption(option, known)}`
+  }
+  return text === message ? error : new ConcordError(code, text, { outcome, retryable, details, cause })
+}

@@ -1,0 +1,103 @@
+/** Lets the callers of one store go on without the cache while the store does not answer. */
+import { AbortError, type Clock, ConcordError, type Timer } from '../../../core/plugin.ts'
+import { isUnavailable } from '../error-kinds.ts'
+
+/** An outage begins after two such periods without any answer. One could be a pause of this process. */
+const SILENCE_MS = 500
+/** How long callers wait whose calls test the store during an outage. */
+const PROBE_MS = 100
+/** How long after a failure the outage counts as known, although no call tests it. */
+const KNOWN_MS = 1000
+
+export class Outage {
+  /** The cause of the latest failure. */
+  error: ConcordError | undefined
+  readonly #clock: Clock
+  /** The callers that wait for an answer. They are released together, so that they share their loads. */
+  readonly #waiting = new Set<(result: undefined) => void>()
+  #timer: Timer
+  #isOn = false
+  #failedAtMs = -Infinity
+  #pending = 0
+  #answers = 0
+
+  constructor(clock: Clock) {
+    this.#clock = clock
+  }
+
+  /** Whether a call has just failed, or still goes unanswered. */
+  get isKnown(): boolean {
+    return this.#isTested || (this.#isOn && this.#clock.monotonicMs() - this.#failedAtMs < KNOWN_MS)
+  }
+
+  /** Whether a call that no caller waits for will notice the end of the outage. */
+  get #isTested(): boolean {
+    return this.#isOn && this.#pending > 0 && this.#waiting.size === 0
+  }
+
+  /** The result of `call`; undefined if the store is unavailable or silent. Other errors are passed on. */
+  attempt<R>(call: () => Promise<R>): Promise<R | undefined> {
+    if (this.#isTested) return Promise.resolve(undefined)
+    const { promise, resolve, reject } = Promise.withResolvers<R | undefined>()
+    const result = this.track(call())
+    if (this.#waiting.add(resolve).size === 1) this.#watch(0)
+    const end = (found: R | undefined): void => {
+      this.#waiting.delete(resolve)
+      if (this.#waiting.size === 0) this.#clock.cancel(this.#timer)
+      resolve(found)
+    }
+    result.then(end, (error: unknown) => {
+      if (!isUnavailable(error)) reject(error)
+      end(undefined)
+    })
+    return promise
+  }
+
+  /** Tests the store in the background, unless another call does. */
+  probe(call: () => Promise<unknown>): void {
+    if (this.#pending === 0) void this.track(call())
+  }
+
+  /** Learns from the result of a call whether the store answers. Returns that result. */
+  track<R>(result: Promise<R>): Promise<R> {
+    const answers = this.#answers
+    const answered = (): void => {
+      this.#pending--
+      this.#answers++
+      this.#isOn = false
+    }
+    this.#pending++
+    result.then(answered, (error: unknown) => {
+      if (!isUnavailable(error) && !(error instanceof AbortError)) return answered()
+      this.#pending--
+      if (error instanceof AbortError) return
+      this.error = error
+      // A call that was lost in an outage can fail long after its end.
+      if (answers === this.#answers) this.#begin()
+    })
+    return result
+  }
+
+  #begin(): void {
+    this.#isOn = true
+    this.#failedAtMs = this.#clock.monotonicMs()
+  }
+
+  #watch(silences: number): void {
+    const answers = this.#answers
+    this.#timer = this.#clock.after(this.#isOn ? PROBE_MS / 2 : SILENCE_MS, () => {
+      // A store that answers others is only busy, and loading instead would add to the load.
+      if (answers !== this.#answers) return this.#watch(0)
+      if (silences === 0) return this.#watch(1)
+      if (!this.#isOn)
+        this.error = new ConcordError(
+          'TIMEOUT',
+          `the store of the cache has not answered for ${2 * SILENCE_MS} ms`,
+          { outcome: 'unknown' },
+        )
+      this.#begin()
+      for (const release of this.#waiting) release(undefined)
+      this.#waiting.clear()
+    })
+  }
+}

@@ -1,0 +1,107 @@
+/** Stores and removes items. What a failed call should have removed goes into the backlog of its caller. */
+import { limitsOf } from '../../../core/base/call-limits.ts'
+import type { Removal } from '../../../core/base/removal-backlog.ts'
+import { heldBytes } from '../../../core/base/to-array.ts'
+import { AbortError } from '../../../core/plugin.ts'
+import { MAX_CACHED_TAGS, MAX_PENDING, type UncachedReason, weightOf } from '../limits.ts'
+import { type Call, attempt, awaitRound, repeated } from './caller.ts'
+import type { Input } from './input.ts'
+import { hasCode, isRefusalOfTags, isUnavailable } from '../error-kinds.ts'
+import { storable } from './values.ts'
+
+/**
+ * Runs `work`, after which items must be gone. If it fails or is not waited for, their `removal` is repeated in the background.
+ * Resolves with undefined if `onError` has taken the failure.
+ */
+export async function removing<R>(
+  call: Call,
+  input: Input,
+  removal: () => Removal,
+  work: () => Promise<R>,
+): Promise<R | undefined> {
+  const { ctx, caller, defaults } = call
+  const { signal = limitsOf(ctx.store).signal } = input
+  if (signal?.aborted === true) throw new AbortError(signal.reason, 'not-applied')
+  try {
+    const result = await (defaults.onError === undefined ? work() : attempt(call, 'writes', work))
+    if (result !== undefined) return result
+  } catch (error) {
+    if (isUnavailable(error) || error instanceof AbortError) void caller.removals.add(ctx, input, removal())
+    throw error
+  }
+  void caller.removals.add(ctx, input, removal())
+  return undefined
+}
+
+/** Resolves with whether the value was stored. */
+export async function store(call: Call, input: Input, value: unknown): Promise<boolean> {
+  const { ctx, caller, name } = call
+  const { key, ticket, tags = [] } = input
+  let writeId: string | undefined
+  const work = (): Promise<Result> => {
+    if (tags.length > MAX_CACHED_TAGS) return deleteEarlier(call, input).then(() => 'too_many_tags')
+    if (caller.weight >= MAX_PENDING.caller) return skipInBurst(call, input)
+    return send(call, input, storable(value), (writeId = caller.id + ++caller.sets))
+  }
+  const removal = (): Removal =>
+    writeId === undefined ? { op: 'delete', keys: [key] } : { op: 'cancel', key, writeId }
+  let result: Result | undefined
+  try {
+    // A value with a ticket is only a copy of its source, so the earlier one stays valid if it is not stored.
+    if (ticket === undefined) result = await removing(call, input, removal, work)
+    else if (ticket !== '') result = await attempt(call, 'writes', work)
+  } catch (error) {
+    if (isUnavailable(error)) caller.uncached.count(name, 'unavailable')
+    if (hasCode(error, 'FORBIDDEN')) caller.uncached.count(name, 'forbidden')
+    throw error
+  }
+  if (typeof result !== 'boolean') caller.uncached.count(name, result ?? 'unavailable')
+  if (result !== undefined) caller.uncached.report(ctx, input)
+  return result === true
+}
+
+/** The answer of the node, which counts its own refusals, or the reason why it has given none. */
+type Result = boolean | UncachedReason
+
+/** The earlier values of a burst are deleted by a few calls. */
+async function skipInBurst(call: Call, input: Input): Promise<Result> {
+  const removal: Removal = { op: 'delete', keys: [input.key] }
+  if (input.ticket === undefined)
+    await repeated(call, input, (each) =>
+      awaitRound(call, each, call.caller.removals.add(call.ctx, input, removal)),
+    )
+  return 'burst'
+}
+
+async function send(call: Call, input: Input, value: unknown, writeId: string): Promise<Result> {
+  const { ctx, caller } = call
+  const startedMs = ctx.clock.monotonicMs()
+  const weight = weightOf(heldBytes(value) + input.key.length, input.tags)
+  caller.weight += weight
+  try {
+    return (await ctx.store.caches.set(Object.assign({ value, writeId }, input))).stored
+  } catch (error) {
+    const reason = reasonOf(error)
+    if (reason === undefined) throw error
+    if (reason !== 'unavailable') return await deleteEarlier(call, input).then(() => reason)
+    const timeoutMs = input.timeoutMs ?? limitsOf(ctx.store).timeoutMs
+    const leftMs = Math.floor(startedMs + timeoutMs - ctx.clock.monotonicMs())
+    if (leftMs < 1 || input.ticket !== undefined) throw error
+    // A repetition could follow a later invalidation. Deleting is always safe, and cancels the lost attempt.
+    await deleteEarlier(call, { ...input, timeoutMs: leftMs }, writeId).catch(() => Promise.reject(error))
+    return reason
+  } finally {
+    caller.weight -= weight
+  }
+}
+
+function reasonOf(error: unknown): UncachedReason | undefined {
+  if (hasCode(error, 'VALUE_TOO_LARGE', 'BATCH_TOO_LARGE')) return 'too_large'
+  if (isRefusalOfTags(error)) return 'too_many_tags'
+  return isUnavailable(error) ? 'unavailable' : undefined
+}
+
+function deleteEarlier(call: Call, input: Input, writeId?: string): Promise<unknown> {
+  const { ttl: _ttl, tags: _tags, ticket: _ticket, ...options } = input
+  return repeated(call, options, (each) => call.ctx.store.caches.delete({ ...each, writeId }))
+}

@@ -1,0 +1,25 @@
+/**
+ * A wide item has more tags than the slice indexes. It needs no new command or record, so a cluster that has one can still be
+ * rolled back to a build without them.
+ *
+ * It is stored without tags, as `[tags, value]`, under an id of its own at which those builds never look. No removal finds it
+ * there. Instead, each read checks it like a ticket: it is valid until its key, one of its tags or its cache is invalidated, or
+ * the key gets a newer item. All builds record these events.
+ */
+import type { Revision, Value } from '../../core/plugin.ts'
+import { type Records, idOf, invalidationsOf, latestOf } from './records.ts'
+
+export type WideValue = readonly [tags: readonly string[], value: Value]
+export const WIDE_VALUE = { tags: 0, value: 1 } as const
+
+/** No key of `db.cache` has this id, because there U+FFFF is always followed by four hex digits. */
+export const wideIdOf = (key: string): string => idOf(`${key}\uffff*`)
+
+/** The latest revision at which a wide item of the key became invalid. */
+export const wideChangedAt = (
+  records: Records,
+  floor: Revision,
+  name: string,
+  key: string,
+  stored: WideValue,
+): Revision => latestOf(records, floor, invalidationsOf(name, idOf(key), stored[WIDE_VALUE.tags]))
