@@ -112,6 +112,7 @@ async function upgrade(): Promise<number> {
     return 0
   }
   await (await import('./mixed-socket-io.ts')).checkSocketIo(from)
+  await (await import('./mixed-cache.ts')).checkCache(from)
   console.log(`ok: Socket.IO servers of ${values.from ?? PREVIOUS_BUILD} and of this build work together`)
   return combined(from)
 }
