@@ -27,6 +27,8 @@ const NAMES = ['a', 'a', 'a', 'b']
 const TAGS_BY_KEY: Readonly<Record<string, string[]>> = { k0: [], k1: ['t1'], k2: ['t1', 't2'] }
 /** No item is stored with the last one. */
 const TAGS = ['t1', 't2', 't3']
+/** They make an item wide, and are never invalidated. */
+const FILLER_TAGS = Array.from({ length: 257 }, (_, at) => at.toString(36))
 const MEAN_PAUSE_MS = 30
 /** Longer than an election. */
 const LONGEST_LOAD_MS = 3000
@@ -70,11 +72,16 @@ function drawCalls({
   tell,
 }: Application): Record<Kind, () => Promise<unknown>> {
   const [name, key, tag] = [random.pick(NAMES), random.pick(Object.keys(TAGS_BY_KEY)), random.pick(TAGS)]
-  const cache = db.cache(name)
+  let hasFailed = false
+  const cache = db.cache(name, random.chance(0.3) ? { onError: () => (hasFailed = true) } : {})
   const scopeOf = (keyOrTag: string): string => `${name}/${keyOrTag}`
   const deadline = { timeoutMs: random.chance(0.2) ? 300 : 5000 }
-  const options = { ...deadline, tags: TAGS_BY_KEY[key]!, ...(random.chance(0.2) && { ttl: 1 }) }
-  const scopes = [name, ...[key, ...options.tags].map(scopeOf)]
+  const options = {
+    ...deadline,
+    tags: [...(random.chance(0.1) ? FILLER_TAGS : []), ...TAGS_BY_KEY[key]!],
+    ...(random.chance(0.2) && { ttl: 1 }),
+  }
+  const scopes = [name, ...[key, ...TAGS_BY_KEY[key]!].map(scopeOf)]
   const padded = (id: number): Value => [id, 'x'.repeat(random.below(1000))]
   let loaded: number | undefined
   tell(`called with ${scopeOf(key)} or ${scopeOf(tag)}`)
@@ -87,7 +94,7 @@ function drawCalls({
     return padded(loaded)
   }
   const beginRead = (tags: readonly string[] = []): ((value: Value | undefined) => void) => {
-    const check = checker.beginRead(scopeOf(key), tags.map(scopeOf))
+    const check = checker.beginRead(db, scopeOf(key), tags.map(scopeOf))
     return (value) => {
       if (value === undefined) return
       tell(`returns ${value[0]}`)
@@ -96,10 +103,16 @@ function drawCalls({
     }
   }
   const invalidate = async (scope: string, call: () => Promise<unknown>): Promise<void> => {
-    const end = checker.beginInvalidation(scope)
-    await call()
-    end()
-    counters.cacheInvalidations++
+    const end = checker.beginInvalidation(db, scope)
+    try {
+      await call()
+    } catch (error) {
+      hasFailed = true
+      throw error
+    } finally {
+      end(hasFailed)
+      counters[hasFailed ? 'cacheFailedInvalidations' : 'cacheInvalidations']++
+    }
   }
   return {
     async get() {
@@ -123,7 +136,8 @@ function drawCalls({
       const id = checker.create(scopeOf(key), [...scopes, overwrite])
       tell(`stores ${id}`)
       await invalidate(overwrite, () => cache.set(key, padded(id), options))
-      checker.date(id)
+      // A set that has failed may still be applied.
+      if (!hasFailed) checker.date(id)
     },
     /** Causes evictions. */
     crawl: () => cache.set(`crawled/${random.uint32()}`, padded(-1), deadline),

@@ -80,6 +80,7 @@ export function createCounters() {
     cacheHits: 0,
     cacheLoads: 0,
     cacheInvalidations: 0,
+    cacheFailedInvalidations: 0,
   }
 }
 

@@ -35,7 +35,14 @@ test('no read of a cache is stale under kills and partitions', async () => {
   const batch = { seed: 1, stride: 1, seeds: rounds(3, 30), seconds: Infinity, nodes: 3, events: 4000 }
   const tally = await runBatch(simulator, { ...batch, directed: 'cache' })
   assert.equal(tally.failed, undefined)
-  for (const what of ['cacheHits', 'cacheLoads', 'cacheInvalidations', 'crash', 'partition'] as const)
+  for (const what of [
+    'cacheHits',
+    'cacheLoads',
+    'cacheInvalidations',
+    'cacheFailedInvalidations',
+    'crash',
+    'partition',
+  ] as const)
     assert.ok(tally.counters[what] > 0, `${what} never happened`)
 })
 

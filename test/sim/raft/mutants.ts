@@ -15,18 +15,25 @@ import { messageMutants } from './mutants/messages.ts'
 import { coreMutants, nodeMutants } from './mutants/numbered.ts'
 import { olderCopyMutants } from './mutants/older-copy.ts'
 import { otherMutants } from './mutants/others.ts'
+import { huntRandom } from './mutants/random.ts'
 import { scheduleMutants } from './mutants/schedules.ts'
 
 const USAGE = `npm run mutants --
   --only M01,M05    only these mutants
   --seeds N         the most seeds for each mutant; default 20000
-  --seed S          the first seed; default 1`
+  --seed S          the first seed; default 1
+  --random FOLDER   instead of the known bugs: makes random conditions in FOLDER false, and runs its tests
+  --count N         with --random: the number of conditions; default 40
+  --tests A,B       with --random: the test files; default: the quick and slow ones of FOLDER`
 
 const { values } = parseArgs({
   options: {
     seeds: { type: 'string', default: '20000' },
     seed: { type: 'string', default: '1' },
     only: { type: 'string' },
+    random: { type: 'string' },
+    count: { type: 'string', default: '40' },
+    tests: { type: 'string' },
     help: { type: 'boolean', default: false },
   },
 })
@@ -35,6 +42,18 @@ if (values.help) {
   process.exit(0)
 }
 const only = values.only?.split(',')
+if (values.random !== undefined) {
+  for (const name of ['seed', 'count'] as const)
+    if (!/^[1-9]\d*$/.test(values[name]))
+      throw new Error(`--${name}: found ${values[name]}, expected a whole number from 1`)
+  const options = {
+    seed: Number(values.seed),
+    count: Number(values.count),
+    only,
+    tests: values.tests?.split(','),
+  }
+  process.exit(huntRandom(values.random, options) === 0 ? 0 : 1)
+}
 const isWanted = ({ id }: { readonly id: string }) => !only || only.includes(id)
 const wanted = [
   ...coreMutants,

@@ -45,4 +45,25 @@ export const cacheMutants: readonly Mutant[] = [
     'let latest = floor',
     'let latest = 0',
   ),
+  mutant(
+    'K06',
+    'serves an item whose failed invalidation waits in the backlog',
+    'methods.ts',
+    'isStale?.(found.ticket) === true',
+    'false',
+  ),
+  {
+    ...mutant(
+      'K07',
+      'gives up a failed invalidation',
+      'caller/removals.ts',
+      'mayPass && !ctx.signal.aborted',
+      'false',
+    ),
+    test: {
+      file: 'test/plugins/cache/outages.slow.test.ts',
+      pattern: /a failed clear is applied after the outage, without/,
+    },
+  },
+  mutant('K08', 'ignores the tags of a wide item', 'wide-items.ts', 'stored[WIDE_VALUE.tags]', '[]'),
 ]

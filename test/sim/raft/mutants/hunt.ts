@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import type { Mutant, NamedTest } from './mutant.ts'
 
-const root = fileURLToPath(new URL('../../../..', import.meta.url))
+export const root = fileURLToPath(new URL('../../../..', import.meta.url))
 
 /** The folders that each simulator needs. */
 const CORE = ['core/raft', 'core/base', 'runtime/testing', 'test/sim/raft']
@@ -50,7 +50,7 @@ export function huntByTest(mutant: Mutant, test: NamedTest): string | undefined 
   })
 }
 
-function inCopy<T>(paths: readonly string[], run: (directory: string) => T): T {
+export function inCopy<T>(paths: readonly string[], run: (directory: string) => T): T {
   const directory = mkdtempSync(join(tmpdir(), 'concord-mutant-'))
   try {
     writeFileSync(join(directory, 'package.json'), '{"type":"module"}')
