@@ -133,6 +133,7 @@ export type {
   BackupPlace,
   BackupReport,
   Cache,
+  CacheDefaults,
   CacheItemOptions,
   CacheList,
   CacheLookupResult,
