@@ -3,7 +3,7 @@ import type { KnipConfig } from 'knip'
 
 /** Commands, types, peers of NestJS, and packages that only the manual imports or that are loaded by a computed name. */
 const NEVER_IMPORTED =
-  /^(?:@arethetypeswrong\/cli|publint|knip|oxlint.*|@types\/.*|@opentelemetry\/exporter-.*|@nestjs\/platform-express|bullmq|cache-manager|reflect-metadata|rxjs)$/
+  /^(?:@arethetypeswrong\/cli|publint|knip|oxlint.*|@types\/.*|@opentelemetry\/exporter-.*|@nestjs\/platform-express|@apollo\/.*|@graphql-yoga\/.*|bullmq|cache-manager|graphql|graphql-yoga|reflect-metadata|rxjs)$/
 
 /**
  * Knip reads only the repository's manifest, so it is told to ignore the packages of the other ones. If it then asks to

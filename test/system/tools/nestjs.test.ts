@@ -1,20 +1,18 @@
 /** The application of docs/guides/nestjs.md, compiled in a project of its own and run in two processes. */
 import assert from 'node:assert/strict'
-import { type ChildProcess, spawn, spawnSync } from 'node:child_process'
+import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { cpSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { type IncomingMessage, request } from 'node:http'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
-import { fileURLToPath } from 'node:url'
 import { connect } from 'concord-kv'
 import { cleanEnvironment } from '../../support/cli/command.ts'
 import { atEnd, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 import { busyClients } from './busy-clients.ts'
-
-const root = fileURLToPath(new URL('../../..', import.meta.url))
-const example = join(root, 'docs/examples/nestjs')
+import { root } from './linked-project.ts'
+import { compileExample, example } from './nestjs-project.ts'
 
 interface Instance {
   readonly child: ChildProcess
@@ -29,23 +27,6 @@ const LONGER_LIMITS = [
   ['src/main.ts', 'drain(server, 10_000)', 'drain(server, 60_000)'],
   ['src/report.service.ts', 'timeZone:', 'ttl: 120, timeZone:'],
 ] as const
-
-function compile(dir: string): void {
-  cpSync(example, dir, { recursive: true })
-  for (const [file, from, to] of LONGER_LIMITS) {
-    const text = readFileSync(join(dir, file), 'utf8')
-    assert.ok(text.includes(from), `${file} lacks ${from}`)
-    writeFileSync(join(dir, file), text.replace(from, to))
-  }
-  writeFileSync(join(dir, 'package.json'), JSON.stringify({ private: true, type: 'module' }))
-  mkdirSync(join(dir, 'node_modules'))
-  symlinkSync(root, join(dir, 'node_modules/concord-kv'))
-  for (const name of ['@nestjs', '@types', 'keyv'])
-    symlinkSync(join(root, 'node_modules', name), join(dir, 'node_modules', name))
-  const tsc = join(root, 'node_modules/typescript/bin/tsc')
-  const { status, stdout } = spawnSync(process.execPath, [tsc, '-p', dir], { encoding: 'utf8' })
-  assert.equal(status, 0, stdout)
-}
 
 async function start(t: TestContext, cwd: string): Promise<Instance> {
   const env = cleanEnvironment({ PORT: '0', REPORT_CRON: '* * * * * *', NO_COLOR: '1' })
@@ -76,7 +57,7 @@ test('the guide shows the files of the example as they are', () => {
 
 test('two processes of the NestJS application', { timeout: 600_000 }, async (t) => {
   const dir = await temporary(t)
-  compile(dir)
+  compileExample(dir, LONGER_LIMITS)
   // The first process runs the node.
   const first = await start(t, dir)
   const second = await start(t, dir)
@@ -88,7 +69,10 @@ test('two processes of the NestJS application', { timeout: 600_000 }, async (t) 
     // The interceptor stores a response after it has been sent.
     const db = await connect(join(dir, 'data'), { timeoutMs: 60_000 })
     atEnd(t, () => db.close())
-    await until('the response is stored', async () => (await db.get('keyv/nest//prices')) !== undefined)
+    await until(
+      'the response is stored',
+      async () => (await db.cache('nest').get('keyv/nest//prices')) !== undefined,
+    )
     assert.deepEqual(await (await fetch(`${second.url}/prices`)).json(), prices)
   })
 

@@ -15,7 +15,10 @@ import { throttlerStorage } from './throttler-storage.js'
     ConcordModule,
     CacheModule.registerAsync({
       inject: [DB],
-      useFactory: (db: Store) => ({ stores: [new Keyv(keyvStore(db), { namespace: 'nest' })], ttl: 600_000 }),
+      useFactory: (db: Store) => ({
+        stores: [new Keyv(keyvStore(db, { cache: 'nest' }), { namespace: 'nest' })],
+        ttl: 600_000,
+      }),
     }),
     ThrottlerModule.forRootAsync({
       inject: [DB],

@@ -4,7 +4,7 @@ import { type Shared, open } from 'concord-kv'
 export const DB = Symbol('concord')
 
 const openStore = (): Promise<Shared> =>
-  open({ shared: true, storage: { dir: './data' }, plugins: { coordination: true } })
+  open({ shared: true, storage: { dir: './data' }, plugins: { cache: true, coordination: true } })
 
 @Global()
 @Module({ providers: [{ provide: DB, useFactory: openStore }], exports: [DB] })

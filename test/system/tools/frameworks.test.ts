@@ -1,0 +1,258 @@
+/**
+ * The programs of docs/guides/frameworks.md for NestJS, Apollo Server and GraphQL Yoga. Each runs in two processes, which are
+ * members of a cluster of four. The test runs the other two members, and closes them to take away the majority.
+ */
+import assert from 'node:assert/strict'
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { type TestContext, describe, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { connect, open } from 'concord-kv'
+import { cleanEnvironment } from '../../support/cli/command.ts'
+import { LONG_TIMEOUT } from '../../support/deadlines.ts'
+import { atEnd, temporary } from '../../support/node.ts'
+import { freePorts } from '../../support/ports.ts'
+import { until } from '../../support/until.ts'
+import { type Edit, editFiles, linkPackages, root } from './linked-project.ts'
+import { compileExample } from './nestjs-project.ts'
+
+/** The deadline of the instances' calls. A request that takes this long has waited for it. */
+const DEADLINE_MS = 8000
+/** The pause between requests during the outage, which only saves CPU time. */
+const REQUEST_GAP_MS = 250
+/** The length of the list. Yoga tags its response with each product. */
+const PRODUCTS = 350
+
+/** The application's database. Each load appends a random id to the name, so two equal answers prove a cache hit. */
+const DATABASE = `
+import { randomUUID } from 'node:crypto'
+import { readFile, writeFile } from 'node:fs/promises'
+
+export async function listProducts() {
+  const name = await readFile('name.txt', 'utf8') + ' ' + randomUUID()
+  return Array.from({ length: ${PRODUCTS} }, (_, n) => ({ id: String(n + 1), name }))
+}
+
+export async function renameProduct(id = '', name = '') {
+  await writeFile('name.txt', name)
+  return { id, name }
+}
+`
+
+type Products = readonly { readonly name: string }[]
+
+interface Program {
+  /** Writes the project, and returns its main file. */
+  build(dir: string): string
+  /** Each `page` has the same products, but a cache key of its own. */
+  list(url: string, page: string): Promise<Products>
+  /** Renames the last product. */
+  rename(url: string, name: string): Promise<unknown>
+}
+
+function copyFromGuide(dir: string, file: string): void {
+  const guide = readFileSync(join(root, 'docs/guides/frameworks.md'), 'utf8')
+  const block = [...guide.matchAll(/^```[jt]s (.*)\n([^]*?)^```$/gm)].find(([, name]) => name === file)
+  writeFileSync(join(dir, file), block?.[2] ?? assert.fail(`the guide lacks ${file}`))
+}
+
+async function request<T>(method: string, url: string, body?: object): Promise<T> {
+  const response = await fetch(url, {
+    method,
+    headers: { 'Content-Type': 'application/json', Connection: 'close' },
+    body: body === undefined ? null : JSON.stringify(body),
+  })
+  const text = await response.text()
+  assert.equal(response.status, 200, text)
+  return JSON.parse(text) as T
+}
+
+async function graphql<T>(url: string, query: string): Promise<T> {
+  const { data, errors } = await request<{ data: T; errors?: unknown }>('POST', `${url}/graphql`, { query })
+  assert.equal(errors, undefined)
+  return data
+}
+
+const graphqlProgram = (file: string, edits: readonly Edit[] = []): Program => ({
+  build(dir) {
+    for (const name of ['store.js', file]) copyFromGuide(dir, name)
+    writeFileSync(join(dir, 'products.js'), DATABASE)
+    editFiles(dir, edits)
+    linkPackages(dir, ['@apollo', '@graphql-yoga', 'graphql-yoga'])
+    return file
+  },
+  list: async (url, page) =>
+    (await graphql<{ products: Products }>(url, `query ${page} { products { id name } }`)).products,
+  rename: (url, name) => graphql(url, `mutation { rename(id: ${PRODUCTS}, name: "${name}") { id } }`),
+})
+
+const PROGRAMS: Readonly<Record<string, Program>> = {
+  NestJS: {
+    build(dir) {
+      mkdirSync(join(dir, 'src'))
+      copyFromGuide(dir, 'src/products.controller.ts')
+      writeFileSync(join(dir, 'src/products.ts'), DATABASE)
+      const options =
+        "{ shared: true, storage: { dir: './data' }, plugins: { cache: true, coordination: true } }"
+      compileExample(dir, [
+        [
+          'src/concord.module.ts',
+          `open(${options})`,
+          'open().then(async (db) => (await db.ready({ timeoutMs: 60_000 }), db))',
+        ],
+        ['src/concord.module.ts', ': Promise<Shared>', ''],
+        [
+          'src/app.module.ts',
+          '@Module',
+          "import { ProductsController } from './products.controller.js'\n@Module",
+        ],
+        ['src/app.module.ts', '[ShopController]', '[ShopController, ProductsController]'],
+      ])
+      return 'dist/main.js'
+    },
+    list: (url, page) => request('GET', `${url}/products?page=${page}`),
+    rename: (url, name) => request('PUT', `${url}/products/${PRODUCTS}`, { name }),
+  },
+  'Apollo Server': graphqlProgram('apollo.js'),
+  'GraphQL Yoga': graphqlProgram('yoga.js'),
+  'GraphQL Yoga with its default TTL': graphqlProgram('yoga.js', [['yoga.js', 'ttl: 600_000, ', '']]),
+}
+
+/** Writes the config for the instances `editor` and `reader`. Returns the controls of the other two members. */
+async function prepareCluster(
+  t: TestContext,
+  dir: string,
+): Promise<Record<'start' | 'stop', () => Promise<void>>> {
+  const ports = await freePorts(4)
+  const members = Object.fromEntries(
+    ['editor', 'reader', 'c', 'd'].map((id, n) => [id, `127.0.0.1:${ports[n]}`]),
+  )
+  const config = {
+    cluster: { name: 'shop', members, secret: 'the secret of this test' },
+    plugins: { cache: true, coordination: true },
+    timeoutMs: DEADLINE_MS,
+    log: { level: 'silent' },
+  } as const
+  writeFileSync(join(dir, 'concord.config.json'), JSON.stringify(config))
+  const running: { close(): Promise<void> }[] = []
+  async function start(): Promise<void> {
+    for (const id of ['c', 'd'])
+      running.push(await open({ ...config, node: { id }, storage: { dir: join(dir, id) } }))
+  }
+  async function stop(): Promise<void> {
+    await Promise.all(running.splice(0).map((member) => member.close()))
+  }
+  atEnd(t, stop)
+  return { start, stop }
+}
+
+/** Resolves with the URL of the instance when it listens. */
+async function startInstance(
+  t: TestContext,
+  cwd: string,
+  main: string,
+  id: string,
+  port: number,
+): Promise<string> {
+  const env = cleanEnvironment({
+    PORT: String(port),
+    CONCORD_NODE_ID: id,
+    CONCORD_DATA_DIR: join(cwd, id),
+  })
+  const child = spawn(process.execPath, [main], { cwd, env })
+  let output = ''
+  for (const stream of [child.stdout, child.stderr])
+    stream.on('data', (chunk: Buffer) => (output += chunk.toString()))
+  const ended = once(child, 'close')
+  atEnd(t, async () => {
+    child.kill('SIGKILL')
+    await ended
+    if (child.exitCode !== null) t.diagnostic(`${id} has ended: ${output.slice(-2000)}`)
+  })
+  const url = `http://127.0.0.1:${port}`
+  await until(`${id} listens`, () => {
+    assert.equal(child.exitCode, null)
+    return fetch(url, { method: 'HEAD' }).catch(() => undefined)
+  })
+  return url
+}
+
+/** Waits until the member knows no leader. A leader would append the invalidation to its log, and might commit it later. */
+async function untilLeaderless(dataDir: string): Promise<void> {
+  const db = await connect(dataDir, LONG_TIMEOUT)
+  try {
+    await until('the member has no leader', async () => (await db.status()).leader === null)
+  } finally {
+    await db.close()
+  }
+}
+
+async function beforeDeadline<T>(call: () => Promise<T>): Promise<T> {
+  const startMs = performance.now()
+  const result = await call()
+  const tookMs = performance.now() - startMs
+  assert.ok(tookMs < 0.9 * DEADLINE_MS, `a request took ${Math.round(tookMs)} ms`)
+  return result
+}
+
+async function editDuringOutage(t: TestContext, program: Program): Promise<void> {
+  const dir = await temporary(t)
+  const main = program.build(dir)
+  writeFileSync(join(dir, 'name.txt'), 'first')
+  const others = await prepareCluster(t, dir)
+  await others.start()
+  const ports = await freePorts(2)
+  const [editor, reader] = await Promise.all([
+    startInstance(t, dir, main, 'editor', ports[0]!),
+    startInstance(t, dir, main, 'reader', ports[1]!),
+  ])
+
+  const read = async (url: string, page: string): Promise<string> =>
+    (await program.list(url, page))[PRODUCTS - 1]!.name
+  const untilShared = (page: string, name: string): Promise<unknown> =>
+    until(`both instances serve "${name}" from the cache`, async () => {
+      const answer = await read(editor, page)
+      return answer.startsWith(name) && answer === (await read(reader, page))
+    })
+
+  await untilShared('busy', 'first')
+  await program.rename(editor, 'second')
+  await untilShared('busy', 'second')
+  // Nobody requests this page during the outage, so that only the invalidation can remove it, and no failed set.
+  await untilShared('quiet', 'second')
+
+  await others.stop()
+  await untilLeaderless(join(dir, 'editor'))
+  assert.match(await beforeDeadline(() => read(reader, 'busy')), /^second/)
+  await beforeDeadline(() => program.rename(editor, 'third'))
+  const editedMs = performance.now()
+  await until('the outage has outlasted the deadline of the invalidation', async () => {
+    for (const url of [editor, reader]) assert.match(await beforeDeadline(() => read(url, 'busy')), /^third/)
+    await sleep(REQUEST_GAP_MS)
+    return performance.now() - editedMs > DEADLINE_MS + 500
+  })
+
+  await others.start()
+  // The editor misses until its invalidation is applied. Only from then on is the reader bound by it.
+  let previous = ''
+  await until('the editor uses the cache again', async () => {
+    const answer = await read(editor, 'busy')
+    assert.match(answer, /^third/)
+    const isHit = answer === previous
+    previous = answer
+    return isHit
+  })
+  await untilShared('busy', 'third')
+  for (const url of [reader, editor]) assert.match(await read(url, 'quiet'), /^third/)
+}
+
+// Two at a time, because each spends most of its time waiting in the outage.
+describe(
+  'two instances share responses, and an edit during an outage reaches both',
+  { concurrency: 2 },
+  () => {
+    for (const [title, program] of Object.entries(PROGRAMS)) test(title, (t) => editDuringOutage(t, program))
+  },
+)
