@@ -30,6 +30,7 @@ const BATCH_LENGTH = 2 ** 17
 export const BACKLOG = { keys: 65_536, tags: 10_000, bytes: 2 ** 24 } as const
 /** More than the sets that one store has in progress. Older ones have ended, so deleting their keys is enough. */
 const MAX_CANCELS = 4096
+const CANCELS_AT_ONCE = 256
 const ENTRY_BYTES = 64
 const RETRY_MS = 500
 
@@ -61,7 +62,7 @@ export class RemovalBacklog {
     return this.#clearRound !== undefined || this.#tags.size > 0 || this.#keys.has(key)
   }
 
-  /** Settles like `sent`. */
+  /** Settles like `flush`. */
   add(removal: Removal): Promise<void> {
     if (removal.op === 'delete') this.#keep(this.#keys, removal.keys)
     if (removal.op === 'invalidate') this.#keep(this.#tags, removal.tags)
@@ -73,11 +74,11 @@ export class RemovalBacklog {
     const isFull =
       this.#keys.size > BACKLOG.keys || this.#tags.size > BACKLOG.tags || this.bytes > BACKLOG.bytes
     if (removal.op === 'clear' || isFull) this.#reset(this.#nextRound)
-    return this.sent()
+    return this.flush()
   }
 
-  /** Settles with the next round, which sends all that was added so far. The caller may ignore a rejection. */
-  sent(): Promise<void> {
+  /** Starts a round unless one is due. Settles with the next one, which sends all that was added so far. The caller may ignore a rejection. */
+  flush(): Promise<void> {
     if (this.#next === undefined) {
       this.#next = Promise.withResolvers()
       this.#next.promise.catch(() => undefined)
@@ -131,10 +132,11 @@ export class RemovalBacklog {
   }
 
   async #send(round: number): Promise<void> {
+    const [dueTags, dueKeys] = [[...this.#tags.keys()], [...this.#keys.keys()]]
     // Cancels come first: the keys stay in the backlog until no late set can follow their deletion.
     const cancels = [...this.#cancels]
     while (cancels.length > 0) {
-      const sending = cancels.splice(0, BATCH.tags).map(async ([writeId, key]) => {
+      const sending = cancels.splice(0, CANCELS_AT_ONCE).map(async ([writeId, key]) => {
         await this.#apply({ op: 'cancel', key, writeId })
         this.#cancels.delete(writeId)
       })
@@ -144,17 +146,20 @@ export class RemovalBacklog {
       await this.#apply({ op: 'clear' })
       if (this.#clearRound <= round) this.#clearRound = undefined
     }
-    for (const tags of batchesOf(dueIn(this.#tags, round), BATCH.tags)) {
+    for (const tags of batchesOf(dueTags, BATCH.tags)) {
       await this.#apply({ op: 'invalidate', tags })
       this.#forget(this.#tags, tags, round)
     }
-    for (const keys of batchesOf(dueIn(this.#keys, round), BATCH.keys)) {
+    for (const keys of batchesOf(dueKeys, BATCH.keys)) {
       await this.#apply({ op: 'delete', keys })
       this.#forget(this.#keys, keys, round)
     }
   }
 
-  /** A call holds the process. The retries of all backlogs therefore end together, so that an idle process can exit in their pause. */
+  /**
+   * Makes one attempt. An attempt keeps the process alive, so those of several backlogs could do that for ever by overlapping.
+   * Retries therefore time out at common moments, after which all backlogs pause.
+   */
   #apply(removal: Removal): Promise<unknown> {
     const { timeoutMs } = this.#target
     return this.#target.apply(removal, this.hasFailed ? untilBeat(this.#clock, timeoutMs) : timeoutMs)
@@ -170,9 +175,6 @@ export class RemovalBacklog {
 }
 
 const bytesOf = (text: string): number => ENTRY_BYTES + text.length
-
-const dueIn = (pending: ReadonlyMap<string, number>, round: number): string[] =>
-  [...pending.keys()].filter((text) => pending.get(text)! <= round)
 
 /** Splits keys or tags into batches that fit one call. */
 export function batchesOf(texts: readonly string[], maxCount: number): string[][] {

@@ -11,7 +11,7 @@ import {
 import { Budget, type CacheContext } from './budget.ts'
 import { byteKindsOf, restoreBuffers } from './buffers.ts'
 import { hasCode } from './error-kinds.ts'
-import { MAX_CACHED_TAGS, MAX_PENDING, MAX_TAGS, type UncachedReason, weightOf } from './limits.ts'
+import { MAX_CACHED_TAGS, MAX_PENDING, MAX_INDEXED_TAGS, type UncachedReason, weightOf } from './limits.ts'
 import {
   ITEM,
   type Item,
@@ -32,7 +32,15 @@ import {
   refOf,
   valueKey,
 } from './records.ts'
-import type { Answer, Change, Command, Outcome, SetChange, Ticket } from './slice.ts'
+import {
+  type Answer,
+  type Change,
+  type Command,
+  type Outcome,
+  type SetChange,
+  TICKET,
+  type Ticket,
+} from './slice.ts'
 import type { CacheList, CacheOperations } from './types.ts'
 import { WIDE_VALUE, type WideValue, wideChangedAt, wideIdOf } from './wide-items.ts'
 
@@ -62,10 +70,10 @@ const encodedBytes = (value: unknown): number =>
 
 /** @param tags the ids of the input's tags. @throws like `encodeBody`. */
 function setChangeOf(
-  { name, key, value, ttl = 0, ticket, writeId }: Input<'set'>,
+  { name, key, value, ttl, ticket, writeId }: Input<'set'>,
   tags: readonly string[],
 ): SetChange {
-  const isWide = tags.length > MAX_TAGS
+  const isWide = tags.length > MAX_INDEXED_TAGS
   const id = isWide ? wideIdOf(key) : idOf(key)
   const stored = isWide ? ([tags, value as Value] satisfies WideValue) : (value as Value)
   return {
@@ -76,7 +84,7 @@ function setChangeOf(
     value: stored,
     valueBytes: encodedBytes(stored),
     byteKinds: byteKindsOf(value),
-    ttlMs: Math.ceil(ttl * 1000),
+    ttlMs: Math.ceil((ttl ?? 0) * 1000),
     tags: isWide ? NO_TAGS : tags,
     ticket: ticket === undefined ? null : parseTicket(ticket),
     writeId: writeId === undefined ? null : idOf(writeId),
@@ -299,14 +307,11 @@ export class Items {
       if (tags.length > MAX_CACHED_TAGS) refusal = 'too_many_tags'
       else if (change.valueBytes > this.#budget.bytes / 2) refusal = 'too_large'
       else if (this.#weight >= MAX_PENDING.node) refusal = 'burst'
-      else if (tags.length > MAX_TAGS) return await this.#storeWide(call, key, change)
-      else {
-        // A set with a ticket leaves no trace when its item is gone, so an earlier wide item would be served again.
-        const deleting = change.ticket === null ? undefined : this.#deleteWide(call, name, key)
-        const storing = this.#store(call, change)
-        if (deleting !== undefined) await Promise.all([deleting, storing])
-        return await storing
-      }
+      else if (tags.length > MAX_INDEXED_TAGS) return await this.#storeWide(call, key, change)
+      else
+        return await (change.ticket === null
+          ? this.#store(call, change)
+          : this.#storeLoaded(call, key, change))
     } catch (error) {
       if (!hasCode(error, 'VALUE_TOO_LARGE', 'OVERLOADED', 'STORAGE_FULL')) throw error
       if (hasCode(error, 'VALUE_TOO_LARGE')) refusal = 'too_large'
@@ -336,6 +341,24 @@ export class Items {
     }
   }
 
+  /** Stores an ordinary item with a ticket. The slice does not compare that with a wide item of the key. */
+  async #storeLoaded(call: Call, key: string, change: SetChange): Promise<UncachedReason | undefined> {
+    const { name, id, ticket } = change
+    const wideId = wideIdOf(key)
+    const hasNewerWide = (): boolean =>
+      (this.#itemOf(name, wideId)?.[ITEM.loadedAt] ?? 0) > ticket![TICKET.revision]
+    const refusal = hasNewerWide() ? 'outdated' : await this.#store(call, change)
+    if (refusal !== undefined) return refusal
+    if (!hasNewerWide()) {
+      // The new item leaves no trace when it is gone, so the older one would be served again.
+      await this.#deleteWide(call, name, key)
+      return undefined
+    }
+    // The wide item was stored meanwhile, and reads would prefer the ordinary one.
+    if (this.#itemOf(name, id) !== undefined) await this.delete(call, { name, key })
+    return 'outdated'
+  }
+
   /** The slice knows neither the tags of a wide item nor the ordinary item of its key, so both are handled here. */
   async #storeWide(call: Call, key: string, change: SetChange): Promise<UncachedReason | undefined> {
     const { name, ticket } = change
@@ -344,7 +367,11 @@ export class Items {
       this.#store(call, change),
     ])
     if (refusal !== undefined || ticket === null) return refusal
-    if (this.#findWide(name, key) === undefined) return 'outdated'
+    if (this.#findWide(name, key) === undefined) {
+      // It would become valid when a newer ordinary item leaves.
+      if (this.#itemOf(name, idOf(key)) !== undefined) await this.#deleteWide(call, name, key)
+      return 'outdated'
+    }
     if (this.#findById(name, idOf(key)) === undefined) return undefined
     // Reads would prefer the older, ordinary item. Deleting it makes the new one invalid, too.
     await this.delete(call, { name, key })
@@ -379,7 +406,7 @@ export class Items {
   invalidate(call: Call, { name, tags = NO_TAGS }: Input<'invalidate'>): Promise<unknown> {
     if (tags.length > BACKLOG.tags) return this.change(call, { op: 'clear', name })
     return Promise.all(
-      batchesOf(tagIds(tags), MAX_TAGS).map((batch) =>
+      batchesOf(tagIds(tags), MAX_INDEXED_TAGS).map((batch) =>
         this.change(call, { op: 'invalidate', name, tags: batch }),
       ),
     )

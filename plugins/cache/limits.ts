@@ -3,7 +3,7 @@
 /** In one `deleteMany`. */
 export const MAX_DELETED_KEYS = 1024
 /** In one command of the slice. An item with more is wide: see wide-items.ts. */
-export const MAX_TAGS = 256
+export const MAX_INDEXED_TAGS = 256
 /** An item with more tags is not cached, and a read with more misses, because each read would have to check them all. */
 export const MAX_CACHED_TAGS = 2048
 
@@ -28,5 +28,5 @@ export const MAX_PENDING = { caller: 8 * 2 ** 20, node: 16 * 2 ** 20 } as const
 /** The size of a set's value in bytes, plus an allowance for the work on its records and tags. */
 export function weightOf(valueBytes: number, tags: readonly string[] = []): number {
   // The tags of a wide item have no records.
-  return valueBytes + 2048 + tags.length * (tags.length > MAX_TAGS ? 128 : 1024)
+  return valueBytes + 2048 + tags.length * (tags.length > MAX_INDEXED_TAGS ? 128 : 1024)
 }

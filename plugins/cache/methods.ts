@@ -9,29 +9,32 @@ import {
   invalidArgument,
   withDeadline,
 } from '../../core/plugin.ts'
-import { type Call, attempt, awaitRound, callerOf, repeated } from './caller/caller.ts'
+import { type CacheCall, attempt, awaitRound, callerOf, repeated } from './caller/caller.ts'
 import { type Input, checkDefaults, errorOfCall, escaped, inputOf, ttlOf, unescaped } from './caller/input.ts'
 import { hasCode, isRefusalOfTags } from './error-kinds.ts'
-import { removing, store } from './caller/writes.ts'
+import { removeItems, storeValue } from './caller/writes.ts'
 import { MAX_CACHED_TAGS } from './limits.ts'
 import type { Cache, CacheDefaults, CacheLookupResult, CacheOperations } from './types.ts'
 
 type Read = Awaited<ReturnType<CacheOperations['get']>>
 
 /** A miss after which nothing can be stored. */
-const UNREACHABLE: Read = { ticket: '' }
+const NO_TICKET: Read = { ticket: '' }
 const NO_DEFAULTS: CacheDefaults = {}
 
 /** Carries the error of a user's `load` past `errorOfCall`. */
 class LoadFailure extends Error {}
 
-const keyedInput = ({ name }: Call, key: unknown, options: unknown): Input =>
+const keyedInput = ({ name }: CacheCall, key: unknown, options: unknown): Input =>
   inputOf(name, escaped('key', key), options)
 
-const ttlFor = ({ defaults }: Call, given: unknown): number | undefined =>
+const ttlFor = ({ defaults }: CacheCall, given: unknown): number | undefined =>
   ttlOf(given === undefined ? defaults.ttl : given)
 
-async function read(call: Call, input: Input): Promise<Read> {
+const kindOf = ({ consistency }: Input): 'reads' | 'localReads' =>
+  consistency === 'eventual' ? 'localReads' : 'reads'
+
+async function read(call: CacheCall, input: Input): Promise<Read> {
   if (input.tags !== undefined && input.tags.length > MAX_CACHED_TAGS) return missWithTicket(call, input)
   const { ctx, caller } = call
   const isStale = caller.removals.staleTest(input)
@@ -41,7 +44,7 @@ async function read(call: Call, input: Input): Promise<Read> {
     )
     caller.removals.lastTicket = found.ticket
     caller.uncached.report(ctx, input)
-    return isStale?.(found.ticket) === true ? UNREACHABLE : found
+    return isStale?.(found.ticket) === true ? NO_TICKET : found
   } catch (error) {
     if (isRefusalOfTags(error)) return missWithTicket(call, input)
     throw error
@@ -49,41 +52,41 @@ async function read(call: Call, input: Input): Promise<Read> {
 }
 
 /** For a read whose tags the node cannot check. */
-async function missWithTicket(call: Call, input: Input): Promise<Read> {
+async function missWithTicket(call: CacheCall, input: Input): Promise<Read> {
   const found = await read(call, { ...input, tags: undefined })
-  return found === UNREACHABLE ? found : { ticket: found.ticket }
+  return found === NO_TICKET ? found : { ticket: found.ticket }
 }
 
 /** Like `read`, but an unreachable store is a miss, and a store without any item gives a ticket. */
-async function readForLoad(call: Call, input: Input): Promise<Read> {
-  const found = (await attempt(call, 'reads', () => read(call, input))) ?? UNREACHABLE
-  if (found === UNREACHABLE || found.ticket !== '') return found
+async function readForLoad(call: CacheCall, input: Input): Promise<Read> {
+  const found = (await attempt(call, kindOf(input), () => read(call, input))) ?? NO_TICKET
+  if (found === NO_TICKET || found.ticket !== '') return found
   const { key: _key, tags: _tags, ...options } = input
   const begin = (): Promise<Read> => call.ctx.store.caches.begin(options)
   // A caller that may only read still gets its miss.
-  return (await attempt(call, 'writes', begin).catch(() => undefined)) ?? UNREACHABLE
+  return (await attempt(call, 'writes', begin).catch(() => undefined)) ?? NO_TICKET
 }
 
 /** Rejects in an outage, unless the cache has `onError`. */
-const reading = <R>(call: Call, work: () => Promise<R>): Promise<R | undefined> =>
-  call.defaults.onError === undefined ? work() : attempt(call, 'reads', work)
+const reading = <R>(call: CacheCall, input: Input, work: () => Promise<R>): Promise<R | undefined> =>
+  call.defaults.onError === undefined ? work() : attempt(call, kindOf(input), work)
 
-async function get(call: Call, key: unknown, options: unknown): Promise<unknown> {
+async function get(call: CacheCall, key: unknown, options: unknown): Promise<unknown> {
   const input = keyedInput(call, key, options)
-  return (await reading(call, () => read(call, input)))?.value
+  return (await reading(call, input, () => read(call, input)))?.value
 }
 
-async function lookup(call: Call, key: unknown, options: unknown): Promise<CacheLookupResult<unknown>> {
+async function lookup(call: CacheCall, key: unknown, options: unknown): Promise<CacheLookupResult<unknown>> {
   const { value, ticket } = await readForLoad(call, keyedInput(call, key, options))
   return { value, ticket }
 }
 
-function set(call: Call, key: unknown, value: unknown, options: unknown): Promise<boolean> {
+function set(call: CacheCall, key: unknown, value: unknown, options: unknown): Promise<boolean> {
   const input = keyedInput(call, key, options)
-  return store(call, Object.assign(input, { ttl: ttlFor(call, input.ttl) }), value)
+  return storeValue(call, Object.assign(input, { ttl: ttlFor(call, input.ttl) }), value)
 }
 
-async function getOrSet(call: Call, key: unknown, load: unknown, options: unknown): Promise<unknown> {
+async function getOrSet(call: CacheCall, key: unknown, load: unknown, options: unknown): Promise<unknown> {
   const { ctx, caller } = call
   const { ttl: givenTtl, ...input } = keyedInput(call, key, options)
   if (typeof load !== 'function') throw invalidArgument('load', load, 'a function')
@@ -96,7 +99,7 @@ async function getOrSet(call: Call, key: unknown, load: unknown, options: unknow
   const loading = caller.loads.share(id, countAtCall, found, async () => {
     const value = await runLoad(load as () => unknown)
     try {
-      if (value !== undefined) await store(call, { ...shared, ttl, ticket: found.ticket }, value)
+      if (value !== undefined) await storeValue(call, { ...shared, ttl, ticket: found.ticket }, value)
     } catch (error) {
       // The signal of the first caller's store concerns no other caller, and a token may allow only reads.
       if (!(error instanceof AbortError) && !hasCode(error, 'FORBIDDEN')) throw error
@@ -116,14 +119,14 @@ async function runLoad(load: () => unknown): Promise<unknown> {
   }
 }
 
-async function deleteKey(call: Call, key: unknown, options: unknown): Promise<boolean> {
+async function deleteKey(call: CacheCall, key: unknown, options: unknown): Promise<boolean> {
   const input = keyedInput(call, key, options)
   const work = (): Promise<{ deleted: boolean }> =>
     repeated(call, input, (each) => call.ctx.store.caches.delete(each))
-  return (await removing(call, input, () => ({ op: 'delete', keys: [input.key] }), work))?.deleted === true
+  return (await removeItems(call, input, { op: 'delete', keys: [input.key] }, work))?.deleted === true
 }
 
-async function invalidate(call: Call, options: unknown): Promise<void> {
+async function invalidate(call: CacheCall, options: unknown): Promise<void> {
   const { tags, ...input } = inputOf(call.name, undefined, options)
   if (tags === undefined) throw invalidArgument('tags', tags, 'an array of strings')
   if (tags.length > BACKLOG.tags) return clear(call, input)
@@ -131,15 +134,10 @@ async function invalidate(call: Call, options: unknown): Promise<void> {
   const batches = tags.length > BATCH.tags ? batchesOf(tags, BATCH.tags) : [tags]
   const send = (batch: readonly string[]): Promise<unknown> =>
     repeated(call, { ...input, tags: batch }, (each) => call.ctx.store.caches.invalidate(each))
-  await removing(
-    call,
-    input,
-    () => ({ op: 'invalidate', tags }),
-    () => Promise.all(batches.map(send)),
-  )
+  await removeItems(call, input, { op: 'invalidate', tags }, () => Promise.all(batches.map(send)))
 }
 
-async function clear(call: Call, options: unknown): Promise<void> {
+async function clear(call: CacheCall, options: unknown): Promise<void> {
   const input = inputOf(call.name, undefined, options)
   for (const [field, meant] of [
     ['key', 'delete(key)'],
@@ -150,10 +148,10 @@ async function clear(call: Call, options: unknown): Promise<void> {
       throw invalidArgument(field, found, 'none, because all items are deleted', { hint: ` Use ${meant}` })
   }
   const work = (): Promise<unknown> => repeated(call, input, (each) => call.ctx.store.caches.clear(each))
-  await removing(call, input, () => ({ op: 'clear' }), work)
+  await removeItems(call, input, { op: 'clear' }, work)
 }
 
-async function keys(call: Call, options: unknown): Promise<string[]> {
+async function keys(call: CacheCall, options: unknown): Promise<string[]> {
   const input = inputOf(call.name, undefined, options)
   const prefix = escaped('prefix', input.prefix ?? '')
   const all: string[] = []
@@ -161,11 +159,14 @@ async function keys(call: Call, options: unknown): Promise<string[]> {
     const range = { prefix, after, consistency: input.consistency ?? 'leader' }
     const readPage = async (each: Input): ReturnType<CacheOperations['keys']> => {
       // Waits for the backlog instead of omitting keys, because a caller may want to delete all that are listed.
-      const round = call.caller.removals.sent(call.name)
-      if (round !== undefined) await awaitRound(call, each, round)
-      return call.ctx.store.caches.keys({ ...each, ...range })
+      const round = call.caller.removals.flush(call.name)
+      const list = (): ReturnType<CacheOperations['keys']> =>
+        call.ctx.store.caches.keys({ ...each, ...range })
+      // The first listing gives the store's own error at its own deadline.
+      if (round !== undefined) await Promise.all([list(), awaitRound(call, each, round)])
+      return list()
     }
-    const page = await reading(call, () => repeated(call, input, readPage))
+    const page = await reading(call, input, () => repeated(call, input, readPage))
     if (page === undefined) return []
     all.push(...page.keys.map(unescaped))
     if (page.next === null) return all
@@ -173,7 +174,7 @@ async function keys(call: Call, options: unknown): Promise<string[]> {
   }
 }
 
-const CALLS: Readonly<Record<keyof Cache, (call: Call, ...given: unknown[]) => Promise<unknown>>> = {
+const CALLS: Readonly<Record<keyof Cache, (call: CacheCall, ...given: unknown[]) => Promise<unknown>>> = {
   get,
   lookup,
   set,

@@ -4,7 +4,7 @@
  */
 import { MAX_TTL_SECONDS } from '../../core/base/time.ts'
 import type { Revision, Slice, SliceSpace } from '../../core/plugin.ts'
-import { MAX_DELETED_KEYS, MAX_TAGS } from './limits.ts'
+import { MAX_DELETED_KEYS, MAX_INDEXED_TAGS } from './limits.ts'
 import {
   ITEM,
   MAX_ID_LENGTH,
@@ -18,7 +18,7 @@ import { type NewItem, Table } from './table.ts'
 
 /** The moment at which the load of a value began. */
 export type Ticket = readonly [epoch: number, revision: Revision]
-const TICKET = { epoch: 0, revision: 1 } as const
+export const TICKET = { epoch: 0, revision: 1 } as const
 
 export interface SetChange extends NewItem {
   readonly op: 'set'
@@ -135,7 +135,7 @@ function isChange(change: Change | undefined): boolean {
   if (change?.op === 'trim' || change?.op === 'newEpoch') return true
   if (!change || !isId(change.name) || change.name.length > MAX_NAME_LENGTH) return false
   if (change.op === 'clear') return true
-  if (change.op === 'invalidate') return areIds(change.tags, MAX_TAGS)
+  if (change.op === 'invalidate') return areIds(change.tags, MAX_INDEXED_TAGS)
   if (change.op === 'deleteMany') return areIds(change.ids, MAX_DELETED_KEYS)
   if (!isId(change.id) || (change.writeId !== null && !isId(change.writeId))) return false
   if (change.op !== 'set') return change.op === 'delete'
@@ -148,6 +148,6 @@ function isChange(change: Change | undefined): boolean {
     isCount(valueBytes) &&
     isCount(ttlMs) &&
     ttlMs <= MAX_TTL_SECONDS * 1000 &&
-    areIds(tags, MAX_TAGS)
+    areIds(tags, MAX_INDEXED_TAGS)
   )
 }

@@ -17,9 +17,14 @@ export interface CacheDefaults {
   /**
    * Gets the error instead of the caller when the store is unreachable or full. Reads then miss, `keys` gives none, `set` and
    * `delete` give false, and removals are applied later. Calls wait a second for a silent store, and not at all in a known outage.
-   * Invalid input, missing rights, an abort and a closed store still reject. Errors of this function are logged. Default: none.
+   * Other errors still reject: an abort, a closed store, and the node's refusal of input or rights. Errors of this function are logged. Default: none.
    */
   readonly onError?: ((error: ConcordError) => unknown) | undefined
+  /**
+   * The sets of a burst wait for their turn, instead of going uncached. One store queues 256 MiB, at most an eighth of the heap's
+   * limit. Later writes of the cache wait behind them, and deadlines begin after that wait. Default false.
+   */
+  readonly queuesBursts?: boolean | undefined
 }
 
 /** The options of a read of a cache. */
@@ -71,7 +76,7 @@ export interface Cache<V = unknown> {
     key: string,
     load: () => T | PromiseLike<T>,
     options?: CacheItemOptions & CacheReadOptions,
-  ): Promise<T>
+  ): Promise<unknown extends V ? T : V | Extract<T, undefined>>
   /** The first half of `getOrSet`, for code that stores in a later call. An unreachable store is a miss. */
   lookup<T extends V = V>(key: string, options?: CacheReadOptions): Promise<CacheLookupResult<T>>
   /** Resolves with whether the key had a value. */
@@ -115,10 +120,7 @@ export interface CacheOperations {
   begin(input: CacheInput<never>): Promise<{ ticket: string }>
   /** One attempt of `Cache.set`. */
   set(
-    input: CacheInput<'key', 'writeId'> &
-      Omit<CacheSetOptions, 'ttl'> &
-      Partial<Record<'ttl', number | undefined>> &
-      Record<'value', unknown>,
+    input: CacheInput<'key', 'writeId'> & CacheSetOptions & Record<'value', unknown>,
   ): Promise<{ stored: boolean }>
   /** One attempt of `Cache.delete`. Also cancels a delayed `set` with the same `writeId`. */
   delete(input: CacheInput<'key', 'writeId'>): Promise<{ deleted: boolean }>

@@ -4,7 +4,8 @@
  *
  * It is stored without tags, as `[tags, value]`, under an id of its own at which those builds never look. No removal finds it
  * there. Instead, each read checks it like a ticket: it is valid until its key, one of its tags or its cache is invalidated, or
- * the key gets a newer item. All builds record these events.
+ * the key gets a newer item. All builds record invalidations and plain sets. A set with a ticket leaves no
+ * record, so it deletes the wide item.
  */
 import type { Revision, Value } from '../../core/plugin.ts'
 import { type Records, idOf, invalidationsOf, latestOf } from './records.ts'

@@ -2,7 +2,7 @@
 import { invalidArgument } from '../../core/base/arguments.ts'
 import type { Removal, RemovalBacklog } from '../../core/base/removal-backlog.ts'
 import { MAX_TTL_SECONDS } from '../../core/base/time.ts'
-import { heldBytes } from '../../core/base/to-array.ts'
+import { codesOf } from '../../core/base/temporary-errors.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { copyArgument } from '../../core/codec/copy-argument.ts'
 import type { Value } from '../../core/api/types.ts'
@@ -10,11 +10,10 @@ import type { StoreSource } from './arguments.ts'
 import { type Cache, backlogFor } from './cache-backlog.ts'
 import { Collection, mapInWindows } from './collection.ts'
 import { callRepeatedly } from './repeated-call.ts'
-import { WriteQueue } from './write-queue.ts'
 
 export type Items = Pick<
   Collection,
-  'get' | 'has' | 'ttl' | 'put' | 'delete' | 'deleteMany' | 'entries' | 'names' | 'clear'
+  'get' | 'has' | 'ttl' | 'put' | 'putEach' | 'delete' | 'deleteMany' | 'entries' | 'names' | 'clear'
 >
 
 export function checkCache(cache: unknown): string | undefined {
@@ -26,10 +25,12 @@ export const itemsOf = (db: StoreSource, prefix: string, cache: string | undefin
   cache === undefined ? new Collection(db, prefix) : new CachedItems(db, prefix, cache)
 
 /** Libraries store after every miss, and often await nothing. The metrics count what an outage has left uncached. */
-const IGNORE_OUTAGES = { onError: (): void => undefined } as const
+const IGNORE_OUTAGES = { onError: (): void => undefined, queuesBursts: true } as const
 
-/** The adapters of one store share a queue, as they share its limit for a burst. */
-const queues = new WeakMap<StoreSource, WriteQueue>()
+/** The errors of opening a store that mean an outage. A driver that was disposed of gives `STOPPED`. */
+const OUTAGES = codesOf(['nodeUnavailable', 'timedOut', 'connectionLost'], { except: ['STOPPED'] })
+/** The sets of one `putEach` in progress. They exceed what the cache sends at once, so that it knows of the rest. */
+const PUTS_AT_ONCE = 512
 
 /** Each item has the prefix as its tag, so that `clear` is one write, and leaves the other users of the cache alone. */
 class CachedItems implements Items {
@@ -37,44 +38,67 @@ class CachedItems implements Items {
   readonly #prefix: string
   readonly #cache: string
   readonly #tags: readonly string[]
-  readonly #queue: WriteQueue
   /** The removals that have failed because the store could not be opened. */
   readonly #unsent: RemovalBacklog
+  /** Whether an outage has failed the last attempt to open the store. */
+  #isDown = false
+  #isReopening = false
 
   constructor(db: StoreSource, prefix: string, cache: string) {
     this.#db = db
     this.#prefix = prefix
     this.#cache = cache
     this.#tags = [prefix]
-    this.#queue = queues.get(db) ?? new WriteQueue()
-    queues.set(db, this.#queue)
     this.#unsent = backlogFor(
       async () => (await db).cache(cache, IGNORE_OUTAGES),
       (error) => db instanceof Promise || (ConcordError.is(error) && error.code === 'STOPPED'),
     )
   }
 
-  /** Makes a call that removes items, or keeps its `removal` for later if the store cannot be opened. */
-  async #change<R>(
-    removal: Removal,
+  /** Makes a call on the cache. If the store cannot be opened, it keeps the call's `removal` for later. */
+  async #call<R>(
+    removal: Removal | undefined,
     defaults: object | undefined,
     call: (cache: Cache) => Promise<R>,
   ): Promise<R> {
     let cache: Cache
     try {
       cache = (await this.#db).cache(this.#cache, defaults)
+      this.#isDown = false
     } catch (error) {
-      void this.#unsent.add(removal)
+      // A promise stays rejected.
+      this.#isDown = !(this.#db instanceof Promise) && ConcordError.is(error) && OUTAGES.has(error.code)
+      if (removal !== undefined) void this.#unsent.add(removal)
       throw error
     }
     return call(cache)
+  }
+
+  /** Like `#call`, but an outage gives undefined. Once it is known, the store is opened in the background. */
+  async #tryCall<R>(
+    removal: Removal | undefined,
+    call: (cache: Cache) => Promise<R>,
+  ): Promise<R | undefined> {
+    if (!this.#isDown)
+      return this.#call(removal, IGNORE_OUTAGES, call).catch((error: unknown) =>
+        this.#isDown ? undefined : Promise.reject(error),
+      )
+    if (removal !== undefined) void this.#unsent.add(removal)
+    if (!this.#isReopening) void this.#reopen()
+    return undefined
+  }
+
+  async #reopen(): Promise<void> {
+    this.#isReopening = true
+    await this.#call(undefined, undefined, async () => undefined).catch(() => undefined)
+    this.#isReopening = false
   }
 
   /** An unreachable store is a miss. */
   async get(name: string): Promise<unknown> {
     const key = this.#prefix + name
     const isStale = this.#unsent.concerns(key)
-    const value = await (await this.#db).cache(this.#cache, IGNORE_OUTAGES).get(key)
+    const value = await this.#tryCall(undefined, (cache) => cache.get(key))
     return isStale ? undefined : value
   }
 
@@ -95,16 +119,24 @@ class CachedItems implements Items {
       tags: this.#tags,
     }
     const key = this.#prefix + name
-    return this.#queue.run(heldBytes(copy) + key.length, () =>
-      this.#change({ op: 'delete', keys: [key] }, IGNORE_OUTAGES, (cache) => cache.set(key, copy, options)),
+    return (
+      (await this.#tryCall({ op: 'delete', keys: [key] }, (cache) => cache.set(key, copy, options))) ?? false
     )
+  }
+
+  async putEach<T, R>(given: readonly T[], put: (item: T) => Promise<R>): Promise<R[]> {
+    const results: R[] = []
+    const left = (given.length > PUTS_AT_ONCE ? copyArgument(given) : given).entries()
+    const work = async (): Promise<void> => {
+      for (const [at, item] of left) results[at] = await put(item)
+    }
+    await Promise.all(given.slice(0, PUTS_AT_ONCE).map(work))
+    return results
   }
 
   async delete(name: string): Promise<boolean> {
     const key = this.#prefix + name
-    return this.#queue.inOrder(() =>
-      this.#change({ op: 'delete', keys: [key] }, undefined, (cache) => cache.delete(key)),
-    )
+    return this.#call({ op: 'delete', keys: [key] }, undefined, (cache) => cache.delete(key))
   }
 
   deleteMany(names: readonly string[]): Promise<boolean[]> {
@@ -128,15 +160,12 @@ class CachedItems implements Items {
 
   async clear(base = ''): Promise<void> {
     if (base === '') return this.#clearAll(undefined)
-    const names = this.#queue.inOrder(() => this.names(base))
-    await this.deleteMany(await this.#clearIfFailed(names))
+    await this.deleteMany(await this.#clearIfFailed(this.names(base)))
   }
 
   #clearAll(defaults: object | undefined): Promise<void> {
     const tags = this.#tags
-    return this.#queue.inOrder(() =>
-      this.#change({ op: 'invalidate', tags }, defaults, (cache) => cache.invalidate({ tags })),
-    )
+    return this.#call({ op: 'invalidate', tags }, defaults, (cache) => cache.invalidate({ tags }))
   }
 
   /** A removal of several steps ends at its first failure. The cache could not repeat the later steps, so all items are removed. */

@@ -55,6 +55,11 @@ export class Collection<T = unknown> {
     this.#maxNameBytes = MAX_KEY_BYTES - Buffer.byteLength(prefix)
   }
 
+  /** Calls `put`, which stores one item, for each of `items`. */
+  putEach<Item, R>(items: readonly Item[], put: (item: Item) => Promise<R>): Promise<R[]> {
+    return mapInWindows(items, put)
+  }
+
   deleteMany(names: readonly string[]): Promise<boolean[]> {
     return mapInWindows(names, (name) => this.delete(name))
   }

@@ -82,6 +82,10 @@ abstract class KeyvAdapter extends EventEmitter {
     return this.#values().put(key, value, typeof ttlMs === 'number' ? ttlMs / 1000 : undefined)
   }
 
+  protected async putEach<T>(entries: readonly T[], put: (entry: T) => Promise<boolean>): Promise<boolean[]> {
+    return this.#values().putEach(entries, put)
+  }
+
   protected async deleteAll(keys: readonly string[]): Promise<boolean[]> {
     return this.#values().deleteMany(keys)
   }
@@ -125,7 +129,7 @@ class Keyv6Adapter extends KeyvAdapter {
   async setMany(
     entries: { key: string; value: unknown; expires?: number | undefined }[],
   ): Promise<boolean[]> {
-    return mapInWindows(entries, ({ key, value, expires }) => this.set(key, value, expires))
+    return this.putEach(entries, ({ key, value, expires }) => this.set(key, value, expires))
   }
 
   async deleteMany(keys: string[]): Promise<boolean[]> {

@@ -6,7 +6,6 @@ import { ConcordError } from '../../core/errors.ts'
 import { type Config, connect, open } from '../index.ts'
 import { type StoreSource, checkOptions, checkPrefix, checkSeconds, checkStore } from './arguments.ts'
 import { checkCache, itemsOf } from './cached-items.ts'
-import { mapInWindows } from './collection.ts'
 
 /** Options of `storageDriver`. */
 export interface StorageDriverOptions {
@@ -192,7 +191,7 @@ function driverOn(db: StoreSource, options: StorageDriverOptions): StorageDriver
     setItem: set,
     setItemRaw: set,
     setItems: async (list) =>
-      void (await mapInWindows(list, (item) => set(item.key, item.value, item.options))),
+      void (await items.putEach(list, (item) => set(item.key, item.value, item.options))),
     removeItem: async (key) => void (await items.delete(key)),
     async getMeta(key) {
       const ttl = await items.ttl(key)

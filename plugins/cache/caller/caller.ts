@@ -15,11 +15,15 @@ import { Outage } from './outage.ts'
 import { Removals } from './removals.ts'
 import { SharedLoads } from './shared-loads.ts'
 import { Uncached } from './uncached.ts'
+import { WriteQueue } from './write-queue.ts'
 
 interface Caller {
   /** Outages of reads and of writes. They are tracked separately, because a store may answer only reads. */
   readonly reads: Outage
   readonly writes: Outage
+  /** Reads with `eventual`, which a node answers without a leader. */
+  readonly localReads: Outage
+  readonly queue: WriteQueue
   readonly loads: SharedLoads
   readonly removals: Removals
   readonly uncached: Uncached
@@ -33,7 +37,7 @@ interface Caller {
 }
 
 /** One call of a `Cache`. */
-export interface Call {
+export interface CacheCall {
   readonly ctx: MethodContext
   readonly caller: Caller
   /** The name of the cache. */
@@ -50,10 +54,14 @@ const callers = new WeakMap<AbortSignal, Caller>()
 export function callerOf({ signal, clock, entropy }: MethodContext): Caller {
   if (!callers.has(signal)) {
     const reads = new Outage(clock)
-    const writes = new Outage(clock)
+    const queue = new WriteQueue()
+    // One slow second must not drop a whole queue.
+    const writes = new Outage(clock, () => queue.hasWaiting)
     callers.set(signal, {
       reads,
       writes,
+      localReads: new Outage(clock),
+      queue,
       loads: new SharedLoads(clock),
       removals: new Removals(clock, writes),
       uncached: new Uncached(),
@@ -68,27 +76,28 @@ export function callerOf({ signal, clock, entropy }: MethodContext): Caller {
 
 /** The result of `work`. Undefined if the store is unavailable or silent, which `onError` is told. */
 export function attempt<R>(
-  call: Call,
-  kind: 'reads' | 'writes',
+  call: CacheCall,
+  kind: 'reads' | 'localReads' | 'writes',
   work: () => Promise<R>,
 ): Promise<R | undefined> {
   const { caller, ctx, method } = call
   const { onError } = call.defaults
   if (onError === undefined) return caller[kind].attempt(work)
   // A store that answers no reads takes no writes either.
-  const outage = caller.reads.isKnown ? caller.reads : caller[kind]
+  const outage = kind === 'writes' && caller.reads.isKnown ? caller.reads : caller[kind]
   const report = async (): Promise<unknown> => onError(errorOfCall(method, outage.error) as ConcordError)
   const failed = (): undefined =>
     void report().catch((err: unknown) => ctx.log.warn({ err, cache: call.name }, 'onError has failed'))
   if (!outage.isKnown) return outage.attempt(work).then((result) => result ?? failed())
-  // Writes are tested by their backlog.
-  if (kind === 'reads') outage.probe(work)
-  return Promise.resolve().then(failed)
+  // Writes need no probe: the retries of the backlog notice when the store is back.
+  if (kind !== 'writes') outage.probe(work)
+  // Yields to the event loop, which a caller that tries again at once would otherwise block.
+  return new Promise((resolve) => ctx.clock.soon(() => resolve(failed())))
 }
 
 /** Repeats work that is safe to repeat, within one deadline, while the store is unavailable. */
 export async function repeated<R>(
-  { ctx, caller }: Call,
+  { ctx, caller }: CacheCall,
   input: Input,
   work: (input: Input) => Promise<R>,
 ): Promise<R> {
@@ -115,7 +124,11 @@ export async function repeated<R>(
 }
 
 /** Waits for a round of a backlog. Rounds are shared, so only this wait has the deadline and the signal of the call. */
-export function awaitRound({ ctx, method }: Call, input: Input, round: Promise<unknown>): Promise<unknown> {
+export function awaitRound(
+  { ctx, method }: CacheCall,
+  input: Input,
+  round: Promise<unknown>,
+): Promise<unknown> {
   const limits = limitsOf(ctx.store)
   const { timeoutMs = limits.timeoutMs, signal = limits.signal } = input
   const late = (): never => {

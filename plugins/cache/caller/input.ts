@@ -71,11 +71,12 @@ export function ttlOf(found: unknown, field = 'ttl'): number | undefined {
 /** The second argument of `db.cache`. */
 export function checkDefaults(defaults: unknown): void {
   checkObject('the options of db.cache', defaults)
-  checkFields(defaults, ['ttl', 'onError'], 'the options of db.cache')
-  const { ttl, onError } = defaults as CacheDefaults
+  checkFields(defaults, ['ttl', 'onError', 'queuesBursts'], 'the options of db.cache')
+  const { ttl, onError, queuesBursts = false } = defaults as CacheDefaults
   ttlOf(ttl, 'the ttl of db.cache')
   if (onError !== undefined && typeof onError !== 'function')
     throw invalidArgument('onError', onError, 'a function')
+  if (typeof queuesBursts !== 'boolean') throw invalidArgument('queuesBursts', queuesBursts, 'a boolean')
 }
 
 /** The error with the name and the options of the user's call, instead of those of an operation. */

@@ -1,4 +1,9 @@
-/** Lets the callers of one store go on without the cache while the store does not answer. */
+/**
+ * Lets the callers of one store go on without the cache while the store does not answer.
+ *
+ * An outage begins with a failed call or a second of silence, and ends with the next answer. During it, one call at a time tests
+ * the store. Without such a call it may have ended unnoticed, so after a second it is no longer known.
+ */
 import { AbortError, type Clock, ConcordError, type Timer } from '../../../core/plugin.ts'
 import { isUnavailable } from '../error-kinds.ts'
 
@@ -15,13 +20,16 @@ export class Outage {
   readonly #clock: Clock
   /** The callers that wait for an answer. They are released together, so that they share their loads. */
   readonly #waiting = new Set<(result: undefined) => void>()
+  readonly #toleratesSilence: () => boolean
   #timer: Timer
   #isOn = false
   #failedAtMs = -Infinity
   #pending = 0
   #answers = 0
 
-  constructor(clock: Clock) {
+  /** @param toleratesSilence while this returns true, only a failed call begins an outage. */
+  constructor(clock: Clock, toleratesSilence = (): boolean => false) {
+    this.#toleratesSilence = toleratesSilence
     this.#clock = clock
   }
 
@@ -87,7 +95,7 @@ export class Outage {
     const answers = this.#answers
     this.#timer = this.#clock.after(this.#isOn ? PROBE_MS / 2 : SILENCE_MS, () => {
       // A store that answers others is only busy, and loading instead would add to the load.
-      if (answers !== this.#answers) return this.#watch(0)
+      if (answers !== this.#answers || this.#toleratesSilence()) return this.#watch(0)
       if (silences === 0) return this.#watch(1)
       if (!this.#isOn)
         this.error = new ConcordError(

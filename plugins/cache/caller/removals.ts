@@ -14,7 +14,7 @@ import { hasCode, isUnavailable } from '../error-kinds.ts'
 import type { Input } from './input.ts'
 import type { Outage } from './outage.ts'
 
-/** A backlog belongs to one cache and one token. Further ones are replaced by one that clears all caches. */
+/** A backlog belongs to one cache and one token. Further ones are replaced by one for each token, which clears all caches. */
 const MAX_BACKLOGS = 1024
 const MIN_TIMEOUT_MS = 5000
 /** How long `close()` waits for the last attempt. */
@@ -56,17 +56,20 @@ export class Removals {
   }
 
   /** Settles with the next attempt to apply the removals of a cache; undefined if there are none. */
-  sent(name: string): Promise<unknown> | undefined {
+  flush(name: string): Promise<unknown> | undefined {
     const backlogs = this.#backlogsOf(name)
-    return backlogs.length === 0 ? undefined : Promise.all(backlogs.map((backlog) => backlog.sent()))
+    return backlogs.length === 0 ? undefined : Promise.all(backlogs.map((backlog) => backlog.flush()))
   }
 
   /** Settles with the next attempt. The caller may ignore a rejection. @throws `INVALID_OPTION` */
   add(ctx: MethodContext, input: Input, removal: Removal): Promise<void> {
     const store = storeOf(ctx.store, input)
     const id = JSON.stringify([callerKey(store), input.name])
-    if (!this.#pending.has(id) && this.#pending.size >= MAX_BACKLOGS)
-      return this.#backlog(ctx, store, 'all', undefined).add(CLEAR)
+    if (!this.#pending.has(id) && this.#pending.size >= MAX_BACKLOGS) {
+      // Beyond as many tokens again, the further ones share the rights of the first.
+      const owner = this.#pending.size < 2 * MAX_BACKLOGS ? callerKey(store) : ''
+      return this.#backlog(ctx, store, owner, undefined).add(CLEAR)
+    }
     const backlog = this.#backlog(ctx, store, id, input.name)
     const sent = backlog.add(removal)
     let bytes = 0
@@ -114,7 +117,7 @@ export class Removals {
       await withDeadline(
         ctx.clock,
         CLOSE_MS,
-        Promise.allSettled([backlog.sent()]),
+        Promise.allSettled([backlog.flush()]),
         () => closed.abort(ctx.signal.reason),
         { keepAlive: true },
       )
@@ -127,13 +130,12 @@ export class Removals {
 
 /** The store with those options of a call that can decide its rights, such as the token. */
 export function storeOf(store: Store, input: Input): Store {
-  const options = Object.entries(input).filter(
-    ([name, value]) => value !== undefined && !NOT_OF_CALLER.has(name),
-  )
+  const options = Object.entries(input).filter(([name, value]) => value !== undefined && !NEUTRAL.has(name))
   return options.length === 0 ? store : store.with(Object.fromEntries(options))
 }
 
-const NOT_OF_CALLER: ReadonlySet<string> = new Set([
+/** The fields of an input that say nothing about who calls. */
+const NEUTRAL: ReadonlySet<string> = new Set([
   'name',
   'key',
   'tags',

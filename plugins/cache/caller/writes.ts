@@ -4,7 +4,7 @@ import type { Removal } from '../../../core/base/removal-backlog.ts'
 import { heldBytes } from '../../../core/base/to-array.ts'
 import { AbortError } from '../../../core/plugin.ts'
 import { MAX_CACHED_TAGS, MAX_PENDING, type UncachedReason, weightOf } from '../limits.ts'
-import { type Call, attempt, awaitRound, repeated } from './caller.ts'
+import { type CacheCall, attempt, awaitRound, repeated } from './caller.ts'
 import type { Input } from './input.ts'
 import { hasCode, isRefusalOfTags, isUnavailable } from '../error-kinds.ts'
 import { storable } from './values.ts'
@@ -13,8 +13,8 @@ import { storable } from './values.ts'
  * Runs `work`, after which items must be gone. If it fails or is not waited for, their `removal` is repeated in the background.
  * Resolves with undefined if `onError` has taken the failure.
  */
-export async function removing<R>(
-  call: Call,
+async function removing<R>(
+  call: CacheCall,
   input: Input,
   removal: () => Removal,
   work: () => Promise<R>,
@@ -33,19 +33,43 @@ export async function removing<R>(
   return undefined
 }
 
+/** Like `removing`, after the queued sets of the cache. */
+export function removeItems<R>(
+  call: CacheCall,
+  input: Input,
+  removal: Removal,
+  work: () => Promise<R>,
+): Promise<R | undefined> {
+  if (isOutageKnown(call)) call.caller.queue.startAll()
+  return call.caller.queue.inOrder(call.name, weightOf(0), () => removing(call, input, () => removal, work))
+}
+
 /** Resolves with whether the value was stored. */
-export async function store(call: Call, input: Input, value: unknown): Promise<boolean> {
+export function storeValue(call: CacheCall, input: Input, given: unknown): Promise<boolean> {
+  const { queue } = call.caller
+  const value = storable(given)
+  const weight = weightOf(heldBytes(value) + input.key.length, input.tags)
+  const set = (): Promise<boolean> => storeNow(call, input, value, weight)
+  if (isOutageKnown(call)) queue.startAll()
+  else if (call.defaults.queuesBursts === true) return queue.paced(call.name, weight, set)
+  return queue.inOrder(call.name, weight, set)
+}
+
+/** A write must not wait for the queue then, and must not pass it either. */
+const isOutageKnown = ({ caller }: CacheCall): boolean => caller.reads.isKnown || caller.writes.isKnown
+
+async function storeNow(call: CacheCall, input: Input, value: unknown, weight: number): Promise<boolean> {
   const { ctx, caller, name } = call
   const { key, ticket, tags = [] } = input
   let writeId: string | undefined
-  const work = (): Promise<Result> => {
+  const work = (): Promise<SetResult> => {
     if (tags.length > MAX_CACHED_TAGS) return deleteEarlier(call, input).then(() => 'too_many_tags')
     if (caller.weight >= MAX_PENDING.caller) return skipInBurst(call, input)
-    return send(call, input, storable(value), (writeId = caller.id + ++caller.sets))
+    return send(call, input, value, weight, (writeId = caller.id + ++caller.sets))
   }
   const removal = (): Removal =>
     writeId === undefined ? { op: 'delete', keys: [key] } : { op: 'cancel', key, writeId }
-  let result: Result | undefined
+  let result: SetResult | undefined
   try {
     // A value with a ticket is only a copy of its source, so the earlier one stays valid if it is not stored.
     if (ticket === undefined) result = await removing(call, input, removal, work)
@@ -61,10 +85,10 @@ export async function store(call: Call, input: Input, value: unknown): Promise<b
 }
 
 /** The answer of the node, which counts its own refusals, or the reason why it has given none. */
-type Result = boolean | UncachedReason
+type SetResult = boolean | UncachedReason
 
 /** The earlier values of a burst are deleted by a few calls. */
-async function skipInBurst(call: Call, input: Input): Promise<Result> {
+async function skipInBurst(call: CacheCall, input: Input): Promise<SetResult> {
   const removal: Removal = { op: 'delete', keys: [input.key] }
   if (input.ticket === undefined)
     await repeated(call, input, (each) =>
@@ -73,10 +97,15 @@ async function skipInBurst(call: Call, input: Input): Promise<Result> {
   return 'burst'
 }
 
-async function send(call: Call, input: Input, value: unknown, writeId: string): Promise<Result> {
+async function send(
+  call: CacheCall,
+  input: Input,
+  value: unknown,
+  weight: number,
+  writeId: string,
+): Promise<SetResult> {
   const { ctx, caller } = call
   const startedMs = ctx.clock.monotonicMs()
-  const weight = weightOf(heldBytes(value) + input.key.length, input.tags)
   caller.weight += weight
   try {
     return (await ctx.store.caches.set(Object.assign({ value, writeId }, input))).stored
@@ -101,7 +130,7 @@ function reasonOf(error: unknown): UncachedReason | undefined {
   return isUnavailable(error) ? 'unavailable' : undefined
 }
 
-function deleteEarlier(call: Call, input: Input, writeId?: string): Promise<unknown> {
+function deleteEarlier(call: CacheCall, input: Input, writeId?: string): Promise<unknown> {
   const { ttl: _ttl, tags: _tags, ticket: _ticket, ...options } = input
   return repeated(call, options, (each) => call.ctx.store.caches.delete({ ...each, writeId }))
 }

@@ -96,6 +96,38 @@ test('items with many and with few tags replace each other in the order of the c
   assert.equal(await cache.get('k'), undefined)
 })
 
+test('an older load does not replace a newer one, whichever has many tags', async (t) => {
+  const { cluster, db } = await simulated(t)
+  const cache = db.cache('a')
+  for (const [ofNew, ofOld] of [
+    [WIDE, {}],
+    [{}, WIDE],
+  ])
+    for (const isAwaited of [true, false]) {
+      const early = await cache.lookup('k')
+      await cache.set('other', 1)
+      const storing = cache.set('k', 'new', { ...ofNew, ttl: 1, ticket: (await cache.lookup('k')).ticket })
+      if (isAwaited) await storing
+      assert.equal(await cache.set('k', 'old', { ...ofOld, ticket: early.ticket }), false)
+      if (isAwaited) assert.equal(await cache.get('k'), 'new')
+      await cluster.advance(5000)
+      assert.equal(await cache.get('k'), undefined)
+    }
+})
+
+test('close() finishes the queued writes of an adapter', async (t) => {
+  const { node, client } = await nodeAndClient(t)
+  const driver = storageDriver(client, { cache: 'a' })
+  await driver.setItem('k', 'old')
+  const writes = Promise.all([...names(600).map((key) => driver.setItem(key, '1')), driver.removeItem('k')])
+  await driver.getItem('other')
+  await Promise.all([client.close(), writes])
+  assert.deepEqual(
+    [await node.cache('a').get('unstorage/k'), (await node.cache('a').keys()).length],
+    [undefined, 600],
+  )
+})
+
 test('the ttl of a cache applies unless a call has its own, which may be endless', async (t) => {
   const { cluster, db } = await simulated(t)
   const cache = db.cache<number>('a', { ttl: 1 })

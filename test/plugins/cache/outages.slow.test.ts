@@ -10,6 +10,7 @@ import mountedDriver, { storageDriver } from '../../../runtime/adapters/unstorag
 import { type Cache, connect } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
+import { freePorts } from '../../support/ports.ts'
 import { until } from '../../support/until.ts'
 
 const UNAVAILABLE = { code: /NO_LEADER|TIMEOUT|_LOST|NOT_READY/ }
@@ -155,6 +156,45 @@ test('the adapters store without failing, report failed removals, and forget non
   await assert.rejects(driver.clear('pages:'), UNAVAILABLE)
   await heal()
   assert.deepEqual(await db.cache('a').keys(), ['k', 'other'])
+})
+
+test('setMany outlasts a store that is silent for two seconds, and ends in an outage', async (t) => {
+  const { cluster, db, cut } = await follower(t)
+  const keyv = keyvStore(db, { cache: 'b' })
+  const entries = names(1000).map((key) => ({ key, value: 1 }))
+  cut()
+  await cluster.advance(10_000)
+  const storing = keyv.setMany(entries)
+  await cluster.advance(2000)
+  cluster.heal()
+  assert.deepEqual(new Set(await cluster.settle(storing)), new Set([true]))
+  cut()
+  const startedMs = cluster.now
+  assert.deepEqual(new Set(await cluster.settle(keyv.setMany(entries))), new Set([false]))
+  assert.ok(cluster.now - startedMs < 6000)
+})
+
+test('a driver whose database is down at the start misses, and reports its removals', async (t) => {
+  const [port] = await freePorts(1)
+  const storage = { postgres: { url: `postgres://app@127.0.0.1:${port}/app` } }
+  const driver = mountedDriver({
+    cache: 'a',
+    open: { storage, plugins: { cache: true }, log: { level: 'silent' } },
+  })
+  atEnd(t, () => driver.dispose())
+  assert.deepEqual([await driver.getItem('k'), await driver.setItem('k', '1')], [null, undefined])
+  await assert.rejects(driver.removeItem('k'), { code: 'CANNOT_CONNECT' })
+})
+
+test('calls in a known outage let the event loop run', async (t) => {
+  const db = await connect((await stopped(t)).data, { lazy: true, timeoutMs: 100 })
+  atEnd(t, () => db.close())
+  const cache = db.cache('a', TOLERANT)
+  await cache.get('k')
+  let hasRun = false
+  setImmediate(() => (hasRun = true))
+  await cache.get('k')
+  assert.ok(hasRun)
 })
 
 /** The directory of a stopped node whose cache `a` has one item. */
