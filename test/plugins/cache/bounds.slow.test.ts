@@ -18,7 +18,7 @@ test('a malformed command is refused before it touches the state', () => {
     [65_536, { op: 'clear', name: 'x'.repeat(65) }],
     [65_536, { op: 'delete', name: 'a', id: 7, writeId: null }],
   ])
-    assert.deepEqual(slice.apply!(undefined as never, command as never, undefined as never), [false, 0])
+    assert.deepEqual(slice.apply(undefined as never, command as never, undefined as never), [false, 0])
 })
 
 test('a node bounds pages of keys, deletions, and the sets of all callers', async (t) => {
@@ -95,4 +95,26 @@ test('without a leader the first write fails, and the callers behind a load shar
   }
   source.resolve()
   assert.deepEqual(await cluster.settle(Promise.all(calls)), [1, 2, 2, 2])
+})
+
+test('a node that has not yet applied a newer load with many tags does not replace it by an older one', async (t) => {
+  const cluster = await testCluster({ nodes: 3, seed: 1, config })
+  t.after(() => cluster.close())
+  const leader = await cluster.leader()
+  const [behind, third] = cluster.nodes.filter(({ name }) => name !== leader.name)
+  const cache = leader.db.cache('a')
+  const early = await cache.lookup('k')
+  await cache.set('other', 1)
+  cluster.partition([behind!.name], [leader.name, third!.name])
+  await cache.set('k', 'new', { tags: names(300), ticket: (await cache.lookup('k')).ticket })
+  await cluster.advance(10_000)
+  const storing = behind!.db.caches.set({
+    name: 'a',
+    key: 'k',
+    value: 'old',
+    ticket: early.ticket,
+    timeoutMs: 60_000,
+  })
+  cluster.heal()
+  assert.deepEqual([await cluster.settle(storing), await cache.get('k')], [{ stored: false }, undefined])
 })
