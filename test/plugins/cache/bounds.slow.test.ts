@@ -55,7 +55,7 @@ test('a client answers with a loaded value that no request can carry', async (t)
   await fileNode(t, dir, config)
   const db = await connect(join(dir, 'data'), { timeoutMs: 60_000 })
   atEnd(t, () => db.close())
-  const value = Buffer.alloc(40 * 2 ** 20)
+  const value = Buffer.alloc(130 * 2 ** 20)
   assert.ok((await db.cache('a').getOrSet('k', () => value)) === value)
 })
 
@@ -117,4 +117,18 @@ test('a node that has not yet applied a newer load with many tags does not repla
   })
   cluster.heal()
   assert.deepEqual([await cluster.settle(storing), await cache.get('k')], [{ stored: false }, undefined])
+})
+
+test('a sweep leaves the items that were stored after its invalidation, and those that have not expired', async (t) => {
+  const cluster = await testCluster({ nodes: 1, seed: 1, config })
+  t.after(() => cluster.close())
+  const cache = (await cluster.leader()).db.cache('a')
+  const tags = ['tag']
+  await Promise.all([
+    cache.set('before', 1, { tags }),
+    cache.invalidate({ tags }),
+    cache.set('after', 1, { tags, ttl: 600 }),
+  ])
+  await cluster.advance(5000)
+  assert.deepEqual(await cache.keys(), ['after'])
 })
