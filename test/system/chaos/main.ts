@@ -113,7 +113,9 @@ async function upgrade(): Promise<number> {
   }
   await (await import('./mixed-socket-io.ts')).checkSocketIo(from)
   await (await import('./mixed-cache.ts')).checkCache(from)
-  console.log(`ok: Socket.IO servers and caches of ${values.from ?? PREVIOUS_BUILD} and of this build work together`)
+  console.log(
+    `ok: Socket.IO servers and caches of ${values.from ?? PREVIOUS_BUILD} and of this build work together`,
+  )
   return combined(from)
 }
 
