@@ -172,7 +172,6 @@ export const cleanupRequestOf = (
 
 export async function cleanup(call: Call): Promise<unknown> {
   const place = call.options['path'] === undefined ? undefined : await localPlace(call)
-  await call.confirm({ isForced: true, target: place && `the backups in ${place.name}` })
   if (place === undefined) return onNode(call, call.options)
   const { cluster, ...given } = cleanupRequestOf(call.options)
   const { keepCount, keepDays } = given

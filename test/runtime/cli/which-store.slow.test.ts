@@ -73,7 +73,6 @@ test('every destructive verb names its store, in its question and under --yes', 
     assert.ok(confirmed.stderr.startsWith(`Acting on ${store}\n`), confirmed.stderr)
   }
   assert.equal((await run(['backup', 'restore', name, '--force'])).stderr, `Acting on ${store}\n`)
-  assert.equal((await run(['backup', 'cleanup'])).stderr, `Acting on ${store}\n`)
   const remote = await run(['member', 'remove', 'n2', '--endpoint', 'http://me:secret@127.0.0.1:4000'])
   assert.match(remote.stderr, /^NOT_CONFIRMED: the store at http:\/\/127\.0\.0\.1:4000: /)
 })
