@@ -9,7 +9,7 @@ import { fileURLToPath } from 'node:url'
 import { join, posix } from 'node:path'
 import { bundle } from '../plugins/console/bundle.ts'
 import { VERSION_CHECK, bundlePackage, specifier as specifierOf } from './bundle-package.ts'
-import { INNER_ENTRIES, ON_DEMAND } from './chunks.ts'
+import { INNER_ENTRIES, ON_DEMAND, THREAD_ENTRIES } from './chunks.ts'
 import { compiledPluginValidators, compiledValidators } from './compile-validators.ts'
 import { move, remove } from './move-files.ts'
 import { pruneDeclarations } from './prune-declarations.ts'
@@ -69,6 +69,22 @@ async function writeScripts(): Promise<void> {
   const all = [...exported, 'runtime/cli/concord.ts', ...INNER_ENTRIES]
   await bundlePackage({ root, entries: all, generated }, fresh)
   writeEntryForBundlers()
+  appendImportsForTracers()
+}
+
+/**
+ * Makes the entries of the threads visible to file tracers, which copy only the files that an application refers to (Nuxt,
+ * the standalone output of Next.js). The reference is an `import()` that never runs, so esbuild would drop it from a source.
+ * `new URL(file, import.meta.url)` is not enough: Turbopack copies that file without its imports.
+ */
+function appendImportsForTracers(): void {
+  for (const [starter, entry] of Object.entries(THREAD_ENTRIES)) {
+    const lines = [
+      '// Never called. It makes file tracers copy the entry of the thread.',
+      `function importForTracers() { return import('${specifierOf(starter, entry.replace(/ts$/, 'js'))}') }`,
+    ]
+    appendFileSync(join(fresh, starter.replace(/ts$/, 'js')), `${lines.join('\n')}\n`)
+  }
 }
 
 /** The file of the condition `module`, which bundlers use and Node.js does not. See `ON_DEMAND`. */

@@ -54,10 +54,15 @@ export const CHUNKS: readonly Chunk[] = [
   inPlace('runtime/cli/child/guarded.ts'),
 ]
 
+/** The entry of each thread, by the module that starts it. That module must be `inPlace`. */
+export const THREAD_ENTRIES: Readonly<Record<string, string>> = {
+  'runtime/thread/node-thread.ts': 'runtime/thread/worker.ts',
+  'plugins/audit-log/writer/writer-port.ts': 'plugins/audit-log/writer/writer-thread.ts',
+}
+
 /** The entries that package.json does not name: threads and processes that Concord starts, and what the tests load. */
 export const INNER_ENTRIES: readonly string[] = [
-  'runtime/thread/worker.ts',
-  'plugins/audit-log/writer/writer-thread.ts',
+  ...Object.values(THREAD_ENTRIES),
   'runtime/cli/commands/dev-node.ts',
   'runtime/cli/child/windows-guard.ts',
   'runtime/config/validate/core-validators.ts',

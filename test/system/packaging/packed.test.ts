@@ -72,7 +72,7 @@ before(() => {
   // prettier-ignore
   ok('npm', [
     ...INSTALL, tarball, ...COMPILERS.map(({ spec }) => spec), 'typescript-5.6@npm:typescript@5.6',
-    '@types/node@24', 'vitest@5', 'jest@30', 'jest-environment-jsdom@30', 'esbuild', 'zod@4', `node@${OLDEST_NODE}`,
+    '@types/node@24', 'vitest@5', 'jest@30', 'jest-environment-jsdom@30', 'esbuild', 'zod@4', '@vercel/nft@1', `node@${OLDEST_NODE}`,
   ])
   served = join(temp, 'served')
   cpSync(fixtures, served, { recursive: true })
@@ -457,5 +457,14 @@ describe('use', () => {
     const out = join(temp, 'bundle/thread.cjs')
     ok(bin('esbuild'), ['thread.cjs', '--bundle', '--platform=node', '--log-level=error', `--outfile=${out}`])
     assert.match(ok(process.execPath, [out], temp), /^UNSUPPORTED thread: .* --external:concord-kv/)
+  })
+
+  test('the files that @vercel/nft traces are enough for the threads of the node and of the audit log', () => {
+    const out = join(temp, 'traced')
+    ok(process.execPath, ['copy-traced.mjs', out, 'thread.cjs', 'audited.mjs'])
+    assert.equal(ok(process.execPath, ['thread.cjs'], out), 'hello\n')
+    const { stdout, stderr } = run(process.execPath, ['audited.mjs', 'data'], out)
+    assert.equal(stdout, 'audited\n', stderr)
+    assert.doesNotMatch(stderr, /on the thread of the node/)
   })
 })
