@@ -27,11 +27,13 @@ export type {
 export type {
   Cache,
   CacheDefaults,
+  CacheInvalidation,
   CacheItemOptions,
   CacheList,
   CacheLookupResult,
   CacheReadOptions,
   CacheSetOptions,
+  CacheTagHistory,
 } from './cache/index.ts'
 export type { CompressedValue, CompressionService, CompressionStats } from './compression/index.ts'
 export type { ConsoleService } from './console/index.ts'
@@ -136,6 +138,7 @@ const ofCache: OperationNames = {
   'caches.get': 'promise',
   'caches.keys': 'promise',
   'caches.list': 'promise',
+  'caches.tagHistory': 'promise',
   'caches.countUncached': 'promise',
   'caches.begin': 'promise',
   'caches.deleteMany': 'promise',

@@ -3,6 +3,7 @@
  *
  * Removing more than was asked for, or removing it again, only causes misses. So a backlog that is too large becomes a clear.
  */
+import { EVERY_TAG } from './cache-tags.ts'
 import { type Clock, untilBeat } from './time.ts'
 import { untraced } from './untraced.ts'
 
@@ -73,7 +74,11 @@ export class RemovalBacklog {
     }
     const isFull =
       this.#keys.size > BACKLOG.keys || this.#tags.size > BACKLOG.tags || this.bytes > BACKLOG.bytes
-    if (removal.op === 'clear' || isFull) this.#reset(this.#nextRound)
+    if (removal.op === 'clear' || isFull) {
+      const hadTags = this.#tags.size > 0
+      this.#reset(this.#nextRound)
+      if (hadTags) this.#keep(this.#tags, [EVERY_TAG])
+    }
     return this.flush()
   }
 

@@ -66,6 +66,7 @@ const hasRenewed = (
 const ITEM_OPERATIONS = [
   'get',
   'keys',
+  'tagHistory',
   'countUncached',
   'begin',
   'set',

@@ -29,7 +29,8 @@ export class Budget {
   isOutdated = false
   #wasActive = false
 
-  constructor(ctx: CacheContext, maxBytes: number | undefined) {
+  /** @param onCheck called each second on the nodes that trim. */
+  constructor(ctx: CacheContext, maxBytes: number | undefined, onCheck: () => void) {
     this.#ctx = ctx
     this.#maxBytes = maxBytes
     this.#trims = ctx.node.storage === 'postgres'
@@ -58,7 +59,7 @@ export class Budget {
     ctx.onReady(() => {
       this.#evictions.add(0)
       this.isOutdated = hasLostWrites && this.usedBytes > 0
-      void this.#keepTrimming()
+      void this.#keepTrimming(onCheck)
     })
   }
 
@@ -100,7 +101,7 @@ export class Budget {
   }
 
   /** Never rejects. */
-  async #keepTrimming(): Promise<void> {
+  async #keepTrimming(onCheck: () => void): Promise<void> {
     const { clock, signal, slice, space, log } = this.#ctx
     while (!signal.aborted) {
       try {
@@ -110,6 +111,7 @@ export class Budget {
         // Processes without the plugin will change the sources, and invalidate nothing.
         if (this.wasRetired && this.#trims && !isMarked) await space.put(OUTDATED_KEY, true)
         if (this.isActive && (this.isOutdated || (this.#trims && isMarked))) await this.#clearAll()
+        if (this.#trims && this.isActive) onCheck()
         while (this.#trims && this.#needsTrim()) {
           await this.propose(slice, { op: 'trim' })
           // Also bounds the rate of commands while items keep expiring.

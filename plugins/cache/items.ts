@@ -1,4 +1,5 @@
 /** Reads and writes the items of caches for the operations. */
+import { EVERY_TAG } from '../../core/base/cache-tags.ts'
 import { BACKLOG, batchesOf } from '../../core/base/removal-backlog.ts'
 import {
   type Counter,
@@ -41,6 +42,7 @@ import {
   TICKET,
   type Ticket,
 } from './slice.ts'
+import { TagHistory } from './tag-history.ts'
 import type { CacheList, CacheOperations } from './types.ts'
 import { WIDE_VALUE, type WideValue, wideChangedAt, wideIdOf } from './wide-items.ts'
 
@@ -113,6 +115,7 @@ interface View {
 export class Items {
   readonly #local: CacheContext['space']['local']
   readonly #budget: Budget
+  readonly #history: TagHistory
   readonly #hits: Counter<'cache'>
   readonly #misses: Counter<'cache'>
   readonly #uncached: Counter<'cache' | 'reason'>
@@ -125,7 +128,8 @@ export class Items {
 
   constructor(ctx: CacheContext, maxBytes: number | undefined) {
     this.#local = ctx.space.local
-    this.#budget = new Budget(ctx, maxBytes)
+    this.#history = new TagHistory(ctx)
+    this.#budget = new Budget(ctx, maxBytes, () => this.#history.update())
     const labels = ['cache'] as const
     this.#hits = ctx.metrics.counter({ name: 'hits', help: 'Reads at this node that found a value.', labels })
     this.#misses = ctx.metrics.counter({
@@ -187,6 +191,13 @@ export class Items {
     const { [ITEM.bytes]: bytes, [ITEM.byteKinds]: byteKinds } = found!.item
     restoreBuffers(value, byteKinds)
     return { ticket, value: bytes > SMALL_BYTES ? call.memory.keep(value, bytes) : value }
+  }
+
+  async tagHistory(call: Call, { name, tags }: Input<'tagHistory'>): Result<'tagHistory'> {
+    await call.space.get('none')
+    const { state, ticket } = this.#view()
+    if (state === undefined || !this.#budget.isActive || this.#budget.isOutdated) return null
+    return { ticket, ...this.#history.read(state, name, tagIds(tags)) }
   }
 
   async begin(call: Call): Result<'begin'> {
@@ -291,11 +302,10 @@ export class Items {
     return { caches, bytes: this.#budget.usedBytes, maxBytes: this.#budget.bytes }
   }
 
-  /** Resolves with whether the value was stored. */
-  async set(call: Call, input: Input<'set'>): Promise<boolean> {
+  async set(call: Call, input: Input<'set'>): Result<'set'> {
     const refusal = input.ticket === '' ? 'unavailable' : await this.#set(call, input)
     if (refusal !== undefined) this.countUncached(input.name, refusal)
-    return refusal === undefined
+    return refusal === 'too_large' ? { stored: false, isTooLarge: true } : { stored: refusal === undefined }
   }
 
   async #set(call: Call, input: Input<'set'>): Promise<UncachedReason | undefined> {
@@ -403,13 +413,13 @@ export class Items {
     return this.#itemOf(name, id) && this.#deleteById(call, name, id)
   }
 
-  invalidate(call: Call, { name, tags = NO_TAGS }: Input<'invalidate'>): Promise<unknown> {
-    if (tags.length > BACKLOG.tags) return this.change(call, { op: 'clear', name })
-    return Promise.all(
-      batchesOf(tagIds(tags), MAX_INDEXED_TAGS).map((batch) =>
-        this.change(call, { op: 'invalidate', name, tags: batch }),
-      ),
-    )
+  async invalidate(call: Call, { name, tags = NO_TAGS }: Input<'invalidate'>): Promise<void> {
+    const clears = tags.length > BACKLOG.tags
+    const batches = clears ? [[EVERY_TAG]] : batchesOf(tagIds(tags), MAX_INDEXED_TAGS)
+    const changes = batches.map((batch): Change => ({ op: 'invalidate', name, tags: batch }))
+    if (clears) changes.push({ op: 'clear', name })
+    await Promise.all(changes.map((change) => this.change(call, change)))
+    this.#history.update(tags)
   }
 
   /** Resolves with false while a member lacks the plugin, and once the slice is retired. */

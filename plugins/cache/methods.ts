@@ -1,4 +1,5 @@
 /** The calls of a `Cache`, which run in the caller's process. Clients load only this module and caller/. */
+import { EVERY_TAG } from '../../core/base/cache-tags.ts'
 import { limitsOf } from '../../core/base/call-limits.ts'
 import { asFallback } from '../../core/base/fallback-methods.ts'
 import { BACKLOG, BATCH, batchesOf } from '../../core/base/removal-backlog.ts'
@@ -129,7 +130,10 @@ async function deleteKey(call: CacheCall, key: unknown, options: unknown): Promi
 async function invalidate(call: CacheCall, options: unknown): Promise<void> {
   const { tags, ...input } = inputOf(call.name, undefined, options)
   if (tags === undefined) throw invalidArgument('tags', tags, 'an array of strings')
-  if (tags.length > BACKLOG.tags) return clear(call, input)
+  if (tags.length > BACKLOG.tags) {
+    await Promise.all([invalidate(call, { ...input, tags: [EVERY_TAG] }), clear(call, input)])
+    return
+  }
   // COMPAT(wire, 610fec7c): a node of that build takes only one batch in a call.
   const batches = tags.length > BATCH.tags ? batchesOf(tags, BATCH.tags) : [tags]
   const send = (batch: readonly string[]): Promise<unknown> =>

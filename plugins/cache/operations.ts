@@ -2,7 +2,7 @@
 import { tableText } from '../../core/base/table-text.ts'
 import { type Access, type Operations, type Touched, invalidArgument, operation } from '../../core/plugin.ts'
 import type { Call, Items } from './items.ts'
-import { MAX_DELETED_KEYS, UNCACHED_REASONS } from './limits.ts'
+import { MAX_DELETED_KEYS, MAX_INDEXED_TAGS, UNCACHED_REASONS } from './limits.ts'
 import { MAX_NAME_LENGTH, idOf } from './records.ts'
 import type { CacheList } from './types.ts'
 
@@ -126,6 +126,20 @@ export const operations: Operations<Items> = {
     run: (call: Call) => call.service.list(call),
   }),
 
+  'caches.tagHistory': operation({
+    ...read,
+    summary: 'read when tags of a cache were last invalidated',
+    input: { name, tags },
+    result: { type: ['object', 'null'] },
+    verb: false,
+    route: false,
+    run(call: Call, input) {
+      if (input.tags.length > MAX_INDEXED_TAGS)
+        throw invalidArgument('tags.length', input.tags.length, `at most ${MAX_INDEXED_TAGS}`)
+      return call.service.tagHistory(call, input)
+    },
+  }),
+
   'caches.countUncached': operation({
     ...read,
     summary: 'count values that a caller has not sent to a cache',
@@ -173,10 +187,20 @@ export const operations: Operations<Items> = {
       },
       writeId,
     },
-    result: flag('stored', 'False if the value had no room, or its ticket is outdated.'),
+    result: {
+      type: 'object',
+      required: ['stored'],
+      properties: {
+        stored: {
+          type: 'boolean',
+          description: 'False if the value had no room, or its ticket is outdated.',
+        },
+        isTooLarge: { type: 'boolean', description: 'Present if its size was the reason.' },
+      },
+    },
     verb: false,
     route: { tag, examples: [{ summary: 'For a minute', body: { ...page, value: 'A lamp', ttl: 60 } }] },
-    run: async (call: Call, input) => ({ stored: await call.service.set(call, input) }),
+    run: (call: Call, input) => call.service.set(call, input),
   }),
 
   'caches.delete': operation({

@@ -12,7 +12,7 @@
  *   s/PREFIX                     a sweep: the items below `m/GENERATION/` or a tag are invalid, up to this serial number
  *   i/NAME KIND ID, j/SERIAL     the latest `Invalidation` of a key, a tag or a cache; and those keys, oldest first
  *
- * wide-items.ts describes how an item with more than 256 tags uses these records.
+ * wide-items.ts describes how an item with more than 256 tags uses these records, and tag-history.ts has two more.
  *
  * Sweeps make stored items invalid at once. Invalidations refuse values whose load began earlier.
  */
@@ -131,7 +131,11 @@ export const tagPrefix = (generation: number, tag: string): string =>
 export const invalidationKey = (name: string, kind: 'key' | 'tag' | 'all' | 'write', id = ''): string =>
   `${PREFIX.invalidation}${name}\n${kind} ${id}`
 
-export const isOfTag = (invalidation: string): boolean => /^[^\n]*\ntag /.test(invalidation)
+/** The cache and the tag in the key of an `Invalidation`; undefined if it is not that of a tag. */
+export function tagIn(invalidation: string): Readonly<Record<'name' | 'tag', string>> | undefined {
+  const [, name, tag] = /^i\/([^\n]*)\ntag (.*)/s.exec(invalidation) ?? []
+  return name === undefined ? undefined : { name, tag: tag! }
+}
 
 /** At least what a string takes in memory, and encoded. */
 export const textBytes = (text: string): number => {

@@ -13,10 +13,10 @@ import {
   generationIn,
   idIn,
   invalidationKey,
-  isOfTag,
   recordBytes,
   refOf,
   sortable,
+  tagIn,
   tagPrefix,
   textBytes,
   valueKey,
@@ -327,7 +327,7 @@ export class Table {
       if (this.#invalidationBytes <= keptBytes * (1 - INVALIDATIONS.slack) || this.isStepOver) return
       const revision = this.#space.get<Invalidation>(key)![INVALIDATION.revision]
       this.floor = Math.max(this.floor, revision)
-      if (isOfTag(key)) this.#tagFloor = revision
+      if (tagIn(key) !== undefined) this.#tagFloor = revision
       this.#space.delete(key)
       this.#space.delete(position)
       this.#deleted += 2

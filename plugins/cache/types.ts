@@ -20,6 +20,8 @@ export interface CacheDefaults {
    * Other errors still reject: an abort, a closed store, and the node's refusal of input or rights. Errors of this function are logged. Default: none.
    */
   readonly onError?: ((error: ConcordError) => unknown) | undefined
+  /** Gets the key of each value that is not cached because of its size. Errors of this function are logged. Default: none. */
+  readonly onTooLarge?: ((key: string) => unknown) | undefined
   /**
    * The sets of a burst wait for their turn, instead of going uncached. One store queues 256 MiB, at most an eighth of the heap's
    * limit. Later writes of the cache wait behind them, and deadlines begin after that wait. Default false.
@@ -99,6 +101,26 @@ export interface CacheList {
   readonly maxBytes: number
 }
 
+/** An invalidation in a `CacheTagHistory`. */
+export interface CacheInvalidation {
+  /** It concerns values whose ticket has a lower revision. */
+  readonly revision: number
+  /** When a node noticed it, in ms since 1970. */
+  readonly wallMs: number
+  /** Whether values may still be served as stale. */
+  readonly isSoft: boolean
+}
+
+/** The result of `db.caches.tagHistory`. */
+export interface CacheTagHistory {
+  /** As that of a lookup. */
+  readonly ticket: string
+  /** The last one of each tag that is known to have one. */
+  readonly invalidations: readonly CacheInvalidation[]
+  /** Stands for those that are forgotten. Its numbers are 0 if none is. */
+  readonly floor: CacheInvalidation
+}
+
 /** The name of a cache, further strings, and the options of the call. */
 type CacheInput<Required extends string, Optional extends string = never> = CallOptions &
   Record<'name' | Required, string> &
@@ -114,6 +136,8 @@ export interface CacheOperations {
   ): Promise<{ ticket: string; value?: unknown; changedAt?: number }>
   /** One page of keys; `next` is null on the last one. */
   keys(input: CacheInput<never, 'prefix' | 'after'>): Promise<{ keys: string[]; next: string | null }>
+  /** When at most 256 tags were last invalidated. Null while the cache gives no tickets. The handler for Next.js uses it. */
+  tagHistory(input: CacheInput<never> & CacheReadOptions): Promise<CacheTagHistory | null>
   /** Adds values that a caller has not sent to the metric of uncached values. */
   countUncached(input: CacheInput<'reason'> & Record<'count', number>): Promise<{ ok: boolean }>
   /** The first write, after which reads return a ticket. Its own is empty while a member lacks the plugin. */
@@ -121,7 +145,7 @@ export interface CacheOperations {
   /** One attempt of `Cache.set`. */
   set(
     input: CacheInput<'key', 'writeId'> & CacheSetOptions & Record<'value', unknown>,
-  ): Promise<{ stored: boolean }>
+  ): Promise<{ stored: boolean; isTooLarge?: true }>
   /** One attempt of `Cache.delete`. Also cancels a delayed `set` with the same `writeId`. */
   delete(input: CacheInput<'key', 'writeId'>): Promise<{ deleted: boolean }>
   /** Deletes at most 1,024 keys whose sets were not sent. No load of the cache that has begun is stored. */

@@ -3,8 +3,11 @@ import '../../core/base/supported-node.cts'
 import { invalidArgument } from '../../core/base/arguments.ts'
 import { type StoreSource, checkOptions } from './arguments.ts'
 import { checkCache } from './cached-items.ts'
+import { type ServerContext, isBuilding } from './next/build.ts'
+import { type BuildingCache, openBuildingCache } from './next/building-cache.ts'
+import { Connection } from './next/connection.ts'
 import { FunctionCache } from './next/function-cache.ts'
-import { ResponseCache, type ServerContext } from './next/response-cache.ts'
+import { ResponseCache } from './next/response-cache.ts'
 import { SharedCache } from './next/shared-cache.ts'
 
 /** Options of `cacheHandler`. */
@@ -23,21 +26,27 @@ export interface CachedResult {
   timestamp: number
   /** Seconds for which a browser may use the result. */
   stale: number
-  /** Seconds after which Next.js refreshes the result in the background. */
+  /** Seconds after which the function runs again. */
   revalidate: number
   /** Seconds after which the result is no longer served. */
   expire: number
+}
+
+/** The profile of a revalidation. Without one, values expire at once. */
+export interface RevalidationProfile {
+  /** Seconds for which values are still served as stale. Default: for ever. */
+  readonly expire?: number | undefined
 }
 
 /** What Next.js creates for each request: the cache of pages, route handlers, `fetch()` and images. */
 export interface RequestCacheHandler {
   /** The value and the time of its `set` in ms since 1970, or `null` for a miss. */
   get(key: string, context: object): Promise<{ value: unknown; lastModified: number } | null>
-  /** Stores the value, unless one of its tags was revalidated since the request's first `get`. */
+  /** Stores the value. Revalidations since the request's first `get` apply to it. */
   set(key: string, value: object | null, context: object): Promise<void>
   /** The same as `updateTags` of the class. */
-  revalidateTag(tags: string | readonly string[]): Promise<void>
-  /** Does nothing: no value is kept in the process. */
+  revalidateTag(tags: string | readonly string[], profile?: RevalidationProfile): Promise<void>
+  /** Does nothing: each `get` asks the store. */
   resetRequestCache(): void
 }
 
@@ -45,16 +54,16 @@ export interface RequestCacheHandler {
 export interface NextCacheHandler {
   /** Creates the handler of one request. */
   new (context: object): RequestCacheHandler
-  /** The result, or `undefined` if there is none, or one of its tags or of `softTags` was revalidated. */
+  /** The result, or `undefined` if there is none, or one of its tags or of `softTags` has expired. */
   get(key: string, softTags: readonly string[]): Promise<CachedResult | undefined>
-  /** Stores the result, unless it fails, or one of its tags was revalidated since its function was called. */
+  /** Stores the result, unless it fails. Revalidations since its function was called apply to it. */
   set(key: string, result: Promise<CachedResult>): Promise<void>
   /** Does nothing: the store checks the tags in each `get`. */
   refreshTags(): Promise<void>
   /** Resolves to `Infinity`, which tells Next.js that `get` checks the soft tags. */
   getExpiration(): Promise<number>
-  /** Expires the tags at once, for all instances and builds. If that fails, it rejects, and is repeated in the background. */
-  updateTags(tags: readonly string[]): Promise<void>
+  /** Revalidates the tags for all instances and builds. If that fails, it rejects, and is repeated in the background. */
+  updateTags(tags: readonly string[], profile?: RevalidationProfile): Promise<void>
 }
 
 /**
@@ -71,19 +80,44 @@ export function cacheHandler(store: () => StoreSource, options: CacheHandlerOpti
     throw invalidArgument('store', `of type ${typeof store}`, expected, { described: true })
   }
   checkOptions(options, ['cache'])
-  const shared = new SharedCache(store, checkCache(options.cache) ?? 'next')
+  const shared = new SharedCache(new Connection(store, checkCache(options.cache) ?? 'next'))
   const functions = new FunctionCache(shared)
+  let building: BuildingCache | undefined
+  const results = (): BuildingCache['functions'] => (isBuilding() ? building?.functions : functions)
 
-  return class extends ResponseCache {
-    static get = functions.get.bind(functions)
-    static set = functions.set.bind(functions)
-    static updateTags = shared.invalidate.bind(shared)
+  async function revalidate(tags: readonly string[], profile?: RevalidationProfile): Promise<void> {
+    if (tags.length > 0 && !isBuilding())
+      await shared.revalidations.add(tags, profile ? (profile.expire ?? Infinity) : 0)
+  }
+
+  return class implements RequestCacheHandler {
+    static get: NextCacheHandler['get'] = async (key, softTags) => results()?.get(key, softTags)
+    static set: NextCacheHandler['set'] = async (key, result) => results()?.set(key, result)
+    static updateTags = revalidate
     static refreshTags = async (): Promise<void> => undefined
     static getExpiration = async (): Promise<number> => Infinity
 
+    readonly #responses: Pick<RequestCacheHandler, 'get' | 'set'> | undefined
+
     constructor(context: ServerContext) {
-      super(shared, context)
       functions.serverDir = context.serverDistDir
+      this.#responses = isBuilding()
+        ? (building ??= openBuildingCache(context)).responses
+        : new ResponseCache(shared, context)
     }
+
+    async get(key: string, context: object): ReturnType<RequestCacheHandler['get']> {
+      return (await this.#responses?.get(key, context)) ?? null
+    }
+
+    async set(key: string, value: object | null, context: object): Promise<void> {
+      await this.#responses?.set(key, value, context)
+    }
+
+    revalidateTag(tags: string | readonly string[], profile?: RevalidationProfile): Promise<void> {
+      return revalidate([tags].flat(), profile)
+    }
+
+    resetRequestCache(): void {}
   }
 }

@@ -29,7 +29,7 @@ import type { Deadline, Clock } from '../../ports.ts'
 import type { Admitted } from '../../store/admission.ts'
 import { inSteps } from '../../store/write/dry-run.ts'
 import { compactHistory } from '../state/compact-history.ts'
-import { type TransientFlags, transientPlugins } from '../state/transient-spaces.ts'
+import { RESTORED_SPACE, type TransientFlags, transientPlugins } from '../state/transient-spaces.ts'
 import type { StateKeeping } from './state-keeping.ts'
 import { leftOutOf, SavedSlices, checkSliceVersions } from './saved-slices.ts'
 import { withinQuota } from './restore-size.ts'
@@ -134,7 +134,8 @@ export class StateOfCluster implements WholeState {
     const transient = this.#transient
     const spaces = restorable(Object.entries(saved).filter(([name]) => !transient.includes(name)))
     // This plugin's own space holds the staged parts.
-    const emptied = prefix === '' ? transient.filter((name) => name !== this.#plugin) : []
+    const emptied =
+      prefix === '' ? [...transient.filter((name) => name !== this.#plugin), RESTORED_SPACE] : []
     const message = 'its keys are not restored: the plugin of that name is transient in this cluster'
     return {
       spaces,

@@ -26,7 +26,7 @@ import { checkKey, openStored } from '../../codec/index.ts'
 import { AbortError, ConcordError } from '../../errors.ts'
 import { stoppedError } from '../../node/state-errors.ts'
 import { relay } from '../../node/waiters.ts'
-import { IS_SLICE_ACTIVE } from '../../base/active-slice.ts'
+import { IS_SLICE_ACTIVE, WAS_RESTORED } from '../../base/active-slice.ts'
 import { invalidArgument } from '../../base/arguments.ts'
 import { retireCommand } from '../../base/hints.ts'
 import {
@@ -75,7 +75,7 @@ import type {
 import type { PluginSpace, ProposeOptions } from '../context-types.ts'
 import type { ScanCheck } from './scan-options.ts'
 import type { ScanOptions } from './slice.ts'
-import { recordTransient } from './transient-spaces.ts'
+import { RESTORED_SPACE, recordTransient } from './transient-spaces.ts'
 
 const PROPOSE_OPTIONS: ReadonlySet<string> = new Set([...OPTIONS.write, 'freesMemory', 'version'])
 
@@ -371,6 +371,10 @@ export class PluginState implements PluginSpace {
       encodeSpace(writer, { space: USERS, ...origin }, this.#plugin),
     )
     return done.space
+  }
+
+  get [WAS_RESTORED](): boolean {
+    return this.#log().machine.spaceIds.has(RESTORED_SPACE)
   }
 
   get [IS_SLICE_ACTIVE](): boolean {

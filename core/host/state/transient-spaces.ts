@@ -9,6 +9,9 @@ import type { Deadline } from '../../ports.ts'
 /** The plugins that are on, by name. */
 export type TransientFlags = Readonly<Record<string, { readonly isTransient?: boolean | undefined }>>
 
+/** An empty space that a restore of all keys creates. */
+export const RESTORED_SPACE = '$restored'
+
 export const flagSpaceOf = (plugin: string): string => `$transient/${plugin}`
 
 /** Proposes the flag unless the state has it. Not awaited, so writes keep their order; after a failure the next write repeats it. */

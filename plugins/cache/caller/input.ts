@@ -1,5 +1,6 @@
 /** Turns the arguments of a call of `Cache` into the input of an operation, and words the operation's errors for that call. */
 import { checkFields } from '../../../core/base/arguments.ts'
+import { escapedText } from '../../../core/base/cache-tags.ts'
 import { didYouMeanOption, numberHint } from '../../../core/base/hints.ts'
 import { MAX_TTL_SECONDS } from '../../../core/base/time.ts'
 import { ConcordError, invalidArgument, quote } from '../../../core/plugin.ts'
@@ -26,11 +27,9 @@ const OPTIONS: Readonly<Record<keyof Cache, readonly string[]>> = {
   keys: ['prefix'],
 }
 
-/** Operations refuse lone surrogates, so they are written as U+FFFF and four hex digits, like that character itself. */
 export function escaped(field: string, text: unknown): string {
   if (typeof text !== 'string') throw invalidArgument(field, text, 'a string')
-  if (text.isWellFormed() && !text.includes('\uffff')) return text
-  return text.replace(/[\p{Surrogate}\uffff]/gu, (unit) => `\uffff${unit.charCodeAt(0).toString(16)}`)
+  return escapedText(text)
 }
 
 export const unescaped = (text: string): string =>
@@ -71,11 +70,13 @@ export function ttlOf(found: unknown, field = 'ttl'): number | undefined {
 /** The second argument of `db.cache`. */
 export function checkDefaults(defaults: unknown): void {
   checkObject('the options of db.cache', defaults)
-  checkFields(defaults, ['ttl', 'onError', 'queuesBursts'], 'the options of db.cache')
-  const { ttl, onError, queuesBursts = false } = defaults as CacheDefaults
+  checkFields(defaults, ['ttl', 'onError', 'onTooLarge', 'queuesBursts'], 'the options of db.cache')
+  const { ttl, onError, onTooLarge, queuesBursts = false } = defaults as CacheDefaults
   ttlOf(ttl, 'the ttl of db.cache')
   if (onError !== undefined && typeof onError !== 'function')
     throw invalidArgument('onError', onError, 'a function')
+  if (onTooLarge !== undefined && typeof onTooLarge !== 'function')
+    throw invalidArgument('onTooLarge', onTooLarge, 'a function')
   if (typeof queuesBursts !== 'boolean') throw invalidArgument('queuesBursts', queuesBursts, 'a boolean')
 }
 

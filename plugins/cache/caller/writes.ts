@@ -5,7 +5,7 @@ import { heldBytes } from '../../../core/base/to-array.ts'
 import { AbortError } from '../../../core/plugin.ts'
 import { MAX_CACHED_TAGS, MAX_PENDING, type UncachedReason, weightOf } from '../limits.ts'
 import { type CacheCall, attempt, awaitRound, repeated } from './caller.ts'
-import type { Input } from './input.ts'
+import { type Input, unescaped } from './input.ts'
 import { hasCode, isRefusalOfTags, isUnavailable } from '../error-kinds.ts'
 import { storable } from './values.ts'
 
@@ -108,10 +108,13 @@ async function send(
   const startedMs = ctx.clock.monotonicMs()
   caller.weight += weight
   try {
-    return (await ctx.store.caches.set(Object.assign({ value, writeId }, input))).stored
+    const { stored, isTooLarge } = await ctx.store.caches.set(Object.assign({ value, writeId }, input))
+    if (isTooLarge) void reportTooLarge(call, input)
+    return stored
   } catch (error) {
     const reason = reasonOf(error)
     if (reason === undefined) throw error
+    if (reason === 'too_large') void reportTooLarge(call, input)
     if (reason !== 'unavailable') return await deleteEarlier(call, input).then(() => reason)
     const timeoutMs = input.timeoutMs ?? limitsOf(ctx.store).timeoutMs
     const leftMs = Math.floor(startedMs + timeoutMs - ctx.clock.monotonicMs())
@@ -121,6 +124,14 @@ async function send(
     return reason
   } finally {
     caller.weight -= weight
+  }
+}
+
+async function reportTooLarge({ ctx, name, defaults }: CacheCall, { key }: Input): Promise<void> {
+  try {
+    await defaults.onTooLarge?.(unescaped(key))
+  } catch (err) {
+    ctx.log.warn({ err, cache: name }, 'onTooLarge has failed')
   }
 }
 

@@ -1,18 +1,37 @@
-/** What the adapter reads from the output of `next build`. */
-import { readFileSync, statSync } from 'node:fs'
-import { join } from 'node:path'
+/** What the handler writes during `next build`, and what it reads from the output. */
+import { mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import type { RequestCacheHandler } from '../next.ts'
+import { NextModules } from './next-modules.ts'
+
+/** What Next.js passes to the constructor of a handler. */
+export interface ServerContext {
+  /** `.next/server` of the application. */
+  readonly serverDistDir?: string
+  readonly dev?: boolean
+  readonly maxMemoryCacheSize?: number
+  readonly _requestHeaders?: Readonly<Record<string, unknown>>
+}
 
 export interface Build {
   readonly id: string
   /** Whether the config sets "generateBuildId" or "deploymentId". Next.js may then give several builds the same id. */
   readonly hasConfiguredId: boolean
+  /** The build has loaded its data between these times, in ms since 1970. The first is 0 if it ran without the handler. */
+  readonly startedAt: number
+  readonly endedAt: number
   /** The value of the header `x-prerender-revalidate` in a request of `res.revalidate()`. */
   readonly revalidateSecret: string
   /** The paths, as in the keys of pages, that the Pages Router did not find during the build. */
   readonly notFound: ReadonlySet<string>
+  /** The paths of the routes with `dynamicParams = false`. */
+  readonly listed: ReadonlySet<string>
+  readonly modules: NextModules
 }
 
 interface PrerenderManifest {
+  readonly routes?: Readonly<Record<string, { readonly srcRoute: string | null }>>
+  readonly dynamicRoutes?: Readonly<Record<string, { readonly fallback: unknown }>>
   readonly notFoundRoutes: readonly string[]
   readonly preview: { readonly previewModeId: string }
 }
@@ -22,7 +41,40 @@ const RANDOM_ID = /^[\w-]{21}$/
 
 const builds = new Map<string, Build>()
 
-/** @param serverDir `.next/server` of the application. Its build is read once. */
+export const isBuilding = (): boolean => process.env['NEXT_PHASE'] === 'phase-production-build'
+
+/** Has `startedAt`, because copies lose the times of files. Standalone output includes this folder, whatever the router. */
+const startFile = (serverDir: string): string => join(serverDir, 'pages', 'concord-build-start.txt')
+
+/** To be called during a build. Returns `startedAt`, which is the same in all of its workers. */
+export function recordStart(serverDir: string): number {
+  // Each build writes this file before it compiles.
+  const startedAt = Math.floor(statSync(join(serverDir, '..', 'package.json')).mtimeMs)
+  mkdirSync(dirname(startFile(serverDir)), { recursive: true })
+  writeFileSync(startFile(serverDir), String(startedAt))
+  return startedAt
+}
+
+/**
+ * The default handler of Next.js, on a folder for the fetches of one build. `.next/cache` would pass them on to later builds,
+ * although servers with this handler never revalidate them there.
+ */
+export function builtFetches(
+  server: ServerContext,
+  { startedAt, modules }: Pick<Build, 'startedAt' | 'modules'>,
+): RequestCacheHandler | undefined {
+  const Files = modules.get('files')
+  const serverDistDir = join(server.serverDistDir!, '..', 'concord', String(startedAt), 'server')
+  return Files && new Files({ revalidatedTags: [], ...server, serverDistDir })
+}
+
+/** The default handler of Next.js, for reading the pages of the build. */
+export function builtPages(server: ServerContext, { modules }: Build): RequestCacheHandler | undefined {
+  const Files = modules.get('files')
+  return Files && new Files({ ...server, flushToDisk: false })
+}
+
+/** A build is read once. */
 export function buildOf(serverDir: string): Build {
   const build = builds.get(serverDir) ?? readBuild(serverDir)
   builds.set(serverDir, build)
@@ -32,16 +84,31 @@ export function buildOf(serverDir: string): Build {
 function readBuild(serverDir: string): Build {
   const file = (name: string): string => join(serverDir, '..', name)
   const read = (name: string): string => readFileSync(file(name), 'utf8')
-  const { notFoundRoutes, preview } = JSON.parse(read('prerender-manifest.json')) as PrerenderManifest
+  const manifest = JSON.parse(read('prerender-manifest.json')) as PrerenderManifest
+  const { routes = {}, dynamicRoutes = {} } = manifest
   const buildId = read('BUILD_ID').trim()
   const deploymentId = process.env['NEXT_DEPLOYMENT_ID'] ?? ''
   const isRandom = RANDOM_ID.test(buildId)
-  // No file differs for each build: Next.js even reuses its secrets. Whole seconds, because archives keep no more.
-  const builtAt = isRandom ? '' : Math.floor(statSync(file('BUILD_ID')).mtimeMs / 1000)
+  const hasStart = statSync(startFile(serverDir), { throwIfNoEntry: false }) !== undefined
+  const startedAt = hasStart ? Number(readFileSync(startFile(serverDir), 'utf8')) || 0 : 0
+  // No file of Next.js differs for each build: it even reuses its secrets. Whole seconds, because archives keep no more.
+  const builtAt = isRandom ? '' : startedAt || Math.floor(statSync(file('BUILD_ID')).mtimeMs / 1000)
+  const writtenAt = statSync(file('prerender-manifest.json')).mtimeMs
   return {
     id: `${buildId}:${deploymentId}:${builtAt}`,
     hasConfiguredId: !isRandom || deploymentId !== '',
-    revalidateSecret: preview.previewModeId,
-    notFound: new Set(notFoundRoutes.map((path) => (path === '/' ? '/index' : path))),
+    startedAt,
+    // Reproducible images reset the times of their files.
+    endedAt: writtenAt > startedAt ? writtenAt : performance.timeOrigin,
+    revalidateSecret: manifest.preview.previewModeId,
+    notFound: asKeys(manifest.notFoundRoutes),
+    listed: asKeys(
+      Object.keys(routes).filter((path) => dynamicRoutes[routes[path]!.srcRoute ?? '']?.fallback === false),
+    ),
+    modules: new NextModules(serverDir),
   }
 }
+
+/** Next.js names `/` and `/index` after their files. */
+const asKeys = (paths: readonly string[]): ReadonlySet<string> =>
+  new Set(paths.map((path) => (path === '/' ? '/index' : path.replace(/^\/index(?=\/|$)/, '$&$&'))))

@@ -1,11 +1,15 @@
 /** The results of functions with `'use cache'`. Next.js puts a hash of their code, or else the build's id, into their keys. */
 import { buffer } from 'node:stream/consumers'
-import { systemPorts } from '../../system/system-ports.ts'
+import { systemPorts, timestamp } from '../../system/system-ports.ts'
 import type { CachedResult } from '../next.ts'
-import { buildOf } from './build.ts'
-import { isBuilding, type SharedCache } from './shared-cache.ts'
+import { type Build, buildOf } from './build.ts'
+import type { NewItem, SharedCache } from './shared-cache.ts'
 
-type StoredResult = Omit<CachedResult, 'value'> & { readonly value: Uint8Array }
+interface StoredResult extends Omit<CachedResult, 'value'> {
+  readonly value: Uint8Array
+  /** `startedAt` of the build that has stored it. */
+  readonly builtAt: number
+}
 
 export class FunctionCache {
   /** `.next/server`. Next.js tells it only to the handler of a request, which it creates before the render. */
@@ -13,38 +17,53 @@ export class FunctionCache {
   readonly #shared: SharedCache
   /** All runs of `next dev` have one build id, although the code changes between them. */
   readonly #devRun = process.env['NODE_ENV'] === 'development' ? systemPorts.entropy.id() : undefined
-  /** The `set` in progress for each key. Next.js requires that `get` waits for it. */
-  readonly #writes = new Map<string, Promise<void>>()
 
   constructor(shared: SharedCache) {
     this.#shared = shared
   }
 
   async get(key: string, softTags: readonly string[]): Promise<CachedResult | undefined> {
-    await this.#writes.get(key)
-    const { value: stored } = await this.#shared.lookup<StoredResult>(this.#keyFor(key), softTags)
-    // The bytes are copied, because a byte stream further on may detach their buffer, which other values share.
-    return stored && { ...stored, value: ReadableStream.from([new Uint8Array(stored.value)]) }
+    const { value: stored, freshness } = await this.#shared.lookup<StoredResult>(this.#keyFor(key), softTags)
+    if (stored === undefined || freshness === 'expired') return undefined
+    const { builtAt, ...result } = stored
+    // An older build may have computed it from data that is older than the pages of this one.
+    if (builtAt < (this.#build()?.startedAt ?? 0)) return undefined
+    if (timestamp() > result.timestamp + this.#lifetimeOf(result) * 1000) return undefined
+    return {
+      ...result,
+      revalidate: freshness === 'stale' ? -1 : result.revalidate,
+      // The bytes are copied, because a byte stream further on may detach their buffer, which other values share.
+      value: ReadableStream.from([new Uint8Array(result.value)]),
+    }
   }
 
   async set(key: string, pending: Promise<CachedResult>): Promise<void> {
-    // Only the render can fail here, and Next.js reports that itself.
-    const write = this.#write(key, pending).catch(() => undefined)
-    this.#writes.set(key, write)
-    await write
-    if (this.#writes.get(key) === write) this.#writes.delete(key)
+    await this.#shared.set(this.#keyFor(key), this.#itemOf(pending))
   }
 
-  async #write(key: string, pending: Promise<CachedResult>): Promise<void> {
+  async #itemOf(pending: Promise<CachedResult>): Promise<NewItem> {
     const result = await pending
+    const { tags } = result
     const ticket = this.#shared.ticketAt(result.timestamp)
-    const stored: StoredResult = { ...result, value: await buffer(result.value) }
-    await this.#shared.set(this.#keyFor(key), stored, { tags: result.tags, expire: result.expire, ticket })
+    const builtAt = this.#build()?.startedAt ?? 0
+    const value: StoredResult = { ...result, value: await buffer(result.value), builtAt }
+    // The key has the arguments of the function, which may be secret.
+    const label = `a result of 'use cache' with the tags ${JSON.stringify(tags.slice(0, 5))}`
+    return { value, tags, expire: this.#lifetimeOf(result), ticket, label }
+  }
+
+  /** In seconds. The default handler serves a result after `revalidate` only in development. */
+  #lifetimeOf({ revalidate, expire }: Omit<CachedResult, 'value'>): number {
+    return this.#devRun === undefined ? Math.min(revalidate, expire) : expire
   }
 
   #keyFor(key: string): string {
     if (this.#devRun !== undefined) return `dev/${this.#devRun}/${key}`
-    const build = this.serverDir === undefined || isBuilding() ? undefined : buildOf(this.serverDir)
+    const build = this.#build()
     return build?.hasConfiguredId ? `function/${build.id}/${key}` : `function/${key}`
+  }
+
+  #build(): Build | undefined {
+    return this.serverDir === undefined || this.#devRun !== undefined ? undefined : buildOf(this.serverDir)
   }
 }

@@ -1,75 +1,89 @@
-/** The cache as both handlers of Next.js use it: opened on demand, and without errors in reads and writes. */
+/**
+ * The cache as both handlers of Next.js use it. Items are stored without tags, because the cache would remove them at an
+ * invalidation, and a stale item must still be served. Instead each read checks the tag history, as it does for built values.
+ */
+import type { Store } from '../../../core/api/store.ts'
+import { HISTORY_TAG, escapedText } from '../../../core/base/cache-tags.ts'
 import { LogThrottle } from '../../../core/base/log-throttle.ts'
-import { MAX_TTL_SECONDS, withDeadline } from '../../../core/base/time.ts'
-import { outside, systemPorts, timestamp } from '../../system/system-ports.ts'
-import type { StoreSource } from '../arguments.ts'
-import { type Cache, backlogFor } from '../cache-backlog.ts'
+import { MAX_TTL_SECONDS } from '../../../core/base/time.ts'
+import { systemPorts, timestamp } from '../../system/system-ports.ts'
+import type { Build } from './build.ts'
+import type { Connection } from './connection.ts'
+import { type Freshness, epochOf, freshnessOf, historyOf } from './freshness.ts'
+import { fromBytes, toBytes } from './item-bytes.ts'
+import { Revalidations } from './revalidations.ts'
 
-/** How long after the first attempt to open the store requests wait for it. Later ones render without the cache. */
-const OPEN_WAIT_MS = 5000
-/** The pause after a failed attempt to open the store. */
-const REOPEN_MS = 1000
 /** A result is not stored if more tickets than this have arrived during its render. */
 const MAX_TICKETS = 10_000
-/** How long a read waits for the revalidations before it. */
-const READ_WAIT_MS = 1000
-/** COMPAT(wire, 610fec7c): handlers of that build give an item with more than 256 tags only this one, so every revalidation has it. */
-const ANY_TAG = '_concord/any'
+/** How many values that are too large are named in a minute, and remembered as named. */
+const TOO_LARGE = { perMinute: 20, remembered: 1000 } as const
 
-interface Found<Value> {
+interface Item<Value> {
+  readonly value: Value
+  readonly tags: readonly string[]
+  readonly ticket: string
+}
+
+export interface Found<Value> {
   readonly value?: Value | undefined
-  /** Undefined if the store was not asked. */
+  /** Undefined if the key has no item. */
+  readonly freshness?: Freshness | undefined
+  /** Undefined if the store has not answered. */
   readonly ticket?: string | undefined
 }
 
-interface Storing {
+export interface NewItem {
+  readonly value: object
   readonly tags: readonly string[]
   /** Seconds. Next.js says "never" by `undefined`, `Infinity` or a very large number. */
   readonly expire: number | undefined
   /** From before the render. Without one, nothing is stored. */
   readonly ticket: string | undefined
+  /** Names it in a warning. */
+  readonly label: string
 }
 
-export const isBuilding = (): boolean => process.env['NEXT_PHASE'] === 'phase-production-build'
+/** COMPAT(data, 610fec7c): handlers of that build store another format under the plain key. */
+const storedKey = (key: string): string => key.replace('/', '/v2/')
+/** The tag of all that a build has rendered, or of its value for one key. */
+const builtTag = (build: Build, key = ''): string => `_concord/built/${build.id}/${key}`
 
-/**
- * The store is called outside of the request's async context, in which Next.js takes `Date.now()` or `Math.random()` as a
- * sign that a page cannot be prerendered.
- */
 export class SharedCache {
-  readonly #store: () => StoreSource
-  readonly #name: string
-  /** Next.js gives the same tags to each handler, and those calls share one round. */
-  readonly #revalidations = backlogFor(
-    () => this.#open(),
-    () => false,
-  )
-  /** Whether the latest revalidation has ended in time for a read. A route handler answers without waiting for it. */
-  #hasEnded = Promise.resolve(true)
-  readonly #warnings = new LogThrottle(systemPorts.clock)
+  readonly revalidations: Revalidations
+  readonly #connection: Connection
   /** In the order of their arrival. */
   readonly #tickets: { readonly arrivedAt: number; readonly ticket: string }[] = []
-  #opening: Promise<Cache> | undefined
-  #firstWait: Promise<unknown> | undefined
-  #cache: Cache | undefined
+  /** The `set` in progress for each key. Next.js requires that a read waits for it. */
+  readonly #writes = new Map<string, Promise<unknown>>()
+  readonly #tooLarge = new Set<string>()
+  readonly #sizeWarnings = new LogThrottle(systemPorts.clock, TOO_LARGE.perMinute)
+  /** By build: the ticket of the moment at which any instance has first used its files. */
+  readonly #firstUses = new Map<Build, Promise<string>>()
+  readonly #withdrawn = new Set<Build>()
 
-  constructor(store: () => StoreSource, name: string) {
-    this.#store = store
-    this.#name = name
+  constructor(connection: Connection) {
+    this.#connection = connection
+    this.revalidations = new Revalidations(connection)
   }
 
-  async lookup<Value>(key: string, softTags: readonly string[]): Promise<Found<Value>> {
-    const found = await this.#try(async (cache) => {
-      if (this.#revalidations.hasFailed || !(await this.#hasEnded) || this.#revalidations.hasFailed)
-        return undefined
-      return cache.lookup<Value>(key, { tags: softTags })
+  async lookup<Value>(key: string, readTags: readonly string[]): Promise<Found<Value>> {
+    const connection = this.#connection
+    const found = await connection.attempt(async (store): Promise<Found<Value>> => {
+      await this.#writes.get(key)
+      if (!(await this.revalidations.areApplied())) return {}
+      const { value: bytes, ticket } = await store.cache<Uint8Array>(connection.name).lookup(storedKey(key))
+      this.#noteTicket(ticket)
+      if (ticket === '') return {}
+      if (bytes === undefined) return { ticket }
+      // The render then replaces the item, which a later Node.js may have serialized.
+      const item = (await fromBytes(bytes).catch((error: unknown) => connection.warn(error))) as
+        | Item<Value>
+        | undefined
+      if (item === undefined) return { ticket, freshness: 'expired' }
+      const freshness = await freshnessOf(store, connection.name, [...item.tags, ...readTags], item)
+      return { ticket, freshness, value: item.value }
     })
-    if (found === undefined) return {}
-    if (found.ticket !== this.#tickets.at(-1)?.ticket) {
-      this.#tickets.push({ arrivedAt: timestamp(), ticket: found.ticket })
-      if (this.#tickets.length > MAX_TICKETS) this.#tickets.shift()
-    }
-    return found
+    return found ?? {}
   }
 
   /** The last ticket that this process had at a time. It is older than every revalidation after that time. */
@@ -77,60 +91,90 @@ export class SharedCache {
     return this.#tickets.findLast(({ arrivedAt }) => arrivedAt <= time)?.ticket
   }
 
-  async set(key: string, value: object, { tags, expire = Infinity, ticket }: Storing): Promise<void> {
+  /** Never rejects: only the render of the item can fail, and Next.js reports that itself. */
+  async set(key: string, item: NewItem | Promise<NewItem>): Promise<void> {
+    const write = Promise.resolve(item).then(
+      (ready) => this.#write(key, ready),
+      () => undefined,
+    )
+    this.#writes.set(key, write)
+    await write
+    if (this.#writes.get(key) === write) this.#writes.delete(key)
+  }
+
+  /** Judges the value that the build has for a key. @param ticket that of the key's lookup. */
+  async checkBuilt(build: Build, key: string, tags: readonly string[], ticket: string): Promise<Freshness> {
+    const freshness = await this.#connection.attempt(async (store) => {
+      const firstUse = await this.#firstUseOf(store, build, ticket)
+      if (epochOf(firstUse) !== epochOf(ticket)) return this.#withdraw(build)
+      const all = [...tags, builtTag(build), builtTag(build, key)]
+      return freshnessOf(store, this.#connection.name, all, { ticket: firstUse, wallMs: build.startedAt })
+    })
+    return freshness ?? 'expired'
+  }
+
+  /** Keeps the built value from being served again, even as stale, when the item that has replaced it is evicted. */
+  replaceBuilt(build: Build, key: string): Promise<unknown> {
+    return this.#record([builtTag(build, key)])
+  }
+
+  async #write(key: string, { value, tags, expire = Infinity, ticket, label }: NewItem): Promise<void> {
     if (ticket === undefined || expire <= 0) return
     const ttl = expire <= MAX_TTL_SECONDS ? expire : undefined
-    await this.#try((cache) => cache.set(key, value, { tags, ttl, ticket }))
-  }
-
-  async invalidate(tags: readonly string[]): Promise<void> {
-    if (tags.length > 0 && !isBuilding()) await outside(() => this.#revalidate(tags))
-  }
-
-  /** Settles with the first attempt. */
-  async #revalidate(tags: readonly string[]): Promise<void> {
-    const round = this.#revalidations.add({ op: 'invalidate', tags: [ANY_TAG, ...tags] })
-    const ended = Promise.allSettled([round]).then(() => true)
-    const inTime = withDeadline(systemPorts.clock, READ_WAIT_MS, ended, () => false, { keepAlive: true })
-    this.#hasEnded = inTime
-    await ended
-    if (this.#hasEnded === inTime) this.#hasEnded = ended
-    await round
-  }
-
-  /** The result of `call`, or undefined if it fails or the store is not open. */
-  async #try<R>(call: (cache: Cache) => Promise<R>): Promise<R | undefined> {
-    if (isBuilding()) return undefined
-    return outside(async () => {
-      if (this.#cache === undefined) await this.#waitForOpen()
-      return this.#cache && call(this.#cache).catch((error: unknown) => this.#warn(error))
+    await this.#connection.attempt(async (store) => {
+      const bytes = await toBytes({ value, tags, ticket } satisfies Item<object>)
+      const onTooLarge = (): void =>
+        this.#warnOfSize(
+          label,
+          `its ${bytes!.length} compressed bytes exceed limits.valueBytes, or half of the cache's maxBytes`,
+        )
+      const cache = store.cache(this.#connection.name, { onTooLarge })
+      if (bytes !== undefined) return cache.set(storedKey(key), bytes, { ttl, ticket })
+      this.#warnOfSize(label, 'it exceeds 64 MiB')
+      return cache.delete(storedKey(key))
     })
   }
 
-  #waitForOpen(): Promise<unknown> {
-    const opening = this.#open()
-    this.#firstWait ??= withDeadline(
-      systemPorts.clock,
-      OPEN_WAIT_MS,
-      Promise.allSettled([opening]),
-      () => undefined,
-      { keepAlive: true },
-    )
-    return this.#firstWait
+  /** Later revalidations count even if the clock of the build was ahead of that of the store. */
+  #firstUseOf(store: Store, build: Build, ticket: string): Promise<string> {
+    const find = async (): Promise<string> => {
+      const tag = `_concord/used/${build.id}`
+      const [recorded] = (await historyOf(store, this.#connection.name, [tag]))?.invalidations ?? []
+      if (recorded !== undefined) return `${epochOf(ticket)}.${recorded.revision}`
+      void this.#record([HISTORY_TAG, tag])
+      return ticket
+    }
+    if (!this.#firstUses.has(build)) {
+      const finding = find()
+      this.#firstUses.set(build, finding)
+      finding.catch(() => this.#firstUses.delete(build))
+    }
+    return this.#firstUses.get(build)!
   }
 
-  #open(): Promise<Cache> {
-    if (this.#opening !== undefined) return this.#opening
-    this.#opening = (async () => (this.#cache = (await this.#store()).cache(this.#name)))()
-    this.#opening.catch((error: unknown) => {
-      this.#warn(error)
-      systemPorts.clock.after(REOPEN_MS, () => (this.#opening = undefined))
-    })
-    return this.#opening
+  /** The store has lost its history. Instances that start later cannot always tell, as when it was kept in memory. */
+  async #withdraw(build: Build): Promise<Freshness> {
+    if (!this.#withdrawn.has(build) && (await this.#record([HISTORY_TAG, builtTag(build)])))
+      this.#withdrawn.add(build)
+    return 'expired'
   }
 
-  #warn(error: unknown): undefined {
-    if (this.#warnings.add() === 0) return
-    process.emitWarning(`Next.js cannot use the cache "${this.#name}": ${String(error)}`, 'ConcordWarning')
+  /** Invalidates tags of the handler itself, in one attempt for which no read waits. */
+  #record(tags: readonly string[]): Promise<object | undefined> {
+    const input = { name: this.#connection.name, tags: tags.map(escapedText), timeoutMs: 1000 }
+    return this.#connection.attempt(async (store) => store.caches.invalidate(input))
+  }
+
+  #noteTicket(ticket: string): void {
+    if (ticket === this.#tickets.at(-1)?.ticket) return
+    this.#tickets.push({ arrivedAt: timestamp(), ticket })
+    if (this.#tickets.length > MAX_TICKETS) this.#tickets.shift()
+  }
+
+  #warnOfSize(label: string, reason: string): void {
+    if (this.#tooLarge.has(label) || this.#sizeWarnings.add() === 0) return
+    if (this.#tooLarge.size === TOO_LARGE.remembered) this.#tooLarge.clear()
+    this.#tooLarge.add(label)
+    process.emitWarning(`Next.js cannot cache ${label}: ${reason}`, 'ConcordWarning')
   }
 }

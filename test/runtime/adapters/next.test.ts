@@ -1,86 +1,26 @@
 // The handler, called as Next.js calls it. test/system/packaging/next-cache.ts runs it in Next.js itself.
 import assert from 'node:assert/strict'
-import { mkdtempSync, rmSync, utimesSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { randomBytes } from 'node:crypto'
 import { text } from 'node:stream/consumers'
-import { test, type TestContext } from 'node:test'
-import {
-  type CachedResult,
-  cacheHandler,
-  type NextCacheHandler,
-  type RequestCacheHandler,
-} from '../../../runtime/adapters/next.ts'
-import { open, type Store } from '../../../runtime/index.ts'
+import { test } from 'node:test'
+import { cacheHandler } from '../../../runtime/adapters/next.ts'
 import { stopSystemClock } from '../../support/clock.ts'
-import { atEnd } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
-
-const PAGE = { kind: 'APP_PAGE' }
-const FETCH = { kind: 'FETCH', tags: ['data'] }
-
-const page = (...tags: string[]) => ({
-  ...PAGE,
-  rscData: Buffer.from('payload'),
-  segmentData: new Map([['/_tree', Buffer.from('tree')]]),
-  headers: { 'x-next-cache-tags': tags.join() },
-})
-
-const result = (value: string): CachedResult => ({
-  value: new Blob([value]).stream(),
-  tags: ['tag'],
-  timestamp: performance.timeOrigin + performance.now(),
-  stale: 300,
-  revalidate: 900,
-  expire: 0xfffffffe,
-})
-
-const manyTags = (length: number): string[] => Array.from({ length }, (_, at) => `tag${at}`)
-
-async function openStore(t: TestContext): Promise<Store> {
-  const db = await open({ storage: 'memory', log: { level: 'silent' }, plugins: { cache: true } })
-  atEnd(t, () => db.close())
-  return db
-}
-
-function setVariable(t: TestContext, name: string, value: string): void {
-  process.env[name] = value
-  t.after(() => delete process.env[name])
-}
-
-/** `.next/server` of a build that ended at a time, in seconds. */
-function serverDirOf(t: TestContext, buildId: string, builtAt = 1000): string {
-  const dir = mkdtempSync(join(tmpdir(), 'concord-next-'))
-  t.after(() => rmSync(dir, { recursive: true }))
-  writeFileSync(join(dir, 'BUILD_ID'), buildId)
-  utimesSync(join(dir, 'BUILD_ID'), builtAt, builtAt)
-  writeFileSync(
-    join(dir, 'prerender-manifest.json'),
-    '{ "notFoundRoutes": [], "preview": { "previewModeId": "secret" } }',
-  )
-  return join(dir, 'server')
-}
-
-/** A server of a build. The function that it returns begins a request. */
-function server(
-  t: TestContext,
-  store: () => Store | Promise<Store>,
-  buildId = 'build',
-): (headers?: object) => RequestCacheHandler {
-  const serverDistDir = serverDirOf(t, buildId)
-  const Handler: NextCacheHandler = cacheHandler(store)
-  return (headers = {}) => new Handler({ serverDistDir, _requestHeaders: headers })
-}
-
-async function render(
-  request: RequestCacheHandler,
-  key: string,
-  value: object,
-  context: object = PAGE,
-): Promise<void> {
-  await request.get(key, context)
-  await request.set(key, value, context)
-}
+import {
+  FETCH,
+  PAGE,
+  fetched,
+  manyTags,
+  openStore,
+  page,
+  render,
+  result,
+  server,
+  serverDirOf,
+  setVariable,
+  stateOf,
+  warningsOf,
+} from './next-build.ts'
 
 test('builds share data and revalidations, but no pages', async (t) => {
   const db = await openStore(t)
@@ -227,6 +167,106 @@ test('next build opens no store', async (t) => {
   await Handler.set('key', Promise.resolve(result('built')))
   await Handler.updateTags(['a'])
   assert.equal(store.mock.callCount(), 0)
+})
+
+test('a revalidation with a profile makes pages, fetches and results stale on every instance, until they are stored again', async (t) => {
+  const db = await openStore(t)
+  const [one, other, functions] = [server(t, () => db), server(t, () => db), cacheHandler(() => db)]
+  const data = { ...FETCH, tags: ['tag'] }
+  const states = async () => [
+    await stateOf(other(), '/a'),
+    await stateOf(other(), 'url', data),
+    (await functions.get('key', []))?.revalidate,
+  ]
+  async function renderAll(): Promise<void> {
+    await render(one(), '/a', page('tag', 'second'))
+    await render(one(), 'url', FETCH, data)
+    await functions.get('key', [])
+    await functions.set('key', Promise.resolve(result('a')))
+    assert.deepEqual(await states(), ['fresh', 'fresh', 900])
+  }
+  for (const expire of [
+    () => one().revalidateTag('tag'),
+    () => one().revalidateTag('tag', { expire: 0 }),
+    () => db.cache('next').invalidate({ tags: ['tag'] }),
+  ]) {
+    await renderAll()
+    await one().revalidateTag([...manyTags(600), 'tag'], { expire: 3600 })
+    assert.deepEqual(await states(), ['stale', 'stale', -1])
+    await expire()
+    assert.deepEqual(await states(), ['miss', 'miss', undefined])
+  }
+  await renderAll()
+  await Promise.all([one().revalidateTag('second'), one().revalidateTag('tag', {})])
+  assert.deepEqual(await states(), ['miss', 'stale', -1], 'one round has both kinds')
+  await one().revalidateTag('tag', { expire: 0.05 })
+  await until('the profile has expired', async () => (await states())[1] === 'miss')
+})
+
+test('a stale page that Next.js stores again after a failed render has its own tags', async (t) => {
+  const db = await openStore(t)
+  const request = server(t, () => db)
+  await render(request(), '/a', page('a'))
+  await request().revalidateTag('a', {})
+  await render(request(), '/a', (await request().get('/a', PAGE))!.value as object)
+  assert.deepEqual((await request().get('/a', PAGE))?.value, page('a'))
+})
+
+test('visitors get the old page while res.revalidate() renders the new one', async (t) => {
+  const db = await openStore(t)
+  const request = server(t, () => db)
+  await render(request(), '/a', page('old'))
+  await request({ 'x-prerender-revalidate': 'secret' }).get('/a', PAGE)
+  assert.deepEqual((await request().get('/a', PAGE))?.value, page('old'))
+})
+
+test('a result is not served after its time', async (t) => {
+  const db = await openStore(t)
+  const handler = cacheHandler(() => db)
+  await handler.get('key', [])
+  await handler.set('key', Promise.resolve(result('a')))
+  assert.ok(await handler.get('key', []))
+  const later = performance.now() + 901_000
+  t.mock.method(performance, 'now', () => later)
+  assert.equal(await handler.get('key', []), undefined)
+})
+
+test('a page and a fetch of 2 MB of text are cached, and one warning names each that does not fit', async (t) => {
+  const warnings = warningsOf(t)
+  const db = await openStore(t)
+  const request = server(t, () => db)
+  const words = Array.from({ length: 4096 }, () => randomBytes(3).toString('hex'))
+  const html = Array.from(new Uint16Array(randomBytes(600_000).buffer), (at) => words[at % 4096]).join(' ')
+  const long = { ...page('a'), html: html + html, rscData: Buffer.from(html) }
+  await render(request(), '/long', long)
+  await render(request(), 'url', fetched(html), FETCH)
+  assert.deepEqual((await request().get('/long', PAGE))?.value, long)
+  assert.deepEqual((await request().get('url', FETCH))?.value, fetched(html))
+  assert.deepEqual(warnings(), [])
+
+  const noise = randomBytes(1_100_000)
+  for (let count = 0; count < 2; count++) {
+    await render(request(), '/long', { ...page('a'), rscData: noise })
+    await render(request(), 'url', fetched(noise), FETCH)
+  }
+  await render(request(), '/huge', { ...page('a'), rscData: Buffer.alloc(2 ** 26) })
+  assert.equal(await request().get('/long', PAGE), null)
+  assert.equal(warnings().length, 3)
+  assert.match(warnings()[0]!, /the page "\/long": its \d+ compressed bytes exceed limits\.valueBytes/)
+  assert.match(warnings()[1]!, /the fetch of http:\/\/source.test\/menu: /)
+  assert.match(warnings()[2]!, /"\/huge": it exceeds 64 MiB/)
+})
+
+test('an item that cannot be read is a miss, and is replaced', async (t) => {
+  const warnings = warningsOf(t)
+  const db = await openStore(t)
+  const request = server(t, () => db)
+  await render(request(), '/a', page('a'))
+  const [key] = await db.cache('next').keys()
+  await db.cache('next').set(key!, Uint8Array.of(0xff, 99))
+  await render(request(), '/a', page('b'))
+  assert.deepEqual((await request().get('/a', PAGE))?.value, page('b'))
+  assert.match(warnings().join(), /deserialize/)
 })
 
 test('bad arguments are refused at once', async (t) => {

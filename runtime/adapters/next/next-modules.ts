@@ -1,0 +1,93 @@
+/** The private modules of Next.js that the handler uses. If one is missing or has changed, the handler warns and works without it. */
+import { join } from 'node:path'
+import type { NextCacheHandler, RequestCacheHandler } from '../next.ts'
+
+interface Exports {
+  /** The default handler of pages and fetches. */
+  readonly files: new (context: object) => RequestCacheHandler
+  /** Creates the default handler of `'use cache'`. */
+  readonly functions: (maxBytes: number) => Pick<NextCacheHandler, 'get' | 'set'>
+  /** When this process has revalidated each tag. */
+  readonly tags: Map<string, { readonly stale: number }>
+  /** The lifetimes of the pages that this process has rendered. */
+  readonly lifetimes: Map<string, object>
+  readonly version: string
+}
+
+interface Source {
+  readonly file: string
+  /** The properties that lead to the export. */
+  readonly path: readonly string[]
+  readonly type: unknown
+  /** What the user notices without it. */
+  readonly loss: string
+}
+
+const LIB = 'next/dist/server/lib'
+
+const SOURCES: Readonly<Record<keyof Exports, Source>> = {
+  files: {
+    file: `${LIB}/incremental-cache/file-system-cache.js`,
+    path: ['default'],
+    type: Function,
+    loss: 'the build caches no fetches, and its pages are rendered again',
+  },
+  functions: {
+    file: `${LIB}/cache-handlers/default.js`,
+    path: ['createDefaultCacheHandler'],
+    type: Function,
+    loss: "the build does not cache the results of 'use cache'",
+  },
+  tags: {
+    file: `${LIB}/incremental-cache/tags-manifest.external.js`,
+    path: ['tagsManifest'],
+    type: Map,
+    loss: 'revalidateTag expires pages at once, whatever its profile',
+  },
+  lifetimes: {
+    file: `${LIB}/incremental-cache/shared-cache-controls.external.js`,
+    path: ['SharedCacheControls', 'cacheControls'],
+    type: Map,
+    loss: 'instances do not share the lifetimes of pages. Upgrade to Next.js 16.4',
+  },
+  version: {
+    file: 'next/package.json',
+    path: ['version'],
+    type: String,
+    loss: 'it assumes Next.js 16.4 or later',
+  },
+}
+
+export class NextModules {
+  readonly #require: (file: string) => unknown
+  readonly #loaded = new Map<keyof Exports, unknown>()
+
+  constructor(serverDir: string) {
+    // Not imported, so that bundlers leave these files to the server, which has loaded them already.
+    this.#require = (file) =>
+      process.getBuiltinModule('node:module').createRequire(join(serverDir, 'handler.js'))(file)
+  }
+
+  get isBefore16_4(): boolean {
+    return /^16\.[0-3]\./.test(this.get('version') ?? '')
+  }
+
+  get<Name extends keyof Exports>(name: Name): Exports[Name] | undefined {
+    if (!this.#loaded.has(name)) {
+      const { file, path, type } = SOURCES[name]
+      try {
+        const found = path.reduce((owner, key): unknown => Object(owner)[key], this.#require(file))
+        if (found?.constructor !== type) throw new TypeError(`${path.join('.')} is missing or has changed`)
+        this.#loaded.set(name, found)
+      } catch (error) {
+        this.#loaded.set(name, undefined)
+        const cause = String(error).split('\n')[0]
+        process.emitWarning(
+          `The cache handler cannot use ${file} (${cause}), so ${SOURCES[name].loss}`,
+          'ConcordWarning',
+        )
+      }
+    }
+    return this.#loaded.get(name) as Exports[Name] | undefined
+  }
+}

@@ -1,0 +1,82 @@
+/** Sends revalidations to the store, and repeats them until it has them. */
+import { HISTORY_TAG, escapedText, softTag } from '../../../core/base/cache-tags.ts'
+import {
+  BACKLOG,
+  BATCH,
+  type Removal,
+  RemovalBacklog,
+  batchesOf,
+} from '../../../core/base/removal-backlog.ts'
+import { withDeadline } from '../../../core/base/time.ts'
+import { outside, systemPorts } from '../../system/system-ports.ts'
+import type { Connection } from './connection.ts'
+
+/** How long a read waits for the revalidations before it. */
+const READ_WAIT_MS = 1000
+
+export class Revalidations {
+  readonly #connection: Connection
+  /** For how long the items of an unsent tag may be served as stale. A tag that is missing expires them. */
+  readonly #softSeconds = new Map<string, number>()
+  /** Next.js gives the same tags to each handler, and those calls share one round. */
+  readonly #backlog = new RemovalBacklog(systemPorts.clock, {
+    timeoutMs: 5000,
+    givesUp: () => false,
+    apply: (removal, timeoutMs) => this.#apply(removal, timeoutMs),
+  })
+  /** Whether the latest revalidation has ended in time for a read. A route handler answers without waiting for it. */
+  #hasEnded = Promise.resolve(true)
+
+  constructor(connection: Connection) {
+    this.#connection = connection
+  }
+
+  /** Whether a read would see all revalidations of this process. */
+  async areApplied(): Promise<boolean> {
+    return !this.#backlog.hasFailed && (await this.#hasEnded) && !this.#backlog.hasFailed
+  }
+
+  /** Settles with the first attempt. As in Next.js, the last revalidation of a tag decides whether it is soft. */
+  add(tags: readonly string[], softSeconds = 0): Promise<void> {
+    for (const tag of tags) {
+      this.#softSeconds.delete(tag)
+      if (softSeconds > 0) this.#softSeconds.set(tag, softSeconds)
+    }
+    for (const oldest of this.#softSeconds.keys()) {
+      if (this.#softSeconds.size <= BACKLOG.tags) break
+      this.#softSeconds.delete(oldest)
+    }
+    return outside(async () => {
+      const round = this.#backlog.add({ op: 'invalidate', tags })
+      const ended = Promise.allSettled([round]).then(() => true)
+      const inTime = withDeadline(systemPorts.clock, READ_WAIT_MS, ended, () => false, { keepAlive: true })
+      this.#hasEnded = inTime
+      await ended
+      if (this.#hasEnded === inTime) this.#hasEnded = ended
+      await round
+    })
+  }
+
+  /** COMPAT(wire, 610fec7c): handlers of that build give an item with over 256 tags only `HISTORY_TAG`, so each call has it. */
+  async #apply(removal: Removal, timeoutMs: number): Promise<void> {
+    const { name } = this.#connection
+    const store = await this.#connection.open()
+    const cache = store.cache(name)
+    if (removal.op !== 'invalidate') return cache.clear({ timeoutMs })
+    for (const [seconds, group] of Map.groupBy(removal.tags, (tag) => this.#softSeconds.get(tag) ?? 0)) {
+      for (const batch of batchesOf(group, BATCH.tags - 2)) {
+        const tags = [HISTORY_TAG, ...batch]
+        const expire = (): Promise<void> => cache.invalidate({ tags, timeoutMs })
+        // Not through `cache`, whose retries would mix these tags with others.
+        const soften = (): Promise<unknown> =>
+          store.caches.invalidate({
+            name,
+            tags: [...tags.map(escapedText), softTag(seconds, systemPorts.entropy.id())],
+            timeoutMs,
+          })
+        // `cache` waits for an election, and makes a last attempt when its store closes.
+        await (seconds === 0 ? expire() : soften().catch(() => expire().then(soften)))
+      }
+    }
+  }
+}

@@ -1,0 +1,260 @@
+// What `next build` has rendered. test/system/packaging/next-reference.test.ts compares the handler with Next.js itself.
+import assert from 'node:assert/strict'
+import { cpSync, utimesSync } from 'node:fs'
+import { createRequire } from 'node:module'
+import { dirname, join } from 'node:path'
+import { test, type TestContext } from 'node:test'
+import { serialize } from 'node:v8'
+import { cacheHandler, type RequestCacheHandler } from '../../../runtime/adapters/next.ts'
+import type { Store } from '../../../runtime/index.ts'
+import { until } from '../../support/until.ts'
+import {
+  FETCH,
+  LIB,
+  PAGE,
+  fetched,
+  manyTags,
+  openStore,
+  page,
+  render,
+  result,
+  serverDirOf,
+  serverIn,
+  stateOf,
+  warningsOf,
+} from './next-build.ts'
+
+const SMALL = { plugins: { cache: { maxBytes: 2 ** 18 } } }
+const PAGES = { 'server/%2Fa': serialize(page('a')), 'server/%2Fb': serialize(page('b')) }
+
+async function duringBuild<R>(dir: string, work: (request: RequestCacheHandler) => Promise<R>): Promise<R> {
+  process.env['NEXT_PHASE'] = 'phase-production-build'
+  try {
+    return await work(serverIn(dir, () => assert.fail('the build has opened the store'))())
+  } finally {
+    delete process.env['NEXT_PHASE']
+  }
+}
+
+/** A build with the pages /a and /b and one fetch. It starts and ends between what the test does before and after it. */
+async function build(t: TestContext, { aheadMs = 0, files = {} } = {}): Promise<string> {
+  const nowMs = Date.now() + 3
+  const dir = serverDirOf(t, 'build', (nowMs + aheadMs) / 1000, { ...PAGES, ...files })
+  await duringBuild(dir, (request) => render(request, 'built', fetched('built'), FETCH))
+  utimesSync(join(dir, '../prerender-manifest.json'), new Date(), new Date(nowMs + 1))
+  await until('the build has ended', () => Math.min(Date.now(), result('').timestamp) > nowMs + 2)
+  return dir
+}
+
+/** Those of /a and /b on an instance that starts now. */
+async function statesOf(dir: string, db: Store): Promise<string[]> {
+  const request = serverIn(dir, () => db)
+  return [await stateOf(request(), '/a'), await stateOf(request(), '/b')]
+}
+
+/** Waits until the history has copied all invalidations so far: the time of a later one then stands still. */
+async function historyIsCurrent(db: Store): Promise<void> {
+  for (const tag of ['in this round', 'after the head of that round']) {
+    await db.cache('next').invalidate({ tags: [tag] })
+    await until('the history has the tag', async () => {
+      const askedMs = Date.now()
+      return (await db.caches.tagHistory({ name: 'next', tags: [tag] }))!.invalidations[0]!.wallMs < askedMs
+    })
+  }
+}
+
+test('revalidations since the start of a build concern its pages, also in a later copy; earlier ones do not', async (t) => {
+  const db = await openStore(t)
+  const old = serverIn(await build(t), () => db)
+  assert.deepEqual((await old().get('/a', PAGE))?.value, page('a'))
+  await old().revalidateTag(['a', 'b'])
+  await historyIsCurrent(db)
+  const dir = await build(t)
+  await old().revalidateTag('a')
+  await historyIsCurrent(db)
+  const copy = serverDirOf(t, 'replaced')
+  cpSync(dirname(dir), dirname(copy), { recursive: true })
+  assert.deepEqual(await statesOf(copy, db), ['miss', 'fresh'])
+  await render(serverIn(dir, () => db)(), '/a', page('a'))
+  assert.deepEqual(await statesOf(copy, db), ['fresh', 'fresh'], 'copies share their pages')
+})
+
+test('a revalidation holds although the clock of the build was ahead', async (t) => {
+  const [db, dir] = [await openStore(t), await build(t, { aheadMs: 3_600_000 })]
+  assert.deepEqual(await statesOf(dir, db), ['fresh', 'fresh'])
+  await db.cache('next').invalidate({ tags: ['a'] })
+  assert.deepEqual(await statesOf(dir, db), ['miss', 'fresh'])
+})
+
+test('eviction, a clear and the invalidations of other caches change no built page', async (t) => {
+  const [db, dir] = [await openStore(t, SMALL), await build(t)]
+  const request = serverIn(dir, () => db)
+  await request().revalidateTag('a', { expire: 3600 })
+  const other = db.cache('other')
+  for (let round = 0; round < 4; round++) {
+    await other.invalidate({ tags: manyTags(20, `${round}/`) })
+    await historyIsCurrent(db)
+    for (const key of manyTags(100))
+      await Promise.all([other.set(key, 'x'.repeat(5000)), other.delete(`gone/${key}`)])
+  }
+  assert.deepEqual(await statesOf(dir, db), ['stale', 'fresh'])
+  await render(request(), '/a', page('a'))
+  await db.cache('next').clear()
+  assert.deepEqual(await statesOf(dir, db), ['miss', 'fresh'], 'a replaced page does not come back as stale')
+})
+
+test('revalidations that the history has missed expire the pages of earlier builds', async (t) => {
+  const tooMany = ['a', ...manyTags(10_000)]
+  for (const revalidate of [
+    // More than the slice remembers.
+    (db: Store) => db.cache('next').invalidate({ tags: tooMany.slice(0, 200) }),
+    (db: Store) => db.cache('next').invalidate({ tags: tooMany }),
+    (db: Store) => db.caches.invalidate({ name: 'next', tags: tooMany }),
+    (db: Store) => cacheHandler(() => db).updateTags(tooMany),
+  ]) {
+    const [db, dir] = [await openStore(t, SMALL), await build(t)]
+    assert.deepEqual(await statesOf(dir, db), ['fresh', 'fresh'])
+    await historyIsCurrent(db)
+    await revalidate(db)
+    assert.deepEqual(await statesOf(dir, db), ['miss', 'miss'])
+    await historyIsCurrent(db)
+    assert.deepEqual(await statesOf(dir, db), ['miss', 'miss'])
+    assert.deepEqual(await statesOf(await build(t), db), ['fresh', 'fresh'])
+  }
+})
+
+test('a full history stops growing, and a page whose tag it has dropped stays expired', async (t) => {
+  const [db, dir] = [await openStore(t, { limits: { memoryBytes: 2 ** 21 } }), await build(t)]
+  const request = serverIn(dir, () => db)
+  await request().revalidateTag('a')
+  const isKnown = async () =>
+    (await db.caches.tagHistory({ name: 'next', tags: ['a'] }))!.invalidations.length > 0
+  for (let round = 0; await isKnown(); round++) {
+    assert.ok(round < 200)
+    await historyIsCurrent(db)
+    await request().revalidateTag(manyTags(70, `${round}/`))
+  }
+  assert.equal((await statesOf(dir, db))[0], 'miss')
+})
+
+test('after a restore, also into a new store, only a later build is served as built', async (t) => {
+  const dir = await build(t)
+  const options = { plugins: { cache: true, backup: { dir: join(dir, 'backups') } } }
+  const [db, replacement] = [await openStore(t, options), await openStore(t, options)]
+  const { name } = await db.backup.create()
+  await serverIn(dir, () => db)().revalidateTag('a')
+  for (const store of [db, replacement]) {
+    await store.backup.restore({ name })
+    assert.deepEqual(await statesOf(dir, store), ['miss', 'miss'])
+    await historyIsCurrent(store)
+    assert.deepEqual(await statesOf(dir, store), ['miss', 'miss'])
+    assert.deepEqual(await statesOf(await build(t), store), ['fresh', 'fresh'])
+  }
+})
+
+test('an instance whose store was replaced by an empty one expires its build for all', async (t) => {
+  const dir = await build(t)
+  let db = await openStore(t)
+  const request = serverIn(dir, () => new Proxy({} as Store, { get: (_, name) => Reflect.get(db, name) }))
+  await request().revalidateTag('a')
+  assert.equal(await stateOf(request(), '/b'), 'fresh')
+  await historyIsCurrent(db)
+  db = await openStore(t)
+  assert.equal(await stateOf(request(), '/a'), 'miss')
+  assert.deepEqual(await statesOf(dir, db), ['miss', 'miss'])
+})
+
+test('without the store, a built page is not served: it may have been revalidated', async (t) => {
+  warningsOf(t)
+  assert.equal(
+    await stateOf(serverIn(await build(t), () => Promise.reject(new Error('down')))(), '/a'),
+    'miss',
+  )
+})
+
+test('the fetches of a build serve its workers and its servers, but not the next build', async (t) => {
+  const [db, dir] = [await openStore(t), await build(t)]
+  const inBuild = () => duringBuild(dir, (worker) => stateOf(worker, 'built', FETCH))
+  assert.equal(await inBuild(), 'fresh')
+  const request = serverIn(dir, () => db)
+  assert.deepEqual((await request().get('built', FETCH))?.value, fetched('built'))
+  await request().revalidateTag('data')
+  assert.equal(await request().get('built', FETCH), null)
+  utimesSync(join(dir, '../package.json'), new Date(), new Date())
+  assert.equal(await inBuild(), 'miss')
+})
+
+test('a build uses only those data of an older one that were fetched after it', async (t) => {
+  const [db, oldDir] = [await openStore(t), await build(t)]
+  const old = serverIn(oldDir, () => db)
+  for (const key of ['before', 'built']) await render(old(), key, fetched('old'), FETCH)
+  const dir = await build(t)
+  const next = serverIn(dir, () => db)
+  await render(old(), 'after', fetched('old'), FETCH)
+  await render(old(), 'computed', fetched('old', ''), FETCH)
+  const values = ['before', 'built', 'after', 'computed'].map(
+    async (key) => (await next().get(key, FETCH))?.value,
+  )
+  assert.deepEqual(await Promise.all(values), [undefined, fetched('built'), fetched('old'), undefined])
+})
+
+test("a build uses no result of 'use cache' from an older one", async (t) => {
+  const db = await openStore(t)
+  const files = { BUILD_ID: 'V1StGXR8_Z5jdHi6B-myT' }
+  const [old, next] = [await build(t, { files }), await build(t, { files })]
+  const found = []
+  for (const serverDistDir of [old, old, next, next]) {
+    const Handler = cacheHandler(() => db)
+    new Handler({ serverDistDir }).resetRequestCache()
+    found.push((await Handler.get('key', [])) !== undefined)
+    await Handler.set('key', Promise.resolve(result('a')))
+  }
+  assert.deepEqual(found, [false, true, false, true])
+})
+
+test('the 404 of the build holds until the page is rendered, and a failed render does not bring it back', async (t) => {
+  const db = await openStore(t)
+  const request = serverIn(await build(t), () => db)
+  await render(request(), '/missing', null)
+  await db.cache('next').clear()
+  assert.equal(await stateOf(request(), '/missing'), 'miss')
+  await render(request(), '/missing', null)
+  await render(request(), '/missing', page())
+  await db.cache('next').clear()
+  await render(request(), '/missing', (await request().get('/missing', PAGE))!.value as object)
+  assert.equal(await stateOf(request(), '/missing'), 'expired')
+})
+
+test('before Next.js 16.4, a listed page never misses, and an instance learns the lifetime of a page', async (t) => {
+  const db = await openStore(t)
+  const dir = await build(t, { files: { 'node_modules/next/package.json': '{ "version": "16.3.8" }' } })
+  const request = serverIn(dir, () => db)
+  assert.deepEqual(
+    [await stateOf(request(), '/listed/a'), await stateOf(request(), '/listed/b')],
+    ['expired', 'miss'],
+  )
+  assert.equal(await stateOf(serverIn(await build(t), () => db)(), '/listed/a'), 'miss')
+  const cacheControl = { revalidate: 60, expire: 600 }
+  await render(request(), '/c', page('c'), { ...PAGE, cacheControl })
+  await request().get('/c', PAGE)
+  const { SharedCacheControls } = createRequire(dir)(
+    `./${LIB}/incremental-cache/shared-cache-controls.external.js`,
+  )
+  assert.deepEqual(SharedCacheControls.cacheControls.get('/c'), cacheControl)
+})
+
+test('without the private modules of Next.js, pages are rendered again and expire at once, with a warning for each', async (t) => {
+  const [db, warnings] = [await openStore(t), warningsOf(t)]
+  const files = {
+    [`${LIB}/incremental-cache/file-system-cache.js`]: 'require("./moved")',
+    [`${LIB}/incremental-cache/tags-manifest.external.js`]: 'exports.tagsManifest = {}',
+  }
+  const request = serverIn(serverDirOf(t, 'build', 1000, { ...PAGES, ...files }), () => db)
+  assert.equal(await stateOf(request(), '/a'), 'miss')
+  await render(request(), '/a', page('a'))
+  assert.equal(await stateOf(request(), '/a'), 'fresh')
+  await request().revalidateTag('a', {})
+  assert.equal(await stateOf(request(), '/a'), 'miss')
+  assert.equal(warnings().length, 2)
+  assert.match(warnings().join(), /file-system-cache.*rendered again.*tags-manifest.*expires pages at once/)
+})
