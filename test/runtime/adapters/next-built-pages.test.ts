@@ -38,7 +38,7 @@ async function duringBuild<R>(dir: string, work: (request: RequestCacheHandler) 
 
 /** A build with the pages /a and /b and one fetch. It starts and ends between what the test does before and after it. */
 async function build(t: TestContext, { aheadMs = 0, files = {} } = {}): Promise<string> {
-  const nowMs = Date.now() + 3
+  const nowMs = Math.max(Date.now(), result('').timestamp) + 3
   const dir = serverDirOf(t, 'build', (nowMs + aheadMs) / 1000, { ...PAGES, ...files })
   await duringBuild(dir, (request) => render(request, 'built', fetched('built'), FETCH))
   utimesSync(join(dir, '../prerender-manifest.json'), new Date(), new Date(nowMs + 1))
@@ -155,7 +155,13 @@ test('after a restore, also into a new store, only a later build is served as bu
 test('an instance whose store was replaced by an empty one expires its build for all', async (t) => {
   const dir = await build(t)
   let db = await openStore(t)
-  const request = serverIn(dir, () => new Proxy({} as Store, { get: (_, name) => Reflect.get(db, name) }))
+  const client = {
+    cache: (name: string) => db.cache(name),
+    get caches() {
+      return db.caches
+    },
+  }
+  const request = serverIn(dir, () => client as Store)
   await request().revalidateTag('a')
   assert.equal(await stateOf(request(), '/b'), 'fresh')
   await historyIsCurrent(db)

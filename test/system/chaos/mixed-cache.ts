@@ -7,6 +7,7 @@ import { pathToFileURL } from 'node:url'
 import type * as Concord from '../../../runtime/index.ts'
 import { freePorts } from '../../support/ports.ts'
 import { until } from '../../support/until.ts'
+import { checkNextHandlers } from './mixed-next.ts'
 
 const timeoutMs = 60_000
 const tags = Array.from({ length: 345 }, (_, at) => `tag${at}`)
@@ -63,6 +64,8 @@ export async function checkCache(from: string): Promise<void> {
     assert.equal(await ofNewClient.getOrSet('k', () => 'new', { tags }), 'new')
     await assertGone()
   }
+
+  await checkNextHandlers(from, [oldNode, oldClient], [newNode, newClient])
 
   await storeOld()
   for (const db of [newClient, oldClient, newNode]) await db.close()
