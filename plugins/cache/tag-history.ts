@@ -9,7 +9,6 @@
  *   history      `Head`
  *   h/NUMBER     a `Bucket` of the hash table of all tags
  */
-import { hash } from 'node:crypto'
 import { WAS_RESTORED } from '../../core/base/active-slice.ts'
 import { EVERY_TAG, HISTORY_TAG, softSecondsIn } from '../../core/base/cache-tags.ts'
 import { untraced } from '../../core/base/untraced.ts'
@@ -26,17 +25,20 @@ import {
   sortable,
   tagIn,
 } from './records.ts'
+import {
+  type Bucket,
+  EMPTY_BUCKET,
+  ENTRY,
+  type Entry,
+  type Moment,
+  NEVER,
+  bucketKey,
+  entriesIn,
+  hashOf,
+  later,
+  withEntries,
+} from './tag-buckets.ts'
 import type { CacheTagHistory } from './types.ts'
-
-/** Neither part is earlier than the invalidations that it stands for. */
-type Moment = readonly [revision: Revision, wallMs: number]
-type Entry = readonly [...Moment, softSeconds: number, hash: number]
-const ENTRY = { revision: 0, wallMs: 1, softSeconds: 2, hash: 3 } as const
-
-interface Bucket {
-  readonly floor: Moment
-  readonly entries: readonly Entry[]
-}
 
 interface Head {
   readonly epoch: number
@@ -48,22 +50,10 @@ interface Head {
 }
 
 const HEAD_KEY = 'history'
-const NEVER: Moment = [0, 0]
-const NO_BUCKET: Bucket = { floor: NEVER, entries: [] }
 /** A further cache ends the history of the oldest. */
 const MAX_CACHES = 64
-/** The full table takes 2 MiB, or this share of a small memory quota. */
-const TABLE = { buckets: 1024, entries: 64, entryBytes: 32, share: 1 / 32 } as const
 /** Lets the invalidations of a burst share their writes. */
 const PAUSE_MS = 20
-
-/** 48 bits of a key of an `Invalidation`. */
-const hashOf = (key: string): number => Number.parseInt(hash('sha256', key).slice(0, 12), 16)
-const bucketKey = (tagHash: number): string => `h/${tagHash % TABLE.buckets}`
-const later = (one: Moment, other: Moment | Entry): Moment => [
-  Math.max(one[ENTRY.revision], other[ENTRY.revision]),
-  Math.max(one[ENTRY.wallMs], other[ENTRY.wallMs]),
-]
 
 export class TagHistory {
   readonly #ctx: CacheContext
@@ -86,8 +76,8 @@ export class TagHistory {
     const [every, ...entries] = [EVERY_TAG, ...tags].map((tag) => {
       const key = invalidationKey(name, 'tag', tag)
       const tagHash = hashOf(key)
-      const bucket = this.#local.get<Bucket>(bucketKey(tagHash)) ?? NO_BUCKET
-      const copied = bucket.entries.find((entry) => entry[ENTRY.hash] === tagHash)
+      const bucket = this.#local.get<Bucket>(bucketKey(tagHash)) ?? EMPTY_BUCKET
+      const [copied] = entriesIn(bucket, tagHash)
       const revision = this.#local.get<Invalidation>(key)?.[INVALIDATION.revision] ?? 0
       if (revision > (copied ?? bucket.floor)[ENTRY.revision]) return this.#entryOf(key, softSeconds)
       if (copied === undefined) floor = later(floor, bucket.floor)
@@ -168,24 +158,12 @@ export class TagHistory {
   }
 
   async #addEntries(added: readonly Entry[]): Promise<boolean> {
-    const fitting = (this.#local.memory().store.quotaBytes * TABLE.share) / TABLE.buckets / TABLE.entryBytes
-    const capacity = Math.min(TABLE.entries, Math.ceil(fitting))
+    const local = this.#local
+    const { quotaBytes } = local.memory().store
     const byBucket = Map.groupBy(added, (entry) => bucketKey(entry[ENTRY.hash]))
-    const writes = [...byBucket].map(async ([key, candidates]) => {
-      const { floor, entries } = this.#local.get<Bucket>(key) ?? NO_BUCKET
-      const byHash = new Map(entries.map((entry) => [entry[ENTRY.hash], entry]))
-      // An entry that was copied before keeps its earlier time.
-      const newer = candidates.filter(
-        (entry) => entry[ENTRY.revision] > (byHash.get(entry[ENTRY.hash]) ?? floor)[ENTRY.revision],
-      )
-      if (newer.length === 0) return true
-      for (const entry of newer) byHash.set(entry[ENTRY.hash], entry)
-      const all = [...byHash.values()].toSorted((a, b) => b[ENTRY.revision] - a[ENTRY.revision])
-      const bucket: Bucket = {
-        floor: all.slice(capacity).reduce(later, floor),
-        entries: all.slice(0, capacity),
-      }
-      return this.#replace(key, this.#local.revision(key), bucket)
+    const writes = [...byBucket].map(async ([key, entries]) => {
+      const bucket = withEntries(local.get<Bucket>(key) ?? EMPTY_BUCKET, entries, quotaBytes)
+      return bucket === undefined || this.#replace(key, local.revision(key), bucket)
     })
     return (await Promise.all(writes)).every(Boolean)
   }

@@ -4,6 +4,7 @@ import type { NextModules } from './next-modules.ts'
 export interface Value {
   readonly kind?: string | undefined
   readonly headers?: Readonly<Record<string, unknown>>
+  readonly html?: string | Buffer
   /** Of a fetch. The URL is empty for a result of `unstable_cache`. */
   readonly data?: { readonly url?: string; readonly body?: string | Buffer }
 }
@@ -42,17 +43,22 @@ export function asStale(entry: Entry, modules: NextModules | undefined): Entry |
   return { ...entry, value: withTags(value, [...tagsOf(value), STALE_TAG]) }
 }
 
-/** The value to store. After a failed render, Next.js passes the stale one back. */
+/**
+ * The value to store. Its texts become plain bytes, because base64 compresses badly, and so does the UTF-16 that V8 writes
+ * beside the same text in UTF-8.
+ */
 export function packed(value: Value | null): Value | null {
   const [tags, body] = [tagsOf(value), value?.data?.body]
-  if (tags.at(-1) === STALE_TAG) return withTags(value!, tags.slice(0, -1))
+  // After a failed render, Next.js passes the stale page back.
+  if (tags.at(-1) === STALE_TAG) return packed(withTags(value!, tags.slice(0, -1)))
+  if (typeof value?.html === 'string') return { ...value, html: Buffer.from(value.html) }
   if (typeof body !== 'string') return value
-  // Base64 compresses badly.
   const bytes = Buffer.from(body, 'base64')
   return bytes.toString('base64') === body ? { ...value, data: { ...value!.data, body: bytes } } : value
 }
 
 export function unpacked(value: Value | null): Value | null {
   const body = value?.data?.body
+  if (Buffer.isBuffer(value?.html)) return { ...value, html: value.html.toString() }
   return Buffer.isBuffer(body) ? { ...value, data: { ...value!.data, body: body.toString('base64') } } : value
 }

@@ -237,7 +237,7 @@ test('a page and a fetch of 2 MB of text are cached, and one warning names each 
   const request = server(t, () => db)
   const words = Array.from({ length: 4096 }, () => randomBytes(3).toString('hex'))
   const html = Array.from(new Uint16Array(randomBytes(600_000).buffer), (at) => words[at % 4096]).join(' ')
-  const long = { ...page('a'), html: html + html, rscData: Buffer.from(html) }
+  const long = { ...page('a'), html: `${html} — ${html}`, rscData: Buffer.from(html) }
   await render(request(), '/long', long)
   await render(request(), 'url', fetched(html), FETCH)
   assert.deepEqual((await request().get('/long', PAGE))?.value, long)

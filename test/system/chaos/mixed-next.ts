@@ -33,7 +33,7 @@ export async function checkNextHandlers(from: string, oldStores: Store[], newSto
     ...(await serversOf(from, oldStores)),
     ...(await serversOf(join(import.meta.dirname, '../../..'), newStores)),
   ]
-  const text = 'text '.repeat(10_000)
+  const text = 'text '.repeat(60_000)
   const items = [
     ['/a', { ...page('data'), html: text }, PAGE],
     ['url', fetched(text), FETCH],

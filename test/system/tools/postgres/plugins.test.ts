@@ -9,6 +9,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { type Config, type ConcordError, open, type Store } from '../../../../runtime/index.ts'
+import { manyTags, page, render, server, stateOf } from '../../../runtime/adapters/next-build.ts'
 import { bans } from '../../../support/fixtures/operations/bans.ts'
 import { until } from '../../../support/until.ts'
 import { checkCache } from '../../contract/caches.ts'
@@ -155,6 +156,22 @@ for (const route of routesToServer()) {
     })
 
     test('cache: all processes have the same items', () => checkCache(a, b))
+
+    test('cache: the tag history has the concurrent revalidations of all processes', async (t) => {
+      const servers = [a, b, c].map((db) => server(t, () => db))
+      await until('the page is stored', async () => {
+        await render(servers[0]!(), '/a', page('tag29'))
+        return (await stateOf(servers[0]!(), '/a')) === 'fresh'
+      })
+      const tags = manyTags(30)
+      await times(30, (n) => servers[n % 3]!().revalidateTag(tags[n]!, { expire: 3600 }))
+      await until('their times are fixed', async () => {
+        const askedMs = Date.now()
+        const { invalidations } = (await b.caches.tagHistory({ name: 'next', tags }))!
+        return invalidations.filter(({ wallMs, isSoft }) => isSoft && wallMs < askedMs).length === 30
+      })
+      assert.notEqual(await stateOf(servers[0]!(), '/a'), 'fresh')
+    })
 
     test('coordination: a lock protects a read and a write, and its tokens rise', async () => {
       const tokens: number[] = []
