@@ -1,6 +1,7 @@
 /** What the handler writes during `next build`, and what it reads from the output. */
 import { mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
+import { timestamp } from '../../system/system-ports.ts'
 import type { RequestCacheHandler } from '../next.ts'
 import { NextModules } from './next-modules.ts'
 
@@ -99,7 +100,7 @@ function readBuild(serverDir: string): Build {
     hasConfiguredId: !isRandom || deploymentId !== '',
     startedAt,
     // Reproducible images reset the times of their files.
-    endedAt: writtenAt > startedAt ? writtenAt : performance.timeOrigin,
+    endedAt: writtenAt > startedAt ? writtenAt : timestamp(),
     revalidateSecret: manifest.preview.previewModeId,
     notFound: asKeys(manifest.notFoundRoutes),
     listed: asKeys(

@@ -26,7 +26,7 @@ export class FunctionCache {
     const { value: stored, freshness } = await this.#shared.lookup<StoredResult>(this.#keyFor(key), softTags)
     if (stored === undefined || freshness === 'expired') return undefined
     const { builtAt, ...result } = stored
-    // An older build may have computed it from data that is older than the pages of this one.
+    // A previous deployment may have computed it from data that is older than the pages of this one.
     if (builtAt < (this.#build()?.startedAt ?? 0)) return undefined
     if (timestamp() > result.timestamp + this.#lifetimeOf(result) * 1000) return undefined
     return {

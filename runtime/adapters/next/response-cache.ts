@@ -168,7 +168,7 @@ export class ResponseCache {
   }
 }
 
-/** Whether an older build has stored data that may be older than the pages of this one. Computed data may always be. */
+/** Whether a previous deployment has stored data that may be older than the pages of this one. Computed data may always be. */
 function predates(stored: StoredEntry | undefined, build: Build): boolean {
   if (stored === undefined || stored.builtAt >= build.startedAt) return false
   return !stored.value?.data?.url || stored.requestedAt < build.endedAt

@@ -48,7 +48,7 @@ export async function checkNextHandlers(from: string, oldStores: Store[], newSto
             await render(request(), key, value, context)
             return null
           })
-          assert.deepEqual(entry!.value, value)
+          assert.deepEqual(entry.value, value)
         }
       }
       await revalidating().revalidateTag('data', profile)

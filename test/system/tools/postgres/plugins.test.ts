@@ -9,7 +9,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { type Config, type ConcordError, open, type Store } from '../../../../runtime/index.ts'
-import { manyTags, page, render, server, stateOf } from '../../../runtime/adapters/next-build.ts'
+import { manyTags, page as pageWith, render, server, stateOf } from '../../../runtime/adapters/next-build.ts'
 import { bans } from '../../../support/fixtures/operations/bans.ts'
 import { until } from '../../../support/until.ts'
 import { checkCache } from '../../contract/caches.ts'
@@ -160,7 +160,7 @@ for (const route of routesToServer()) {
     test('cache: the tag history has the concurrent revalidations of all processes', async (t) => {
       const servers = [a, b, c].map((db) => server(t, () => db))
       await until('the page is stored', async () => {
-        await render(servers[0]!(), '/a', page('tag29'))
+        await render(servers[0]!(), '/a', pageWith('tag29'))
         return (await stateOf(servers[0]!(), '/a')) === 'fresh'
       })
       const tags = manyTags(30)
