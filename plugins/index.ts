@@ -27,13 +27,11 @@ export type {
 export type {
   Cache,
   CacheDefaults,
-  CacheInvalidation,
   CacheItemOptions,
   CacheList,
   CacheLookupResult,
   CacheReadOptions,
   CacheSetOptions,
-  CacheTagHistory,
 } from './cache/index.ts'
 export type { CompressedValue, CompressionService, CompressionStats } from './compression/index.ts'
 export type { ConsoleService } from './console/index.ts'
@@ -138,7 +136,6 @@ const ofCache: OperationNames = {
   'caches.get': 'promise',
   'caches.keys': 'promise',
   'caches.list': 'promise',
-  'caches.tagHistory': 'promise',
   'caches.countUncached': 'promise',
   'caches.begin': 'promise',
   'caches.deleteMany': 'promise',

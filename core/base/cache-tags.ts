@@ -1,9 +1,30 @@
 /**
- * The tags that control the tag history of a cache. They are tags, not commands, so that they pass
- * through nodes that know no history, and are applied together with the tags that they describe. Their names are a stored format.
+ * How callers use the tag history of a cache: through reserved tags and a reserved key. Unlike new operations, these pass through
+ * nodes and clients of any version, and are applied together with the tags that they describe. Their names are a stored format.
  */
 
-/** From its first invalidation on, the cache keeps a history. */
+export interface TagInvalidation {
+  /** It concerns values whose ticket has a lower revision. */
+  readonly revision: number
+  /** When a node noticed it, in ms since 1970. */
+  readonly wallMs: number
+  /** Whether values may still be served as stale. */
+  readonly isSoft: boolean
+}
+
+export interface KnownInvalidations {
+  /** The last one of each tag that is known to have one. */
+  readonly invalidations: readonly TagInvalidation[]
+  /** Stands for those that are forgotten. Its numbers are 0 if none is. */
+  readonly floor: TagInvalidation
+}
+
+/** A read that has this as its key and as its first tag returns the `KnownInvalidations` of its other tags. */
+export const HISTORY_KEY = '_concord/tag-history'
+/**
+ * From its first invalidation on, the cache keeps a history. Every revalidation of Next.js has it.
+ * COMPAT(wire, 610fec7c): the name is that of the only tag which handlers of that build give to an item with over 256.
+ */
 export const HISTORY_TAG = '_concord/any'
 /** Counts as an invalidation of every tag. It accompanies a clear that replaces too many invalidations. */
 export const EVERY_TAG = '_concord/every'

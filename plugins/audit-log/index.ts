@@ -66,7 +66,6 @@ const hasRenewed = (
 const ITEM_OPERATIONS = [
   'get',
   'keys',
-  'tagHistory',
   'countUncached',
   'begin',
   'set',

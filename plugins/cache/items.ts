@@ -1,5 +1,5 @@
 /** Reads and writes the items of caches for the operations. */
-import { EVERY_TAG } from '../../core/base/cache-tags.ts'
+import { EVERY_TAG, HISTORY_KEY, HISTORY_TAG } from '../../core/base/cache-tags.ts'
 import { BACKLOG, batchesOf } from '../../core/base/removal-backlog.ts'
 import {
   type Counter,
@@ -42,7 +42,7 @@ import {
   TICKET,
   type Ticket,
 } from './slice.ts'
-import { TagHistory } from './tag-history.ts'
+import { MISSED_KEY, TagHistory } from './tag-history.ts'
 import type { CacheList, CacheOperations } from './types.ts'
 import { WIDE_VALUE, type WideValue, wideChangedAt, wideIdOf } from './wide-items.ts'
 
@@ -164,6 +164,7 @@ export class Items {
       this.#misses.add(1, { cache: name })
       return { ticket: this.#budget.isActive ? this.#view().ticket : '' }
     }
+    if (key === HISTORY_KEY && readTags[0] === key) return this.#readHistory(name, readTags.slice(1))
     const small = readTags.length === 0 ? this.#smallValue(name, id) : undefined
     if (small !== undefined) {
       this.#hits.add(1, { cache: name })
@@ -193,11 +194,10 @@ export class Items {
     return { ticket, value: bytes > SMALL_BYTES ? call.memory.keep(value, bytes) : value }
   }
 
-  async tagHistory(call: Call, { name, tags }: Input<'tagHistory'>): Result<'tagHistory'> {
-    await call.space.get('none')
+  #readHistory(name: string, tags: readonly string[]): Awaited<Result<'get'>> {
     const { state, ticket } = this.#view()
-    if (state === undefined || !this.#budget.isActive || this.#budget.isOutdated) return null
-    return { ticket, ...this.#history.read(state, name, tagIds(tags)) }
+    if (state === undefined || this.#budget.isOutdated) return { ticket }
+    return { ticket, value: this.#history.read(state, name, tags) }
   }
 
   async begin(call: Call): Result<'begin'> {
@@ -418,8 +418,9 @@ export class Items {
     const batches = clears ? [[EVERY_TAG]] : batchesOf(tagIds(tags), MAX_INDEXED_TAGS)
     const changes = batches.map((batch): Change => ({ op: 'invalidate', name, tags: batch }))
     if (clears) changes.push({ op: 'clear', name })
-    await Promise.all(changes.map((change) => this.change(call, change)))
-    this.#history.update(tags)
+    const outcomes = await Promise.all(changes.map((change) => this.change(call, change)))
+    if (!outcomes.includes(false)) this.#history.update(tags)
+    else if (tags.includes(HISTORY_TAG)) await call.space.put(MISSED_KEY, true)
   }
 
   /** Resolves with false while a member lacks the plugin, and once the slice is retired. */

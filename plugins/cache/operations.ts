@@ -2,7 +2,7 @@
 import { tableText } from '../../core/base/table-text.ts'
 import { type Access, type Operations, type Touched, invalidArgument, operation } from '../../core/plugin.ts'
 import type { Call, Items } from './items.ts'
-import { MAX_DELETED_KEYS, MAX_INDEXED_TAGS, UNCACHED_REASONS } from './limits.ts'
+import { MAX_DELETED_KEYS, UNCACHED_REASONS } from './limits.ts'
 import { MAX_NAME_LENGTH, idOf } from './records.ts'
 import type { CacheList } from './types.ts'
 
@@ -124,20 +124,6 @@ export const operations: Operations<Items> = {
     verb: { name: 'cache list', text: listText },
     route: { tag, examples: [{ summary: 'All that the caller may read' }] },
     run: (call: Call) => call.service.list(call),
-  }),
-
-  'caches.tagHistory': operation({
-    ...read,
-    summary: 'read when tags of a cache were last invalidated',
-    input: { name, tags },
-    result: { type: ['object', 'null'] },
-    verb: false,
-    route: false,
-    run(call: Call, input) {
-      if (input.tags.length > MAX_INDEXED_TAGS)
-        throw invalidArgument('tags.length', input.tags.length, `at most ${MAX_INDEXED_TAGS}`)
-      return call.service.tagHistory(call, input)
-    },
   }),
 
   'caches.countUncached': operation({

@@ -12,7 +12,7 @@
  *   s/PREFIX                     a sweep: the items below `m/GENERATION/` or a tag are invalid, up to this serial number
  *   i/NAME KIND ID, j/SERIAL     the latest `Invalidation` of a key, a tag or a cache; and those keys, oldest first
  *
- * wide-items.ts describes how an item with more than 256 tags uses these records, and tag-history.ts has two more.
+ * wide-items.ts describes how an item with more than 256 tags uses these records, and tag-history.ts has further ones.
  *
  * Sweeps make stored items invalid at once. Invalidations refuse values whose load began earlier.
  */

@@ -7,10 +7,11 @@
  * copied, or that a full bucket drops, raises a floor: every tag counts as invalidated then.
  *
  *   history      `Head`
+ *   missed       a revalidation has arrived while the slice was not active
  *   h/NUMBER     a `Bucket` of the hash table of all tags
  */
-import { WAS_RESTORED } from '../../core/base/active-slice.ts'
-import { EVERY_TAG, HISTORY_TAG, softSecondsIn } from '../../core/base/cache-tags.ts'
+import { WAS_RESTORED } from '../../core/base/restored-state.ts'
+import { EVERY_TAG, HISTORY_TAG, type KnownInvalidations, softSecondsIn } from '../../core/base/cache-tags.ts'
 import { untraced } from '../../core/base/untraced.ts'
 import { type Revision, type Value, sleep } from '../../core/plugin.ts'
 import type { CacheContext } from './budget.ts'
@@ -38,7 +39,6 @@ import {
   later,
   withEntries,
 } from './tag-buckets.ts'
-import type { CacheTagHistory } from './types.ts'
 
 interface Head {
   readonly epoch: number
@@ -49,6 +49,7 @@ interface Head {
   readonly floors: ReadonlyMap<string, Moment>
 }
 
+export const MISSED_KEY = 'missed'
 const HEAD_KEY = 'history'
 /** A further cache ends the history of the oldest. */
 const MAX_CACHES = 64
@@ -69,7 +70,7 @@ export class TagHistory {
   }
 
   /** @param tags their ids. */
-  read(state: State, name: string, tags: readonly string[]): Omit<CacheTagHistory, 'ticket'> {
+  read(state: State, name: string, tags: readonly string[]): KnownInvalidations {
     const nowMs = this.#nowMs()
     const softSeconds = new Map<Revision, number>()
     let floor = this.#floorOf(state, this.#local.get<Head>(HEAD_KEY), name)
@@ -179,7 +180,9 @@ export class TagHistory {
     const { [STATE.epoch]: epoch, [STATE.tagFloor]: tagFloor } = state
     const kept = head?.floors.get(name)
     const hasLostPast =
-      kept === undefined ? Reflect.get(this.#ctx.space, WAS_RESTORED) === true : head!.epoch !== epoch
+      kept === undefined
+        ? Reflect.get(this.#ctx.space, WAS_RESTORED) === true || this.#local.revision(MISSED_KEY) > 0
+        : head!.epoch !== epoch
     const floor = later(kept ?? NEVER, hasLostPast ? [0, epoch] : NEVER)
     return tagFloor > (kept === undefined ? 0 : head!.revision)
       ? later(floor, [tagFloor, this.#nowMs()])

@@ -101,26 +101,6 @@ export interface CacheList {
   readonly maxBytes: number
 }
 
-/** An invalidation in a `CacheTagHistory`. */
-export interface CacheInvalidation {
-  /** It concerns values whose ticket has a lower revision. */
-  readonly revision: number
-  /** When a node noticed it, in ms since 1970. */
-  readonly wallMs: number
-  /** Whether values may still be served as stale. */
-  readonly isSoft: boolean
-}
-
-/** The result of `db.caches.tagHistory`. */
-export interface CacheTagHistory {
-  /** As that of a lookup. */
-  readonly ticket: string
-  /** The last one of each tag that is known to have one. */
-  readonly invalidations: readonly CacheInvalidation[]
-  /** Stands for those that are forgotten. Its numbers are 0 if none is. */
-  readonly floor: CacheInvalidation
-}
-
 /** The name of a cache, further strings, and the options of the call. */
 type CacheInput<Required extends string, Optional extends string = never> = CallOptions &
   Record<'name' | Required, string> &
@@ -136,8 +116,6 @@ export interface CacheOperations {
   ): Promise<{ ticket: string; value?: unknown; changedAt?: number }>
   /** One page of keys; `next` is null on the last one. */
   keys(input: CacheInput<never, 'prefix' | 'after'>): Promise<{ keys: string[]; next: string | null }>
-  /** When at most 256 tags were last invalidated. Null while the cache gives no tickets. The handler for Next.js uses it. */
-  tagHistory(input: CacheInput<never> & CacheReadOptions): Promise<CacheTagHistory | null>
   /** Adds values that a caller has not sent to the metric of uncached values. */
   countUncached(input: CacheInput<'reason'> & Record<'count', number>): Promise<{ ok: boolean }>
   /** The first write, after which reads return a ticket. Its own is empty while a member lacks the plugin. */

@@ -85,18 +85,9 @@ const PLUGINS: readonly { name: string; pages: string; service?: string }[] = [
  */
 export const INTERNAL_CALLS: readonly string[] = [
   ...['publish', 'subscribe', 'send', 'position', 'receive'].map((name) => `db.pubsub.${name}`),
-  ...[
-    'get',
-    'keys',
-    'tagHistory',
-    'countUncached',
-    'begin',
-    'set',
-    'delete',
-    'deleteMany',
-    'invalidate',
-    'clear',
-  ].map((name) => `db.caches.${name}`),
+  ...['get', 'keys', 'countUncached', 'begin', 'set', 'delete', 'deleteMany', 'invalidate', 'clear'].map(
+    (name) => `db.caches.${name}`,
+  ),
   'db.schedules.runAndWait',
   'db.console.keys',
 ]

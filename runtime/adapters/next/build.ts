@@ -3,7 +3,7 @@ import { mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { timestamp } from '../../system/system-ports.ts'
 import type { RequestCacheHandler } from '../next.ts'
-import { NextModules } from './next-modules.ts'
+import { type NextModules, modulesOf } from './next-modules.ts'
 
 /** What Next.js passes to the constructor of a handler. */
 export interface ServerContext {
@@ -25,8 +25,9 @@ export interface Build {
   readonly revalidateSecret: string
   /** The paths, as in the keys of pages, that the Pages Router did not find during the build. */
   readonly notFound: ReadonlySet<string>
-  /** The paths of the routes with `dynamicParams = false`. */
-  readonly listed: ReadonlySet<string>
+  /** The paths that it has rendered, and those of them whose route has `dynamicParams = false`. */
+  readonly prerendered: ReadonlySet<string>
+  readonly withoutFallback: ReadonlySet<string>
   readonly modules: NextModules
 }
 
@@ -93,20 +94,21 @@ function readBuild(serverDir: string): Build {
   const hasStart = statSync(startFile(serverDir), { throwIfNoEntry: false }) !== undefined
   const startedAt = hasStart ? Number(readFileSync(startFile(serverDir), 'utf8')) || 0 : 0
   // No file of Next.js differs for each build: it even reuses its secrets. Whole seconds, because archives keep no more.
-  const builtAt = isRandom ? '' : startedAt || Math.floor(statSync(file('BUILD_ID')).mtimeMs / 1000)
+  const time = isRandom ? '' : startedAt || Math.floor(statSync(file('BUILD_ID')).mtimeMs / 1000)
   const writtenAt = statSync(file('prerender-manifest.json')).mtimeMs
   return {
-    id: `${buildId}:${deploymentId}:${builtAt}`,
+    id: `${buildId}:${deploymentId}:${time}`,
     hasConfiguredId: !isRandom || deploymentId !== '',
     startedAt,
     // Reproducible images reset the times of their files.
     endedAt: writtenAt > startedAt ? writtenAt : timestamp(),
     revalidateSecret: manifest.preview.previewModeId,
     notFound: asKeys(manifest.notFoundRoutes),
-    listed: asKeys(
+    prerendered: asKeys(Object.keys(routes)),
+    withoutFallback: asKeys(
       Object.keys(routes).filter((path) => dynamicRoutes[routes[path]!.srcRoute ?? '']?.fallback === false),
     ),
-    modules: new NextModules(serverDir),
+    modules: modulesOf(serverDir),
   }
 }
 

@@ -1,7 +1,7 @@
 /** The caches of `next build`, which opens no store: those that Next.js uses without a handler. */
 import type { NextCacheHandler, RequestCacheHandler } from '../next.ts'
 import { type ServerContext, builtFetches, recordStart } from './build.ts'
-import { NextModules } from './next-modules.ts'
+import { modulesOf } from './next-modules.ts'
 
 /** The default of "cacheMaxMemorySize". */
 const MEMORY_BYTES = 50 * 2 ** 20
@@ -13,7 +13,7 @@ export interface BuildingCache {
 
 export function openBuildingCache(server: ServerContext): BuildingCache {
   try {
-    const modules = new NextModules(server.serverDistDir!)
+    const modules = modulesOf(server.serverDistDir!)
     return {
       responses: builtFetches(server, { startedAt: recordStart(server.serverDistDir!), modules }),
       functions: modules.get('functions')?.(server.maxMemoryCacheSize ?? MEMORY_BYTES),

@@ -8,7 +8,7 @@ interface Exports {
   /** Creates the default handler of `'use cache'`. */
   readonly functions: (maxBytes: number) => Pick<NextCacheHandler, 'get' | 'set'>
   /** When this process has revalidated each tag. */
-  readonly tags: Map<string, { readonly stale: number }>
+  readonly tags: Map<string, { readonly stale?: number; readonly expired?: number }>
   /** The lifetimes of the pages that this process has rendered. */
   readonly lifetimes: Map<string, object>
   readonly version: string
@@ -42,7 +42,7 @@ const SOURCES: Readonly<Record<keyof Exports, Source>> = {
     file: `${LIB}/incremental-cache/tags-manifest.external.js`,
     path: ['tagsManifest'],
     type: Map,
-    loss: 'revalidateTag expires pages at once, whatever its profile',
+    loss: 'revalidateTag expires pages and fetches at once, whatever its profile',
   },
   lifetimes: {
     file: `${LIB}/incremental-cache/shared-cache-controls.external.js`,
@@ -56,6 +56,13 @@ const SOURCES: Readonly<Record<keyof Exports, Source>> = {
     type: String,
     loss: 'it assumes Next.js 16.4 or later',
   },
+}
+
+const byServerDir = new Map<string, NextModules>()
+
+export function modulesOf(serverDir: string): NextModules {
+  if (!byServerDir.has(serverDir)) byServerDir.set(serverDir, new NextModules(serverDir))
+  return byServerDir.get(serverDir)!
 }
 
 export class NextModules {

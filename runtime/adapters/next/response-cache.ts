@@ -4,14 +4,18 @@
  */
 import { timestamp } from '../../system/system-ports.ts'
 import { type Build, type ServerContext, buildOf, builtFetches, builtPages } from './build.ts'
-import { type Entry, type Value, asStale, packed, tagsOf, unpacked } from './response-values.ts'
+import {
+  type CallContext,
+  type Entry,
+  type Value,
+  asStale,
+  packed,
+  tagsOf,
+  tagsOfRead,
+  unpacked,
+} from './response-values.ts'
+import { modulesOf } from './next-modules.ts'
 import type { Found, SharedCache } from './shared-cache.ts'
-
-interface CallContext extends Pick<Entry, 'cacheControl'> {
-  readonly kind?: string
-  readonly tags?: readonly string[]
-  readonly softTags?: readonly string[]
-}
 
 interface StoredEntry extends Entry {
   /** `startedAt` of the build that has stored it, and the start of the request. */
@@ -21,7 +25,7 @@ interface StoredEntry extends Entry {
 
 /** Makes Next.js render a page before it answers, where a miss would give a 404. */
 const EXPIRED: Entry = { value: {}, lastModified: -1 }
-/** Stands for a page that the build has not found. Next.js answers for it after a miss. */
+/** Stands for a page that the build has not found. */
 const NOT_FOUND: Entry = { value: null, lastModified: 0 }
 
 /** The tag of one page in all builds. */
@@ -35,8 +39,13 @@ export class ResponseCache {
   readonly #createdAt = timestamp()
   /** That of the first read, which precedes all that the request renders. */
   #firstRead: { readonly ticket: string | undefined } | undefined
-  /** The keys whose built values this request has read. */
-  readonly #built = new Set<string>()
+  /** The keys of the pages whose render replaces that of the build. */
+  readonly #replacesBuilt = new Set<string>()
+  /** The pages that `get` has returned, and their stored `lastModified`. */
+  readonly #returned = new Map<
+    string,
+    { readonly value: Value | null; readonly storedAt: number | undefined }
+  >()
 
   constructor(shared: SharedCache, server: ServerContext) {
     this.#shared = shared
@@ -44,43 +53,70 @@ export class ResponseCache {
   }
 
   async get(key: string, context: CallContext): Promise<Entry | null> {
-    if (context.kind === 'IMAGE') return this.#served(await this.#lookup(`data/${key}`, []))
-    return context.kind === 'FETCH' ? this.#getFetch(key, context) : this.#getPage(key, context)
+    if (context.kind === 'IMAGE') return this.#served(await this.#lookup(`data/${key}`, []), context)
+    if (context.kind === 'FETCH') return this.#served(await this.#findFetch(key, context), context)
+    return this.#getPage(key, context)
   }
 
-  async set(key: string, value: Value | null, { tags = [], cacheControl }: CallContext): Promise<void> {
+  async set(key: string, given: Value | null, { tags = [], cacheControl }: CallContext): Promise<void> {
     // After a failed render, Next.js stores what it has read.
-    if (value === EXPIRED.value) return
-    await this.#store(key, { value, lastModified: timestamp(), cacheControl }, tags)
+    if (
+      given === EXPIRED.value ||
+      (given === this.#returned.get(key)?.value && (await this.#wasReplaced(key)))
+    )
+      return
+    const value = packed(given)
+    const isImage = value?.kind === 'IMAGE'
+    const isData = isImage || value?.kind === 'FETCH'
+    const itemKey = isData ? `data/${key}` : this.#pageKey(key)
+    const build = isImage ? undefined : this.#build()
+    const times = { lastModified: timestamp(), builtAt: build?.startedAt ?? 0, requestedAt: this.#createdAt }
+    // Images are never revalidated by tags, and their handler lives as long as the process.
+    const ticket = isImage ? this.#shared.ticketAt(timestamp()) : this.#ticket()
+    await this.#shared.set(itemKey, {
+      value: { value, cacheControl, ...times } satisfies StoredEntry,
+      tags: isData ? tags : [pageTag(key), ...tagsOf(value)],
+      expire: cacheControl?.expire,
+      ticket,
+      label: labelOf(key, value, tags),
+    })
+    if (build === undefined || !ticket || (value === null && build.notFound.has(pathOf(key)))) return
+    // `res.revalidate()` stores fetches that it has not read.
+    if (isData ? await this.#builtFetch(key, build) : this.#replacesBuilt.delete(key))
+      await this.#shared.replaceBuilt(build, itemKey)
   }
 
-  async #getFetch(key: string, context: CallContext): Promise<Entry | null> {
-    const [itemKey, build] = [`data/${key}`, this.#build()]
-    const tags = [...(context.tags ?? []), ...(context.softTags ?? [])]
+  async #findFetch(key: string, context: CallContext): Promise<Found<Entry>> {
+    const [itemKey, build, tags] = [`data/${key}`, this.#build(), tagsOfRead(context)]
     const found = await this.#lookup(itemKey, tags)
-    if (build === undefined || found.ticket === undefined) return this.#served(found)
-    if (found.freshness !== undefined && !predates(found.value, build)) return this.#served(found)
-    // With tags that its file lacks, the default handler would write the file again.
-    const built = await builtFetches(this.#server, build)?.get(key, { ...context, tags: [] })
-    return built ? this.#served(await this.#checkBuilt(itemKey, built as Entry, tags, found.ticket)) : null
+    if (build === undefined || found.ticket === undefined) return found
+    if (found.freshness !== undefined && !predates(found.value, build)) return found
+    const built = await this.#builtFetch(key, build)
+    return built ? this.#checkBuilt(itemKey, built, tags, found.ticket) : {}
+  }
+
+  /** Without tags: given one that the file lacks, the default handler would write the file again. */
+  async #builtFetch(key: string, build: Build): Promise<Entry | null | undefined> {
+    return (await builtFetches(this.#server, build)?.get(key, { kind: 'FETCH', tags: [] })) as Entry | null
   }
 
   async #getPage(key: string, context: CallContext): Promise<Entry | null> {
-    const { revalidateSecret, notFound, listed, modules } = this.#build()!
+    const { revalidateSecret, notFound, withoutFallback, modules } = this.#build()!
     const found = await this.#findPage(key, context)
-    const page = this.#served(found)
-    if (this.#server['_requestHeaders']?.['x-prerender-revalidate'] === revalidateSecret) {
+    const page = this.#served(found, context)
+    if (this.#server['_requestHeaders']?.['x-prerender-revalidate'] === revalidateSecret)
       await this.#expire(key)
-      // Visitors get the page until the render replaces it.
-      if (page?.value && found.freshness === 'fresh') await this.#store(key, page, [])
-    } else if (page === NOT_FOUND) return null
-    if (page === null || page === NOT_FOUND) {
-      const isListed = context.kind === 'APP_PAGE' && listed.has(pathOf(key)) && modules.isBefore16_4
-      return isListed || notFound.has(pathOf(key)) ? EXPIRED : null
+    // After a miss, Next.js answers with the 404 of the build, and stores it, which begins its lifetime.
+    else if (page === NOT_FOUND) return null
+    if (page === null) {
+      const needsEntry =
+        context.kind === 'APP_PAGE' && withoutFallback.has(pathOf(key)) && modules.isBefore16_4
+      return needsEntry || notFound.has(pathOf(key)) ? EXPIRED : null
     }
     // Those versions ignore the `cacheControl` of an entry. The earliest look it up by the path.
     if (page.cacheControl !== undefined && modules.isBefore16_4)
       modules.get('lifetimes')?.set(key === '/index' ? '/' : key, page.cacheControl)
+    this.#returned.set(key, { value: page.value, storedAt: found.value?.lastModified })
     return page
   }
 
@@ -88,13 +124,20 @@ export class ResponseCache {
     const [itemKey, build] = [this.#pageKey(key), this.#build()!]
     const isNotFound = build.notFound.has(pathOf(key))
     const found = await this.#lookup(itemKey, [])
-    // Next.js stores the 404 of the build as if it had rendered it.
-    if (isNotFound && found.value?.value === null) this.#built.add(itemKey)
+    if (isNotFound && found.value?.value === null) this.#replacesBuilt.add(key)
     if (found.freshness !== undefined || found.ticket === undefined) return found
     const built = isNotFound
       ? NOT_FOUND
       : ((await builtPages(this.#server, build)?.get(key, context)) as Entry | null)
+    // The default handler hides a page that this process has expired.
+    if (built || build.prerendered.has(pathOf(key))) this.#replacesBuilt.add(key)
     return built ? this.#checkBuilt(itemKey, built, [pageTag(key), ...tagsOf(built.value)], found.ticket) : {}
+  }
+
+  /** Whether another render has stored the page since this request has read it. */
+  async #wasReplaced(key: string): Promise<boolean> {
+    const { value: current, freshness } = await this.#lookup(this.#pageKey(key), [])
+    return freshness === 'fresh' && current!.lastModified !== this.#returned.get(key)!.storedAt
   }
 
   async #lookup(itemKey: string, tags: readonly string[]): Promise<Found<StoredEntry>> {
@@ -109,38 +152,19 @@ export class ResponseCache {
     tags: readonly string[],
     ticket: string,
   ): Promise<Found<Entry>> {
-    this.#built.add(itemKey)
-    return { value, freshness: await this.#shared.checkBuilt(this.#build()!, itemKey, tags, ticket) }
+    const freshness = await this.#shared.checkBuilt(this.#build()!, itemKey, tags, ticket)
+    if (freshness !== undefined) return { value, freshness }
+    // The built value may still be valid, so the render of this request must not replace it.
+    this.#firstRead = { ticket: undefined }
+    return {}
   }
 
-  #served({ value: entry, freshness }: Found<Entry>): Entry | null {
+  #served({ value: entry, freshness }: Found<Entry>, context: CallContext): Entry | null {
     if (entry === undefined || freshness === 'expired') return null
-    return freshness === 'stale' ? asStale(entry, this.#build()?.modules) : entry
-  }
-
-  async #store(key: string, entry: Entry, givenTags: readonly string[]): Promise<void> {
-    const value = packed(entry.value)
-    const isImage = value?.kind === 'IMAGE'
-    const isData = isImage || value?.kind === 'FETCH'
-    const [itemKey, build] = [
-      isData ? `data/${key}` : this.#pageKey(key),
-      isImage ? undefined : this.#build(),
-    ]
-    await this.#shared.set(itemKey, {
-      value: {
-        ...entry,
-        value,
-        builtAt: build?.startedAt ?? 0,
-        requestedAt: this.#createdAt,
-      } satisfies StoredEntry,
-      tags: isData ? givenTags : [pageTag(key), ...tagsOf(value)],
-      expire: entry.cacheControl?.expire,
-      // Images are never revalidated by tags, and their handler lives as long as the process.
-      ticket: isImage ? this.#shared.ticketAt(timestamp()) : this.#ticket(),
-      label: labelOf(key, value, givenTags),
-    })
-    const isAsBuilt = value === null && build!.notFound.has(pathOf(key))
-    if (!isAsBuilt && this.#built.delete(itemKey)) await this.#shared.replaceBuilt(build!, itemKey)
+    const { serverDistDir } = this.#server
+    return freshness === 'stale'
+      ? asStale(entry, context, serverDistDir ? modulesOf(serverDistDir) : undefined)
+      : entry
   }
 
   /**

@@ -1,4 +1,5 @@
 /** The values of pages, route handlers, fetches and images, as Next.js passes them to a handler. */
+import { timestamp } from '../../system/system-ports.ts'
 import type { NextModules } from './next-modules.ts'
 
 export interface Value {
@@ -17,6 +18,15 @@ export interface Entry {
   readonly cacheControl?: { readonly revalidate: number | false; readonly expire?: number } | undefined
 }
 
+/** The last argument of `get` and `set`. */
+export interface CallContext extends Pick<Entry, 'cacheControl'> {
+  readonly kind?: string
+  readonly tags?: readonly string[]
+  softTags?: readonly string[]
+}
+
+export const tagsOfRead = ({ tags = [], softTags = [] }: CallContext): string[] => [...tags, ...softTags]
+
 const TAGS_HEADER = 'x-next-cache-tags'
 /** Next.js is told that this tag is stale for ever. */
 const STALE_TAG = '_concord/stale'
@@ -31,16 +41,27 @@ const withTags = (value: Value, tags: readonly string[]): Value => ({
   headers: { ...value.headers, [TAGS_HEADER]: tags.join() },
 })
 
-/** The entry as Next.js takes it for stale; null if there is no way to say so. */
-export function asStale(entry: Entry, modules: NextModules | undefined): Entry | null {
-  const { value } = entry
-  // Older than the longest lifetime, which is 136 years.
-  if (value?.kind === 'FETCH') return { ...entry, lastModified: Number.MIN_SAFE_INTEGER }
-  // A page may have no lifetime, and giving it one would change its Cache-Control.
-  const revalidated = modules?.get('tags')
+/**
+ * The entry as Next.js takes it for stale; null if there is no way to say so. It gets `STALE_TAG`, because a page may have no
+ * lifetime, and giving it one would change its Cache-Control. Next.js reads the tags of a fetch from `context`, after the `get`.
+ */
+export function asStale(entry: Entry, context: CallContext, modules: NextModules | undefined): Entry | null {
+  const [{ value }, revalidated, now] = [entry, modules?.get('tags'), timestamp()]
   if (value === null || value.kind === 'PAGES' || revalidated === undefined) return null
   revalidated.set(STALE_TAG, { stale: Infinity })
-  return { ...entry, value: withTags(value, [...tagsOf(value), STALE_TAG]) }
+  // Next.js would discard an entry from before an expiry that this process has made.
+  const earliest = [...tagsOf(value), ...tagsOfRead(context)]
+    .map((tag) => revalidated.get(tag)?.expired ?? Infinity)
+    .reduce((latest, time) => (time <= now ? Math.max(latest, time) : latest), Number.MIN_SAFE_INTEGER)
+  if (value.kind === 'FETCH') {
+    context.softTags = [...(context.softTags ?? []), STALE_TAG]
+    return { ...entry, lastModified: earliest }
+  }
+  return {
+    ...entry,
+    lastModified: Math.max(entry.lastModified, earliest),
+    value: withTags(value, [...tagsOf(value), STALE_TAG]),
+  }
 }
 
 /**

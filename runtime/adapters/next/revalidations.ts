@@ -16,7 +16,7 @@ const READ_WAIT_MS = 1000
 
 export class Revalidations {
   readonly #connection: Connection
-  /** For how long the items of an unsent tag may be served as stale. A tag that is missing expires them. */
+  /** For how long the items of a recently added tag may be served as stale. A tag that is missing expires them. */
   readonly #softSeconds = new Map<string, number>()
   /** Next.js gives the same tags to each handler, and those calls share one round. */
   readonly #backlog = new RemovalBacklog(systemPorts.clock, {
@@ -57,7 +57,6 @@ export class Revalidations {
     })
   }
 
-  /** COMPAT(wire, 610fec7c): handlers of that build give an item with over 256 tags only `HISTORY_TAG`, so each call has it. */
   async #apply(removal: Removal, timeoutMs: number): Promise<void> {
     const { name } = this.#connection
     const store = await this.#connection.open()

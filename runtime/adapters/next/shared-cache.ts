@@ -58,7 +58,7 @@ export class SharedCache {
   readonly #tooLarge = new Set<string>()
   readonly #sizeWarnings = new LogThrottle(systemPorts.clock, TOO_LARGE.perMinute)
   /** By build: the ticket of the moment at which any instance has first used its files. */
-  readonly #firstUses = new Map<Build, Promise<string>>()
+  readonly #firstUses = new Map<Build, string>()
   readonly #withdrawn = new Set<Build>()
 
   constructor(connection: Connection) {
@@ -81,7 +81,7 @@ export class SharedCache {
         | undefined
       if (item === undefined) return { ticket, freshness: 'expired' }
       const freshness = await freshnessOf(store, connection.name, [...item.tags, ...readTags], item)
-      return { ticket, freshness, value: item.value }
+      return freshness === undefined ? {} : { ticket, freshness, value: item.value }
     })
     return found ?? {}
   }
@@ -102,15 +102,20 @@ export class SharedCache {
     if (this.#writes.get(key) === write) this.#writes.delete(key)
   }
 
-  /** Judges the value that the build has for a key. @param ticket that of the key's lookup. */
-  async checkBuilt(build: Build, key: string, tags: readonly string[], ticket: string): Promise<Freshness> {
-    const freshness = await this.#connection.attempt(async (store) => {
-      const firstUse = await this.#firstUseOf(store, build, ticket)
+  /** Judges the value that the build has for a key; undefined if the store has not answered. @param ticket that of the key's lookup. */
+  checkBuilt(
+    build: Build,
+    key: string,
+    tags: readonly string[],
+    ticket: string,
+  ): Promise<Freshness | undefined> {
+    return this.#connection.attempt(async (store) => {
+      const firstUse = this.#firstUses.get(build) ?? (await this.#findFirstUse(store, build, ticket))
+      if (firstUse === undefined) return undefined
       if (epochOf(firstUse) !== epochOf(ticket)) return this.#withdraw(build)
       const all = [...tags, builtTag(build), builtTag(build, key)]
       return freshnessOf(store, this.#connection.name, all, { ticket: firstUse, wallMs: build.startedAt })
     })
-    return freshness ?? 'expired'
   }
 
   /** Keeps the built value from being served again, even as stale, when the item that has replaced it is evicted. */
@@ -136,20 +141,15 @@ export class SharedCache {
   }
 
   /** Later revalidations count even if the clock of the build was ahead of that of the store. */
-  #firstUseOf(store: Store, build: Build, ticket: string): Promise<string> {
-    const find = async (): Promise<string> => {
-      const tag = `_concord/used/${build.id}`
-      const [recorded] = (await historyOf(store, this.#connection.name, [tag]))?.invalidations ?? []
-      if (recorded !== undefined) return `${epochOf(ticket)}.${recorded.revision}`
-      void this.#record([HISTORY_TAG, tag])
-      return ticket
+  async #findFirstUse(store: Store, build: Build, ticket: string): Promise<string | undefined> {
+    const tag = `_concord/used/${build.id}`
+    const history = await historyOf(store, this.#connection.name, [tag])
+    if (history !== undefined && !this.#firstUses.has(build)) {
+      const [recorded] = history.invalidations
+      if (recorded === undefined) void this.#record([HISTORY_TAG, tag])
+      this.#firstUses.set(build, recorded ? `${epochOf(ticket)}.${recorded.revision}` : ticket)
     }
-    if (!this.#firstUses.has(build)) {
-      const finding = find()
-      this.#firstUses.set(build, finding)
-      finding.catch(() => this.#firstUses.delete(build))
-    }
-    return this.#firstUses.get(build)!
+    return this.#firstUses.get(build)
   }
 
   /** The store has lost its history. Instances that start later cannot always tell, as when it was kept in memory. */

@@ -3,6 +3,7 @@ import { mkdirSync, mkdtempSync, rmSync, utimesSync, writeFileSync } from 'node:
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import type { TestContext } from 'node:test'
+import { HISTORY_KEY, type KnownInvalidations } from '../../../core/base/cache-tags.ts'
 import { type CachedResult, cacheHandler, type RequestCacheHandler } from '../../../runtime/adapters/next.ts'
 import { open, type Store } from '../../../runtime/index.ts'
 import { atEnd } from '../../support/node.ts'
@@ -121,7 +122,7 @@ export async function render(
   value: object | null,
   context: object = PAGE,
 ): Promise<void> {
-  await request.get(key, context)
+  await request.get(key, { ...context })
   await request.set(key, value, context)
 }
 
@@ -131,9 +132,13 @@ export async function stateOf(
   key: string,
   context: object = PAGE,
 ): Promise<string> {
-  const entry = await request.get(key, context)
+  const entry = await request.get(key, { ...context })
   if (entry === null) return 'miss'
   if (entry.lastModified === -1) return 'expired'
   const tags = (entry.value as Partial<ReturnType<typeof page>> | null)?.headers?.['x-next-cache-tags']
   return entry.lastModified < 0 || tags?.endsWith(',_concord/stale') ? 'stale' : 'fresh'
 }
+
+export const invalidationsOf = async (db: Store, tags: string[]) =>
+  (await db.cache<KnownInvalidations>('next').get(HISTORY_KEY, { tags: [HISTORY_KEY, ...tags] }))!
+    .invalidations

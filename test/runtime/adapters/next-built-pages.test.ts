@@ -7,12 +7,14 @@ import { test, type TestContext } from 'node:test'
 import { serialize } from 'node:v8'
 import { cacheHandler, type RequestCacheHandler } from '../../../runtime/adapters/next.ts'
 import type { Store } from '../../../runtime/index.ts'
+import { testCluster } from '../../../runtime/testing/index.ts'
 import { until } from '../../support/until.ts'
 import {
   FETCH,
   LIB,
   PAGE,
   fetched,
+  invalidationsOf,
   manyTags,
   openStore,
   page,
@@ -58,7 +60,7 @@ async function historyIsCurrent(db: Store): Promise<void> {
     await db.cache('next').invalidate({ tags: [tag] })
     await until('the history has the tag', async () => {
       const askedMs = Date.now()
-      return (await db.caches.tagHistory({ name: 'next', tags: [tag] }))!.invalidations[0]!.wallMs < askedMs
+      return (await invalidationsOf(db, [tag]))[0]!.wallMs < askedMs
     })
   }
 }
@@ -127,8 +129,7 @@ test('a full history stops growing, and a page whose tag it has dropped stays ex
   const [db, dir] = [await openStore(t, { limits: { memoryBytes: 2 ** 21 } }), await build(t)]
   const request = serverIn(dir, () => db)
   await request().revalidateTag('a')
-  const isKnown = async () =>
-    (await db.caches.tagHistory({ name: 'next', tags: ['a'] }))!.invalidations.length > 0
+  const isKnown = async () => (await invalidationsOf(db, ['a'])).length > 0
   for (let round = 0; await isKnown(); round++) {
     assert.ok(round < 200)
     await historyIsCurrent(db)
@@ -262,5 +263,42 @@ test('without the private modules of Next.js, pages are rendered again and expir
   await request().revalidateTag('a', {})
   assert.equal(await stateOf(request(), '/a'), 'miss')
   assert.equal(warnings().length, 2)
-  assert.match(warnings().join(), /file-system-cache.*rendered again.*tags-manifest.*expires pages at once/)
+  assert.match(warnings().join(), /file-system-cache.*rendered again.*tags-manifest.*at once/)
+})
+
+test('a built fetch does not come back after res.revalidate() has replaced it without a read', async (t) => {
+  const db = await openStore(t)
+  const request = serverIn(await build(t), () => db)
+  const revalidation = request({ 'x-prerender-revalidate': 'secret' })
+  await revalidation.get('/a', PAGE)
+  await revalidation.set('built', fetched('new'), FETCH)
+  await db.cache('next').clear()
+  assert.equal(await request().get('built', FETCH), null)
+})
+
+test('a render does not replace a built page whose check went unanswered', async (t) => {
+  const [db, dir] = [await openStore(t), await build(t)]
+  const cache = db.cache('next')
+  const lookup = (key: string, options?: object) => (options ? { ticket: '' } : cache.lookup(key))
+  const failing = { caches: db.caches, cache: () => ({ lookup, set: cache.set.bind(cache) }) }
+  await render(serverIn(dir, () => failing as unknown as Store)(), '/a', page('rendered'))
+  assert.deepEqual((await serverIn(dir, () => db)().get('/a', PAGE))?.value, page('a'))
+})
+
+test('a revalidation holds that has arrived before all members had the plugin', async (t) => {
+  const cluster = await testCluster({ nodes: 3, seed: 1, config: { plugins: { cache: true } } })
+  t.after(() => cluster.close())
+  const { db, name } = await cluster.leader()
+  const other = cluster.nodes.find((node) => node.name !== name)!.name
+  const request = serverIn(serverDirOf(t, 'build', 1000, PAGES), () => db)
+  async function restart(cache: boolean): Promise<void> {
+    await cluster.stop(other)
+    await cluster.start(other, {}, { plugins: { cache } })
+    await cluster.advance(3000)
+  }
+  await restart(false)
+  await cluster.settle(request().revalidateTag('a'))
+  await restart(true)
+  assert.equal(await cluster.settle(db.cache('other').set('key', 1)), true)
+  assert.equal(await cluster.settle(stateOf(request(), '/a')), 'miss')
 })

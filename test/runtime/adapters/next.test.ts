@@ -160,6 +160,7 @@ test('only the first requests wait for a store that does not open', async (t) =>
 
 test('next build opens no store', async (t) => {
   setVariable(t, 'NEXT_PHASE', 'phase-production-build')
+  const warnings = warningsOf(t)
   const store = t.mock.fn(() => openStore(t))
   const Handler = cacheHandler(store)
   await render(new Handler({ serverDistDir: 'not/written/yet' }), '/a', page('a'))
@@ -167,6 +168,7 @@ test('next build opens no store', async (t) => {
   await Handler.set('key', Promise.resolve(result('built')))
   await Handler.updateTags(['a'])
   assert.equal(store.mock.callCount(), 0)
+  assert.match(warnings().join(), /next build runs without a cache: .*ENOENT/)
 })
 
 test('a revalidation with a profile makes pages, fetches and results stale on every instance, until they are stored again', async (t) => {
@@ -208,16 +210,32 @@ test('a stale page that Next.js stores again after a failed render has its own t
   const request = server(t, () => db)
   await render(request(), '/a', page('a'))
   await request().revalidateTag('a', {})
-  await render(request(), '/a', (await request().get('/a', PAGE))!.value as object)
+  const failing = request()
+  await failing.set('/a', (await failing.get('/a', PAGE))!.value as object, PAGE)
   assert.deepEqual((await request().get('/a', PAGE))?.value, page('a'))
 })
 
-test('visitors get the old page while res.revalidate() renders the new one', async (t) => {
+test('a failed render does not put the old page back over the successful one of another instance', async (t) => {
   const db = await openStore(t)
   const request = server(t, () => db)
   await render(request(), '/a', page('old'))
-  await request({ 'x-prerender-revalidate': 'secret' }).get('/a', PAGE)
-  assert.deepEqual((await request().get('/a', PAGE))?.value, page('old'))
+  await request().revalidateTag('old', {})
+  const [succeeding, failing] = [request(), request()]
+  await succeeding.get('/a', PAGE)
+  const stale = await failing.get('/a', PAGE)
+  await succeeding.set('/a', page('new'), PAGE)
+  await failing.set('/a', stale!.value as object, PAGE)
+  assert.deepEqual((await request().get('/a', PAGE))?.value, page('new'))
+})
+
+test('a second res.revalidate() in progress does not keep the old page', async (t) => {
+  const db = await openStore(t)
+  const request = server(t, () => db)
+  await render(request(), '/a', page('old'))
+  const [first, second] = [0, 1].map(() => request({ 'x-prerender-revalidate': 'secret' }))
+  for (const each of [first!, second!]) await each.get('/a', PAGE)
+  await first!.set('/a', page('new'), PAGE)
+  assert.equal(await request().get('/a', PAGE), null)
 })
 
 test('a result is not served after its time', async (t) => {
@@ -243,6 +261,10 @@ test('a page and a fetch of 2 MB of text are cached, and one warning names each 
   assert.deepEqual((await request().get('/long', PAGE))?.value, long)
   assert.deepEqual((await request().get('url', FETCH))?.value, fetched(html))
   assert.deepEqual(warnings(), [])
+  const sizes = (await db.cache('next').keys()).map(
+    async (key) => (await db.cache<Buffer>('next').get(key))!.length,
+  )
+  for (const bytes of await Promise.all(sizes)) assert.ok(bytes < 800_000, `${bytes} bytes leave no margin`)
 
   const noise = randomBytes(1_100_000)
   for (let count = 0; count < 2; count++) {

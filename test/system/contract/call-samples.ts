@@ -116,7 +116,6 @@ const ARGUMENTS: Readonly<Record<string, Arguments>> = {
   'caches.get': onCache({ key: 'a' }),
   'caches.keys': onCache(),
   'caches.list': none,
-  'caches.tagHistory': onCache({ tags: ['never'] }),
   'caches.countUncached': onCache({ reason: 'burst', count: 1 }),
   'caches.begin': onCache(),
   'caches.deleteMany': onCache({ keys: ['k'] }),

@@ -361,7 +361,6 @@ export const SAMPLES: Readonly<Record<string, Sample>> = {
     prepare: after((db) => db.cache('pages').set('a', 1))(() => []),
     check: is('caches.0.items', 1),
   },
-  'caches.tagHistory': { prepare: onItem((name) => [{ name, tags: [name] }]), check: has('floor') },
   'caches.countUncached': { prepare: (_, name) => [{ name, reason: 'burst', count: 1 }], check: has('ok') },
   'caches.begin': { prepare: (_, name) => [{ name }], check: has('ticket') },
   'caches.set': { prepare: (_, name) => [{ name, key: name, value: 2 }], check: caches(2) },

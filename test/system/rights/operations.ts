@@ -126,7 +126,6 @@ const EXAMPLES: Readonly<Record<string, Example | readonly Example[]>> = {
   'caches.get': onCache('read', { key: 'a' }),
   'caches.keys': onCache('read'),
   'caches.list': example([]),
-  'caches.tagHistory': onCache('read', { tags: ['t'] }),
   'caches.countUncached': onCache('read', { reason: 'burst', count: 1 }),
   'caches.begin': onCache('write'),
   'caches.deleteMany': onCache('write', { keys: ['k'] }),

@@ -9,7 +9,14 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { type Config, type ConcordError, open, type Store } from '../../../../runtime/index.ts'
-import { manyTags, page as pageWith, render, server, stateOf } from '../../../runtime/adapters/next-build.ts'
+import {
+  invalidationsOf,
+  manyTags,
+  page as pageWith,
+  render,
+  server,
+  stateOf,
+} from '../../../runtime/adapters/next-build.ts'
 import { bans } from '../../../support/fixtures/operations/bans.ts'
 import { until } from '../../../support/until.ts'
 import { checkCache } from '../../contract/caches.ts'
@@ -167,7 +174,7 @@ for (const route of routesToServer()) {
       await times(30, (n) => servers[n % 3]!().revalidateTag(tags[n]!, { expire: 3600 }))
       await until('their times are fixed', async () => {
         const askedMs = Date.now()
-        const { invalidations } = (await b.caches.tagHistory({ name: 'next', tags }))!
+        const invalidations = await invalidationsOf(b, tags)
         return invalidations.filter(({ wallMs, isSoft }) => isSoft && wallMs < askedMs).length === 30
       })
       assert.notEqual(await stateOf(servers[0]!(), '/a'), 'fresh')
