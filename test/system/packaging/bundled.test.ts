@@ -2,37 +2,27 @@
 // and that are then run: first without the optional packages, then with them.
 
 import assert from 'node:assert/strict'
-import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { cpSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { dirname, join } from 'node:path'
+import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { variants } from '../../support/repeats.ts'
+import { configureStore, writeFilesOf } from './manual-files.ts'
 import { CACHE_BYTES, testNextCache } from './next-cache.ts'
 import { buildNext, startNext } from './next-server.ts'
-import { INSTALL, ok, pack, root } from './shell.ts'
+import { INSTALL, ok, pack } from './shell.ts'
 
 const MISSING = 'plugin "http" needs fastify: npm install fastify@5'
 
 let temp = ''
 let project = ''
 
-/** Writes the two JavaScript files of a page of the manual into the project. */
-function writeFilesOf(path: string): void {
-  const page = readFileSync(join(root, path), 'utf8')
-  const blocks = [...page.matchAll(/^```js (.+)\n([^]*?)^```$/gm)]
-  assert.equal(blocks.length, 2)
-  for (const [, name, text] of blocks) {
-    mkdirSync(dirname(join(project, name!)), { recursive: true })
-    writeFileSync(join(project, name!), text!)
-  }
-}
-
 before(() => {
   temp = mkdtempSync(join(tmpdir(), 'concord-bundled-'))
   project = join(temp, 'application')
   cpSync(fileURLToPath(new URL('fixtures/bundled', import.meta.url)), project, { recursive: true })
-  writeFilesOf('docs/bundling.md')
+  writeFilesOf('docs/bundling.md', project)
   writeFileSync(join(project, 'package.json'), JSON.stringify({ name: 'application', type: 'module' }))
   // prettier-ignore
   ok('npm', [
@@ -83,7 +73,7 @@ function built(by: keyof typeof BUNDLERS, name: string, ...more: string[]): stri
 
 /** What two routes answer when `next build` has built them, and `next start` serves them on this machine alone. */
 async function servedByNext(): Promise<unknown[]> {
-  buildNext(project)
+  await buildNext(project)
   const server = await startNext(project, { DATA_DIR: join(temp, 'next.data') })
   try {
     const answers = []
@@ -92,7 +82,7 @@ async function servedByNext(): Promise<unknown[]> {
     }
     return answers
   } finally {
-    await server.stop()
+    await server.stop('SIGTERM')
   }
 }
 
@@ -141,10 +131,8 @@ describe('with the optional packages', () => {
     ok('npm', [...INSTALL, '--ignore-scripts', 'fastify@5', 'swagger-ui-dist@5'], project)
     // The second build of Next.js also has the cache handler, and pages that use it.
     cpSync(fileURLToPath(new URL('fixtures/next-cache', import.meta.url)), project, { recursive: true })
-    writeFilesOf('docs/guides/cache.md')
-    const store = join(project, 'store.js')
-    const plugins = `plugins: { cache: { maxBytes: ${CACHE_BYTES} } }`
-    writeFileSync(store, readFileSync(store, 'utf8').replace('shared: true', `$&, ${plugins}`))
+    writeFilesOf('docs/guides/cache.md', project)
+    configureStore(project, `plugins: { cache: { maxBytes: ${CACHE_BYTES} } }`)
   })
 
   test('webpack', () => {

@@ -1,47 +1,79 @@
-// `next build` and `next start` in a project, on this machine alone.
+// Builds and servers of Next.js, on this machine alone.
 
 import assert from 'node:assert/strict'
-import { type ChildProcessByStdio, spawn } from 'node:child_process'
+import { type ChildProcess, execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import type { Readable } from 'node:stream'
-import { environment, run } from './shell.ts'
+import { readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { promisify } from 'node:util'
+import { until } from '../../support/until.ts'
+import { environment } from './shell.ts'
 
 const NEXT = 'node_modules/next/dist/bin/next'
+const PROBE = join(import.meta.dirname, 'fixtures/next-probe.cjs')
 
 export interface NextServer {
   readonly url: string
+  /** Waits for the work that Next.js does after it has answered. Then moves a clock that `STOPPED_CLOCK` has stopped. */
+  settle(now?: number): Promise<void>
   /** Ends the process, if it still runs. */
   stop(signal?: NodeJS.Signals): Promise<void>
 }
 
 /** The build has no DATA_DIR, so an attempt to open the store shows in its output. */
-export function buildNext(project: string): void {
-  const { status, stdout, stderr } = run(process.execPath, [NEXT, 'build'], project)
-  assert.equal(status, 0, stdout + stderr)
+export async function buildNext(project: string, env: NodeJS.ProcessEnv = {}): Promise<void> {
+  const options = { cwd: project, env: { ...environment(), ...env }, timeout: 600_000 }
+  const { stdout, stderr } = await promisify(execFile)(process.execPath, [NEXT, 'build'], options)
   assert.doesNotMatch(stdout + stderr, /DATA_DIR is not set/)
 }
 
-export async function startNext(project: string, env: NodeJS.ProcessEnv): Promise<NextServer> {
-  const server = spawn(process.execPath, [NEXT, 'start', '-H', '127.0.0.1', '-p', '0'], {
-    cwd: project,
+export function startNext(project: string, env: NodeJS.ProcessEnv): Promise<NextServer> {
+  return start([NEXT, 'start', '-H', '127.0.0.1', '-p', '0'], project, env)
+}
+
+/** Starts a copy of `.next/standalone`. */
+export function startStandalone(directory: string, env: NodeJS.ProcessEnv): Promise<NextServer> {
+  // Next.js takes PORT=0 for its default port.
+  const script = join(directory, 'server.js')
+  const code = readFileSync(script, 'utf8')
+  assert.match(code, /\|\| 3000\b/)
+  writeFileSync(script, code.replace('|| 3000', ''))
+  // With a short keep-alive time, the server could close a connection just as the test reuses it.
+  return start([script], directory, {
+    ...env,
+    HOSTNAME: '127.0.0.1',
+    PORT: '0',
+    KEEP_ALIVE_TIMEOUT: '600000',
+  })
+}
+
+async function start(args: readonly string[], cwd: string, env: NodeJS.ProcessEnv): Promise<NextServer> {
+  // A server ends before the optimizing compiler pays off.
+  const server = spawn(process.execPath, ['--no-opt', '--require', PROBE, ...args], {
+    cwd,
     env: { ...environment(), ...env },
-    stdio: ['ignore', 'pipe', 'pipe'],
+    stdio: ['ignore', 'pipe', 'pipe', 'ipc'],
   })
   return {
     url: await urlSaidBy(server),
+    async settle(now) {
+      server.send({ now })
+      await until('the server is idle', () => once(server, 'message'))
+    },
     async stop(signal) {
-      server.kill(signal)
+      if (signal) server.kill(signal)
+      else if (server.connected) server.disconnect()
       if (server.exitCode === null && server.signalCode === null) await once(server, 'exit')
     },
   }
 }
 
 /** Reads all that a server prints, so that it never waits for a reader. Rejects when the server ends before it is up. */
-function urlSaidBy(server: ChildProcessByStdio<null, Readable, Readable>): Promise<string> {
+function urlSaidBy(server: ChildProcess): Promise<string> {
   return new Promise((resolve, reject) => {
     let said = ''
     for (const stream of [server.stdout, server.stderr]) {
-      stream.setEncoding('utf8').on('data', (text: string) => {
+      stream!.setEncoding('utf8').on('data', (text: string) => {
         said += text
         const [url] = /http:\/\/127\.0\.0\.1:[1-9]\d*/.exec(said) ?? []
         if (url !== undefined) resolve(url)
