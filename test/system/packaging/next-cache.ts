@@ -1,6 +1,7 @@
 // Two instances of one production build of Next.js, with the cache handler of docs/guides/cache.md.
 
 import assert from 'node:assert/strict'
+import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { createServer } from 'node:http'
@@ -12,7 +13,8 @@ import { until } from '../../support/until.ts'
 import { type NextServer, startNext } from './next-server.ts'
 
 export const CACHE_BYTES = 2 * 1024 * 1024
-const LARGE_TEXT_BYTES = 50_000
+/** Random, so that a page takes at least 150 kB however it is compressed. */
+const LARGE_TEXT = randomBytes(150_000).toString('base64')
 
 /** The number of the load whose result the page shows. */
 async function shown(server: NextServer, path: string): Promise<string> {
@@ -20,6 +22,13 @@ async function shown(server: NextServer, path: string): Promise<string> {
   const html = await response.text()
   assert.equal(response.status, 200, `${path}: ${html}`)
   return /<main>(\w+)/.exec(html)?.[1] ?? assert.fail(html)
+}
+
+async function assertPrefetched(server: NextServer, path: string): Promise<void> {
+  const headers = { rsc: '1', 'next-router-prefetch': '1', 'next-router-segment-prefetch': '/_tree' }
+  const prefetch = await fetch(server.url + path, { headers })
+  assert.equal(prefetch.headers.get('x-nextjs-cache'), 'HIT')
+  assert.match(await prefetch.text(), /products/)
 }
 
 async function post(server: NextServer, route: string, body: object): Promise<unknown> {
@@ -41,7 +50,7 @@ export function testNextCache(project: () => string): void {
   const origin = createServer((request, response) => {
     const name = request.url!.slice(1)
     loads.set(name, (loads.get(name) ?? 0) + 1)
-    const text = String(loads.get(name)).padEnd(name.startsWith('large') ? LARGE_TEXT_BYTES : 0, '.')
+    const text = `${loads.get(name)} ${name.startsWith('large') ? LARGE_TEXT : ''}`
     if (name === 'slow') void slowLoad.promise.then(() => response.end(text))
     else response.end(text)
   })
@@ -78,17 +87,15 @@ export function testNextCache(project: () => string): void {
     await db.close()
   })
 
-  test('a page is rendered once for both, and again after revalidateTag and revalidatePath', async () => {
+  test('a page is served as built, and rendered once for both after revalidateTag and revalidatePath', async () => {
     const path = '/products/prerendered'
-    await assertBothShow(path, '1')
+    await assertBothShow(path, 'built')
+    await assertPrefetched(owner, path)
     await revalidate(owner, { tag: 'prerendered' })
-    await assertBothShow(path, '2')
+    await assertBothShow(path, '1')
     await revalidate(owner, { path })
-    await assertBothShow(path, '3')
-    const headers = { rsc: '1', 'next-router-prefetch': '1', 'next-router-segment-prefetch': '/_tree' }
-    const prefetch = await fetch(owner.url + path, { headers })
-    assert.equal(prefetch.headers.get('x-nextjs-cache'), 'HIT')
-    assert.match(await prefetch.text(), /products/)
+    await assertBothShow(path, '2')
+    await assertPrefetched(owner, path)
   })
 
   for (const [what, path, tag, prefix] of [
@@ -117,6 +124,9 @@ export function testNextCache(project: () => string): void {
   })
 
   test('res.revalidate() replaces a page for both', async () => {
+    for (const { url } of servers)
+      assert.equal((await fetch(`${url}/posts/late`, { method: 'HEAD' })).status, 404)
+    await post(other, 'regenerate', { path: '/posts/late' })
     await assertBothShow('/posts/late', '1')
     await post(owner, 'regenerate', { path: '/posts/late' })
     await assertBothShow('/posts/late', '2')
@@ -139,12 +149,12 @@ export function testNextCache(project: () => string): void {
   })
 
   test('a crawl stays within the budget, and evicted pages do not fall back to the build', async () => {
-    // A page has its text at least three times, so this is over twice the budget.
+    // This is over twice the budget.
     for (let page = 0; page < 30; page++)
       assert.equal(await shown(servers[page % 2]!, `/products/large${page}`), '1')
     const { bytes } = await db.caches.list()
     assert.ok(bytes > CACHE_BYTES / 2 && bytes <= CACHE_BYTES, `${bytes} bytes`)
-    await assertBothShow('/products/prerendered', '4')
+    await assertBothShow('/products/prerendered', '3')
     await assertBothShow('/posts/late', '3')
     await assertBothShow('/products/large29', '1')
     await revalidate(owner, { tag: 'large29' })
