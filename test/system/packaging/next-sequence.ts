@@ -44,6 +44,34 @@ const EVENTS: readonly Action[] = [
   { call: 'revalidatePath', path: '/', type: 'layout' },
 ]
 
+/** Orders that few seeds reach, by record. The instance is 0 unless a step names it. */
+const FIXED: Record<string, readonly (Action & { readonly instance?: number })[]> = {
+  // The last revalidation of a tag decides, although Next.js remembers an earlier one in the instance that made it.
+  'fetched-fixed': [
+    { call: 'get', path: '/static/fetched-fixed' },
+    { call: 'change', text: 'changed' },
+    { call: 'updateTag', tag: 'fetched-fixed' },
+    { call: 'revalidateTag', tag: 'fetched-fixed', profile: 'max', instance: 1 },
+    { call: 'get', path: '/static/fetched-fixed' },
+    { call: 'get', path: '/static/fetched-fixed' },
+  ],
+  // A stale fetch is served, although its path was revalidated before it was stored.
+  'timed-fixed': [
+    { call: 'revalidatePath', path: '/dynamic/timed-fixed' },
+    { call: 'get', path: '/dynamic/timed-fixed' },
+    { call: 'change', text: 'changed' },
+    { call: 'revalidateTag', tag: 'timed-fixed', profile: 'max' },
+    { call: 'get', path: '/dynamic/timed-fixed' },
+    { call: 'get', path: '/dynamic/timed-fixed' },
+  ],
+  // A 404 of the build outlasts a failed regeneration.
+  'post-missing-fixed': [
+    { call: 'fail' },
+    { call: 'res.revalidate', path: '/posts/post-missing-fixed' },
+    { call: 'get', path: '/posts/post-missing-fixed', instance: 1 },
+  ],
+}
+
 export const recordOf = (path: string): string => path.split('/').at(-1)!.split('_')[0] || 'home'
 const isLarge = (record: string): boolean => /large|huge/.test(record)
 
@@ -72,6 +100,8 @@ function* anyActions(chance: RandomInteger, path: string, round: number): Genera
 }
 
 export function* sequence(seed: number): Generator<Step> {
+  for (const [record, actions] of Object.entries(FIXED))
+    for (const action of actions) yield { instance: 0, ...action, record }
   const chance = seededIntegers(seed)
   const events = EVENTS.map((event) => ({ event, at: ROUNDS / 3 + chance((ROUNDS * 2) / 3) }))
   for (let round = 0; round < ROUNDS; round++) {
