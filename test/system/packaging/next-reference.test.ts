@@ -5,7 +5,7 @@ import { randomBytes } from 'node:crypto'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { after, before, describe, test, type TestContext } from 'node:test'
+import { after, before, test, type TestContext } from 'node:test'
 import { connect } from '../../../runtime/index.ts'
 import { variants } from '../../support/repeats.ts'
 import { seeds } from '../../support/seeds.ts'
@@ -154,16 +154,19 @@ test('the standalone output runs a store with thread: true, for the handler and 
 
 // Before 16.4, Next.js takes a miss of a listed page for a 404, and does not read lifetimes from the handler.
 for (const version of variants([CURRENT], ['16.3.8'])) {
-  describe(`Next.js ${version}`, () => {
-    let built: Build
+  test(`two instances of Next.js ${version}`, async (t) => {
+    if (version !== CURRENT) install(join(temp, version), version)
+    const built = version === CURRENT ? concord : await build(join(temp, version), 'concord')
+    const site = await Site.start(t, built, { instances: 2 })
 
-    before(async () => {
-      if (version !== CURRENT) install(join(temp, version), version)
-      built = version === CURRENT ? concord : await build(join(temp, version), 'concord')
+    // There is no reference for this: Next.js' own cache refuses it.
+    await t.test('share a fetch of 2 MB', async () => {
+      const loaded = await site.request(0, '/dynamic-route/fetched-huge')
+      assert.match(loaded.text!, /^original /)
+      assert.deepEqual(await site.request(1, '/dynamic-route/fetched-huge'), { ...loaded, requests: {} })
     })
 
-    test('a route with a fixed list of pages serves them, also after a revalidation', async (t) => {
-      const site = await Site.start(t, built, { instances: 2 })
+    await t.test('serve the pages of a route with a fixed list, also after a revalidation', async () => {
       for (const [path, call] of [
         ['/listed/fetched-listed', 'revalidatePath'],
         ['/listed-posts/post-listed', 'res.revalidate'],
@@ -175,8 +178,7 @@ for (const version of variants([CURRENT], ['16.3.8'])) {
       }
     })
 
-    test('two instances agree on the lifetime of a page that one has rendered on demand', async (t) => {
-      const site = await Site.start(t, built, { instances: 2 })
+    await t.test('agree on the lifetime of a page that one has rendered on demand', async () => {
       for (const path of ['/static/timed-later', '/static-route/timed-other', '/posts/post-timed-later']) {
         const rendered = await site.request(0, path)
         assert.match(rendered.cacheControl!, /^s-maxage=86400,/)

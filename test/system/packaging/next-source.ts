@@ -5,7 +5,7 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { pick, seededIntegers } from '../../support/seeds.ts'
 
-/** Next.js' own cache takes a fetch of at most 2 MiB in base64, so only a page can have the larger text. */
+/** Next.js' own cache takes a fetch of at most 2 MiB in base64, which the larger text exceeds. */
 const PADDING = { large: prose(1_500_000), huge: prose(2_000_000) }
 
 /** Words of which a few are frequent. Like English, they compress to about a third. */
