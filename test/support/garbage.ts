@@ -4,7 +4,10 @@ import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 
 setFlagsFromString('--expose-gc')
-const gc = runInNewContext('gc') as () => void
+/** The function that `--expose-gc` provides. */
+export const gc = runInNewContext('gc') as NodeJS.GCFunction
+// While a flag differs, V8 rejects the compile cache, and Node.js refills it with code that all other processes reject.
+setFlagsFromString('--no-expose-gc')
 
 /** Enough for chains of finalizers, and for sockets that are still closing. A collection is expensive, so there are few. */
 const COLLECTIONS = 12

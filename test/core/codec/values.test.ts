@@ -5,7 +5,6 @@ import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { describe, test } from 'node:test'
 import { inspect } from 'node:util'
-import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { brotliCompressSync, deflateSync, gzipSync, zstdCompressSync } from 'node:zlib'
 
@@ -25,6 +24,7 @@ import {
   writeStored,
 } from '../../../core/codec/index.ts'
 import { ConcordError } from '../../../core/errors.ts'
+import { gc } from '../../support/garbage.ts'
 import { anyValue, nested, scalars, values } from './corpus.ts'
 import { encode, encodeKeepingBuffers, hex, store } from './help.ts'
 
@@ -88,16 +88,14 @@ describe('values', () => {
   })
 
   test('a short string that a reader keeps does not retain the long value that contained it', () => {
-    setFlagsFromString('--expose-gc')
-    const collect = runInNewContext('gc') as () => void
     const kept: string[] = []
-    collect()
+    gc()
     const before = process.memoryUsage().heapUsed
     for (let i = 0; i < 2000; i++) {
       const value = openStored(store({ long: `${i}`.padEnd(3000, '.'), id: `the id of number ${i}` }))
       kept.push((value as { id: string }).id)
     }
-    collect()
+    gc()
     const grown = process.memoryUsage().heapUsed - before
     assert.equal(kept.length, 2000)
     assert.ok(grown < 2000 * 1000, `${grown} bytes for 2000 strings of 20 units`)

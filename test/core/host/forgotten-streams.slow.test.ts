@@ -3,15 +3,11 @@
 
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
-import { setFlagsFromString } from 'node:v8'
-import { runInNewContext } from 'node:vm'
 import { definePlugin, operation } from '../../../core/plugin.ts'
 import type { Concord } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
+import { gc } from '../../support/garbage.ts'
 import { memoryNode } from '../../support/node.ts'
-
-setFlagsFromString('--expose-gc')
-const gc = runInNewContext('gc') as () => void
 
 async function collect(): Promise<void> {
   // The target of a WeakRef is kept until the end of the turn.

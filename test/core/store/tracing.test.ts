@@ -4,8 +4,6 @@
 import assert from 'node:assert/strict'
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { type TestContext, test } from 'node:test'
-import { setFlagsFromString } from 'node:v8'
-import { runInNewContext } from 'node:vm'
 import {
   type Context,
   type TelemetryEvents,
@@ -14,6 +12,7 @@ import {
   operation,
 } from '../../../core/plugin.ts'
 import { type Concord, open } from '../../../runtime/index.ts'
+import { gc } from '../../support/garbage.ts'
 import { atEnd, memoryNode } from '../../support/node.ts'
 import { rejection } from '../../support/outcome.ts'
 
@@ -168,8 +167,6 @@ test('changes carry the trace that the tracer returns, unless a tap returns anot
 })
 
 test('open() does not retain the AsyncLocalStorage context', async (t) => {
-  setFlagsFromString('--expose-gc')
-  const collect = runInNewContext('gc') as () => void
   const requests = new AsyncLocalStorage<object>()
   const kept: WeakRef<object>[] = []
   const during = async <R>(work: () => Promise<R>): Promise<R> => {
@@ -183,7 +180,7 @@ test('open() does not retain the AsyncLocalStorage context', async (t) => {
   await during(() => db.txn(async (tx) => tx.put('a', (await tx.get<number>('a'))!)))
   while (kept.some((each) => each.deref() !== undefined)) {
     await new Promise((resolve) => setImmediate(resolve))
-    collect()
+    gc()
   }
   assert.equal(await db.get('a'), 1)
 })

@@ -2,11 +2,10 @@
 
 import assert from 'node:assert/strict'
 import { suite, test, type TestContext } from 'node:test'
-import { setFlagsFromString } from 'node:v8'
-import { runInNewContext } from 'node:vm'
 
 import type { Concord } from '../../../runtime/index.ts'
 import { type TestCluster, testCluster } from '../../../runtime/testing/index.ts'
+import { gc } from '../../support/garbage.ts'
 import { memoryPlace } from './memory-place.ts'
 import { ownTemporary } from './own-temporary.ts'
 
@@ -33,13 +32,10 @@ async function filled(
   return { cluster, db, name }
 }
 
-setFlagsFromString('--expose-gc')
-const collect = runInNewContext('gc') as () => void
-
 async function usedBytes(): Promise<number> {
   for (let n = 0; n < 5; n++) {
     await new Promise((resolve) => setImmediate(resolve))
-    collect()
+    gc()
   }
   const { heapUsed, external } = process.memoryUsage()
   return heapUsed + external

@@ -1,14 +1,13 @@
 /** The number of open watches, the limit for each caller, and how much of the history remains for them. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { setFlagsFromString } from 'node:v8'
-import { runInNewContext } from 'node:vm'
 import { open } from '../../../runtime/index.ts'
 import { OpenWatches } from '../../../plugins/event-stream/open-watches.ts'
 import { launch } from '../../support/cli/command.ts'
 import { atEnd, memoryNode, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 import { ManualClock } from '../../support/clock.ts'
+import { gc } from '../../support/garbage.ts'
 import { rejection } from '../../support/outcome.ts'
 import { config } from './store.ts'
 
@@ -128,8 +127,6 @@ test('one warning is logged below 20% of history left', async () => {
 
 test('a garbage-collected watch is closed', async (t) => {
   const db = await memoryNode(t, { plugins: { 'event-stream': true } })
-  setFlagsFromString('--expose-gc')
-  const collect = runInNewContext('gc') as () => void
   for (let i = 0; i < 50; i++) {
     await db.watch({ prefix: `${i}` }).next()
     await db.watch({ snapshot: true }).next()
@@ -137,7 +134,7 @@ test('a garbage-collected watch is closed', async (t) => {
   // The last ones may still be in a register.
   const { stats } = db.plugin('event-stream')
   await until('the dropped watches are collected', () => {
-    collect()
+    gc()
     return stats().watches < 10
   })
 })

@@ -5,13 +5,10 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
-import { setFlagsFromString } from 'node:v8'
-import { runInNewContext } from 'node:vm'
 import { type Concord, type Remote, connect } from '../../../runtime/index.ts'
+import { gc } from '../../support/garbage.ts'
 import { atEnd, fileNode, temporary } from '../../support/node.ts'
 
-setFlagsFromString('--expose-gc')
-const gc = runInNewContext('gc') as () => void
 const request = new AsyncLocalStorage<object>()
 
 /**

@@ -3,11 +3,10 @@
 
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
-import { setFlagsFromString } from 'node:v8'
-import { runInNewContext } from 'node:vm'
 import type { Entry } from '../../../core/plugin.ts'
 import type { Concord } from '../../../runtime/index.ts'
 import { testCluster, type TestCluster } from '../../../runtime/testing/index.ts'
+import { gc } from '../../support/garbage.ts'
 import { memoryNode } from '../../support/node.ts'
 
 const KEYS = 5000
@@ -74,14 +73,12 @@ test('a query that is read slowly, or without later changes, continues', async (
 test('a result that was not read completely leaves nothing in memory', async (t) => {
   const db = await memoryNode(t, { plugins: { query: true } })
   await fill(db)
-  setFlagsFromString('--expose-gc')
-  const collect = runInNewContext('gc') as () => void
   const heapAfter = async (queries: number): Promise<number> => {
     for (let n = 0; n < queries; n++) await db.query({ limit: 1000 }).next()
     // The target of a WeakRef is kept until the end of the turn.
     for (let n = 0; n < 3; n++) {
       await new Promise((resolve) => setImmediate(resolve))
-      collect()
+      gc()
     }
     return process.memoryUsage().heapUsed
   }

@@ -5,12 +5,11 @@ import { promises } from 'node:fs'
 import { syncBuiltinESMExports } from 'node:module'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
-import { setFlagsFromString } from 'node:v8'
-import { runInNewContext } from 'node:vm'
 import { type ConnectOptions, type Remote, connect } from '../../../runtime/index.ts'
 import { KIND } from '../../../runtime/protocol/frames.ts'
 import { stopSystemClock } from '../../support/clock.ts'
 import { fakeNode } from '../../support/endpoint.ts'
+import { gc } from '../../support/garbage.ts'
 import { atEnd, fileNode, temporary } from '../../support/node.ts'
 import { fails, outcome, rejection } from '../../support/outcome.ts'
 import { until } from '../../support/until.ts'
@@ -105,8 +104,6 @@ test('close() does not wait for a node that is away', async (t) => {
 })
 
 test('calls that have failed keep no memory while the node sends no hello', async (t) => {
-  setFlagsFromString('--expose-gc')
-  const gc = runInNewContext('gc') as () => void
   const hello = Promise.withResolvers<void>()
   let dials = 0
   const dir = await fakeNode(

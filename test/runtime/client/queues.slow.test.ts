@@ -4,12 +4,11 @@ import assert from 'node:assert/strict'
 import { getEventListeners } from 'node:events'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
-import { setFlagsFromString } from 'node:v8'
-import { runInNewContext } from 'node:vm'
 import type { ConcordError, Store } from '../../../runtime/index.ts'
 import { KIND, type Message } from '../../../runtime/protocol/frames.ts'
 import { stopSystemClock } from '../../support/clock.ts'
 import { clientOf, fakeNode, listening } from '../../support/endpoint.ts'
+import { gc } from '../../support/garbage.ts'
 import { fileNode, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 
@@ -206,12 +205,10 @@ test('at the bound, listings wait their turn, and idle ones make room', async (t
 test('listings that their caller has dropped give their places back', async (t) => {
   stopSystemClock(t)
   const { db, held, list } = await atTheBound(t)
-  setFlagsFromString('--expose-gc')
-  const collectGarbage = runInNewContext('gc') as () => void
   let end: string | undefined
   void list(db, 60_000).then((found) => (end = found))
   held.length = 0
-  await until('the listing has ended', () => (collectGarbage(), end))
+  await until('the listing has ended', () => (gc(), end))
   assert.equal(end, 'ok')
 })
 

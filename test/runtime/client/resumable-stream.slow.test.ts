@@ -3,16 +3,12 @@
 import assert from 'node:assert/strict'
 import { getEventListeners } from 'node:events'
 import { test } from 'node:test'
-import { setFlagsFromString } from 'node:v8'
-import { runInNewContext } from 'node:vm'
 import { ConcordError } from '../../../runtime/index.ts'
 import { HEARTBEAT_MS } from '../../../runtime/protocol/stream-position.ts'
+import { gc } from '../../support/garbage.ts'
 import { until } from '../../support/until.ts'
 import { rejection } from '../../support/outcome.ts'
 import { type Ticking, ticking, tickingNodes } from './ticking.ts'
-
-setFlagsFromString('--expose-gc')
-const collectGarbage = runInNewContext('gc') as () => void
 
 async function readUntil({ db }: Pick<Ticking, 'db'>, last: number, input?: object): Promise<number[]> {
   const seen: number[] = []
@@ -153,13 +149,13 @@ test('thousands of streams and calls with one signal leave no listeners, and no 
     await until('the node has closed all streams', () => node.open.size === 0)
     // Its response comes after those to all earlier requests, so nothing is in flight.
     await node.db.ttl('k')
-    collectGarbage()
+    gc()
     return process.memoryUsage().heapUsed
   }
   const open = [node.db.ticks({ signal }), node.db.ticks({ signal })]
   for (const stream of open) await stream.next()
   // Weak references are cleared while the streams are open.
-  collectGarbage()
+  gc()
   for (const stream of open) await stream.return?.()
   // V8 sometimes allocates and releases memory of its own, but a leak grows with every batch.
   const MAX_GROWTH_BYTES = 1000 * 200

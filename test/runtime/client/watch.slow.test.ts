@@ -3,8 +3,6 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
-import { setFlagsFromString } from 'node:v8'
-import { runInNewContext } from 'node:vm'
 import {
   type Concord,
   type ConcordError,
@@ -21,9 +19,7 @@ import { atEnd, memoryNode, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 import { rejection } from '../../support/outcome.ts'
 import { listening } from '../../support/endpoint.ts'
-
-setFlagsFromString('--expose-gc')
-const collectGarbage = runInNewContext('gc') as () => void
+import { gc } from '../../support/garbage.ts'
 
 async function connected(t: TestContext, target: string | readonly string[]): Promise<Remote> {
   const remote = await connect(target)
@@ -237,7 +233,7 @@ test('a watch that the application has dropped without closing it is closed on t
     assert.equal(stats().watches, 6)
   })()
   await until('the dropped watches are collected', () => {
-    collectGarbage()
+    gc()
     return stats().watches === 1
   })
   const change = kept.next()

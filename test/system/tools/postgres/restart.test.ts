@@ -6,12 +6,11 @@ import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { type TestContext, after, test } from 'node:test'
-import { setFlagsFromString } from 'node:v8'
-import { runInNewContext } from 'node:vm'
 import { type Concord, type ConcordError, type Config, connect, open } from '../../../../runtime/index.ts'
 import { CONTROL } from '../../../../core/store/internal.ts'
 import type { NodeHandle } from '../../../../runtime/open/restart/restarting-handle.ts'
 import { bin } from '../../../support/cli/command.ts'
+import { gc } from '../../../support/garbage.ts'
 import { atEnd, temporary } from '../../../support/node.ts'
 import { startPostgres, startProxy } from '../../../support/postgres.ts'
 import { until } from '../../../support/until.ts'
@@ -213,7 +212,6 @@ test('a restart is logged and counted, ends watches, and keeps ports, services a
   ])
   // An unhandled rejection of its `ended` would fail this test, as it would end an application.
   db.plugin('event-stream').subscribe(() => undefined, { prefix: 'flags/' })
-  setFlagsFromString('--expose-gc')
   const first = new WeakRef((db as NodeHandle)[CONTROL])
   const unused = db.with({ timeoutMs: 60_000 })
   await unused.put('kept', 1)
@@ -233,9 +231,8 @@ test('a restart is logged and counted, ends watches, and keeps ports, services a
   assert.equal(lines.length, 4)
   assert.equal(lines.filter((line) => /a subscription has ended.*Subscribe again/.test(line)).length, 2)
   assert.match(lines[0]!, /"level":50.*the node starts again: the database has lost /)
-  const collect = runInNewContext('gc') as (options: object) => Promise<void>
   await until('the first node is collected', async () => {
-    await collect({ type: 'major', execution: 'async' })
+    await gc({ type: 'major', execution: 'async' })
     return first.deref() === undefined
   })
   assert.equal(await unused.get('kept'), 1)
