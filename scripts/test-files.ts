@@ -54,6 +54,9 @@ const ALONE: readonly string[] = [
   'test/plugins/prometheus/exemplars.test.ts',
 ]
 
+/** Long files that are alone in their process, and must not be the last to start. */
+export const STARTED_EARLY: readonly string[] = ['test/system/verbs/verbs.slow.test.ts']
+
 /**
  * Folders whose tests give the same results on every version of Node.js: tests of other folders cover everything that
  * they need of it.
@@ -102,7 +105,7 @@ const ON_PLATFORM: Readonly<Record<string, boolean>> = {
 }
 
 /** All files that are named above. */
-export const NAMED_FILES: readonly string[] = [...ALONE, ...Object.keys(ON_PLATFORM)]
+export const NAMED_FILES: readonly string[] = [...ALONE, ...STARTED_EARLY, ...Object.keys(ON_PLATFORM)]
 
 /** The test files that one process runs: a single file, or several of a folder. */
 export interface TestProcess {

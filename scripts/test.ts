@@ -30,7 +30,7 @@ import { tmpdir } from 'node:os'
 import { basename, join, relative, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import type { FileUsage, Usage } from './test-cpu-time.ts'
-import { type TestProcess, processesFor, testProcesses } from './test-files.ts'
+import { STARTED_EARLY, type TestProcess, processesFor, testProcesses } from './test-files.ts'
 
 const OWN_OPTIONS = [
   '--slow',
@@ -106,11 +106,14 @@ function keptCache(): string {
   return dir
 }
 
-/** What to run: the test files themselves, or a new file that runs them together. */
+/**
+ * What to run: the test files themselves, or a new file that runs them together. node:test sorts the paths, so the new files,
+ * whose paths are absolute, start first.
+ */
 function entriesOf({ name, files }: TestProcess): readonly string[] {
   // node:test filters a suite before it has loaded its file.
   const isFiltered = options.some((one) => /^--test-(?:name-pattern|skip-pattern|only)/.test(one))
-  if (files.length === 1 || isFiltered) return files
+  if ((files.length === 1 && !STARTED_EARLY.includes(files[0]!)) || isFiltered) return files
   const path = join(own, `${name.replaceAll('/', '+')}.test.mjs`)
   const together = JSON.stringify(new URL('test-together.ts', import.meta.url))
   writeFileSync(path, `import { runTogether } from ${together}\nawait runTogether(${JSON.stringify(files)})`)
