@@ -85,6 +85,7 @@ export class Site {
       NODE_COMPILE_CACHE: `${this.#build.directory}.compiled`,
       DATA_DIR: this.dataDir,
       STORE_CONFIG: JSON.stringify({ thread, plugins, timeoutMs: 60_000 }),
+      PATIENT_CACHE: '1',
       STOPPED_CLOCK: thread ? '' : String(this.#now),
     })
     this.#servers.push(server)
