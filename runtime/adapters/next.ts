@@ -6,8 +6,11 @@ import { checkCache } from './cached-items.ts'
 import { type ServerContext, isBuilding } from './next/build.ts'
 import { type BuildingCache, openBuildingCache } from './next/building-cache.ts'
 import { Connection } from './next/connection.ts'
+import { getData, isData, setData } from './next/data-cache.ts'
 import { FunctionCache } from './next/function-cache.ts'
-import { ResponseCache } from './next/response-cache.ts'
+import { PageCache } from './next/page-cache.ts'
+import { RequestCache } from './next/request-cache.ts'
+import type { CallContext, Value } from './next/response-values.ts'
 import { SharedCache } from './next/shared-cache.ts'
 
 /** Options of `cacheHandler`. */
@@ -103,7 +106,7 @@ export function cacheHandler(store: () => StoreSource, options: CacheHandlerOpti
       functions.serverDir = context.serverDistDir
       this.#responses = isBuilding()
         ? (building ??= openBuildingCache(context)).responses
-        : new ResponseCache(shared, context)
+        : responsesOf(new RequestCache(shared, context))
     }
 
     async get(key: string, context: object): ReturnType<RequestCacheHandler['get']> {
@@ -119,5 +122,15 @@ export function cacheHandler(store: () => StoreSource, options: CacheHandlerOpti
     }
 
     resetRequestCache(): void {}
+  }
+}
+
+function responsesOf(request: RequestCache): Pick<RequestCacheHandler, 'get' | 'set'> {
+  const pages = new PageCache(request)
+  return {
+    get: (key, context: CallContext) =>
+      isData(context.kind) ? getData(request, key, context) : pages.get(key, context),
+    set: (key, value: Value | null, context: CallContext) =>
+      isData(value?.kind) ? setData(request, key, value!, context) : pages.set(key, value, context),
   }
 }

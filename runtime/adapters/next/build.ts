@@ -1,14 +1,17 @@
 /** What the handler writes during `next build`, and what it reads from the output. */
 import { mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
+import { stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { timestamp } from '../../system/system-ports.ts'
 import type { RequestCacheHandler } from '../next.ts'
 import { type NextModules, modulesOf } from './next-modules.ts'
+import type { Entry } from './response-values.ts'
 
 /** What Next.js passes to the constructor of a handler. */
 export interface ServerContext {
   /** `.next/server` of the application. */
   readonly serverDistDir?: string
+  readonly fs?: object
   readonly dev?: boolean
   readonly maxMemoryCacheSize?: number
   readonly _requestHeaders?: Readonly<Record<string, unknown>>
@@ -25,8 +28,7 @@ export interface Build {
   readonly revalidateSecret: string
   /** The paths, as in the keys of pages, that the Pages Router did not find during the build. */
   readonly notFound: ReadonlySet<string>
-  /** The paths that it has rendered, and those of them whose route has `dynamicParams = false`. */
-  readonly prerendered: ReadonlySet<string>
+  /** The paths of the routes with `dynamicParams = false`. */
   readonly withoutFallback: ReadonlySet<string>
   readonly modules: NextModules
 }
@@ -40,6 +42,7 @@ interface PrerenderManifest {
 
 /** The id that Next.js draws for a build by default. */
 const RANDOM_ID = /^[\w-]{21}$/
+const FAR_FUTURE_MS = 1e14
 
 const builds = new Map<string, Build>()
 
@@ -70,10 +73,25 @@ export function builtFetches(
   return Files && new Files({ revalidatedTags: [], ...server, serverDistDir })
 }
 
-/** The default handler of Next.js, for reading the pages of the build. */
-export function builtPages(server: ServerContext, { modules }: Build): RequestCacheHandler | undefined {
+/**
+ * Reads through the default handler of Next.js. That hides a page which this process has expired, but the store must decide. So it
+ * is told that the files are from the far future.
+ */
+export async function readBuiltPage(
+  server: ServerContext,
+  { modules }: Build,
+  key: string,
+  context: object,
+): Promise<Entry | null> {
   const Files = modules.get('files')
-  return Files && new Files({ ...server, flushToDisk: false })
+  if (Files === undefined || server.fs === undefined) return null
+  const files = new Files({ ...server, fs: { ...server.fs, stat: statInFuture }, flushToDisk: false })
+  const entry = (await files.get(key, context)) as Entry | null
+  return entry && { ...entry, lastModified: entry.lastModified % FAR_FUTURE_MS }
+}
+
+async function statInFuture(file: string): Promise<{ mtime: Date }> {
+  return { mtime: new Date((await stat(file)).mtime.getTime() + FAR_FUTURE_MS) }
 }
 
 /** A build is read once. */
@@ -104,7 +122,6 @@ function readBuild(serverDir: string): Build {
     endedAt: writtenAt > startedAt ? writtenAt : timestamp(),
     revalidateSecret: manifest.preview.previewModeId,
     notFound: asKeys(manifest.notFoundRoutes),
-    prerendered: asKeys(Object.keys(routes)),
     withoutFallback: asKeys(
       Object.keys(routes).filter((path) => dynamicRoutes[routes[path]!.srcRoute ?? '']?.fallback === false),
     ),

@@ -67,6 +67,7 @@ export function modulesOf(serverDir: string): NextModules {
 
 export class NextModules {
   readonly #require: (file: string) => unknown
+  readonly #warned = new Set<string>()
   readonly #loaded = new Map<keyof Exports, unknown>()
 
   constructor(serverDir: string) {
@@ -75,8 +76,15 @@ export class NextModules {
       process.getBuiltinModule('node:module').createRequire(join(serverDir, 'handler.js'))(file)
   }
 
-  get isBefore16_4(): boolean {
-    return /^16\.[0-3]\./.test(this.get('version') ?? '')
+  /** Compares the version of Next.js. */
+  isBefore(major: number, minor: number): boolean {
+    const [foundMajor = Infinity, foundMinor = 0] = this.get('version')?.split('.').map(Number) ?? []
+    return foundMajor === major ? foundMinor < minor : foundMajor < major
+  }
+
+  warnOnce(text: string): void {
+    if (!this.#warned.has(text)) process.emitWarning(text, 'ConcordWarning')
+    this.#warned.add(text)
   }
 
   get<Name extends keyof Exports>(name: Name): Exports[Name] | undefined {
@@ -89,10 +97,7 @@ export class NextModules {
       } catch (error) {
         this.#loaded.set(name, undefined)
         const cause = String(error).split('\n')[0]
-        process.emitWarning(
-          `The cache handler cannot use ${file} (${cause}), so ${SOURCES[name].loss}`,
-          'ConcordWarning',
-        )
+        this.warnOnce(`The cache handler cannot use ${file} (${cause}), so ${SOURCES[name].loss}`)
       }
     }
     return this.#loaded.get(name) as Exports[Name] | undefined

@@ -6,6 +6,10 @@ export interface Value {
   readonly kind?: string | undefined
   readonly headers?: Readonly<Record<string, unknown>>
   readonly html?: string | Buffer
+  /** The props of a page of the Pages Router. */
+  readonly pageData?: unknown
+  /** Set by the handler on a value that must not be stored again. */
+  readonly isExpired?: true
   /** Of a fetch. The URL is empty for a result of `unstable_cache`. */
   readonly data?: { readonly url?: string; readonly body?: string | Buffer }
 }
@@ -72,7 +76,11 @@ export function packed(value: Value | null): Value | null {
   const [tags, body] = [tagsOf(value), value?.data?.body]
   // After a failed render, Next.js passes the stale page back.
   if (tags.at(-1) === STALE_TAG) return packed(withTags(value!, tags.slice(0, -1)))
-  if (typeof value?.html === 'string') return { ...value, html: Buffer.from(value.html) }
+  if (typeof value?.html === 'string') {
+    // As JSON, which is what the browser gets: V8 would ignore `toJSON`.
+    const props = value.pageData !== undefined && { pageData: Buffer.from(JSON.stringify(value.pageData)) }
+    return { ...value, html: Buffer.from(value.html), ...props }
+  }
   if (typeof body !== 'string') return value
   const bytes = Buffer.from(body, 'base64')
   return bytes.toString('base64') === body ? { ...value, data: { ...value!.data, body: bytes } } : value
@@ -80,6 +88,11 @@ export function packed(value: Value | null): Value | null {
 
 export function unpacked(value: Value | null): Value | null {
   const body = value?.data?.body
-  if (Buffer.isBuffer(value?.html)) return { ...value, html: value.html.toString() }
+  if (Buffer.isBuffer(value?.html)) {
+    const props = Buffer.isBuffer(value.pageData) && {
+      pageData: JSON.parse(value.pageData.toString()) as unknown,
+    }
+    return { ...value, html: value.html.toString(), ...props }
+  }
   return Buffer.isBuffer(body) ? { ...value, data: { ...value!.data, body: body.toString('base64') } } : value
 }

@@ -59,6 +59,8 @@ export class SharedCache {
   readonly #sizeWarnings = new LogThrottle(systemPorts.clock, TOO_LARGE.perMinute)
   /** By build: the ticket of the moment at which any instance has first used its files. */
   readonly #firstUses = new Map<Build, string>()
+  /** The built values whose replacement the store has not taken, as under a token that may only read. At most those of the build. */
+  readonly #unrecorded = new Set<string>()
   readonly #withdrawn = new Set<Build>()
 
   constructor(connection: Connection) {
@@ -91,15 +93,23 @@ export class SharedCache {
     return this.#tickets.findLast(({ arrivedAt }) => arrivedAt <= time)?.ticket
   }
 
-  /** Never rejects: only the render of the item can fail, and Next.js reports that itself. */
-  async set(key: string, item: NewItem | Promise<NewItem>): Promise<void> {
+  /** Resolves with whether it was stored. Never rejects: only the render of the item can fail, and Next.js reports that itself. */
+  async set(key: string, item: NewItem | Promise<NewItem>): Promise<boolean> {
     const write = Promise.resolve(item).then(
       (ready) => this.#write(key, ready),
-      () => undefined,
+      () => false,
     )
     this.#writes.set(key, write)
     await write
     if (this.#writes.get(key) === write) this.#writes.delete(key)
+    return write
+  }
+
+  /** Whether the store says that none of the tags was revalidated since the ticket. */
+  async isFresh(tags: readonly string[], ticket: string | undefined): Promise<boolean> {
+    if (!ticket) return false
+    const { name } = this.#connection
+    return (await this.#connection.attempt((store) => freshnessOf(store, name, tags, { ticket }))) === 'fresh'
   }
 
   /** Judges the value that the build has for a key; undefined if the store has not answered. @param ticket that of the key's lookup. */
@@ -110,6 +120,7 @@ export class SharedCache {
     ticket: string,
   ): Promise<Freshness | undefined> {
     return this.#connection.attempt(async (store) => {
+      if (this.#unrecorded.has(builtTag(build, key))) return 'expired'
       const firstUse = this.#firstUses.get(build) ?? (await this.#findFirstUse(store, build, ticket))
       if (firstUse === undefined) return undefined
       if (epochOf(firstUse) !== epochOf(ticket)) return this.#withdraw(build)
@@ -119,14 +130,16 @@ export class SharedCache {
   }
 
   /** Keeps the built value from being served again, even as stale, when the item that has replaced it is evicted. */
-  replaceBuilt(build: Build, key: string): Promise<unknown> {
-    return this.#record([builtTag(build, key)])
+  async replaceBuilt(build: Build, key: string): Promise<void> {
+    const tag = builtTag(build, key)
+    if (await this.#record([tag])) this.#unrecorded.delete(tag)
+    else this.#unrecorded.add(tag)
   }
 
-  async #write(key: string, { value, tags, expire = Infinity, ticket, label }: NewItem): Promise<void> {
-    if (ticket === undefined || expire <= 0) return
+  async #write(key: string, { value, tags, expire = Infinity, ticket, label }: NewItem): Promise<boolean> {
+    if (ticket === undefined || expire <= 0) return false
     const ttl = expire <= MAX_TTL_SECONDS ? expire : undefined
-    await this.#connection.attempt(async (store) => {
+    const isStored = await this.#connection.attempt(async (store) => {
       const bytes = await toBytes({ value, tags, ticket } satisfies Item<object>)
       const onTooLarge = (): void =>
         this.#warnOfSize(
@@ -136,8 +149,10 @@ export class SharedCache {
       const cache = store.cache(this.#connection.name, { onTooLarge })
       if (bytes !== undefined) return cache.set(storedKey(key), bytes, { ttl, ticket })
       this.#warnOfSize(label, 'it exceeds 64 MiB')
-      return cache.delete(storedKey(key))
+      await cache.delete(storedKey(key))
+      return false
     })
+    return isStored === true
   }
 
   /** Later revalidations count even if the clock of the build was ahead of that of the store. */

@@ -110,7 +110,7 @@ export function serverIn(
   store: () => Store | Promise<Store>,
 ): (headers?: object) => RequestCacheHandler {
   const Handler = cacheHandler(store)
-  return (headers = {}) => new Handler({ serverDistDir, _requestHeaders: headers })
+  return (headers = {}) => new Handler({ serverDistDir, fs: {}, _requestHeaders: headers })
 }
 
 export const server = (t: TestContext, store: () => Store | Promise<Store>, buildId = 'build') =>

@@ -203,6 +203,8 @@ test('a build uses only those data of an older one that were fetched after it', 
     async (key) => (await next().get(key, FETCH))?.value,
   )
   assert.deepEqual(await Promise.all(values), [undefined, fetched('built'), fetched('old'), undefined])
+  await render(old(), 'built', fetched('newer than the build', ''), FETCH)
+  assert.equal(await next().get('built', FETCH), null)
 })
 
 test("a build uses no result of 'use cache' from an older one", async (t) => {
@@ -301,4 +303,36 @@ test('a revalidation holds that has arrived before all members had the plugin', 
   await restart(true)
   assert.equal(await cluster.settle(db.cache('other').set('key', 1)), true)
   assert.equal(await cluster.settle(stateOf(request(), '/a')), 'miss')
+})
+
+test('before Next.js 16.3, an expired listed page comes with its last value, and with one warning', async (t) => {
+  const [db, warnings] = [await openStore(t), warningsOf(t)]
+  const files = {
+    'node_modules/next/package.json': '{ "version": "16.2.12" }',
+    'server/%2Flisted%2Fa': serialize(page('a')),
+  }
+  const request = serverIn(await build(t, { files }), () => db)
+  await request().revalidateTag('a')
+  const entry = await request().get('/listed/a', PAGE)
+  assert.partialDeepStrictEqual(entry, { value: page('a'), lastModified: -1 })
+  await render(request(), '/listed/a', structuredClone(entry!.value as object))
+  assert.equal(await stateOf(request(), '/listed/a'), 'expired')
+  assert.equal(warnings().filter((text) => text.includes('before 16.3')).length, 1)
+})
+
+test('a stale built page that cannot be stored outlasts a failed render, but not a successful one', async (t) => {
+  warningsOf(t)
+  const db = await openStore(t, { plugins: { cache: true, auth: { embedded: 'trusted' } } })
+  const { token } = await db.tokens.create({
+    name: 'reader',
+    grants: [{ prefix: 'cache/next', permissions: ['read'] }],
+  })
+  const dir = await build(t)
+  const request = serverIn(dir, () => db.with({ token }))
+  await serverIn(dir, () => db)().revalidateTag('a', {})
+  const failing = request()
+  await failing.set('/a', (await failing.get('/a', PAGE))!.value as object, PAGE)
+  assert.equal(await stateOf(request(), '/a'), 'stale')
+  await render(request(), '/a', page('a'))
+  assert.equal(await stateOf(request(), '/a'), 'miss')
 })

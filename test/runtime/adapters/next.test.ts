@@ -228,14 +228,33 @@ test('a failed render does not put the old page back over the successful one of 
   assert.deepEqual((await request().get('/a', PAGE))?.value, page('new'))
 })
 
-test('a second res.revalidate() in progress does not keep the old page', async (t) => {
+test('visitors get the old page during res.revalidate(), whose render is dropped after another revalidation', async (t) => {
   const db = await openStore(t)
   const request = server(t, () => db)
-  await render(request(), '/a', page('old'))
-  const [first, second] = [0, 1].map(() => request({ 'x-prerender-revalidate': 'secret' }))
-  for (const each of [first!, second!]) await each.get('/a', PAGE)
-  await first!.set('/a', page('new'), PAGE)
-  assert.equal(await request().get('/a', PAGE), null)
+  const onDemand = () => request({ 'x-prerender-revalidate': 'secret' })
+  for (const overtake of [
+    () => render(onDemand(), '/a', page('second')),
+    () => request().revalidateTag('first'),
+  ]) {
+    await render(request(), '/a', page('old'))
+    const first = onDemand()
+    await first.get('/a', PAGE)
+    assert.deepEqual((await request().get('/a', PAGE))?.value, page('old'))
+    await overtake()
+    await first.set('/a', page('first'), PAGE)
+    assert.equal(await request().get('/a', PAGE), null)
+  }
+})
+
+test('the props of a page come back as the browser gets them', async (t) => {
+  const db = await openStore(t)
+  const request = server(t, () => db)
+  const value = { kind: 'PAGES', html: 'é', pageData: new Proxy({ link: new URL('http://a.test/') }, {}) }
+  await render(request(), '/a', value)
+  assert.deepEqual((await request().get('/a', PAGE))?.value, {
+    ...value,
+    pageData: { link: 'http://a.test/' },
+  })
 })
 
 test('a result is not served after its time', async (t) => {
