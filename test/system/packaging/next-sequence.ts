@@ -102,39 +102,6 @@ function* anyActions(chance: RandomInteger, path: string, round: number): Genera
 export function* sequence(seed: number): Generator<Step> {
   for (const [record, actions] of Object.entries(FIXED))
     for (const action of actions) yield { instance: 0, ...action, record }
-  yield* withoutRevivedBuilds(seededSteps(seed))
-}
-
-/**
- * Avoids a difference that the guide lists: an instance that has expired a page of the build does not serve it as stale
- * after a `'max'` on the other instance. The other one gets that request.
- */
-function* withoutRevivedBuilds(steps: Iterable<Step>): Generator<Step> {
-  const asBuilt = new Set(PATHS.filter((path) => /^\/(static|listed\/)(?!.*(later|huge))/.test(path)))
-  const tags = new Map<
-    string | undefined,
-    { readonly isStale: boolean; readonly hasExpired: readonly boolean[] }
-  >()
-  let isFailing = false
-  for (const step of steps) {
-    let { instance } = step
-    const tag = tags.get(step.record)
-    if ('tag' in step) {
-      const isStale = 'profile' in step && step.profile === 'max'
-      tags.set(step.tag, {
-        isStale,
-        hasExpired: (tag?.hasExpired ?? [false, false]).with(instance, !isStale),
-      })
-    } else if (tag && (step.call === 'get' || step.call === 'navigate') && asBuilt.has(step.path)) {
-      if (tag.isStale && tag.hasExpired[instance]) instance = 1 - instance
-      if (!isFailing) asBuilt.delete(step.path)
-    }
-    isFailing = step.call === 'fail'
-    yield { ...step, instance }
-  }
-}
-
-function* seededSteps(seed: number): Generator<Step> {
   const chance = seededIntegers(seed)
   const events = EVENTS.map((event) => ({ event, at: ROUNDS / 3 + chance((ROUNDS * 2) / 3) }))
   for (let round = 0; round < ROUNDS; round++) {
