@@ -1,5 +1,5 @@
 /** The hash table of the tag history. Its keys and bytes are a stored format. */
-import { hash } from 'node:crypto'
+import * as crypto from 'node:crypto'
 import type { Revision } from '../../core/plugin.ts'
 
 /** Neither part is earlier than the invalidations that it stands for. */
@@ -22,7 +22,7 @@ const ENTRY_BYTES = 32
 const TABLE = { buckets: 1024, entries: 64, share: 1 / 32 } as const
 
 /** 48 bits for the key of an `Invalidation`. */
-export const hashOf = (key: string): number => Number.parseInt(hash('sha256', key).slice(0, 12), 16)
+export const hashOf = (key: string): number => Number.parseInt(crypto.hash('sha256', key).slice(0, 12), 16)
 export const bucketKey = (tagHash: number): string => `h/${tagHash % TABLE.buckets}`
 
 export const later = (one: Moment, other: Moment | Entry): Moment => [
