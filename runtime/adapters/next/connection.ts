@@ -39,7 +39,7 @@ export class Connection {
     if (this.#opening !== undefined) return this.#opening
     this.#opening = (async () => {
       const store = await this.#source()
-      // Throws if it is no store.
+      // Fails this attempt if the function has returned something other than a store.
       store.cache(this.name)
       return (this.#store = store)
     })()

@@ -46,8 +46,9 @@ const withTags = (value: Value, tags: readonly string[]): Value => ({
 })
 
 /**
- * The entry as Next.js takes it for stale; null if there is no way to say so. It gets `STALE_TAG`, because a page may have no
- * lifetime, and giving it one would change its Cache-Control. Next.js reads the tags of a fetch from `context`, after the `get`.
+ * Marks an entry as stale for Next.js, by `STALE_TAG`: a shorter lifetime would change the page's Cache-Control. For a fetch the
+ * tag goes into `context`, which Next.js reads after the `get`. Returns null, a miss, for the Pages Router, which ignores tags,
+ * and if the tags manifest of Next.js is missing.
  */
 export function asStale(entry: Entry, context: CallContext, modules: NextModules | undefined): Entry | null {
   const [{ value }, revalidated, now] = [entry, modules?.get('tags'), timestamp()]

@@ -159,7 +159,7 @@ for (const version of variants([CURRENT], ['16.3.8'])) {
     const built = version === CURRENT ? concord : await build(join(temp, version), 'concord')
     const site = await Site.start(t, built, { instances: 2 })
 
-    // There is no reference for this: Next.js' own cache refuses it.
+    // Not compared with the plain server, whose cache refuses a fetch of this size.
     await t.test('share a fetch of 2 MB', async () => {
       const loaded = await site.request(0, '/dynamic-route/fetched-huge')
       assert.match(loaded.text!, /^original /)
