@@ -156,6 +156,7 @@ test('bad input is named', async (t) => {
     [db.cache('a', { tll: 1 } as never).get('k'), /db\.cache: found "tll"/],
     [db.cache('a', { ttl: 0 }).get('k'), /ttl of db\.cache: found 0/],
     [db.cache('a', { onError: 1 as never }).get('k'), /onError: found 1/],
+    [db.cache('a', { onTooLarge: 1 as never }).get('k'), /onTooLarge: found 1.*a function/],
     [cache.set('k', new URL('file:///')), /URL/],
     [cache.getOrSet('k', 1 as never), /load: found 1/],
     [cache.getOrSet('k', () => 1, { ttl: -1 }), /ttl: found -1/],
@@ -163,4 +164,18 @@ test('bad input is named', async (t) => {
     [db.cache('a\nb').clear(), /name: .*no control character/],
   ]
   await Promise.all(calls.map(([call, message]) => assert.rejects(call, message)))
+})
+
+test('onTooLarge gets the key of a value that exceeds half of the budget or the limit, and its error fails no call', async (t) => {
+  const db = await memoryNode(t, { plugins: { cache: { maxBytes: 2 ** 18 } } })
+  const keys: string[] = []
+  const onTooLarge = (key: string): never => {
+    keys.push(key)
+    throw new Error('from the callback')
+  }
+  const cache = db.cache('a', { onTooLarge })
+  assert.equal(await cache.set('small', 'x'), true)
+  assert.equal(await cache.set('budget \ud800', 'x'.repeat(2 ** 17)), false)
+  assert.equal(await cache.set('limit', 'x'.repeat(2 ** 21)), false)
+  assert.deepEqual(keys, ['budget \ud800', 'limit'])
 })

@@ -125,6 +125,17 @@ test('revalidations that the history has missed expire the pages of earlier buil
   }
 })
 
+test('a built page outlasts revalidations of 40,000 other tags', async (t) => {
+  const [db, dir] = [await openStore(t), serverDirOf(t, 'build', 1000, PAGES)]
+  const request = serverIn(dir, () => db)
+  await request().revalidateTag('a')
+  for (let round = 0; round < 8; round++) {
+    await request().revalidateTag(manyTags(5000, `${round}/`))
+    await historyIsCurrent(db)
+  }
+  assert.deepEqual(await statesOf(dir, db), ['miss', 'fresh'])
+})
+
 test('a full history stops growing, and a page whose tag it has dropped stays expired', async (t) => {
   const [db, dir] = [await openStore(t, { limits: { memoryBytes: 2 ** 21 } }), await build(t)]
   const request = serverIn(dir, () => db)
