@@ -57,7 +57,7 @@ export default defineConfig({
     backup: false,
     // Moves the votes of a cluster to instances that run, through deploys and failures.
     autopilot: false,
-    // Records who did what, in files that reveal tampering.
+    // Records who did what, in files that reveal tampering: { maxBytes: 1_000_000_000 }.
     'audit-log': false,
     // Metrics at /metrics: { port: 9568 }.
     prometheus: false,

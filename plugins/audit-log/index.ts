@@ -74,10 +74,13 @@ const ITEM_OPERATIONS = [
   'invalidate',
 ].map((name) => `caches.${name}`)
 
-/** The operations of the built-in plugin `cache` on items. A plugin of that name that lacks one of them is a user's. */
-function itemOperationsOf(ctx: Context): readonly string[] {
-  const names = new Set(ctx.operations.flatMap(({ name, plugin }) => (plugin === 'cache' ? name : [])))
-  return ITEM_OPERATIONS.every((name) => names.has(name)) ? ITEM_OPERATIONS : []
+/** The operations that count calls. They change only counters, which are not keys of the store. */
+const LIMIT_OPERATIONS = ['limits.take', 'limits.count']
+
+/** Returns `wanted` if the built-in plugin is on. A plugin of that name that lacks one of these operations is a user's. */
+function builtInOperations(ctx: Context, builtIn: string, wanted: readonly string[]): readonly string[] {
+  const names = new Set(ctx.operations.flatMap(({ name, plugin }) => (plugin === builtIn ? name : [])))
+  return wanted.every((name) => names.has(name)) ? wanted : []
 }
 
 /** The plugin. A config enables it by its name, as `plugins['audit-log']`; applications need not import it. */
@@ -102,11 +105,13 @@ export const auditLog = definePlugin({
     }
     const guard = ctx.node.isSimulated === true ? undefined : new DirectoryGuard(ctx, dir)
     await guard?.open(config.deadlineMs)
-    const unlogged = new Set(config.cacheItems ? [] : itemOperationsOf(ctx))
+    const unlogged = new Set(config.cacheItems ? [] : builtInOperations(ctx, 'cache', ITEM_OPERATIONS))
+    const limits = new Set(config.limits ? [] : builtInOperations(ctx, 'coordination', LIMIT_OPERATIONS))
     const renewals = new Set(ctx.operations.flatMap(({ name, isRenewal }) => (isRenewal ? name : [])))
     const record = (call: TelemetryEvents['call.finished']): void => {
       if (isPoll(call) || (call.code === 'OK' && unlogged.has(call.operation))) return
-      log.recorder.finished(hasRenewed(call, renewals) ? { ...call, effect: 'read' } : call)
+      const isAdmitted = limits.has(call.operation) && call.code === 'OK' && call.isRefused !== true
+      log.recorder.finished(isAdmitted || hasRenewed(call, renewals) ? { ...call, effect: 'read' } : call)
     }
     const catchUp = ctx.telemetry.onLater('call.finished', (call) => {
       if (!mayHaveTrace(call)) record(call)

@@ -8,8 +8,10 @@ export interface AuditOptions {
   readonly rotateBytes?: number | undefined
   /** Number of days for which entries are kept. Default 90. */
   readonly retentionDays?: number | undefined
+  /** Maximum size of all files. Beyond it the oldest are removed, even within `retentionDays`. At least 64 KiB. Default: no maximum. */
+  readonly maxBytes?: number | undefined
   /**
-   * Fraction of the reads and successful renewals that is logged: 0.01 is one in a hundred. Refused reads and downloads of backups are always logged.
+   * Fraction of the reads, successful renewals and admitted limits that is logged: 0.01 is one in a hundred. Refused reads and downloads of backups are always logged.
    * Default 0.
    */
   readonly reads?: number | undefined
@@ -17,6 +19,8 @@ export interface AuditOptions {
   readonly messages?: boolean | undefined
   /** Logs successful calls on the items of caches like other reads and writes. `clear` and refusals are always logged. Default false. */
   readonly cacheItems?: boolean | undefined
+  /** Logs each call that a rate limit admits, instead of counting it as a read. Resets and refusals are always logged. Default false. */
+  readonly limits?: boolean | undefined
   /** Writes keys, and the users of manual entries, in plain text instead of as pseudonyms. Default false. */
   readonly plainKeys?: boolean | undefined
   /** The key that signs the entries. Default: none, and plain hashes, which an attacker can recompute. */
@@ -42,9 +46,11 @@ export interface AuditConfig {
   readonly dir?: string | undefined
   readonly rotateBytes: number
   readonly retentionDays: number
+  readonly maxBytes?: number | undefined
   readonly reads: number
   readonly messages: boolean
   readonly cacheItems: boolean
+  readonly limits: boolean
   readonly plainKeys: boolean
   readonly key?: string | undefined
   readonly oldKeys: readonly string[]
@@ -85,10 +91,18 @@ export const options = optionsSchema<AuditOptions, AuditConfig>({
       maximum: 36_500,
       default: 90,
     },
+    maxBytes: {
+      type: 'integer',
+      description:
+        'Maximum size of all files. Beyond it the oldest are removed, even within `retentionDays`.',
+      minimum: 65_536,
+      maximum: 1_125_899_906_842_624,
+      'x-unit': 'bytes',
+    },
     reads: {
       type: 'number',
       description:
-        'Fraction of the reads and successful renewals that is logged: 0.01 is one in a hundred. Refused reads and downloads of backups are always logged.',
+        'Fraction of the reads, successful renewals and admitted limits that is logged: 0.01 is one in a hundred. Refused reads and downloads of backups are always logged.',
       minimum: 0,
       maximum: 1,
       default: 0,
@@ -103,6 +117,12 @@ export const options = optionsSchema<AuditOptions, AuditConfig>({
       type: 'boolean',
       description:
         'Logs successful calls on the items of caches like other reads and writes. `clear` and refusals are always logged.',
+      default: false,
+    },
+    limits: {
+      type: 'boolean',
+      description:
+        'Logs each call that a rate limit admits, instead of counting it as a read. Resets and refusals are always logged.',
       default: false,
     },
     plainKeys: {

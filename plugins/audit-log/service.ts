@@ -80,6 +80,7 @@ export class AuditLog {
       incarnation,
       rotateBytes,
       retentionDays,
+      maxBytes: config.maxBytes,
       plainKeys,
       key,
       sync,

@@ -8,23 +8,41 @@ import { Digest } from './digest.ts'
 import type { KeyUse } from './key-record.ts'
 import { quote } from '../../../core/plugin.ts'
 
+/** Maximum number of times that a verification starts again because the node has removed a file meanwhile. */
+const MAX_RESTARTS = 20
+
 /** @param keys the keys that may have signed entries. */
 export async function verify(
   dir: string,
   keys: readonly string[],
   known: VerifyReferences = {},
 ): Promise<AuditReport> {
-  const check = new ChainCheck(keys, known)
+  for (let restarts = 0; ; restarts++) {
+    const report = await checkFiles(dir, new ChainCheck(keys, known), restarts < MAX_RESTARTS)
+    if (report !== undefined) return report
+  }
+}
+
+/** With `mayRestart`, returns undefined if a file was removed before it was read: its entries would count as missing. */
+async function checkFiles(
+  dir: string,
+  check: ChainCheck,
+  mayRestart: boolean,
+): Promise<AuditReport | undefined> {
   let rest = ''
   for (const file of await listFiles(dir)) {
     // Only the newest file may end with an incomplete entry.
     if (rest !== '') check.take(rest)
     rest = ''
     check.enter(file)
+    let isEmpty = true
     for await (const chunk of linesOf(file.path)) {
       for (const line of chunk.lines) check.take(line)
       ;({ rest } = chunk)
+      isEmpty = false
     }
+    if (isEmpty && mayRestart && !(await listFiles(dir)).some(({ name }) => name === file.name))
+      return undefined
   }
   return check.report(rest)
 }

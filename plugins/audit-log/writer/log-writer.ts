@@ -2,7 +2,7 @@
  * Writes the log files, with synchronous calls, on a thread of its own. Entries that could not be written are kept, and
  * written before any newer ones. A partly written entry is removed, so that no other entry is appended to it.
  */
-import { readdirSync, statSync, unlinkSync, writeSync } from 'node:fs'
+import { readdirSync, statSync, writeSync } from 'node:fs'
 import { START, type Head } from '../chain/chain.ts'
 import { Digest } from '../chain/digest.ts'
 import { dayOf, logFiles, oldestKept, type LogFile } from '../files.ts'
@@ -12,6 +12,7 @@ import { entriesIn, OWN, type Batch, type Entry, type Extra } from './batch.ts'
 import { EntryJson, LineBuffer } from './entry-json.ts'
 import { Inventory, ownFiles } from './inventory.ts'
 import { isMissing, makeLogDirectory, OpenFile, type WriteSync } from './open-file.ts'
+import { describeRemoval, filesBeyond, unlinkUnlessBusy } from './removal.ts'
 import { isContinuable, newestHead, tailOf } from './tail.ts'
 
 /** Result of the node's last attempt to lock the directory: its device and inode as `id`, or the error. */
@@ -28,6 +29,7 @@ export interface WriterOptions {
   readonly incarnation?: string | undefined
   readonly rotateBytes: number
   readonly retentionDays: number
+  readonly maxBytes?: number | undefined
   readonly plainKeys: boolean
   /** The key that signs the lines; undefined: they are not signed. */
   readonly key: string | undefined
@@ -42,6 +44,17 @@ const PAUSE_ENTRIES = 64
 
 /** Error codes of a full disk and an exhausted quota. */
 const FULL: ReadonlySet<string | undefined> = new Set(['ENOSPC', 'EDQUOT'])
+
+/** With `maxBytes`, the log is split into at least this many files, so that a removal takes only a small part of it. */
+const MIN_FILES = 8
+/** Allowance for the entry with which a file passes its size for rotation, in bytes. */
+const LAST_ENTRY_BYTES = 2048
+
+/** Entries that are not written yet. Those of the first list before the index `from` are written. */
+interface Backlog {
+  readonly lists: (readonly Entry[])[]
+  from: number
+}
 
 /** Result of a cleanup. */
 export interface Removed {
@@ -63,14 +76,21 @@ export class LogWriter {
   #lock: LockResult | undefined
   /** Id of the directory in which the log was last continued. */
   #directoryId: string | undefined
-  /** Entries that are not written yet. Of the first list, those before index `#from` are. */
-  readonly #waiting: (readonly Entry[])[] = []
-  #from = 0
+  readonly #waiting: Backlog = { lists: [], from: 0 }
+  /** Entries about removed files. They pass the waiting ones, because the log does not verify without them. */
+  readonly #removals: Backlog = { lists: [], from: 0 }
+  readonly #rotateBytes: number
+  /** The file that was current when `maxBytes` was last applied. */
+  #trimmedAt: LogFile | undefined
+  /** Time of the newest entry. The writer has no clock, because that of a simulated node is not the system's. */
+  #newestMs: number
 
   /** @param write called instead of `fs.writeSync`. */
   constructor(options: WriterOptions, write: WriteSync = writeSync) {
     this.#options = options
     this.#lock = options.lock
+    this.#rotateBytes = Math.min(options.rotateBytes, (options.maxBytes ?? Infinity) / MIN_FILES)
+    this.#newestMs = options.nowMs
     this.#writeSync = write
     this.#digest = new Digest(options.key)
   }
@@ -113,11 +133,23 @@ export class LogWriter {
    * @param pause called after every 64 entries.
    */
   append(entries: readonly Entry[] = [], pause?: () => void): void {
-    if (entries.length > 0) this.#waiting.push(entries)
+    if (entries.length > 0) this.#waiting.lists.push(entries)
     this.#prepare()
     if (this.#open?.isInDoubt === true) this.sync()
     // Without a file, success would not show that the log can be written.
-    if (this.#open === undefined && this.#waiting.length === 0) this.#startFile(0)
+    if (this.#open === undefined && this.#waiting.lists.length === 0) this.#startFile(0)
+    this.#write(this.#removals)
+    try {
+      this.#write(this.#waiting, pause)
+    } catch (error) {
+      // A large batch may have passed `maxBytes`, and the space for its rest is then in the oldest files.
+      if (isFull(error) && this.#trim(this.#newestMs).length > 0) return this.append()
+      throw error
+    }
+    this.#trim(this.#newestMs)
+  }
+
+  #write(backlog: Backlog, pause?: () => void): void {
     const lines = this.#lines
     lines.clear()
     let head = this.#head
@@ -129,24 +161,25 @@ export class LogWriter {
       this.#head = head
       lines.clear()
     }
-    while (this.#waiting.length > 0) {
-      const [first] = this.#waiting as [readonly Entry[]]
-      for (let at = this.#from; at < first.length; at++) {
+    while (backlog.lists.length > 0) {
+      const [first] = backlog.lists as [readonly Entry[]]
+      for (let at = backlog.from; at < first.length; at++) {
         const entry = first[at]!
         if (this.#needsNewFile(entry.atMs, lines.length)) {
           flush()
-          this.#from = at
+          backlog.from = at
           this.#startFile(entry.atMs)
         }
+        this.#newestMs = entry.atMs
         head = lines.add(head, this.#digest, this.#json!.of(entry))
         if (at % PAUSE_ENTRIES === PAUSE_ENTRIES - 1) pause?.()
         if (!lines.isFull) continue
         flush()
-        this.#from = at + 1
+        backlog.from = at + 1
       }
       flush()
-      this.#waiting.shift()
-      this.#from = 0
+      backlog.lists.shift()
+      backlog.from = 0
     }
   }
 
@@ -161,47 +194,71 @@ export class LogWriter {
     this.#startFile(nowMs)
   }
 
-  /**
-   * Removes the files of this log whose retention period has expired. First, an entry in the log records their names, and the
-   * sequence number and hash of their last entry, so that the remaining entries can still be verified. The files are
-   * removed before that entry is written only if the disk has no room for it. A file that another program has open stays
-   * until the next call, with all later ones.
-   */
+  /** Removes the files of this log whose retention period has expired, and those beyond `maxBytes`. */
   cleanup(nowMs: number): Removed {
     this.#prepare()
     const oldest = oldestKept(nowMs, this.#options.retentionDays)
-    const all = this.#files()
-    const expired = all.filter(({ day, name }) => day < oldest && name !== this.#last?.name)
-    const own = expired.length === 0 ? undefined : ownFiles(all, this.#head, this.#options.node)
-    const old = expired.filter(({ name }) => own?.has(name))
-    if (old.length === 0) return { removed: [] }
-    const gone = newestHead(old)
+    const isExpired = ({ day }: LogFile): boolean => day < oldest
+    const expired = this.#files().some(isExpired) ? this.#closedFiles().filter(isExpired) : []
+    const removed = expired.length === 0 ? [] : this.#remove([expired], nowMs)
+    this.#trimmedAt = undefined
+    return { removed: [...removed, ...this.#trim(nowMs)] }
+  }
+
+  /** Applies `maxBytes` once for each new file, and leaves space for that file to fill. Returns the removed names. */
+  #trim(nowMs: number): string[] {
+    const { maxBytes } = this.#options
     const removed: string[] = []
-    const metadata = jsonOf({
-      files: old.map(({ name }) => name),
-      through_seq: gone.seq,
-      through_hash: gone.hash,
-    })
-    const entry = ownEntry('audit.removed', nowMs, { metadata })
-    const remove = (): void => {
-      this.#checkDirectory()
-      for (const { name, path } of old.slice(removed.length)) {
-        if (!unlinkUnlessBusy(path)) return
-        removed.push(name)
-        this.#inventory.forget(name)
-      }
+    if (maxBytes === undefined) return removed
+    // The entries about a removal may start another file.
+    while (this.#trimmedAt !== this.#last) {
+      const current = this.#last
+      const names = this.#keepClosed(maxBytes - this.#rotateBytes - LAST_ENTRY_BYTES, nowMs)
+      this.#trimmedAt = current
+      if (names.length === 0) break
+      removed.push(...names)
     }
-    try {
-      this.append([entry])
-      this.sync()
-      remove()
-    } catch (error) {
-      if (!FULL.has((error as NodeJS.ErrnoException).code)) throw error
-      remove()
-      this.append()
+    return removed
+  }
+
+  /** Reduces the closed files to `bytes`. Each gets its own entry, so the log verifies after a crash between two removals. */
+  #keepClosed(bytes: number, nowMs: number, user?: string): string[] {
+    const groups = filesBeyond(this.#closedFiles(), bytes).map((file) => [file])
+    return groups.length === 0 ? [] : this.#remove(groups, nowMs, user)
+  }
+
+  /**
+   * Writes an entry for each group of files, removes the files, and returns their names. They are removed first only if the
+   * disk has no room for the entries. A file that another program has open stays until the next call, with all later ones.
+   */
+  #remove(groups: readonly (readonly LogFile[])[], nowMs: number, user?: string): string[] {
+    const entries = groups.map((files) =>
+      ownEntry('audit.removed', nowMs, { metadata: describeRemoval(files) }, user),
+    )
+    const record = (): void => {
+      // Earlier entries keep their place in the order if they fit.
+      unlessFull(() => this.#write(this.#waiting))
+      if (entries.length > 0) this.#removals.lists.push(entries.splice(0))
+      this.#write(this.#removals)
       this.sync()
     }
-    return { removed }
+    const isRecorded = unlessFull(record)
+    this.#checkDirectory()
+    const removed: string[] = []
+    for (const { name, path } of groups.flat()) {
+      if (!unlinkUnlessBusy(path)) break
+      removed.push(name)
+      this.#inventory.forget(name)
+    }
+    if (!isRecorded) record()
+    return removed
+  }
+
+  /** The files of this log except the current one, oldest first. */
+  #closedFiles(): LogFile[] {
+    const all = this.#files()
+    const own = ownFiles(all, this.#head, this.#options.node)
+    return all.filter(({ name }) => own.has(name) && name !== this.#last?.name)
   }
 
   close(): void {
@@ -244,7 +301,7 @@ export class LogWriter {
     const facts = { ...(incarnation && { incarnation }), ...(cut > 0 && { cut_bytes: cut }) }
     const metadata = Object.keys(facts).length === 0 ? undefined : jsonOf(facts)
     const left = resumption === undefined ? [] : unwritten(resumption, this.#head)
-    this.#waiting.unshift([ownEntry('audit.start', nowMs, { metadata }), ...left])
+    this.#waiting.lists.unshift([ownEntry('audit.start', nowMs, { metadata }), ...left])
   }
 
   /** Reads the key of the pseudonyms again, since it may have been destroyed. */
@@ -277,7 +334,7 @@ export class LogWriter {
     const open = this.#open
     if (open === undefined) return true
     // If the clock was set back, writing does not return to an older file.
-    return open.bytes + moreBytes >= this.#options.rotateBytes || atMs >= open.endsMs
+    return open.bytes + moreBytes >= this.#rotateBytes || atMs >= open.endsMs
   }
 
   #startFile(atMs: number): void {
@@ -309,11 +366,24 @@ export class LogWriter {
   }
 }
 
+const isFull = (error: unknown): boolean => FULL.has((error as NodeJS.ErrnoException).code)
+
+/** Runs `write`, and returns false if the disk has no room for it. */
+function unlessFull(write: () => void): boolean {
+  try {
+    write()
+    return true
+  } catch (error) {
+    if (isFull(error)) return false
+    throw error
+  }
+}
+
 const lockError = ({ error, code }: LockResult): Error => Object.assign(new Error(error), { code })
 
 /** An entry that the log writes about itself. */
-export function ownEntry(operation: string, atMs: number, extra: Extra): Entry {
-  return { kind: { ...OWN, operation }, atMs, revision: 0, keys: undefined, extra }
+export function ownEntry(operation: string, atMs: number, extra: Extra, user?: string): Entry {
+  return { kind: { ...OWN, operation, user }, atMs, revision: 0, keys: undefined, extra }
 }
 
 /**
@@ -336,16 +406,4 @@ export function unwritten({ after, ownEntries, batches }: Resumption, { seq }: H
   // If in doubt, an entry is written twice rather than lost.
   const written = after === undefined ? 0 : Math.max(0, seq - after - ownEntries)
   return batches.flatMap(entriesIn).slice(written)
-}
-
-/** False if Windows refuses because the file is open. Not `retryWhileBusy`: entries would wait meanwhile, and this thread loads no core. */
-function unlinkUnlessBusy(path: string): boolean {
-  try {
-    unlinkSync(path)
-    return true
-  } catch (error) {
-    const { code } = error as NodeJS.ErrnoException
-    if (code === 'EBUSY' || (code === 'EPERM' && process.platform === 'win32')) return false
-    throw error
-  }
 }

@@ -145,10 +145,15 @@ export class RestartingWriter {
     const lost = this.#resumption?.batches.reduce((sum, { revisions }) => sum + revisions.length, 0) ?? 0
     const unwritten = this.#unwritten
     this.#unwritten = []
+    // Removal by size writes an entry per file, and only the thread knew their number.
+    const removals =
+      this.#start.maxBytes !== undefined
+        ? Infinity
+        : unwritten.filter(({ kind }) => kind === 'cleanup').length
     this.#resumption = {
       after: this.#confirmedSeq,
       // One entry per cleanup, and the one that each thread writes at its start.
-      ownEntries: unwritten.filter(({ kind }) => kind === 'cleanup').length + (this.#hasConfirmed ? 0 : 1),
+      ownEntries: removals + (this.#hasConfirmed ? 0 : 1),
       batches: unwritten.flatMap((message) => (message.kind === 'entries' ? [message.batch] : [])),
     }
     if (lost > 0) this.#callbacks.onLost(lost)

@@ -88,7 +88,7 @@ test('refusals above the rate limit share one entry', () => {
 })
 
 test('a flood of refused limits has 20 entries a second, as errors, and one for the rest', async (t) => {
-  const { db } = await audited(t, {}, { plugins: { coordination: true } })
+  const { db } = await audited(t, { limits: true }, { plugins: { coordination: true } })
   const limit = () => db.limit('login', { limit: 1, window: 3600 })
   await limit()
   await Promise.all(Array.from({ length: 500 }, limit))

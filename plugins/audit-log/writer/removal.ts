@@ -1,0 +1,32 @@
+/** Helpers for the removal of old files. */
+import { statSync, unlinkSync } from 'node:fs'
+import type { LogFile } from '../files.ts'
+import { jsonOf } from '../text.ts'
+import { newestHead } from './tail.ts'
+
+/** Size of a file in bytes; 0 if it is gone. */
+export const sizeOf = ({ path }: LogFile): number => statSync(path, { throwIfNoEntry: false })?.size ?? 0
+
+/** The oldest files, without which the others take at most `bytes`. @param files oldest first. */
+export function filesBeyond(files: readonly LogFile[], bytes: number): LogFile[] {
+  let total = 0
+  return files.slice(0, files.findLastIndex((file) => (total += sizeOf(file)) > bytes) + 1)
+}
+
+/** The `metadata` of the entry: the names of the files, and their last entry, after which verification starts. */
+export function describeRemoval(files: readonly LogFile[]): string {
+  const { seq, hash } = newestHead(files)
+  return jsonOf({ files: files.map(({ name }) => name), through_seq: seq, through_hash: hash })
+}
+
+/** False if Windows refuses because the file is open. Not `retryWhileBusy`: entries would wait meanwhile, and this thread loads no core. */
+export function unlinkUnlessBusy(path: string): boolean {
+  try {
+    unlinkSync(path)
+    return true
+  } catch (error) {
+    const { code } = error as NodeJS.ErrnoException
+    if (code === 'EBUSY' || (code === 'EPERM' && process.platform === 'win32')) return false
+    throw error
+  }
+}
