@@ -5,6 +5,7 @@
 import { PostponedWrites } from './write/postponed-writes.ts'
 import { Writer } from '../codec/bytes.ts'
 import type { Call } from './call-options.ts'
+import { deferredCheckIn } from './deferred-check.ts'
 import { MEMORY, memoryIn } from './read-memory.ts'
 import { copyArgument } from '../codec/copy-argument.ts'
 import { openStored } from '../codec/index.ts'
@@ -246,7 +247,10 @@ export class Admission {
       throw error
     }
     const { decidedBy } = request
-    return { request, rights: decidedBy === undefined ? undefined : this.#rightsNow(decidedBy) }
+    if (decidedBy === undefined) return { request, rights: undefined }
+    // An operation may need more permissions than its step, whose rights revision then stands for both.
+    deferredCheckIn(request.options)?.recheck()
+    return { request, rights: this.#rightsNow(decidedBy) }
   }
 
   /** The current rights revision for a key of a plugin's space; undefined if the space has not been written to yet. */

@@ -1,8 +1,9 @@
 /** The contract between a store and the host, which runs the operations of plugins. Types only. */
-import type { Access, Caller } from '../api/hook-events.ts'
+import type { Caller } from '../api/hook-events.ts'
 import type { KeyRange, Scan, ScannedRecord } from '../api/operations.ts'
 import type { Store, StoreDefaults } from '../api/store.ts'
 import type { Revision } from '../api/types.ts'
+import type { ReplicatedLog } from '../node/replicated-log.ts'
 import type { AccessMonitor } from './access-monitor.ts'
 import type { Admission, Admitted } from './admission.ts'
 import type { Call, CallRules, ReportedStart } from './call-options.ts'
@@ -38,7 +39,7 @@ export interface CalledStore {
   readonly caller: Caller
   readonly rules: CallRules
   check(options: object | undefined, allowed: ReadonlySet<string>, start: ReportedStart): Call
-  admit(operation: string, access: readonly Access[], call: Call): Admitted | Promise<Admitted>
+  readonly log: ReplicatedLog
   readonly admission: Admission
   readonly monitor: AccessMonitor
   /** Creates the store for `run` of an operation. `changed` is called when it has written something, or may have. */

@@ -27,6 +27,7 @@ import {
 import type { MonitoredStream } from './access-monitor.ts'
 import type { Admission, Admitted } from './admission.ts'
 import { type Call, invalidOption, throwIfAborted } from './call-options.ts'
+import { readPointOf } from './deferred-check.ts'
 import { withCursor } from './hidden-keys.ts'
 import type { Backend } from './operation.ts'
 import { type ReadMemory, memoryIn } from './read-memory.ts'
@@ -145,7 +146,7 @@ async function readAdmitted<R>(
 ): Promise<(R | undefined)[]> {
   const { log, admission } = backend
   const admitted = await admitting
-  const { clusterTime } = await log.readPoint(call.consistency, call.minRevision, call)
+  const { clusterTime } = await readPointOf(log, call)
   const memory = memoryIn(call.options)
   let bytes = 0
   // Again after each wait for room, during which the values may have been replaced.
@@ -231,7 +232,7 @@ export async function admitRange(
   call: Call,
 ): Promise<{ readonly admitted: Admitted; readonly clusterTime: number }> {
   const admitted = await admitRead(backend, 'entries', [{ permission: 'read', prefix }], call)
-  const { clusterTime } = await backend.log.readPoint(call.consistency, call.minRevision, call)
+  const { clusterTime } = await readPointOf(backend.log, call)
   if (call.consistency !== 'eventual') await expireAll(backend, clusterTime, call)
   return { admitted, clusterTime }
 }

@@ -33,7 +33,13 @@ const accessTo =
     return [{ permission, key: `cache/${input.name}` }]
   }
 
-const read = { access: accessTo('read'), effect: 'read', isFallback: true, target: ['name'] } as const
+const read = {
+  access: accessTo('read'),
+  isStoreOnly: true,
+  effect: 'read',
+  isFallback: true,
+  target: ['name'],
+} as const
 const write = {
   ...read,
   access: accessTo('write'),
@@ -104,6 +110,7 @@ export const operations: Operations<Items> = {
   'caches.list': operation({
     summary: 'list the caches and their sizes',
     access: [],
+    isStoreOnly: true,
     effect: 'read',
     isFallback: true,
     result: {
@@ -128,6 +135,8 @@ export const operations: Operations<Items> = {
 
   'caches.countUncached': operation({
     ...read,
+    // It changes metrics.
+    isStoreOnly: undefined,
     summary: 'count values that a caller has not sent to a cache',
     input: {
       name,

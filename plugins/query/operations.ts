@@ -183,6 +183,7 @@ export const operations = {
       offset,
     },
     access: deleteAccess,
+    isStoreOnly: true,
     effect: 'write',
     // A long deletion must not time out the writes to its prefix. It spares the keys that they change.
     order: 'exclusive',

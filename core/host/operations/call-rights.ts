@@ -57,7 +57,7 @@ export class CallRights {
     if (this.#admitted !== undefined) return this.#store.admission.reauthorize(this.#admitted.request)
     const access = withGuardAccess([], this.#call.guard)
     if (operation.access === 'public' && access.length === 0) return undefined
-    return this.#store.admit(name, access, this.#call)
+    return this.#store.admission.admitOrRefresh(this.#store.log, name, access, this.#call)
   }
 
   /** A call that declares no permissions depends on those of its first scan, with which a new call would begin. */

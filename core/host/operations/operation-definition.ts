@@ -11,6 +11,7 @@ const FIELDS = [
   'summary',
   'input',
   'access',
+  'isStoreOnly',
   'effect',
   'isAdminChange',
   'isFallback',
@@ -112,6 +113,9 @@ export function checkOperations(plugin: string, operations: unknown): void {
     if (!Array.isArray(except) || !except.every(isField))
       throw invalid(plugin, `${at}.strict.except`, except, `a list of ${FIELDS_OF_INPUT}`)
     checkAccess(plugin, `${at}.access`, access)
+    const { isStoreOnly } = operation
+    if (isStoreOnly !== undefined && (isStoreOnly !== true || operation['stream'] === true))
+      throw invalid(plugin, `${at}.isStoreOnly`, isStoreOnly, 'true, or no such field; a stream has none')
     checkInputFields(plugin, `${at}.input`, input)
     if (operation['resumable'] !== undefined) checkResumable(plugin, at, operation, input ?? {})
     checkVerb(plugin, at, name, operation['verb'], input ?? {})

@@ -247,6 +247,12 @@ export interface OperationDeclaration<F extends Fields, Input> {
   /** The permissions that auth checks, in every interface. */
   readonly access: OperationAccess<Input>
   /**
+   * `run` changes nothing except through `call.store`, `call.space` and `call.propose`. The permissions are then confirmed by its
+   * first write or linearizable read, or else before its result is returned, so a token adds no round trip. `run` may start for
+   * a token that was just revoked. Not for a stream. Default: a call with a token first waits for a `strong` read.
+   */
+  readonly isStoreOnly?: true | undefined
+  /**
    * Whether a call may change something: keys (`write`), or the cluster. Determines the outcome after a lost response, and
    * whether a client with several endpoints may retry at another one.
    */

@@ -9,6 +9,7 @@ import { ConcordError, type ErrorCode } from '../../errors.ts'
 import { type CommandResult, USERS, findRequest } from '../../machine/index.ts'
 import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import type { Call } from '../call-options.ts'
+import { readPointOf } from '../deferred-check.ts'
 
 /** After these errors the table is not read: the caller has no right to the result, or the node could not serve the read. */
 const FINAL: ReadonlySet<ErrorCode> = new Set([
@@ -43,7 +44,7 @@ export async function recordedResult(
   authorize: () => string | undefined | Promise<string | undefined>,
   fingerprints: readonly (string | undefined)[],
 ): Promise<CommandResult | undefined> {
-  await log.readPoint('leader', 0, call)
+  await readPointOf(log, call, 'leader')
   const header = { space: USERS, actor: await authorize(), requestId: call.requestId, call: '' }
   const known = findRequest(log.machine, header)
   return known !== undefined && fingerprints.includes(known.call) ? known.result : undefined

@@ -6,6 +6,8 @@ import { lateRejection } from '../../base/late-rejection.ts'
 import type { Writer } from '../../codec/bytes.ts'
 import type { Call } from '../call-options.ts'
 import type { Admitted, Admission } from '../admission.ts'
+import { deferredCheckIn } from '../deferred-check.ts'
+import type { Backend } from '../operation.ts'
 import type { ErrorCode } from '../../errors.ts'
 import type { CallRequest } from '../../api/hook-events.ts'
 import { hiddenViolation } from '../hidden-keys.ts'
@@ -21,55 +23,71 @@ export type MapResult<R> = (done: CommandResult, request: CallRequest) => R
 
 type Details = Readonly<Record<string, unknown>>
 
+/** A command that may be proposed several times. */
+export interface RevocableCommand<R> {
+  readonly encode: EncodeUnder
+  readonly call: Call
+  readonly map?: MapResult<R> | undefined
+  /** It writes to the space of a plugin, whose commands store no trace. */
+  readonly isOfPlugin?: true
+}
+
+/**
+ * Proposes a command after the writes that older rights have admitted.
+ *
+ * @param bytes returns the memory that the command holds while it waits.
+ */
+export function proposeRevocably<R>(
+  { log, admission }: Pick<Backend, 'log' | 'admission'>,
+  admitted: Admitted,
+  command: RevocableCommand<R>,
+  bytes: () => number,
+): Promise<R> {
+  if (admission.rightsOrder.isTurnOf(admitted.rights))
+    return new RevocableWrite(log, admission, admitted, command).propose()
+  return admission.rightsOrder.inTurn(
+    bytes(),
+    (turn) => log.within(turn, command.call),
+    () => new RevocableWrite(log, admission, admission.recheck(admitted), command).propose(),
+  )
+}
+
 export class RevocableWrite<R> implements Observer {
   readonly #log: ReplicatedLog
   readonly #admission: Admission
-  readonly #encode: EncodeUnder
-  readonly #call: Call
-  readonly #map: MapResult<R> | undefined
+  readonly #command: RevocableCommand<R>
   #admitted: Admitted
   #isInProgress = false
 
-  constructor(
-    log: ReplicatedLog,
-    admission: Admission,
-    admitted: Admitted,
-    encode: EncodeUnder,
-    call: Call,
-    map: MapResult<R> | undefined,
-  ) {
+  constructor(log: ReplicatedLog, admission: Admission, admitted: Admitted, command: RevocableCommand<R>) {
     this.#log = log
     this.#admission = admission
     this.#admitted = admitted
-    this.#encode = encode
-    this.#call = call
-    this.#map = map
+    this.#command = command
   }
 
-  /** Called once. The write counts as in progress until it completes. */
+  /** The write counts as in progress until it completes or is refused. */
   propose(): Promise<R> {
-    this.#admission.rightsOrder.begin(this.#admitted.rights)
-    this.#isInProgress = true
-    return this.#propose()
-  }
-
-  #propose(): Promise<R> {
     const { request, rights } = this.#admitted
-    const trace = this.#admission.traceOf(request.operation, this.#call)
+    const { encode, call, map, isOfPlugin } = this.#command
+    const trace = isOfPlugin ? undefined : this.#admission.traceOf(request.operation, call)
     const header =
-      trace === undefined && this.#call.requestId === undefined && this.#call.guard === undefined
+      trace === undefined && call.requestId === undefined && call.guard === undefined
         ? this.#admission.headerOf(request.actor, rights!)
-        : headerOf(this.#call, trace, request.actor, rights)
-    const map = this.#map
+        : headerOf(call, trace, request.actor, rights)
+    this.#admission.rightsOrder.begin(rights)
+    this.#isInProgress = true
     return this.#log.propose<R>(
-      (writer) => this.#encode(writer, header),
-      this.#call,
+      (writer) => encode(writer, header),
+      call,
       map && ((done) => map(done, request)),
       this,
     )
   }
 
   done(): void {
+    const check = deferredCheckIn(this.#command.call.options)
+    if (check !== undefined) check.hasWritten = true
     this.#end()
   }
 
@@ -77,9 +95,8 @@ export class RevocableWrite<R> implements Observer {
     this.#end()
   }
 
-  /** Asynchronous: first the results of all commands that were applied together are delivered. */
   instead(refused: ErrorCode, details: Details): Promise<R> | undefined {
-    if (refused === 'RIGHTS_CHANGED') return Promise.resolve().then(() => this.#again())
+    if (refused === 'RIGHTS_CHANGED') return this.#again()
     const error = hiddenViolation(this.#admission, this.#admitted.request, refused, details)
     if (error === undefined) return undefined
     this.#end()
@@ -87,13 +104,15 @@ export class RevocableWrite<R> implements Observer {
   }
 
   #again(): Promise<R> {
-    try {
-      this.#admitted = this.#admission.recheck(this.#admitted)
-    } catch (error) {
-      this.#end()
-      throw error
-    }
-    return this.#propose()
+    const result = this.#admission.rightsOrder.retry(
+      (turn) => this.#log.within(turn, this.#command.call),
+      () => {
+        this.#admitted = this.#admission.recheck(this.#admitted)
+        return this.propose()
+      },
+    )
+    this.#end()
+    return result
   }
 
   /** Called twice if the result cannot be delivered. */

@@ -34,6 +34,7 @@ import {
   type MapResult,
   AuthorizedWrite,
   headerOf,
+  proposeRevocably,
 } from './revocable-write.ts'
 import { enableGuards, mustEnableGuards, withGuardAccess } from './guard.ts'
 import { type RequestedWrite, orFirstResult } from './retried-write.ts'
@@ -220,7 +221,7 @@ function propose<R>(
   }
   if (admission.rightsOrder.isTurnOf(rights) && writes.every((each) => canEncodeLater(each, compressor))) {
     const again: EncodeUnder = (writer, header) => encode(writer, header, writes, maxValueBytes(backend))
-    return new RevocableWrite(log, admission, admitted, again, call, map).propose()
+    return new RevocableWrite(log, admission, admitted, { encode: again, call, map }).propose()
   }
   // Encoded now, because the caller may change its objects later, and the command may have to be proposed again.
   return asPromise(() => {
@@ -234,11 +235,12 @@ function propose<R>(
 // ------------------------------------------------------------------------------------ bare commands
 
 function proposeBare<R>(
-  { log, admission }: Backend,
+  backend: Backend,
   admitted: Admitted,
   { command, call }: BareCommand,
   map: MapResult<R> | undefined,
 ): Promise<R> {
+  const { log, admission } = backend
   const { request, rights } = admitted
   if (rights === undefined) {
     const header = headerOf(call, admission.traceOf(request.operation, call), request.actor)
@@ -249,15 +251,8 @@ function proposeBare<R>(
       observerOf(admission, request),
     )
   }
-  const again: EncodeUnder = (writer, header) => encodeUnder(writer, header, command)
-  const proposeAs = (current: Admitted): Promise<R> =>
-    new RevocableWrite(log, admission, current, again, call, map).propose()
-  if (admission.rightsOrder.isTurnOf(rights)) return proposeAs(admitted)
-  return admission.rightsOrder.inTurn(
-    command.length,
-    (turn) => log.within(turn, call),
-    () => proposeAs(admission.recheck(admitted)),
-  )
+  const encode: EncodeUnder = (writer, header) => encodeUnder(writer, header, command)
+  return proposeRevocably(backend, admitted, { encode, call, map }, () => command.length)
 }
 
 /** Later writes to the same keys wait until the command is ready and proposed. */

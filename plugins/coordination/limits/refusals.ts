@@ -2,7 +2,7 @@
  * Answers a call that is over its limit by a linearizable read. A refusal changes nothing, so a flood of them needs no command.
  *
  * The node reads first only if its own copy of the counter is full or blocked. If the read admits the call after all, or the
- * call begins a block, the command decides. Core has authorized the caller by a linearizable read before, as for every operation.
+ * call begins a block, the command decides. Core checks the caller's permissions by the same read.
  */
 import type { Context, OperationCall } from '../../../core/plugin.ts'
 import { type Stored, counterName } from './records.ts'

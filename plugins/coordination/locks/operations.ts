@@ -88,6 +88,7 @@ const enqueue = operation({
     isTry: { type: 'boolean', optional: true, description: 'take the lock now, or leave no ticket' },
   },
   access: ({ name }) => accessTo('locks.enqueue', name),
+  isStoreOnly: true,
   effect: 'write',
   order: 'pipelined',
   touches,
@@ -191,6 +192,7 @@ export const renew = operation({
   summary: 'renew a lock',
   input: { name: FIELDS.name, id: FIELDS.id, fencingToken: FIELDS.fencingToken, ttl: FIELDS.ttl },
   access: ({ name }) => accessTo('locks.renew', name),
+  isStoreOnly: true,
   effect: 'write',
   passes: 'all',
   isRenewed: ({ state }: { state: TicketState }) => state !== 'lost',
@@ -229,6 +231,7 @@ const release = operation({
     },
   },
   access: ({ name }) => accessTo('locks.release', name),
+  isStoreOnly: true,
   effect: 'write',
   passes: 'reads',
   // With a token it reads the ticket first.

@@ -91,6 +91,7 @@ export const position = operation({
   summary: 'find the revision at which a subscription starts',
   input: ONE,
   access: (input) => readAccess(setOf(input)),
+  isStoreOnly: true,
   effect: 'read',
   isFallback: true,
   verb: false,

@@ -40,6 +40,7 @@ export const publishOne = operation({
   },
   access: ({ channel }) => [writeAccess(channel)],
   effect: 'write',
+  isStoreOnly: true,
   order: 'pipelined',
   touches: () => MESSAGES,
   isFallback: true,
@@ -78,6 +79,7 @@ export const send = operation({
     return [...new Set(checkMessages(messages).map(([, channel]) => channel))].map(writeAccess)
   },
   effect: 'write',
+  isStoreOnly: true,
   order: 'pipelined',
   touches: () => MESSAGES,
   isFallback: true,
