@@ -74,6 +74,13 @@ describe('a common head', () => {
     { timeoutMs: 1, method: 'get', key: 'k', options: { token: 't' } },
     { timeoutMs: 1, method: 'put', key: 'k', value: 0, options: { token: 't' } },
     { timeoutMs: 1, method: 'operation', name: 'limit', effect: 'write', options: { token: 't' } },
+    ...[{ consistency: 'leader' }, { token: 't', consistency: 'leader' }].map((options) => ({
+      timeoutMs: 1,
+      method: 'operation',
+      name: 'caches.get',
+      effect: 'read',
+      options,
+    })),
   ]
 
   test('has the bytes of any other envelope', () => {
