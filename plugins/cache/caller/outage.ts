@@ -4,6 +4,7 @@
  * An outage begins with a failed call or a second of silence, and ends with the next answer. During it, one call at a time tests
  * the store. Without such a call it may have ended unnoticed, so after a second it is no longer known.
  */
+import { Bag } from '../../../core/base/bag.ts'
 import { AbortError, type Clock, ConcordError, type Timer } from '../../../core/plugin.ts'
 import { isUnavailable } from '../error-kinds.ts'
 
@@ -19,7 +20,7 @@ export class Outage {
   error: ConcordError | undefined
   readonly #clock: Clock
   /** The callers that wait for an answer. They are released together, so that they share their loads. */
-  readonly #waiting = new Set<(result: undefined) => void>()
+  #waiting = new Bag<(result: undefined) => void>()
   readonly #toleratesSilence: () => boolean
   #timer: Timer
   #isOn = false
@@ -40,7 +41,7 @@ export class Outage {
 
   /** Whether a call that no caller waits for will notice the end of the outage. */
   get #isTested(): boolean {
-    return this.#isOn && this.#pending > 0 && this.#waiting.size === 0
+    return this.#isOn && this.#pending > 0 && this.#waiting.isEmpty
   }
 
   /** The result of `call`; undefined if the store is unavailable or silent. Other errors are passed on. */
@@ -48,10 +49,11 @@ export class Outage {
     if (this.#isTested) return Promise.resolve(undefined)
     const { promise, resolve, reject } = Promise.withResolvers<R | undefined>()
     const result = this.track(call())
-    if (this.#waiting.add(resolve).size === 1) this.#watch(0)
+    if (this.#waiting.isEmpty) this.#watch(0)
+    const remove = this.#waiting.add(resolve)
     const end = (found: R | undefined): void => {
-      this.#waiting.delete(resolve)
-      if (this.#waiting.size === 0) this.#clock.cancel(this.#timer)
+      remove()
+      if (this.#waiting.isEmpty) this.#clock.cancel(this.#timer)
       resolve(found)
     }
     result.then(end, (error: unknown) => {
@@ -105,7 +107,7 @@ export class Outage {
         )
       this.#begin()
       for (const release of this.#waiting) release(undefined)
-      this.#waiting.clear()
+      this.#waiting = new Bag()
     })
   }
 }
