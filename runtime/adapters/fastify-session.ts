@@ -1,14 +1,8 @@
 /** `concord-kv/adapters/fastify-session`: a store for @fastify/session. */
 import '../../core/base/supported-node.cts'
 import type { StoreSource } from './arguments.ts'
-import {
-  type Callback,
-  type SessionLike,
-  type SessionStoreOptions,
-  Sessions,
-  isOfRequest,
-  settle,
-} from './sessions.ts'
+import type { SessionLike, SessionRead } from './session-read.ts'
+import { type Callback, type SessionStoreOptions, Sessions, isOfRequest, settle } from './sessions.ts'
 
 export type { SessionStoreOptions }
 
@@ -28,14 +22,22 @@ export interface FastifySessionStore {
  * `regenerate()` passes them on too, but to a session with another id.
  */
 const STORED_ID = Symbol('storedId')
+/** The latest read of the session, which travels the same way. */
+const READ = Symbol('read')
 
-type CookieOptions = { [STORED_ID]?: string }
+type CookieOptions = { [STORED_ID]?: string; [READ]?: SessionRead | undefined }
 
 /** The library merges the result of `cookie.toJSON()` into the options. The mark is invisible to other readers of `data`. */
-function markCookie(id: string, data: SessionLike | undefined): SessionLike | undefined {
+function markCookie(
+  id: string,
+  data: SessionLike | undefined,
+  read: SessionRead | undefined,
+): SessionLike | undefined {
   const cookie = data?.cookie
   if (typeof cookie === 'object' && cookie !== null) {
-    Object.defineProperty(cookie, 'toJSON', { value: (): CookieOptions => ({ ...cookie, [STORED_ID]: id }) })
+    Object.defineProperty(cookie, 'toJSON', {
+      value: (): CookieOptions => ({ ...cookie, [STORED_ID]: id, [READ]: read }),
+    })
   }
   return data
 }
@@ -49,7 +51,7 @@ function cookieOptionsOf(session: SessionLike): CookieOptions | undefined {
 
 /**
  * A store for @fastify/session: `app.register(session, { store: sessionStore(db), … })`. The library saves the session on
- * every request, which is one write each, unless it is given `rolling: false`.
+ * every request, which is one write each, unless it is given `rolling: false` or the store has `touchAfter`.
  *
  * @throws `INVALID_ARGUMENT`, `INVALID_OPTION` - names the argument or option.
  */
@@ -61,7 +63,8 @@ export function sessionStore(db: StoreSource, options: SessionStoreOptions = {})
   async function set(id: string, session: SessionLike): Promise<undefined> {
     const cookieOptions = cookieOptionsOf(session)
     if (cookieOptions?.[STORED_ID] === id && id !== replacedId) sessions.markStored(id, session)
-    await sessions.set(id, session)
+    sessions.markRead(session, cookieOptions?.[READ])
+    await sessions.setOrTouch(id, session)
     if (cookieOptions !== undefined && sessions.storedIdOf(session) === id) cookieOptions[STORED_ID] = id
   }
 
@@ -79,7 +82,7 @@ export function sessionStore(db: StoreSource, options: SessionStoreOptions = {})
   return {
     get: <Session>(id: string, callback: Callback<Session>) =>
       settle(
-        sessions.get(id).then((data) => markCookie(id, data) as Session),
+        sessions.get(id).then((data) => markCookie(id, data, data && sessions.readOf(data)) as Session),
         callback,
       ),
     set: (id, session, callback) => settle(set(id, session), callback),

@@ -33,7 +33,7 @@ const stopping = new AbortController()
 const app = express()
 app.use(
   session({
-    store: sessionStore(session, db),
+    store: sessionStore(session, db, { touchAfter: 60 }), // fewer writes; a session can end 60 s early
     secret: SESSION_SECRET,
     cookie: { maxAge: 3_600_000 },
     resave: false,

@@ -22,7 +22,7 @@ const HOUR_MS = 3_600_000
 
 interface Data {
   count?: number
-  cookie: { maxAge?: number | undefined }
+  cookie: { maxAge?: number | undefined; httpOnly?: boolean | undefined; expires?: Date | null | undefined }
   destroy(callback: () => void): unknown
   regenerate(callback: () => void): unknown
   reload(callback: () => void): unknown
@@ -47,6 +47,8 @@ class Actions {
     }
     if (action.endsWith('count')) data.count = (data.count ?? 0) + 1
     if (action.startsWith('remember')) data.cookie.maxAge = 1000 * HOUR_MS
+    if (action === 'extend') data.cookie.maxAge = HOUR_MS + 30_000
+    if (action === 'expose') data.cookie.httpOnly = false
     if (action === 'logout') await new Promise<void>((resolve) => void data.destroy(resolve))
     if (action.includes('regenerate')) await new Promise<void>((resolve) => void data.regenerate(resolve))
     if (action.endsWith('regenerate-count')) request.session.count = 1
@@ -123,6 +125,12 @@ async function hoursLeft(db: Store): Promise<number> {
   return Math.round(entry!.ttl! / 3600)
 }
 
+async function writesOf(db: Store, work: () => Promise<unknown>): Promise<number> {
+  const { revision } = await db.status()
+  await work()
+  return (await db.status()).revision - revision
+}
+
 for (const [name, start] of Object.entries({
   'express-session': expressApp,
   '@fastify/session': fastifyApp,
@@ -162,6 +170,64 @@ for (const [name, start] of Object.entries({
       await clock.advance(1001 * HOUR_MS)
       assert.equal(await visit('read'), '0')
     })
+
+    for (const [cookie, afterMs] of [
+      [{ maxAge: HOUR_MS }, 600_000],
+      [{}, 600_000],
+      [{ maxAge: 400_000 }, 200_000],
+    ] as const) {
+      test(`with touchAfter, two servers renew the cookie ${JSON.stringify(cookie)} once in ${afterMs} ms`, async (t) => {
+        const clock = stopSystemClock(t)
+        const db = await memoryNode(t)
+        const setup = { db, cookie, options: { touchAfter: 600 } }
+        const servers = [await start(t, setup), await start(t, setup)]
+        let requests = 0
+        const visit = browser((...request) => servers[requests++ % 2]!(...request))
+        await visit('count')
+        for (const writes of [0, 0, 1, 0, 0, 1]) {
+          await clock.advance(0.4 * afterMs)
+          assert.equal(await writesOf(db, async () => assert.equal(await visit('read'), '1')), writes)
+        }
+      })
+    }
+
+    test('touchAfter skips no change of the data or the cookie, even back to what was loaded', async (t) => {
+      const [db, actions] = [await memoryNode(t), new Actions()]
+      const visit = browser(await start(t, { db, actions, options: { touchAfter: 600 } }))
+      for (const action of ['count', 'count', 'extend', 'expose', 'remember', 'extend'])
+        assert.equal(await writesOf(db, () => visit(action)), 1, action)
+      const save = (): Promise<void> => promisify(actions.kept!.session.save).call(actions.kept!.session)
+      await visit('keep')
+      for (const count of [7, 2]) {
+        actions.kept!.session.count = count
+        await save()
+        assert.equal(await visit('read'), String(count))
+      }
+      await visit('keep')
+      actions.kept!.session.cookie.expires = new Date(Date.now() + HOUR_MS - 60_000)
+      assert.equal(await writesOf(db, save), 1)
+    })
+
+    for (const [parallel, count] of [
+      ['count', '2'],
+      ['logout', '0'],
+    ] as const) {
+      test(`a renewal that is due does not undo a ${parallel} at another server`, async (t) => {
+        const clock = stopSystemClock(t)
+        const [db, actions] = [await memoryNode(t), new Actions()]
+        const setup = { db, actions, options: { touchAfter: 60 } }
+        const [one, other] = [await start(t, setup), await start(t, setup)]
+        const visit = browser((action, cookie) => (action === 'slow' ? one : other)(action, cookie))
+        await visit('count')
+        await clock.advance(120_000)
+        const slow = visit('slow')
+        await actions.entered.promise
+        await visit(parallel)
+        actions.released.resolve()
+        await slow
+        assert.equal(await visit('read'), count)
+      })
+    }
 
     test('a cookie without an end gets the default TTL', async (t) => {
       const db = await memoryNode(t)
@@ -278,6 +344,32 @@ describe('the store of express-session', () => {
     }
   })
 
+  test('a renewal reuses the read of its request', async (t) => {
+    stopSystemClock(t)
+    const db = (await memoryNode(t)).with({})
+    const visit = browser(await expressApp(t, { db }))
+    await visit('count')
+    const { mock } = t.mock.method(db, 'getEntry')
+    assert.equal(await writesOf(db, () => visit('read')), 1)
+    assert.equal(mock.callCount(), 1)
+  })
+
+  test('a renewal is not lost to an earlier one at another server', async (t) => {
+    const clock = stopSystemClock(t)
+    const [db, actions] = [await memoryNode(t), new Actions()]
+    const setup = { db, actions, cookie: {}, id: 'a' }
+    const [one, other] = [await expressApp(t, setup), await expressApp(t, setup)]
+    const visit = browser((action, cookie) => (action === 'slow' ? one : other)(action, cookie))
+    await visit('count')
+    const slow = visit('slow')
+    await actions.entered.promise
+    await visit('read')
+    await clock.advance(200)
+    actions.released.resolve()
+    await slow
+    assert.equal(await db.ttl('sessions/a'), 86_400)
+  })
+
   test('with touch: false a request that only reads writes nothing', async (t) => {
     const db = await memoryNode(t)
     const visit = browser(await expressApp(t, { db, options: { touch: false } }))
@@ -329,6 +421,8 @@ describe('the store of express-session', () => {
       [{ ttl: 0 }, /ttl: found 0, expected seconds, more than 0/],
       [{ ttl: '1h' }, /Write 3600/],
       [{ tombstoneTtl: -1 }, /tombstoneTtl: found -1/],
+      [{ touchAfter: -1 }, /touchAfter: found -1/],
+      [{ touchAfter: '1m' }, /Write 60/],
       [{ touch: 'no' }, /touch: found "no"/],
       [{ prefx: 'a/' }, /Did you mean "prefix"/],
     ] as const) {
