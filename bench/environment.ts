@@ -31,6 +31,8 @@ const PACKAGES = [
   'lmdb',
   'classic-level',
   'ioredis',
+  'connect-redis',
+  'rate-limit-redis',
   'etcd3',
   'pg',
 ]

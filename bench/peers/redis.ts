@@ -7,6 +7,7 @@ import { importIfPresent, type Peer, skipped } from './peer.ts'
 
 export interface RedisServer {
   readonly pid: number
+  readonly socketPath: string
   /**
    * A connection that is closed with the stack. `pipelined`: the commands of one pass of the event loop are sent
    * together, which is faster for many callers, and slower for one.
@@ -59,7 +60,7 @@ export async function startRedis(
     const seconds = (await admin.info('cpu')).matchAll(/^used_cpu_(?:sys|user):([\d.]+)/gm)
     return [...seconds].reduce((sum, [, each]) => sum + Number(each) * 1e6, 0)
   }
-  return { pid, connect, cpuMicros }
+  return { pid, socketPath: path, connect, cpuMicros }
 }
 
 export const redisPeer = (client: Redis, name = 'Redis'): Peer => ({

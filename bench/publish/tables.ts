@@ -27,6 +27,7 @@ export const SUITE_TABLES: Readonly<Record<string, (suite: SuiteResult) => strin
   mirrors: sizeTables,
   postgres: (suite) => `${comparisonTable(comparisonsOf(suite, ON_POSTGRES))}\n\n${sizeTables(suite)}`,
   cache: (suite) => `${cacheTable(suite)}\n\n${sizeTables(suite)}`,
+  requests: ratioTable,
   events: eventsTable,
   plugins: pluginsTable,
   indexes: indexesTable,
@@ -55,6 +56,16 @@ function pairTable({ ratios, facts = {} }: SuiteResult, sides: readonly [string,
     .filter(({ of }) => !of.endsWith('wake-ups'))
     .map(({ of, against, ratio }) => [of, rounded(facts[of]!), rounded(facts[against]!), plain(ratio)])
   return markdown(['', ...sides, 'ratio'], rows)
+}
+
+/** For the ratios of `resultOf`: a row for each case and a column for each figure, with its ratio in brackets. */
+function ratioTable({ ratios, facts = {} }: SuiteResult): string {
+  const names = [...new Set(ratios.map(({ of }) => of.split(': ')[1]!))]
+  const rows = [...Map.groupBy(ratios, ({ of }) => of.split(': ')[0]!)].map(([what, row]) => [
+    what,
+    ...row.map(({ of, ratio }) => `${rounded(facts[of]!)} (${ratio.toFixed(2)})`),
+  ])
+  return markdown(['', ...names], rows)
 }
 
 function setupsTable({ measured }: SuiteResult): string {

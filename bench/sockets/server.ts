@@ -8,6 +8,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { Server } from 'socket.io'
 import { createAdapter } from '../../runtime/adapters/socket.io.ts'
 import { connect } from '../../runtime/index.ts'
+import { fail, serveCommands } from '../commands.ts'
 
 const [dir] = process.argv.slice(2)
 const http = createServer()
@@ -26,6 +27,7 @@ io.on('connection', (socket) => {
 const inspector = new Session()
 
 const commands = {
+  port: async (): Promise<number> => (http.address() as AddressInfo).port,
   /** The users of all sockets that came with their cookies. */
   async fetchUsers(): Promise<number[]> {
     const sockets = await io.fetchSockets()
@@ -53,14 +55,5 @@ const commands = {
 
 export type Commands = typeof commands
 
-function fail(error: unknown): void {
-  console.error(error)
-  process.exit(1)
-}
-
-process.on('disconnect', () => process.exit())
-process.on('message', ([name, argument]: [keyof Commands, never]) => {
-  commands[name](argument).then((result) => process.send!(result ?? null), fail)
-})
 await once(http.listen({ port: 0, host: '127.0.0.1', backlog: 4096 }), 'listening')
-process.send!((http.address() as AddressInfo).port)
+serveCommands(commands)

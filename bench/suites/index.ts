@@ -70,6 +70,10 @@ export const SUITES: Readonly<Record<string, ListedSuite>> = {
       'the plugin cache beside Redis and an exact LRU; what it writes to the disk and to PostgreSQL; builds dist/',
     load: async () => (await import('./cache.ts')).cacheSuite,
   },
+  requests: {
+    about: 'an Express request with a session, a rate limit and a cached page, beside Redis; builds dist/',
+    load: async () => (await import('./requests.ts')).requestsSuite,
+  },
   query: { about: 'pages by prefix and by index', load: async () => (await import('./query.ts')).querySuite },
   indexes: {
     about: 'what indexes cost a put',

@@ -2,13 +2,11 @@
  * The adapter for Socket.IO beside the one in memory, when all clients of two servers reconnect at once. The clients are in this
  * process, whose CPU time does not count. Needs Linux, for the figures of /proc.
  */
-import { fork } from 'node:child_process'
-import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
+import { type Child, startChild } from '../commands.ts'
 import { expect } from '../measure.ts'
 import { skipped } from '../peers/peer.ts'
-import { killWith } from '../servers.ts'
 import { build, startNode } from '../single/nodes.ts'
 import { type Figures, resultOf } from '../single/rounds.ts'
 import { usedBy } from '../single/usage.ts'
@@ -28,14 +26,8 @@ const { SOCKETS, SOCKETS_PROFILE } = process.env
 
 type Turn = Readonly<Record<'reconnect' | 'disconnect' | 'fetchSockets()', Figures>>
 
-interface Server {
-  readonly pid: number
+interface Server extends Child<Commands> {
   readonly port: number
-  /** One command at a time. */
-  run<Name extends keyof Commands>(
-    name: Name,
-    ...args: Parameters<Commands[Name]>
-  ): ReturnType<Commands[Name]>
 }
 
 export const socketsSuite: Suite = async ({ plan, quick }, say) => {
@@ -138,18 +130,6 @@ async function cpuTimeOf(pids: readonly number[], step: () => Promise<unknown>):
 }
 
 async function startServer(stack: AsyncDisposableStack, args: readonly string[]): Promise<Server> {
-  const child = fork(new URL('../sockets/server.ts', import.meta.url), args)
-  killWith(stack, child)
-  const ended = once(child, 'exit').then(([code, signal]) => {
-    throw new Error(`a Socket.IO server ended with ${signal ?? code}`)
-  })
-  const answer = async (): Promise<unknown> => (await Promise.race([once(child, 'message'), ended]))[0]
-  return {
-    pid: child.pid!,
-    port: (await answer()) as number,
-    run(...command) {
-      child.send(command)
-      return answer() as never
-    },
-  }
+  const child = await startChild<Commands>(stack, new URL('../sockets/server.ts', import.meta.url), args)
+  return { ...child, port: await child.run('port') }
 }

@@ -162,6 +162,22 @@ test('publishing one suite changes only its section, which names the run', () =>
   assert.throws(() => withSuite(pages, run, 'peers'), /--only: found peers, expected one of single/)
 })
 
+test('the table of requests has each figure with its ratio', () => {
+  const requests = resultOf('one node, 1 connection', [
+    [
+      { rate: 30, 'latency, µs': 10 },
+      { rate: 20, 'latency, µs': 40 },
+    ],
+  ])
+  const page = withSuite(pages, { ...run, suites: { requests } }, 'requests').get(PERFORMANCE)!
+  assert.deepEqual(
+    sectionOf('requests')
+      .exec(page)![0]
+      .match(/^\| .*/gm),
+    ['|  | rate | latency, µs |', '| one node, 1 connection | 30 (1.50) | 10 (0.25) |'],
+  )
+})
+
 test('a run without the suites of the chart and of the repeated figures is refused', () => {
   const { growth: _, ...suites } = run.suites
   assert.throws(() => withRun(earlier, { ...run, suites }), /the run lacks growth: expected/)
