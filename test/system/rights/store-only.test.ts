@@ -53,7 +53,7 @@ async function start(t: TestContext) {
 
 test('a token adds no round trip', async (t) => {
   const { cluster, db, follower, token } = await start(t)
-  await using _ = await db.lock('held')
+  await db.locks.enqueue({ name: 'held', id: 'other', ttl: 600 })
   const calls: Record<string, Call> = {
     hit: (store) => store.cache('pages').get('/'),
     set: (store) => store.cache('pages').set('/other', 'page'),
