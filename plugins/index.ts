@@ -105,6 +105,8 @@ const ofAuditLog: OperationNames = {
   'audit.stats': 'promise',
   'audit.rotate': 'promise',
   'audit.cleanup': 'promise',
+  'audit.prune': 'promise',
+  'audit.heartbeat': 'promise',
   'audit.accept': 'promise',
 }
 

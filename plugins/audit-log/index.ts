@@ -155,6 +155,8 @@ declare module '../../core/plugin.ts' {
     'audit.dropped': { readonly entries: number }
     /** The audit log cannot be written, and entries wait in memory; or it can be written again. */
     'audit.blocked': { readonly isBlocked: boolean }
+    /** The audit log has used over three quarters of the space that it can get; or it has enough again. */
+    'audit.space': { readonly isLow: boolean }
   }
   interface StoreOperations {
     /** Writes, searches and manages the audit log. */

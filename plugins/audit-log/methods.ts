@@ -125,7 +125,7 @@ export interface AuditStats {
   readonly bytes: number
   /** Number of entries lost since the node started. */
   readonly lost: number
-  /** Why the log cannot be written; null if it can. */
+  /** Why the log cannot be written, or a warning that it is running out of space; otherwise null. */
   readonly trouble: string | null
 }
 
@@ -147,7 +147,7 @@ export interface ManualEntry {
 
 /**
  * The audit log of the node that is called, as `db.audit`; each node has its own. If `auth` is enabled, all methods
- * except `log` need the permission `admin`, and reject with `UNAUTHORIZED` or `FORBIDDEN` without it.
+ * except `log` and `heartbeat` need the permission `admin`, and reject with `UNAUTHORIZED` or `FORBIDDEN` without it.
  */
 export interface AuditMethods {
   /** Writes an entry. @throws `INVALID_ARGUMENT` - a field is invalid or too long. */
@@ -175,11 +175,27 @@ export interface AuditMethods {
   /** Starts a new file, and returns its name. @throws `NOT_READY` - the log cannot be written. */
   rotate(options?: CallOptions): Promise<{ readonly file: string | null }>
   /**
-   * Removes the files whose retention period has expired, and returns their names.
+   * Removes the files whose retention period has expired, and those beyond the option `maxBytes`, and returns their names.
    *
    * @throws `NOT_READY` - the log cannot be written.
    */
   cleanup(options?: CallOptions): Promise<{ readonly removed: readonly string[] }>
+  /**
+   * Removes the oldest files until the others take at most `maxBytes`, and returns their names. Each gets an entry
+   * `audit.removed`. It also works on a full volume.
+   *
+   * @throws `INVALID_ARGUMENT` - `maxBytes` is not a whole number from 0.
+   * @throws `NOT_READY` - the log cannot be written; files may have been removed.
+   */
+  prune(
+    options: { readonly maxBytes: number } & CallOptions,
+  ): Promise<{ readonly removed: readonly string[] }>
+  /**
+   * A step of the adapter for Socket.IO, which applications need not call. Sets the TTL of a key whose value is
+   * `{ concordHeartbeat: SECONDS }` to those seconds, and is logged like a read. For any other key `renewed` is false, and
+   * nothing changes. Needs `read` and `write` on the key.
+   */
+  heartbeat(options: { readonly key: string } & CallOptions): Promise<{ readonly renewed: boolean }>
   /** Accepts the log in its current state after entries were removed. Until then, no new anchor is stored. */
   accept(options?: CallOptions): Promise<void>
 }

@@ -1,9 +1,10 @@
 /**
- * The operations of `db.audit`, for the library, the HTTP API and the command line. All except `log` need the
+ * The operations of `db.audit`, for the library, the HTTP API and the command line. All except `log` and `heartbeat` need the
  * permission `admin`.
  */
 import { operation, type Field, type OperationCall } from '../../core/plugin.ts'
 import { headIn } from './chain/verify.ts'
+import { heartbeat } from './heartbeat.ts'
 import type { AuditFilter } from './methods.ts'
 import { selectionOf } from './reader/selection.ts'
 import type { AuditLog } from './service.ts'
@@ -142,6 +143,18 @@ export const operations = {
     route: { path: '/audit/cleanup', tag },
     run: ({ service }: Call) => service.cleanup(),
   }),
+
+  'audit.prune': operation({
+    summary: 'remove the oldest files to free space',
+    input: { maxBytes: { type: 'integer', minimum: 0, description: 'size of the files to keep, in bytes' } },
+    access: admin,
+    effect: 'cluster',
+    verb: false,
+    route: { path: '/audit/prune', tag },
+    run: ({ service, actor }: Call, { maxBytes }) => service.prune(maxBytes, actor),
+  }),
+
+  'audit.heartbeat': heartbeat,
 
   'audit.accept': operation({
     summary: 'accept the log in its current state, after entries were removed',

@@ -18,6 +18,7 @@ import { exported, newestFirst } from './reader/read-log.ts'
 import { invalidField } from './reader/selection.ts'
 import { Recorder } from './recorder.ts'
 import { RefusedRequests } from './refused-requests.ts'
+import { storeUseOf } from './store-use.ts'
 import { jsonOf } from './text.ts'
 import { OWN, type Extra, type Kind } from './writer/batch.ts'
 import type { DirectoryGuard } from './writer/directory-guard.ts'
@@ -94,6 +95,11 @@ export class AuditLog {
       deadlineMs,
       clock,
       log,
+      storeUse: storeUseOf(ctx),
+      onWarning: () => {
+        const space = ctx.telemetry.event('audit.space')
+        if (space.isWanted) space.emit({ isLow: this.#queue.warning !== undefined })
+      },
       onChange: () => {
         if (!this.#isReady) return
         this.#emitBlocked()
@@ -169,7 +175,7 @@ export class AuditLog {
 
   /** For `db.status()`. */
   get report(): object {
-    const { end, failure } = this.#queue
+    const { end, failure, warning } = this.#queue
     const { head, file = null } = end
     this.#catchUp()
     const { total: lost } = this.#losses
@@ -178,7 +184,7 @@ export class AuditLog {
       file,
       head,
       lost,
-      trouble: failure?.message ?? null,
+      trouble: failure?.message ?? warning ?? null,
       anchored: this.#anchors.lastSeq ?? null,
       isCut: this.#anchors.isBroken,
       members: this.#members.all,
@@ -280,7 +286,7 @@ export class AuditLog {
       ),
     )
     this.#catchUp()
-    const { end, failure } = this.#queue
+    const { end, failure, warning } = this.#queue
     return {
       dir: this.dir,
       file: end.file ?? null,
@@ -288,7 +294,7 @@ export class AuditLog {
       files: files.length,
       bytes: sizes.reduce((sum, size) => sum + size, 0),
       lost: this.#losses.total,
-      trouble: failure?.message ?? null,
+      trouble: failure?.message ?? warning ?? null,
     }
   }
 
@@ -302,6 +308,17 @@ export class AuditLog {
   async cleanup(): Promise<{ readonly removed: readonly string[] }> {
     this.recorder.flush()
     const { removed } = await this.#queue.request({ kind: 'cleanup', nowMs: this.#ctx.clock.wallMs() })
+    return removed ?? { removed: [] }
+  }
+
+  async prune(maxBytes: number, user: string | undefined): Promise<{ readonly removed: readonly string[] }> {
+    this.recorder.flush()
+    const { removed } = await this.#queue.request({
+      kind: 'prune',
+      nowMs: this.#ctx.clock.wallMs(),
+      maxBytes,
+      user,
+    })
     return removed ?? { removed: [] }
   }
 

@@ -207,6 +207,7 @@ export const safety = {
     'cert',
   ),
   auditDropped: counter('concord_audit_dropped_total', 'Audit entries that this node has lost.'),
+  isAuditSpaceLow: gauge('concord_audit_space_low', '1 while the audit log is running out of space, else 0.'),
   isAuditBlocked: gauge(
     'concord_audit_blocked',
     '1 while the audit log cannot be written and entries wait in memory, else 0.',

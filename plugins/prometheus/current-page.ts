@@ -202,5 +202,6 @@ function writeSafety(page: Page, { safety: found }: Sources): void {
   page.family(safety.certificateEnd)
   for (const [use, endsAtMs] of found.certificates) page.add(endsAtMs / 1000, labelled(['cert'], [use]))
   page.family(safety.auditDropped).add(found.auditDropped)
+  page.family(safety.isAuditSpaceLow).add(flag(found.isAuditSpaceLow))
   page.family(safety.isAuditBlocked).add(flag(found.isAuditBlocked))
 }

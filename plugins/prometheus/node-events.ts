@@ -69,6 +69,7 @@ export class PluginEvents {
   /** When the certificate for each use expires, in ms since 1970. */
   readonly certificates = new Map<string, number>()
   auditDropped = 0
+  isAuditSpaceLow = false
   isAuditBlocked = false
 
   constructor({ telemetry, clock }: Pick<Context, 'telemetry' | 'clock'>) {
@@ -88,6 +89,7 @@ export class PluginEvents {
     })
     telemetry.on('certificate.loaded', ({ use, endsAtMs }) => void this.certificates.set(use, endsAtMs))
     telemetry.on('audit.dropped', ({ entries }) => void (this.auditDropped += entries))
+    telemetry.on('audit.space', ({ isLow }) => void (this.isAuditSpaceLow = isLow))
     telemetry.on('audit.blocked', ({ isBlocked }) => void (this.isAuditBlocked = isBlocked))
   }
 }

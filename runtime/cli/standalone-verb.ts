@@ -52,6 +52,12 @@ export async function runStandalone(
     local: () => localNode(cli, verb.plugin),
     connect,
     isStopped: () => connect().then(() => false, isStopped),
+    async lockDirectory(dir) {
+      const { PLUGIN_LOCK, lockDirectory } = await import('../open/node-files.ts')
+      const lock = await lockDirectory(dir, PLUGIN_LOCK)
+      opened.push({ close: () => lock.release() })
+      return { id: lock.id }
+    },
     async start({ isDryRun = false } = {}) {
       const { startAlone } = await import('./offline/start-alone.ts')
       const started = await startAlone(cli, verb.plugin, isDryRun)

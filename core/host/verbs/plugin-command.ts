@@ -2,7 +2,7 @@
  * Verbs that a plugin adds to the `concord` command. All but `run` and `runHere` is data, so that help and parsing need no node.
  */
 import type { Access } from '../../api/hook-events.ts'
-import type { Authorization, NodeOfPlugins } from '../context-types.ts'
+import type { Authorization, LockedDirectory, NodeOfPlugins } from '../context-types.ts'
 import type { RoutePermission } from '../routes/routes.ts'
 import type { Store } from '../../api/store.ts'
 import type { Clock } from '../../ports.ts'
@@ -151,6 +151,11 @@ export interface StandaloneCommandCall<Service = unknown> extends Pick<
   connect(): Promise<ConnectedNode>
   /** True if no node runs on the data directory; false if the node responds. Otherwise rejects like `connect`. */
   isStopped(): Promise<boolean>
+  /**
+   * Takes the lock of `Context.lockDirectory` on an existing directory until the verb ends, so that it can change the
+   * plugin's files. Rejects with `DIRECTORY_LOCKED` while a node holds that lock.
+   */
+  lockDirectory(dir: string): Promise<Pick<LockedDirectory, 'id'>>
   /**
    * Runs the stopped node in this process, with its config and this plugin, and without its HTTP and metrics ports.
    * Creates the data directory if there is none; with `isDryRun` a temporary one instead. Rejects for a member of a

@@ -348,6 +348,14 @@ groups:
           summary: 'The certificate of {{ $labels.instance }} for {{ $labels.cert }} expires in {{ $value | humanizeDuration }}'
           runbook: docs/runbook.md#concordcertificateexpiring
 
+      - alert: ConcordAuditSpaceLow
+        expr: concord_audit_space_low == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: 'The audit log of {{ $labels.instance }} is running out of space'
+          runbook: docs/runbook.md#concordauditspacelow
+
       - alert: ConcordAuditBlocked
         expr: concord_audit_blocked == 1
         for: 1m

@@ -1,6 +1,7 @@
 /**
  * `concord audit search | tail | export | verify`. On the machine of the node, these commands read the log files
- * directly, whether or not the node is running. From elsewhere, they call the node.
+ * directly, whether or not the node is running. From elsewhere, they call the node. `prune` uses the files only if
+ * the node is stopped.
  */
 import { escapeLine } from '../../../core/base/control-characters.ts'
 import type { CommandOption, PluginCommand } from '../../../core/plugin.ts'
@@ -10,6 +11,7 @@ import { tail } from '../reader/follow.ts'
 import type { AuditLog } from '../service.ts'
 import { filterOf, formatOf, limitOf, checkNoLocalOptions } from './command-options.ts'
 import { exportFiles, reversed, searchFiles, tailFiles, verifyFiles } from './file-commands.ts'
+import { maxBytesOf, prune } from './prune.ts'
 
 /** Exit codes of `verify`. */
 const EXIT = { intact: 0, incomplete: 8, altered: 9 } as const
@@ -92,6 +94,19 @@ export const commands: readonly PluginCommand<AuditLog>[] = [
       return call.store.audit.verify({ head: call.options['head'] as string | undefined })
     },
     runHere: verifyFiles,
+  },
+  {
+    name: 'audit prune',
+    summary: 'remove the oldest files to free space, also of a stopped node',
+    permission: 'store',
+    arguments: [{ name: 'max-bytes', summary: 'size of the files to keep, in bytes' }],
+    options: { dir: { type: 'string', summary: 'directory of a log on this machine whose node is stopped' } },
+    confirm: 'Remove the oldest entries of the audit log?',
+    run: (call) => {
+      checkNoLocalOptions(call, 'dir')
+      return call.store.audit.prune({ maxBytes: maxBytesOf(call) })
+    },
+    runStandalone: prune,
   },
 ]
 

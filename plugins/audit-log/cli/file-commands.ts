@@ -20,7 +20,7 @@ const RECHECK_MS = 500
  * Returns the directory of the log. A directory without a log is an error: a search would find nothing in it, and
  * `verify` would call it intact.
  */
-async function logOf({ config, node, options }: LocalCommandCall): Promise<string> {
+export async function logOf({ config, node, options }: LocalCommandCall): Promise<string> {
   const found = (options['dir'] as string | undefined) ?? directoryOf(config ?? {}, node.dataDir)
   try {
     const newest = (await listFiles(found)).at(-1)

@@ -7,6 +7,7 @@ import type { Batch } from './batch.ts'
 import { START } from '../chain/chain.ts'
 import type { DirectoryGuard } from './directory-guard.ts'
 import { RestartingWriter } from './restarting-writer.ts'
+import type { StoreUse } from './room.ts'
 import { openSimulatedWriter, openWriter } from './writer-port.ts'
 import type { FromWriter, LogEnd, ToWriter, WriterStart } from './writer-messages.ts'
 
@@ -30,6 +31,9 @@ export interface QueueOptions {
   readonly onChange: () => void
   /** Called with the number of entries that are lost although the queue had accepted them. */
   readonly onLost: (count: number) => void
+  /** Called when `warning` has changed. */
+  readonly onWarning?: () => void
+  readonly storeUse?: () => StoreUse | undefined
 }
 
 /** Why the log cannot be written, and since when. */
@@ -60,7 +64,9 @@ export class LogQueue {
   #ids = 0
   #timer: Timer | undefined
   #failure: WriteFailure | undefined
+  #warning: string | undefined
   readonly #throttle: LogThrottle
+  readonly #warningThrottle: LogThrottle
   #isClosed = false
   #isRetrying = false
   #callers = 0
@@ -69,6 +75,7 @@ export class LogQueue {
 
   constructor(options: QueueOptions) {
     this.#options = options
+    this.#warningThrottle = new LogThrottle(options.clock)
     this.#throttle = new LogThrottle(options.clock)
     const onAnswer = (answer: FromWriter): void => this.#onAnswer(answer)
     const open = options.isSimulated === true ? openSimulatedWriter : openWriter
@@ -85,6 +92,11 @@ export class LogQueue {
 
   get failure(): WriteFailure | undefined {
     return this.#failure
+  }
+
+  /** Set while the log is running out of space. */
+  get warning(): string | undefined {
+    return this.#warning
   }
 
   /** Approximate size of all unwritten entries, in bytes. */
@@ -184,7 +196,7 @@ export class LogQueue {
     const id = ++this.#ids
     this.#bytes += bytes
     this.#pending.push({ id, bytes, sentMs: this.#options.clock.monotonicMs(), onAnswer })
-    this.#writer.post({ ...message, id })
+    this.#writer.post({ ...message, id, store: this.#options.storeUse?.() })
     this.#watch()
   }
 
@@ -193,6 +205,7 @@ export class LogQueue {
     const { bytes = 0, onAnswer } = first ?? {}
     this.#bytes -= bytes
     this.end = answer
+    this.#warn(answer.warning)
     if (answer.error === undefined) {
       this.#unwrittenBytes = 0
       this.#recover()
@@ -204,7 +217,7 @@ export class LogQueue {
     this.#release(answer.id)
   }
 
-  /** Runs one timer while messages are pending, or a write has to be tried again. */
+  /** Runs one timer while messages are pending, a write has to be tried again, or space is low. */
   #watch(): void {
     if (this.#timer !== undefined) return
     const { clock, deadlineMs } = this.#options
@@ -219,7 +232,16 @@ export class LogQueue {
       }
       if (oldest !== undefined) this.#watch()
       else if (this.#failure !== undefined && !this.#isClosed && !this.#isRetrying) void this.#retry()
+      else if (this.#warning !== undefined) this.check()
     })
+  }
+
+  #warn(warning: string | undefined): void {
+    if (warning === this.#warning) return
+    const { log, start, onWarning } = this.#options
+    this.#warning = warning
+    if (warning !== undefined && this.#warningThrottle.add() > 0) log.warn({ dir: start.dir }, warning)
+    onWarning?.()
   }
 
   #fail(message: string): void {

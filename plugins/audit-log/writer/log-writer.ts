@@ -12,7 +12,8 @@ import { entriesIn, OWN, type Batch, type Entry, type Extra } from './batch.ts'
 import { EntryJson, LineBuffer } from './entry-json.ts'
 import { Inventory, ownFiles } from './inventory.ts'
 import { isMissing, makeLogDirectory, OpenFile, type WriteSync } from './open-file.ts'
-import { describeRemoval, filesBeyond, unlinkUnlessBusy } from './removal.ts'
+import { describeRemoval, filesBeyond, sizeOf, unlinkUnlessBusy } from './removal.ts'
+import { Room } from './room.ts'
 import { isContinuable, newestHead, tailOf } from './tail.ts'
 
 /** Result of the node's last attempt to lock the directory: its device and inode as `id`, or the error. */
@@ -35,6 +36,8 @@ export interface WriterOptions {
   readonly key: string | undefined
   /** Time at which the log is opened, in milliseconds since 1970. */
   readonly nowMs: number
+  /** A command has opened the log, which then gets an entry `audit.start` only to record that a partial entry was cut off. */
+  readonly isNodeStopped?: boolean | undefined
   /** State of the previous writer, if its thread ended unexpectedly. */
   readonly resumption?: Resumption | undefined
 }
@@ -79,6 +82,7 @@ export class LogWriter {
   readonly #waiting: Backlog = { lists: [], from: 0 }
   /** Entries about removed files. They pass the waiting ones, because the log does not verify without them. */
   readonly #removals: Backlog = { lists: [], from: 0 }
+  readonly room: Room
   readonly #rotateBytes: number
   /** The file that was current when `maxBytes` was last applied. */
   #trimmedAt: LogFile | undefined
@@ -91,6 +95,9 @@ export class LogWriter {
     this.#lock = options.lock
     this.#rotateBytes = Math.min(options.rotateBytes, (options.maxBytes ?? Infinity) / MIN_FILES)
     this.#newestMs = options.nowMs
+    this.room = new Room(options.dir, options.maxBytes, () =>
+      this.#files().reduce((sum, file) => sum + sizeOf(file), 0),
+    )
     this.#writeSync = write
     this.#digest = new Digest(options.key)
   }
@@ -122,6 +129,7 @@ export class LogWriter {
   check(lock: LockResult | undefined = this.#lock): void {
     this.#lock = lock
     if (this.#json === undefined) return
+    this.room.refresh()
     this.#checkOpenFile()
     this.#inventory.compare(this.#files())
   }
@@ -156,7 +164,9 @@ export class LogWriter {
     const flush = (): void => {
       if (lines.length === 0) return
       this.#checkOpenFile()
+      if (backlog !== this.#removals) this.room.check(lines.length)
       this.#open!.write(lines.bytes)
+      this.room.wrote(lines.length)
       this.#inventory.add(this.#last!.name, this.#head.seq + 1, head.seq)
       this.#head = head
       lines.clear()
@@ -202,7 +212,16 @@ export class LogWriter {
     const expired = this.#files().some(isExpired) ? this.#closedFiles().filter(isExpired) : []
     const removed = expired.length === 0 ? [] : this.#remove([expired], nowMs)
     this.#trimmedAt = undefined
+    this.room.refresh()
     return { removed: [...removed, ...this.#trim(nowMs)] }
+  }
+
+  /** Removes the oldest files until the others take at most `bytes`. @param user the caller, for the entries. */
+  prune(bytes: number, nowMs: number, user?: string): Removed {
+    this.#prepare()
+    // If the disk has no room even for an empty file, the older files are still removed.
+    if (this.bytes > bytes) unlessFull(() => this.#startFile(nowMs))
+    return { removed: this.#keepClosed(bytes - this.bytes, nowMs, user) }
   }
 
   /** Applies `maxBytes` once for each new file, and leaves space for that file to fill. Returns the removed names. */
@@ -212,9 +231,8 @@ export class LogWriter {
     if (maxBytes === undefined) return removed
     // The entries about a removal may start another file.
     while (this.#trimmedAt !== this.#last) {
-      const current = this.#last
+      this.#trimmedAt = this.#last
       const names = this.#keepClosed(maxBytes - this.#rotateBytes - LAST_ENTRY_BYTES, nowMs)
-      this.#trimmedAt = current
       if (names.length === 0) break
       removed.push(...names)
     }
@@ -228,29 +246,35 @@ export class LogWriter {
   }
 
   /**
-   * Writes an entry for each group of files, removes the files, and returns their names. They are removed first only if the
+   * Writes an entry for each group of files, removes the files, and returns their names. A file is removed first only while the
    * disk has no room for the entries. A file that another program has open stays until the next call, with all later ones.
    */
   #remove(groups: readonly (readonly LogFile[])[], nowMs: number, user?: string): string[] {
     const entries = groups.map((files) =>
       ownEntry('audit.removed', nowMs, { metadata: describeRemoval(files) }, user),
     )
+    // Earlier entries keep their place in the order if they fit.
+    const writeEarlier = (): boolean => unlessFull(() => this.#write(this.#waiting))
     const record = (): void => {
-      // Earlier entries keep their place in the order if they fit.
-      unlessFull(() => this.#write(this.#waiting))
-      if (entries.length > 0) this.#removals.lists.push(entries.splice(0))
       this.#write(this.#removals)
       this.sync()
     }
-    const isRecorded = unlessFull(record)
-    this.#checkDirectory()
+    writeEarlier()
+    this.#removals.lists.push(entries)
+    let isRecorded = false
     const removed: string[] = []
     for (const { name, path } of groups.flat()) {
+      isRecorded ||= unlessFull(record)
+      this.#checkDirectory()
       if (!unlinkUnlessBusy(path)) break
       removed.push(name)
       this.#inventory.forget(name)
     }
-    if (!isRecorded) record()
+    this.room.refresh()
+    if (!isRecorded) {
+      writeEarlier()
+      record()
+    }
     return removed
   }
 
@@ -297,6 +321,7 @@ export class LogWriter {
       this.#inventory.load(ownFiles(files, this.#head, this.#options.node))
     }
     this.#json = json
+    if (this.#options.isNodeStopped === true && cut === 0) return
     // The start entry comes first: it shows where this run continues the log, and whether the log can be written.
     const facts = { ...(incarnation && { incarnation }), ...(cut > 0 && { cut_bytes: cut }) }
     const metadata = Object.keys(facts).length === 0 ? undefined : jsonOf(facts)

@@ -115,7 +115,8 @@ export class RestartingWriter {
 
   #send(message: ToWriter): void {
     this.#unanswered.push(message.id)
-    if (message.kind === 'entries' || message.kind === 'cleanup') this.#unwritten.push(message)
+    if (message.kind === 'entries' || message.kind === 'cleanup' || message.kind === 'prune')
+      this.#unwritten.push(message)
     this.#port!.post(message)
   }
 
@@ -147,7 +148,7 @@ export class RestartingWriter {
     this.#unwritten = []
     // Removal by size writes an entry per file, and only the thread knew their number.
     const removals =
-      this.#start.maxBytes !== undefined
+      this.#start.maxBytes !== undefined || unwritten.some(({ kind }) => kind === 'prune')
         ? Infinity
         : unwritten.filter(({ kind }) => kind === 'cleanup').length
     this.#resumption = {

@@ -26,8 +26,11 @@ export class WriterHandler {
   handle(message: ToWriter): void {
     let error: FromWriter['error']
     let removed: Removed | undefined
+    this.#writer.room.store = message.store
     try {
       if (message.kind === 'cleanup') removed = this.#writer.cleanup(message.nowMs)
+      if (message.kind === 'prune')
+        removed = this.#writer.prune(message.maxBytes, message.nowMs, message.user)
       if (message.kind === 'close') this.#close(message)
       else this.#process(message)
     } catch (thrown) {
@@ -37,8 +40,17 @@ export class WriterHandler {
   }
 
   #report(id: number, error: FromWriter['error'], removed?: Removed): void {
-    const { head, file, bytes } = this.#writer
-    this.#answer({ id, error, head, file, bytes, removed, lost: this.#writer.takeLost() })
+    const { head, file, bytes, room } = this.#writer
+    this.#answer({
+      id,
+      error,
+      head,
+      file,
+      bytes,
+      removed,
+      lost: this.#writer.takeLost(),
+      warning: room.warning,
+    })
   }
 
   #process(message: ToWriter): void {

@@ -2,6 +2,7 @@
 import type { Batch } from './batch.ts'
 import type { Head } from '../chain/chain.ts'
 import type { LockResult, Removed, WriterOptions } from './log-writer.ts'
+import type { StoreUse } from './room.ts'
 
 /**
  * Id of the answers that belong to no message of the queue: the answer to the first `check` of a new thread, and the
@@ -18,7 +19,10 @@ export interface WriterStart extends WriterOptions {
   readonly sync: 'always' | number
 }
 
-export type ToWriter =
+/** A message to the writer, with the current figures of the store. */
+export type ToWriter = Request & { readonly store?: StoreUse | undefined }
+
+type Request =
   | {
       readonly kind: 'entries'
       readonly id: number
@@ -30,6 +34,13 @@ export type ToWriter =
   | { readonly kind: 'check'; readonly id: number; readonly lock?: LockResult | undefined }
   | { readonly kind: 'rotate'; readonly id: number; readonly nowMs: number }
   | { readonly kind: 'cleanup'; readonly id: number; readonly nowMs: number }
+  | {
+      readonly kind: 'prune'
+      readonly id: number
+      readonly nowMs: number
+      readonly maxBytes: number
+      readonly user: string | undefined
+    }
   | { readonly kind: 'close'; readonly id: number }
 
 /** The end of the log. */
@@ -49,4 +60,6 @@ export interface FromWriter extends LogEnd {
   readonly removed: Removed | undefined
   /** Number of written entries that were found missing since the last answer. */
   readonly lost?: number
+  /** Set while the log is running out of space. */
+  readonly warning?: string | undefined
 }

@@ -10,6 +10,7 @@ import { systemPorts } from '../../system/system-ports.ts'
 import type { StoreSource } from '../arguments.ts'
 import { Backlog } from './backlog.ts'
 import { decode } from './encoding.ts'
+import { HeartbeatKeys } from './heartbeat-keys.ts'
 import { Outbox, type Report } from './outbox.ts'
 import { PartJoiner, type Published } from './parts.ts'
 import type { Position } from './position.ts'
@@ -71,6 +72,7 @@ export class Link implements RequestPort {
   /** How long a heartbeat lasts. */
   readonly #ttlMs: number
   readonly #roster: Roster
+  readonly #keys: HeartbeatKeys
   readonly #receivers = new Map<string, Receiver>()
   readonly #closed = new AbortController()
   /** By number: the own messages that are awaited on the channel `all`. */
@@ -93,6 +95,12 @@ export class Link implements RequestPort {
     this.#ttlMs = BEATS_TO_LIVE * heartbeatMs
     this.requests = new Requests(this, this.#ttlMs + heartbeatMs)
     this.#roster = new Roster(this.id, prefix, this.#ttlMs)
+    const ttls = new Map([
+      [this.#key('servers'), this.#ttlMs / 1000],
+      [this.#key('started'), STARTED_TTL],
+    ])
+    if (recoveryMs !== undefined) ttls.set(this.#key('recent'), (this.#ttlMs + recoveryMs) / 1000)
+    this.#keys = new HeartbeatKeys(ttls, this.#closed.signal)
     if (recoveryMs !== undefined) this.backlog = new Backlog(`${prefix}all`, recoveryMs)
     this.outbox.use((this.#subscribed = this.#subscribe()))
     void this.#keepAlive()
@@ -327,15 +335,7 @@ export class Link implements RequestPort {
   /** Resolves with the error, if there is one. */
   async #renewKeys(): Promise<Error | undefined> {
     if (this.#closed.signal.aborted) return undefined
-    const { recoveryMs } = this.settings
-    const ttl = this.#ttlMs / 1000
-    return this.outbox.write("this server's keys were not renewed", (db) =>
-      Promise.all([
-        db.put(this.#key('servers'), true, { ttl }),
-        db.put(this.#key('started'), true, { ttl: STARTED_TTL }),
-        recoveryMs !== undefined && db.put(this.#key('recent'), true, { ttl: ttl + recoveryMs / 1000 }),
-      ]),
-    )
+    return this.outbox.write("this server's keys were not renewed", (db) => this.#keys.write(db))
   }
 
   /** Announces the server, and subscribes again after a failure. Its timer does not keep the process alive. */

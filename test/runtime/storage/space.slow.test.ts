@@ -14,6 +14,7 @@ import type { FileStorage } from '../../../runtime/storage/file/storage.ts'
 import { openFileStorage } from '../../../runtime/storage/file/storage.ts'
 import { CrashDisk, errorWith } from '../../../runtime/testing/disk.ts'
 import { ManualClock, settled } from '../../support/clock.ts'
+import { canMount } from '../../support/mount.ts'
 import { seeded } from '../../support/seeds.ts'
 import { command, DIR, metaAt, recoverOn, seededEntropy, takeSnapshot, voteFor } from './fixtures.ts'
 
@@ -296,20 +297,6 @@ test(
     }
   },
 )
-
-function canMount(): boolean {
-  if (process.platform !== 'linux' || process.getuid?.() !== 0) return false
-  const probe = mkdtempSync(join(tmpdir(), 'concord-'))
-  try {
-    execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=64k', 'tmpfs', probe], { stdio: 'ignore' })
-    execFileSync('umount', [probe])
-    return true
-  } catch {
-    return false
-  } finally {
-    rmSync(probe, { recursive: true })
-  }
-}
 
 for (const [what, fsync, file] of [
   ['an fsync in the background', 'interval', /\/log\//],

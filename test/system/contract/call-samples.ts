@@ -74,6 +74,8 @@ const ARGUMENTS: Readonly<Record<string, Arguments>> = {
   'audit.stats': none,
   'audit.rotate': none,
   'audit.cleanup': none,
+  'audit.prune': () => [{ maxBytes: 1e9 }],
+  'audit.heartbeat': async (db, key) => (await db.put(key, { concordHeartbeat: ttl }, { ttl }), [{ key }]),
   'audit.accept': none,
 
   'tokens.create': (_, name) => [{ name }],

@@ -195,6 +195,8 @@ export const SAMPLES: Readonly<Record<string, Sample>> = {
   'audit.rotate': { check: has('file') },
   // No file is old enough, so the work is the search.
   'audit.cleanup': { check: is('removed', []) },
+  'audit.prune': { check: is('removed', []) },
+  'audit.heartbeat': { check: is('renewed') },
   'audit.accept': {
     check: async (_, db) => (await auditOf(db)).some(({ operation }) => operation.includes('accept')),
   },

@@ -13,14 +13,14 @@ describe('during the call', () => {
   test('a write that follows the loss of its permissions in the log is not applied', async (t) => {
     const cluster = await simulated(t, {
       nodes: 1,
-      config: configWith(undefined, { 'audit-log': false }),
+      config: configWith(undefined),
     })
     const { db } = cluster.node('n1')
     const fixture = await fill(db)
     const before = await stateOf(db)
     for (const loss of BY_COMMAND) {
       await t.test(loss.name, async () => {
-        // After auth has recorded the uses of tokens, and without the audit log, no plugin writes by itself.
+        // After auth has recorded the uses of tokens, and the audit log its state, no plugin writes by itself.
         await cluster.advance(16_000)
         const { token, lose } = await loss.issue(db, 0)
         const store = db.with({ token })

@@ -178,6 +178,11 @@ const EXAMPLES: Readonly<Record<string, Example | readonly Example[]>> = {
   'audit.stats': admin(),
   'audit.rotate': admin(),
   'audit.cleanup': admin(),
+  'audit.prune': admin({ maxBytes: 1e9 }),
+  'audit.heartbeat': example(
+    on('read', 'write').map((access) => ({ ...access, prefix: 'beats/app/' })),
+    { key: 'beats/app/a' },
+  ),
   'audit.accept': admin(),
 
   'backup.create': admin(),

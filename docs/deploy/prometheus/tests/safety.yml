@@ -195,6 +195,23 @@ tests:
               summary: a has lost entries of the audit log
               runbook: docs/runbook.md#concordauditentrieslost
 
+  - name: the audit log is running out of space
+    interval: 1m
+    input_series:
+      - series: 'concord_audit_space_low{job="app",instance="a"}'
+        values: '0x4 1x9'
+      - series: 'concord_audit_space_low{job="app",instance="b"}'
+        values: '0x14'
+    alert_rule_test:
+      - { alertname: ConcordAuditSpaceLow, eval_time: 5m }
+      - alertname: ConcordAuditSpaceLow
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: app, instance: a }
+            exp_annotations:
+              summary: The audit log of a is running out of space
+              runbook: docs/runbook.md#concordauditspacelow
+
   - name: the audit log cannot be written
     interval: 1m
     input_series:

@@ -93,6 +93,13 @@ withNode('audit cleanup', 'removes an expired file', async (project) => {
   assert.ok(!existsSync(file))
 })
 
+bothWays('audit prune', 'removes files, and the rest verifies', async (project) => {
+  const file = project.path(fileWithLastPut(project))
+  await project.run('1000', '--yes')
+  assert.ok(!existsSync(file))
+  assert.equal((await (await project.node()).audit.verify()).result, 'intact')
+})
+
 withNode('audit accept', 'makes a log that was removed count as intact', async (project) => {
   const first = await project.node()
   await until(
