@@ -30,9 +30,9 @@ export function hasMaxAge({ cookie }: SessionLike, maxAge: number | null): boole
   return found === null || maxAge === null ? found === maxAge : Math.abs(found - maxAge) < DRIFT_MS
 }
 
-/** Whether two sessions in JSON form are equal apart from their cookies. */
+/** Whether two sessions in JSON form are equal apart from their cookies, also in the order of their fields. */
 export const hasSameData = (a: SessionLike, b: SessionLike): boolean =>
-  isDeepStrictEqual({ ...a, cookie: null }, { ...b, cookie: null })
+  JSON.stringify({ ...a, cookie: undefined }) === JSON.stringify({ ...b, cookie: undefined })
 
 /** The attributes of a cookie in JSON form that only the application changes. An end without a `maxAge` is one of them. */
 const attributesOf = ({ cookie }: SessionLike): object => ({

@@ -22,6 +22,7 @@ const HOUR_MS = 3_600_000
 
 interface Data {
   count?: number
+  recent?: object
   cookie: { maxAge?: number | undefined; httpOnly?: boolean | undefined; expires?: Date | null | undefined }
   destroy(callback: () => void): unknown
   regenerate(callback: () => void): unknown
@@ -47,6 +48,7 @@ class Actions {
     }
     if (action.endsWith('count')) data.count = (data.count ?? 0) + 1
     if (action.startsWith('remember')) data.cookie.maxAge = 1000 * HOUR_MS
+    if (action.startsWith('view')) data.recent = action === 'view-a' ? { b: 1, a: 1 } : { a: 1, b: 1 }
     if (action === 'extend') data.cookie.maxAge = HOUR_MS + 30_000
     if (action === 'expose') data.cookie.httpOnly = false
     if (action === 'logout') await new Promise<void>((resolve) => void data.destroy(resolve))
@@ -194,8 +196,9 @@ for (const [name, start] of Object.entries({
     test('touchAfter skips no change of the data or the cookie, even back to what was loaded', async (t) => {
       const [db, actions] = [await memoryNode(t), new Actions()]
       const visit = browser(await start(t, { db, actions, options: { touchAfter: 600 } }))
-      for (const action of ['count', 'count', 'extend', 'expose', 'remember', 'extend'])
+      for (const action of ['count', 'count', 'view-a', 'view-b', 'extend', 'expose', 'remember', 'extend'])
         assert.equal(await writesOf(db, () => visit(action)), 1, action)
+      assert.equal(await writesOf(db, () => visit('view-b')), 0)
       const save = (): Promise<void> => promisify(actions.kept!.session.save).call(actions.kept!.session)
       await visit('keep')
       for (const count of [7, 2]) {
