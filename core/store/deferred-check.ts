@@ -13,9 +13,9 @@ export class DeferredCheck {
   readonly #admission: Admission
   #admitted: Admitted
   /** This node's state has been current since the call began. */
-  isCurrent = false
+  #isCurrent = false
   /** A write of the call has been applied under these permissions. It is too late to refuse the call then. */
-  hasWritten = false
+  #hasWritten = false
 
   constructor(admission: Admission, admitted: Admitted) {
     this.#admission = admission
@@ -27,15 +27,33 @@ export class DeferredCheck {
     ;(defaults as Record<symbol, unknown>)[CHECK] = this
   }
 
-  /** Throws if this node's state refuses the operation now. */
-  recheck(): void {
-    if (!this.hasWritten) this.#admitted = this.#admission.recheck(this.#admitted)
+  markCurrent(): void {
+    this.#isCurrent = true
+    this.#outer?.markCurrent()
   }
 
-  /** Before the result is returned. Waits only if `run` has answered from this node's state alone. Throws or rejects like `recheck`. */
+  markWritten(): void {
+    this.#hasWritten = true
+    this.#outer?.markWritten()
+  }
+
+  /** The check of the operation that has called this one. */
+  get #outer(): DeferredCheck | undefined {
+    return deferredCheckIn(this.#admitted.request.options)
+  }
+
+  /** Throws if this node's state refuses the operation now. */
+  recheck(): void {
+    if (!this.#hasWritten) this.#admitted = this.#admission.recheck(this.#admitted)
+  }
+
+  /** Before the caller is answered. Waits only if `run` has answered from this node's state alone. Throws or rejects like `recheck`. */
   finish(log: ReplicatedLog, consistency: Call['consistency'], call: Call): Promise<void> | undefined {
-    if (!this.hasWritten && !this.isCurrent && !log.canReadNow(consistency))
-      return log.readPoint(consistency, 0, call).then(() => this.recheck())
+    if (!this.#hasWritten && !this.#isCurrent && !log.canReadNow(consistency))
+      return log.readPoint(consistency, 0, call).then(() => {
+        this.markCurrent()
+        this.recheck()
+      })
     this.recheck()
     return undefined
   }
@@ -55,7 +73,7 @@ export function readPointOf(
   const check = deferredCheckIn(call.options)
   if (check === undefined || consistency === 'eventual') return point
   return point.then((reached) => {
-    check.isCurrent = true
+    check.markCurrent()
     check.recheck()
     return reached
   })

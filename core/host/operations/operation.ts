@@ -248,7 +248,7 @@ export interface OperationDeclaration<F extends Fields, Input> {
   readonly access: OperationAccess<Input>
   /**
    * `run` changes nothing except through `call.store`, `call.space` and `call.propose`. The permissions are then confirmed by its
-   * first write or linearizable read, or else before its result is returned, so a token adds no round trip. `run` may start for
+   * first write or linearizable read, or else before its caller is answered, so a token adds no round trip. `run` may start for
    * a token that was just revoked. Not for a stream. Default: a call with a token first waits for a `strong` read.
    */
   readonly isStoreOnly?: true | undefined

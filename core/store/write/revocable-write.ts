@@ -86,8 +86,7 @@ export class RevocableWrite<R> implements Observer {
   }
 
   done(): void {
-    const check = deferredCheckIn(this.#command.call.options)
-    if (check !== undefined) check.hasWritten = true
+    deferredCheckIn(this.#command.call.options)?.markWritten()
     this.#end()
   }
 

@@ -9,7 +9,8 @@ import { outcomeOf } from './operations.ts'
 const READ = { summary: 'a test', access: [{ permission: 'read', key: 'a' }], effect: 'read' } as const
 const ALL = ['read', 'write', 'delete'] as const
 
-type Probed = Store & Record<'fromMemory' | 'sendMail' | 'note', () => Promise<unknown>>
+type Probed = Store &
+  Record<'fromMemory' | 'failWithSecret' | 'nested' | 'sendMail' | 'note', () => Promise<unknown>>
 type Call = (store: Probed) => Promise<unknown>
 
 async function start(t: TestContext) {
@@ -20,6 +21,17 @@ async function start(t: TestContext) {
     apiVersion: 1,
     operations: {
       fromMemory: operation({ ...READ, isStoreOnly: true, run: () => 'secret' }),
+      failWithSecret: operation({
+        ...READ,
+        isStoreOnly: true,
+        run: () => Promise.reject(new Error('secret')),
+      }),
+      nested: operation({
+        ...READ,
+        isStoreOnly: true,
+        effect: 'write',
+        run: ({ store }) => store.limits.count({ key: 'n', by: 1, ttl: 600 }),
+      }),
       sendMail: operation({ ...READ, run: () => mails.push('sent') }),
       note: operation({ ...READ, access: 'store', effect: 'write', run: ({ space }) => space.put('n', 1) }),
     },
@@ -61,6 +73,8 @@ test('a token adds no round trip', async (t) => {
     'refused limit': (store) => store.limit('login', { limit: 1, window: 600 }),
     lock: async (store) => (await store.lock('free')).release(),
     'held lock': (store) => outcomeOf(store.lock('held', { waitMs: 0 })),
+    scan: (store) => store.caches.list(),
+    nested: (store) => store.nested(),
     message: (store) => store.publish('news', 1),
     "access: 'store'": (store) => store.note(),
   }
@@ -85,11 +99,16 @@ test('a revoked token gets no answer from the memory of a follower, and starts n
   const outcomes = await afterUnseen(
     () => db.tokens.revoke({ id }),
     () =>
-      [store.fromMemory(), store.sendMail(), store.cache('pages').get('/'), login(), store.note()].map(
-        outcomeOf,
-      ),
+      [
+        store.fromMemory(),
+        store.failWithSecret(),
+        store.sendMail(),
+        store.cache('pages').get('/'),
+        login(),
+        store.note(),
+      ].map(outcomeOf),
   )
-  assert.deepEqual(outcomes, Array(5).fill('UNAUTHORIZED'))
+  assert.deepEqual(outcomes, Array(6).fill('UNAUTHORIZED'))
   assert.deepEqual(mails, [])
 })
 
