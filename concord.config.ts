@@ -43,8 +43,8 @@ export default defineConfig({
     // Every call needs a token. `concord token create --bootstrap` creates the first one.
     // With `false`, this node serves without tokens even if the rest of its cluster requires them.
     auth: false,
-    // db.watch(): committed changes, in order.
-    // 'event-stream': true,
+    // db.watch(): committed changes, in order. db.history(), db.revert(): `keep` protects versions from other traffic.
+    // 'event-stream': { keep: { prefixes: ['flags/'], versions: 20 } },
     // db.lock(), db.elect(), db.schedule(), db.limit(), db.register(): locks, elections, jobs, rate limits, services.
     coordination: false,
     // db.cache(): a cache with tags, which evicts to stay within { maxBytes }.

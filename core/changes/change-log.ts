@@ -370,6 +370,7 @@ export class NodeChangeLog implements ChangeLog {
     const kept = gap?.through === oldest ? Math.min(oldest, this.#offeredAfter) : oldest
     return {
       oldest: Math.max(kept, this.#compaction.through),
+      compacted: this.#compaction.through,
       newest: this.#revision,
       clusterTime,
       clusterTimeNow: this.#clusterTimeNow?.() ?? clusterTime,

@@ -141,12 +141,14 @@ export interface ChangeLog {
   /**
    * `oldest`: the lowest `after` that can be read from; it may rise without a write while the node fetches changes
    * that it has missed from other members. `newest`: the revision of the store, as applied on this node.
+   * `compacted`: `compactHistory` has deleted the changes up to this revision; 0: none.
    * `clusterTime`: that of the last entry applied on this node, whether it changed a key or not; in ms.
    * `clusterTimeNow`: this node's estimate of the current cluster time, which also advances between entries; in ms.
    * `recorded`: the number of changes that this node has recorded since its start, those already dropped included.
    */
   readonly range: {
     readonly oldest: Revision
+    readonly compacted: Revision
     readonly newest: Revision
     readonly clusterTime: number
     readonly clusterTimeNow: number

@@ -11,6 +11,7 @@ import { revert } from './history/revert.ts'
 import type { CompactHistoryMethod, HistoryMethod, RevertMethod } from './history/types.ts'
 import { watchRoutes } from './http/routes.ts'
 import { Tickets } from './http/tickets.ts'
+import { KeptVersions } from './keep/kept-versions.ts'
 import type { PublishMethod, SubscribeMethod, WatchMethod } from './methods.ts'
 import { methods } from './client-methods.ts'
 import { checkReach } from './history/reach.ts'
@@ -54,7 +55,7 @@ export const eventStream = definePlugin({
   methods,
   slice,
   checks: checkReach,
-  setup(ctx: Context, { retainBytes, retainMs, watchesPerCaller }: EventStreamConfig): EventStream {
+  setup(ctx: Context, { retainBytes, retainMs, keep, watchesPerCaller }: EventStreamConfig): EventStream {
     const { changes, clock, log } = ctx
     ctx.keepChanges({ retainBytes, retainMs })
     const open = new OpenWatches({ changes, clock, log, maxPerCaller: watchesPerCaller })
@@ -70,8 +71,9 @@ export const eventStream = definePlugin({
     for (const route of watchRoutes({ clock, tickets, hasAuth })) ctx.routes.add(route)
     const limiter = new SnapshotLimiter()
     const keyHistory = new KeyHistory(changes)
+    const kept = new KeptVersions(ctx, keep)
     const equals = new EqualSelections(changes, clock)
-    const watching = { changes, clock, contact, limiter, open, equals, keyHistory, node: ctx }
+    const watching = { changes, clock, contact, limiter, open, equals, keyHistory, kept, node: ctx }
     return serviceOf(ctx.applicationStore, watching)
   },
 })

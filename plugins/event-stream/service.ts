@@ -9,6 +9,7 @@ import {
   type Value,
   type WriteOptions,
 } from '../../core/plugin.ts'
+import type { KeptVersions } from './keep/kept-versions.ts'
 import type { Watch, WatchBatch, WatchOptions } from './methods.ts'
 import type { WatchFigures, WatchStats } from './open-watches.ts'
 import type { Watching } from './watching.ts'
@@ -58,7 +59,10 @@ export interface EventStreamStats extends WatchStats {
   readonly published: number
 }
 
-type ServiceState = Watching & { readonly node: Pick<Context, 'state' | 'contactMs' | 'log' | 'space'> }
+type ServiceState = Watching & {
+  readonly kept: KeptVersions
+  readonly node: Pick<Context, 'state' | 'contactMs' | 'log' | 'space'>
+}
 
 const all = new WeakMap<EventStream, ServiceState>()
 

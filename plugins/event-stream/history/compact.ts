@@ -1,5 +1,5 @@
 /** The operation `compactHistory`, and what it requires of the operations that read the history. */
-import { type Operation, operation, type OperationCall } from '../../../core/plugin.ts'
+import { ConcordError, type Operation, operation, type OperationCall } from '../../../core/plugin.ts'
 import { type EventStream, watchingOf } from '../service.ts'
 import { compactedText } from './text.ts'
 
@@ -38,9 +38,22 @@ export const compactHistory = operation({
     confirm: 'Delete the history of all keys? Their earlier values cannot be reverted to afterwards.',
     text: compactedText,
   },
-  run: ({ service, actor, token, signal }: OperationCall<EventStream>, { revision }) =>
-    watchingOf(service).node.state.compactHistory({ revision, actor, token, signal }),
+  async run({ service, actor, token, signal }: OperationCall<EventStream>, { revision }) {
+    const { node, changes, kept } = watchingOf(service)
+    // First, so that the snapshots which the compaction causes lack the kept versions.
+    await kept.erase(revision, signal).catch(incomplete)
+    const compacted = await node.state.compactHistory({ revision, actor, token, signal })
+    // Keys may have changed in between.
+    await kept.erase(changes.range.compacted, signal).catch(incomplete)
+    return compacted
+  },
 })
+
+function incomplete(cause: unknown): never {
+  if (!ConcordError.is(cause)) throw cause
+  const text = `compactHistory: a part of the history may remain, so call again: ${cause.message}`
+  throw new ConcordError(cause.code, text, { outcome: 'unknown', retryable: true, cause })
+}
 
 /**
  * Makes calls wait until the node has been up to date once since its start: the history may have been compacted while it

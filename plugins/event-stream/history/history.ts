@@ -9,13 +9,12 @@ import {
   type Revision,
   isFromReadTap,
 } from '../../../core/plugin.ts'
-import { ttlAt } from '../selected-reading.ts'
 import { type EventStream, watchingOf } from '../service.ts'
+import { factsOf } from './facts.ts'
+import { PAGE_BYTES, Page } from './page.ts'
 import { historyText } from './text.ts'
-import type { History, HistoryChange } from './types.ts'
+import type { History } from './types.ts'
 
-/** A page takes no further change when its values have this size. */
-export const PAGE_BYTES = 4 * 1024 * 1024
 /** One call searches this much of the change log, twice the default retention, so that it ends before its deadline. */
 const SEARCHED_BYTES = 128 * 1024 * 1024
 
@@ -52,6 +51,7 @@ const result: JsonSchema = {
       description: 'On the last page: the value that the key had where retention ends.',
       properties: { revision: revisionSchema, value: {} },
     },
+    beforeGap: { ...revisionSchema, description: 'On the last page: `before` for the changes beyond a gap.' },
   },
 }
 
@@ -84,31 +84,19 @@ async function pageOf(
   limit: number,
   before: Revision,
 ): Promise<History> {
-  const { changes: log, keyHistory } = watchingOf(call.service)
+  const { changes: log, keyHistory, kept } = watchingOf(call.service)
   // Also brings this node as far up to date as the consistency of the call requires.
   const current = await revisionOf(call, key)
   const through = Math.min(before - 1, current ?? log.range.newest)
-  const { memory } = call
-  const changes: HistoryChange[] = []
-  let bytes = 0
-  // An old value that a `read` tap refuses, as after the rotation of a key, must not hide the newer changes.
-  const unlessRefused = <T>(read: () => T): T | undefined => {
-    try {
-      return read()
-    } catch (error) {
-      if (changes.length > 0 && isFromReadTap(error) && !error.retryable) return undefined
-      throw error
-    }
-  }
+  const { memory, signal } = call
+  const page = new Page(call, key, limit)
+  /** The revision that the key had before the changes of the page; 0: it was absent. Undefined: not known. */
+  let expected = through === (current ?? log.range.newest) ? (current ?? 0) : undefined
   const visit = (batch: ChangeBatch): boolean => {
-    if (changes.length === limit || bytes >= PAGE_BYTES) return false
-    const change = unlessRefused(() => keptChangeOf(call, batch))
-    if (change === undefined) return false
-    bytes += batch.changes.at(-1)!.uncompressedValueBytes
-    changes.push(change)
-    return true
+    const last = batch.changes.at(-1)!
+    expected = batch.changes[0]!.previousRevision
+    return page.add(factsOf(batch), () => last.value, last.uncompressedValueBytes)
   }
-  const { signal } = call
   const { next, cutOff, missingThrough, restoredAt } = await keyHistory.walk({
     key,
     through,
@@ -117,25 +105,28 @@ async function pageOf(
     room: () => memory.wait(PAGE_BYTES),
     visit,
   })
-  const page = {
-    changes,
-    current: current ?? 0,
-    next,
-    oldest: missingThrough ?? restoredAt ?? log.range.oldest,
+  const { changes } = page
+  const oldest = missingThrough ?? restoredAt ?? log.range.oldest
+  let found: History = { changes, current: current ?? 0, next, oldest }
+  if (next !== null) return found
+
+  const fromLog = changes.length
+  if (restoredAt !== undefined) found = { ...found, beforeGap: restoredAt }
+  else {
+    const unread = Math.min(through, oldest, (changes.at(-1)?.revision ?? Infinity) - 1)
+    found = { ...found, ...page.addKept(kept.of(key), unread, expected) }
   }
-  if (cutOff !== undefined) {
-    const { previousRevision: revision, previous: value } = cutOff
-    const earliest = unlessRefused(() => ({
-      revision,
-      value: memory.keep(call.afterReadHooks({ key, revision, value }), cutOff.uncompressedPreviousBytes),
-    }))
-    return earliest === undefined ? page : { ...page, earliest }
-  }
-  if (next !== null || changes.length > 0 || current !== through) return page
+  if (found.next !== null || found.earliest !== undefined || changes.length > fromLog) return found
+  if (cutOff !== undefined)
+    return {
+      ...found,
+      ...page.earliest(cutOff.previousRevision, () => cutOff.previous, cutOff.uncompressedPreviousBytes),
+    }
+  if (changes.length > 0 || current !== through) return found
   const entry = await call.store.getEntry(key, { consistency: 'eventual', ...memory.options })
   // The key has changed during the search, and that change has the value as its `previous`.
   if (entry?.revision !== current) return pageOf(call, key, limit, before)
-  return { ...page, earliest: { revision: current, value: entry.value } }
+  return { ...found, earliest: { revision: current, value: entry.value } }
 }
 
 /** Drops the value: thousands of calls may wait for their search, and each would hold a copy. */
@@ -153,32 +144,5 @@ export async function revisionOf(
     return error.details.revision
   } finally {
     memory.hold(before - memory.bytes)
-  }
-}
-
-/**
- * Its value is counted, and in the form that `call.memory` keeps.
- *
- * @param batch the changes of one key.
- */
-export function keptChangeOf(
-  call: Pick<OperationCall, 'afterReadHooks' | 'memory'>,
-  { changes, revision, clusterTime, wallTime }: ChangeBatch,
-): HistoryChange {
-  const last = changes.at(-1)!
-  const { type, version, expiresAt, actor, requestId, trace } = last
-  const hasValue = type === 'put' || type === 'touch'
-  return {
-    type,
-    revision,
-    time: wallTime,
-    version,
-    ...(hasValue && {
-      value: call.memory.keep(call.afterReadHooks(last), last.uncompressedValueBytes),
-      ttl: ttlAt(clusterTime, expiresAt),
-    }),
-    ...(actor !== undefined && { actor }),
-    ...(requestId !== undefined && { requestId }),
-    ...(trace !== undefined && { trace }),
   }
 }

@@ -10,9 +10,11 @@ import {
   type Revision,
   type Value,
 } from '../../../core/plugin.ts'
+import { isRemoval } from '../keep/versions.ts'
 import { ttlAt } from '../selected-reading.ts'
 import { type EventStream, watchingOf } from '../service.ts'
-import { PAGE_BYTES, revisionOf } from './history.ts'
+import { revisionOf } from './history.ts'
+import { PAGE_BYTES } from './page.ts'
 import { revertText } from './text.ts'
 import type { HistoryChange } from './types.ts'
 
@@ -93,7 +95,7 @@ export const revert = operation({
 
 /** @throws `INVALID_ARGUMENT`, `COMPACTED`, `NOT_READY` */
 async function valueAt(call: Call, key: Key, revision: Revision): Promise<Earlier> {
-  const { changes, keyHistory } = watchingOf(call.service)
+  const { changes, keyHistory, kept } = watchingOf(call.service)
   const { signal, memory } = call
   const room = (): Promise<void> | undefined => memory.wait(PAGE_BYTES)
   const name = JSON.stringify(key)
@@ -118,9 +120,16 @@ async function valueAt(call: Call, key: Key, revision: Revision): Promise<Earlie
     const ttl = ttlAt(atRevision!.clusterTime, change.expiresAt)
     return { value: memory.keep(value, change.uncompressedValueBytes), ttl }
   }
-  if (change !== undefined)
+  const versions = kept.of(key)
+  const version = versions?.at(revision)
+  if (version !== undefined && !isRemoval(version)) {
+    const value = await call.beforeWriteHooks({ key, revision, value: versions!.value(version) })
+    return { value: memory.keep(value, version.uncompressedBytes), ttl: version.change?.ttl ?? null }
+  }
+  const removal = change ?? version?.change
+  if (removal !== undefined)
     throw invalid(
-      `one that has a value: at this one, ${name} ${change.type === 'delete' ? 'was deleted' : 'expired'}`,
+      `one that has a value: at this one, ${name} ${removal.type === 'delete' ? 'was deleted' : 'expired'}`,
     )
   const keptAfter = missingThrough ?? restoredAt ?? changes.range.oldest
   if (revision > keptAfter) throw invalid(`the revision of a change of ${name}`)

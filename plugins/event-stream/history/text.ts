@@ -8,7 +8,7 @@ const VALUE_CHARACTERS = 200
 
 const TITLES = ['REVISION', 'TIME', 'ACTOR', 'TYPE', 'TTL', 'VALUE']
 
-export function historyText({ changes, next, oldest, earliest }: History): string {
+export function historyText({ changes, next, oldest, earliest, beforeGap }: History): string {
   const rows = changes.map((change) => [
     String(change.revision),
     new Date(change.time).toISOString(),
@@ -21,6 +21,8 @@ export function historyText({ changes, next, oldest, earliest }: History): strin
     rows.push([String(earliest.revision), '?', '?', '?', '?', valueText(earliest.value)])
   const lines = rows.length === 0 ? ['no changes'] : aligned([TITLES, ...rows])
   if (next !== null) lines.push(`older changes: --before ${next}`)
+  else if (beforeGap !== undefined)
+    lines.push(`changes may be missing here; older changes: --before ${beforeGap}`)
   else if (oldest > 0) lines.push(`changes up to revision ${oldest} are no longer kept`)
   return lines.join('\n')
 }

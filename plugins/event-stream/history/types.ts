@@ -51,13 +51,13 @@ export interface History<T = unknown> {
   /** The revision of the key at the time of the call, 0 if it is absent: pass it as `ifRevision` to `db.revert`. */
   readonly current: Revision
   /**
-   * `before` for the next page; null: no older change is kept. A page ends early at 4 MiB of values, and when 128 MiB
+   * `before` for the next page; null: the history ends here, or has a gap. A page ends early at 4 MiB of values, and when 128 MiB
    * of the change log have been searched, so even an empty page may have a next one.
    */
   readonly next: Revision | null
   /**
    * Where retention ends: this node keeps the changes after this revision. 0: it keeps all that were ever made. On the last
-   * page it may be the revision of a restore of the key.
+   * page it may be the revision of a restore of the key, or where its versions of `keep` end.
    */
   readonly oldest: Revision
   /**
@@ -65,6 +65,11 @@ export interface History<T = unknown> {
    * that change are gone, but `db.revert` accepts its revision. Absent after `changes` if a `read` tap refuses the value.
    */
   readonly earliest?: { readonly revision: Revision; readonly value: T }
+  /**
+   * On the last page: changes may be missing here, as after a restore, but the history goes on beyond that gap. Pass this as
+   * `before` to read on.
+   */
+  readonly beforeGap?: Revision
 }
 
 /** The argument of `db.revert`. */
@@ -134,7 +139,7 @@ export interface CompactOptions extends CallOptions {
 /** `db.compactHistory`. */
 export interface CompactHistoryMethod {
   /**
-   * Deletes the history of all keys up to a revision, on every member. Resolves when every member that answers has done so.
+   * Deletes the history of all keys up to a revision, with the versions of `keep`, on every member. Resolves when every member that answers has done so.
    * Current values stay, and watches that are up to date continue. Needs the permission `admin`. Safe to repeat.
    *
    * @throws `INVALID_ARGUMENT` - the store has not reached the revision; nothing is deleted. `UNSUPPORTED` - the member that

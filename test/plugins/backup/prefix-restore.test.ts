@@ -70,7 +70,7 @@ test('the history of a restored key ends at the restore, and revert accepts both
   const revision = await restoreBetweenOrders(db)
   const key = 'config/pool'
   const removed = await db.history({ key: 'config/added' })
-  assert.deepEqual(removed, { changes: [], current: 0, next: null, oldest: revision })
+  assert.deepEqual(removed, { changes: [], current: 0, next: null, oldest: revision, beforeGap: revision })
   const { changes } = await db.history({ key, before: revision })
   await db.revert({ key, revision: changes[0]!.revision })
   const found = await db.history({ key })

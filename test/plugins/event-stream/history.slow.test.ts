@@ -245,7 +245,7 @@ test('four searches run at a time, and more than 4096 are refused', async (t) =>
   const gate = Promise.withResolvers<undefined>()
   let searches = 0
   const history = new KeyHistory({
-    range: { oldest: 0, newest: 1, clusterTime: 0, clusterTimeNow: 0, recorded: 0 },
+    range: { oldest: 0, compacted: 0, newest: 1, clusterTime: 0, clusterTimeNow: 0, recorded: 0 },
     search: () => (searches++, gate.promise),
   })
   const walk = () => history.walk({ key, through: 1, signal: t.signal, visit: () => true })

@@ -324,8 +324,8 @@ test('`concord subscribe` prints what `concord publish` sends', async (t) => {
 })
 
 /** The rows of `concord doctor` about the plugin. */
-async function doctorOf(t: TestContext, plugins: Config['plugins']) {
-  const { root, dir, node } = await restartable(t, { plugins })
+async function doctorOf(t: TestContext, plugins: Config['plugins'], limits: Config['limits'] = {}) {
+  const { root, dir, node } = await restartable(t, { plugins, limits })
   writeFileSync(join(root, 'concord.config.json'), JSON.stringify({ storage: { dir }, plugins }))
   const rows = async (): Promise<string[]> => {
     const all = JSON.parse((await commands(t, root)(['doctor'])).stdout) as CheckResult[]
@@ -342,6 +342,20 @@ test('doctor warns when messages have displaced the history', async (t) => {
   assert.match((await rows()).join(), /history, ok: reaches back \d+ s, to revision 0/)
   await displace(node)
   assert.match((await rows()).join(), /history, warning: reaches back \d+ s, to revision [1-9]/)
+})
+
+test('with keep, doctor accepts a short history, and warns of versions that are lost', async (t) => {
+  const keep = { prefixes: ['flags/'] }
+  const plugins = { 'event-stream': { retainBytes: 512 * 1024, retainMs: 0, keep } }
+  const { node, rows } = await doctorOf(t, plugins, { memoryBytes: 32 * 2 ** 20 })
+  await node.put('flags/a', true)
+  await displace(node)
+  assert.match(
+    (await rows()).join(),
+    /history, ok: .* further for the keys of keep.*kept versions, ok: \d+ of/,
+  )
+  await node.put('flags/a', 'x'.repeat(300_000))
+  await until('doctor warns', async () => /kept versions, warning: .*too large/.test((await rows()).join()))
 })
 
 test('doctor without a token has no row for the history', async (t) => {

@@ -55,7 +55,7 @@ class Endless implements ChangeReading {
 function streamOf(keyOf: (revision: number) => string): WatchStream {
   const clock = new ManualClock()
   const reading = new Endless(clock, keyOf)
-  const range = { oldest: 0, newest: 1e9, clusterTime: 0, clusterTimeNow: 0, recorded: 0 }
+  const range = { oldest: 0, compacted: 0, newest: 1e9, clusterTime: 0, clusterTimeNow: 0, recorded: 0 }
   const changes = {
     read: () => reading,
     range,

@@ -113,8 +113,9 @@ async function upgrade(): Promise<number> {
   }
   await (await import('./mixed-socket-io.ts')).checkSocketIo(from)
   await (await import('./mixed-cache.ts')).checkCache(from)
+  await (await import('./mixed-history.ts')).checkKeptVersions(from)
   console.log(
-    `ok: Socket.IO servers and caches of ${values.from ?? PREVIOUS_BUILD} and of this build work together`,
+    `ok: Socket.IO servers, caches and histories of ${values.from ?? PREVIOUS_BUILD} and of this build work together`,
   )
   return combined(from)
 }

@@ -1,5 +1,5 @@
 /** The retained changes of a key: who made them, what they changed, and the way back. */
-import type { VNode } from 'preact'
+import { Fragment, type VNode } from 'preact'
 import { useEffect, useRef, useState } from 'preact/hooks'
 import { call } from '../shared/api.ts'
 import { Badge, Empty, Panel, Problem, Show, Time } from '../shared/components.tsx'
@@ -24,6 +24,8 @@ interface Change {
   readonly actor?: string
   /** The error of the plugin that refuses to read the value. */
   readonly refusal?: Error
+  /** Changes may be missing between this one and the next newer one, or the present. */
+  readonly isBeforeGap?: boolean
 }
 
 interface HistoryPage {
@@ -31,6 +33,7 @@ interface HistoryPage {
   readonly next: number | null
   readonly oldest: number
   readonly earliest?: Change
+  readonly beforeGap?: number
 }
 
 /** A page that would begin with a value which a plugin refuses has only that change. */
@@ -55,12 +58,17 @@ async function loadHistory(
   signal: AbortSignal,
 ): Promise<HistoryPage & { shown: number }> {
   const changes: Change[] = []
+  let isBeforeGap = false
   for (let before: number | undefined; ;) {
     const query = { key, before, limit: Math.min(1000, shown + 1 - changes.length) }
     const page: HistoryPage = await loadPage(query, signal)
-    changes.push(...page.changes, ...(page.earliest ? [page.earliest] : []))
-    if (page.next === null || changes.length > shown) return { ...page, changes, shown }
-    before = page.next
+    for (const change of [...page.changes, ...(page.earliest ? [page.earliest] : [])]) {
+      changes.push({ ...change, isBeforeGap })
+      isBeforeGap = false
+    }
+    isBeforeGap ||= page.beforeGap !== undefined
+    before = page.next ?? page.beforeGap
+    if (before === undefined || changes.length > shown) return { ...page, changes, shown }
   }
 }
 
@@ -113,10 +121,16 @@ function Row({ change, previous, actorName, isNewest, target, onRevert }: RowPro
   )
 }
 
+/** The change directly before the one at this index, if it is known. */
+function previousOf(changes: readonly Change[], at: number): Change | undefined {
+  return changes[at + 1]?.isBeforeGap ? undefined : changes[at + 1]
+}
+
 /** Undefined while the history lags behind the key: its newest change is then not the one that would be undone. */
-function undoTarget([newest, previous]: readonly Change[], entry: Entry): Change | undefined {
+function undoTarget(changes: readonly Change[], entry: Entry): Change | undefined {
+  const [newest] = changes
   const exists = newest?.value !== undefined || newest?.refusal !== undefined
-  return entry.revision === (exists ? newest.revision : 0) ? previous : undefined
+  return entry.revision === (exists ? newest.revision : 0) ? previousOf(changes, 0) : undefined
 }
 
 interface HistoryProps {
@@ -163,15 +177,23 @@ export function History({ name, entry, mayRevert, onRevert }: HistoryProps): VNo
         {({ changes, shown, oldest }) => (
           <div class="history">
             {changes.slice(0, shown).map((change, at) => (
-              <Row
-                key={change.revision}
-                change={change}
-                previous={changes[at + 1]}
-                actorName={names?.get(change.actor ?? '')}
-                isNewest={at === 0}
-                target={!mayRevert ? undefined : at === 0 ? undoTarget(changes, entry) : change}
-                onRevert={(target) => run(() => revert(target))}
-              />
+              <Fragment key={change.revision}>
+                {change.isBeforeGap && <p class="muted">Changes may be missing here.</p>}
+                <Row
+                  change={change}
+                  previous={previousOf(changes, at)}
+                  actorName={names?.get(change.actor ?? '')}
+                  isNewest={at === 0}
+                  target={
+                    !mayRevert
+                      ? undefined
+                      : at === 0 && !change.isBeforeGap
+                        ? undoTarget(changes, entry)
+                        : change
+                  }
+                  onRevert={(target) => run(() => revert(target))}
+                />
+              </Fragment>
             ))}
             {changes.length === 0 && <Empty>No changes of this key are known.</Empty>}
             {changes.length > shown ? (

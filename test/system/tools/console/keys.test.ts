@@ -3,6 +3,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Locator, Page } from 'playwright-core'
 import { definePlugin } from '../../../../core/plugin.ts'
+import { displace, keeping, untilKept } from '../../../plugins/event-stream/keeping.ts'
+import { memoryNode, temporary } from '../../../support/node.ts'
 import { until } from '../../../support/until.ts'
 import { ADMIN, AUDIT_LOG, consoleCluster } from './nodes.ts'
 import { checkAppearance, consoleBrowser, MANY_SUBTESTS, press, shows, typeInto } from './page.ts'
@@ -14,7 +16,7 @@ const valueOf = (page: Page): Locator => page.getByRole('textbox', { name: 'Valu
 const keysOf = (page: Page): Locator => page.getByRole('table', { name: 'Keys' }).getByRole('link')
 const historyOf = (page: Page): Locator => page.getByRole('region', { name: 'History' })
 const changeAt = (page: Page, revision: number): Locator =>
-  page.locator('summary', { hasText: `Revision ${revision} ` })
+  page.locator('summary', { hasText: new RegExp(`Revision ${revision} `) })
 
 /** Resolves when the page has received the answer. */
 async function answer(page: Page, action: string): Promise<void> {
@@ -437,6 +439,25 @@ test('the Keys view', MANY_SUBTESTS, async (t) => {
     await switchIn(flag).click()
     await shows(page.locator('.toast'), 'has changed meanwhile, and was not switched')
     assert.equal(await db.get(flag), false)
+  })
+
+  await t.test('kept versions can be reverted to, and an undo does not cross a gap', async (sub) => {
+    const plugins = { ...keeping(), console: true, http: { port: 0 }, backup: { dir: await temporary(sub) } }
+    const own = await memoryNode(sub, { plugins })
+    const key = 'flags/a'
+    const { revision } = await own.put(key, 'good')
+    await own.put(key, 'bad')
+    await displace(own)
+    await untilKept(own, key, ['bad', 'good'])
+    const { name } = await own.backup.create()
+    await own.backup.restore({ name })
+    const tab = await open(sub, { url: own.plugin('http').url!, view: `keys?key=${key}` })
+    await shows(historyOf(tab), /oldest known value.*Changes may be missing here\. Revision \d+ put/)
+    assert.equal(await button(tab, 'Undo this change…').count(), 0)
+    await changeAt(tab, revision).click()
+    await button(tab, `Revert to revision ${revision}…`).click()
+    await answer(tab, 'Revert')
+    await holds(tab, 'good')
   })
 
   await t.test('an unreadable value hides no other, and can be undone or deleted', async (sub) => {

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { type TestContext, after, test } from 'node:test'
 import { type Concord, open } from '../../../../runtime/index.ts'
 import { decompress } from '../../../../runtime/postgres/snapshot-table.ts'
+import { displace, keeping, untilKept } from '../../../plugins/event-stream/keeping.ts'
 import { untilEnd } from '../../../plugins/event-stream/store.ts'
 import { atEnd, temporary } from '../../../support/node.ts'
 import { startPostgres } from '../../../support/postgres.ts'
@@ -11,8 +12,8 @@ import { until } from '../../../support/until.ts'
 const server = await startPostgres()
 after(() => server.close())
 
-async function storeIn(t: TestContext, schema: string): Promise<() => Promise<Concord>> {
-  const plugins = { backup: { dir: await temporary(t) }, 'event-stream': true }
+async function storeIn(t: TestContext, schema: string, more: object = {}): Promise<() => Promise<Concord>> {
+  const plugins = { backup: { dir: await temporary(t) }, 'event-stream': true, ...more }
   const storage = { postgres: { url: server.url, schema, pollMs: 20 } }
   return async () => {
     const db = await open({ log: { level: 'silent' }, timeoutMs: 60_000, storage, plugins })
@@ -73,4 +74,21 @@ test('compactHistory reaches running and later processes, and the table of chang
     assert.deepEqual([changes, earliest?.value], [[], 'see the vault'])
     assert.deepEqual(await watched(db, ['kept'], revision), ['later', 'end'])
   }
+})
+
+test('kept versions outlast all processes, until the history is compacted', async (t) => {
+  const join = await storeIn(t, 'kept', keeping())
+  const [a, b] = [await join(), await join()]
+  const key = 'flags/a'
+  const { revision } = await a.put(key, 'good')
+  await b.put(key, 'bad')
+  await displace(a)
+  await untilKept(b, key, ['bad', 'good'])
+  await a.cluster.snapshot()
+  await Promise.all([a.close(), b.close()])
+  const c = await join()
+  await c.revert({ key, revision })
+  await untilKept(c, key, ['good', 'bad', 'good'])
+  await c.compactHistory()
+  await assert.rejects(c.revert({ key, revision }), { code: 'COMPACTED' })
 })

@@ -1,0 +1,70 @@
+/** Fills one page of a history. Its values pass the `read` taps, are counted, and have the form that `call.memory` keeps. */
+import { isFromReadTap, type Key, type OperationCall, type Revision } from '../../../core/plugin.ts'
+import type { KeptKey } from '../keep/kept-key.ts'
+import type { ChangeFacts } from './facts.ts'
+import type { History, HistoryChange } from './types.ts'
+
+/** A page takes no further change when its values have this size. */
+export const PAGE_BYTES = 4 * 1024 * 1024
+
+type Call = Pick<OperationCall, 'afterReadHooks' | 'memory'>
+
+export class Page {
+  readonly changes: HistoryChange[] = []
+  readonly #call: Call
+  readonly #key: Key
+  readonly #limit: number
+  #bytes = 0
+
+  constructor(call: Call, key: Key, limit: number) {
+    this.#call = call
+    this.#key = key
+    this.#limit = limit
+  }
+
+  /** False: the change belongs to the next page. */
+  add({ type, revision, time, version, ...rest }: ChangeFacts, read: () => unknown, bytes: number): boolean {
+    if (this.changes.length === this.#limit || this.#bytes >= PAGE_BYTES) return false
+    const value = type === 'put' || type === 'touch' ? this.#open(revision, read, bytes) : {}
+    if (value === undefined) return false
+    this.#bytes += bytes
+    this.changes.push({ type, revision, time, version, ...value, ...rest })
+    return true
+  }
+
+  /** Continues with the versions of `keep`, as `KeptKey.stretch` selects them. Returns the fields that say where the page ends. */
+  addKept(kept: KeptKey | undefined, through: Revision, expected: Revision | undefined): Partial<History> {
+    if (kept === undefined) return {}
+    const { versions, beforeGap } = kept.stretch(through, expected)
+    const gap = beforeGap === undefined ? {} : { beforeGap }
+    let reach: Partial<History> = {}
+    for (const version of versions) {
+      const { revision, change, uncompressedBytes } = version
+      const read = (): unknown => kept.value(version)
+      if (change === undefined)
+        return { ...reach, ...this.earliest(revision, read, uncompressedBytes), ...gap }
+      const { previousRevision, seenAfter: _, ...facts } = change
+      if (!this.add({ ...facts, revision }, read, uncompressedBytes)) return { ...reach, next: revision + 1 }
+      reach = { oldest: previousRevision || revision - 1 }
+    }
+    return { ...reach, ...gap }
+  }
+
+  earliest(revision: Revision, read: () => unknown, bytes: number): Pick<History, 'earliest'> {
+    const value = this.#open(revision, read, bytes)
+    return value === undefined ? {} : { earliest: { revision, ...value } }
+  }
+
+  #open(revision: Revision, read: () => unknown, bytes: number): { readonly value: unknown } | undefined {
+    const call = this.#call
+    try {
+      return {
+        value: call.memory.keep(call.afterReadHooks({ key: this.#key, revision, value: read() }), bytes),
+      }
+    } catch (error) {
+      // An old value that a `read` tap refuses, as after the rotation of a key, must not hide the newer changes.
+      if (this.changes.length > 0 && isFromReadTap(error) && !error.retryable) return undefined
+      throw error
+    }
+  }
+}

@@ -1,0 +1,71 @@
+/** Reads the kept versions of one key, and finds the gaps between them. Valid only in the turn in which it was made. */
+import type { Key, Revision } from '../../../core/plugin.ts'
+import { idOf, type Span, type VersionTable } from './table.ts'
+import { isRemoval, type Version } from './versions.ts'
+
+/** A part of the history without a gap. */
+export interface Stretch {
+  /** Newest first. Only the last one may lack its change. */
+  readonly versions: readonly Version[]
+  /** Further changes are kept before this revision, beyond a gap. */
+  readonly beforeGap: Revision | undefined
+}
+
+export class KeptKey {
+  readonly #table: VersionTable
+  readonly #id: string
+  readonly #versions: readonly Version[]
+  readonly #copied: readonly Span[]
+
+  /** @param copied spans in which no change of the key was missed. */
+  constructor(table: VersionTable, key: Key, copied: readonly Span[]) {
+    this.#table = table
+    this.#id = idOf(key)
+    this.#versions = table.versions(this.#id)
+    this.#copied = copied
+  }
+
+  at(revision: Revision): Version | undefined {
+    return this.#versions.find((version) => version.revision === revision)
+  }
+
+  /** As it is stored, before the `read` taps. */
+  value({ revision }: Version): unknown {
+    return this.#table.value(this.#id, revision)
+  }
+
+  /**
+   * The versions from the revision `through` back to the first gap.
+   *
+   * @param expected the revision that the key had at `through`; 0: it was absent. Undefined: not known.
+   */
+  stretch(through: Revision, expected: Revision | undefined): Stretch {
+    const all = this.#versions
+    const from = all.findIndex(({ revision }) => revision <= (expected || through))
+    if (from < 0) return { versions: [], beforeGap: undefined }
+    let to = from
+    if (this.#wasCurrent(from, through, expected)) {
+      to++
+      while (to < all.length && follows(all[to - 1]!, all[to]!)) to++
+    }
+    const older = all.slice(to).find(({ change }) => change !== undefined)
+    return { versions: all.slice(from, to), beforeGap: older && older.revision + 1 }
+  }
+
+  /** Whether the version at this index is known to be the last one up to `through`. */
+  #wasCurrent(at: number, through: Revision, expected: Revision | undefined): boolean {
+    const version = this.#versions[at]!
+    if (expected !== undefined && expected > 0) return version.revision === expected
+    if (expected === 0 && !isRemoval(version)) return false
+    if (version.revision === through) return true
+    if (at > 0) return follows(this.#versions[at - 1]!, version)
+    return this.#copied.some((span) => span.after <= version.revision && through <= span.through)
+  }
+}
+
+/** Whether no change lies between two versions. The creation of a key does not name the deletion before it. */
+function follows({ change }: Version, older: Version): boolean {
+  if (change === undefined) return false
+  if (change.previousRevision > 0) return change.previousRevision === older.revision
+  return isRemoval(older) && change.seenAfter <= older.revision
+}

@@ -1,0 +1,239 @@
+/**
+ * The kept versions in the plugin's replicated keys; docs/internals/kept-versions.md has the format. Every transaction compares
+ * and writes the record `STATE`, so a member that has planned on an outdated state writes nothing, and plans again.
+ */
+import { createHash } from 'node:crypto'
+import {
+  ConcordError,
+  type Context,
+  type Key,
+  type Revision,
+  TimeSlice,
+  type TxnRequest,
+  type Value,
+} from '../../../core/plugin.ts'
+import { MAX_PREFIX_CHARACTERS } from '../options.ts'
+import { retained, type Version, weightOf } from './versions.ts'
+
+const STATE = 'kept/state'
+const CURSORS = 'kept/cursors/'
+const VERSIONS = 'kept/versions/'
+const VALUES = 'kept/values/'
+const HASH_CHARACTERS = 22
+const DIGITS = 16
+/** A transaction takes no further version at this size. */
+const TXN_BYTES = 512 * 1024
+/** The two records of a version, a cursor and the state. */
+const MIN_OPERATIONS = 4
+const SLICE_MS = 2
+const SHARE = { ofQuota: 1 / 32, ofHeapQuota: 1 / 8 } as const
+
+type Write = TxnRequest['success'][number]
+
+/** The revisions above `after`, up to and including `through`. */
+export interface Span {
+  readonly after: Revision
+  readonly through: Revision
+}
+
+/** The span in which all changes of a prefix have been copied. */
+export interface Cursor extends Span {
+  /** When it was written, in ms since 1970 UTC. */
+  readonly time: number
+}
+
+interface State {
+  /** The weight of all versions. */
+  readonly bytes: number
+  /** No change up to this revision may be read or added. */
+  readonly compacted: Revision
+  /** No change up to this revision is left. */
+  readonly erased: Revision
+}
+
+/** Its functions are called again whenever another member has written first. */
+export interface Update {
+  readonly ids?: readonly string[]
+  /** The versions that a key should have. Those that `compactHistory` has deleted are left out in any case. */
+  readonly versions?: (id: string, stored: readonly Version[]) => readonly Version[]
+  /** A cursor to write with the last versions; null deletes it. */
+  readonly cursor?: () => readonly [prefix: string, cursor: Cursor | null] | undefined
+  /** Revisions of the state to raise with the last versions. */
+  readonly raised?: Partial<Omit<State, 'bytes'>> | undefined
+}
+
+/** The writes for one version, which belong in one transaction. */
+interface Step {
+  readonly writes: readonly Write[]
+  readonly addedBytes: number
+}
+
+/** The name of a key in the table: its hash, because it may have the greatest length already, and enough of it to match prefixes. */
+export const idOf = (key: Key): string =>
+  createHash('sha256').update(key).digest('base64url').slice(0, HASH_CHARACTERS) +
+  Array.from(key).slice(0, MAX_PREFIX_CHARACTERS).join('')
+
+export const hasPrefix = (id: string, prefix: string): boolean => id.startsWith(prefix, HASH_CHARACTERS)
+
+/** Names sort by revision, and the state never grows, so it can be written at the memory quota. */
+const padded = (number: number): string => String(number).padStart(DIGITS, '0')
+const nameOf = (id: string, revision: Revision): string => `${id}/${padded(revision)}`
+
+export class VersionTable {
+  readonly #ctx: Context
+  /** Lowered when `limits.batch` refuses a transaction. */
+  #maxOperations = 256
+
+  constructor(ctx: Context) {
+    this.#ctx = ctx
+  }
+
+  get exists(): boolean {
+    return this.#ctx.space.local.revision(STATE) > 0
+  }
+
+  get state(): State {
+    const [bytes = 0, compacted = 0, erased = 0] =
+      this.#ctx.space.local.get<string[]>(STATE)?.map(Number) ?? []
+    return { bytes, compacted: Math.max(compacted, this.#ctx.changes.range.compacted), erased }
+  }
+
+  /** Resolves when this node has all writes that were committed before the call. */
+  async catchUp(signal: AbortSignal): Promise<void> {
+    await this.#ctx.space.get(STATE, { consistency: 'strong', signal })
+  }
+
+  /** The bound of `state.bytes`. */
+  get maxBytes(): number {
+    const { quotaBytes, heapQuotaBytes } = this.#ctx.space.local.memory().store
+    return Math.floor(Math.min(quotaBytes * SHARE.ofQuota, heapQuotaBytes * SHARE.ofHeapQuota))
+  }
+
+  cursor(prefix: string): Cursor | undefined {
+    return this.#ctx.space.local.get<Cursor>(CURSORS + prefix)
+  }
+
+  /** The prefixes that have a cursor, whichever member keeps them. */
+  prefixes(): string[] {
+    return Array.from(this.#ctx.space.local.scan({ prefix: CURSORS }), ({ key }) => key.slice(CURSORS.length))
+  }
+
+  /** The ids of all keys. Yields to the event loop. */
+  async *ids(): AsyncGenerator<string> {
+    const slice = new TimeSlice(this.#ctx.clock, SLICE_MS)
+    for (let after: string | undefined; ;) {
+      const [next] = this.#ctx.space.local.scan({ prefix: VERSIONS, after, limit: 1 })
+      if (next === undefined) return
+      const id = next.key.slice(VERSIONS.length, -DIGITS - 1)
+      yield id
+      after = VERSIONS + nameOf(id, Number.MAX_SAFE_INTEGER)
+      if (slice.isOver) await slice.next()
+    }
+  }
+
+  /** Without those that `compactHistory` has deleted, even if they are not erased yet. */
+  versions(id: string): Version[] {
+    return retained(this.#stored(id), this.state.compacted)
+  }
+
+  /** As it is stored, before the `read` taps. */
+  value(id: string, revision: Revision): unknown {
+    return this.#ctx.space.local.get(VALUES + nameOf(id, revision))
+  }
+
+  #stored(id: string): Version[] {
+    const records = this.#ctx.space.local.scan<Version>({ prefix: `${VERSIONS}${id}/` })
+    return Array.from(records, ({ value }) => value).reverse()
+  }
+
+  /**
+   * Takes as many transactions as needed. Rejects like a write, and can then be repeated.
+   *
+   * @param makeRoom awaited after each transaction that completes a key.
+   */
+  async update(update: Update, makeRoom?: () => Promise<void>): Promise<void> {
+    const slice = new TimeSlice(this.#ctx.clock, SLICE_MS)
+    for (let from = 0; ; await slice.next()) {
+      const { steps, next } = this.#plan(update, from, slice)
+      const isLast = next === (update.ids?.length ?? 0)
+      const cursor = isLast ? update.cursor?.() : undefined
+      if (cursor !== undefined)
+        steps.push({ writes: [writeOf(CURSORS + cursor[0], cursor[1])], addedBytes: 0 })
+      const raised = isLast ? update.raised : undefined
+      if (steps.length > 0 || raised !== undefined) {
+        if (!(await this.#commit(steps, raised))) continue
+        // An eviction may remove what was just written of an incomplete key, so it must not follow every such write.
+        if (next > from) await makeRoom?.()
+      }
+      if (isLast) return
+      from = next
+    }
+  }
+
+  /** The steps of one transaction, and the index of the first key that they do not complete. */
+  #plan({ ids = [], versions }: Update, from: number, slice: TimeSlice): { steps: Step[]; next: number } {
+    const { compacted } = this.state
+    const steps: Step[] = []
+    let bytes = 0
+    for (let next = from; next < ids.length; next++) {
+      if (next > from && slice.isOver) return { steps, next }
+      const id = ids[next]!
+      const stored = this.#stored(id)
+      for (const step of stepsBetween(id, stored, retained(versions?.(id, stored) ?? stored, compacted))) {
+        if (bytes >= TXN_BYTES || 2 * steps.length + MIN_OPERATIONS > this.#maxOperations)
+          return { steps, next }
+        steps.push(step)
+        bytes += Math.max(0, step.addedBytes)
+      }
+    }
+    return { steps, next: ids.length }
+  }
+
+  /** Must be called in the turn in which the steps were planned. False: they have to be planned again. */
+  async #commit(
+    steps: readonly Step[],
+    { compacted = 0, erased = 0 }: Update['raised'] = {},
+  ): Promise<boolean> {
+    const { space, signal } = this.#ctx
+    const { state } = this
+    const addedBytes = steps.reduce((sum, step) => sum + step.addedBytes, 0)
+    const next = [
+      state.bytes + addedBytes,
+      Math.max(state.compacted, compacted),
+      Math.max(state.erased, erased),
+    ].map(padded)
+    const compare = [{ key: STATE, revision: space.local.revision(STATE) }]
+    const success = [...steps.flatMap(({ writes }) => writes), writeOf(STATE, next)]
+    try {
+      return (await space.txn({ compare, success }, { signal })).succeeded
+    } catch (error) {
+      const limit = ConcordError.is(error) && error.code === 'BATCH_TOO_LARGE' && error.details?.['limit']
+      if (typeof limit !== 'number' || limit < MIN_OPERATIONS) throw error
+      this.#maxOperations = limit
+      return false
+    }
+  }
+}
+
+const writeOf = (key: Key, record: object | null): Write =>
+  record === null ? { op: 'delete', key } : { op: 'put', key, value: record as Value }
+
+/** Deletions first, and the oldest version first, so that the history has no unnoticed hole between two transactions. */
+function* stepsBetween(id: string, stored: readonly Version[], wanted: readonly Version[]): Generator<Step> {
+  const staying = new Set(wanted.map(({ revision }) => revision))
+  for (const version of stored.toReversed()) {
+    if (staying.has(version.revision)) continue
+    const writes = [VERSIONS, VALUES].map((folder) => writeOf(folder + nameOf(id, version.revision), null))
+    yield { writes, addedBytes: -weightOf(id, version) }
+  }
+  const known = new Map(stored.map((version) => [version.revision, version]))
+  for (const { encoded, ...version } of wanted.toReversed()) {
+    const before = known.get(version.revision)
+    if (before !== undefined && before.change?.type === version.change?.type) continue
+    const name = nameOf(id, version.revision)
+    const writes = [writeOf(VERSIONS + name, version)]
+    if (before === undefined && encoded !== undefined)
+      writes.push({ op: 'put', key: VALUES + name, value: encoded })
+    yield { writes, addedBytes: before === undefined ? weightOf(id, version) : 0 }
+  }
+}
