@@ -5,9 +5,11 @@ import type * as Concord from '../../../../runtime/index.ts'
 import { until } from '../../../support/until.ts'
 import { sendHeartbeats } from '../watchdog.ts'
 import { holdings } from './holdings.ts'
+import type { SessionStoreOf } from './web.ts'
 import { PATIENCE, TOKEN, Workload, persist } from './workload.ts'
 
 const { open, connect } = (await import(process.argv[2]!)) as typeof Concord
+const adapter = new URL('adapters/express-session.js', process.argv[2]).href
 const { signal } = new AbortController()
 let db: Concord.Concord | undefined
 let workload: Workload | undefined
@@ -22,7 +24,9 @@ const methods = {
     const { port } = config.plugins!.http as { readonly port: number }
     const { dir } = config.storage as { readonly dir?: string }
     const hasCache = 'cache' in config.plugins!
-    workload = new Workload(opened, { name, connect, httpPort: port, dir, signal, hasCache })
+    const hasKeep = 'keep' in (config.plugins!['event-stream'] as object)
+    const { sessionStore } = (hasKeep ? await import(adapter) : {}) as { sessionStore?: SessionStoreOf }
+    workload = new Workload(opened, { name, connect, httpPort: port, dir, signal, hasCache, sessionStore })
     await persist('it is ready', () => opened.ready(PATIENCE))
     await workload.write()
   },
@@ -40,6 +44,8 @@ const methods = {
   async visit(count: number) {
     for (let n = 0; n < count; n++) await workload!.visit(visits++)
   },
+  spoilFirstFlag: () => persist('a flag', async () => workload!.web?.spoilFirstFlag()),
+  undoFirstFlag: () => persist('an undo', async () => workload!.web?.undoFirstFlag()),
   backUp: () => workload!.backUp(),
   keys: () => workload!.keys(),
   isOwner: () => (db as unknown as Concord.Shared).isOwner,

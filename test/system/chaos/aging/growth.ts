@@ -21,10 +21,14 @@ const TOLERANCES = {
   /** Heartbeats, renewals and their deadlines are in progress at any moment. */
   timers: { share: 0, slack: 16 },
   keys: { share: 0, slack: 4 },
-  /** Without the change log. Each of three members may be one segment further. */
+  /** Without the change log, the audit log and backups. Each of three members may be one segment further. */
   diskBytes: { share: 0, slack: 4 * MIB },
   /** Each of three members frees its change log in files of 8 MiB, whatever `retainBytes` is. */
   changeLogBytes: { share: 0, slack: 3 * 8 * MIB },
+  /** Each of three members may be one file further. */
+  auditBytes: { share: 0, slack: (3 * MIB) / 32 },
+  /** A backup has the request ids and counters of the last second. */
+  backupBytes: { share: 0, slack: MIB / 4 },
   /** The number of calls that share a row of the log depends on the load of the machine. */
   logRows: { share: 1, slack: 100 },
   otherRows: { share: 0, slack: 2 },

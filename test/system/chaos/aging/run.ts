@@ -1,6 +1,6 @@
 /**
  * The aging run: each kind of store goes through equal rounds of a takeover, calls and visits, with an outage before every third.
- * Its figures are taken after each round, and none may grow.
+ * Its figures are taken after each round, and none may grow. At the end, a flag that was set before the first round is undone.
  */
 import { once } from 'node:events'
 import { existsSync } from 'node:fs'
@@ -48,6 +48,7 @@ export async function runAging(plan: AgingPlan): Promise<number> {
   const sitePlan = {
     entry: pathToFileURL(resolve(root, 'dist/runtime/index.js')).href,
     hasCache: existsSync(join(root, 'plugins/cache')),
+    hasKeep: existsSync(join(root, 'plugins/event-stream/keep')),
     collectorUrl: `http://127.0.0.1:${(collector.address() as AddressInfo).port}`,
     isShort: plan.isShort,
   }
@@ -96,6 +97,7 @@ async function age(
     return (await cpuMsOf(residents, all)) / (count * residents.length)
   }
   const samples: Sample[] = []
+  await residents[0]!.ask('spoilFirstFlag')
   // One round before the first brings the data to its size.
   for (let round = -1; round < rounds; round++) {
     if (round % ROUNDS_PER_OUTAGE === 0) await store.outage()
@@ -116,6 +118,7 @@ async function age(
       for (const each of residents)
         await each.ask('writeHeapSnapshot', join(site.dir, `${each.name}-${round + 1}.heapsnapshot`))
   }
+  for (const each of residents.toReversed()) await each.ask('undoFirstFlag')
   return samples
 }
 

@@ -25,9 +25,16 @@ export interface SitePlan {
   readonly isShort: boolean
   /** Whether the tested build has the plugin `cache`. */
   readonly hasCache: boolean
+  /** Whether it has `keep`, and so also the other settings for web requests: `touchAfter`, and the audit log's `maxBytes`. */
+  readonly hasKeep: boolean
 }
 
 const MIB = 1024 * 1024
+const FIGURES_OF_FILES = [
+  [/\/changes-\d+\.log$/, 'changeLogBytes'],
+  [/\/audit\/[^/]+$/, 'auditBytes'],
+  [/\/data\/backups\//, 'backupBytes'],
+] as const
 
 export class Site {
   readonly dir: string
@@ -55,6 +62,7 @@ export class Site {
   /** All plugins, with small bounds for what they keep. `name` is that of the node's directory. */
   async config(name: string, level: 'fatal' | 'info'): Promise<Config> {
     const [port] = await freePorts(1)
+    const { hasKeep } = this.#plan
     return {
       storage: { dir: this.dataOf(name), segmentBytes: MIB },
       // By the default rule a snapshot takes a round or longer to become due, and the log until then would look like growth.
@@ -66,7 +74,8 @@ export class Site {
       plugins: {
         'audit-log': {
           dir: join(this.dataOf(name), 'audit'),
-          rotateBytes: MIB / 8,
+          rotateBytes: MIB / 32,
+          ...(hasKeep && { maxBytes: MIB / 8 }),
           anchorMs: 1000,
           deadlineMs: 60_000,
         },
@@ -77,7 +86,11 @@ export class Site {
         compression: true,
         console: true,
         coordination: true,
-        'event-stream': { retainBytes: MIB / 4, retainMs: 0 },
+        'event-stream': {
+          retainBytes: MIB / 4,
+          retainMs: 0,
+          ...(hasKeep && { keep: { prefixes: ['flags/'], versions: 5 } }),
+        },
         http: { port: port! },
         otel: { exporter: 'otlp', endpoint: this.#plan.collectorUrl, tracesPerSecond: 10 },
         prometheus: { listen: false },
@@ -86,19 +99,23 @@ export class Site {
     }
   }
 
-  /** First removes the finished files of the audit logs, as a log shipper does: their retention is at least a day. */
-  files(): { readonly diskBytes: number; readonly changeLogBytes: number } {
+  files(): Record<'diskBytes' | 'changeLogBytes' | 'auditBytes' | 'backupBytes', number> {
+    if (!this.#plan.hasKeep) this.#shipAuditFiles()
+    const sizes = { diskBytes: 0, changeLogBytes: 0, auditBytes: 0, backupBytes: 0 }
+    for (const file of globSync(this.dataOf('**/*'))) {
+      const figure = FIGURES_OF_FILES.find(([pattern]) => pattern.test(file))?.[1] ?? 'diskBytes'
+      sizes[figure] += statSync(file, { throwIfNoEntry: false })?.size ?? 0
+    }
+    return sizes
+  }
+
+  /** Removes the finished files of the audit logs, as a log shipper does: their retention is at least a day. */
+  #shipAuditFiles(): void {
     for (const dir of globSync(join(this.dataOf('*'), 'audit'))) {
       const order = new Intl.Collator('en', { numeric: true })
       const files = globSync(join(dir, 'audit_*.jsonl')).map((file) => file.slice(0, -'.jsonl'.length))
       for (const file of files.sort(order.compare).slice(0, -2)) rmSync(`${file}.jsonl`)
     }
-    const sizes = { diskBytes: 0, changeLogBytes: 0 }
-    for (const file of globSync(this.dataOf('**/*'))) {
-      const size = statSync(file, { throwIfNoEntry: false })?.size ?? 0
-      sizes[/\/changes-\d+\.log$/.test(file) ? 'changeLogBytes' : 'diskBytes'] += size
-    }
-    return sizes
   }
 
   async close(): Promise<void> {

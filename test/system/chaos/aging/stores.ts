@@ -165,6 +165,7 @@ async function postgres(site: Site): Promise<AgingStore> {
       }
     },
     stored: async () => ({
+      ...site.files(),
       diskBytes: site.files().diskBytes + (await sum('pg_total_relation_size(name::regclass)', 'true')),
       logRows: await sum(rows, "tablename in ('log', 'changes')"),
       // The table `epochs` keeps one row for each interruption of the server, by which processes tell lost writes from compacted ones.

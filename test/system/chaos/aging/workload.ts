@@ -8,6 +8,7 @@ import { connect as connectSocket } from 'node:net'
 import { text } from 'node:stream/consumers'
 import type { ConcordError, Store, connect } from '../../../../runtime/index.ts'
 import { until } from '../../../support/until.ts'
+import { type SessionStoreOf, WebApplication } from './web.ts'
 
 export const TOKEN = 'sk_concord_the.first.token.of.the.aging.workload'
 export const PATIENCE = { timeoutMs: 60_000 }
@@ -53,9 +54,12 @@ export interface Surroundings {
   /** Lives as long as the process, as a signal for its shutdown does. */
   readonly signal: AbortSignal
   readonly hasCache: boolean
+  /** Undefined: no web requests are made. */
+  readonly sessionStore: SessionStoreOf | undefined
 }
 
 export class Workload {
+  readonly web: WebApplication | undefined
   readonly #db: Store
   readonly #around: Surroundings
   #calls = 0
@@ -63,6 +67,7 @@ export class Workload {
   constructor(store: Store, around: Surroundings) {
     this.#db = store.with({ token: TOKEN })
     this.#around = around
+    this.web = around.sessionStore && new WebApplication(this.#db, around.sessionStore)
   }
 
   /** Starts what stays open through all faults, until the store closes. */
@@ -127,7 +132,7 @@ export class Workload {
       case 7:
         return db.getMany([`visits/${user}`, `document/${user % 10}`], { consistency: 'strong', signal })
       case 8:
-        return db.publish(`news/${user}`, n)
+        return Promise.all([db.publish(`news/${user}`, n), this.web?.request(user)])
       default:
         return Promise.all([db.get(`user/${user}`), this.#around.hasCache && this.#crawl(user)])
     }
