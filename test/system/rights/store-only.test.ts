@@ -124,7 +124,7 @@ test('a write needs all permissions of its operation, not only its own', async (
 
 const COUNTERS = {
   operations: async (store: Store) => (await store.limits.count({ key: 'calls', by: 1, ttl: 600 })).count,
-  'plain writes': async (store: Store) => (await store.increment('calls')).value,
+  'plain writes': (store: Store) => store.increment('calls').then((done) => (done.ok ? done.value : 0)),
 }
 
 for (const [name, add] of Object.entries(COUNTERS))
