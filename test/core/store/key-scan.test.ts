@@ -29,7 +29,8 @@ const scanOf = (log: Pick<Log, 'machine'>, definition?: IndexRange['definition']
     plugin: 'indexer',
   } as unknown as ScanParts
   const index = { name: 'm', definition, members: [{ equal: ['it'] }] }
-  const check = () => ({ consistency: 'eventual' }) as ReturnType<ConstructorParameters<typeof KeyScan>[1]>
+  const check = () =>
+    ({ consistency: 'eventual', options: {} }) as ReturnType<ConstructorParameters<typeof KeyScan>[1]>
   return new KeyScan(parts, check, { index }, ({ key, value }) =>
     (value as { m: unknown }).m === 'it' ? key : undefined,
   )
