@@ -252,7 +252,8 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
       type: 'snapshotTaken',
       meta: done.meta,
       dropThrough: done.dropThrough,
-      keepAfter: done.keepAfter,
+      // On a full volume, the log that is usually kept behind a snapshot may be all that can be freed.
+      keepAfter: this.lacksSpace ? done.meta.index : done.keepAfter,
     })
     this.events.snapshot(done)
   }
