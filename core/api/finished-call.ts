@@ -51,6 +51,10 @@ export type FinishedCall = {
   readonly isPart?: boolean | undefined
   /** The call has succeeded with a result that refuses its caller, as a rate limit does. */
   readonly isRefused?: boolean | undefined
+  /** The call only counts a request against a rate limit. */
+  readonly isCount?: boolean | undefined
+  /** Within an operation, the call sets the TTL of an application's value that is below the prefix of a plugin's `records`. */
+  readonly touchesNonRecord?: boolean | undefined
   /** The call has renewed a lease, such as that of a lock. */
   readonly isRenewed?: boolean | undefined
   /** How often the function of a transaction has run; 0 for all other calls. */

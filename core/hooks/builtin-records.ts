@@ -61,6 +61,10 @@ export class BuiltinRecords {
     return stored === undefined ? hasId(kind, write.key) : isRecord(kind, write.key, stored)
   }
 
+  /** Whether this write sets the TTL of an application's value below a declared prefix. */
+  readonly touchesNonRecord = (write: Write): boolean =>
+    write.op === 'touch' && this.#kindAt(write.key) !== undefined && !this.hidesWrite(write)
+
   #kindAt(key: Key): RecordKind | undefined {
     for (const kind of this.#kinds) if (key.startsWith(kind.prefix)) return kind
     return undefined

@@ -114,6 +114,11 @@ export class Admission {
     this.hasNoTaps = this.hasNoWriteTaps && this.hasNoReadTaps
   }
 
+  /** See `touchesNonRecord` of `call.finished`. */
+  touchesNonRecord(writes: readonly Write[]): boolean {
+    return writes.some(this.#hooks.records.touchesNonRecord)
+  }
+
   /** Authorizes a call. Throws the error that refuses it. */
   admit(
     operation: string,

@@ -38,6 +38,8 @@ type Rare =
   | 'records'
   | 'trace'
   | 'isPart'
+  | 'isCount'
+  | 'touchesNonRecord'
   | 'isRefused'
   | 'isRenewed'
   | 'ttl'

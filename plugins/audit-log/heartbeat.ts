@@ -17,6 +17,7 @@ export const heartbeat = operation({
     { permission: 'read', key },
     { permission: 'write', key },
   ],
+  isStoreOnly: true,
   effect: 'write',
   passes: 'all',
   isFallback: true,
@@ -26,7 +27,9 @@ export const heartbeat = operation({
   async run({ store }, { key }): Promise<{ renewed: boolean }> {
     const entry = await store.getEntry(key)
     const ttl = ttlOfHeartbeat(entry?.value)
-    if (entry === undefined || ttl === undefined) return { renewed: false }
+    // An application may store a value of the same form, which must not expire earlier than its write has said.
+    if (entry === undefined || ttl === undefined || (entry.ttl ?? Infinity) > Math.ceil(ttl))
+      return { renewed: false }
     const { succeeded } = await store.txn({
       compare: [{ key, revision: entry.revision }],
       success: [{ op: 'touch', key, ttl }],

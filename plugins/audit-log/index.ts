@@ -54,14 +54,18 @@ const isPoll = ({ caller, actor, operation, code }: TelemetryEvents['call.finish
 
 /**
  * Whether this is a successful renewal, or its write; both are logged like reads. A write that has changed nothing keeps its
- * entry, which names the lost key.
+ * entry, which names the lost key. So does one that sets the TTL of an ordinary value, and could thereby delete it.
  */
 const hasRenewed = (
-  { isRenewed, within, code, revision }: TelemetryEvents['call.finished'],
+  { isRenewed, within, code, revision, touchesNonRecord }: TelemetryEvents['call.finished'],
   renewals: ReadonlySet<string>,
 ): boolean =>
   isRenewed === true ||
-  (within !== undefined && renewals.has(within) && code === 'OK' && revision !== undefined)
+  (within !== undefined &&
+    renewals.has(within) &&
+    code === 'OK' &&
+    revision !== undefined &&
+    !touchesNonRecord)
 
 const ITEM_OPERATIONS = [
   'get',
@@ -73,9 +77,6 @@ const ITEM_OPERATIONS = [
   'deleteMany',
   'invalidate',
 ].map((name) => `caches.${name}`)
-
-/** The operations that count calls. They change only counters, which are not keys of the store. */
-const LIMIT_OPERATIONS = ['limits.take', 'limits.count']
 
 /** Returns `wanted` if the built-in plugin is on. A plugin of that name that lacks one of these operations is a user's. */
 function builtInOperations(ctx: Context, builtIn: string, wanted: readonly string[]): readonly string[] {
@@ -106,11 +107,11 @@ export const auditLog = definePlugin({
     const guard = ctx.node.isSimulated === true ? undefined : new DirectoryGuard(ctx, dir)
     await guard?.open(config.deadlineMs)
     const unlogged = new Set(config.cacheItems ? [] : builtInOperations(ctx, 'cache', ITEM_OPERATIONS))
-    const limits = new Set(config.limits ? [] : builtInOperations(ctx, 'coordination', LIMIT_OPERATIONS))
     const renewals = new Set(ctx.operations.flatMap(({ name, isRenewal }) => (isRenewal ? name : [])))
     const record = (call: TelemetryEvents['call.finished']): void => {
       if (isPoll(call) || (call.code === 'OK' && unlogged.has(call.operation))) return
-      const isAdmitted = limits.has(call.operation) && call.code === 'OK' && call.isRefused !== true
+      const isAdmitted =
+        !config.limits && call.isCount === true && call.code === 'OK' && call.isRefused !== true
       log.recorder.finished(isAdmitted || hasRenewed(call, renewals) ? { ...call, effect: 'read' } : call)
     }
     const catchUp = ctx.telemetry.onLater('call.finished', (call) => {

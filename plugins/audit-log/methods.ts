@@ -191,9 +191,9 @@ export interface AuditMethods {
     options: { readonly maxBytes: number } & CallOptions,
   ): Promise<{ readonly removed: readonly string[] }>
   /**
-   * A step of the adapter for Socket.IO, which applications need not call. Sets the TTL of a key whose value is
-   * `{ concordHeartbeat: SECONDS }` to those seconds, and is logged like a read. For any other key `renewed` is false, and
-   * nothing changes. Needs `read` and `write` on the key.
+   * A step of the adapter for Socket.IO, which applications need not call. Extends the TTL of a key whose value is
+   * `{ concordHeartbeat: SECONDS }` to those seconds, and is logged like a read. For any other key, and for one with a longer TTL
+   * or none, `renewed` is false and nothing changes. Needs `read` and `write` on the key.
    */
   heartbeat(options: { readonly key: string } & CallOptions): Promise<{ readonly renewed: boolean }>
   /** Accepts the log in its current state after entries were removed. Until then, no new anchor is stored. */

@@ -20,6 +20,7 @@ const FIELDS = [
   'touches',
   'target',
   'isPart',
+  'isCount',
   'isRefusal',
   'isRenewed',
   'requestId',
@@ -90,7 +91,7 @@ export function checkOperations(plugin: string, operations: unknown): void {
       throw invalid(plugin, `${at}.summary`, summary, 'a sentence for the help')
     if (!EFFECTS.includes(effect)) throw invalid(plugin, `${at}.effect`, effect, EFFECTS.join(', '))
     if (typeof run !== 'function') throw invalid(plugin, `${at}.run`, run, 'a function')
-    const { timeoutMs, isPart, isRefusal, isRenewed, passes, order, touches } = operation
+    const { timeoutMs, isPart, isCount, isRefusal, isRenewed, passes, order, touches } = operation
     for (const [field, test] of Object.entries({ isRefusal, isRenewed }))
       if (test !== undefined && typeof test !== 'function')
         throw invalid(plugin, `${at}.${field}`, test, 'a function of the result')
@@ -102,8 +103,9 @@ export function checkOperations(plugin: string, operations: unknown): void {
         "none: only an operation with effect: 'write' is ordered, unless it has stream, timeoutMs or passes: 'all'"
       throw invalid(plugin, `${at}.touches`, touches, expected)
     }
-    if (isPart !== undefined && typeof isPart !== 'function')
-      throw invalid(plugin, `${at}.isPart`, isPart, 'a function of the input')
+    for (const [field, test] of Object.entries({ isPart, isCount }))
+      if (test !== undefined && typeof test !== 'function')
+        throw invalid(plugin, `${at}.${field}`, test, 'a function of the input')
     if (timeoutMs !== undefined && !(Number.isSafeInteger(timeoutMs) && (timeoutMs as number) > 0))
       throw invalid(plugin, `${at}.timeoutMs`, timeoutMs, 'a whole number of ms from 1')
     if (passes !== undefined && passes !== 'all' && passes !== 'reads')

@@ -313,6 +313,11 @@ export interface OperationDeclaration<F extends Fields, Input> {
    */
   readonly isPart?: ((input: Input) => boolean) | undefined
   /**
+   * Whether this call only counts a request against a rate limit. `call.finished` reports that, and the audit log treats the call
+   * as a read unless it fails or is refused. Its writes of keys are still logged. Default: never.
+   */
+  readonly isCount?: ((input: Input) => boolean) | undefined
+  /**
    * Whether this result refuses the caller, as that of a rate limit can; it must not throw. `call.finished` reports that, and the
    * audit log has entries for only 20 such calls a second. Default: never.
    */

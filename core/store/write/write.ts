@@ -109,6 +109,8 @@ export function write<R>(
   checkLimits?: () => Promise<never> | undefined,
 ): Promise<R> {
   recordTtl(call.record, writes)
+  if (call.record?.within !== undefined && backend.admission.touchesNonRecord(writes))
+    call.record.touchesNonRecord = true
   const access = backend.admission.hasNoTaps
     ? NO_ACCESS
     : withGuardAccess(accessOf(writes, reads), call.guard)

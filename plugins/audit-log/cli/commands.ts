@@ -101,7 +101,7 @@ export const commands: readonly PluginCommand<AuditLog>[] = [
     permission: 'store',
     arguments: [{ name: 'max-bytes', summary: 'size of the files to keep, in bytes' }],
     options: { dir: { type: 'string', summary: 'directory of a log on this machine whose node is stopped' } },
-    confirm: 'Remove the oldest entries of the audit log?',
+    confirm: 'Remove the oldest files of the audit log, down to the given number of bytes?',
     run: (call) => {
       checkNoLocalOptions(call, 'dir')
       return call.store.audit.prune({ maxBytes: maxBytesOf(call) })

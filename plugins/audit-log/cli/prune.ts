@@ -26,7 +26,8 @@ export async function prune(call: StandaloneCommandCall): Promise<unknown> {
 async function pruneFiles(call: StandaloneCommandCall, maxBytes: number): Promise<Removed> {
   const local = await call.local()
   const dir = await logOf({ ...call, ...local })
-  await checkOwner(dir)
+  const { path, node, key_id: keyId } = await newestEntry(dir)
+  await checkOwner(path)
   await call.confirm({ target: `the audit log in ${dir}` })
   const { id } = await call.lockDirectory(dir).catch((error: unknown) => {
     // A node that has started on a full volume could not write the file by which commands find it.
@@ -35,7 +36,6 @@ async function pruneFiles(call: StandaloneCommandCall, maxBytes: number): Promis
     throw error
   })
   const { key } = (local.config ?? {}) as Partial<AuditConfig>
-  const { node, key_id: keyId } = await newestEntry(dir)
   // An entry with another signature would count as tampering.
   if (keyId !== undefined && keyId !== new Digest(key).keyId)
     throw invalid(
@@ -63,18 +63,18 @@ async function pruneFiles(call: StandaloneCommandCall, maxBytes: number): Promis
   }
 }
 
-async function newestEntry(dir: string): Promise<AuditEntry> {
+async function newestEntry(dir: string): Promise<AuditEntry & { readonly path: string }> {
   const { tailOf } = await import('../writer/tail.ts')
   for (const file of (await listFiles(dir)).reverse()) {
     const entry = entryIn(tailOf(file).line ?? '')
-    if (entry !== undefined) return entry
+    if (entry !== undefined) return { ...entry, path: file.path }
   }
   throw invalid('dir', `found no entries in ${dir}, expected an audit log`)
 }
 
 /** The node could not open the files that another user creates. */
-async function checkOwner(dir: string): Promise<void> {
-  const { uid } = await stat((await listFiles(dir)).at(-1)!.path)
+async function checkOwner(path: string): Promise<void> {
+  const { uid } = await stat(path)
   if (uid !== (process.geteuid?.() ?? uid))
-    throw invalid('dir', `the log in ${dir} belongs to uid ${uid}. Run the command as that user`)
+    throw invalid('dir', `${path} belongs to uid ${uid}. Run the command as that user`)
 }

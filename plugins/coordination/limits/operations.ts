@@ -31,6 +31,9 @@ const accessToPrefix =
   (permission: 'read' | 'write') =>
   ({ prefix }: { readonly prefix: string }): readonly Access[] => [{ permission, prefix: `limits/${prefix}` }]
 
+/** Giving back more than one unit amounts to a reset. With `skipSuccessfulRequests`, express-rate-limit gives one back per request. */
+const isLikeReset = (units: number): boolean => units < -1
+
 const isRefusal = ({ ok }: { readonly ok: boolean }): boolean => !ok
 
 export const limitOperations = {
@@ -77,6 +80,7 @@ export const limitOperations = {
     order: 'pipelined',
     touches,
     target: ['key'],
+    isCount: ({ cost }) => !isLikeReset(cost),
     isRefusal,
     result: {
       type: 'object',
@@ -147,6 +151,7 @@ export const limitOperations = {
     order: 'pipelined',
     touches,
     target: ['key'],
+    isCount: ({ mode, by }) => mode !== 'set' && !isLikeReset(by),
     isRefusal,
     result: {
       type: 'object',

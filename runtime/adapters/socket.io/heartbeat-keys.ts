@@ -35,7 +35,10 @@ export class HeartbeatKeys {
 
   async #renew(db: Store, key: string): Promise<boolean> {
     try {
-      return (await db.audit.heartbeat({ key })).renewed
+      const { renewed } = await db.audit.heartbeat({ key })
+      // The next failure may be only an outage, so the node is then asked at once.
+      this.#beats = 0
+      return renewed
     } catch (error) {
       if (isTransient(error)) throw error
       // COMPAT(wire, 610fec7c): the node lacks the operation. So does one whose audit log was turned off.

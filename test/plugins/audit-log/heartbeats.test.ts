@@ -41,15 +41,34 @@ test('a server writes its keys again if the node lacks the operation', async (t)
   assert.deepEqual(errors, [])
 })
 
+test('a server returns to heartbeats at once after an outage of its node', async (t) => {
+  const { db } = await audited(t, {}, config)
+  const heartbeat = t.mock.fn((input: { key: string }) => db.audit.heartbeat(input))
+  heartbeat.mock.mockImplementationOnce(() => Promise.reject(new ConcordError('CANNOT_CONNECT', 'down')), 2)
+  await server(t, withMethods(db, { audit: { ...db.audit, heartbeat } }))
+  const puts = async (): Promise<number> => (await entriesOf(db)).length
+  await until('a third renewal', async () => heartbeat.mock.callCount() > 4 || (await puts()) > 6)
+  assert.ok(heartbeat.mock.callCount() > 4)
+})
+
+test('a heartbeat never makes a key expire earlier', async (t) => {
+  const { db } = await audited(t)
+  for (const ttl of [undefined, 3600]) {
+    await db.put('profile', { concordHeartbeat: 1 }, { ttl })
+    assert.deepEqual(await db.audit.heartbeat({ key: 'profile' }), { renewed: false })
+    assert.ok(((await db.getEntry('profile'))!.ttl ?? Infinity) > 1)
+  }
+})
+
 test('a heartbeat leaves an ordinary value as it is, whatever its key, and has an entry', async (t) => {
   const { db } = await audited(t)
   const key = 'socket.io/servers/a'
-  const values = [true, null, { concordHeartbeat: 1, role: 'admin' }]
+  const values = [true, null, { concordHeartbeat: 7200, role: 'admin' }]
   for (const value of values) {
-    await db.put(key, value)
-    const before = await db.getEntry(key)
+    const { revision } = await db.put(key, value, { ttl: 3600 })
     assert.deepEqual(await db.audit.heartbeat({ key }), { renewed: false })
-    assert.deepEqual(await db.getEntry(key), before)
+    const entry = (await db.getEntry(key))!
+    assert.deepEqual([entry.value, entry.revision, entry.ttl! <= 3600], [value, revision, true])
   }
   for (const operation of ['put', 'audit.heartbeat'])
     assert.equal((await db.audit.query({ operation }).toArray()).length, values.length)

@@ -26,3 +26,16 @@ for (const options of [{ limits: true }, { reads: 1 }]) {
     assert.deepEqual(await loggedWith(t, options), ['limits.count -', 'limits.take -', ...ALWAYS])
   })
 }
+
+test('a call that amounts to a reset has an entry, unlike those that limiters make for each request', async (t) => {
+  const { db } = await audited(t, {}, { plugins: { coordination: true } })
+  const ttl = 3600
+  for (const cost of [5, 0, -1, -2]) {
+    await db.limit(`take ${cost}`, { limit: 5, window: ttl, cost })
+    await db.limits.count({ key: `add ${cost}`, by: cost, ttl })
+  }
+  await db.limits.count({ key: 'extend', mode: 'extend', ttl })
+  await db.limits.count({ key: 'extend -2', mode: 'extend', by: -2, ttl })
+  await db.limits.count({ key: 'set', mode: 'set', ttl })
+  assert.deepEqual(inWords(await entriesOf(db), 'target'), ['take -2', 'add -2', 'extend -2', 'set'])
+})

@@ -63,3 +63,18 @@ test('a renewal that is refused, or finds its lease lost, has an entry', async (
   ])
   assert.ok(entries.some(({ key }) => key === 'services/api/a'))
 })
+
+test('a renewal that sets the TTL of an ordinary value has an entry with its key', async (t) => {
+  const { db } = await audited(t, { plainKeys: true }, config)
+  const keys = ['services/api/config', 'locks/door/code', 'schedules/bus/run']
+  let revision = 0
+  for (const key of keys) ({ revision } = await db.put(key, 'ordinary'))
+  await db.serviceInstances.renew({ service: 'api', id: 'config', ttl })
+  await db.locks.renew({ name: 'door', id: 'code', fencingToken: revision + 1000, ttl })
+  await db.schedules.renew({ name: 'bus', createRevision: revision, ttl })
+  const touches = (await logged(db)).filter(({ has_ttl }) => has_ttl)
+  assert.deepEqual(
+    touches.flatMap((entry) => entry.key ?? entry.keys),
+    keys,
+  )
+})

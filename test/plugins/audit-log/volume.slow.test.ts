@@ -1,7 +1,7 @@
 // The audit log and the store on one small, real volume.
 
 import assert from 'node:assert/strict'
-import { statfsSync, writeFileSync } from 'node:fs'
+import { readdirSync, statfsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite, test, type TestContext } from 'node:test'
 import type { Concord } from '../../../runtime/index.ts'
@@ -65,6 +65,15 @@ suite('a small volume', { skip: !canMount() && 'needs root and tmpfs' }, () => {
     await db.put('later', 1)
   })
 
+  test('the store goes on with less room than the Raft log that it usually keeps', async (t) => {
+    const { path } = await mounted(t, 16)
+    const { db } = await reopened(t, path)
+    await until('the log stops', async () => (await grow(db)).includes('kept for the store'))
+    const put = (): Promise<unknown> =>
+      db.put('page', 'x'.repeat(MIB / 16)).catch(({ code }) => assert.equal(code, 'STORAGE_FULL'))
+    for (let n = 0; n < 320; n++) await until('the store has room', put)
+  })
+
   test('the log may fill a volume of its own, and its only file can be pruned', async (t) => {
     const { path } = await mounted(t, 4)
     const { db } = await reopened(t, await temporary(t), { dir: path })
@@ -104,4 +113,12 @@ suite('a small volume', { skip: !canMount() && 'needs root and tmpfs' }, () => {
     await again.put('later', 1)
     assert.equal((await again.audit.verify()).result, 'intact')
   })
+})
+
+test('the command leaves the directory of another program as it is', async (t) => {
+  const dir = await temporary(t)
+  writeFileSync(join(dir, 'audit_2020-01-01.jsonl'), '{}\n')
+  const { stderr } = await commands(t, dir)(['audit', 'prune', '0', '--yes', '--dir', dir])
+  assert.match(stderr, /found no entries/)
+  assert.deepEqual(readdirSync(dir), ['audit_2020-01-01.jsonl'])
 })

@@ -109,7 +109,7 @@ export async function fill(db: Store, keys = 10): Promise<Fixture> {
   for (const job of ['app/nightly', 'app/paused']) await (await db.schedule(job, '@yearly', () => {})).close()
   await db.schedules.pause({ name: 'app/paused' })
   const run = await db.put('schedules/app/running/run', { scheduleFormat: 1, id: 'a' })
-  await db.put('beats/app/a', { concordHeartbeat: 600 })
+  await db.put('beats/app/a', { concordHeartbeat: 600 }, { ttl: 600 })
   return {
     spareToken: id,
     backup: name,
