@@ -69,6 +69,7 @@ export const history = operation({
     before: { type: 'integer', minimum: 1, optional: true, description: 'only changes before this revision' },
   },
   access: ({ key }) => [{ permission: 'read', key }],
+  isStoreOnly: true,
   effect: 'read',
   isFallback: true,
   result,

@@ -42,6 +42,7 @@ export const revert = operation({
     { permission: 'read', key },
     { permission: 'write', key },
   ],
+  isStoreOnly: true,
   effect: 'write',
   touches: ({ key }) => [{ key }],
   isFallback: true,

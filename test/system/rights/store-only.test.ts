@@ -74,6 +74,7 @@ test('a token adds no round trip', async (t) => {
     lock: async (store) => (await store.lock('free')).release(),
     'held lock': (store) => outcomeOf(store.lock('held', { waitMs: 0 })),
     scan: (store) => store.caches.list(),
+    history: (store) => store.history({ key: 'a' }),
     nested: (store) => store.nested(),
     message: (store) => store.publish('news', 1),
     "access: 'store'": (store) => store.note(),
@@ -94,6 +95,7 @@ test('a token adds no round trip', async (t) => {
 test('a revoked token gets no answer from the memory of a follower, and starts nothing outside of the store', async (t) => {
   const { db, id, store, mails, afterUnseen } = await start(t)
   const login = () => store.limit('login', { limit: 1, window: 600 })
+  const { revision } = await store.put('a', 1)
   await login()
   assert.equal(await store.fromMemory(), 'secret')
   const outcomes = await afterUnseen(
@@ -105,10 +107,12 @@ test('a revoked token gets no answer from the memory of a follower, and starts n
         store.sendMail(),
         store.cache('pages').get('/'),
         login(),
+        store.history({ key: 'a' }),
+        store.revert({ key: 'a', revision }),
         store.note(),
       ].map(outcomeOf),
   )
-  assert.deepEqual(outcomes, Array(6).fill('UNAUTHORIZED'))
+  assert.deepEqual(outcomes, Array(8).fill('UNAUTHORIZED'))
   assert.deepEqual(mails, [])
 })
 
