@@ -59,6 +59,7 @@ async function loadHistory(
 ): Promise<HistoryPage & { shown: number }> {
   const changes: Change[] = []
   let isBeforeGap = false
+  let oldest = 0
   for (let before: number | undefined; ;) {
     const query = { key, before, limit: Math.min(1000, shown + 1 - changes.length) }
     const page: HistoryPage = await loadPage(query, signal)
@@ -66,9 +67,11 @@ async function loadHistory(
       changes.push({ ...change, isBeforeGap })
       isBeforeGap = false
     }
+    // With nothing beyond a gap, the history ends at that gap.
+    if (!isBeforeGap) oldest = page.oldest
     isBeforeGap ||= page.beforeGap !== undefined
     before = page.next ?? page.beforeGap
-    if (before === undefined || changes.length > shown) return { ...page, changes, shown }
+    if (before === undefined || changes.length > shown) return { ...page, changes, oldest, shown }
   }
 }
 

@@ -458,6 +458,11 @@ test('the Keys view', MANY_SUBTESTS, async (t) => {
     await button(tab, `Revert to revision ${revision}…`).click()
     await answer(tab, 'Revert')
     await holds(tab, 'good')
+
+    const other = await memoryNode(sub, { plugins })
+    await other.backup.restore({ name, prefix: 'flags/' })
+    const restored = await open(sub, { url: other.plugin('http').url!, view: `keys?key=${key}` })
+    await shows(historyOf(restored), /Changes up to revision \d+ are no longer kept/)
   })
 
   await t.test('an unreadable value hides no other, and can be undone or deleted', async (sub) => {
