@@ -1,5 +1,12 @@
 /** The operation `compactHistory`, and what it requires of the operations that read the history. */
-import { ConcordError, type Operation, operation, type OperationCall } from '../../../core/plugin.ts'
+import {
+  type CompactedHistory,
+  ConcordError,
+  type Operation,
+  operation,
+  type OperationCall,
+  type Revision,
+} from '../../../core/plugin.ts'
 import { type EventStream, watchingOf } from '../service.ts'
 import { compactedText } from './text.ts'
 
@@ -40,19 +47,35 @@ export const compactHistory = operation({
   },
   async run({ service, actor, token, signal }: OperationCall<EventStream>, { revision }) {
     const { node, changes, kept } = watchingOf(service)
-    // First, so that the snapshots which the compaction causes lack the kept versions.
-    await kept.erase(revision, signal).catch(incomplete)
-    const compacted = await node.state.compactHistory({ revision, actor, token, signal })
+    const compact = (through: Revision | undefined): Promise<CompactedHistory> =>
+      node.state.compactHistory({ revision: through, actor, token, signal })
+    // Deletes nothing, but brings this node up to date, and is refused beside a member that cannot compact.
+    if (kept.isUsed) await compact(0)
+    const { newest } = changes.range
+    const erasesFirst = kept.isUsed && (revision ?? newest) <= newest
+    // The snapshots that the compaction causes must lack the kept versions.
+    const compacted = await (erasesFirst
+      ? kept
+          .erase(revision ?? newest, signal)
+          .then(() => compact(revision))
+          .catch(incomplete)
+      : compact(revision))
     // Keys may have changed in between.
-    await kept.erase(changes.range.compacted, signal).catch(incomplete)
+    if (kept.isUsed) await kept.erase(changes.range.compacted, signal).catch(incomplete)
     return compacted
   },
 })
 
 function incomplete(cause: unknown): never {
   if (!ConcordError.is(cause)) throw cause
-  const text = `compactHistory: a part of the history may remain, so call again: ${cause.message}`
-  throw new ConcordError(cause.code, text, { outcome: 'unknown', retryable: true, cause })
+  const { code, message, retryable, details } = cause
+  const text = `compactHistory: only a part of the history may have been deleted, so call again: ${message}`
+  throw new ConcordError(code, text, {
+    outcome: 'unknown',
+    retryable: retryable || cause.outcome === 'unknown',
+    details,
+    cause,
+  })
 }
 
 /**

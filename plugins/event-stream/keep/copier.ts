@@ -16,6 +16,8 @@ import { merged, retained, totalWeightOf, type Version, versionsIn } from './ver
 
 /** Reading pauses while this much waits to be saved. */
 const QUEUE_BYTES = 8 * 1024 * 1024
+/** Reading yields to the event loop after so many keys. */
+const KEYS_PER_TURN = 512
 /** While only other keys change, the cursor is written after so many revisions, at this `left` of the log, or at this age. */
 const CURSOR_DUE = { revisions: 20_000, left: 0.75, ms: 86_400_000 } as const
 /** A value that takes more of the table would evict most others. */
@@ -43,6 +45,8 @@ export class Copier {
   readonly #count: number
   readonly #owner: CopierOwner
   #reading!: ChangeReading
+  /** The keys of the last batch that are not in the queue yet. */
+  #rest: ChangeBatch[] = []
   /** Whether `#read` has to be called, because the reader will not do so. */
   #isPaused = false
   /** No change after this revision was missed. */
@@ -61,7 +65,7 @@ export class Copier {
     this.#table = table
     this.#count = count
     this.#owner = owner
-    this.#open(0)
+    this.#open(table.restoredAt)
   }
 
   get hasUnsaved(): boolean {
@@ -70,7 +74,12 @@ export class Copier {
 
   /** Like the cursor, which is written only now and then. */
   get copied(): Span {
-    return { after: this.#seenAfter, through: this.hasUnsaved ? this.#savedThrough : this.#reading.position }
+    return { after: this.#seenAfter, through: this.hasUnsaved ? this.#savedThrough : this.#position }
+  }
+
+  /** All changes up to this revision have reached the queue. */
+  get #position(): Revision {
+    return this.#rest.length > 0 ? this.#rest[0]!.revision - 1 : this.#reading.position
   }
 
   /** Reads from the cursor on, or from `after` if that is later. */
@@ -81,6 +90,7 @@ export class Copier {
     const former: ChangeReading | undefined = this.#reading
     this.#reading = changes.read({ after: start.through, prefix: this.prefix, signal })
     this.#seenAfter = start.after
+    this.#rest = []
     void former?.return?.()
     this.#read()
   }
@@ -88,10 +98,16 @@ export class Copier {
   readonly #read = (): void => {
     const reading = this.#reading
     try {
-      while (!(this.#isPaused = this.#queuedBytes >= QUEUE_BYTES)) {
+      for (let keys = 0; !(this.#isPaused = this.#queuedBytes >= QUEUE_BYTES);) {
+        if (keys === KEYS_PER_TURN) return this.#ctx.clock.soon(this.#read)
+        if (this.#rest.length > 0) {
+          this.#enqueue(this.#rest.pop()!)
+          keys++
+          continue
+        }
         const batch = reading.take()
         if (batch === undefined) return void reading.whenMore(this.#read)
-        this.#enqueue(batch)
+        this.#rest = this.#byKey(batch)
       }
     } catch (error) {
       if (this.#ctx.signal.aborted || (ConcordError.is(error) && error.code === 'STOPPED')) return
@@ -104,22 +120,21 @@ export class Copier {
     }
   }
 
+  /** Splits a batch into one for each kept key. */
+  #byKey({ revision, clusterTime, wallTime, changes: all }: ChangeBatch): ChangeBatch[] {
+    const own = all.filter(({ key }) => key.startsWith(this.prefix) && channelOfKey(key) === undefined)
+    const groups = Map.groupBy(own, ({ key }) => key).values()
+    return Array.from(groups, (changes) => ({ revision, clusterTime, wallTime, changes }))
+  }
+
+  /** @param batch the changes of one key. */
   #enqueue(batch: ChangeBatch): void {
     if (!this.hasUnsaved) this.#savedThrough = batch.revision - 1
-    const own = batch.changes.filter(
-      ({ key }) => key.startsWith(this.prefix) && channelOfKey(key) === undefined,
-    )
-    for (const [key, changes] of Map.groupBy(own, (change) => change.key)) {
-      const id = idOf(key)
-      const before = this.#queue.get(id) ?? []
-      const after = retained(
-        merged(before, versionsIn({ ...batch, changes }, this.#seenAfter)),
-        0,
-        this.#count,
-      )
-      this.#queue.set(id, after)
-      this.#queuedBytes += totalWeightOf(id, after) - totalWeightOf(id, before)
-    }
+    const id = idOf(batch.changes[0]!.key)
+    const before = this.#queue.get(id) ?? []
+    const after = retained(merged(before, versionsIn(batch, this.#seenAfter)), 0, this.#count)
+    this.#queue.set(id, after)
+    this.#queuedBytes += totalWeightOf(id, after) - totalWeightOf(id, before)
     this.#owner.wake()
   }
 
@@ -127,14 +142,14 @@ export class Copier {
   beginRound(): boolean {
     const cursor = this.#table.cursor(this.prefix)
     // This node may be waiting for changes that a snapshot has skipped, and that another member has copied.
-    if (cursor !== undefined && cursor.through > this.#reading.position) this.#open(cursor.through)
+    if (cursor !== undefined && cursor.through > this.#position) this.#open(cursor.through)
     if (this.#round !== undefined) return true
     const { recorded } = this.#ctx.changes.range
     // The revision that a cursor takes must not make the next one due.
     const isDue = this.#isOld(cursor) || (recorded > this.#recorded && this.#isBehind(cursor))
     if (this.#queue.size === 0 && !isDue) return false
     this.#recorded = recorded
-    this.#round = { versions: this.#queue, through: this.#reading.position }
+    this.#round = { versions: this.#queue, through: this.#position }
     this.#queue = new Map()
     this.#queuedBytes = 0
     if (this.#isPaused) this.#read()
@@ -148,7 +163,7 @@ export class Copier {
   #isBehind(cursor: Cursor | undefined): boolean {
     const { changes } = this.#ctx
     const through = cursor?.through ?? 0
-    const behind = this.#reading.position - through
+    const behind = this.#position - through
     return behind >= CURSOR_DUE.revisions || (behind > 0 && changes.left(through) < CURSOR_DUE.left)
   }
 
@@ -177,19 +192,20 @@ export class Copier {
 
   #write({ versions, through }: Round): Promise<void> {
     const table = this.#table
-    const isCopied = ({ revision }: Version): boolean => {
-      const cursor = table.cursor(this.prefix)
-      return cursor !== undefined && cursor.after < revision && revision <= cursor.through
-    }
+    const copied = table.cursor(this.prefix)
+    const isCopied = ({ revision }: Version): boolean =>
+      copied !== undefined && copied.after < revision && revision <= copied.through
     const ids = [...versions].filter(([, [last]]) => last !== undefined && !isCopied(last)).map(([id]) => id)
     return table.update(
       {
         ids,
-        versions: (id, stored) => retained(merged(stored, versions.get(id)!), 0, this.#count),
+        // The revisions before a restore may be those of another store.
+        versions: (id, stored) =>
+          retained(merged(stored, retained(versions.get(id)!, table.restoredAt)), 0, this.#count),
         cursor: () => {
           const cursor = table.cursor(this.prefix)
           const isDue = this.#isOld(cursor) || ((cursor?.through ?? 0) < through && this.#isBehind(cursor))
-          if (ids.length === 0 && !isDue) return undefined
+          if ((ids.length === 0 && !isDue) || through < table.restoredAt) return undefined
           const own = { after: Math.min(this.#seenAfter, through), through }
           return [this.prefix, { ...joined(cursor ?? own, own), time: this.#ctx.clock.wallMs() }]
         },

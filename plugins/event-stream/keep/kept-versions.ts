@@ -41,6 +41,8 @@ export class KeptVersions {
   readonly #ctx: Context
   readonly #warnings: LogThrottle
   readonly #writes = new OneAtATime()
+  /** Aborts the writes that a closing node would otherwise wait for. */
+  readonly #givenUp = new AbortController()
   #copiers: readonly Copier[] = []
   #wake: (() => void) | undefined
   #cleanedMs: number
@@ -48,7 +50,7 @@ export class KeptVersions {
   #loss: { readonly reason: string; readonly atMs: number } | undefined
 
   constructor(ctx: Context, { prefixes, versions }: EventStreamConfig['keep']) {
-    this.table = new VersionTable(ctx)
+    this.table = new VersionTable(ctx, this.#givenUp.signal)
     this.#ctx = ctx
     this.#warnings = new LogThrottle(ctx.clock)
     this.#cleanedMs = ctx.clock.monotonicMs()
@@ -85,20 +87,17 @@ export class KeptVersions {
     return new KeptKey(table, key, [...cursors, ...own])
   }
 
-  /**
-   * Erases the changes up to a revision, by default the current one. Ignores a revision that the store has not reached. Rejects
-   * like a write.
-   */
-  async erase(revision: Revision | undefined, signal: AbortSignal): Promise<void> {
-    const { clock, changes } = this.#ctx
-    const { table } = this
-    if (!table.exists && this.#copiers.length === 0) return
-    await retry(clock, { deadlineMs: clock.monotonicMs() + ERASE_MS, signal }, async () => {
-      await table.catchUp(signal)
-      const { newest } = changes.range
-      const through = revision ?? newest
-      if (through <= newest) await this.#writes.run('', signal, () => eraseCompacted(table, through))
-    })
+  /** Whether the store has kept versions, or this member may add some. */
+  get isUsed(): boolean {
+    return this.table.exists || this.#copiers.length > 0
+  }
+
+  /** Erases the changes up to a revision that this node has reached. Rejects like a write. */
+  async erase(through: Revision, signal: AbortSignal): Promise<void> {
+    const { clock } = this.#ctx
+    await retry(clock, { deadlineMs: clock.monotonicMs() + ERASE_MS, signal }, () =>
+      this.#writes.run('', signal, () => eraseCompacted(this.table, through)),
+    )
   }
 
   get #hasUnsaved(): boolean {
@@ -173,15 +172,14 @@ export class KeptVersions {
   /** What is not saved in time is left to another member, or to the next start. */
   async #drain(): Promise<void> {
     const { clock, signal } = this.#ctx
-    if (!this.#hasUnsaved) return
     const saving = this.#writes.run('', signal, async () => {
-      if (!this.#ctx.figures().raft.isReady) return
+      if (!this.#hasUnsaved || !this.#ctx.figures().raft.isReady) return
       for (const copier of this.#copiers) {
         await copier.save()
         if (copier.beginRound()) await copier.save()
       }
     })
-    await withDeadline(clock, DRAIN_MS, saving, () => undefined, { keepAlive: true }).catch(
+    await withDeadline(clock, DRAIN_MS, saving, () => this.#givenUp.abort(), { keepAlive: true }).catch(
       (error: unknown) => this.#failed(error),
     )
   }
@@ -193,7 +191,8 @@ export class KeptVersions {
 
   #failed(err: unknown): void {
     const code = ConcordError.is(err) ? err.code : 'INTERNAL'
-    if (this.#ctx.signal.aborted || code === 'STOPPED' || isTransient(err)) return
+    if (this.#ctx.signal.aborted || this.#givenUp.signal.aborted || code === 'STOPPED' || isTransient(err))
+      return
     this.#failure = `versions cannot be saved (${code})`
     if (this.#warnings.add() > 0) this.#ctx.log.warn({ err }, `keep: ${this.#failure}; trying again`)
   }

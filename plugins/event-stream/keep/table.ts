@@ -16,6 +16,8 @@ import { MAX_PREFIX_CHARACTERS } from '../options.ts'
 import { retained, type Version, weightOf } from './versions.ts'
 
 const STATE = 'kept/state'
+/** Written once, so only a restore changes its revision. */
+const ORIGIN = 'kept/origin'
 const CURSORS = 'kept/cursors/'
 const VERSIONS = 'kept/versions/'
 const VALUES = 'kept/values/'
@@ -71,7 +73,7 @@ interface Step {
 /** The name of a key in the table: its hash, because it may have the greatest length already, and enough of it to match prefixes. */
 export const idOf = (key: Key): string =>
   createHash('sha256').update(key).digest('base64url').slice(0, HASH_CHARACTERS) +
-  Array.from(key).slice(0, MAX_PREFIX_CHARACTERS).join('')
+  (key.length <= MAX_PREFIX_CHARACTERS ? key : Array.from(key).slice(0, MAX_PREFIX_CHARACTERS).join(''))
 
 export const hasPrefix = (id: string, prefix: string): boolean => id.startsWith(prefix, HASH_CHARACTERS)
 
@@ -81,10 +83,13 @@ const nameOf = (id: string, revision: Revision): string => `${id}/${padded(revis
 
 export class VersionTable {
   readonly #ctx: Context
+  readonly #signal: AbortSignal
   /** Lowered when `limits.batch` refuses a transaction. */
   #maxOperations = 256
 
-  constructor(ctx: Context) {
+  /** @param signal aborts all writes. */
+  constructor(ctx: Context, signal: AbortSignal) {
+    this.#signal = signal
     this.#ctx = ctx
   }
 
@@ -98,9 +103,16 @@ export class VersionTable {
     return { bytes, compacted: Math.max(compacted, this.#ctx.changes.range.compacted), erased }
   }
 
-  /** Resolves when this node has all writes that were committed before the call. */
-  async catchUp(signal: AbortSignal): Promise<void> {
-    await this.#ctx.space.get(STATE, { consistency: 'strong', signal })
+  /** The revision at which a restore has replaced the table; 0: none has. */
+  get restoredAt(): Revision {
+    const revision = this.#ctx.space.local.revision(ORIGIN)
+    return revision === this.#createdAt ? 0 : revision
+  }
+
+  /** The first revision of `ORIGIN`, in whichever store. */
+  get #createdAt(): Revision {
+    const { local } = this.#ctx.space
+    return Number(local.get<string[]>(STATE)?.[3]) || local.revision(ORIGIN)
   }
 
   /** The bound of `state.bytes`. */
@@ -161,6 +173,11 @@ export class VersionTable {
         steps.push({ writes: [writeOf(CURSORS + cursor[0], cursor[1])], addedBytes: 0 })
       const raised = isLast ? update.raised : undefined
       if (steps.length > 0 || raised !== undefined) {
+        // A transaction of its own, so that no backup has versions without `#createdAt`.
+        if (!this.exists) {
+          await this.#commit([{ writes: [writeOf(ORIGIN, {})], addedBytes: 0 }])
+          continue
+        }
         if (!(await this.#commit(steps, raised))) continue
         // An eviction may remove what was just written of an incomplete key, so it must not follow every such write.
         if (next > from) await makeRoom?.()
@@ -194,18 +211,19 @@ export class VersionTable {
     steps: readonly Step[],
     { compacted = 0, erased = 0 }: Update['raised'] = {},
   ): Promise<boolean> {
-    const { space, signal } = this.#ctx
+    const { space } = this.#ctx
     const { state } = this
     const addedBytes = steps.reduce((sum, step) => sum + step.addedBytes, 0)
     const next = [
       state.bytes + addedBytes,
       Math.max(state.compacted, compacted),
       Math.max(state.erased, erased),
+      this.#createdAt,
     ].map(padded)
     const compare = [{ key: STATE, revision: space.local.revision(STATE) }]
     const success = [...steps.flatMap(({ writes }) => writes), writeOf(STATE, next)]
     try {
-      return (await space.txn({ compare, success }, { signal })).succeeded
+      return (await space.txn({ compare, success }, { signal: this.#signal })).succeeded
     } catch (error) {
       const limit = ConcordError.is(error) && error.code === 'BATCH_TOO_LARGE' && error.details?.['limit']
       if (typeof limit !== 'number' || limit < MIN_OPERATIONS) throw error

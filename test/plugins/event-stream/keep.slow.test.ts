@@ -2,7 +2,9 @@
 import assert from 'node:assert/strict'
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { Readable } from 'node:stream'
 import { test, type TestContext } from 'node:test'
+import { MemberQueries } from '../../../core/node/agreement/member-queries.ts'
 import { type Context, definePlugin } from '../../../core/plugin.ts'
 import { historyText } from '../../../plugins/event-stream/history/text.ts'
 import type { Config, Store } from '../../../runtime/index.ts'
@@ -226,6 +228,89 @@ test('compactHistory erases kept versions, whenever it meets a copy', async (t) 
   assert.deepEqual(await wholeHistory(db, key), ['later', { earliest: 'stays' }])
   await cluster.advance(3000)
   assert.equal(await hasSecret('n1'), false)
+})
+
+test('a compactHistory that is refused has erased nothing, or says that it may have', async (t) => {
+  const plugins = { ...keeping(), auth: { embedded: 'trusted' } } as const
+  const { cluster, db, age } = await simulated(t, { plugins }, 3)
+  const memberState = Object.getOwnPropertyDescriptor(MemberQueries.prototype, 'state')!
+  const older = t.mock.getter(MemberQueries.prototype, 'state', function (this: MemberQueries) {
+    return { ...memberState.get!.call(this), compactedRevision: undefined }
+  })
+  for (const value of [1, 2]) await db.put(key, value)
+  await age(db)
+  await assert.rejects(db.compactHistory(), { code: 'UNSUPPORTED', outcome: 'not-applied' })
+  older.mock.restore()
+  await assert.rejects(db.compactHistory({ revision: 1e9 }), { outcome: 'not-applied' })
+  assert.deepEqual(await wholeHistory(db, key), [2, 1])
+
+  await db.tokens.create({ name: 'stays', roles: ['admin'] })
+  const { id, token } = await db.tokens.create({ name: 'leaves', roles: ['admin'] })
+  const refused = assert.rejects(db.with({ token }).compactHistory(), {
+    code: 'UNAUTHORIZED',
+    outcome: 'unknown',
+  })
+  const local = db.with({ consistency: 'eventual' })
+  while ((await local.history({ key })).changes.length > 0) await cluster.advance(0.1)
+  await db.tokens.revoke({ id })
+  await refused
+})
+
+test('a copy that waits during a restore does not mix with the revisions of another store', async (t) => {
+  const source = await simulated(t, probed(keeping()))
+  await source.db.put(key, 'theirs')
+  await source.cluster.advance(1000)
+  const reading = await source.cluster.settle(source.db.plugin(probe).state.read())
+  const saved = await source.cluster.settle(stateOf(source.db.plugin(probe)))
+
+  const { cluster, age } = await simulated(t, probed(keeping()), 3)
+  const { db } = await cluster.leader()
+  for (const value of ['ours', 'ours too']) await db.put(key, value)
+  const { cluster: id, revision, spaces, clusterTime } = reading
+  reading.close()
+  const options = { cluster: id, revision, spaces, clusterTime, prefix: '', elapsedMs: 0 }
+  await cluster.settle(db.plugin(probe).state.restore(Readable.from([saved]), options))
+  await db.put(key, 'later')
+  await age(db)
+  assert.deepEqual(await wholeHistory(db, key), ['later', { earliest: 'theirs' }, GAP, 'theirs'])
+})
+
+test('a copy without a quorum delays close() by at most a second', async (t) => {
+  async function closeMs(plugins: Config['plugins']): Promise<number> {
+    const { cluster } = await simulated(t, { plugins }, 3)
+    const { db, name } = await cluster.leader()
+    for (const value of [1, 2]) await db.put(key, value)
+    cluster.partition([name])
+    const began = cluster.now
+    await cluster.stop(name)
+    return cluster.now - began
+  }
+  const delayMs = (await closeMs(keeping())) - (await closeMs(OFF))
+  assert.ok(delayMs < 1500, `${delayMs} ms`)
+})
+
+test('a revision with many keys is copied completely', async (t) => {
+  const { cluster, db, age } = await simulated(t, { limits: { batch: 1200 } })
+  await cluster.advance(3000)
+  const keys = Array.from({ length: 1200 }, (_, n) => `flags/${n}`)
+  await db.putMany(keys.map((each) => ({ key: each, value: 1 })))
+  await db.deleteMany(keys)
+  await age(db)
+  for (const at of [0, 511, 512, 513, 1199])
+    assert.deepEqual(await wholeHistory(db, keys[at]!), ['delete', 1])
+})
+
+test('an idle store writes no cursor, even if its last block fills much of the log', async (t) => {
+  const plugins = { 'event-stream': { retainBytes: 65_536, retainMs: 0, keep: { prefixes: ['flags/'] } } }
+  const { cluster, db, restart } = await simulated(t, { plugins }, 3)
+  await db.put('other', 'x'.repeat(60_000))
+  await cluster.advance(3000)
+  // A new reader passes the revision of the cursor, so the members could answer each other's cursors for ever.
+  await restart({}, 'n3')
+  await cluster.advance(5000)
+  const { revision } = await db.status()
+  await cluster.advance(10_000)
+  assert.equal((await db.status()).revision, revision)
 })
 
 test('without keep, and at the quota, compactHistory still takes the versions out of the snapshots', async (t) => {
