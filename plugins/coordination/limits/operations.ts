@@ -31,7 +31,7 @@ const accessToPrefix =
   (permission: 'read' | 'write') =>
   ({ prefix }: { readonly prefix: string }): readonly Access[] => [{ permission, prefix: `limits/${prefix}` }]
 
-/** Giving back more than one unit amounts to a reset. With `skipSuccessfulRequests`, express-rate-limit gives one back per request. */
+/** Giving back more than one unit amounts to a reset. express-rate-limit gives one back for each request that it skips. */
 const isLikeReset = (units: number): boolean => units < -1
 
 const isRefusal = ({ ok }: { readonly ok: boolean }): boolean => !ok
