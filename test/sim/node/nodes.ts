@@ -141,7 +141,7 @@ export function configOf(cluster: SimulatedCluster, member: Member): ResolvedCon
     plugins: {
       ...config.plugins,
       observer: {},
-      'event-stream': { retainBytes, retainMs: 0 },
+      'event-stream': { retainBytes, retainMs: 0, keep: { prefixes: [], versions: 20 } },
       query: { indexes: [] },
       ...(cluster.coordination && { coordination: {} }),
       ...(cluster.cache && { cache: { maxBytes: cluster.profile.cacheBytes } }),
