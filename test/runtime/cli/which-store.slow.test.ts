@@ -59,7 +59,11 @@ test('every destructive verb names its store, in its question and under --yes', 
   const ofPlugins = (await verbsOfPlugins({} as Cli, 'built in'))
     // That verb asks only at a fork.
     .filter((verb) => verb.confirm !== undefined && verb.name !== 'backup choose')
-    .map((verb) => verb.name.split(' ').concat((verb.arguments ?? []).map(() => name)))
+    .map((verb) =>
+      verb.name
+        .split(' ')
+        .concat((verb.arguments ?? []).map((one) => (one.name === 'max-bytes' ? '0' : name))),
+    )
   assert.ok(ofPlugins.length >= 8)
   for (const args of [
     ['del', '--prefix', 'a'],
