@@ -72,9 +72,11 @@ export class Copier {
     return this.#queue.size > 0 || (this.#round?.versions.size ?? 0) > 0
   }
 
-  /** Like the cursor, which is written only now and then. */
-  get copied(): Span {
-    return { after: this.#seenAfter, through: this.hasUnsaved ? this.#savedThrough : this.#position }
+  /** Like the cursor, which is written only now and then. Unsaved versions of other keys are no gap for this one. */
+  copiedOf(key: string): Span {
+    const id = idOf(key)
+    const isUnsaved = this.#queue.has(id) || this.#round?.versions.has(id) === true
+    return { after: this.#seenAfter, through: isUnsaved ? this.#savedThrough : this.#position }
   }
 
   /** All changes up to this revision have reached the queue. */

@@ -83,7 +83,7 @@ export class KeptVersions {
     const cursors = table
       .prefixes()
       .flatMap((prefix) => (key.startsWith(prefix) && table.cursor(prefix)) || [])
-    const own = this.#copiers.filter(({ prefix }) => key.startsWith(prefix)).map(({ copied }) => copied)
+    const own = this.#copiers.filter(({ prefix }) => key.startsWith(prefix)).map((one) => one.copiedOf(key))
     return new KeptKey(table, key, [...cursors, ...own])
   }
 

@@ -427,3 +427,14 @@ test('the versions of a deleted key, and of a prefix that no member keeps, go af
   await pass(2)
   assert.deepEqual(await all(), [[1], [], [{ earliest: 1 }]])
 })
+
+test('an unsaved version of another key is no gap', async (t) => {
+  const { cluster, db } = await simulated(t)
+  await db.put(key, 1)
+  await db.delete(key)
+  await cluster.advance(3000)
+  // The second one waits for the pause after the round of the first.
+  for (const value of [1, 2]) await db.put('flags/other', value)
+  await displace(db)
+  assert.deepEqual(await wholeHistory(db, key), ['delete', 1])
+})
