@@ -59,7 +59,11 @@ export class KeptKey {
     if (expected === 0 && !isRemoval(version)) return false
     if (version.revision === through) return true
     if (at > 0) return follows(this.#versions[at - 1]!, version)
-    return this.#copied.some((span) => span.after <= version.revision && through <= span.through)
+    // After a change of the prefixes, the span of one continues that of another.
+    let reached = version.revision
+    for (const span of this.#copied.toSorted((a, b) => a.after - b.after))
+      if (span.after <= reached) reached = Math.max(reached, span.through)
+    return through <= reached
   }
 }
 

@@ -173,7 +173,8 @@ export class KeptVersions {
   async #drain(): Promise<void> {
     const { clock, signal } = this.#ctx
     const saving = this.#writes.run('', signal, async () => {
-      if (!this.#hasUnsaved || !this.#ctx.figures().raft.isReady) return
+      if (!this.#ctx.figures().raft.isReady) return
+      // Also without versions: if the log has passed a cursor, the next start may have to assume a gap.
       for (const copier of this.#copiers) {
         await copier.save()
         if (copier.beginRound()) await copier.save()
