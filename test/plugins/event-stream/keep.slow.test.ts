@@ -428,7 +428,7 @@ test('the versions of a deleted key, and of a prefix that no member keeps, go af
   assert.deepEqual(await all(), [[1], [], [{ earliest: 1 }]])
 })
 
-test('an unsaved version of another key is no gap', async (t) => {
+test('a history shows no gap while the node has yet to save another key', async (t) => {
   const { cluster, db } = await simulated(t)
   await db.put(key, 1)
   await db.delete(key)
