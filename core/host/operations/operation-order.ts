@@ -7,13 +7,12 @@ import type { Operation } from './operation.ts'
 import type { Registered } from './operation-calls.ts'
 
 const RULES = {
-  withTouches: { afterApplied: 'start', hasTimeLimit: false },
-  exclusive: { afterApplied: 'start', hasTimeLimit: true },
-  grouped: { afterApplied: 'start', hasTimeLimit: true, isGrouped: true },
-  pipelined: { afterApplied: undefined, hasTimeLimit: true },
-  pipelinedWithTouches: { afterApplied: undefined, hasTimeLimit: false },
-  undeclared: { afterApplied: 'start', hasTimeLimit: true, isUndeclared: true },
-  undeclaredEarly: { afterApplied: 'read', hasTimeLimit: true, isUndeclared: true },
+  withTouches: { readsFirst: true, hasTimeLimit: false },
+  exclusive: { readsFirst: true, hasTimeLimit: true },
+  grouped: { readsFirst: true, hasTimeLimit: true, isGrouped: true },
+  pipelined: { readsFirst: false, hasTimeLimit: true },
+  pipelinedWithTouches: { readsFirst: false, hasTimeLimit: false },
+  undeclared: { readsFirst: true, hasTimeLimit: true, isUndeclared: true },
 } as const satisfies Record<string, TurnRules>
 
 const ORDERS: readonly unknown[] = ['exclusive', 'pipelined', 'grouped']
@@ -50,21 +49,7 @@ export function rulesOf(one: Registered, input: object): TurnRules {
   order ??= passes && 'pipelined'
   if (order === 'pipelined' && touches !== undefined) return RULES.pipelinedWithTouches
   if (order !== undefined) return RULES[order]
-  if (touches !== undefined) return RULES.withTouches
-  return mayStartEarly(operation) ? RULES.undeclaredEarly : RULES.undeclared
-}
-
-const NAMES_WRITE = /\b(?:(?:store|space)\s*\.\s*(?:put|delete|touch|increment|txn)\w*|propose)\s*\(/
-
-/**
- * Whether an undeclared `run` starts before the earlier writes are applied, so that it shares their batch if it returns its only
- * write. Its reads wait for them instead. This has to be decided before `run` is called, and in doubt it starts late: an `async`
- * function cannot return the promise of a write, reads of `local` cannot wait, and a helper or a service may make such reads.
- */
-function mayStartEarly({ run }: Operation): boolean {
-  if (run.constructor.name === 'AsyncFunction') return false
-  const source = String(run)
-  return NAMES_WRITE.test(source) && !/\blocal\b/.test(source)
+  return touches === undefined ? RULES.undeclared : RULES.withTouches
 }
 
 /** Undefined: everything. @throws `PLUGIN_INVALID`, `PLUGIN_FAILED` */

@@ -1,5 +1,5 @@
 /**
- * Follows the reads and writes of one call of an operation, and tells the order of its caller (store/order/call-order.ts) when
+ * Follows the writes of one call of an operation, and tells the order of its caller (store/order/call-order.ts) when
  * later writes may proceed:
  *
  *   - when the call has ended;
@@ -12,9 +12,9 @@ import { isThenable } from '../../base/guards.ts'
 import type { Call } from '../../store/call-options.ts'
 import type { CallOrder } from '../../store/order/call-order.ts'
 import type { Touches } from '../../store/order/overlaps.ts'
-import { type Steps, type WriteStep, startingCall } from '../../store/order/steps.ts'
+import type { Steps, WriteStep } from '../../store/order/steps.ts'
 import { touchesOfCall } from '../../store/order/touches.ts'
-import type { Step, Turn } from '../../store/order/turn.ts'
+import type { Turn } from '../../store/order/turn.ts'
 import type { Registered } from './operation-calls.ts'
 import { declaredTouches, rulesOf } from './operation-order.ts'
 import type { OrderWarnings } from './order-warnings.ts'
@@ -28,14 +28,14 @@ export class OperationTurn implements Steps {
   readonly #declared: readonly Touched[] | undefined
   #isListed: ((key: Key) => boolean) | undefined
   #isListedAsWritten: ((key: Key) => boolean) | undefined
-  /** The wait of a step. Later steps share it, and so keep their order. */
+  /** The wait of a write. Later writes share it, and so keep their order. */
   #waiting: Promise<void> | undefined
   #isNextWriteLast = false
   #markedWrite: Write | undefined
   #latestWrite: Write | undefined
   /** Later calls wait only for the writes that have begun. */
   #hasBegunAllWrites = false
-  /** It is undeclared, and is not batched. */
+  /** The operation is undeclared, and `run` has returned a promise. */
   #holdsAllWrites = false
   /** Its writes in progress: all, those that are not proposed, and those that may be repeated. */
   #writes = 0
@@ -60,19 +60,12 @@ export class OperationTurn implements Steps {
   /** Calls `run` of the operation. */
   run(operationCall: object, input: object): unknown {
     const { rules, isUnordered } = this.#turn
-    let returned: unknown
-    if (rules.afterApplied === 'read') startingCall.steps = this
-    try {
-      returned = this.#registered.operation.run(operationCall as never, input as never)
-    } finally {
-      startingCall.steps = undefined
-    }
+    const returned = this.#registered.operation.run(operationCall as never, input as never)
     const isOnlyWrite = this.#writes === 1 && returned === this.#latestWrite!.promise
     // Without `touches`, `exclusive` and `grouped` promise that later writes wait for the end of the call.
     const isBatched = isOnlyWrite && (rules.isUndeclared === true || this.#declared !== undefined)
-    this.#hasBegunAllWrites = isBatched || isUnordered || rules.afterApplied === undefined
-    const sharesBatch = isBatched && rules.afterApplied === 'read' && this.#repeatable === 0
-    this.#holdsAllWrites = rules.isUndeclared === true && isThenable(returned) && !sharesBatch
+    this.#hasBegunAllWrites = isBatched || isUnordered || !rules.readsFirst
+    this.#holdsAllWrites = rules.isUndeclared === true && isThenable(returned)
     this.#warnOfDelay()
     if (isUnordered) this.#order.proposed(this.#turn)
     this.#update()
@@ -97,22 +90,14 @@ export class OperationTurn implements Steps {
     this.#isNextWriteLast = true
   }
 
-  waitToRead(): Promise<void> | undefined {
-    return this.#turn.rules.afterApplied === 'read' ? this.#waitTo('read') : undefined
-  }
-
-  waitToWrite(): Promise<void> | undefined {
-    return this.#waitTo('write')
-  }
-
   get mayWrite(): boolean {
     return this.#turn.may('write')
   }
 
-  #waitTo(step: Step): Promise<void> | undefined {
+  waitToWrite(): Promise<void> | undefined {
     if (this.#waiting !== undefined) return this.#waiting
-    this.#waiting = this.#order.wait(this.#turn, step, this.#call)
-    // A rejected wait stays, and so refuses all further steps.
+    this.#waiting = this.#order.wait(this.#turn, 'write', this.#call)
+    // A rejected wait stays, and so refuses all further writes.
     this.#waiting?.then(
       () => (this.#waiting = undefined),
       () => undefined,
@@ -126,7 +111,7 @@ export class OperationTurn implements Steps {
 
   /** Pipelined calls are not checked, to keep them fast. */
   get isChecked(): boolean {
-    return this.#declared !== undefined && this.#turn.rules.afterApplied !== undefined
+    return this.#declared !== undefined && this.#turn.rules.readsFirst
   }
 
   check(touches: Touches, isRead: boolean): void {

@@ -280,10 +280,8 @@ export interface OperationDeclaration<F extends Fields, Input> {
    * end, or for the write after `call.nextWriteIsLast()`. After about 1 s only those that overlap it still wait. Refused together
    * with `timeoutMs`, `stream` and `passes: 'all'`, which are not ordered.
    *
-   * Default: everything. An operation without `order` and `passes` then loses its order once it has delayed a write for 1 s. Its
-   * calls are batched only if `run` returns the promise of its only write. For that, a `run` that is not `async`, writes to
-   * `store`, `space` or `propose` in its own body, and does not mention `local`, starts when the earlier writes are proposed. Its
-   * asynchronous reads wait until they are applied.
+   * Default: everything, so calls run one after the other, and the caller's later writes wait for them. An operation without
+   * `order` and `passes` then loses its order once it has delayed a write for 1 s.
    */
   readonly touches?: ((input: Input) => readonly Touched[]) | undefined
   /**

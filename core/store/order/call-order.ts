@@ -35,7 +35,7 @@ const READ_AHEAD = 1024
 /** Memory of a waiting write, besides its arguments. */
 const WAITING_BYTES = 128
 
-const WRITE: TurnRules = { afterApplied: undefined, hasTimeLimit: false }
+const WRITE: TurnRules = { readsFirst: false, hasTimeLimit: false }
 /** Starts after the earlier calls, but holds back no later one. Compared by identity. */
 const OPTIMISTIC: TurnRules = { ...WRITE }
 
@@ -100,7 +100,7 @@ export class CallOrder {
   /** Adds a call to the queue. `end` must follow. */
   take(rules: TurnRules, touches: Touches, operation?: string): Turn {
     const turn = new Turn(rules, touches, operation, this.#ticks)
-    if (rules.afterApplied !== undefined) {
+    if (rules.readsFirst) {
       if (!this.direct.isIdle) this.#holdDirectWrites()
       turn.unappliedWait = this.#waitIn(this.#unapplied, turn)
     }

@@ -1,11 +1,9 @@
-/** How the store and a plugin's space keep the reads and writes of an operation in the order of its caller. */
+/** How the store and a plugin's space keep the writes of an operation in the order of its caller. */
 import type { Touches } from './overlaps.ts'
 
-/** One call of an operation. Each wait is undefined if there is nothing to wait for, and rejects like `CallOrder.wait`. */
+/** One call of an operation. */
 export interface Steps {
-  /** Resolves when the earlier writes that overlap the call are applied. */
-  waitToRead(): Promise<void> | undefined
-  /** Resolves when all earlier calls have proposed their writes. */
+  /** Resolves when all earlier calls have proposed their writes; undefined if they have. Rejects like `CallOrder.wait`. */
   waitToWrite(): Promise<void> | undefined
   /** Whether they have. */
   readonly mayWrite: boolean
@@ -33,13 +31,3 @@ export interface WriteStep {
   done(): void
   failed(): void
 }
-
-/**
- * The call whose `run` is on the stack, if that has started before the earlier writes were applied. The reads that its service
- * makes through `ctx` wait for them too.
- */
-export const startingCall: { steps: Steps | undefined } = { steps: undefined }
-
-/** See `Steps.waitToRead`. @param steps undefined if the read is not made through the `call` of an operation. */
-export const waitToRead = (steps: Steps | undefined): Promise<void> | undefined =>
-  (steps ?? startingCall.steps)?.waitToRead()

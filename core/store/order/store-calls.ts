@@ -8,7 +8,7 @@ import type { Backend, StoreOperation } from '../operation.ts'
 import type { UnfinishedCalls } from '../unfinished-calls.ts'
 import { mustEnableGuards } from '../write/guard.ts'
 import type { CallOrder } from './call-order.ts'
-import { type Steps, type WriteStep, waitToRead } from './steps.ts'
+import type { Steps, WriteStep } from './steps.ts'
 import { touchesOf, touchesOfCall } from './touches.ts'
 
 /** Where one call is made. */
@@ -37,7 +37,7 @@ export function runInOrder(scope: CallScope, given: StoreCall): Promise<unknown>
   const { backend, operation, call, first } = given
   const isRead = !isWrite(given)
   if (steps?.isChecked === true) steps.check(touchesOf(operation, first), isRead)
-  if (isRead) return runAfter(waitToRead(steps), given)
+  if (isRead) return run(given)
   if (steps !== undefined) return runAsStep(scope, steps, given)
   const isOptimistic = readsFirst(given)
   let result: Promise<unknown>
@@ -45,7 +45,7 @@ export function runInOrder(scope: CallScope, given: StoreCall): Promise<unknown>
     const own = copyOf(isOptimistic ? behindSlowCalls(order, given) : given)
     const touches = touchesOfCall(touchesOf(operation, first), call)
     result = order.inTurn(call, [own.first, own.second], () => runLate(own), { touches, isOptimistic })
-  } else if (isOptimistic) result = runAfter(waitToRead(undefined), given)
+  } else if (isOptimistic) result = run(given)
   else {
     result = run(given)
     order?.direct.begin(touchesOf(operation, first))
@@ -81,18 +81,12 @@ function runAsStep(scope: CallScope, steps: Steps, given: StoreCall): Promise<un
   }
   if (isOptimistic) {
     const order: OptimisticOrder = { waitToCommit: () => steps.waitToWrite(), proposed }
-    return runAfter(steps.waitToRead(), { ...given, call: { ...call, order } })
+    return run({ ...given, call: { ...call, order } })
   }
   const waiting = steps.waitToWrite()
   if (waiting === undefined) return proposed(run(given))
   const own = copyOf(given)
   return waiting.then(() => proposed(runLate(own)))
-}
-
-function runAfter(waiting: Promise<void> | undefined, given: StoreCall): Promise<unknown> {
-  if (waiting === undefined) return run(given)
-  const own = copyOf(given)
-  return waiting.then(() => runLate(own))
 }
 
 const run = ({ backend, operation, call, first, second }: StoreCall): Promise<unknown> =>

@@ -5,8 +5,8 @@ import type { WaitingCall } from './waiting-calls.ts'
 
 /** How a call is ordered. */
 export interface TurnRules {
-  /** What waits until the earlier writes that overlap the call are applied: its start, its reads, or nothing. */
-  readonly afterApplied: 'start' | 'read' | undefined
+  /** The call reads before it writes, so it starts only when the earlier writes that overlap it are applied. */
+  readonly readsFirst: boolean
   /** It loses its order once it has run for a second: it may be waiting for a later write. */
   readonly hasTimeLimit: boolean
   /** It also loses its order in a backlog of its operation. */
@@ -16,7 +16,7 @@ export interface TurnRules {
 }
 
 /** What a call may have to wait for. */
-export type Step = 'start' | 'read' | 'write'
+export type Step = 'start' | 'write'
 
 export class Turn implements Linked<Turn> {
   /** Its neighbours in the queue. */
@@ -57,11 +57,9 @@ export class Turn implements Linked<Turn> {
   /** Whether no earlier call prevents the step. */
   may(step: Step): boolean {
     const { rules, earlier } = this
-    if (step === 'read') return isFree(this.unappliedWait)
     if (step === 'write') return earlier === undefined || rules.isGrouped === true
     if (rules.isGrouped && earlier?.hasStarted === true && earlier.operation === this.operation) return true
-    if (rules.afterApplied === 'start' && !this.isUnordered)
-      return this.isNearFront && isFree(this.unappliedWait)
+    if (rules.readsFirst && !this.isUnordered) return this.isNearFront && isFree(this.unappliedWait)
     return this.hasBeenFirst && isFree(this.finishingWait) && isFree(this.asideWait)
   }
 

@@ -22,7 +22,6 @@ import {
 import { indexCheckOf, maxCheckSteps } from './index-check.ts'
 import { KeyRuns } from './key-runs.ts'
 import type { Backend } from '../operation.ts'
-import { type Steps, waitToRead } from '../order/steps.ts'
 import { admitRange } from '../read.ts'
 import type { ReadMemory } from '../read-memory.ts'
 import { PAGE_BYTES, ScanStep, type SortedKeys } from './scan-step.ts'
@@ -33,8 +32,6 @@ export interface ScanParts extends Backend {
   readonly plugin: string
   /** Called when the caller is admitted to the range. */
   readonly onAdmitted?: (admitted: Admitted) => void
-  /** Those of the operation that scans. */
-  readonly steps?: Steps | undefined
 }
 
 export class KeyScan<T> implements Scan<T> {
@@ -74,8 +71,6 @@ export class KeyScan<T> implements Scan<T> {
   /** Allocates nothing until the first page is requested. */
   async #open(): Promise<{ readonly call: Call; readonly clusterTime: number }> {
     const call = this.#check()
-    const waiting = waitToRead(this.#parts.steps)
-    if (waiting !== undefined) await waiting
     const { admitted, clusterTime } = await admitRange(this.#parts, this.#range.prefix ?? '', call)
     this.#admitted = admitted
     this.#parts.onAdmitted?.(admitted)
