@@ -236,6 +236,9 @@ const alone = oneOf(
   'plugins/backup/cli/file-commands.ts',
 )
 
+/** How the arguments of `String` in core/ may begin. None of them is a callback. */
+const printedData = String.raw`value|found|error|why|name|cell|token|revision|createRevision|details|settings|openAt|Object|\+\+lastId`
+
 const bans: readonly Ban[] = [
   {
     name: 'core/raft/ and core/machine/ are values: no clock, no chance, no timer, no process, no locale, no await',
@@ -257,6 +260,19 @@ const bans: readonly Ban[] = [
     name: 'in core/ and runtime/open/managed/ time, chance, disk and network come only through core/ports.ts',
     holds: (file) => behindPorts(file) && !oneOf('core/base/deferred.ts', 'core/base/busy-files.ts')(file),
     words: [...clocks, ...chance, ...timers, /\bperformance\.(?:now|timeOrigin)\b/],
+  },
+  {
+    // The linter refuses a function in a template literal.
+    name: 'core/ reads neither the text nor the kind of a function, which minifiers and wrappers change: only what `printedData` names becomes text',
+    holds: inCore,
+    words: [
+      new RegExp(`\\bString\\((?!(?:${printedData})\\b)[\\w.#]*`),
+      /[(,]\s*String\s*\)/,
+      /(?<!\butf8|\bBuffer\.from\(.*)\.toString\(\)/,
+      /\bFunction\.(?:prototype\.)?toString\b/,
+      /\.constructor\??\.name\b/,
+      /\bis(?:Async|Generator)Function\b/,
+    ],
   },
   {
     name: 'plugins/ take time from ctx.clock: fake timers in the tests of an application replace the global functions',
@@ -531,6 +547,12 @@ describe('architecture', () => {
 
   describe('the checks of this test', () => {
     const bad: readonly (readonly [file: string, source: string, expected: RegExp])[] = [
+      ...[
+        'String(run)',
+        'run.toString()',
+        'Function.prototype.toString.call(run)',
+        'run.constructor.name',
+      ].map((source) => ['core/host/a.ts', source, /neither the text nor the kind/] as const),
       [
         'core/raft/a.ts',
         `import { x } from '../node/driver.ts'`,

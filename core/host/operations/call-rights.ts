@@ -1,10 +1,44 @@
-/** Checks the permissions of an operation's caller again while the operation runs. */
+/** Checks the permissions of an operation's caller: before the operation starts, and again while it runs. */
+import type { Access } from '../../api/hook-events.ts'
+import { ConcordError } from '../../errors.ts'
 import { RECHECK_MS, type Monitoring } from '../../store/access-monitor.ts'
-import type { Admitted } from '../../store/admission.ts'
+import { type Admitted, admitLinearizably } from '../../store/admission.ts'
 import type { Call } from '../../store/call-options.ts'
 import type { CalledStore } from '../../store/plugin-calls.ts'
 import { withGuardAccess } from '../../store/write/guard.ts'
 import type { Registered } from './operation-calls.ts'
+import type { OperationTurn } from './operation-turn.ts'
+
+/**
+ * Authorizes a call at once, so that waiting calls share their reads of the permissions. A refusal is final only after the earlier
+ * calls, because one of them may grant what is missing.
+ *
+ * @param turn undefined if the call is not ordered.
+ */
+export function authorize(
+  one: Registered,
+  store: CalledStore,
+  access: readonly Access[],
+  call: Call,
+  turn?: OperationTurn,
+): Admitted | Promise<Admitted> {
+  const { name, operation } = one
+  const { log, admission } = store
+  // The log cannot refuse what `run` does outside of the store, so such an operation starts on current permissions.
+  const admitting =
+    operation.isStoreOnly === true
+      ? admission.admitOrRefresh(log, name, access, call)
+      : admitLinearizably(log, admission, name, access, call)
+  if (turn === undefined || !(admitting instanceof Promise)) return admitting
+  return admitting.catch(async (error: unknown) => {
+    if (!ConcordError.is(error) || error.code !== 'FORBIDDEN') throw error
+    await turn.waitToStart()
+    await turn.waitToWrite()
+    // This node's state is current by now. If each refused call asked the leader in its turn, a burst would hold up all writes.
+    admission.reauthorize({ ...call, operation: name, access })
+    return authorize(one, store, access, call)
+  })
+}
 
 export class CallRights {
   readonly #operation: Registered
@@ -35,7 +69,7 @@ export class CallRights {
     else this.#monitorCaller()
   }
 
-  /** Before each record of a stream. Throws if permissions have changed, and the caller is refused now. */
+  /** After a wait for earlier calls, and before each record of a stream. Throws if permissions have changed, and the caller is refused now. */
   recheck(): void {
     if (this.#admitted !== undefined) this.#admitted = this.#store.admission.recheck(this.#admitted)
     // This node may not have known a new token when the stream began.

@@ -1,6 +1,7 @@
 /** Reads from the declaration of an operation how its calls are ordered. */
 import type { Touched } from '../../api/operations.ts'
 import { ConcordError, messageOf } from '../../errors.ts'
+import type { Call } from '../../store/call-options.ts'
 import type { TurnRules } from '../../store/order/turn.ts'
 import { invalid, isPlainObject } from '../definition-checks.ts'
 import type { Operation } from './operation.ts'
@@ -13,6 +14,7 @@ const RULES = {
   pipelined: { readsFirst: false, hasTimeLimit: true },
   pipelinedWithTouches: { readsFirst: false, hasTimeLimit: false },
   undeclared: { readsFirst: true, hasTimeLimit: true, isUndeclared: true },
+  dryRun: { readsFirst: true, hasTimeLimit: false, isDryRun: true },
 } as const satisfies Record<string, TurnRules>
 
 const ORDERS: readonly unknown[] = ['exclusive', 'pipelined', 'grouped']
@@ -40,7 +42,8 @@ export function checkOrder(plugin: string, operation: string, order: unknown, to
     )
 }
 
-export function rulesOf(one: Registered, input: object): TurnRules {
+export function rulesOf(one: Registered, input: object, { isDryRun }: Call): TurnRules {
+  if (isDryRun === true) return RULES.dryRun
   const { plugin, name, operation } = one
   const { touches, passes } = operation
   let { order } = operation

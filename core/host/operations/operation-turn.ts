@@ -49,7 +49,7 @@ export class OperationTurn implements Steps {
     this.#call = call
     this.#warnings = warnings
     this.#declared = declaredTouches(one, input)
-    this.#turn = order.take(rulesOf(one, input), touchesOfCall(this.#declared, call), one.name)
+    this.#turn = order.take(rulesOf(one, input, call), touchesOfCall(this.#declared, call), one.name)
   }
 
   /** Resolves when `run` may start; undefined if it may now. See `CallOrder.wait`. */

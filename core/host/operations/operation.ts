@@ -278,7 +278,7 @@ export interface OperationDeclaration<F extends Fields, Input> {
    * All that a call with the effect `write` reads or writes. Two calls overlap if one writes what the other touches. `run` starts
    * when the caller's earlier writes that overlap it are applied. Its writes follow all earlier ones, and later ones wait for its
    * end, or for the write after `call.nextWriteIsLast()`. After about 1 s only those that overlap it still wait. Refused together
-   * with `timeoutMs`, `stream` and `passes: 'all'`, which are not ordered.
+   * with `timeoutMs`, `stream` and `passes: 'all'`, which are not ordered. No write waits for a call whose input has `dryRun: true`.
    *
    * Default: everything, so calls run one after the other, and the caller's later writes wait for them. An operation without
    * `order` and `passes` then loses its order once it has delayed a write for 1 s.

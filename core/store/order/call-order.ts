@@ -104,6 +104,11 @@ export class CallOrder {
       if (!this.direct.isIdle) this.#holdDirectWrites()
       turn.unappliedWait = this.#waitIn(this.#unapplied, turn)
     }
+    if (rules.isDryRun) {
+      turn.state = 'proposed'
+      turn.isNearFront = true
+      return turn
+    }
     if (rules !== OPTIMISTIC) turn.unappliedHold = this.#unapplied.hold(touches)
     this.#queue.push(turn)
     turn.isNearFront = this.#nearFront < READ_AHEAD

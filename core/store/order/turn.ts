@@ -13,6 +13,8 @@ export interface TurnRules {
   readonly isUndeclared?: true
   /** It runs together with the call before it, if that is of the same operation. */
   readonly isGrouped?: true
+  /** It writes nothing, so it never enters the queue, and no later call waits for it. */
+  readonly isDryRun?: true
 }
 
 /** What a call may have to wait for. */

@@ -12,13 +12,25 @@ import { openParty } from '../../runtime/shared/parties.ts'
 import { stopSystemClock } from '../../support/clock.ts'
 import { atEnd, fileNode, temporary } from '../../support/node.ts'
 import { rejection } from '../../support/outcome.ts'
+import { until } from '../../support/until.ts'
 import { all, call, declared, nodeWith, pluginOf } from './surfaces.ts'
 
 const RULE = { limit: 1000, window: 600 }
 const writing = (run: (call: OperationCall) => unknown, more?: object) =>
   declared({ effect: 'write', run, ...more })
 
+/** Ends the call of `trial` that is running. */
+let endTrial: (() => void) | undefined
+
 const operations = {
+  trial: writing(
+    async ({ store }) => {
+      const seen = await store.get('tried')
+      await new Promise<void>((resolve) => (endTrial = resolve))
+      return seen
+    },
+    { input: { dryRun: { type: 'boolean' } }, touches: () => [{ prefix: '' }] },
+  ),
   double: writing(async ({ store }) => store.put('n', 2 * (await store.get<number>('n'))!)),
   twice: writing(async ({ store }) => {
     await store.put('n', -1)
@@ -88,6 +100,20 @@ for (const [name, openIn] of Object.entries(KINDS)) {
         await Promise.all([call(db, 'twice'), db.put('n', round)])
         assert.equal(await db.get('n'), round)
       }
+    })
+
+    test('a dry run sees the writes before it, and holds up none', async (t) => {
+      const db = await opened(t)
+      endTrial = undefined
+      const earlier = Promise.all([
+        call(db, 'twice'),
+        db.put('tried', 1),
+        call(db, 'trial', { dryRun: true }),
+      ])
+      await until('the dry run has read', () => endTrial !== undefined)
+      await Promise.all([db.put('tried', 2), call(db, 'double')])
+      endTrial!()
+      assert.equal((await earlier)[2], 1)
     })
 
     test('the first call of a method is not overtaken while its code loads', async (t) => {
@@ -217,7 +243,7 @@ test('an operation that writes through the store of its caller ends, at once if 
 test('the node logs once which operation has delayed writes, or has used more than it declares', async (t) => {
   const lines: string[] = []
   const logger = pino({ level: 'warn' }, { write: (line) => void lines.push(JSON.parse(line).msg) })
-  const single = writing(({ store }) => store.put('n', 1))
+  const single = writing(({ store }) => store.put('n', 1), { order: 'pipelined' })
   const wrong = { ...operations.double, touches: () => [{ key: 'n', isRead: true }] }
   const unread = writing(({ store }) => store.get('n'), { touches: () => [] })
   const right = { ...operations.double, touches: () => [{ prefix: 'n' }] }
@@ -293,8 +319,8 @@ test('the writes that wait for an operation have a bound', async (t) => {
   await Promise.allSettled(calls)
 })
 
-test('limits, locks and operations of one write share entries of the log with the puts between them', async (t) => {
-  const add = writing(({ store }) => store.increment('n'))
+test('limits, locks and pipelined operations share entries of the log with the puts between them', async (t) => {
+  const add = writing(({ store }) => store.increment('n'), { order: 'pipelined' })
   const db = await nodeWith(t, { add }, { plugins: { coordination: true } })
   const round = (at: number): Promise<unknown>[] => [
     db.limit('k', RULE),
@@ -324,4 +350,25 @@ test('two clients that delete the same prefixes in opposite order do not wait fo
   ]
   await Promise.all([...calls(one, 'x/', 'y/'), ...calls(other, 'y/', 'x/')])
   assert.deepEqual(await all(one.entries()), [])
+})
+
+test('an undeclared operation counts alike in every form of its function, whose text is never read', async (t) => {
+  type Counting = OperationCall<(key: string) => number>
+  const forms = {
+    plain: ({ space, service }: Counting) => space.put('plain', service('plain')),
+    renamed: ({ space: a, service: b }: Counting) => a.put('renamed', b('renamed')),
+    async: async ({ space, service }: Counting) => space.put('async', service('async')),
+  }
+  const texts = Object.values(forms).map((run) => t.mock.method(run as object, 'toString' as never))
+  const counting = Object.entries(forms).map(([name, run]) => [name, writing(run as never)])
+  let next!: Counting['service']
+  const setup = ({ space }: Context) => (next = (key) => (space.local.get<number>(key) ?? 0) + 1)
+  const use = [pluginOf(Object.fromEntries(counting), 'counts', { setup })]
+  stopSystemClock(t)
+  const db = await nodeWith(t, {}, { use, plugins: { counts: true } } as Config)
+  for (const name of Object.keys(forms)) {
+    await Promise.all(Array.from({ length: 20 }, () => call(db, name)))
+    assert.equal(next(name), 21, name)
+  }
+  for (const { mock } of texts) assert.equal(mock.callCount(), 0)
 })

@@ -63,10 +63,12 @@ const copies = {
 }
 const operations = {
   ...copies,
+  effect: writing({ touches, access: [{ permission: 'write', prefix: '' }] }, () => 'has run'),
   zero: writing({}, ({ store }, { key }) => store.put(key, 0)),
   one: writing({ touches, order: 'pipelined' }, async ({ store }, { key }) => store.put(key, 1)),
 }
-const sample = pluginOf(operations, 'sample', { setup: (ctx: Context) => ctx })
+const zeros = Object.fromEntries(Array.from({ length: 5 }, (_, n) => [`zero${n}`, operations.zero]))
+const sample = pluginOf({ ...operations, ...zeros }, 'sample', { setup: (ctx: Context) => ctx })
 
 async function start(t: TestContext, more: object = {}, seed = 1) {
   const plugins = { sample: true, query: true, coordination: true, ...more }
@@ -200,6 +202,56 @@ test('a write may use the permissions that an earlier call gives to its token', 
   const other = await db.tokens.create({ name: 'other' })
   await Promise.all([db.roles.grant({ role: 'r', id: other.id }), db.put('l', 2, { token: other.token })])
   assert.deepEqual(await db.getMany(['k', 'l']), [1, 2])
+})
+
+const WITH_RIGHTS: Record<string, (store: Store) => Promise<unknown>> = {
+  deleteWhere: (store) => store.deleteWhere({ prefix: 'a/' }),
+  'a dry run': (store) => store.deleteWhere({ prefix: 'a/', dryRun: true }),
+  limit: (store) => store.limit('a', { limit: 5, window: 60 }),
+  'an effect outside of the store': (store) => call(store, 'effect', { key: 'k' }),
+  'access: store': (store) => call(store, 'copy', { key: 'k' }),
+}
+
+test('an operation has the permissions that earlier calls have given to its token, or taken from it', async (t) => {
+  const { db } = await start(t, { auth: { embedded: 'trusted' } })
+  const { id, token } = await db.tokens.create({ name: 't' })
+  const store = db.with({ token })
+  for (const [name, make] of Object.entries(WITH_RIGHTS)) {
+    await make(db)
+    const slow = () => call(db, 'undeclared', { key: 'slow', ms: 50 })
+    await Promise.all([
+      slow(),
+      db.roles.grant({ role: 'editor', id }),
+      assert.doesNotReject(make(store), name),
+    ])
+    const revoked = [slow(), db.roles.revoke({ role: 'editor', id })]
+    await Promise.all([...revoked, assert.rejects(make(store), { code: 'FORBIDDEN' }, name)])
+  }
+})
+
+test('a burst of refused operations delays other writes by one read', async (t) => {
+  const { db, timeOf } = await start(t, { auth: { embedded: 'trusted' } })
+  const store = db.with({ token: (await db.tokens.create({ name: 't' })).token })
+  for (const make of Object.values(WITH_RIGHTS).slice(0, -1)) {
+    await make(db)
+    const calls = Array.from({ length: 200 }, () => assert.rejects(make(store), { code: 'FORBIDDEN' }))
+    assert.ok((await timeOf(db.put('other', 1))) < 20)
+    await Promise.all(calls)
+  }
+})
+
+test('5,000 calls of an undeclared operation end in time, like the puts between them', async (t) => {
+  const { db, timeOf } = await start(t)
+  const calls = Array.from({ length: 5000 }, (_, n) => [call(db, 'zero', { key: `k${n}` }), db.put('put', n)])
+  assert.ok((await timeOf(Promise.all(calls.flat()))) < 1500)
+  assert.deepEqual([(await all(db.entries())).length, await db.get('put')], [5001, 4999])
+})
+
+test('so do 5,000 calls of five undeclared operations', async (t) => {
+  const { db, timeOf } = await start(t)
+  const calls = Array.from({ length: 5000 }, (_, n) => call(db, `zero${n % 5}`, { key: `k${n}` }))
+  const ms = await timeOf(Promise.all(calls))
+  assert.ok(ms < 1500, `${ms} ms`)
 })
 
 test('unrelated writes pass the calls that wait for a silent member', async (t) => {

@@ -63,6 +63,7 @@ test('each broken promise is a warning that names the call', async (t) => {
       'full-store large',
       'order undeclared',
       'order outside',
+      'order large',
     ],
   )
 })
