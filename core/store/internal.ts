@@ -17,6 +17,9 @@ export const READ_HOOKS = Symbol.for('concord.readHooks')
 export const FOR_ANOTHER_CALLER = Symbol.for('concord.forAnotherCaller')
 export const BEGIN_OTHER = Symbol.for('concord.beginOther')
 
+// Of the input of an operation: how long the call has waited in its client.
+export const WAITED_MS = Symbol.for('concord.waitedMs')
+
 // Of the node itself.
 export const CONTROL = Symbol.for('concord.control')
 

@@ -21,6 +21,8 @@ const REQUEST_BYTES = 4096
 const WAITING_SHARE = 2 / 3
 /** A new estimate is applied to all requests that wait at most once in this time. */
 const RECHECK_MS = 100
+/** The node is told of a wait from this length on. A request with that field takes longer to encode. */
+const REPORTED_WAIT_MS = 500
 
 export interface Unsent {
   readonly request: ClientRequest
@@ -29,6 +31,7 @@ export interface Unsent {
 
 interface Waiting extends Unsent {
   readonly bytes: number
+  readonly sinceMs: number
   /** It is refused from this time on. */
   readonly dueMs: number
   readonly onAbort: () => void
@@ -99,7 +102,7 @@ export class SendWindow {
       return Infinity
     }
     const onAbort = (): void => this.#drop(waiting, new AbortError(request.signal?.reason, 'not-applied'))
-    const waiting: Waiting = { request, resolve, dueMs, bytes: bytesOf(request), onAbort }
+    const waiting: Waiting = { request, resolve, sinceMs: nowMs, dueMs, bytes: bytesOf(request), onAbort }
     this.#waiting.push(waiting, waiting)
     this.waitingBytes += waiting.bytes
     addAbortListener(request.signal, onAbort)
@@ -121,7 +124,7 @@ export class SendWindow {
       else {
         const isEstimateNew = this.#rate.sent(next.bytes + REQUEST_BYTES, nowMs)
         if (isEstimateNew && nowMs - this.#checkedAtMs >= RECHECK_MS) this.refuseDue(nowMs)
-        return next
+        return withWait(next, nowMs)
       }
     }
     return undefined
@@ -166,6 +169,14 @@ export class SendWindow {
     this.waitingBytes -= waiting.bytes
     removeAbortListener(waiting.request.signal, waiting.onAbort)
   }
+}
+
+/** Adds the time that an operation has waited here, which the node needs for `CallOrder.joinBacklog`. */
+function withWait(waiting: Waiting, nowMs: number): Unsent {
+  const { request, resolve, sinceMs } = waiting
+  const waitedMs = Math.floor(nowMs - sinceMs)
+  if (waitedMs < REPORTED_WAIT_MS || !request.isWrite || request.head.method !== 'operation') return waiting
+  return { request: { ...request, head: { ...request.head, waitedMs } }, resolve }
 }
 
 /** About the size of its frame, which is written only when the time left is known. */

@@ -142,6 +142,8 @@ export interface RequestHead extends TraceFields {
   readonly method: string
   /** Time left when it was sent; absent: no deadline. */
   readonly timeoutMs?: number | undefined
+  /** How long the call of an operation has waited for the client's window of writes; absent: less than half a second. */
+  readonly waitedMs?: number | undefined
   /** The options of the call, except its deadline and its signal. */
   readonly options?: Readonly<Record<string, unknown>> | undefined
   readonly [field: string]: unknown

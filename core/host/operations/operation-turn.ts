@@ -52,6 +52,11 @@ export class OperationTurn implements Steps {
     this.#turn = order.take(rulesOf(one, input, call), touchesOfCall(this.#declared, call), one.name)
   }
 
+  /** See `CallOrder.joinBacklog`. */
+  joinBacklog(waitedMs: number): void {
+    this.#order.joinBacklog(this.#turn, waitedMs)
+  }
+
   /** Resolves when `run` may start; undefined if it may now. See `CallOrder.wait`. */
   waitToStart(): Promise<void> | undefined {
     return this.#order.wait(this.#turn, 'start', this.#call)

@@ -74,6 +74,8 @@ export class CallOrder {
   /** A `start` of `inTurn` is on the stack. */
   #isInTurn = false
   #isCounting = false
+  /** When each undeclared operation has last lost its order, on the monotonic clock. */
+  readonly #gaveUpAtMs = new Map<string | undefined, number>()
 
   /**
    * @param limitBytes bound of the arguments of all waiting writes.
@@ -116,6 +118,16 @@ export class CallOrder {
     else this.#firstBehind ??= turn
     if (turn.earlier === undefined) this.#becomeFirst(turn)
     return turn
+  }
+
+  /**
+   * Adds a call that has waited in its client to the backlog in which it was made. A client sends a burst in windows, and each
+   * of them would otherwise delay the rest for another second.
+   */
+  joinBacklog(turn: Turn, waitedMs: number): void {
+    const gaveUpAtMs = this.#gaveUpAtMs.get(turn.operation) ?? -Infinity
+    if (turn.rules.isUndeclared && this.#clock.monotonicMs() - waitedMs <= gaveUpAtMs)
+      this.#makeUnordered(turn)
   }
 
   /**
@@ -331,11 +343,14 @@ export class CallOrder {
 
   /** Lets the calls of an undeclared operation behind this one run side by side, so that their backlog times out no write. */
   #giveUpOrder({ operation, later }: Turn): void {
-    for (let turn = later; turn !== undefined; turn = turn.later) {
-      if (turn.operation !== operation) continue
-      turn.isUnordered = true
-      this.#unapplied.release(turn.unappliedWait)
-    }
+    this.#gaveUpAtMs.set(operation, this.#clock.monotonicMs())
+    for (let turn = later; turn !== undefined; turn = turn.later)
+      if (turn.operation === operation) this.#makeUnordered(turn)
+  }
+
+  #makeUnordered(turn: Turn): void {
+    turn.isUnordered = true
+    this.#unapplied.release(turn.unappliedWait)
   }
 
   #setSlowCallAside(): void {

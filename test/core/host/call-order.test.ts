@@ -372,3 +372,29 @@ test('an undeclared operation counts alike in every form of its function, whose 
   }
   for (const { mock } of texts) assert.equal(mock.callCount(), 0)
 })
+
+test("a client's burst of an undeclared operation takes turns for a second, not for one in each window", async (t) => {
+  const clock = stopSystemClock(t)
+  const firstEnd = Promise.withResolvers<void>()
+  let begun = 0
+  const add = writing(({ store }) => (begun++ === 0 ? firstEnd.promise : store.increment('n')))
+  const use = [pluginOf({ ...operations, add })]
+  const dir = await temporary(t)
+  const node = await fileNode(t, dir, { use, plugins: { sample: true } } as Config)
+  const db = await connect(join(dir, 'data'), { use })
+  atEnd(t, () => db.close())
+  const calls = Array.from({ length: 5000 }, () => call(db, 'add'))
+  // Its answer shows that the node has the first window.
+  await db.get('n')
+  while (begun < 2) {
+    await node.get('n', { consistency: 'strong' })
+    await clock.advance(50)
+  }
+  firstEnd.resolve()
+  await Promise.all(calls)
+  const entries = (await node.status()).stateHash.index
+  assert.ok(entries < 1000, `${entries} entries`)
+  // Later calls are ordered again.
+  await Promise.all([call(db, 'add'), call(db, 'double'), call(db, 'add')])
+  assert.equal(await db.get('n'), 10_001)
+})
