@@ -18,6 +18,7 @@ import {
   isFromReadTap,
 } from '../../../core/plugin.ts'
 import { checkName, checkTtl, DEFAULT_TTL } from '../input.ts'
+import { renewKey } from '../renew-key.ts'
 import { isRunKey } from '../schedules/record.ts'
 import { checkId, checkValue, MAX_PERMITS } from './input.ts'
 import { locksText } from './list-text.ts'
@@ -122,6 +123,8 @@ const enqueue = operation({
     const placed = await (input.isTry === true ? tries.take(call, { name, key, permits }, place) : place())
     const { token, state: found } = placed ?? REFUSED
     const state = found === 'waiting' && isFull() ? 'full' : found
+    // Concurrent callers have filled the queue since the first check.
+    if (state === 'full') await call.store.delete(key)
     requests.add(1, { result: state })
     return { token, state, permits: table.queues?.get(name)?.tickets[0]?.permits ?? permits }
   },
@@ -198,19 +201,18 @@ export const renew = operation({
   isRenewed: ({ state }: { state: TicketState }) => state !== 'lost',
   route: false,
   verb: false,
-  // It compares the token itself: the first `guard` of a cluster needs every member, and a renewal only a quorum.
   async run({ service, store }: Call, input): Promise<{ state: TicketState }> {
     const { table, losses } = service.locks
     const key = keyOf('locks.renew', input)
     const ttl = checkTtl('locks.renew: ttl', input.ttl)
+    const findTicket = async (consistency: 'eventual' | 'strong'): Promise<Entry | undefined> => {
+      const entry = await store.getEntry(key, { consistency })
+      return entry && ticketIn(entry)?.token === input.fencingToken ? entry : undefined
+    }
     const isRenewed = async (): Promise<boolean> => {
-      const { results } = await store.txn({
-        success: [
-          { op: 'touch', key, ttl },
-          { op: 'get', key },
-        ],
-      })
-      return (results[1] as { readonly entry?: Entry }).entry?.createRevision === input.fencingToken
+      // This node nearly always has the ticket, which saves a round trip to the leader.
+      const ticket = (await findTicket('eventual')) ?? (await findTicket('strong'))
+      return ticket !== undefined && renewKey(store, ticket, ttl, undefined, ticket)
     }
     const isLost = table.stateOf(key, input.fencingToken) === 'lost' || !(await isRenewed())
     const state = isLost ? 'lost' : (table.stateOf(key, input.fencingToken) ?? 'waiting')

@@ -26,7 +26,7 @@ import {
   stateKey,
   storedIn,
 } from './record.ts'
-import { renewRunKey } from './run-key.ts'
+import { renewKey } from '../renew-key.ts'
 import type { RunInfo, ScheduleInfo } from './types.ts'
 import { recordOf, waitForRun } from './wait-for-run.ts'
 
@@ -245,7 +245,7 @@ const renew = operation({
   verb: false,
   async run({ store }: OperationCall, { name, createRevision, ttl }): Promise<{ renewed: boolean }> {
     const guard = { key: runKey(name), createRevision }
-    return { renewed: await renewRunKey(store, guard, checkTtl('schedules.renew: ttl', ttl)) }
+    return { renewed: await renewKey(store, guard, checkTtl('schedules.renew: ttl', ttl)) }
   },
 })
 

@@ -5,7 +5,7 @@ import { KEY_GONE } from '../locks/errors.ts'
 import { removalsOf } from '../locks/removals.ts'
 import { Renewal, type Stamp } from '../renewal.ts'
 import type { StoredRun } from './record.ts'
-import { renewRunKey } from './run-key.ts'
+import { renewKey } from '../renew-key.ts'
 import type { ScheduledRun } from './types.ts'
 
 const MAX_ERROR_LENGTH = 200
@@ -43,7 +43,7 @@ export class Run {
     this.#guard = Object.freeze({ key: entry.key, createRevision: entry.createRevision })
     const { createRevision } = entry
     const renewAtOlderNode = async (options: { readonly timeoutMs: number }): Promise<void> =>
-      checkRenewed(await renewRunKey(store, this.#guard, ttl, options))
+      checkRenewed(await renewKey(store, this.#guard, ttl, options))
     this.#renewal = new Renewal({
       clock,
       ttl,

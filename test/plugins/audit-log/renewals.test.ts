@@ -75,6 +75,7 @@ test('a renewal that sets the TTL of an ordinary value has an entry with its key
   const touches = (await logged(db)).filter(({ has_ttl }) => has_ttl)
   assert.deepEqual(
     touches.flatMap((entry) => entry.key ?? entry.keys),
-    keys,
+    ['services/api/config', 'schedules/bus/run'],
+    'the renewal of the lock is refused, and sets none',
   )
 })

@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { describe, test } from 'node:test'
 import type { LockOptions } from '../../../plugins/coordination/index.ts'
+import { memoryNode } from '../../support/node.ts'
 import { MemoryPlace } from '../../system/rights/fixture.ts'
 import { coordinated, track } from './lock-fixture.ts'
 
@@ -314,6 +315,42 @@ describe('under faults', () => {
     const second = { ...attempt, fencingToken: (await locks.enqueue(attempt)).token }
     assert.deepEqual(await locks.release(first), { released: false })
     assert.deepEqual(await locks.renew(second), { state: 'held' })
+  })
+
+  test('a renewal with a wrong token changes nothing', async (t) => {
+    const { leader, a } = await coordinated(t)
+    const ticket = { name: 'job', id: 'mine' }
+    await leader.db.put('other', 1)
+    const { token } = await leader.db.locks.enqueue({ ...ticket, ttl: 600 })
+    // The follower has not loaded the queues yet.
+    for (const { db } of [a, leader]) {
+      for (const fencingToken of [token - 1, token + 1000])
+        assert.deepEqual(await db.locks.renew({ ...ticket, fencingToken, ttl: 1 }), { state: 'lost' })
+    }
+    assert.equal((await leader.db.status()).revision, token)
+  })
+
+  test('a renewal spares an acquisition with the same id that its node has not seen yet', async (t) => {
+    const { db } = (await coordinated(t)).leader
+    const ticket = { name: 'job', id: 'mine', ttl: 600 }
+    const { token: fencingToken } = await db.locks.enqueue(ticket)
+    const [, , renewal] = await Promise.all([
+      db.delete('locks/job/mine'),
+      db.put('locks/job/mine', { permits: 1 }, { ttl: 600 }),
+      db.locks.renew({ ...ticket, fencingToken, ttl: 1 }),
+    ])
+    assert.equal(renewal.state, 'lost')
+    assert.ok((await db.getEntry('locks/job/mine'))!.ttl! > 500)
+  })
+
+  test('callers that find the queue full leave no ticket', async (t) => {
+    const db = await memoryNode(t, { plugins: { coordination: { waitersPerLock: 1 } } })
+    const answers = await Promise.all(['a', 'b', 'c', 'd'].map((id) => db.locks.enqueue({ name: 'job', id })))
+    assert.deepEqual(
+      answers.map(({ state }) => state),
+      ['held', 'waiting', 'full', 'full'],
+    )
+    assert.equal((await db.locks.list())[0]!.waiting, 1)
   })
 
   test('a thousand holders that die together delay no renewal', async (t) => {

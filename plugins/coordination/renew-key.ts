@@ -1,0 +1,31 @@
+/** Renews the key of a lock or a run, and never a later key of the same name. */
+import type { CallOptions, Entry, Guard, Store } from '../../core/plugin.ts'
+
+/**
+ * Sets the TTL again, in seconds. False, and nothing is changed, if the key is gone or has been created again. It compares
+ * revisions: the first `guard` of a cluster needs every member, and a renewal only a quorum.
+ *
+ * @param known an entry of the key with that `createRevision`, which saves a read. It may be outdated.
+ */
+export async function renewKey(
+  store: Store,
+  { key, createRevision }: Guard,
+  ttl: number,
+  options?: CallOptions,
+  known?: Entry,
+): Promise<boolean> {
+  let entry: Entry | undefined = known ?? (await store.getEntry(key, { ...options, consistency: 'strong' }))
+  while (entry?.createRevision === createRevision) {
+    const { succeeded, results } = await store.txn(
+      {
+        compare: [{ key, revision: entry.revision }],
+        success: [{ op: 'touch', key, ttl }],
+        failure: [{ op: 'get', key }],
+      },
+      options,
+    )
+    if (succeeded) return true
+    entry = (results[0] as { readonly entry?: Entry }).entry
+  }
+  return false
+}
