@@ -183,11 +183,11 @@ export interface Store extends StoreOperations, Omit<FallbackMethods, keyof Stor
    * everything that it read is unchanged; otherwise it runs again, until the deadline. As data: see `TxnRequest`.
    * An unknown outcome is never rerun.
    *
-   * Functions that read the same keys take turns, those of this node and its clients together, and seldom run twice. One
-   * that waits for anything other than `tx` delays the others by at most 250 ms, and may then have to run again. A function
-   * runs about once more for each other node whose callers change the same keys. `putIf` and `deleteIf` with `expected` or
-   * `condition` wait in the same queue. A function that only reads skips it, once a function with the same source text has
-   * completed and while none has written.
+   * Functions that only share reads run side by side. If another one is changing a key that a function has read, that
+   * function waits for its turn among those of this node and its clients, and runs a second time. One that waits for anything
+   * other than `tx` in its turn delays the others by at most 250 ms, and may then have to run again. A function runs about once
+   * more for each other node whose callers change the same keys. `putIf` and `deleteIf` with `expected` or `condition` wait in
+   * the same queue.
    *
    * @throws `CONFLICT` - other calls were changing `details.key` until the deadline. Nothing was written; may be retried.
    *

@@ -79,6 +79,8 @@ export class EndpointClient implements Links {
    * client.
    */
   hasLocksAtNode = false
+  /** See `NodeHello`. */
+  locksAtCommit = false
   /** Serves the eventual reads of a client with several endpoints. */
   spread: ReadSpread | undefined
   /** See `keepDialling`. */
@@ -465,6 +467,7 @@ export class EndpointClient implements Links {
     const deadlineMs = this.nowMs() + HANDSHAKE_MS / this.alternatives
     await (this.#dialer.endsInSilence ? within(this.clock, { deadlineMs }, handshake, noAnswer) : handshake)
     this.hasLocksAtNode = connection.hello.turns === true
+    this.locksAtCommit = connection.hello.locksAtCommit === true
     const refusal = this.#checkCluster(connection)
     if (refusal !== undefined) throw refusal
   }

@@ -6,6 +6,7 @@ import { checkKey } from '../../core/codec/index.ts'
 import { within } from '../../core/base/deadline.ts'
 import { type Call, withGrace } from '../../core/store/call-options.ts'
 import { checkCondition, checkTxn } from '../../core/store/txn/conditions.ts'
+import type { LockOwner } from '../../core/store/txn/key-locks.ts'
 import {
   type OptimisticStore,
   withLock,
@@ -16,6 +17,7 @@ import {
 import { unlessApplied } from '../../core/store/write/first-result.ts'
 import type {
   ConditionalResult,
+  Key,
   PutResult,
   Transaction,
   TxnOperation,
@@ -110,26 +112,47 @@ function optimist(calls: RemoteCalls, call: Call, part: PartOf = {}): RemoteOpti
     if (done.succeeded) isKnown = false
     return done
   }
+  /** How many written keys the node has been asked to lock; -1 before the first request for locks. */
+  let lockedCount = -1
+  const mayLock = (owner: LockOwner): boolean =>
+    client.hasLocksAtNode && owner.isLocking && !owner.hasSkippedLock
+  const askForLocks = ({ written }: LockOwner): ClientTransaction => {
+    isKnown = true
+    lockedCount = written.size
+    return { ...transaction(), written: [...written] }
+  }
+  const readKeys = (
+    keys: readonly Key[],
+    owner: LockOwner,
+    compare: TxnRequest['compare'] = [],
+  ): Promise<TxnResult> => {
+    const success = keys.map((key) => ({ op: 'get', key: checkKey(key) }) as const)
+    const takesLocks = mayLock(owner) && keys.every((key) => owner.held.has(key) || !owner.written.has(key))
+    return calls.txn(
+      { compare, success },
+      reading,
+      false,
+      takesLocks ? { ...part, turn: askForLocks(owner) } : part,
+    )
+  }
   return {
     transaction,
     settled,
     read: async (keys, owner) => {
-      const success = keys.map((key) => ({ op: 'get', key: checkKey(key) }) as const)
-      const takesLocks = client.hasLocksAtNode && keys.every((key) => owner.held.has(key))
-      isKnown ||= takesLocks
-      const request = { compare: [], success }
-      const { results } = await calls.txn(
-        request,
-        reading,
-        false,
-        takesLocks ? { ...part, turn: transaction() } : part,
-      )
+      const { results } = await readKeys(keys, owner)
       return results.map((result) => ('entry' in result ? result.entry : undefined))
     },
-    commit: (request) => {
-      checkTxn(request, Infinity)
+    commit: async (request, owner) => {
+      const { compares } = checkTxn(request, Infinity)
+      const takesLocks = compares.length > 0 && mayLock(owner) && owner.written.size > lockedCount
+      // COMPAT(wire, 610fec7c): that node locks only for a read. A commit without locks could starve their holders.
+      if (takesLocks && !client.locksAtCommit && owner.written.size > 0) {
+        const locked = await readKeys([...owner.written], owner, compares)
+        if (!locked.succeeded) return locked
+      }
+      const turn = takesLocks ? askForLocks(owner) : transaction()
       // The node can still report the outcome a little after the deadline.
-      return settled(calls.txn(request, withGrace(call), true, { turn: transaction() }))
+      return settled(calls.txn(request, withGrace(call), true, { turn }))
     },
     within: (work) => within(client.clock, withGrace(call), work),
     untilLocked: (granted) => within(client.clock, call, granted),

@@ -76,6 +76,8 @@ export interface NodeHello extends NodeCluster {
    * COMPAT(wire, b806cff)
    */
   readonly turns?: boolean | undefined
+  /** The node knows `written` of `ClientTransaction`. Without this, only reads take locks. COMPAT(wire, 610fec7c) */
+  readonly locksAtCommit?: boolean | undefined
   /** The node checks all guards of a write. Absent on nodes of versions that would check only one. COMPAT(wire, a02cb9ec) */
   readonly combinesGuards?: boolean | undefined
   /**
@@ -107,6 +109,11 @@ export interface ClientTransaction {
   readonly id: number
   /** Time since the transaction was called, in ms. */
   readonly waitedMs: number
+  /**
+   * The keys that it writes, of those that it has read; it shares the locks of the others. A read without this shares none.
+   * A commit with this takes its locks, or fails if it would have to wait for one.
+   */
+  readonly written?: readonly string[] | undefined
 }
 
 /** What a client needs to know of an operation of a plugin. */

@@ -42,7 +42,7 @@ export class ClientLocks {
     if (owner === undefined) return send(limits.timeoutMs)
     // Read before waiting: a client without permission for a key must not keep others from it.
     const found = await owner.during(send(limits.timeoutMs))
-    const lock = this.#waiting < MAX_WAITING ? owner.acquire(keys) : undefined
+    const lock = this.#waiting < MAX_WAITING ? owner.acquire(keys, writtenOf(transaction, keys)) : undefined
     if (lock === undefined) return found
     this.#waiting++
     const late = (): Error => conflict(owner.contended ?? keys[0]!)
@@ -73,7 +73,37 @@ export class ClientLocks {
     return done
   }
 
-  /** Whether the transaction has read, so that it may hold locks. */
+  /**
+   * Commits a run that has read `keys` without their locks. If another transaction has one of them, the commit would
+   * fail, or make that one fail. So it is refused, and the next run waits with its first read.
+   */
+  async lockAndCommit(
+    transaction: ClientTransaction,
+    keys: readonly Key[],
+    send: () => Promise<TxnResult>,
+    refuse: () => Promise<TxnResult>,
+  ): Promise<TxnResult> {
+    const owner = this.#ownerOf(transaction)
+    if (owner === undefined) return send()
+    let keepsLocks = false
+    try {
+      const lock = owner.acquire(keys, writtenOf(transaction, keys))
+      if (lock === undefined) {
+        // Not `during`, so that the locks can be revoked: an earlier call that the commit waits for may need them.
+        const done = await send()
+        keepsLocks = !done.succeeded
+        if (keepsLocks) owner.conflicted(keys[0]!)
+        return done
+      }
+      // The release rejects it.
+      lock.catch(() => undefined)
+    } finally {
+      if (!keepsLocks) this.release(transaction.id)
+    }
+    return refuse()
+  }
+
+  /** Whether the transaction may hold locks. */
   has(id: unknown): boolean {
     return this.#owners.has(id as number)
   }
@@ -103,6 +133,16 @@ export interface CallLimits {
   /** Undefined: no timeout. */
   readonly timeoutMs: number | undefined
   readonly signal: AbortSignal
+}
+
+export const namesWrittenKeys = (found: unknown): found is ClientTransaction =>
+  isTransaction(found) && Array.isArray(found.written)
+
+/** Those of `keys` whose locks the transaction does not share. COMPAT(wire, 610fec7c): all, for clients of that build. */
+function writtenOf(transaction: unknown, keys: readonly Key[]): readonly Key[] {
+  if (!namesWrittenKeys(transaction)) return keys
+  const written = new Set(transaction.written)
+  return keys.filter((key) => written.has(key))
 }
 
 function isTransaction(found: unknown): found is ClientTransaction {

@@ -32,7 +32,7 @@ export interface SessionsOptions {
   readonly node: EndpointNode
   /** For the timeouts of silent clients, of idle iterators, and of requests in flight at the end. */
   readonly clock: Clock
-  readonly hello: Omit<NodeHello, 'protocol' | 'turns'>
+  readonly hello: Omit<NodeHello, 'protocol' | 'turns' | 'locksAtCommit'>
   readonly cluster?: ClientSessionOptions['cluster']
   readonly succession?: Succession | undefined
   readonly ready?: ClientSessionOptions['ready']
@@ -98,6 +98,7 @@ export class Sessions {
       hello: {
         protocol: PROTOCOL,
         turns: true,
+        locksAtCommit: true,
         combinesGuards: true,
         buffers: true,
         creditBytes: CREDIT_BYTES,

@@ -1,6 +1,7 @@
 /**
- * Advisory locks on keys, for transactions of one node or client. The first transaction that reads a key holds its lock until
- * it has committed; the others wait, oldest call first, instead of all running and all but one running again.
+ * Advisory locks on keys, for transactions of one node or client. A transaction holds its locks until it has committed; the
+ * others wait, oldest call first, instead of all running and all but one running again. Those that only read a key do not
+ * wait for each other: the oldest holds the lock, which keeps writers out, and the others run beside it.
  *
  * Transactions are isolated by the comparison of revisions at commit, not by these locks. So a transaction may always
  * continue without a lock: when waiting would be a deadlock, and when the holder takes too long. The cost is one more run at
@@ -13,7 +14,7 @@
 import { assert } from '../../base/assert.ts'
 import { ConcordError } from '../../errors.ts'
 import type { Clock, Timer } from '../../ports.ts'
-import type { Key, Transaction } from '../../api/types.ts'
+import type { Key } from '../../api/types.ts'
 
 /**
  * How long a transaction's own code may run between two calls of the store while others wait. It may itself be waiting for
@@ -38,7 +39,7 @@ interface KeyQueue {
   /** When the lock was last granted. */
   grantedMs: number
   /** Oldest call first. */
-  readonly waiting: Waiting[]
+  waiting: Waiting[]
   /** Checks whether the holder takes too long, or ends the yielding. */
   timer: Timer | undefined
   /** A transaction from another node has failed on the key, and probably runs again. */
@@ -52,7 +53,6 @@ interface Waiting {
 }
 
 export class KeyLocks {
-  readonly readers = new ReadOnlyTxns()
   readonly #clock: Clock
   readonly #queues = new Map<Key, KeyQueue>()
   readonly #maxWaiting: number
@@ -89,7 +89,7 @@ export class KeyLocks {
   }
 
   /**
-   * Undefined when the lock is granted at once, or would cause a deadlock; otherwise resolves when it is granted.
+   * Undefined when the lock is granted at once, is shared, or would cause a deadlock; otherwise resolves when it is granted.
    *
    * @throws `OVERLOADED` - too many transactions wait.
    */
@@ -102,7 +102,16 @@ export class KeyLocks {
       this.#grant(created, owner)
       return undefined
     }
-    if (owner.waitsIn !== undefined || isDeadlock(owner, queue)) return undefined
+    const { holder } = queue
+    if (holder === owner || owner.waitsIn !== undefined) return undefined
+    if (holder !== undefined && !holder.written.has(key) && !owner.written.has(key)) {
+      if (owner.calledMs < holder.calledMs) this.#grant(queue, owner)
+      return undefined
+    }
+    if (isDeadlock(owner, queue)) {
+      owner.hasSkippedLock = true
+      return undefined
+    }
     if (this.#waiting >= this.#maxWaiting) throw tooManyWait(this.#maxWaiting)
     return new Promise((grant, reject) => {
       const before = queue.waiting.findLastIndex((other) => other.owner.calledMs <= owner.calledMs)
@@ -140,6 +149,7 @@ export class KeyLocks {
   }
 
   #grant(queue: KeyQueue, owner: LockOwner): void {
+    queue.holder?.held.delete(queue.key)
     queue.holder = owner
     queue.grantedMs = this.#clock.monotonicMs()
     owner.held.set(queue.key, queue)
@@ -153,11 +163,16 @@ export class KeyLocks {
       return
     }
     assert(next.owner.waitsIn === queue, 'a lock goes to a transaction that waits for it')
-    this.#waiting--
-    next.owner.granted(queue.key)
     this.#grant(queue, next.owner)
+    const writes = ({ owner }: Waiting): boolean => owner.written.has(queue.key)
+    const readers = writes(next) ? [] : queue.waiting.filter((other) => !writes(other))
+    if (readers.length > 0) queue.waiting = queue.waiting.filter(writes)
+    for (const { owner, grant } of [next, ...readers]) {
+      this.#waiting--
+      owner.granted(queue.key)
+      grant()
+    }
     if (queue.waiting.length > 0) queue.timer ??= this.#watch(queue)
-    next.grant()
   }
 
   #yield(queue: KeyQueue): void {
@@ -194,7 +209,6 @@ export class KeyLocks {
     const isOwnCode = !holder.isBusy && holder.waitsIn === undefined
     // As `#watch` computes it: another order of the additions may round to a later time, and the timer would never expire.
     if (isOwnCode && nowMs >= holder.ownSinceMs + this.#holdMs) {
-      holder.held.delete(queue.key)
       this.#overdue.add(holder)
       // If it has to run again, it waits behind the transactions that have waited for it.
       holder.calledMs = nowMs
@@ -213,8 +227,12 @@ export class LockOwner {
   #waitedFor: Key | undefined
   #waitedUntilMs = 0
   #isReleased = false
-  /** Its function only reads, so it needs no locks. */
-  isReader = false
+  /** It has asked for locks. From then on its reads take locks too. */
+  isLocking = false
+  /** It has continued without a lock since its last conflict, to avoid a deadlock. */
+  hasSkippedLock = false
+  /** The keys that it is known to write. It shares the locks of other keys. */
+  readonly written = new Set<Key>()
   /** Monotonic milliseconds: of those that wait, the earliest call gets the lock. */
   calledMs: number
   /** The queues of the keys whose locks it holds. */
@@ -241,14 +259,16 @@ export class LockOwner {
     return this.#waitedUntilMs - this.calledMs > sinceMs ? this.#waitedFor : undefined
   }
 
-  /** Undefined when the transaction may read `keys` now; otherwise resolves when it may. */
-  acquire(keys: readonly Key[]): Promise<void> | undefined {
-    if (this.#isReleased || this.isReader) return undefined
+  /** Undefined when the transaction may use `keys` now, of which it writes `written`; otherwise resolves when it may. */
+  acquire(keys: readonly Key[], written = keys): Promise<void> | undefined {
+    if (this.#isReleased) return undefined
+    this.isLocking = true
+    for (const key of written) this.written.add(key)
     // Sorted, so that two transactions that read the same keys in one call cannot deadlock.
     const sorted = keys.length > 1 ? keys.toSorted() : keys
     for (const [at, key] of sorted.entries()) {
       const lock = this.#locks.acquire(this, key)
-      if (lock !== undefined) return lock.then(() => this.acquire(sorted.slice(at + 1)))
+      if (lock !== undefined) return lock.then(() => this.acquire(sorted.slice(at + 1), []))
     }
     return undefined
   }
@@ -274,7 +294,7 @@ export class LockOwner {
   /** Others changed `key` after this transaction had read it: it has to run again. */
   conflicted(key: Key): void {
     this.#changed = key
-    this.isReader = false
+    this.hasSkippedLock = false
     // The failure on these keys was that of this transaction, not of one from another node.
     for (const queue of this.held.values()) queue.hasFailedElsewhere = false
   }
@@ -285,7 +305,7 @@ export class LockOwner {
   }
 }
 
-/** Whether the holder of the queue is `owner` itself, or waits for it, directly or through others. */
+/** Whether the holder of the queue waits for `owner`, directly or through others. */
 function isDeadlock(owner: LockOwner, queue: KeyQueue): boolean {
   for (let at: KeyQueue | undefined = queue; at !== undefined; at = at.holder?.waitsIn) {
     if (at.holder === owner) return true
@@ -302,29 +322,3 @@ const transactionEnded = (key: Key): ConcordError =>
 
 const tooManyWait = (limit: number): ConcordError =>
   new ConcordError('OVERLOADED', `${limit} transactions already wait for keys that others change`)
-
-/** The function of a transaction. */
-export type TxnFunction<R = unknown> = (tx: Transaction) => R | Promise<R>
-
-/** With more functions than this, learning starts over. */
-const MAX_KNOWN_FUNCTIONS = 1024
-
-/**
- * Learns which transaction functions only read, and so need no locks. A function is identified by its source text, since each
- * call creates another closure, and counts as a writer after its first write. A wrong guess costs one more run.
- */
-export class ReadOnlyTxns {
-  /** By source text. */
-  readonly #hasWritten = new Map<string, boolean>()
-
-  has(run: TxnFunction): boolean {
-    return this.#hasWritten.get(String(run)) === false
-  }
-
-  /** The function has returned. */
-  learn(run: TxnFunction, hasWritten: boolean): void {
-    const text = String(run)
-    if (this.#hasWritten.size >= MAX_KNOWN_FUNCTIONS) this.#hasWritten.clear()
-    this.#hasWritten.set(text, hasWritten || this.#hasWritten.get(text) === true)
-  }
-}

@@ -3,8 +3,8 @@
  * functions. They are evaluated here on a linearizable read, and committed if the revisions are unchanged;
  * otherwise they are evaluated again. So the log never contains functions or expected values.
  *
- * Calls of one store that read the same keys wait for each other (key-locks.ts): only another node or client, or a write
- * without a condition, makes one of them run again.
+ * Calls of one store that change the same keys wait for each other (key-locks.ts). Only a run of a transaction function
+ * shows which keys it changes, so the first run takes its locks at the commit. If it has to wait there, it runs again.
  *
  * Works with any store, embedded or remote: it only reads and commits data.
  */
@@ -16,7 +16,7 @@ import { AbortError, ConcordError, type ErrorCode } from '../../errors.ts'
 import { add } from '../../machine/index.ts'
 import { checkFields } from '../../base/arguments.ts'
 import { NO_DETAILS } from '../call-options.ts'
-import type { KeyLocks, LockOwner, TxnFunction } from './key-locks.ts'
+import type { KeyLocks, LockOwner } from './key-locks.ts'
 import { copyOf } from '../write/copied-values.ts'
 import type {
   ConditionalResult,
@@ -29,6 +29,8 @@ import type {
   TxnResult,
   Value,
 } from '../../api/types.ts'
+
+export type TxnFunction<R = unknown> = (tx: Transaction) => R | Promise<R>
 
 /** What optimistic calls need of a store; the implementation knows the call's deadline, signal and token. */
 export interface OptimisticStore {
@@ -170,7 +172,6 @@ export async function runTransaction<R>(
   record?: { attempts: number },
 ): Promise<R> {
   return withLockOwner(store, async (owner) => {
-    owner.isReader = store.locks.readers.has(run)
     for (;;) {
       if (record !== undefined) record.attempts++
       const attempt = new Attempt(store, owner)
@@ -178,9 +179,7 @@ export async function runTransaction<R>(
       if (done !== undefined) return done.value
       checkTime(store, owner)
       store.locks.reruns++
-      // Waits now, before it reads again, for the locks of all keys that the last run has read without one.
-      const lock = owner.acquire(attempt.keys)
-      if (lock !== undefined) await store.untilLocked(lock)
+      await attempt.lock()
     }
   })
 }
@@ -199,7 +198,6 @@ async function runOnce<R>(
     if (attempt.isStale && !endsCall(error)) return undefined
     throw error
   }
-  store.locks.readers.learn(run, attempt.hasWritten)
   return !attempt.isStale && (await attempt.commit()) ? { value } : undefined
 }
 
@@ -225,15 +223,6 @@ class Attempt implements Transaction {
   constructor(store: OptimisticStore, owner: LockOwner) {
     this.#store = store
     this.#owner = owner
-  }
-
-  /** The keys that it has read. */
-  get keys(): readonly Key[] {
-    return [...this.#read.keys()]
-  }
-
-  get hasWritten(): boolean {
-    return this.#writes.length > 0
   }
 
   async get<T = unknown>(key: Key): Promise<T | undefined> {
@@ -280,11 +269,23 @@ class Attempt implements Transaction {
     this.#done = true
   }
 
-  /** True when the writes happened, or there were none; false when something read has changed. */
+  /** Locks the keys that it has read. Undefined if that needs no wait. */
+  lock(): Promise<void> | undefined {
+    const keys = [...this.#read.keys()]
+    const written = keys.filter((key) => this.#written.has(key))
+    const lock = this.#owner.acquire(keys, written)
+    return lock && this.#store.untilLocked(lock)
+  }
+
+  /** True when the writes happened, or there were none; false when it has to run again. */
   async commit(): Promise<boolean> {
     this.end()
     await this.#reading
     if (this.#writes.length === 0) return true
+    // It does not wait again for a lock that it has lost: a slow function would lose it in every run.
+    const isNew = ({ key }: TxnOperation): boolean => this.#read.has(key) && !this.#owner.written.has(key)
+    const lock = !this.#owner.isLocking || this.#writes.some(isNew) ? this.lock() : undefined
+    if (lock !== undefined) return lock.then(() => false)
     const compare = [...this.#read].map(([key, entry]) => ({ key, revision: entry?.revision ?? 0 }))
     const { succeeded } = await this.#owner.during(
       this.#store.commit({ compare, success: this.#writes }, this.#owner),
@@ -304,7 +305,7 @@ class Attempt implements Transaction {
   async #readAll(keys: readonly Key[]): Promise<void> {
     const fresh = [...new Set(keys)].filter((key) => !this.#read.has(key))
     if (fresh.length === 0) return
-    const lock = this.#owner.acquire(fresh)
+    const lock = this.#owner.isLocking ? this.#owner.acquire(fresh, []) : undefined
     if (lock !== undefined) {
       await lock
       checkTime(this.#store, this.#owner)
@@ -316,8 +317,8 @@ class Attempt implements Transaction {
       this.isStale = true
       this.#owner.conflicted(key)
     }
-    if (this.isStale) throw RERUN
     for (const [at, key] of fresh.entries()) this.#read.set(key, entries[earlier.length + at])
+    if (this.isStale) throw RERUN
   }
 
   /** A copy for each read: the function may change it, and read the key again. */

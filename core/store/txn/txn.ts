@@ -18,8 +18,8 @@ import { type ViewRevision, notingRevision } from '../scan/view-revision.ts'
 import type { Encode } from '../write/bare-command.ts'
 import { write, writeAccess } from '../write/write.ts'
 import { type CheckedTxn, checkTxn, checkTxnSize, isReadOnly } from './conditions.ts'
-import type { LockOwner, TxnFunction } from './key-locks.ts'
-import { type OptimisticStore, runTransaction } from './optimistic.ts'
+import type { LockOwner } from './key-locks.ts'
+import { type OptimisticStore, type TxnFunction, runTransaction } from './optimistic.ts'
 
 export function commitTxn(
   backend: Backend,

@@ -1,4 +1,4 @@
-// Concurrent callers that change the same keys: each runs about once, none starves, and no turn is left
+// Concurrent callers that change the same keys: each runs about twice, none starves, and no turn is left
 // behind.
 
 import assert from 'node:assert/strict'
@@ -16,6 +16,7 @@ import { testCluster } from '../../../runtime/testing/index.ts'
 import { stopSystemClock } from '../../support/clock.ts'
 import { memoryNode } from '../../support/node.ts'
 import { seededIntegers } from '../../support/seeds.ts'
+import { holder } from '../../support/lock-holder.ts'
 import { rejection } from '../../support/outcome.ts'
 
 const add = async (tx: Transaction, key: string): Promise<void> =>
@@ -24,12 +25,12 @@ const add = async (tx: Transaction, key: string): Promise<void> =>
 /** Keys for which a transaction has the turn. */
 const held = (db: Concord): number => (db as OpenNode)[KEY_LOCKS].size
 
-test('500 transactions on one key run about once each', async (t) => {
+test('500 transactions on one key run at most twice each', async (t) => {
   const db = await memoryNode(t, { timeoutMs: 60_000 })
   let runs = 0
   await Promise.all(Array.from({ length: 500 }, () => db.txn((tx) => (runs++, add(tx, 'n')))))
   assert.equal(await db.get('n'), 500)
-  assert.ok(runs <= 550, `${runs} runs`)
+  assert.ok(runs < 1000, `${runs} runs`)
   assert.equal(held(db), 0)
 })
 
@@ -44,18 +45,6 @@ test('the condition of each of 200 callers is evaluated about once', async (t) =
   assert.ok((await db.deleteIf('n', { condition })).ok)
   assert.equal(held(db), 0)
 })
-
-/** Takes the turn at `key`, and keeps it until it is told to go on. */
-async function holder(db: Store, key: string): Promise<{ end: () => void; done: Promise<unknown> }> {
-  const [has, gate] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
-  const done = db.txn(async (tx) => {
-    await add(tx, key)
-    has.resolve()
-    await gate.promise
-  })
-  await has.promise
-  return { end: gate.resolve, done }
-}
 
 test('two transactions that read two keys in opposite order both complete, after three runs at most', async (t) => {
   const db = await memoryNode(t)
@@ -108,7 +97,7 @@ test('reads, plain writes and read-only transactions do not wait for a turn', as
   const { end, done } = await holder(db, 'n')
   let isOver = false
   void done.then(() => (isOver = true))
-  assert.equal(await db.txn((tx) => tx.get('n')), undefined)
+  assert.equal(await db.txn((tx) => tx.get('n')), 0)
   await Promise.all(Array.from({ length: 20 }, () => db.txn((tx) => tx.get('n'))))
   await db.put('n', 5)
   assert.equal(await db.get('n'), 5)
@@ -123,12 +112,15 @@ test('a transaction function that never returns loses its lock after a quarter o
   try {
     const { db } = t.node('n1')
     const from = t.now
+    const first = db.txn((tx) => tx.increment('n', { by: 0 }))
+    let runs = 0
     const stuck = rejection(
       db.txn(async (tx) => {
         await tx.increment('n')
-        await new Promise(() => {})
+        if (runs++ > 0) await new Promise(() => {})
       }),
     )
+    await first
     await t.advance(1)
     await Promise.all(Array.from({ length: 50 }, () => db.txn((tx) => tx.increment('n'))))
     assert.ok(t.now - from < 500, `${t.now - from} ms`)
@@ -180,7 +172,7 @@ test('with one caller on each node no transaction takes longer than half a secon
   }
 })
 
-test('transactions that take longer than a turn run about twice each', async (t) => {
+test('transactions that take longer than a turn run about three times each', async (t) => {
   const clock = stopSystemClock(t)
   const db = await memoryNode(t, { timeoutMs: 60_000 })
   let runs = 0
@@ -195,7 +187,7 @@ test('transactions that take longer than a turn run about twice each', async (t)
   while (done < 10) await clock.advance(10)
   await calls
   assert.equal(await db.get('n'), 10)
-  assert.ok(runs <= 25, `${runs} runs`)
+  assert.ok(runs <= 30, `${runs} runs`)
 })
 
 test('a call that waits for its turn while there is no leader rejects with NO_LEADER', async () => {
@@ -211,6 +203,45 @@ test('a call that waits for its turn while there is no leader rejects with NO_LE
   } finally {
     await t.close()
   }
+})
+
+test('transactions that share a read run side by side, also after it has changed', async (t) => {
+  const cluster = await testCluster({ seed: 1 })
+  t.after(() => cluster.close())
+  const { db } = await cluster.leader()
+  const timeOf = async (run: (tx: Transaction, n: number) => Promise<unknown>): Promise<number> => {
+    const from = cluster.now
+    await cluster.settle(Promise.all(Array.from({ length: 100 }, (_, n) => db.txn((tx) => run(tx, n)))))
+    return cluster.now - from
+  }
+  const inTurnMs = await timeOf((tx) => add(tx, 'n'))
+  for (const keys of [100, 10]) {
+    const ms = await timeOf(async (tx, n) => {
+      await tx.get('config')
+      await add(tx, n === 0 ? 'config' : `key ${n % keys}`)
+    })
+    assert.ok(ms < inTurnMs / 4, `${keys} keys: ${ms} ms, and ${inTurnMs} ms on one key`)
+  }
+  assert.equal(held(db), 0)
+})
+
+test('a slow reader of keys that others keep changing completes in its second run', async (t) => {
+  const cluster = await testCluster({ seed: 1 })
+  t.after(() => cluster.close())
+  const { db } = await cluster.leader()
+  const reader = { runs: 0, isDone: false }
+  const writers = KEYS.map(async (key) => {
+    while (!reader.isDone) await db.txn((tx) => add(tx, key))
+  })
+  const report = db.txn(async (tx) => {
+    reader.runs++
+    for (const key of KEYS) {
+      await tx.get(key)
+      for (let n = 0; n < 3; n++) await db.put('passes time', n)
+    }
+  })
+  await cluster.settle(Promise.all([report.finally(() => (reader.isDone = true)), ...writers]))
+  assert.equal(reader.runs, 2)
 })
 
 const KEYS = ['a', 'b', 'c', 'd', 'e']

@@ -4,12 +4,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ConcordError } from '../../../runtime/index.ts'
-import {
-  KeyLocks,
-  type LockOwner,
-  ReadOnlyTxns,
-  type TxnFunction,
-} from '../../../core/store/txn/key-locks.ts'
+import { KeyLocks, type LockOwner } from '../../../core/store/txn/key-locks.ts'
 import { HeldClock } from '../../support/clock.ts'
 
 /** Acquires locks by name, and records the order in which they are granted. */
@@ -24,7 +19,14 @@ class Callers {
   }
 
   take(name: string, owner: LockOwner, ...keys: string[]): void {
-    const turn = owner.acquire(keys)
+    this.#record(name, owner.acquire(keys))
+  }
+
+  share(name: string, owner: LockOwner, key: string): void {
+    this.#record(name, owner.acquire([key], []))
+  }
+
+  #record(name: string, turn: Promise<void> | undefined): void {
     const note = (): void => void this.order.push(name)
     if (turn === undefined) note()
     else void turn.then(note, () => this.order.push(`${name} ended`))
@@ -184,31 +186,29 @@ test('a slow function does not shorten the locks of others after it has ended', 
   assert.deepEqual(await callers.next(), ['a'])
 })
 
-test('a function counts as read-only until it writes', () => {
-  const readers = new ReadOnlyTxns()
-  const made = (): TxnFunction => (tx) => tx.get('x')
-  assert.equal(readers.has(made()), false, 'a function counts as read-only only after it has run')
-  readers.learn(made(), false)
-  assert.equal(readers.has(made()), true)
-  assert.equal(
-    readers.has((tx) => tx.get('y')),
-    false,
-  )
-  readers.learn(made(), true)
-  readers.learn(made(), false)
-  assert.equal(readers.has(made()), false)
+test('readers wait for a writer, and then continue together', async () => {
+  const callers = new Callers()
+  const [writer, a, next, b] = [callers.call(), callers.call(), callers.call(), callers.call()]
+  callers.take('writer', writer, 'x')
+  callers.share('a', a, 'x')
+  callers.take('next writer', next, 'x')
+  callers.share('b', b, 'x')
+  assert.deepEqual(await callers.next(), ['writer'])
+  writer.release()
+  assert.deepEqual(await callers.next(), ['a', 'b'])
+  assert.equal(callers.locks.waiting, 1)
+  a.release()
+  assert.deepEqual(await callers.next(), ['next writer'])
 })
 
-test('a read-only transaction waits for no turn until what it has read has changed', async () => {
+test('a writer waits for the oldest reader, also if that came second', async () => {
   const callers = new Callers()
-  const [writer, reader] = [callers.call(), callers.call()]
-  reader.isReader = true
+  const [older, younger, writer] = [callers.call(), callers.call(), callers.call()]
+  callers.share('younger', younger, 'x')
+  callers.share('older', older, 'x')
   callers.take('writer', writer, 'x')
-  callers.take('reader', reader, 'x')
-  assert.deepEqual(await callers.next(), ['writer', 'reader'])
-  reader.conflicted('x')
-  callers.take('reader', reader, 'x')
-  assert.deepEqual(await callers.next(), [])
-  writer.release()
-  assert.deepEqual(await callers.next(), ['reader'])
+  younger.release()
+  assert.deepEqual(await callers.next(), ['younger', 'older'])
+  older.release()
+  assert.deepEqual(await callers.next(), ['writer'])
 })

@@ -3,7 +3,8 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ConcordError, type Store, type Transaction } from '../../../runtime/index.ts'
+import { ConcordError, type Transaction } from '../../../runtime/index.ts'
+import { RemoteCalls } from '../../../runtime/client/remote-calls.ts'
 import { ClientLocks } from '../../../runtime/server/client-locks.ts'
 import { KIND, type Message } from '../../../runtime/protocol/frames.ts'
 import type { RequestHead } from '../../../runtime/protocol/messages.ts'
@@ -12,24 +13,13 @@ import { KEY_LOCKS } from '../../../core/store/internal.ts'
 import { HeldClock, stopSystemClock } from '../../support/clock.ts'
 import { until } from '../../support/until.ts'
 import { RawClient, clientOf, fakeNode, listening } from '../../support/endpoint.ts'
+import { holder } from '../../support/lock-holder.ts'
 import { rejection } from '../../support/outcome.ts'
 
 const add = async (tx: Transaction, key: string): Promise<void> =>
   tx.put(key, ((await tx.get<number>(key)) ?? 0) + 1)
 
-/** Reads `key` in a transaction that continues until `end` is called. */
-async function holder(db: Store, key: string): Promise<{ end: () => void; done: Promise<unknown> }> {
-  const [has, gate] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
-  const done = db.txn(async (tx) => {
-    await tx.increment(key)
-    has.resolve()
-    await gate.promise
-  })
-  await has.promise
-  return { end: gate.resolve, done }
-}
-
-test('functions of callers on a node and its clients run once each, with few exceptions', async (t) => {
+test('functions of callers on a node and its clients run twice each, with few exceptions', async (t) => {
   const { node, client } = await listening(t)
   const stores = [node, await client(), await client()].map((db) => db)
   let runs = 0
@@ -41,8 +31,34 @@ test('functions of callers on a node and its clients run once each, with few exc
   )
   await Promise.all(calls.flat())
   assert.equal(await node.get('n'), 300)
-  assert.ok(runs <= 660, `${runs} runs`)
+  assert.ok(runs <= 960, `${runs} runs`)
   await until('the locks are released', () => node[KEY_LOCKS].size === 0)
+})
+
+test('without contention a read-modify-write is two calls of the node', async (t) => {
+  const { node, client } = await listening(t)
+  const db = await client()
+  const sent = t.mock.method(RemoteCalls.prototype, 'send')
+  await db.txn((tx) => add(tx, 'n'))
+  assert.equal(sent.mock.callCount(), 2)
+  assert.equal(node[KEY_LOCKS].size, 0)
+})
+
+test('the commit of a client does not pass the holder of a lock, and shares the locks of its reads', async (t) => {
+  stopSystemClock(t)
+  const { node, client } = await listening(t)
+  const [a, b] = [await client(), await client()]
+  const change = (key: string) => async (tx: Transaction) => {
+    await tx.get('config')
+    return tx.increment(key)
+  }
+  const { done, end } = await holder(node, 'n')
+  const waiting = a.txn(change('n'))
+  await until('it waits at the node', () => node[KEY_LOCKS].waiting === 1)
+  assert.deepEqual([await a.txn(change('other')), await b.txn(change('other'))], [1, 2])
+  end()
+  await done
+  assert.equal(await waiting, 2)
 })
 
 test('read-only, failed and disconnected transactions release their locks', async (t) => {
@@ -66,7 +82,7 @@ test('read-only, failed and disconnected transactions release their locks', asyn
   await lost
 })
 
-test('300 callers of one client that first read their own keys run once each, with few exceptions', async (t) => {
+test('300 callers of one client that first read their own keys run twice each, with few exceptions', async (t) => {
   const { node, client } = await listening(t)
   const db = await client()
   let runs = 0
@@ -78,14 +94,21 @@ test('300 callers of one client that first read their own keys run once each, wi
     })
   await Promise.all(Array.from({ length: 300 }, call))
   assert.equal(await node.get('n'), 300)
-  assert.ok(runs <= 330, `${runs} runs`)
+  assert.ok(runs <= 630, `${runs} runs`)
 })
 
 test('a client transaction that ends during a read leaves no turn behind', async (t) => {
   const { node, client } = await listening(t)
   const db = await client()
   const own = new Error('mine')
-  const ended = db.txn((tx) => Promise.all([tx.get('a'), tx.get('b'), Promise.reject(own)]))
+  let runs = 0
+  const ended = db.txn(async (tx) => {
+    if (runs++ > 0) return Promise.all([tx.get('a'), tx.get('b'), Promise.reject(own)])
+    // Causes a second run, whose reads take locks.
+    await tx.get('a')
+    await node.put('a', 1)
+    return tx.get('b')
+  })
   assert.equal(await rejection(ended), own)
   // The node responds in order, so by then it has processed all requests.
   await db.get('a')
@@ -97,8 +120,10 @@ test('a client that waits for its turn until the deadline gets a conflict with t
   const { node, client } = await listening(t)
   const db = await client()
   const { done, end } = await holder(node, 'n')
+  const first = db.txn((tx) => tx.increment('n'), { timeoutMs: 200 })
+  await until('the transaction waits at the node', () => node[KEY_LOCKS].waiting === 1)
   const calls = [
-    db.txn((tx) => tx.increment('n'), { timeoutMs: 200 }),
+    first,
     db.putIf('n', 1, { condition: () => true, timeoutMs: 200 }),
     db.putIf('n', 1, { expected: 1, timeoutMs: 200 }),
   ]
@@ -172,7 +197,7 @@ test('callers share client-side locks with an old node', async (t) => {
   let runs = 0
   await Promise.all(Array.from({ length: 50 }, () => db.txn((tx) => (runs++, add(tx, 'n')))))
   assert.equal(revision, 50)
-  assert.ok(runs <= 55, `${runs} runs`)
+  assert.ok(runs <= 105, `${runs} runs`)
   const own = new Error('mine')
   const thrown = db.txn(async (tx) => {
     await tx.increment('n')
