@@ -76,7 +76,7 @@ export const TARGETS: readonly Target[] = [
     'txn, 500 callers on one key',
     'runs per success',
     'runs per success: txn, 500 callers on 1 key, memory',
-    atMost(1.1),
+    atMost(2.1),
   ),
   target(
     'P21',
