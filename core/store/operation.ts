@@ -27,6 +27,8 @@ export interface Backend {
   /** The queues of the transactions of all stores on this node. */
   readonly keyLocks: KeyLocks
   readonly buffers: BufferRules
+  /** Identifies the caller in write/postponed-writes.ts. Undefined for a store that serves many callers. */
+  readonly lane?: object | undefined
   readonly status: (reader: StatusReader) => Status
   /** See `Cluster.leave`. */
   readonly leave: (call: Call) => Promise<void>

@@ -9,6 +9,7 @@ import type { Admission, Admitted } from './admission.ts'
 import type { Call, CallRules, ReportedStart } from './call-options.ts'
 import type { ScanParts } from './scan/key-scan.ts'
 import type { PluginMethod } from './store-methods.ts'
+import type { Backend } from './operation.ts'
 import type { CallOrder } from './order/call-order.ts'
 import type { Steps } from './order/steps.ts'
 import type { UnfinishedCalls } from './unfinished-calls.ts'
@@ -39,11 +40,23 @@ export interface CalledStore {
   readonly caller: Caller
   readonly rules: CallRules
   check(options: object | undefined, allowed: ReadonlySet<string>, start: ReportedStart): Call
+  readonly backend: Backend
   readonly log: ReplicatedLog
   readonly admission: Admission
   readonly monitor: AccessMonitor
-  /** Creates the store for `run` of an operation. `changed` is called when it has written something, or may have. */
-  scopedStore(operation: string, defaults: StoreDefaults, changed: () => void, steps?: Steps): Store
+  /**
+   * Creates the store for `run` of an operation.
+   *
+   * @param changed called when it has written something, or may have.
+   * @param passesAll its writes wait for no postponed write of another call, so that a slow tap delays no renewal.
+   */
+  scopedStore(
+    operation: string,
+    defaults: StoreDefaults,
+    changed: () => void,
+    steps: Steps | undefined,
+    passesAll: boolean,
+  ): Store
   /** The order of the caller's writes. Undefined for plugins, which serve many callers, and within an operation. */
   readonly order: CallOrder | undefined
   /** For a store that `scopedStore` created: orders the steps of its operation. */

@@ -236,7 +236,10 @@ export class OpenNode extends Kv implements Concord {
     const reachLog = async (): Promise<unknown> =>
       replicatedLog.readPoint('strong', 0, { deadlineMs: rules.nowMs() + rules.timeoutMs })
     // Arguments take more memory than the commands that are encoded from them.
-    const order = new CallOrder(parts.clock, 2 * queueBytes, reachLog)
+    const order = new CallOrder(parts.clock, 2 * queueBytes, {
+      reachLog,
+      hasPostponedWrites: (lane) => admission.postponedWrites.hasWritesIn(lane),
+    })
     super({ ...shared, unfinished, refusal: () => this.#refusal() }, order)
     const forPlugins = new Kv({
       ...shared,

@@ -95,6 +95,10 @@ export class OperationTurn implements Steps {
     this.#isNextWriteLast = true
   }
 
+  get touches(): Touches {
+    return this.#turn.touches
+  }
+
   get mayWrite(): boolean {
     return this.#turn.may('write')
   }

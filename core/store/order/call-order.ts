@@ -48,12 +48,20 @@ export interface QueuedCall {
   readonly isOptimistic?: boolean
 }
 
+/** What the order asks its node, to tell a slow call from a slow log. */
+interface NodeProbes {
+  /** Settles when the log answers. */
+  readonly reachLog: () => Promise<unknown>
+  /** Whether a write of this caller waits in write/postponed-writes.ts. */
+  readonly hasPostponedWrites: (order: CallOrder) => boolean
+}
+
 export class CallOrder {
   /** Observes the writes that are made while `mustWait` is false. */
   direct = new DirectWrites()
   readonly #clock: Clock
   readonly #limitBytes: number
-  readonly #reachLog: (() => Promise<unknown>) | undefined
+  readonly #node: NodeProbes | undefined
   readonly #queue = new LinkedList<Turn>()
   /** The number of calls near its front, and the first one behind them. */
   #nearFront = 0
@@ -79,12 +87,12 @@ export class CallOrder {
 
   /**
    * @param limitBytes bound of the arguments of all waiting writes.
-   * @param reachLog settles when the log answers.
+   * @param node undefined for an order that only waits for the code of methods.
    */
-  constructor(clock: Clock, limitBytes: number, reachLog?: () => Promise<unknown>) {
+  constructor(clock: Clock, limitBytes: number, node?: NodeProbes) {
     this.#clock = clock
     this.#limitBytes = limitBytes
-    this.#reachLog = reachLog
+    this.#node = node
     this.#waiting = new WaitingCalls(clock, () => void this.#countTick())
   }
 
@@ -96,7 +104,7 @@ export class CallOrder {
 
   /** An empty order with the same limits, for another caller. */
   another(): CallOrder {
-    return new CallOrder(this.#clock, this.#limitBytes, this.#reachLog)
+    return new CallOrder(this.#clock, this.#limitBytes, this.#node)
   }
 
   /** Adds a call to the queue. `end` must follow. */
@@ -321,12 +329,18 @@ export class CallOrder {
     return this.#ticks - takenAtTick >= PATIENCE_TICKS
   }
 
+  /** Whether the first call may be waiting for a postponed write. Ticks must then go on, so that it can be set aside. */
+  get #mayWaitForTap(): boolean {
+    const { first } = this.#queue
+    return first?.touches !== undefined && !first.hasStarted && this.#node?.hasPostponedWrites(this) === true
+  }
+
   /** A tick counts once the log has answered: until then the waiting writes could not proceed either. */
   async #countTick(): Promise<void> {
     if (this.#isCounting) return
     this.#isCounting = true
     const running = [...this.#limited].filter(({ isRunning }) => isRunning)
-    await Promise.allSettled([this.#lastWrite, this.#reachLog?.()])
+    await Promise.allSettled([this.#mayWaitForTap ? undefined : this.#lastWrite, this.#node?.reachLog()])
     this.#isCounting = false
     this.#ticks++
     const { first } = this.#queue

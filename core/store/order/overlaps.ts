@@ -50,6 +50,9 @@ export class Claim implements Linked<Claim> {
   }
 }
 
+/** Whether a wait has ended, or was not needed. */
+export const isFree = (wait: Claim | undefined): boolean => wait === undefined || wait.blockedIn === 0
+
 const EVERYTHING: readonly Range[] = [{ path: '', kind: 'p', mode: 'w' }]
 /** Overlaps only `EVERYTHING`. */
 const NOTHING: readonly Range[] = [{ path: '', kind: 'k', mode: 'r' }]
@@ -75,6 +78,11 @@ export class Overlaps {
     const hold = new Claim(++this.#count, touches)
     this.#holds.push(hold)
     return hold
+  }
+
+  /** Whether a current hold overlaps these touches. */
+  overlaps(touches: Touches): boolean {
+    return !this.isEmpty && this.#overlappingQueues(touches).length > 0
   }
 
   /** Calls `onFree` once the current overlapping holds are released. Undefined if there are none. */

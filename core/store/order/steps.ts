@@ -3,6 +3,8 @@ import type { Touches } from './overlaps.ts'
 
 /** One call of an operation. */
 export interface Steps {
+  /** What the call has declared, with its guards and its token. */
+  readonly touches: Touches
   /** Resolves when all earlier calls have proposed their writes; undefined if they have. Rejects like `CallOrder.wait`. */
   waitToWrite(): Promise<void> | undefined
   /** Whether they have. */

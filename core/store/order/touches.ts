@@ -1,4 +1,5 @@
 /** What a call reads or writes, as far as its order depends on it. */
+import type { Access, Write } from '../../api/hook-events.ts'
 import type { Touched } from '../../api/operations.ts'
 import type { Key } from '../../api/types.ts'
 import { listGuards } from '../../machine/index.ts'
@@ -17,6 +18,11 @@ export function touchesOfCall(touches: Touches, { guard, options: { token } }: C
   if (typeof token === 'string') all.push({ space: 'tokens', key: token, isRead: true })
   if (guard !== undefined) for (const { key } of listGuards(guard)) all.push({ key, isRead: true })
   return all
+}
+
+/** What a validated command touches. `reads` are the keys that it compares or returns. */
+export function touchesOfCommand(writes: readonly Write[], reads: readonly Access[]): Touches {
+  return [...writes.map(({ key }) => key), ...reads.map(({ key }) => ({ key: key!, isRead: true }))]
 }
 
 /** What a call of the store touches. Its argument is not validated yet; an invalid one touches nothing. */

@@ -1,6 +1,6 @@
 /** One call in the order of its caller. Only `CallOrder` changes it. */
 import type { Linked } from '../../base/linked-list.ts'
-import type { Claim, Touches } from './overlaps.ts'
+import { type Claim, type Touches, isFree } from './overlaps.ts'
 import type { WaitingCall } from './waiting-calls.ts'
 
 /** How a call is ordered. */
@@ -70,5 +70,3 @@ export class Turn implements Linked<Turn> {
     return this.hasStarted && this.waiting === undefined
   }
 }
-
-const isFree = (wait: Claim | undefined): boolean => wait === undefined || wait.blockedIn === 0

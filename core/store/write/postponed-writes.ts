@@ -1,26 +1,55 @@
 /**
- * Keeps the order of writes that cannot be proposed at once, because this node does not know their token yet or
- * a plugin rewrites them asynchronously. Later writes to the same keys are prepared concurrently and proposed
- * after them; writes to other keys may overtake them. Each token has its own order, so that a client with
- * invalid tokens delays no other client.
+ * Keeps the order of writes that cannot be proposed at once: they wait for a `write` tap, for compression, for the check of a
+ * token, or for an answer of every member. All writes are prepared concurrently; only their proposals wait.
+ *
+ *   a later write of the same caller   is proposed
+ *   overlaps a postponed write         after that write, and is itself postponed until then
+ *   is a message                       after all postponed writes, except those that a tap has delayed for a second
+ *   any other                          at once
+ *
+ * Each caller has its own lane, so a client with invalid tokens delays no other client, and a tap may write any key through
+ * the store of its plugin while an application's write waits for it.
  */
 import { ConcordError } from '../../errors.ts'
-import type { Key } from '../../api/types.ts'
+import { type Call, withGrace } from '../call-options.ts'
+import type { Backend } from '../operation.ts'
+import { type Claim, Overlaps, type Touches, isFree } from '../order/overlaps.ts'
+
+/** How long a tap may delay messages. The limit exists because the tap may be waiting for a message of its own. */
+const TAP_PATIENCE_MS = 1000
+
+/** Memory of a postponed write, besides its keys and values. */
+export const HELD_CALL_BYTES = 512
 
 /** A write, as far as its order depends on it. */
 export interface PendingWrite {
-  readonly token: unknown
-  readonly keys: readonly Key[]
-  /** Memory that it uses until it is proposed. */
-  readonly bytes: number
+  readonly call: Call
+  /** A function, because most writes find nothing to wait for. */
+  readonly touches: () => Touches
+  readonly isMessage?: boolean
+  /** Whether it still waits for a tap or for its admission. */
+  readonly isInTap?: (() => boolean) | undefined
+}
+
+/** The store on which a write is made. */
+type Origin = Pick<Backend, 'log' | 'clock' | 'lane'>
+
+/** The postponed writes of one caller. */
+class Lane {
+  /** One hold for each write, until it is proposed or has failed. */
+  readonly unproposed = new Overlaps()
+  /** One hold for each of those writes that messages still wait for. */
+  readonly beforeMessages = new Overlaps()
+  /** The number of writes that were still in their tap at the time limit. */
+  overdue = 0
 }
 
 export class PostponedWrites {
   readonly #limitBytes: number
   /** Memory of the writes that are not proposed yet, and of abandoned ones that a plugin is still processing. */
   #heldBytes = 0
-  /** By token and key: settles when the latest write, and all before it, are proposed or abandoned. */
-  readonly #last = new Map<string, Promise<unknown>>()
+  /** The lanes that are not empty, by `laneKey`. */
+  readonly #lanes = new Map<unknown, Lane>()
 
   /** @param limitBytes bound of the memory of all waiting writes. */
   constructor(limitBytes: number) {
@@ -29,62 +58,102 @@ export class PostponedWrites {
 
   /** Whether no write waits. */
   get isIdle(): boolean {
-    return this.#last.size === 0
+    return this.#lanes.size === 0
   }
 
-  /** Whether no earlier write would be overtaken. */
-  isTurnOf(token: unknown, writes: readonly { readonly key: Key }[]): boolean {
-    return this.isIdle || !writes.some(({ key }) => this.#last.has(laneOf(token, key)))
+  /** Whether a write waits in this `Backend.lane`. */
+  hasWritesIn(lane: object): boolean {
+    return this.#lanes.has(lane)
+  }
+
+  /** Whether the write has no earlier one to wait for. */
+  isTurnOf(origin: Origin, write: PendingWrite): boolean {
+    const lane = this.isIdle ? undefined : this.#lanes.get(laneKey(origin, write.call))
+    if (lane === undefined) return true
+    if (write.isMessage === true && !lane.beforeMessages.isEmpty) return false
+    return !lane.unproposed.overlaps(write.touches())
   }
 
   /**
-   * Calls `go` with the result of `prepare`, for each key in the order of the calls; at once, if there is
-   * nothing to wait for.
+   * Calls `go` with the result of `prepare`, after the earlier writes that this one must follow; at once, if there is nothing
+   * to wait for. The deadline of the call ends the wait.
    *
-   * @param deadline ends the wait for both.
+   * @param bytes memory that the write uses until it is proposed.
    * @throws `OVERLOADED` - too much waits already; `prepare` was not called.
    */
   inOrder<P, R>(
-    arrival: PendingWrite,
+    origin: Origin,
+    write: PendingWrite,
+    bytes: number,
     prepare: () => P | Promise<P>,
-    deadline: <T>(work: Promise<T>) => Promise<T>,
     go: (prepared: P) => Promise<R>,
   ): Promise<R> {
-    const { bytes } = arrival
     // A write that is larger than the limit may wait if no other one does.
     if (this.#heldBytes > 0 && this.#heldBytes + bytes > this.#limitBytes) throw tooManyWait()
     const prepared = prepare()
-    const lanes = lanesOf(arrival)
-    const before = lanes.flatMap((lane) => this.#last.get(lane) ?? [])
-    if (before.length === 0 && !(prepared instanceof Promise)) return go(prepared)
-    // Wrapped in an object, because an async function would await the result.
-    const gone = (async (): Promise<{ readonly answer: Promise<R> }> => {
-      const ready = await deadline(Promise.resolve(prepared))
-      if (before.length > 0) await deadline(Promise.all(before))
-      return { answer: asPromise(() => go(ready)) }
-    })()
-    this.#hold(bytes, [prepared, gone])
-    this.#setLast(lanes, Promise.allSettled([...before, gone]))
+    if (!(prepared instanceof Promise) && this.isTurnOf(origin, write)) return go(prepared)
+    const gone = this.#postpone(origin, write, prepared, go)
+    this.#heldBytes += bytes
+    void Promise.allSettled([prepared, gone]).then(() => (this.#heldBytes -= bytes))
     return gone.then(({ answer }) => answer)
   }
 
-  #hold(bytes: number, until: readonly unknown[]): void {
-    this.#heldBytes += bytes
-    void Promise.allSettled(until).then(() => (this.#heldBytes -= bytes))
-  }
-
-  #setLast(lanes: readonly string[], last: Promise<unknown>): void {
-    for (const lane of lanes) this.#last.set(lane, last)
-    void last.then(() => {
-      for (const lane of lanes) if (this.#last.get(lane) === last) this.#last.delete(lane)
+  /** Resolves when `go` has been called. Its result is wrapped in an object, because an async function would await it. */
+  async #postpone<P, R>(
+    origin: Origin,
+    write: PendingWrite,
+    prepared: P | Promise<P>,
+    go: (prepared: P) => Promise<R>,
+  ): Promise<{ readonly answer: Promise<R> }> {
+    const { log, clock } = origin
+    const { call } = write
+    const key = laneKey(origin, call)
+    const lane = this.#lanes.get(key) ?? new Lane()
+    this.#lanes.set(key, lane)
+    const { unproposed, beforeMessages } = lane
+    const touches = write.touches()
+    const overlapping = waitIn(unproposed, touches)
+    const earlier = write.isMessage === true ? waitIn(beforeMessages, undefined) : undefined
+    const hold = unproposed.hold(touches)
+    const messagesHold = beforeMessages.hold([])
+    let isOverdue = false
+    // Taps publish through the store of plugins, so there they delay no message.
+    const timer = clock.after(call.caller === 'plugin' ? 0 : TAP_PATIENCE_MS, () => {
+      isOverdue = write.isInTap?.() === true
+      if (isOverdue) lane.overdue++
+      if (isOverdue || (lane.overdue > 0 && !isFree(overlapping.claim))) beforeMessages.release(messagesHold)
     })
+    try {
+      const [ready] = await log.within(
+        Promise.all([prepared, overlapping.free, earlier?.free]),
+        withGrace(call),
+      )
+      return { answer: asPromise(() => go(ready)) }
+    } finally {
+      clock.cancel(timer)
+      if (isOverdue) lane.overdue--
+      unproposed.release(overlapping.claim)
+      unproposed.release(hold)
+      beforeMessages.release(earlier?.claim)
+      beforeMessages.release(messagesHold)
+      if (unproposed.isEmpty) this.#lanes.delete(key)
+    }
   }
 }
 
-/** Unambiguous, because a token with a NUL is refused. */
-const laneOf = (token: unknown, key: Key): string => `${String(token)}\0${key}`
+/** A store without a lane serves many callers, which only their tokens tell apart. */
+const laneKey = ({ lane }: Origin, { caller, options }: Call): unknown =>
+  lane ?? `${caller} ${String(options.token)}`
 
-const lanesOf = ({ token, keys }: PendingWrite): readonly string[] => keys.map((key) => laneOf(token, key))
+/** `free` resolves when the overlapping holds are released. Both fields are undefined if there are none. */
+function waitIn(
+  holds: Overlaps,
+  touches: Touches,
+): { claim: Claim | undefined; free: Promise<void> | undefined } {
+  const { promise, resolve } = Promise.withResolvers<void>()
+  const claim = holds.wait(touches, resolve)
+  return { claim, free: claim && promise }
+}
 
 const tooManyWait = (): ConcordError =>
   new ConcordError(

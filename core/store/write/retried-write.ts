@@ -18,6 +18,8 @@ import { type MapResult, PLAIN_HEADER } from './revocable-write.ts'
 export interface RequestedWrite<R> {
   readonly operation: string
   readonly writes: readonly Write[]
+  /** The keys that it compares or returns. */
+  readonly reads: readonly Access[]
   readonly access: readonly Access[]
   readonly encode: Encode
   readonly map: MapResult<R> | undefined

@@ -2,8 +2,8 @@
  * The path of a write: `write` authorizes it and runs the hooks of plugins; `propose` builds its header, and encodes the
  * command once, directly into the log entry that is being filled. `put` is the fast path through both steps.
  *
- * A command that cannot be proposed at once is encoded without its header (bare-command.ts), and later writes to its keys
- * wait for it (postponed-writes.ts). A write whose permissions may change before it is applied has a rights revision
+ * A command that cannot be proposed at once is encoded without its header (bare-command.ts), and later writes that
+ * overlap it wait for it (postponed-writes.ts). A write whose permissions may change before it is applied has a rights revision
  * (revocable-write.ts).
  */
 import type { Access, CallRequest, Write } from '../../api/hook-events.ts'
@@ -24,8 +24,9 @@ import {
 import { type Observer, observe, relay } from '../../node/waiters.ts'
 import type { Admission, Admitted } from '../admission.ts'
 import { recordTtl } from '../call-events.ts'
-import { type Call, checkTtl, withGrace } from '../call-options.ts'
+import { type Call, checkTtl } from '../call-options.ts'
 import type { Backend } from '../operation.ts'
+import { touchesOfCall, touchesOfCommand } from '../order/touches.ts'
 import { type BareCommand, type Encode, type PendingCommand, compressed, encodeBare } from './bare-command.ts'
 import { copyWrites, fingerprintOf } from './copied-values.ts'
 import {
@@ -38,17 +39,18 @@ import {
 } from './revocable-write.ts'
 import { enableGuards, mustEnableGuards, withGuardAccess } from './guard.ts'
 import { type RequestedWrite, orFirstResult } from './retried-write.ts'
-import { asPromise } from './postponed-writes.ts'
+import { HELD_CALL_BYTES, type PendingWrite, asPromise } from './postponed-writes.ts'
 import { PostponedProposal } from '../../node/replicated-log.ts'
 
-/** Memory of a waiting call, and of each of its writes, besides keys and values. */
-const HELD_CALL_BYTES = 512
+/** Memory of each write of a waiting call, besides its key and value. */
 const HELD_WRITE_BYTES = 64
 
 /** Encoded size of the type and the length of a string. */
 const TEXT_HEAD_BYTES = 8
 
 const NO_ACCESS: readonly Access[] = []
+/** Messages overlap each other, so they keep their order however long a tap takes. */
+const MESSAGES = [{ space: 'messages', prefix: '' }] as const
 
 /** Checks a put and proposes it. Throws if it is invalid or refused. */
 export function put(
@@ -86,7 +88,16 @@ function proposePut(
     encodePut(writer, header, key, value, ttlMs, maxValueBytes(backend))
     if (isFinal(backend, writer, start, call, compressor)) return
     const writes = [{ op: 'put', key, value, ttlMs }] as const
-    reencode(backend, { writer, start, header, writes, call, encode: encodeOne, compressor })
+    reencode(backend, {
+      writer,
+      start,
+      header,
+      writes,
+      reads: NO_ACCESS,
+      call,
+      encode: encodeOne,
+      compressor,
+    })
   }
   return backend.log.propose<PutResult>(encodeCommand, call, undefined, observer)
 }
@@ -114,22 +125,39 @@ export function write<R>(
   const access = backend.admission.hasNoTaps
     ? NO_ACCESS
     : withGuardAccess(accessOf(writes, reads), call.guard)
-  const requested = { operation, writes, access, encode, map }
+  const requested = { operation, writes, reads, access, encode, map }
   if (call.requestId === undefined) return checkLimits?.() ?? attempt(backend, requested, call)
   return orFirstResult(backend, requested, call, (own) => checkLimits?.() ?? attempt(backend, requested, own))
 }
 
 function attempt<R>(backend: Backend, requested: RequestedWrite<R>, call: Call): Promise<R> {
   const { log, admission } = backend
-  const { operation, writes, access, encode, map } = requested
+  const { operation, writes, reads, access } = requested
   const admitting = admission.admitOrRefresh(log, operation, access, call)
   const admitted = mustEnableGuards(log, call.guard)
     ? afterEnablingGuards(backend, admitting, call)
     : admitting
   const isReady = !admission.needsWriteHooks(writes) && !(admitted instanceof Promise)
-  return isReady && admission.postponedWrites.isTurnOf(call.options.token, writes)
-    ? propose(backend, admitted, writes, call, encode, map)
-    : writeInOrder(backend, operation, admitted, writes, call, encode, map)
+  const { postponedWrites } = admission
+  return isReady &&
+    (postponedWrites.isIdle || postponedWrites.isTurnOf(backend, pendingOf(writes, reads, call)))
+    ? propose(backend, admitted, writes, call, requested)
+    : writeInOrder(backend, admitted, call, requested)
+}
+
+function pendingOf(
+  writes: readonly Write[],
+  reads: readonly Access[],
+  call: Call,
+  isInTap?: () => boolean,
+): PendingWrite {
+  const isMessage = reads.length === 0 && channelOfWrites(writes) !== undefined
+  return {
+    call,
+    isMessage,
+    isInTap,
+    touches: () => touchesOfCall(isMessage ? MESSAGES : touchesOfCommand(writes, reads), call),
+  }
 }
 
 /** Only an authorized caller may raise the apply version. */
@@ -151,30 +179,35 @@ function afterEnablingGuards(
 interface Prepared {
   readonly admitted: Admitted
   readonly writes: readonly Write[]
-  /** The encoded command, on a node that compresses values. */
+  /** The encoded command, if encoding it might have had to wait. */
   readonly bare?: BareCommand | undefined
 }
 
-/** Waits for the authorization, for the `write` hooks, and for earlier writes to the same keys. */
+/** Waits for the authorization, for the `write` hooks, and for the postponed writes that this one must follow. */
 function writeInOrder<R>(
   backend: Backend,
-  operation: string,
   admitting: Admitted | Promise<Admitted>,
-  given: readonly Write[],
   original: Call,
-  encode: Encode,
-  map: MapResult<R> | undefined,
+  requested: RequestedWrite<R>,
 ): Promise<R> {
-  const { log, admission } = backend
+  const { admission, buffers } = backend
+  const { postponedWrites } = admission
+  const { operation, writes: given, reads, encode, map } = requested
   // Copied and fingerprinted now: the caller may change its objects later, and a hook may rewrite each attempt differently.
   const { own, bytes: valueBytes } = copyWrites(given)
   const call = admission.hasWriteHooks
     ? { ...original, fingerprint: original.fingerprint ?? fingerprintOf(original, [operation, own]) }
     : original
-  const keys = own.map(({ key }) => key)
-  const bytes = keys.reduce((sum, key) => sum + HELD_WRITE_BYTES + key.length, HELD_CALL_BYTES + valueBytes)
+  const bytes = own.reduce(
+    (sum, { key }) => sum + HELD_WRITE_BYTES + key.length,
+    HELD_CALL_BYTES + valueBytes,
+  )
+  let isInTap = true
   const compress = (admitted: Admitted, writes: readonly Write[]): Prepared | Promise<Prepared> => {
-    if (!admission.compresses) return { admitted, writes }
+    isInTap = false
+    // A `Buffer` must be found now: a write that was postponed a second time would lose its place.
+    const mayAskMembers = !postponedWrites.isIdle && buffers.mustAsk
+    if (!admission.compresses && !mayAskMembers) return { admitted, writes }
     const bare = encodeBare(backend, writes, call, encode)
     return 'ready' in bare
       ? bare.ready.then((late) => ({ admitted, writes, bare: late }))
@@ -186,13 +219,14 @@ function writeInOrder<R>(
       ? writes.then((late) => compress(admitted, late))
       : compress(admitted, writes)
   }
-  return admission.postponedWrites.inOrder(
-    { token: call.options.token, keys, bytes },
+  return postponedWrites.inOrder(
+    backend,
+    pendingOf(given, reads, call, () => isInTap),
+    bytes,
     () => (admitting instanceof Promise ? admitting.then(prepare) : prepare(admitting)),
-    (turn) => log.within(turn, withGrace(original)),
     ({ admitted, writes, bare }) =>
       bare === undefined
-        ? propose(backend, admitted, writes, call, encode, map)
+        ? propose(backend, admitted, writes, call, requested)
         : proposeBare(backend, admitted, bare, map),
   )
 }
@@ -203,8 +237,7 @@ function propose<R>(
   admitted: Admitted,
   writes: readonly Write[],
   call: Call,
-  encode: Encode,
-  map: MapResult<R> | undefined,
+  { reads, encode, map }: RequestedWrite<R>,
 ): Promise<R> {
   const { log, admission } = backend
   const { request, rights } = admitted
@@ -217,7 +250,18 @@ function propose<R>(
       backend.buffers.prepare(writer)
       encode(writer, header, writes, maxValueBytes(backend))
       if (isFinal(backend, writer, start, call, compressor)) return
-      reencode(backend, { writer, start, header, writes, call, encode, compressor, map: mapped, request })
+      reencode(backend, {
+        writer,
+        start,
+        header,
+        writes,
+        reads,
+        call,
+        encode,
+        compressor,
+        map: mapped,
+        request,
+      })
     }
     return log.propose<R>(encodeCommand, call, mapped, observerOf(admission, request))
   }
@@ -229,7 +273,9 @@ function propose<R>(
   return asPromise(() => {
     const bare = encodeBare(backend, writes, call, encode)
     return 'ready' in bare
-      ? proposeWhenReady(backend, bare, writes, call, (late) => proposeBare(backend, admitted, late, map))
+      ? proposeWhenReady(backend, bare, pendingOf(writes, reads, call), (late) =>
+          proposeBare(backend, admitted, late, map),
+        )
       : proposeBare(backend, admitted, bare, map)
   })
 }
@@ -257,21 +303,17 @@ function proposeBare<R>(
   return proposeRevocably(backend, admitted, { encode, call, map }, () => command.length)
 }
 
-/** Later writes to the same keys wait until the command is ready and proposed. */
+/** Postpones a write until its command is ready. */
 function proposeWhenReady<R>(
-  { log, admission }: Backend,
+  backend: Backend,
   { bytes, ready }: PendingCommand,
-  writes: readonly Write[],
-  call: Call,
+  pending: PendingWrite,
   proposeReady: (bare: BareCommand) => Promise<R>,
 ): Promise<R> {
-  const pending = {
-    token: call.options.token,
-    keys: writes.map(({ key }) => key),
-    bytes: HELD_CALL_BYTES + bytes,
-  }
-  const deadline = <T>(work: Promise<T>): Promise<T> => log.within(work, withGrace(call))
-  return asPromise(() => admission.postponedWrites.inOrder(pending, () => ready, deadline, proposeReady))
+  const { postponedWrites } = backend.admission
+  return asPromise(() =>
+    postponedWrites.inOrder(backend, pending, HELD_CALL_BYTES + bytes, () => ready, proposeReady),
+  )
 }
 
 /** The last command in `writer`, from `start` on, and the call that it belongs to. */
@@ -280,6 +322,7 @@ interface EncodedCommand {
   readonly start: number
   readonly header: Header
   readonly writes: readonly Write[]
+  readonly reads: readonly Access[]
   readonly call: Call
   readonly encode: Encode
   readonly compressor: PackingCompressor | undefined
@@ -306,7 +349,7 @@ function isFinal(
  * @throws `PostponedProposal` - the replacement is not ready yet, and is proposed when it is.
  */
 function reencode(backend: Backend, encoded: EncodedCommand): void {
-  const { writer, start, header, writes, call, encode, compressor, map, request } = encoded
+  const { writer, start, header, writes, reads, call, encode, compressor, map, request } = encoded
   const bare = backend.buffers.mustReencode(writer, call)
     ? encodeBare(backend, writes, call, encode)
     : compressor && compressed(writer.buffer, start, writer.length, compressor, call)
@@ -316,7 +359,9 @@ function reencode(backend: Backend, encoded: EncodedCommand): void {
   if ('ready' in bare) {
     const proposeReady = (late: BareCommand): Promise<unknown> =>
       backend.log.propose((to) => append(to, late), call, map, observerOf(backend.admission, request))
-    throw new PostponedProposal(() => proposeWhenReady(backend, bare, writes, call, proposeReady))
+    throw new PostponedProposal(() =>
+      proposeWhenReady(backend, bare, pendingOf(writes, reads, call), proposeReady),
+    )
   }
   writer.truncate(start)
   append(writer, bare)

@@ -3,19 +3,26 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { PostponedWrites } from '../../../core/store/write/postponed-writes.ts'
+import { type PendingWrite, PostponedWrites } from '../../../core/store/write/postponed-writes.ts'
+import { ManualClock } from '../../support/clock.ts'
 import { rejection } from '../../support/outcome.ts'
 
-const ever = <T>(work: Promise<T>): Promise<T> => work
+/** A store that serves many callers, and whose calls have no deadline. */
+const origin = { log: { within: (work: unknown) => work }, clock: new ManualClock() } as never
+const writeOf = (token: string, keys: string[]): PendingWrite => ({
+  call: { options: { token } } as never,
+  touches: () => keys,
+})
 
 function world(limitBytes = 1024 * 1024) {
   const arrivals = new PostponedWrites(limitBytes)
   const gone: string[] = []
   const arrive = (token: string, keys: string[], ready: string | Promise<string>, bytes = 10) =>
     arrivals.inOrder(
-      { token, keys, bytes },
+      origin,
+      writeOf(token, keys),
+      bytes,
       () => ready,
-      ever,
       async (word) => void gone.push(word),
     )
   return { arrivals, gone, arrive }
@@ -33,13 +40,13 @@ test('a write waits only for earlier writes of the same token to the same keys',
   ]
   assert.deepEqual(gone, ['another key', 'another token'])
   assert.deepEqual(
-    [arrivals.isTurnOf('a', [{ key: 'x' }, { key: 'm' }]), arrivals.isTurnOf('b', [{ key: 'k' }])],
+    [arrivals.isTurnOf(origin, writeOf('a', ['x', 'm'])), arrivals.isTurnOf(origin, writeOf('b', ['k']))],
     [false, true],
   )
   first.resolve('first')
   await Promise.all(calls)
   assert.deepEqual(gone.slice(2), ['first', 'second', 'third'])
-  assert.ok(arrivals.isTurnOf('a', [{ key: 'l' }]))
+  assert.ok(arrivals.isTurnOf(origin, writeOf('a', ['l'])))
 })
 
 test('a refused write makes room for those behind it, and the bytes of waiting writes are bounded', async () => {

@@ -2,6 +2,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { Config, Store, Transaction } from '../../../runtime/index.ts'
 import type { TestCluster } from '../../../runtime/testing/index.ts'
+import { slowTap } from '../../support/slow-tap.ts'
 
 export interface Scene {
   readonly cluster: TestCluster
@@ -19,7 +20,7 @@ type Check = (result: unknown, db: Store, id: string, scene: Scene) => boolean |
 export interface Sample {
   /** Prepares a call, and returns its arguments. No other call uses `id`. Default: the contract's sample, which has its own id. */
   readonly prepare?: Prepare
-  /** Makes the call after `prepare`, for a method that only returns a handle. */
+  /** Makes the call after `prepare`, for a method that only returns a handle, or for several calls. */
   readonly call?: (db: Store, id: string) => Promise<unknown>
   /** Whether the call has done its work. It runs when all calls have ended. */
   readonly check: Check
@@ -31,10 +32,13 @@ export interface Sample {
   readonly beginsEmpty?: true
   readonly nodes?: number
   readonly plugins?: Config['plugins']
+  readonly use?: Config['use']
 }
 
 const ttl = 3600
 const INSTANCE = { address: 'host:1', ttl }
+const SLOW_TAP = { use: [slowTap], plugins: { 'slow-tap': true } } as Pick<Sample, 'use' | 'plugins'>
+const SLOW_VALUE = 'wait 200'
 const MAX_INDEXES = 64
 /** Five members keep a quorum while one is silent and another changes. */
 const MEMBERSHIP = { nodes: 5, maxCalls: 1 }
@@ -110,6 +114,13 @@ const caches =
 /** By the name of the operation. Words after the name describe a further form of the call, which gets its own test. */
 export const SAMPLES: Readonly<Record<string, Sample>> = {
   put: { prepare: (_, id) => [id, 2], check: stores(2) },
+  'put with a slow tap': { ...SLOW_TAP, prepare: (_, id) => [id, SLOW_VALUE], check: stores(SLOW_VALUE) },
+  'put with a slow tap, and calls that wait for it': {
+    ...SLOW_TAP,
+    prepare: after((db, id) => db.publish(id, 0))(() => []),
+    call: (db, id) => Promise.all([db.put(id, SLOW_VALUE), db.publish(id, 1), db.put(id, 2)]),
+    check: stores(2),
+  },
   get: { prepare: onKey((id) => [id]), check: is('', 1) },
   getEntry: { prepare: onKey((id) => [id]), check: is('value', 1) },
   ttl: { prepare: onKey((id) => [id]), check: has('') },

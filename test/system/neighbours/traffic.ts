@@ -57,10 +57,11 @@ function loadsOf({ standsAlone, maxCalls = Infinity }: TestedOperation): Load[] 
 }
 
 /** Plugins that the neighbours do not need are on only for their own operations, because some take long to start. */
-function configOf({ plugin, plugins }: Partial<TestedOperation>): Config {
+function configOf({ plugin, plugins, use = [] }: Partial<TestedOperation>): Config {
   const place = new MemoryPlace()
   return {
     ...((plugin === 'backup' || plugin === 'audit-log') && FILE_TIMEOUTS),
+    use,
     plugins: {
       ...(plugin !== undefined && { [plugin]: true }),
       ...(plugin === 'backup' && { backup: { place: () => place } }),
