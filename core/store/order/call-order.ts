@@ -15,6 +15,8 @@
  *   aside       waits for all members, has delayed others for a second,   the same, and they are set aside too
  *               or overlaps a call that is aside
  *   proposed    makes no further write                                    the reads of later calls that overlap it
+ *
+ * A write that waits for compression or a tap counts as proposed here: write/postponed-writes.ts keeps its order from then on.
  */
 import { assert } from '../../base/assert.ts'
 import { LinkedList } from '../../base/linked-list.ts'
@@ -24,7 +26,7 @@ import { ConcordError } from '../../errors.ts'
 import { DirectWrites } from './direct-writes.ts'
 import { Overlaps, type Touches } from './overlaps.ts'
 import { type Step, Turn, type TurnRules } from './turn.ts'
-import { WaitingCalls } from './waiting-calls.ts'
+import { TimedWaits } from './timed-waits.ts'
 
 /** One second in ticks of 50 ms. A stall of the process, or a time without a leader, counts as one tick. */
 const PATIENCE_TICKS = 20
@@ -36,15 +38,15 @@ const READ_AHEAD = 1024
 const WAITING_BYTES = 128
 
 const WRITE: TurnRules = { readsFirst: false, hasTimeLimit: false }
-/** Starts after the earlier calls, but holds back no later one. Compared by identity. */
+/** The rules of an optimistic call, which starts after the earlier calls, but holds back no later one. Compared by identity. */
 const OPTIMISTIC: TurnRules = { ...WRITE }
 
 /** A call of `inTurn`. */
 export interface QueuedCall {
-  /** Awaited in the turn, before the call starts. */
+  /** Work that must end before the call starts, such as loading its code. The call keeps its place meanwhile. */
   readonly prepared?: PromiseLike<unknown>
   readonly touches?: Touches
-  /** It runs a function of the application before it writes, and that function may wait for later calls. */
+  /** Whether the call runs a function of the application before it writes. That function may wait for later calls. */
   readonly isOptimistic?: boolean
 }
 
@@ -57,30 +59,40 @@ interface NodeProbes {
 }
 
 export class CallOrder {
-  /** Observes the writes that are made while `mustWait` is false. */
+  /** Observes the writes that are made while `mustWait` is false. Replaced when a call that reads first finds some in progress. */
   direct = new DirectWrites()
   readonly #clock: Clock
   readonly #limitBytes: number
   readonly #node: NodeProbes | undefined
+  /** The turns whose state is `queued`, in the order of their calls. */
   readonly #queue = new LinkedList<Turn>()
-  /** The number of calls near its front, and the first one behind them. */
+  /** The number of queued turns with `isNearFront`. Invariant: it is the smaller of `READ_AHEAD` and the length of the queue. */
   #nearFront = 0
+  /** The first queued turn without `isNearFront`. Defined if and only if the queue is longer than `READ_AHEAD`. */
   #firstBehind: Turn | undefined
-  readonly #waiting: WaitingCalls
-  /** What is touched by all calls that have not ended, by the finishing ones, and by those that are aside. */
+  /** The waits of all turns, and those of `waitForAside`. No tick begins while it is empty. */
+  readonly #waiting: TimedWaits
+  /** The `unappliedHold` of each turn that has not ended, and one hold for each replaced `direct` that has writes in progress. */
   readonly #unapplied = new Overlaps()
+  /** One hold for each turn that is `finishing`. Invariant: all of these turns are earlier than all queued ones. */
   readonly #finishing = new Overlaps()
+  /** One hold for each turn that is `aside`, with the same invariant. */
   readonly #aside = new Overlaps()
-  /** The calls with a time limit that have started. */
+  /** The turns with a time limit, from their start until the next `proposed` or `end`. */
   readonly #limited = new Set<Turn>()
-  /** The calls that wait for all members. */
+  /** The number of turns whose `asksSinceTick` is set. */
   #asking = 0
+  /** The work list of `#advance`. Invariant: it is empty unless `#advance` is on the stack. */
   readonly #toAdvance: Turn[] = []
+  /** The result of the latest write. A tick waits for it, so that a slow log does not count against a call. */
   #lastWrite: unknown
+  /** Memory of the calls of `inTurn` that have not started. It exceeds `#limitBytes` by at most one call. */
   #heldBytes = 0
+  /** The number of ticks counted so far. All time limits are differences of it. */
   #ticks = 0
-  /** A `start` of `inTurn` is on the stack. */
+  /** Whether a `start` of `inTurn` is on the stack, whose writes must not queue again. Never true across an `await`. */
   #isInTurn = false
+  /** Whether `#countTick` waits for the log. Further ticks are dropped meanwhile. */
   #isCounting = false
   /** When each undeclared operation has last lost its order, on the monotonic clock. */
   readonly #gaveUpAtMs = new Map<string | undefined, number>()
@@ -93,7 +105,7 @@ export class CallOrder {
     this.#clock = clock
     this.#limitBytes = limitBytes
     this.#node = node
-    this.#waiting = new WaitingCalls(clock, () => void this.#countTick())
+    this.#waiting = new TimedWaits(clock, () => void this.#countTick())
   }
 
   /** Whether a write might overtake an earlier call. */
@@ -151,7 +163,7 @@ export class CallOrder {
     return turn.waiting.outcome.promise
   }
 
-  /** Like `wait`, for the calls that are aside and overlap these touches. */
+  /** Waits for the calls that are aside and overlap these touches. Returns and rejects like `wait`. */
   waitForAside(touches: Touches, deadline: Deadline): Promise<void> | undefined {
     const wait = this.#aside.wait(touches, () => this.#waiting.end(waiting))
     if (wait === undefined) return undefined
@@ -159,17 +171,17 @@ export class CallOrder {
     return waiting.outcome.promise.finally(() => this.#aside.release(wait))
   }
 
-  /** A call has proposed a write with this result. */
+  /** Records that a call has proposed a write with this result. */
   wrote(result: Promise<unknown>): void {
     this.#lastWrite = result
   }
 
-  /** A call has proposed all the writes that it has begun, and may begin more. */
+  /** Records that a call has proposed all the writes that it has begun, and may begin more. */
   continues(turn: Turn): void {
     if (this.#isOverdue(turn)) this.#giveWay(turn, 'aside')
   }
 
-  /** A call has proposed its last write, which it may repeat after a conflict. */
+  /** Records that a call has proposed its last write, which it may repeat after a conflict. */
   finishes(turn: Turn): void {
     this.#giveWay(turn, 'finishing')
   }
@@ -188,7 +200,7 @@ export class CallOrder {
     }
   }
 
-  /** A call makes no further write. May be called again. */
+  /** Records that a call makes no further write. May be called again. */
   proposed(turn: Turn): void {
     const { state } = turn
     if (turn.rules.hasTimeLimit) this.#limited.delete(turn)
@@ -198,7 +210,7 @@ export class CallOrder {
     else (state === 'aside' ? this.#aside : this.#finishing).release(turn.unproposedHold)
   }
 
-  /** No call waits for this one any more. May be called again. */
+  /** Ends a turn, so that no call waits for it any more. May be called again. */
   end(turn: Turn): void {
     this.#unapplied.release(turn.unappliedWait)
     this.#finishing.release(turn.finishingWait)
@@ -255,7 +267,10 @@ export class CallOrder {
     return holds.isEmpty ? undefined : holds.wait(turn.touches, () => this.#advance(turn))
   }
 
-  /** All calls that are `finishing` or `aside` now are earlier ones, because only the first of the queue gives way. */
+  /**
+   * Makes the new first turn wait for the overlapping calls that are `finishing` or `aside`. All of those are earlier calls,
+   * because only the first turn gives way.
+   */
   #becomeFirst(turn: Turn): void {
     turn.hasBeenFirst = true
     if (turn.isRunning) this.continues(turn)
@@ -270,13 +285,16 @@ export class CallOrder {
     else if (turn.asideWait !== undefined) this.#giveWay(turn, 'aside')
   }
 
-  /** An undeclared call that waits for a slow one goes on waiting, but loses its order towards later writes. */
+  /**
+   * Sets the first call aside. An undeclared call cannot be set aside: if it waits for a slow call, it goes on waiting, but
+   * loses its order towards later writes.
+   */
   #letOthersPass(first: Turn): void {
     if (first.rules.isUndeclared && (first.asideWait?.blockedIn ?? 0) > 0) this.proposed(first)
     else this.#giveWay(first, 'aside')
   }
 
-  /** Does nothing for a call that overlaps everything: no write could pass it. */
+  /** Moves the first turn out of the queue. A call that overlaps everything stays, because no write could pass it. */
   #giveWay(turn: Turn, state: 'finishing' | 'aside'): void {
     if (turn !== this.#queue.first || turn.touches === undefined) return
     turn.state = state
@@ -299,7 +317,7 @@ export class CallOrder {
     this.#advance(movesUp)
   }
 
-  /** Lets a call go on if it can. Without recursion, because one call may free thousands. */
+  /** Lets a call go on if it can. It uses a work list instead of recursion, because one call may free thousands. */
   #advance(next: Turn | undefined): void {
     if (next === undefined || this.#toAdvance.push(next) > 1) return
     for (const turn of this.#toAdvance) {
@@ -335,7 +353,10 @@ export class CallOrder {
     return first?.touches !== undefined && !first.hasStarted && this.#node?.hasPostponedWrites(this) === true
   }
 
-  /** A tick counts once the log has answered: until then the waiting writes could not proceed either. */
+  /**
+   * Counts a tick, and enforces the time limits. It first waits for an answer of the log, because without one the waiting
+   * writes could not proceed either.
+   */
   async #countTick(): Promise<void> {
     if (this.#isCounting) return
     this.#isCounting = true

@@ -8,10 +8,13 @@ import type { Touches } from './overlaps.ts'
 const MAX_KEYS = 256
 
 export class DirectWrites implements Observer {
+  /** The number of writes that have begun and not ended. */
   #pending = 0
-  /** The first `#count` were written since no write was pending. */
+  /** What the writes have touched since `#pending` was last 0. Only the first `#count` items are valid: the array is reused. */
   readonly #keys: (Key | Touched)[] = []
+  /** The number of valid `#keys`. Above `MAX_KEYS` it means that the writes touch everything. */
   #count = 0
+  /** Resolves `ended`. Invariant: no write begins once it is set. */
   #onIdle: (() => void) | undefined
 
   get isIdle(): boolean {
@@ -39,7 +42,7 @@ export class DirectWrites implements Observer {
     this.done()
   }
 
-  /** Resolves when the pending writes have ended. For one caller, which adds no further write. */
+  /** Resolves when the pending writes have ended. Call it at most once, and only while a write is pending. */
   ended(): Promise<void> {
     return new Promise((resolve) => (this.#onIdle = resolve))
   }

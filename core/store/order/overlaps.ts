@@ -16,10 +16,10 @@ import type { Key } from '../../api/types.ts'
 import { assert } from '../../base/assert.ts'
 import { type Linked, LinkedList } from '../../base/linked-list.ts'
 
-/** A string is a key of the application that is written. Undefined: everything. */
+/** What a call reads or writes. A string is a written key of the application, and undefined stands for everything. */
 export type Touches = readonly (Key | Touched)[] | undefined
 
-/** A key or prefix behind the name of its space. */
+/** A key (`k`) or prefix (`p`) that is read or written. Its path begins with the name of its space. */
 interface Range {
   readonly path: string
   readonly kind: 'k' | 'p'
@@ -33,14 +33,17 @@ interface QueueItem extends Linked<QueueItem> {
 
 /** A hold or a wait. */
 export class Claim implements Linked<Claim> {
+  /** The neighbours of a hold in the list of all holds. A wait has none. */
   earlier: Claim | undefined
   later: Claim | undefined
+  /** The places that the claim has taken in queues. Undefined before it joins one, and after its release. */
   items: QueueItem[] | undefined
-  /** For a wait: the number of queues in which it still waits. */
+  /** The number of queues in which a wait is still behind a hold. Always 0 for a hold, and after a release. */
   blockedIn = 0
+  /** The position of a hold in the order of creation, from 1. It is 0 for a wait. */
   readonly number: number
   readonly touches: Touches
-  /** Undefined for a hold. */
+  /** Called once when a wait becomes free, unless it was cancelled. Undefined if and only if the claim is a hold. */
   readonly onFree: (() => void) | undefined
 
   constructor(number: number, touches: Touches, onFree?: () => void) {
@@ -54,26 +57,29 @@ export class Claim implements Linked<Claim> {
 export const isFree = (wait: Claim | undefined): boolean => wait === undefined || wait.blockedIn === 0
 
 const EVERYTHING: readonly Range[] = [{ path: '', kind: 'p', mode: 'w' }]
-/** Overlaps only `EVERYTHING`. */
+/** The range of a call that touches nothing. It overlaps only `EVERYTHING`. */
 const NOTHING: readonly Range[] = [{ path: '', kind: 'k', mode: 'r' }]
 const CONFLICTING_MODES = { r: ['w'], w: ['w', 'r'] } as const
-/** Stands for the queues `k` and `p` among the lengths of the queues `b`. */
+/** The key of `#indexedUpTo` for the queues `k` and `p`, which use whole paths. The other keys are lengths, for the queues `b`. */
 const WHOLE_PATH = -1
 
 export class Overlaps {
+  /** The holds that are not released, by ascending `number`. */
   readonly #holds = new LinkedList<Claim>()
+  /** The queues by their names. Invariant: no queue is empty, and each begins with a hold. */
   readonly #queues = new Map<string, LinkedList<QueueItem>>()
-  /** By the length of a path: the number of the last hold that has joined the queues for that length. */
+  /** A hold's number for each length of a path. Invariant: exactly the holds up to it have been indexed for that length. */
   readonly #indexedUpTo = new Map<number, number>()
-  /** The lengths of the paths of the queues `p`. */
+  /** The lengths of the paths of all queues `p`. It may also have those of removed queues. */
   readonly #prefixLengths = new Set<number>()
+  /** The number of the latest hold. */
   #count = 0
 
   get isEmpty(): boolean {
     return this.#holds.first === undefined
   }
 
-  /** `release` must follow. */
+  /** Adds a hold. `release` must follow. */
   hold(touches: Touches): Claim {
     const hold = new Claim(++this.#count, touches)
     this.#holds.push(hold)

@@ -7,11 +7,15 @@ export interface Steps {
   readonly touches: Touches
   /** Resolves when all earlier calls have proposed their writes; undefined if they have. Rejects like `CallOrder.wait`. */
   waitToWrite(): Promise<void> | undefined
-  /** Whether they have. */
+  /** Whether all earlier calls have proposed their writes. */
   readonly mayWrite: boolean
-  /** @param mayRepeat the write is made again after a conflict. */
+  /**
+   * Registers a write of the call.
+   *
+   * @param mayRepeat the write is made again after a conflict.
+   */
   beginWrite(mayRepeat: boolean): WriteStep
-  /** Whether `check` is wanted. */
+  /** Whether the store must call `check` for each read and write. */
   readonly isChecked: boolean
   /** Compares what a call of the store touches with the declaration. */
   check(touches: Touches, isRead: boolean): void
@@ -21,15 +25,15 @@ export interface Steps {
 
 /** One write of an operation. */
 export interface WriteStep {
-  /** The promise that `run` has got for it. */
+  /** The promise that `run` has received for the write. */
   promise: Promise<unknown> | undefined
   /**
-   * It is in the log before the writes that are made from now on. May be called again.
+   * Records that the write has its place before the overlapping writes that are made from now on. May be called again.
    *
    * @param result undefined if it waits for more than a quorum, and so does not show whether the log answers.
    */
   proposed(result: Promise<unknown> | undefined): void
-  /** One of these is called at its end. */
+  /** Ends the write. Exactly one of `done` and `failed` is called. */
   done(): void
   failed(): void
 }

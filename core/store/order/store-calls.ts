@@ -13,12 +13,12 @@ import { touchesOf, touchesOfCall } from './touches.ts'
 
 /** Where one call is made. */
 export interface CallScope {
-  /** On the store of the application or of a client. */
+  /** The order of the caller. Set only on the store of the application or of a client. */
   readonly order: CallOrder | undefined
   readonly unfinished: UnfinishedCalls | undefined
-  /** On the store of an operation. */
+  /** The operation that makes the call. Invariant: `order` and `steps` are never both set. */
   readonly steps: Steps | undefined
-  /** Set if the call is a write of that operation. The store ends it. */
+  /** The call as a write of that operation. `runInOrder` sets it, and the store ends it. */
   write: WriteStep | undefined
 }
 
@@ -31,7 +31,7 @@ interface StoreCall {
   readonly second: unknown
 }
 
-/** May throw. */
+/** Runs a read at once, and a write in its turn. It may throw synchronously. */
 export function runInOrder(scope: CallScope, given: StoreCall): Promise<unknown> {
   const { order, unfinished, steps } = scope
   const { backend, operation, call, first } = given
@@ -55,7 +55,7 @@ export function runInOrder(scope: CallScope, given: StoreCall): Promise<unknown>
   return unfinished?.write(result) ?? result
 }
 
-/** A transaction function names its keys only as it runs, so each of its steps looks for the slow calls that it overlaps. */
+/** Makes each step of a transaction function wait for the slow calls that it overlaps: its keys are not known earlier. */
 function behindSlowCalls(callOrder: CallOrder, given: StoreCall): StoreCall {
   const { call, first } = given
   if (typeof first !== 'function') return given
@@ -92,7 +92,7 @@ function runAsStep(scope: CallScope, steps: Steps, given: StoreCall): Promise<un
 const run = ({ backend, operation, call, first, second }: StoreCall): Promise<unknown> =>
   Promise.resolve(operation.run(backend, call, first as never, second as never))
 
-/** Names the key in an error, as the store does for a call that runs at once. */
+/** Runs a call that has waited. It names the key in an error, as the store does for a call that runs at once. */
 function runLate(own: StoreCall): Promise<unknown> {
   try {
     return run(own)
@@ -101,7 +101,7 @@ function runLate(own: StoreCall): Promise<unknown> {
   }
 }
 
-/** The caller may change its objects while the call waits. Of the options, only `expected` is not copied yet. */
+/** Copies the arguments, which the caller may change while the call waits. Of the options, only `expected` is not copied yet. */
 function copyOf({ backend, operation, call, first, second }: StoreCall): StoreCall {
   const { options } = call
   const { expected } = options
@@ -116,6 +116,6 @@ const isWrite = ({ operation, first }: StoreCall): boolean =>
   (operation.reportedAs?.(first as never) ?? operation).effect === 'write' &&
   (operation !== txn || isWritingTxn(first))
 
-/** A transaction function, or a write with a condition on the value. */
+/** Whether the call is a transaction function, or a write with a condition on the value. */
 const readsFirst = ({ call: { options }, first }: StoreCall): boolean =>
   typeof first === 'function' || options['condition'] !== undefined || options['expected'] !== undefined

@@ -1,19 +1,19 @@
 /** One call in the order of its caller. Only `CallOrder` changes it. */
 import type { Linked } from '../../base/linked-list.ts'
 import { type Claim, type Touches, isFree } from './overlaps.ts'
-import type { WaitingCall } from './waiting-calls.ts'
+import type { TimedWait } from './timed-waits.ts'
 
 /** How a call is ordered. */
 export interface TurnRules {
   /** The call reads before it writes, so it starts only when the earlier writes that overlap it are applied. */
   readonly readsFirst: boolean
-  /** It loses its order once it has run for a second: it may be waiting for a later write. */
+  /** The call loses its order once it has run for a second, because it may be waiting for a later write. */
   readonly hasTimeLimit: boolean
-  /** It also loses its order in a backlog of its operation. */
+  /** The operation declares no order. Its calls also lose their order when their backlog has delayed a call for a second. */
   readonly isUndeclared?: true
-  /** It runs together with the call before it, if that is of the same operation. */
+  /** The call runs together with the call before it, if that is of the same operation. */
   readonly isGrouped?: true
-  /** It writes nothing, so it never enters the queue, and no later call waits for it. */
+  /** The call writes nothing, so it never enters the queue, and no later call waits for it. */
   readonly isDryRun?: true
 }
 
@@ -21,32 +21,52 @@ export interface TurnRules {
 export type Step = 'start' | 'write'
 
 export class Turn implements Linked<Turn> {
-  /** Its neighbours in the queue. */
+  /** The neighbours in the queue. Both are undefined unless `state` is `queued`. */
   earlier: Turn | undefined
   later: Turn | undefined
   readonly rules: TurnRules
+  /** What the call reads or writes. If undefined, it overlaps every call, and is never `finishing` or `aside`. */
   readonly touches: Touches
+  /** The name of the plugin's operation. Undefined for a call of `CallOrder.inTurn`. */
   readonly operation: string | undefined
+  /** The tick count at which the call was made. It never decreases along the queue. */
   readonly takenAtTick: number
-  /** See the diagram in call-order.ts. */
+  /**
+   * The state in the diagram of call-order.ts. It only moves forward.
+   * Invariant: the turn is in the queue if and only if its state is `queued`.
+   */
   state: 'queued' | 'finishing' | 'aside' | 'proposed' = 'queued'
+  /** Whether the call has been allowed to start. Never reset. A call that reads first may start before it is first in the queue. */
   hasStarted = false
+  /** Whether the turn has reached the front of the queue. Never reset. */
   hasBeenFirst = false
-  /** It is among the first calls of the queue, which may read ahead. */
+  /**
+   * Whether the turn is near enough to the front to read ahead. Never reset.
+   * Invariant: if it holds for a queued turn, it holds for all turns before that one.
+   */
   isNearFront = false
-  /** An undeclared call in a backlog: it waits for no write to be applied, and later calls wait only for its start. */
+  /**
+   * Whether an undeclared call has lost its order in a backlog. It then waits for no write to be applied, and later calls wait
+   * only for its start. Invariant: if set, `unappliedWait` is free.
+   */
   isUnordered = false
-  /** The ticks for which it has run. */
+  /** The number of ticks for which the call has run. Counted only if `rules.hasTimeLimit`. */
   runTicks = 0
-  /** Set while it waits for all members. */
+  /** The tick count at which the call began to wait for all members. Undefined while it does not wait for them. */
   asksSinceTick: number | undefined
-  waiting: WaitingCall | undefined
+  /** The wait of the call; it has at most one. A wait that has timed out stays here until the turn is resumed or ends. */
+  waiting: TimedWait | undefined
+  /** The step that `waiting` is for. Meaningless without a wait. */
   waitsTo: Step = 'start'
+  /** Delays later overlapping calls that read first. Held from `take` to `end`. Optimistic calls and dry runs have none. */
   unappliedHold: Claim | undefined
-  /** Its hold while it is `finishing` or `aside`. */
+  /** Delays later overlapping calls. Invariant: it is held if and only if `state` is `finishing` or `aside`. */
   unproposedHold: Claim | undefined
+  /** The wait for earlier overlapping writes to be applied. Set only by `take`, and only if `rules.readsFirst`. */
   unappliedWait: Claim | undefined
+  /** The wait for overlapping calls that are `finishing`. Set only when the turn becomes first without having started. */
   finishingWait: Claim | undefined
+  /** The wait for overlapping calls that are `aside`. Set at the same moment as `finishingWait`. */
   asideWait: Claim | undefined
 
   constructor(rules: TurnRules, touches: Touches, operation: string | undefined, tick: number) {
@@ -65,7 +85,7 @@ export class Turn implements Linked<Turn> {
     return this.hasBeenFirst && isFree(this.finishingWait) && isFree(this.asideWait)
   }
 
-  /** It waits for no earlier call. */
+  /** Whether the call has started, and is not waiting for an earlier one. */
   get isRunning(): boolean {
     return this.hasStarted && this.waiting === undefined
   }

@@ -1,4 +1,4 @@
-/** The calls that wait for earlier ones. One timer serves the deadlines of all, and runs only while a call waits. */
+/** The waits of calls for earlier ones, each with a deadline. One timer serves all of them, and runs only while a call waits. */
 import { addAbortListener, removeAbortListener } from '../../base/abort-listeners.ts'
 import { type Linked, LinkedList } from '../../base/linked-list.ts'
 import type { Clock, Deadline, Timer } from '../../base/time.ts'
@@ -7,18 +7,20 @@ import { AbortError, ConcordError } from '../../errors.ts'
 const TICK_MS = 50
 const KEEP_ALIVE = { keepAlive: true } as const
 
-export interface WaitingCall extends Linked<WaitingCall> {
+export interface TimedWait extends Linked<TimedWait> {
   readonly outcome: PromiseWithResolvers<void>
   readonly deadline: Deadline
   readonly onAbort: () => void
 }
 
-export class WaitingCalls {
+export class TimedWaits {
   readonly #clock: Clock
   readonly #onTick: () => void
-  readonly #calls = new LinkedList<WaitingCall>()
-  /** No deadline is before this. */
+  /** The waits whose `outcome` has not settled. */
+  readonly #calls = new LinkedList<TimedWait>()
+  /** A lower bound of the deadlines in `#calls`. It may be that of a wait that has ended. */
   #earliestMs = Infinity
+  /** The timer of the next tick. Invariant: between ticks, it is set if and only if `#calls` is not empty. */
   #timer: Timer
 
   /** @param onTick called every 50 ms while a call waits. */
@@ -27,10 +29,10 @@ export class WaitingCalls {
     this.#onTick = onTick
   }
 
-  /** Its `outcome` rejects with `TIMEOUT` or `AbortError`, both `not-applied`, unless `end` is called first. */
-  add(deadline: Deadline): WaitingCall {
+  /** Adds a wait. Its `outcome` rejects with `TIMEOUT` or `AbortError`, both `not-applied`, unless `end` is called first. */
+  add(deadline: Deadline): TimedWait {
     const { signal, deadlineMs } = deadline
-    const call: WaitingCall = {
+    const call: TimedWait = {
       earlier: undefined,
       later: undefined,
       outcome: Promise.withResolvers(),
@@ -45,8 +47,8 @@ export class WaitingCalls {
     return call
   }
 
-  /** May be called again. */
-  end(call: WaitingCall, error?: Error): void {
+  /** Resolves a wait, or rejects it with `error`. May be called again. */
+  end(call: TimedWait, error?: Error): void {
     if (error === undefined) call.outcome.resolve()
     else call.outcome.reject(error)
     removeAbortListener(call.deadline.signal, call.onAbort)
