@@ -34,7 +34,7 @@ export const TESTED_SLOWLY: Readonly<Record<string, readonly string[]>> = {
   'core/node/': [CONTRACT, 'test/sim/node/'],
   'core/machine/': ['test/system/model/'],
   'core/host/operations/': ['test/system/bare-scripts/'],
-  'core/store/': [CONTRACT, 'test/system/model/', 'test/system/neighbours/'],
+  'core/store/': [CONTRACT, 'test/system/model/', 'test/system/neighbours/', 'test/system/order/'],
   'plugins/auth/': ['test/system/rights/'],
   'plugins/autopilot/': [`${CLUSTER}managed/`, 'test/runtime/rejoin/', 'test/sim/node/deploys/'],
   'plugins/backup/': [VERBS, ...tools('seaweedfs')],
