@@ -36,6 +36,8 @@ export type SocketIoEmitterOptions = Pick<SocketIoAdapterOptions, 'prefix' | 'on
 export type SocketIoAdapterFactory = (namespace: unknown) => any
 
 const DEFAULT_PREFIX = 'socket.io/'
+/** Socket.IO's default of `maxDisconnectionDuration`. An emitter assumes it, because it does not know the servers' options. */
+const DEFAULT_RECOVERY_MS = 120_000
 /** By default, the same failure is not reported again within this time. */
 const QUIET_MS = 10_000
 
@@ -78,7 +80,8 @@ export function createAdapter(db: StoreSource, options: SocketIoAdapterOptions =
 
 /**
  * Sends to the clients of all servers from a process without a server, with the methods of `@socket.io/redis-emitter`. It needs no
- * package of Socket.IO, and with auth `write` on the prefix. `db.close()` waits for its events. Failures go to `onError`.
+ * package of Socket.IO, and with auth `write` on the prefix. `db.close()` waits for its events. In an outage it retries them for two
+ * minutes. Failures go to `onError`.
  *
  * @throws `INVALID_ARGUMENT` or `INVALID_OPTION`.
  *
@@ -94,7 +97,11 @@ export function createEmitter<Events = Record<string, (...given: unknown[]) => v
   checkStore(db)
   checkOptions(options, ['prefix'], { onError: 'function' })
   const { prefix = DEFAULT_PREFIX, onError } = options
-  const outbox = new Outbox(checkPrefix(prefix), reporter(onError))
+  const outbox = new Outbox({
+    prefix: checkPrefix(prefix),
+    recoveryMs: DEFAULT_RECOVERY_MS,
+    report: reporter(onError),
+  })
   outbox.use(db)
   return emitterOf(outbox)
 }

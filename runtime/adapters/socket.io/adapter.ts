@@ -92,8 +92,8 @@ export function adapterClass(
       else this.#run({ ...message, data: { ...message.data, opts: { ...opts, except } } })
     }
 
-    missed(): void {
-      this.#recovery?.interruptAll()
+    missed(rooms: readonly string[]): void {
+      this['apply']({ rooms: new Set(rooms) }, ({ id }: Socket) => this.#recovery?.missed(id))
     }
 
     heartbeat(): void {

@@ -9,7 +9,15 @@ import { decode, encodedBytes } from './encoding.ts'
 import type { NumberedMessage } from './outbox.ts'
 import { PartJoiner, type Published } from './parts.ts'
 import { type Position, atRevision } from './position.ts'
-import { type Audience, type Envelope, type Message, Type, isCommand, isRecoverable } from './protocol.ts'
+import {
+  ALL_NAMESPACES,
+  type Audience,
+  type Envelope,
+  type Message,
+  affectsSessions,
+  isCommand,
+  isLossNotice,
+} from './protocol.ts'
 
 export interface Item {
   readonly from: string
@@ -21,7 +29,7 @@ export interface Item {
   readonly isCommand: boolean
   readonly namespace: string
   readonly audience: Audience
-  /** Undefined if it could not be encoded. */
+  /** Undefined if it cannot be replayed: it could not be encoded, or stands for a lost message. */
   readonly envelope: Envelope | undefined
   /** Where the server was after it. */
   readonly position: Position
@@ -128,8 +136,9 @@ export class Backlog {
   /** The items for the whole namespace or for one of `rooms` that pass `test`, in the order of delivery. */
   select(namespace: string, rooms: Iterable<string>, test: (item: Item) => boolean): Item[] {
     const found = new Set<Item>()
-    for (const room of [undefined, ...rooms])
-      for (const item of this.#index.get(indexKey(namespace, room)) ?? []) if (test(item)) found.add(item)
+    const keys = [undefined, ...rooms].map((room) => indexKey(namespace, room))
+    for (const key of [indexKey(ALL_NAMESPACES), ...keys])
+      for (const item of this.#index.get(key) ?? []) if (test(item)) found.add(item)
     return [...found].toSorted((a, b) => a.order - b.order)
   }
 
@@ -250,17 +259,17 @@ function itemOf(
   position: Position,
   order: number,
 ): Item | undefined {
-  if (!isCommand(message) && !(message.type === Type.BROADCAST && isRecoverable(message))) return undefined
+  if (!affectsSessions(message)) return undefined
   const audience = message.data.opts
   return {
     from,
     number,
     revision: position.revision,
     isLocal: audience.flags?.local === true,
-    isCommand: isCommand(message),
+    isCommand: isCommand(message) && !isLossNotice(message),
     namespace: message.nsp,
     audience,
-    envelope,
+    envelope: isLossNotice(message) ? undefined : envelope,
     position,
     order,
     bytes: ITEM_BYTES + ROOM_BYTES * audience.rooms.length + (envelope ? encodedBytes(envelope) : 0),

@@ -11,10 +11,11 @@ import type { StoreSource } from '../arguments.ts'
 import { Backlog } from './backlog.ts'
 import { decode } from './encoding.ts'
 import { HeartbeatKeys } from './heartbeat-keys.ts'
-import { Outbox, type Report } from './outbox.ts'
+import { Outbox, type OutboxSettings } from './outbox.ts'
 import { PartJoiner, type Published } from './parts.ts'
 import type { Position } from './position.ts'
 import {
+  ALL_NAMESPACES,
   type Answer,
   type Command,
   type Envelope,
@@ -22,24 +23,21 @@ import {
   type Request,
   type Takeover,
   Type,
+  isLossNotice,
 } from './protocol.ts'
 import { type RequestPort, Requests } from './requests.ts'
 import { Roster, type Servers } from './roster.ts'
 
-export interface LinkSettings {
+export interface LinkSettings extends OutboxSettings {
   readonly db: StoreSource
-  readonly prefix: string
   readonly heartbeatMs: number
-  /** Socket.IO's `maxDisconnectionDuration`; undefined without connection state recovery. */
-  readonly recoveryMs: number | undefined
-  readonly report: Report
 }
 
 /** The adapter of a namespace. */
 export interface Receiver {
   receive(message: Request | Command | Takeover, envelope: Envelope): void
-  /** Messages were lost. */
-  missed(): void
+  /** Called when messages for these rooms were lost. Without rooms, they were for the whole namespace. */
+  missed(rooms: readonly string[]): void
   heartbeat(): void
 }
 
@@ -55,6 +53,8 @@ const BEATS_TO_LIVE = 3
 const RETRY_MS = 1000
 /** How long `io.close()` waits for the store. */
 const CLOSE_MS = 5000
+/** The part of that time in which requests may end. The rest is for the farewell. */
+const CLOSE_REQUESTS_MS = 4000
 const CLOSED = 'this server or its store has closed'
 /** In seconds. The next server that starts deletes the key of a killed one earlier. */
 const STARTED_TTL = 7 * 24 * 3600
@@ -89,9 +89,9 @@ export class Link implements RequestPort {
   #forgetStore: (() => void) | undefined
 
   constructor(settings: LinkSettings) {
-    const { prefix, report, heartbeatMs, recoveryMs } = settings
+    const { prefix, heartbeatMs, recoveryMs } = settings
     this.settings = settings
-    this.outbox = new Outbox(prefix, report)
+    this.outbox = new Outbox(settings, (notice, sent) => this.backlog?.addOwn(notice, sent, this.position))
     this.#ttlMs = BEATS_TO_LIVE * heartbeatMs
     this.requests = new Requests(this, this.#ttlMs + heartbeatMs)
     this.#roster = new Roster(this.id, prefix, this.#ttlMs)
@@ -131,8 +131,9 @@ export class Link implements RequestPort {
   async remove(namespace: string, receiver: Receiver): Promise<void> {
     if (this.#receivers.get(namespace) !== receiver) return
     this.#receivers.delete(namespace)
-    if (!this.hasNamespaces)
-      await withDeadline(clock, CLOSE_MS, this.#leave(), () => undefined, { keepAlive: true })
+    if (this.hasNamespaces) return
+    await withDeadline(clock, CLOSE_MS, this.#finishAndLeave(), () => undefined, { keepAlive: true })
+    this.outbox.giveUp(new Error(CLOSED))
   }
 
   /** Sends to all servers. Calls `done` once: with the revision, when this server reads the message back, or with an error. */
@@ -176,8 +177,16 @@ export class Link implements RequestPort {
     return new Set([...listed.keys(), ...this.#roster.byHeartbeat.keys()])
   }
 
+  /** Lets the requests in progress end first, such as those of the handlers of `disconnect`. */
+  async #finishAndLeave(): Promise<void> {
+    const fail = (): void => this.requests.failAll(new Error(CLOSED))
+    await withDeadline(clock, CLOSE_REQUESTS_MS, this.requests.idle(), fail, { keepAlive: true })
+    await this.#leave()
+  }
+
   #leave(): Promise<void> {
     this.#closed.abort()
+    this.outbox.isClosing = true
     // If the store is down, the others forget this server when its heartbeat has expired.
     return (this.#leaving ??= this.#sayFarewell()
       .catch(() => undefined)
@@ -192,7 +201,11 @@ export class Link implements RequestPort {
   async #sayFarewell(): Promise<void> {
     await this.outbox.settled()
     const db = (await this.store) as Store & PublishOperation
-    await Promise.allSettled([db.delete(this.#key('started')), db.delete(this.#key('servers'))])
+    await Promise.allSettled([
+      db.delete(this.#key('started')),
+      db.delete(this.#key('servers')),
+      this.outbox.losses.announce(),
+    ])
     const message = this.outbox.prepare({ type: 'farewell', nsp: '' }).envelope
     await db.pubsub.publish({ channel: `${this.settings.prefix}all`, message })
   }
@@ -259,7 +272,7 @@ export class Link implements RequestPort {
     // The revisions of a store that has lost writes go back.
     this.firstRevision = Math.min(this.firstRevision, revision)
     this.backlog?.reset(revision, ++this.outbox.lastNumber)
-    for (const receiver of this.#receivers.values()) receiver.missed()
+    for (const receiver of this.#receivers.values()) receiver.missed([])
     this.#failAwaited('the store no longer keeps the messages that this server has not read')
     this.#roster.requestRollCall()
     void this.#renewKeys()
@@ -293,6 +306,11 @@ export class Link implements RequestPort {
       this.#roster.left(from)
       // The server's last answers may be queued in the other subscription.
       clock.soon(() => this.requests.left(from))
+    } else if (isLossNotice(message)) {
+      this.backlog?.addReceived(message, envelope, this.position)
+      for (const [namespace, receiver] of this.#receivers)
+        if (message.nsp === namespace || message.nsp === ALL_NAMESPACES)
+          receiver.missed(message.data.opts.rooms)
     } else {
       this.backlog?.addReceived(message, envelope, this.position)
       const receiver = this.#receivers.get(message.nsp)

@@ -1,12 +1,19 @@
-/** The writes and messages of one server or emitter. They reach the store in the order of their calls, also before it is open. */
+/**
+ * The writes and messages of one server or emitter. They reach the store in the order of their calls, also before it is open.
+ *
+ * `db.publish` retries a message until its deadline, and commits it once and in order. With recovery, events and commands get a
+ * deadline that outlasts an outage. Other messages keep that of the store, because a late request or heartbeat is of no use.
+ */
 import { randomBytes } from 'node:crypto'
 import type { Store } from '../../../core/api/store.ts'
+import { limitsOf } from '../../../core/base/call-limits.ts'
 import { isThenable } from '../../../core/base/guards.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import type { StoreSource } from '../arguments.ts'
 import { encode, encodedBytes } from './encoding.ts'
+import { Losses } from './losses.ts'
 import { MAX_MESSAGE_BYTES, split } from './parts.ts'
-import type { Answer, Envelope, Message } from './protocol.ts'
+import { type Answer, type Envelope, type Message, affectsSessions, lossNotice } from './protocol.ts'
 
 export type Report = (what: string, cause: unknown) => void
 
@@ -15,6 +22,8 @@ const MAX_WAITING = 10_000
 const MAX_WAITING_BYTES = 64 * 1024 * 1024
 /** Bound of the split messages in progress. It leaves room for small ones in the 64 MiB of `db.publish`. */
 const MAX_SPLIT_BYTES = 48 * 1024 * 1024
+/** The longest time for which `db.publish` retries. */
+const MAX_RETRY_MS = 300_000
 const PART_BYTES = 256 * 1024
 /** The fields of an envelope or a part, besides its content. */
 const OVERHEAD_BYTES = 256
@@ -25,13 +34,30 @@ export interface NumberedMessage {
   readonly envelope: Envelope | undefined
 }
 
+export interface OutboxSettings {
+  readonly prefix: string
+  /** Socket.IO's `maxDisconnectionDuration`; undefined without connection state recovery. */
+  readonly recoveryMs: number | undefined
+  readonly report: Report
+}
+
+type NoticeListener = (notice: Message, sent: NumberedMessage) => void
+
 export class Outbox {
   readonly id = randomBytes(8).toString('hex')
   /** The store's `limits.valueBytes`, as far as it is known. */
   valueBytes = 1024 * 1024
   lastNumber = 0
+  /** Once set, all new messages get the deadline of the store. */
+  isClosing = false
+  readonly losses = new Losses((namespace, rooms) => this.#sendNotice(namespace, rooms))
   readonly #prefix: string
+  readonly #recoveryMs: number | undefined
   readonly #report: Report
+  readonly #onNotice: NoticeListener | undefined
+  readonly #retries = new AbortController()
+  /** The store with the longer deadline. It is made once, because only messages of the same store share a batch. */
+  #retrying: Store | undefined
   readonly #writes = new Set<Promise<unknown>>()
   /** Returns the store, or throws why it did not open. Undefined while it is opening. */
   #store: (() => Store) | undefined
@@ -39,9 +65,12 @@ export class Outbox {
   #waitingBytes = 0
   #splitBytes = 0
 
-  constructor(prefix: string, report: Report) {
+  /** @param onNotice gets each notice of a loss as it is sent. */
+  constructor({ prefix, recoveryMs, report }: OutboxSettings, onNotice?: NoticeListener) {
     this.#prefix = prefix
+    this.#recoveryMs = recoveryMs
     this.#report = report
+    this.#onNotice = onNotice
   }
 
   /** Later writes go to this store. */
@@ -60,6 +89,11 @@ export class Outbox {
           throw error
         }),
     )
+  }
+
+  /** Gives up the messages with the longer deadline, which would keep the process alive. */
+  giveUp(reason: Error): void {
+    this.#retries.abort(reason)
   }
 
   /** Resolves when the writes so far have ended. */
@@ -96,6 +130,8 @@ export class Outbox {
 
   /** Publishes on a channel below the prefix. A failure is reported, and passed to `onFailure` after this call. */
   send(message: Message | Answer, channel = 'all', onFailure?: (error: Error) => void): NumberedMessage {
+    void this.losses.announce()
+    const isNeeded = this.#recoveryMs !== undefined && affectsSessions(message)
     const subject =
       message.nsp === '' ? `a ${message.type}` : `a message of the namespace ${JSON.stringify(message.nsp)}`
     let problem: Error | undefined
@@ -105,10 +141,39 @@ export class Outbox {
     const publish = (db: Store): Promise<unknown> =>
       envelope === undefined
         ? Promise.reject(problem)
-        : this.#publish(db, this.#prefix + channel, envelope, bytes)
+        : this.#publish(isNeeded ? this.#withRetries(db) : db, this.#prefix + channel, envelope, bytes)
     const result = this.write(`${subject} was not sent to the other servers`, publish, bytes)
-    if (onFailure !== undefined) void result.then((error) => error && onFailure(error))
+    // An event that cannot be encoded is no loss: Socket.IO's parser refuses it for the local clients, too.
+    const rooms = isNeeded && envelope !== undefined ? message.data.opts.rooms : undefined
+    const { nsp } = message
+    void result.then((error) => {
+      if (error === undefined) return
+      onFailure?.(error)
+      if (rooms === undefined) return
+      this.losses.add(nsp, rooms)
+      void this.losses.announce()
+    })
     return sent
+  }
+
+  #withRetries(db: Store): Store {
+    if (this.isClosing) return db
+    if (this.#retrying !== undefined) return this.#retrying
+    const stopped = this.#retries.signal
+    const { timeoutMs, signal } = limitsOf(db)
+    return (this.#retrying = db.with({
+      timeoutMs: Math.max(timeoutMs, Math.min(this.#recoveryMs!, MAX_RETRY_MS)),
+      signal: signal ? AbortSignal.any([signal, stopped]) : stopped,
+    }))
+  }
+
+  /** Publishes the notice of a loss. Its failure is not reported, because that of the lost message was. */
+  #sendNotice(namespace: string, rooms: readonly string[]): Promise<unknown> {
+    const notice = lossNotice(this.id, namespace, rooms)
+    const sent = this.prepare(notice)
+    this.#onNotice?.(notice, sent)
+    const bytes = encodedBytes(sent.envelope!)
+    return this.#start((db) => this.#publish(db, `${this.#prefix}all`, sent.envelope!, bytes), bytes)
   }
 
   async #start(write: (db: Store) => Promise<unknown>, bytes: number): Promise<unknown> {

@@ -64,6 +64,15 @@ export type Command = MessageOf<
   { readonly opts: Audience; readonly rooms?: readonly string[]; readonly close?: boolean }
 >
 
+/**
+ * Says that the sender has given up an event or command for this audience (losses.ts).
+ * COMPAT(wire, 610fec7c): it is a command to leave no rooms, so such a server does not recover the sessions that have missed it.
+ */
+export type LossNotice = Command & { readonly isLoss: true }
+
+/** The `nsp` of a `LossNotice` for every namespace. */
+export const ALL_NAMESPACES = ''
+
 export type Request =
   | Broadcast
   | MessageOf<TypeNumber<'FETCH_SOCKETS'>, { readonly opts: Audience }>
@@ -107,7 +116,7 @@ export type Message = Request | Command | Takeover | Heartbeat | Farewell
 /** What is published. `number` rises with each message of the server or emitter `from`. */
 export type Envelope = Encoded & { readonly from: string; readonly number: number }
 
-export const isCommand = (message: Message): message is Command =>
+export const isCommand = (message: Message | Answer): message is Command =>
   message.type === Type.JOIN || message.type === Type.LEAVE || message.type === Type.DISCONNECT
 
 /** Whether a client that has missed this event gets it when it recovers. */
@@ -116,3 +125,17 @@ export const isRecoverable = ({ data: { packet, opts, requestId } }: Broadcast):
   packet.id === undefined &&
   requestId === undefined &&
   opts.flags?.volatile === undefined
+
+/** Whether a session is incomplete without this message. */
+export const affectsSessions = (message: Message | Answer): message is Broadcast | Command =>
+  isCommand(message) || (message.type === Type.BROADCAST && isRecoverable(message))
+
+export const isLossNotice = (message: Message): message is LossNotice => 'isLoss' in message
+
+export const lossNotice = (uid: string, nsp: string, rooms: readonly string[]): LossNotice => ({
+  type: Type.LEAVE,
+  uid,
+  nsp,
+  data: { opts: { rooms, except: [] }, rooms: [] },
+  isLoss: true,
+})

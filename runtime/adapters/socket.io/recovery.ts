@@ -143,9 +143,10 @@ export class Recovery {
     this.#tracked.delete(sid)
   }
 
-  /** This server has missed messages. */
-  interruptAll(): void {
-    for (const tracked of this.#tracked.values()) if (tracked.socket !== undefined) interrupt(tracked)
+  /** Ends the session of a connected socket that lacks a message. */
+  missed(sid: string): void {
+    const tracked = this.#tracked.get(sid)
+    if (tracked?.socket !== undefined) interrupt(tracked)
   }
 
   /** Saves the sessions that have changed. Runs at each heartbeat, because a change to `socket.data` emits no event. */
@@ -188,6 +189,8 @@ export class Recovery {
       if (isOwner()) await this.#backlog.extend(db, seen[0]!.revision)
       // Another connection of the client may have taken the session meanwhile.
       if (!isOwner()) return undefined
+      // A loss enters the backlog only when its notice is sent.
+      if (link.outbox.losses.isWaiting) return undefined
       // A local command is only for the clients that are on the server at that time.
       const isMissed = (command: Item): boolean =>
         !covers(command.audience.flags?.local ? returnedAt : savedAt, command)

@@ -2,6 +2,7 @@
  * The requests of one server, and their answers by server. A request is complete when each server that had subscribed before its
  * revision has answered or has closed. Socket.IO's own adapters only count answers, so one server can stand in for another.
  */
+import { CallsInProgress } from '../../../core/base/calls-in-progress.ts'
 import { systemPorts } from '../../system/system-ports.ts'
 import { type Answer, type Request, Type } from './protocol.ts'
 import type { Servers } from './roster.ts'
@@ -37,6 +38,7 @@ export class Requests {
   readonly #pending = new Map<string, Pending>()
   /** The default of `fetchSockets` outlasts a killed server, because a rejection ends the process of Socket.IO's admin UI. */
   readonly #fetchTimeoutMs: number
+  readonly #calls = new CallsInProgress()
   #lastId = 0
 
   /** @param forgetMs after so long, `dropDeadServers` has dropped a killed server. */
@@ -52,7 +54,7 @@ export class Requests {
     const { promise, resolve, reject } = Promise.withResolvers<void>()
     let timer: unknown
     const end = (error?: Error): void => {
-      this.#pending.delete(requestId)
+      if (this.#pending.delete(requestId)) this.#calls.end()
       clock.cancel(timer)
       if (error === undefined) resolve()
       else reject(error)
@@ -68,6 +70,7 @@ export class Requests {
       end,
     }
     this.#pending.set(requestId, pending)
+    this.#calls.begin()
     this.#link.store.then(() => {
       if (this.#pending.has(requestId))
         timer = clock.after(limitMs, () => end(timeoutOf(pending)), { keepAlive: true })
@@ -79,6 +82,18 @@ export class Requests {
         endIfComplete(pending)
       }, end)
     return promise
+  }
+
+  /** Resolves when no request is in progress, and the callers have had a turn of the event loop to act on their answers. */
+  async idle(): Promise<void> {
+    do {
+      await this.#calls.idle()
+      await new Promise<void>((resolve) => systemPorts.clock.soon(resolve))
+    } while (this.#pending.size > 0)
+  }
+
+  failAll(error: Error): void {
+    for (const { end } of this.#pending.values()) end(error)
   }
 
   answered(answer: Answer): void {

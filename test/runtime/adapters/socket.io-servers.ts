@@ -49,10 +49,11 @@ export async function pair(
 
 export const names = (events: unknown[][]): unknown[] => events.map(([name]) => name)
 
-/** `db` with other methods in place of some. */
+/** `db` with other methods in place of some, also in the stores that `with` derives. */
 export const withMethods = (db: Store, methods: Partial<Store>): Store =>
   new Proxy(db, {
     get(_, name: keyof Store) {
+      if (name === 'with') return (defaults: object) => withMethods(db.with(defaults), methods)
       const found = methods[name] ?? db[name]
       return typeof found === 'function' ? found.bind(db) : found
     },
