@@ -120,8 +120,8 @@ export function adapterClass(
     }
 
     /**
-     * Socket.IO calls `serverCount()` as its next step, and waits for that many counts of clients. Servers come and go, so it is
-     * told of one server, whose count is that of all, and comes when the request is complete.
+     * Sends an event that clients acknowledge. Socket.IO then calls `serverCount()`, and waits for a count of clients from each server.
+     * Servers come and go meanwhile, so the adapter reports a single server, and the total count once the request is complete.
      */
     override broadcastWithAck(
       packet: Packet,
@@ -228,7 +228,7 @@ export function adapterClass(
       this.onMessage(message as unknown as ClusterMessage)
     }
 
-    /** The client has noticed before this server that its connection is lost. */
+    /** Closes the earlier socket of a recovering client, which has noticed the lost connection before this server. */
     #dropSocket(sid: string): void {
       this.#recovery?.forget(sid)
       this.#namespace.sockets.get(sid)?.disconnect()

@@ -24,14 +24,14 @@ export interface Item {
   readonly number: number
   /** Infinite for an own message that has not been read back. */
   revision: number
-  /** No other server has got it: it was sent with `local`, or has failed. */
+  /** Whether only this server has the message: it was sent with `local`, or its sending has failed. */
   isLocal: boolean
   readonly isCommand: boolean
   readonly namespace: string
   readonly audience: Audience
   /** Undefined if it cannot be replayed: it could not be encoded, or stands for a lost message. */
   readonly envelope: Envelope | undefined
-  /** Where the server was after it. */
+  /** The server's position after it delivered the message. */
   readonly position: Position
   /** Rises in the order of delivery. */
   readonly order: number
@@ -57,9 +57,9 @@ export class Backlog {
   readonly #channel: string
   readonly #keepMs: number
   #items: Item[] = []
-  /** By `indexKey`. */
+  /** The items of each room and namespace, by `indexKey`. */
   readonly #index = new Map<string, Set<Item>>()
-  /** By number: own items that are being published. */
+  /** This server's items that are still being published, by message number. */
   readonly #unconfirmed = new Map<number, Item>()
   #bytes = 0
   /** All published items after this revision are here. */
@@ -87,7 +87,7 @@ export class Backlog {
     this.#append(item)
   }
 
-  /** An own message has been read back. Messages keep their order, so earlier ones that have not been read back have failed. */
+  /** Records the revision of a message of this server. Messages keep their order, so earlier ones without a revision have failed. */
   confirm(number: number, revision: number): void {
     if (number <= this.lostNumber) this.recordGap(revision)
     for (const item of this.#unconfirmed.values()) {
@@ -98,7 +98,7 @@ export class Backlog {
     }
   }
 
-  /** Messages up to this revision may be missing. */
+  /** Records that messages up to this revision may be missing. */
   recordGap(revision: number): void {
     this.#start = Math.max(this.#start, revision)
   }
@@ -143,7 +143,7 @@ export class Backlog {
   }
 
   async #read(db: Store): Promise<void> {
-    // The clients of this tick name their revisions first.
+    // Wait until all clients of this tick have lowered `#wantedStart`.
     await Promise.resolve()
     let start = this.#wantedStart
     this.#wantedStart = Infinity
@@ -217,7 +217,7 @@ export class Backlog {
     for (const key of indexKeys(item)) this.#index.set(key, (this.#index.get(key) ?? new Set()).add(item))
   }
 
-  /** Drops a sixteenth at once, because dropping copies the list. */
+  /** Drops the oldest items of a full backlog. It frees a sixteenth at once, because dropping copies the list. */
   #trim(): void {
     if (this.#bytes <= MAX_BYTES) return
     this.#dropWhile(() => this.#bytes > MAX_BYTES - MAX_BYTES / 16)
@@ -244,7 +244,7 @@ export class Backlog {
   }
 }
 
-/** Without a room: the key of what is for the whole namespace. */
+/** The key of a room in the index, or without `room` that of the whole namespace. */
 const indexKey = (namespace: string, room?: string): string =>
   `${namespace.length} ${namespace}${room === undefined ? '' : ` ${room}`}`
 

@@ -56,7 +56,7 @@ const CLOSE_MS = 5000
 /** The part of that time in which requests may end. The rest is for the farewell. */
 const CLOSE_REQUESTS_MS = 4000
 const CLOSED = 'this server or its store has closed'
-/** In seconds. The next server that starts deletes the key of a killed one earlier. */
+/** The TTL of `started/ID`, in seconds. A killed server's key is usually deleted earlier, by the next server that starts. */
 const STARTED_TTL = 7 * 24 * 3600
 
 const { clock } = systemPorts
@@ -75,7 +75,7 @@ export class Link implements RequestPort {
   readonly #keys: HeartbeatKeys
   readonly #receivers = new Map<string, Receiver>()
   readonly #closed = new AbortController()
-  /** By number: the own messages that are awaited on the channel `all`. */
+  /** Callbacks for the messages that this server has sent and not yet read back, by message number. */
   readonly #awaited = new Map<number, (outcome: number | Error) => void>()
   readonly #eventParts = new PartJoiner()
   readonly #answerParts = new PartJoiner()
@@ -83,7 +83,7 @@ export class Link implements RequestPort {
   #subscribed: Promise<Store>
   #events: Subscription | undefined
   #answers: Subscription | undefined
-  /** Of the message that is being delivered, or of the last one. */
+  /** The revision of the latest message, including one that is being delivered. */
   #revision = 0
   #leaving: Promise<void> | undefined
   #forgetStore: (() => void) | undefined
@@ -127,7 +127,7 @@ export class Link implements RequestPort {
     this.#receivers.set(namespace, receiver)
   }
 
-  /** With the last namespace, the server leaves the cluster. Never rejects. */
+  /** Removes a namespace. If it was the last one, the server leaves the cluster. Never rejects. */
   async remove(namespace: string, receiver: Receiver): Promise<void> {
     if (this.#receivers.get(namespace) !== receiver) return
     this.#receivers.delete(namespace)
@@ -159,7 +159,7 @@ export class Link implements RequestPort {
     return new Map()
   }
 
-  /** If the answer cannot be sent, the server that has asked is told why. */
+  /** Sends an answer to the server that has asked. If that fails, it sends the reason instead. */
   answer(requester: string, answer: Answer): void {
     const channel = `to/${requester}`
     this.outbox.send(answer, channel, ({ message: reason }) => {
@@ -197,7 +197,7 @@ export class Link implements RequestPort {
       }))
   }
 
-  /** Deletes the keys first, so that a request after the farewell does not find them. */
+  /** Tells the others that this server has closed. Its keys are deleted first, so that no later request waits for it. */
   async #sayFarewell(): Promise<void> {
     await this.outbox.settled()
     const db = (await this.store) as Store & PublishOperation
@@ -224,7 +224,7 @@ export class Link implements RequestPort {
     for (const number of Array.from(this.#awaited.keys())) this.#settle(number, new Error(reason))
   }
 
-  /** Goes on where an earlier subscription has ended. */
+  /** Opens the subscriptions that are not open. That for events resumes where its predecessor has ended. */
   async #subscribe(): Promise<Store> {
     const { prefix, report } = this.settings
     const db = await this.settings.db
@@ -256,7 +256,7 @@ export class Link implements RequestPort {
     return db
   }
 
-  /** A server that is still running creates its deleted key again with its next heartbeat. */
+  /** Looks for servers whose heartbeat has expired, asks for a roll call, and deletes their keys. A running one writes its key again. */
   async #lookForLapsed(db: Store): Promise<void> {
     const keys = await this.#roster.lapsedKeys(db)
     if (keys.length === 0) return
@@ -319,7 +319,7 @@ export class Link implements RequestPort {
     }
   }
 
-  /** A dynamic namespace exists only on some servers, but a request waits for all. */
+  /** Sends an empty answer for a namespace that this server lacks, because a request waits for every server. */
   #answerAsAbsent({ type, uid, nsp, data: { requestId } }: Request | Command): void {
     if (requestId === undefined) return
     const answer = (answerType: Answer['type'], data: object): void =>
@@ -335,7 +335,7 @@ export class Link implements RequestPort {
     if (type === Type.SERVER_SIDE_EMIT) answer(Type.SERVER_SIDE_ANSWER, {})
   }
 
-  /** This server has read all that was published before `sentMs`. */
+  /** Expires silent servers and their parts. Called once this server has read everything published before `sentMs`. */
   #caughtUp(sentMs: number): void {
     if (this.#roster.caughtUp(sentMs)) this.#sendHeartbeat(true)
     this.#eventParts.expire(sentMs)
@@ -350,7 +350,7 @@ export class Link implements RequestPort {
     if (!this.#closed.signal.aborted) this.sendAndReadBack(this.#heartbeat(isRollCall), () => undefined)
   }
 
-  /** Resolves with the error, if there is one. */
+  /** Writes the heartbeat keys. Resolves with the error if that fails. */
   async #renewKeys(): Promise<Error | undefined> {
     if (this.#closed.signal.aborted) return undefined
     return this.outbox.write("this server's keys were not renewed", (db) => this.#keys.write(db))

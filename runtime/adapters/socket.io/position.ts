@@ -10,7 +10,7 @@ export type Position = {
   readonly number: number
 }
 
-/** A session keeps the positions of so many servers. The messages of earlier ones have long had their revisions. */
+/** The most servers whose positions a session keeps. The messages of earlier servers are covered by the revision. */
 const MAX_SERVERS = 4
 
 export const atRevision = (revision: number): Position => ({ revision, server: '', number: 0 })
@@ -32,7 +32,7 @@ export function withPosition(list: readonly Position[], { revision, server, numb
   return [first, ...list.filter((each) => each !== earlier)].slice(0, MAX_SERVERS)
 }
 
-/** A client takes the last string of any event for its offset. The `@` keeps a number in a volatile event from passing as one. */
+/** The text of a position. A client takes the last string of any event as its offset, so `@` tells it from a number in the data. */
 export const offsetOf = ({ revision, server, number }: Position): string =>
   server === '' ? `@${revision}` : `@${revision}.${server}.${number}`
 

@@ -31,9 +31,9 @@ export interface Socket {
 interface Tracked extends Session {
   /** Undefined until the socket has connected. */
   socket?: Socket
-  /** The events of step 3, and where the server and its backlog were then. */
+  /** The missed events, with the server's position and the backlog's version at the time they were selected. */
   replayed?: { readonly events: unknown[][]; readonly position: Position; readonly version: number }
-  /** It has missed a message, so it is not saved. */
+  /** Set if the socket has missed a message. Its session is then no longer saved. */
   isInterrupted?: true
 }
 
@@ -46,10 +46,11 @@ export class Recovery {
   readonly #backlog: Backlog
   readonly #namespace: string
   readonly #sessions: Sessions
-  /** These two by socket id. */
+  /** The sessions of connected and recovering sockets, by socket id. */
   readonly #tracked = new Map<string, Tracked>()
+  /** The ids of the sockets whose sessions are about to be saved. */
   readonly #changed = new Set<string>()
-  /** By server and socket id: the number up to which the client has got that server's events from the server itself. */
+  /** The number of the last message that a client got on an earlier server, by that server and the socket id. */
   readonly #ahead = new Map<string, Map<string, number>>()
   #isClosed = false
 
@@ -60,7 +61,7 @@ export class Recovery {
     this.#sessions = new Sessions(link, namespace)
   }
 
-  /** Returns the events of step 4. `socket` is undefined until it has connected. */
+  /** Records the rooms, and returns the events that the socket has yet to receive. `socket` is undefined until it has connected. */
   joined(sid: string, rooms: Iterable<string>, socket: Socket | undefined): unknown[][] {
     if (this.#isClosed) {
       // The client has not been told that it is connected, so it keeps its session for another server.
@@ -110,7 +111,7 @@ export class Recovery {
     return sockets.keys()
   }
 
-  /** The socket has lost its connection, and may come back. `ended` follows. */
+  /** Saves the session of a socket that has lost its connection, and may come back. `ended` follows. */
   disconnected(sid: string): void {
     const tracked = this.#tracked.get(sid)
     if (tracked?.isInterrupted) return
@@ -118,7 +119,7 @@ export class Recovery {
     this.forget(sid)
   }
 
-  /** Unless `disconnected` has saved it, the session cannot be recovered. */
+  /** Deletes the session of a closed socket, unless `disconnected` has saved it. */
   ended(sid: string): void {
     const socket = this.#tracked.get(sid)?.socket
     this.forget(sid)
@@ -128,13 +129,13 @@ export class Recovery {
     void Promise.resolve().then(() => socket.connected && socket.conn.close())
   }
 
-  /** The namespace gets no more messages, so no session may be saved at a later position. */
+  /** Stops saving sessions. The namespace gets no more messages, so a later position would skip some. */
   close(): void {
     this.#isClosed = true
     this.#tracked.clear()
   }
 
-  /** Leaves the session's key as it is. */
+  /** Stops tracking a socket. Its saved session stays in the store. */
   forget(sid: string): void {
     for (const { server } of this.#tracked.get(sid)?.seen ?? []) {
       const sockets = this.#ahead.get(server)
@@ -155,7 +156,7 @@ export class Recovery {
   }
 
   /**
-   * Steps 1 to 3. Undefined if the session has ended, or if the client would miss an event.
+   * Loads a session, takes it over and selects its missed events. Undefined if the session has ended, or if the client would miss an event.
    * @param dropSocket closes the client's earlier socket, if this server still has it.
    */
   async restore(
@@ -242,7 +243,7 @@ export class Recovery {
     ])
   }
 
-  /** The changes of one turn of the event loop take one write. */
+  /** Saves a session in the next turn of the event loop, so that several changes share a write. */
   #saveSoon(sid: string): void {
     if (this.#changed.size === 0) {
       systemPorts.clock.after(0, () => {
@@ -259,7 +260,7 @@ export class Recovery {
   }
 }
 
-/** The client connects again, and learns from `recovered` that it has missed events. */
+/** Closes the connection and ends the session. The client reconnects, and learns from `recovered` that it has missed events. */
 function interrupt(tracked: Tracked): void {
   tracked.isInterrupted = true
   tracked.socket!.conn.close()

@@ -16,11 +16,11 @@ export interface RequestPort {
 }
 
 interface Pending {
-  /** A list of sockets is also complete without those of a server that has died. */
+  /** Whether it is a `fetchSockets`, which needs no answer from a server that has died. */
   readonly isFetch: boolean
   /** The servers that have answered or closed. */
   readonly finished: Set<string>
-  /** Undefined until it is known. */
+  /** The servers that must answer. Undefined until they are known. */
   expected: string[] | undefined
   /** The acknowledgements of clients that servers have announced, less those that have arrived. */
   pendingAcks: number
@@ -36,12 +36,12 @@ export class Requests {
   readonly #link: RequestPort
   /** By request id. */
   readonly #pending = new Map<string, Pending>()
-  /** The default of `fetchSockets` outlasts a killed server, because a rejection ends the process of Socket.IO's admin UI. */
+  /** The default timeout of `fetchSockets`. It outlasts a killed server's heartbeat, because a rejection crashes Socket.IO's admin UI. */
   readonly #fetchTimeoutMs: number
   readonly #calls = new CallsInProgress()
   #lastId = 0
 
-  /** @param forgetMs after so long, `dropDeadServers` has dropped a killed server. */
+  /** @param forgetMs the longest time until `dropDeadServers` drops a killed server. */
   constructor(link: RequestPort, forgetMs: number) {
     this.#fetchTimeoutMs = Math.min(forgetMs + TIMEOUT_MS, MAX_FETCH_TIMEOUT_MS)
     this.#link = link
@@ -121,7 +121,7 @@ export class Requests {
     }
   }
 
-  /** The acknowledgements that the server has announced are still awaited, as those of a client that disconnects are. */
+  /** Stops waiting for a server that has closed. Acknowledgements that it has announced are still awaited, as after a disconnect. */
   left(server: string): void {
     for (const pending of this.#pending.values()) {
       pending.finished.add(server)

@@ -45,7 +45,7 @@ export class Roster {
     this.#heard.delete(server)
   }
 
-  /** Servers may be missing. The next `caughtUp` asks for a roll call. */
+  /** Makes the next `caughtUp` ask for a roll call, because servers may be missing. */
   requestRollCall(): void {
     this.#isInDoubt = true
   }

@@ -8,15 +8,15 @@ import { type Position, atRevision, offsetOf, parseOffset } from './position.ts'
 
 /** What decides which events a client has missed. */
 export interface Session {
-  /** By room, where the socket has joined it. Earlier events of the room are not for it. */
+  /** The position at which the socket joined each room. It gets no earlier events of that room. */
   readonly rooms: Map<string, Position>
-  /** The client needs no event that one of these covers. A list of `withPosition`. */
+  /** The positions up to which the client has its events, as `withPosition` lists them. */
   seen: readonly Position[]
-  /** Where the socket has arrived on its server. Only later local events of that server are for it. */
+  /** The position at which the socket arrived on its server. It gets no earlier local events of that server. */
   arrival: Position
-  /** Of the last event that was sent to the client. */
+  /** The offset of the last event that was sent to the client. */
   offset: string
-  /** Of the last write, unless that has failed. */
+  /** The digest and time of the last save. Undefined if that has failed. */
   saved?: { readonly digest: string; readonly ms: number } | undefined
 }
 
@@ -47,7 +47,7 @@ const NOT_SAVED = 'a session was not saved for recovery'
 export class Sessions {
   readonly #link: Link
   readonly #namespace: string
-  /** By key: the last write, while it is in progress. */
+  /** The latest write in progress of each key. */
   readonly #writing = new Map<string, Promise<unknown>>()
 
   constructor(link: Link, namespace: string) {
