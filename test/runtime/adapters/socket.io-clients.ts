@@ -3,6 +3,7 @@ import type { TestContext } from 'node:test'
 import { type Socket, io } from 'socket.io-client'
 import { atEnd } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
+import type { Instance } from './socket.io-servers.ts'
 
 export interface Client {
   readonly socket: Socket
@@ -39,4 +40,13 @@ export async function client(t: TestContext, firstPort: number, namespace = '/')
       await until('the client is disconnected', () => socket.disconnected)
     },
   }
+}
+
+/** A client in a room, with the offset that it needs to recover. */
+export async function member(t: TestContext, { io, port }: Instance, room: string): Promise<Client> {
+  const user = await client(t, port)
+  await io.sockets.sockets.get(user.socket.id!)!.join(room)
+  io.to(user.socket.id!).emit('seen')
+  await user.upTo('seen')
+  return user
 }

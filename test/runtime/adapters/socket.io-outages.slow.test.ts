@@ -8,26 +8,8 @@ import { ConcordError, type Store, connect } from '../../../runtime/index.ts'
 import { stopSystemClock } from '../../support/clock.ts'
 import { atEnd, memoryNode, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
-import { type Client, client } from './socket.io-clients.ts'
-import {
-  type Instance,
-  RECOVERY,
-  delayable,
-  names,
-  pair,
-  server,
-  store,
-  withMethods,
-} from './socket.io-servers.ts'
-
-/** A client in a room, with the offset that it needs to recover. */
-async function member(t: TestContext, { io, port }: Instance, room: string): Promise<Client> {
-  const user = await client(t, port)
-  await io.sockets.sockets.get(user.socket.id!)!.join(room)
-  io.to(user.socket.id!).emit('seen')
-  await user.upTo('seen')
-  return user
-}
+import { client, member } from './socket.io-clients.ts'
+import { RECOVERY, delayable, names, pair, server, store, withMethods } from './socket.io-servers.ts'
 
 /** Two servers whose node can stop and start, on a stopped clock. */
 async function withOutage(t: TestContext, options: Parameters<typeof pair>[2]) {
@@ -66,6 +48,43 @@ function refusing(db: Store): { db: Store; code: ConcordError['code'] | undefine
 }
 
 describe('an outage of the store', () => {
+  test('a request outlasts a failed listing of the servers, and its timeout says what is missing', async (t) => {
+    const clock = stopSystemClock(t)
+    const db = await store(t)
+    let isDown = false
+    const entries: Store['entries'] = (options) => (isDown ? assert.fail('down') : db.entries(options))
+    const slow = delayable(db)
+    const [a, b] = [await server(t, withMethods(db, { entries })), await server(t, slow.db)]
+    await b.io.fetchSockets()
+    slow.hold()
+    const ended = [
+      assert.rejects(a.io.timeout(600).fetchSockets(), /only 0 responses received out of 1/),
+      assert.rejects(b.io.timeout(600).fetchSockets(), /the other servers are not known yet/),
+    ]
+    await db.publish('barrier', 1)
+    await clock.advance(0)
+    isDown = true
+    await clock.advance(500)
+    await clock.advance(100)
+    slow.release()
+    await Promise.all(ended)
+  })
+
+  test('a server still waits for those that it could not hear meanwhile', async (t) => {
+    const clock = stopSystemClock(t)
+    const db = await store(t)
+    const slow = delayable(db)
+    const put: Store['put'] = (key, ...rest) => db.put(key.includes('/servers/') ? 'expired' : key, ...rest)
+    const a = await server(t, db)
+    await a.io.fetchSockets()
+    await (await server(t, withMethods(slow.db, { put }))).io.fetchSockets()
+    slow.hold()
+    await clock.advance(10_000)
+    const count = await a.io.sockets.adapter.serverCount()
+    slow.release()
+    assert.equal(count, 2)
+  })
+
   test('events and commands arrive afterwards, once and in order, but no request or volatile event', async (t) => {
     const { clock, db, a, b, pass, start, stop } = await withOutage(t, RECOVERY)
     const [user, banned] = [await member(t, b, 'room'), await member(t, b, 'banned')]

@@ -37,12 +37,25 @@ describe('the adapter for Socket.IO', () => {
     }
     const bytes = Uint8Array.of(1, 2, 3, 4)
     const price = { toJSON: () => '7 EUR' }
-    a.io.emit('json', new User(), price, new Date(0), undefined, { no: undefined }, new Map(), NaN, '\ud800')
+    a.io.emit(
+      'json',
+      new User(),
+      price,
+      new Date(0),
+      undefined,
+      { no: undefined },
+      new Map(),
+      NaN,
+      '\ud800',
+      Object(1),
+    )
     a.io.emit('binary', Buffer.from('a'), { deep: [bytes.buffer, bytes.subarray(2), Uint16Array.of(5)] })
     a.io.emit('end', { toJSON: () => ({ file: Buffer.from('b') }) })
     assert.deepEqual(await far.upTo('end'), await near.upTo('end'))
     assert.deepEqual(far.events[0]!.slice(1, 5), [{ name: 'ada' }, '7 EUR', '1970-01-01T00:00:00.000Z', null])
     assert.deepEqual(far.events[2], ['end', { file: Buffer.from('b') }])
+    a.io.emit('converted', { toJSON: () => Buffer.from('c') })
+    assert.deepEqual((await far.upTo('converted'))[3], ['converted', Buffer.from('c')])
   })
 
   test('requests are answered by all servers, also for a namespace that one lacks', async (t) => {
