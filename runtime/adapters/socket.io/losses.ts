@@ -55,8 +55,8 @@ export class Losses {
     this.#waiting.set(namespace, merged)
     if (rooms.length === 0) merged.length = Infinity
     for (const room of rooms) {
-      // Socket.IO also accepts a number as a room.
-      if (!merged.names.has(room)) merged.length += String(room as unknown).length
+      // Measured as JSON, because Socket.IO also accepts rooms that are no strings.
+      if (!merged.names.has(room)) merged.length += JSON.stringify([room]).length
       merged.names.add(room)
     }
     if (merged.length > MAX_LENGTH) merged.names.clear()

@@ -43,10 +43,10 @@ export async function client(t: TestContext, firstPort: number, namespace = '/')
 }
 
 /** A client in a room, with the offset that it needs to recover. */
-export async function member(t: TestContext, { io, port }: Instance, room: string): Promise<Client> {
-  const user = await client(t, port)
-  await io.sockets.sockets.get(user.socket.id!)!.join(room)
-  io.to(user.socket.id!).emit('seen')
+export async function member(t: TestContext, server: Instance, room: string): Promise<Client> {
+  const user = await client(t, server.port)
+  await server.io.sockets.sockets.get(user.socket.id!)!.join(room)
+  server.io.to(user.socket.id!).emit('seen')
   await user.upTo('seen')
   return user
 }

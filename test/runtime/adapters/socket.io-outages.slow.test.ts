@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { type TestContext, describe, test } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
 import type { Server } from 'socket.io'
-import { createEmitter } from '../../../runtime/adapters/socket.io.ts'
+import { type SocketIoEmitter, createEmitter } from '../../../runtime/adapters/socket.io.ts'
 import { ConcordError, type Store, connect } from '../../../runtime/index.ts'
 import { stopSystemClock } from '../../support/clock.ts'
 import { atEnd, memoryNode, temporary } from '../../support/node.ts'
@@ -158,7 +158,42 @@ describe('an event that is given up', () => {
     )
   })
 
-  const FLOODS: Record<string, (io: ReturnType<typeof createEmitter>, n: number) => unknown> = {
+  test('ends a session on its sender while the notice waits for an earlier one', async (t) => {
+    const db = await store(t)
+    let answered = Promise.resolve()
+    const cut = refusing(
+      withMethods(db, { publish: (...given) => db.publish(...given).finally(() => answered) }),
+    )
+    const [a, b] = [await server(t, cut.db, RECOVERY), await server(t, db, RECOVERY)]
+    const user = await member(t, b, 'room')
+    await user.drop()
+    const gate = Promise.withResolvers<void>()
+    answered = gate.promise
+    cut.code = 'OVERLOADED'
+    for (const room of ['other', 'room']) a.io.to(room).emit('lost')
+    cut.code = undefined
+    await user.moveTo(a.port)
+    gate.resolve()
+    assert.equal(user.socket.recovered, false)
+  })
+
+  test('ends all sessions of its namespace if it has no rooms, also among other losses', async (t) => {
+    const db = await store(t)
+    const a = await server(t, db, RECOVERY)
+    a.io.of('/other')
+    const [user, other] = [await member(t, a, 'room'), await client(t, a.port, '/other')]
+    const cut = refusing(db)
+    const emitter = createEmitter(cut.db, { onError() {} })
+    cut.code = 'FORBIDDEN'
+    for (const rooms of [['one'], [], ['two']]) emitter.to(rooms).emit('lost')
+    await setImmediate()
+    cut.code = undefined
+    emitter.of('/other').emit('end')
+    await other.upTo('end')
+    await until('the client is disconnected', () => user.socket.disconnected)
+  })
+
+  const FLOODS: Record<string, (io: SocketIoEmitter, n: number) => unknown> = {
     rooms: (io, n) => io.to(String(n).padEnd(1000)).emit('lost'),
     namespaces: (io, n) => io.of(`/n${n}`).emit('lost'),
   }

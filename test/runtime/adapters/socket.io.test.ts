@@ -288,7 +288,7 @@ describe('connection state recovery', () => {
 
   test('a session that the server has ended is not recovered', async (t) => {
     const db = await store(t)
-    const { io, port } = await server(t, db, RECOVERY)
+    const { io, port, errors } = await server(t, db, RECOVERY)
     const user = await client(t, port)
     io.emit('seen')
     await user.upTo('seen')
@@ -296,5 +296,6 @@ describe('connection state recovery', () => {
     await until('the client is disconnected', () => user.socket.disconnected)
     await user.moveTo(port)
     assert.equal(user.socket.recovered, false)
+    assert.deepEqual(errors, [])
   })
 })
