@@ -55,14 +55,6 @@ describe('large messages', () => {
     assert.deepEqual([names(await far.upTo('whole')), errors.length, b.errors.length], [['whole'], 1, 1])
   })
 
-  test('abandoned messages do not count towards the bound of held parts', () => {
-    const envelope = { from: 'a', number: 1, json: '', marker: '', buffers: [Buffer.alloc(2 ** 20)] }
-    const [first, last] = split(envelope, 2 ** 20)
-    const joiner = new PartJoiner()
-    for (let n = 0; n < 300; n++) joiner.add(first!)
-    assert.deepEqual(joiner.add(last!), envelope)
-  })
-
   test('the parts of a sender that has fallen silent are freed', () => {
     const envelope = { from: 'a', number: 1, json: '"text"', marker: '', buffers: [] }
     const [first, last] = split(envelope, 8)

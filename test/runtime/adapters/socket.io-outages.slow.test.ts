@@ -143,6 +143,8 @@ describe('an event that is given up', () => {
     const away = [await member(t, b, 'room'), await member(t, b, 'room'), await member(t, b, 'room')]
     for (const user of away) await user.drop()
     cut.code = 'FORBIDDEN'
+    // A room counts once towards the bound of a notice.
+    for (let n = 0; n < 100; n++) a.io.to('empty'.padEnd(1000)).emit('lost')
     a.io.to('room').emit('lost')
     await near.upTo('lost')
     cut.code = undefined
