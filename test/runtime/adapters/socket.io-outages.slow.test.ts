@@ -164,7 +164,9 @@ describe('an event that is given up', () => {
     const db = await store(t)
     let answered = Promise.resolve()
     const cut = refusing(
-      withMethods(db, { publish: (...given) => db.publish(...given).finally(() => answered) }),
+      withMethods(db, {
+        publish: (...given) => db.publish(...given).then((result) => answered.then(() => result)),
+      }),
     )
     const [a, b] = [await server(t, cut.db, RECOVERY), await server(t, db, RECOVERY)]
     const user = await member(t, b, 'room')

@@ -46,14 +46,16 @@ test('a client gets no local event from before it came to the server', async (t)
   assert.deepEqual([names(await user.upTo('end')), user.socket.recovered], [['seen', 'end'], true])
 })
 
-test('a client whose local event was displaced is not recovered', async (t) => {
+test('a client whose local event was displaced is not recovered, also if the backlog was full before', async (t) => {
   const a = await server(t, await store(t), RECOVERY)
+  const fillBacklog = (): unknown => a.io.local.to('others').emit('bulk', Buffer.alloc(2 ** 26))
+  fillBacklog()
   const user = await member(t, a, 'room')
   await a.io.fetchSockets()
   await user.drop()
   await until('the server has noticed', () => a.io.sockets.sockets.size === 0)
   a.io.local.emit('displaced')
-  a.io.local.to('others').emit('bulk', Buffer.alloc(2 ** 26))
+  fillBacklog()
   await user.moveTo(a.port)
   assert.equal(user.socket.recovered, false)
 })
