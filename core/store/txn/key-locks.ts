@@ -177,8 +177,9 @@ export class KeyLocks {
 
   #yield(queue: KeyQueue): void {
     this.#clock.cancel(queue.timer)
+    // Without the holder's waits for other locks: those include yields, so each yield would lengthen the next.
+    const tookMs = this.#clock.monotonicMs() - Math.max(queue.grantedMs, queue.holder!.waitedUntilMs)
     queue.holder = undefined
-    const tookMs = this.#clock.monotonicMs() - queue.grantedMs
     const yieldMs = Math.min(MAX_YIELD_MS, YIELD_FACTOR * tookMs)
     queue.timer = this.#clock.after(yieldMs, () => {
       queue.timer = undefined
@@ -225,7 +226,7 @@ export class LockOwner {
   #changed: Key | undefined
   /** The last key whose lock it has waited for, and when that wait ended. */
   #waitedFor: Key | undefined
-  #waitedUntilMs = 0
+  waitedUntilMs = 0
   #isReleased = false
   /** It has asked for locks. From then on its reads take locks too. */
   isLocking = false
@@ -255,8 +256,8 @@ export class LockOwner {
   get contended(): Key | undefined {
     if (this.waitsIn !== undefined) return this.waitsIn.key
     if (this.#changed !== undefined) return this.#changed
-    const sinceMs = this.#clock.monotonicMs() - this.#waitedUntilMs
-    return this.#waitedUntilMs - this.calledMs > sinceMs ? this.#waitedFor : undefined
+    const sinceMs = this.#clock.monotonicMs() - this.waitedUntilMs
+    return this.waitedUntilMs - this.calledMs > sinceMs ? this.#waitedFor : undefined
   }
 
   /** Undefined when the transaction may use `keys` now, of which it writes `written`; otherwise resolves when it may. */
@@ -277,7 +278,7 @@ export class LockOwner {
   granted(key: Key): void {
     this.waitsIn = undefined
     this.#waitedFor = key
-    this.#waitedUntilMs = this.ownSinceMs = this.#clock.monotonicMs()
+    this.waitedUntilMs = this.ownSinceMs = this.#clock.monotonicMs()
   }
 
   /** Waits for a call of the store, which does not count as the transaction's own code. */

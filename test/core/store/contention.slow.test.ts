@@ -154,6 +154,25 @@ test('transactions from three nodes average at most three runs', async () => {
   }
 })
 
+test('on three nodes, transactions that read ten keys and change one are about as fast as those on one key', async (t) => {
+  const cluster = await testCluster({ seed: 1 })
+  t.after(() => cluster.close())
+  await cluster.leader()
+  const timeWith = async (length: number): Promise<number> => {
+    const keys = Array.from({ length }, (_, n) => `key ${n}`)
+    const call = (_: unknown, n: number): Promise<void> =>
+      cluster.nodes[n % 3]!.db.txn(async (tx) => {
+        await tx.getMany(keys)
+        tx.put(keys[n % length]!, n)
+      })
+    const from = cluster.now
+    await cluster.settle(Promise.all(Array.from({ length: 100 }, call)))
+    return cluster.now - from
+  }
+  const [tenMs, oneMs] = [await timeWith(10), await timeWith(1)]
+  assert.ok(tenMs < 2 * oneMs, `${tenMs} ms, and ${oneMs} ms on one key`)
+})
+
 test('with one caller on each node no transaction takes longer than half a second', async () => {
   const t = await testCluster({ seed: 11 })
   try {
