@@ -116,8 +116,9 @@ function optimist(calls: RemoteCalls, call: Call, part: PartOf = {}): RemoteOpti
   let lockedCount = -1
   const mayLock = (owner: LockOwner): boolean =>
     client.hasLocksAtNode && owner.isLocking && !owner.hasSkippedLock
-  const askForLocks = ({ written }: LockOwner): ClientTransaction => {
-    isKnown = true
+  const askForLocks = (owner: LockOwner): ClientTransaction => {
+    const { written } = owner
+    isKnown = owner.isKnownToNode = true
     lockedCount = written.size
     return { ...transaction(), written: [...written] }
   }

@@ -109,7 +109,7 @@ export class KeyLocks {
       return undefined
     }
     if (isDeadlock(owner, queue)) {
-      owner.hasSkippedLock = true
+      owner.hasSkippedLock ||= holder!.isKnownToNode
       return undefined
     }
     if (this.#waiting >= this.#maxWaiting) throw tooManyWait(this.#maxWaiting)
@@ -230,7 +230,9 @@ export class LockOwner {
   #isReleased = false
   /** It has asked for locks. From then on its reads take locks too. */
   isLocking = false
-  /** It has continued without a lock since its last conflict, to avoid a deadlock. */
+  /** In a client: it has asked the node for locks too. */
+  isKnownToNode = false
+  /** To avoid a deadlock, it has skipped a lock of such a transaction since its last conflict. It must not wait at the node. */
   hasSkippedLock = false
   /** The keys that it is known to write. It shares the locks of other keys. */
   readonly written = new Set<Key>()

@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ConcordError, type Transaction } from '../../../runtime/index.ts'
+import { ConcordError, type Transaction, type TxnRequest } from '../../../runtime/index.ts'
 import { RemoteCalls } from '../../../runtime/client/remote-calls.ts'
 import { ClientLocks } from '../../../runtime/server/client-locks.ts'
 import { KIND, type Message } from '../../../runtime/protocol/frames.ts'
@@ -33,6 +33,22 @@ test('functions of callers on a node and its clients run twice each, with few ex
   assert.equal(await node.get('n'), 300)
   assert.ok(runs <= 960, `${runs} runs`)
   await until('the locks are released', () => node[KEY_LOCKS].size === 0)
+})
+
+test('no transaction starves when those of four clients read all keys and each changes another', async (t) => {
+  const { client } = await listening(t)
+  const stores = [await client(), await client(), await client(), await client()]
+  const keys = Array.from({ length: 40 }, (_, n) => `key ${n}`)
+  const calls = keys.map((key, n) => {
+    let runs = 0
+    return stores[n % 4]!.txn(async (tx) => {
+      await tx.getMany(keys)
+      tx.put(key, n)
+      return ++runs
+    })
+  })
+  const most = Math.max(...(await Promise.all(calls)))
+  assert.ok(most <= 5, `${most} runs`)
 })
 
 test('without contention a read-modify-write is two calls of the node', async (t) => {
@@ -210,4 +226,24 @@ test('callers share client-side locks with an old node', async (t) => {
     ['txn', 'commit', 'get'],
     'and it is told nothing that it does not know',
   )
+})
+
+test('at a node that locks only for reads, a client takes its locks by a read before the commit', async (t) => {
+  const asked: string[] = []
+  let revision = 1
+  const answer: Parameters<typeof fakeNode>[1] = ({ id, head }, _, say) => {
+    const { request, turn } = head as RequestHead & { request: Required<TxnRequest> }
+    const isRead = request.success[0]!.op === 'get'
+    const read = turn === undefined ? 'read' : 'locking read'
+    asked.push(isRead ? read : 'commit')
+    const succeeded = request.compare.every((compare) => compare.revision === revision)
+    const results = isRead && succeeded ? [{ entry: { key: 'n', value: 0, revision } }] : []
+    say({ kind: KIND.answer, id, head: { succeeded, revision, results }, values: [revision] })
+  }
+  const db = await clientOf(t, await fakeNode(t, answer, undefined, { turns: true }))
+  assert.equal(await db.txn((tx) => tx.increment('n')), 2)
+  assert.deepEqual(asked.splice(0), ['read', 'locking read', 'commit'])
+  // The key changes during the first run, which then sends no commit.
+  assert.equal(await db.txn((tx) => tx.increment('n').finally(() => (revision = 7))), 8)
+  assert.deepEqual(asked, ['read', 'locking read', 'locking read', 'commit'])
 })
