@@ -48,6 +48,7 @@ interface KeyQueue {
 
 interface Waiting {
   readonly owner: LockOwner
+  readonly isWriter: boolean
   readonly grant: () => void
   readonly reject: (error: Error) => void
 }
@@ -104,7 +105,8 @@ export class KeyLocks {
     }
     const { holder } = queue
     if (holder === owner || owner.waitsIn !== undefined) return undefined
-    if (holder !== undefined && !holder.written.has(key) && !owner.written.has(key)) {
+    const isWriter = owner.written.has(key)
+    if (holder !== undefined && !holder.written.has(key) && !isWriter) {
       if (owner.calledMs < holder.calledMs) this.#grant(queue, owner)
       return undefined
     }
@@ -114,8 +116,7 @@ export class KeyLocks {
     }
     if (this.#waiting >= this.#maxWaiting) throw tooManyWait(this.#maxWaiting)
     return new Promise((grant, reject) => {
-      const before = queue.waiting.findLastIndex((other) => other.owner.calledMs <= owner.calledMs)
-      queue.waiting.splice(before + 1, 0, { owner, grant, reject })
+      queue.waiting.splice(placeIn(queue, owner), 0, { owner, isWriter, grant, reject })
       this.#waiting++
       this.#overdue.delete(owner)
       owner.waitsIn = queue
@@ -164,9 +165,8 @@ export class KeyLocks {
     }
     assert(next.owner.waitsIn === queue, 'a lock goes to a transaction that waits for it')
     this.#grant(queue, next.owner)
-    const writes = ({ owner }: Waiting): boolean => owner.written.has(queue.key)
-    const readers = writes(next) ? [] : queue.waiting.filter((other) => !writes(other))
-    if (readers.length > 0) queue.waiting = queue.waiting.filter(writes)
+    const readers = next.isWriter ? [] : queue.waiting.filter(({ isWriter }) => !isWriter)
+    if (readers.length > 0) queue.waiting = queue.waiting.filter(({ isWriter }) => isWriter)
     for (const { owner, grant } of [next, ...readers]) {
       this.#waiting--
       owner.granted(queue.key)
@@ -306,6 +306,17 @@ export class LockOwner {
     this.#isReleased = true
     this.#locks.release(this)
   }
+}
+
+/** The index behind all earlier calls. It bisects, because a transaction that has waited for another key is older than most. */
+function placeIn({ waiting }: KeyQueue, { calledMs }: LockOwner): number {
+  let low = 0
+  for (let high = waiting.length; low < high;) {
+    const middle = (low + high) >>> 1
+    if (waiting[middle]!.owner.calledMs <= calledMs) low = middle + 1
+    else high = middle
+  }
+  return low
 }
 
 /** Whether the holder of the queue waits for `owner`, directly or through others. */
