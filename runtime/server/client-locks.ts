@@ -89,13 +89,13 @@ export class ClientLocks {
     try {
       const lock = owner.acquire(keys, writtenOf(transaction, keys))
       if (lock === undefined) {
-        // Not `during`, so that the locks can be revoked: an earlier call that the commit waits for may need them.
+        // The locks stay revocable (no `during`): the commit may wait for an earlier call that needs them.
         const done = await send()
         keepsLocks = !done.succeeded
         if (keepsLocks) owner.conflicted(keys[0]!)
         return done
       }
-      // The release rejects it.
+      // The release below ends this wait with an error.
       lock.catch(() => undefined)
     } finally {
       if (!keepsLocks) this.release(transaction.id)

@@ -232,7 +232,10 @@ export class LockOwner {
   isLocking = false
   /** In a client: it has asked the node for locks too. */
   isKnownToNode = false
-  /** To avoid a deadlock, it has skipped a lock of such a transaction since its last conflict. It must not wait at the node. */
+  /**
+   * Since its last conflict it has skipped a lock to avoid a deadlock, and the holder may have that lock at the node too. It then
+   * asks the node for no locks, where it would meet the same deadlock.
+   */
   hasSkippedLock = false
   /** The keys that it is known to write. It shares the locks of other keys. */
   readonly written = new Set<Key>()
@@ -262,7 +265,7 @@ export class LockOwner {
     return this.waitedUntilMs - this.calledMs > sinceMs ? this.#waitedFor : undefined
   }
 
-  /** Undefined when the transaction may use `keys` now, of which it writes `written`; otherwise resolves when it may. */
+  /** Locks `keys`: those in `written` exclusively, the others shared. Undefined if that needs no wait. */
   acquire(keys: readonly Key[], written = keys): Promise<void> | undefined {
     if (this.#isReleased) return undefined
     this.isLocking = true

@@ -282,7 +282,7 @@ class Attempt implements Transaction {
     this.end()
     await this.#reading
     if (this.#writes.length === 0) return true
-    // It does not wait again for a lock that it has lost: a slow function would lose it in every run.
+    // A later run locks only if it writes a new key. If it waited for a revoked lock, a slow function would never commit.
     const isNew = ({ key }: TxnOperation): boolean => this.#read.has(key) && !this.#owner.written.has(key)
     const lock = !this.#owner.isLocking || this.#writes.some(isNew) ? this.lock() : undefined
     if (lock !== undefined) return lock.then(() => false)
