@@ -232,11 +232,11 @@ test('at a node that locks only for reads, a client takes its locks by a read be
   const asked: string[] = []
   let revision = 1
   const answer: Parameters<typeof fakeNode>[1] = ({ id, head }, _, say) => {
-    const { request, turn } = head as RequestHead & { request: Required<TxnRequest> }
+    const { request, turn } = head as RequestHead & { request: TxnRequest }
     const isRead = request.success[0]!.op === 'get'
     const read = turn === undefined ? 'read' : 'locking read'
     asked.push(isRead ? read : 'commit')
-    const succeeded = request.compare.every((compare) => compare.revision === revision)
+    const succeeded = request.compare!.every((compare) => compare.revision === revision)
     const results = isRead && succeeded ? [{ entry: { key: 'n', value: 0, revision } }] : []
     say({ kind: KIND.answer, id, head: { succeeded, revision, results }, values: [revision] })
   }
