@@ -1,4 +1,6 @@
 /** Runs a call of the store in the order of its caller: at once if it can, and otherwise later, with copies of its arguments. */
+import type { Touched } from '../../api/operations.ts'
+import type { Key } from '../../api/types.ts'
 import { nameKeyIn } from '../../base/arguments.ts'
 import { copyArgument } from '../../codec/copy-argument.ts'
 import { relay } from '../../node/waiters.ts'
@@ -8,8 +10,9 @@ import type { Backend, StoreOperation } from '../operation.ts'
 import type { UnfinishedCalls } from '../unfinished-calls.ts'
 import { mustEnableGuards } from '../write/guard.ts'
 import type { CallOrder } from './call-order.ts'
+import type { Touches } from './overlaps.ts'
 import type { Steps, WriteStep } from './steps.ts'
-import { touchesOf, touchesOfCall } from './touches.ts'
+import { touchesOfCall } from './touches.ts'
 
 /** Where one call is made. */
 export interface CallScope {
@@ -119,3 +122,21 @@ const isWrite = ({ operation, first }: StoreCall): boolean =>
 /** Whether the call is a transaction function, or a write with a condition on the value. */
 const readsFirst = ({ call: { options }, first }: StoreCall): boolean =>
   typeof first === 'function' || options['condition'] !== undefined || options['expected'] !== undefined
+
+/** What a call of the store touches. Its argument is not validated yet; an invalid one touches nothing. */
+function touchesOf(operation: StoreOperation, first: unknown): Touches {
+  if (operation === txn) {
+    const { compare, success, failure } = Object(first) as Record<string, unknown>
+    const touches: (Key | Touched)[] = []
+    for (const list of [compare, success, failure]) {
+      for (const item of Array.isArray(list) ? list : []) {
+        const { op = 'get', key } = Object(item) as Record<string, unknown>
+        if (typeof key === 'string') touches.push(op === 'get' ? { key, isRead: true } : key)
+      }
+    }
+    return touches
+  }
+  if (operation.keys === undefined) return undefined
+  const keys = operation.keys(first as never) ?? []
+  return typeof keys === 'string' ? [keys] : keys
+}

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import { definePlugin } from '../../../core/plugin.ts'
-import type { Config, Store } from '../../../runtime/index.ts'
+import type { Store } from '../../../runtime/index.ts'
 import { type TestCluster, testCluster } from '../../../runtime/testing/index.ts'
 import { slowTap } from '../../support/slow-tap.ts'
 
@@ -27,7 +27,7 @@ async function start(
     },
   })
   const plugins = { 'slow-tap': true, calling: true, coordination: true, 'event-stream': true, query: true }
-  const cluster = await testCluster({ nodes: 1, config: { use: [slowTap, calling], plugins } as Config })
+  const cluster = await testCluster({ nodes: 1, config: { use: [slowTap, calling], plugins } })
   t.after(() => cluster.close())
   const db: Store = (await cluster.leader()).db
   await Promise.all([db.publish('c', 0), db.limit('first', RULE)])
