@@ -15,6 +15,7 @@ import {
   type Command,
   EVENT,
   type Envelope,
+  type LossEffect,
   type Message,
   type Packet,
   type Request,
@@ -92,8 +93,8 @@ export function adapterClass(
       else this.#run({ ...message, data: { ...message.data, opts: { ...opts, except } } })
     }
 
-    missed(rooms: readonly string[]): void {
-      this['apply']({ rooms: new Set(rooms) }, ({ id }: Socket) => this.#recovery?.missed(id))
+    missed(rooms: readonly string[], ends: LossEffect): void {
+      this['apply']({ rooms: new Set(rooms) }, ({ id }: Socket) => this.#recovery?.missed(id, ends))
     }
 
     heartbeat(): void {

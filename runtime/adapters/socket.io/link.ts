@@ -11,7 +11,7 @@ import type { StoreSource } from '../arguments.ts'
 import { Backlog } from './backlog.ts'
 import { decode } from './encoding.ts'
 import { HeartbeatKeys } from './heartbeat-keys.ts'
-import { Outbox, type OutboxSettings } from './outbox.ts'
+import { Outbox, type OutboxSettings, type PublishOperation } from './outbox.ts'
 import { PartJoiner, type Published } from './parts.ts'
 import type { Position } from './position.ts'
 import {
@@ -19,6 +19,7 @@ import {
   type Answer,
   type Command,
   type Envelope,
+  type LossEffect,
   type Message,
   type Request,
   type Takeover,
@@ -37,16 +38,11 @@ export interface LinkSettings extends OutboxSettings {
 export interface Receiver {
   receive(message: Request | Command | Takeover, envelope: Envelope): void
   /** Called when messages for these rooms were lost. Without rooms, they were for the whole namespace. */
-  missed(rooms: readonly string[]): void
+  missed(rooms: readonly string[], ends: LossEffect): void
   heartbeat(): void
 }
 
 type Subscription = Awaited<ReturnType<Store['subscribe']>> & StoreCloseSource
-
-/** The operation behind `POST /publish`. Unlike the method `db.publish`, it can be called while the store closes. */
-interface PublishOperation {
-  readonly pubsub: { publish(input: { channel: string; message: unknown }): Promise<unknown> }
-}
 
 const BEATS_TO_LIVE = 3
 /** The pause after a failed heartbeat, unless the interval is shorter. */
@@ -132,8 +128,8 @@ export class Link implements RequestPort {
     if (this.#receivers.get(namespace) !== receiver) return
     this.#receivers.delete(namespace)
     if (this.hasNamespaces) return
+    this.outbox.beginClose(new Error(CLOSED))
     await withDeadline(clock, CLOSE_MS, this.#finishAndLeave(), () => undefined, { keepAlive: true })
-    this.outbox.giveUp(new Error(CLOSED))
   }
 
   /** Sends to all servers. Calls `done` once: with the revision, when this server reads the message back, or with an error. */
@@ -186,7 +182,6 @@ export class Link implements RequestPort {
 
   #leave(): Promise<void> {
     this.#closed.abort()
-    this.outbox.isClosing = true
     // If the store is down, the others forget this server when its heartbeat has expired.
     return (this.#leaving ??= this.#sayFarewell()
       .catch(() => undefined)
@@ -204,7 +199,7 @@ export class Link implements RequestPort {
     await Promise.allSettled([
       db.delete(this.#key('started')),
       db.delete(this.#key('servers')),
-      this.outbox.losses.announce(),
+      this.outbox.announceLosses(),
     ])
     const message = this.outbox.prepare({ type: 'farewell', nsp: '' }).envelope
     await db.pubsub.publish({ channel: `${this.settings.prefix}all`, message })
@@ -236,7 +231,10 @@ export class Link implements RequestPort {
     }
     this.#forgetStore ??= this.#answers![ON_STORE_CLOSE]?.(
       () => this.#leave(),
-      () => this.outbox.settled(),
+      () => {
+        this.outbox.beginClose(new Error(CLOSED))
+        return this.outbox.settled()
+      },
     )
     const valueBytes = (await db.status().catch(() => undefined))?.settings['valueBytes']
     if (typeof valueBytes === 'number') this.outbox.valueBytes = valueBytes
@@ -272,7 +270,7 @@ export class Link implements RequestPort {
     // The revisions of a store that has lost writes go back.
     this.firstRevision = Math.min(this.firstRevision, revision)
     this.backlog?.reset(revision, ++this.outbox.lastNumber)
-    for (const receiver of this.#receivers.values()) receiver.missed([])
+    for (const receiver of this.#receivers.values()) receiver.missed([], 'connections')
     this.#failAwaited('the store no longer keeps the messages that this server has not read')
     this.#roster.requestRollCall()
     void this.#renewKeys()
@@ -310,7 +308,7 @@ export class Link implements RequestPort {
       this.backlog?.addReceived(message, envelope, this.position)
       for (const [namespace, receiver] of this.#receivers)
         if (message.nsp === namespace || message.nsp === ALL_NAMESPACES)
-          receiver.missed(message.data.opts.rooms)
+          receiver.missed(message.data.opts.rooms, message.ends)
     } else {
       this.backlog?.addReceived(message, envelope, this.position)
       const receiver = this.#receivers.get(message.nsp)

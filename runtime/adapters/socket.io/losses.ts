@@ -5,9 +5,9 @@
  * Merging may widen an audience, and a notice may arrive twice. Either only costs a session that could have been kept.
  */
 import { codesOf } from '../../../core/base/temporary-errors.ts'
-import { ConcordError } from '../../../core/errors.ts'
+import { AbortError, ConcordError } from '../../../core/errors.ts'
 import { systemPorts } from '../../system/system-ports.ts'
-import { ALL_NAMESPACES } from './protocol.ts'
+import { ALL_NAMESPACES, type LossEffect } from './protocol.ts'
 
 /** Publishes a notice. Without rooms, it is for the whole namespace. */
 type SendNotice = (namespace: string, rooms: string[]) => Promise<unknown>
@@ -28,8 +28,18 @@ const OUTAGE = codesOf(
   ['noLeader', 'overloaded', 'connectionLost', 'timedOut', 'nodeUnavailable', 'storageUnavailable'],
   { except: ['STOPPED'] },
 )
+const OVERLOAD = codesOf(['overloaded'])
 
 const { clock } = systemPorts
+
+/**
+ * What the loss of an event ends. Clients reconnect only after an outage. After a refusal or an overload, their handlers of
+ * `connection` could cause the same loss again, and so make them reconnect for ever.
+ */
+export function effectOfLostEvent(error: Error): LossEffect {
+  const isOutage = ConcordError.is(error) && OUTAGE.has(error.code) && !OVERLOAD.has(error.code)
+  return isOutage || error instanceof AbortError ? 'connections' : 'sessions'
+}
 
 export class Losses {
   readonly #send: SendNotice

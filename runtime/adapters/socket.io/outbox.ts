@@ -9,11 +9,20 @@ import type { Store } from '../../../core/api/store.ts'
 import { limitsOf } from '../../../core/base/call-limits.ts'
 import { isThenable } from '../../../core/base/guards.ts'
 import { ConcordError } from '../../../core/errors.ts'
+import { systemPorts } from '../../system/system-ports.ts'
 import type { StoreSource } from '../arguments.ts'
 import { encode, encodedBytes } from './encoding.ts'
-import { Losses } from './losses.ts'
+import { Losses, effectOfLostEvent } from './losses.ts'
 import { MAX_MESSAGE_BYTES, split } from './parts.ts'
-import { type Answer, type Envelope, type Message, affectsSessions, lossNotice } from './protocol.ts'
+import {
+  type Answer,
+  type Envelope,
+  type LossEffect,
+  type Message,
+  affectsSessions,
+  isCommand,
+  lossNotice,
+} from './protocol.ts'
 
 export type Report = (what: string, cause: unknown) => void
 
@@ -41,6 +50,11 @@ export interface OutboxSettings {
   readonly report: Report
 }
 
+/** The operation behind `POST /publish`. Unlike the method `db.publish`, it makes one attempt, and works while the store closes. */
+export interface PublishOperation {
+  readonly pubsub: { publish(input: { channel: string; message: unknown }): Promise<unknown> }
+}
+
 type NoticeListener = (notice: Message, sent: NumberedMessage) => void
 
 export class Outbox {
@@ -48,9 +62,12 @@ export class Outbox {
   /** The store's `limits.valueBytes`, as far as it is known. */
   valueBytes = 1024 * 1024
   lastNumber = 0
-  /** Once set, all new messages get the deadline of the store. */
-  isClosing = false
-  readonly losses = new Losses((namespace, rooms) => this.#sendNotice(namespace, rooms))
+  #isClosing = false
+  /** The losses by their effect. They are merged separately, so that a burst of events does not widen the audience of a command. */
+  readonly #losses: Record<LossEffect, Losses> = {
+    sessions: new Losses((namespace, rooms) => this.#sendNotice(namespace, rooms, 'sessions')),
+    connections: new Losses((namespace, rooms) => this.#sendNotice(namespace, rooms, 'connections')),
+  }
   readonly #prefix: string
   readonly #recoveryMs: number | undefined
   readonly #report: Report
@@ -58,6 +75,8 @@ export class Outbox {
   readonly #retries = new AbortController()
   /** The store with the longer deadline. It is made once, because only messages of the same store share a batch. */
   #retrying: Store | undefined
+  /** The store's own deadline. Set with `#retrying`. */
+  #timeoutMs = 0
   readonly #writes = new Set<Promise<unknown>>()
   /** Returns the store, or throws why it did not open. Undefined while it is opening. */
   #store: (() => Store) | undefined
@@ -91,9 +110,21 @@ export class Outbox {
     )
   }
 
-  /** Gives up the messages with the longer deadline, which would keep the process alive. */
-  giveUp(reason: Error): void {
-    this.#retries.abort(reason)
+  /** Limits waiting and later messages to the deadline of the store, because the longer one would delay the shutdown. */
+  beginClose(reason: Error): void {
+    this.#isClosing = true
+    const { clock } = systemPorts
+    const timer = clock.after(this.#timeoutMs, () => this.#retries.abort(reason), { keepAlive: false })
+    void this.settled().then(() => clock.cancel(timer))
+  }
+
+  get hasWaitingLosses(): boolean {
+    return this.#losses.sessions.isWaiting || this.#losses.connections.isWaiting
+  }
+
+  /** Sends the waiting notices of losses. Never rejects. */
+  announceLosses(): Promise<unknown> {
+    return Promise.all(this.#startNotices())
   }
 
   /** Resolves when the writes so far have ended. */
@@ -130,7 +161,7 @@ export class Outbox {
 
   /** Publishes on a channel below the prefix. A failure is reported, and passed to `onFailure` after this call. */
   send(message: Message | Answer, channel = 'all', onFailure?: (error: Error) => void): NumberedMessage {
-    void this.losses.announce()
+    void this.#startNotices()
     const isNeeded = this.#recoveryMs !== undefined && affectsSessions(message)
     const subject =
       message.nsp === '' ? `a ${message.type}` : `a message of the namespace ${JSON.stringify(message.nsp)}`
@@ -146,21 +177,30 @@ export class Outbox {
     // An event that cannot be encoded is no loss: Socket.IO's parser refuses it for the local clients, too.
     const rooms = isNeeded && envelope !== undefined ? message.data.opts.rooms : undefined
     const { nsp } = message
+    // A socket that lacks a command may be banned, or in a room that it was to leave.
+    const mustClose = isCommand(message)
     void result.then((error) => {
       if (error === undefined) return
       onFailure?.(error)
       if (rooms === undefined) return
-      this.losses.add(nsp, rooms)
-      void this.losses.announce()
+      this.#losses[mustClose ? 'connections' : effectOfLostEvent(error)].add(nsp, rooms)
+      void this.#startNotices()
     })
     return sent
   }
 
+  /** Returns the notices in progress. Each message calls it, so it adds no callback to them. */
+  #startNotices(): Promise<void>[] {
+    const { sessions, connections } = this.#losses
+    return [sessions.announce(), connections.announce()].filter((sending) => sending !== undefined)
+  }
+
   #withRetries(db: Store): Store {
-    if (this.isClosing) return db
+    if (this.#isClosing) return db
     if (this.#retrying !== undefined) return this.#retrying
     const stopped = this.#retries.signal
     const { timeoutMs, signal } = limitsOf(db)
+    this.#timeoutMs = timeoutMs
     return (this.#retrying = db.with({
       timeoutMs: Math.max(timeoutMs, Math.min(this.#recoveryMs!, MAX_RETRY_MS)),
       signal: signal ? AbortSignal.any([signal, stopped]) : stopped,
@@ -168,12 +208,19 @@ export class Outbox {
   }
 
   /** Publishes the notice of a loss. Its failure is not reported, because that of the lost message was. */
-  #sendNotice(namespace: string, rooms: readonly string[]): Promise<unknown> {
-    const notice = lossNotice(this.id, namespace, rooms)
+  async #sendNotice(namespace: string, rooms: readonly string[], ends: LossEffect): Promise<unknown> {
+    // A closing server makes a single attempt, which would overtake the messages in progress.
+    if (this.#isClosing) await this.settled()
+    const notice = lossNotice(this.id, namespace, rooms, ends)
     const sent = this.prepare(notice)
     this.#onNotice?.(notice, sent)
     const bytes = encodedBytes(sent.envelope!)
-    return this.#start((db) => this.#publish(db, `${this.#prefix}all`, sent.envelope!, bytes), bytes)
+    const channel = `${this.#prefix}all`
+    const publish = (db: Store): Promise<unknown> =>
+      this.#isClosing && bytes + OVERHEAD_BYTES <= this.valueBytes
+        ? (db as Store & PublishOperation).pubsub.publish({ channel, message: sent.envelope })
+        : this.#publish(db, channel, sent.envelope!, bytes)
+    return this.#start(publish, bytes)
   }
 
   async #start(write: (db: Store) => Promise<unknown>, bytes: number): Promise<unknown> {

@@ -68,7 +68,10 @@ export type Command = MessageOf<
  * Says that the sender has given up an event or command for this audience (losses.ts).
  * COMPAT(wire, 610fec7c): it is a command to leave no rooms, so such a server does not recover the sessions that have missed it.
  */
-export type LossNotice = Command & { readonly isLoss: true }
+export type LossNotice = Command & { readonly isLoss: true; readonly ends: LossEffect }
+
+/** What a loss ends for the sockets that lack the message: only their sessions, or their connections too. */
+export type LossEffect = 'sessions' | 'connections'
 
 /** The `nsp` of a `LossNotice` for every namespace. */
 export const ALL_NAMESPACES = ''
@@ -132,10 +135,16 @@ export const affectsSessions = (message: Message | Answer): message is Broadcast
 
 export const isLossNotice = (message: Message): message is LossNotice => 'isLoss' in message
 
-export const lossNotice = (uid: string, nsp: string, rooms: readonly string[]): LossNotice => ({
+export const lossNotice = (
+  uid: string,
+  nsp: string,
+  rooms: readonly string[],
+  ends: LossEffect,
+): LossNotice => ({
   type: Type.LEAVE,
   uid,
   nsp,
   data: { opts: { rooms, except: [] }, rooms: [] },
   isLoss: true,
+  ends,
 })

@@ -13,7 +13,7 @@ import type { Backlog, Item } from './backlog.ts'
 import { decode, encodedBytes } from './encoding.ts'
 import type { Link } from './link.ts'
 import { type Position, covers, offsetOf, parseOffset, withPosition } from './position.ts'
-import type { Broadcast, Envelope, Packet } from './protocol.ts'
+import type { Broadcast, Envelope, LossEffect, Packet } from './protocol.ts'
 import { type Session, Sessions } from './sessions.ts'
 
 /** What the adapter uses of a socket. */
@@ -145,9 +145,13 @@ export class Recovery {
   }
 
   /** Ends the session of a connected socket that lacks a message. */
-  missed(sid: string): void {
+  missed(sid: string, ends: LossEffect): void {
     const tracked = this.#tracked.get(sid)
-    if (tracked?.socket !== undefined) interrupt(tracked)
+    if (tracked?.socket === undefined) return
+    if (ends === 'connections') return interrupt(tracked)
+    // Deleted now, because later events take the client's offset past the notice, and this server may be killed.
+    if (!tracked.isInterrupted) this.#sessions.delete(tracked.socket.pid)
+    tracked.isInterrupted = true
   }
 
   /** Saves the sessions that have changed. Runs at each heartbeat, because a change to `socket.data` emits no event. */
@@ -191,7 +195,7 @@ export class Recovery {
       // Another connection of the client may have taken the session meanwhile.
       if (!isOwner()) return undefined
       // A loss enters the backlog only when its notice is sent.
-      if (link.outbox.losses.isWaiting) return undefined
+      if (link.outbox.hasWaitingLosses) return undefined
       // A local command is only for the clients that are on the server at that time.
       const isMissed = (command: Item): boolean =>
         !covers(command.audience.flags?.local ? returnedAt : savedAt, command)

@@ -10,6 +10,7 @@ import { atEnd, memoryNode, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 import { client, member } from './socket.io-clients.ts'
 import { RECOVERY, delayable, names, pair, server, store, withMethods } from './socket.io-servers.ts'
+import { keysOf } from './support.ts'
 
 /** Two servers whose node can stop and start, on a stopped clock. */
 async function withOutage(t: TestContext, options: Parameters<typeof pair>[2]) {
@@ -128,9 +129,46 @@ describe('an outage of the store', () => {
     await clock.advanceUntil('the client is disconnected', () => user.socket.disconnected, 20)
     assert.deepEqual(names(user.events), ['seen'])
   })
+
+  for (const first of ['io', 'db'] as const) {
+    test(`a shutdown that begins with ${first}.close() waits for one deadline of the store`, async (t) => {
+      const { clock, db, a, b, finish, stop } = await withOutage(t, RECOVERY)
+      await b.io.close()
+      await stop()
+      a.io.emit('lost')
+      const startMs = clock.monotonicMs()
+      await finish(first === 'io' ? a.io.close().then(() => db.close()) : db.close())
+      const tookMs = clock.monotonicMs() - startMs
+      assert.ok(tookMs < 9500, `${tookMs} ms`)
+    })
+  }
 })
 
 describe('an event that is given up', () => {
+  for (const code of ['VALUE_TOO_LARGE', 'OVERLOADED', 'FORBIDDEN'] as const) {
+    test(`for ${code} ends the sessions, but only a command closes connections`, async (t) => {
+      const db = await store(t)
+      const cut = refusing(db)
+      const [a, b] = [await server(t, cut.db, RECOVERY), await server(t, db, RECOVERY)]
+      const [user, banned] = [await member(t, b, 'room'), await member(t, b, 'banned')]
+      const saved = async (): Promise<number> => (await keysOf(db, 'socket.io/sessions/')).length
+      await until('the sessions are saved', async () => (await saved()) === 2)
+      cut.code = code
+      a.io.emit('lost')
+      a.io.in('banned').disconnectSockets()
+      await setImmediate()
+      cut.code = undefined
+      a.io.emit('end')
+      await until('the event or a disconnect', () => user.events.length === 2 || user.socket.disconnected)
+      assert.deepEqual(names(user.events), ['seen', 'end'])
+      await until('the ban has closed its connection', () => banned.socket.disconnected)
+      await until('the sessions are deleted', async () => (await saved()) === 0)
+      await user.drop()
+      for (const each of [user, banned]) await each.moveTo(a.port)
+      assert.deepEqual([user.socket.recovered, banned.socket.recovered], [false, false])
+    })
+  }
+
   test('ends only the sessions that lack it, on every server', async (t) => {
     const db = await store(t)
     const cut = refusing(db)
@@ -142,7 +180,7 @@ describe('an event that is given up', () => {
     ]
     const away = [await member(t, b, 'room'), await member(t, b, 'room'), await member(t, b, 'room')]
     for (const user of away) await user.drop()
-    cut.code = 'FORBIDDEN'
+    cut.code = 'CONNECTION_LOST'
     // A room counts once towards the bound of a notice.
     for (let n = 0; n < 100; n++) a.io.to('empty'.padEnd(1000)).emit('lost')
     a.io.to('room').emit('lost')
@@ -188,7 +226,7 @@ describe('an event that is given up', () => {
     const [user, other] = [await member(t, a, 'room'), await client(t, a.port, '/other')]
     const cut = refusing(db)
     const emitter = createEmitter(cut.db, { onError() {} })
-    cut.code = 'FORBIDDEN'
+    cut.code = 'CONNECTION_LOST'
     for (const rooms of [['one'], [], ['two']]) emitter.to(rooms).emit('lost')
     await setImmediate()
     cut.code = undefined
@@ -210,7 +248,7 @@ describe('an event that is given up', () => {
       await away.drop()
       const cut = refusing(db)
       const emitter = createEmitter(cut.db, { onError() {} })
-      cut.code = 'OVERLOADED'
+      cut.code = 'CONNECTION_LOST'
       for (let n = 0; n < 110; n++) emit(emitter, n)
       await setImmediate()
       cut.code = undefined
@@ -226,7 +264,7 @@ describe('an event that is given up', () => {
     const cut = refusing(db)
     const user = await member(t, await server(t, db), 'room')
     const emitter = createEmitter(cut.db, { onError() {} })
-    cut.code = 'FORBIDDEN'
+    cut.code = 'CONNECTION_LOST'
     emitter.to('room').emit('lost')
     await setImmediate()
     cut.code = undefined
