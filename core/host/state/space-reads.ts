@@ -1,0 +1,136 @@
+/** Reads a plugin's space from this node's state: at once, or with the consistency of a call. */
+import type { Entry, Key, Revision } from '../../api/types.ts'
+import { checkKey, openStored } from '../../codec/index.ts'
+import { AbortError } from '../../errors.ts'
+import {
+  type Keyspace,
+  dueAt,
+  find,
+  memoryUseOfSpace,
+  noUse,
+  openAt,
+  pluginSpace,
+  recordAt,
+  revisionAt,
+  scan,
+} from '../../machine/index.ts'
+import type { ReplicatedLog } from '../../node/replicated-log.ts'
+import { stoppedError } from '../../node/state-errors.ts'
+import type { Call } from '../../store/call-options.ts'
+import { readPointOf } from '../../store/deferred-check.ts'
+import { toEntry } from '../../store/results.ts'
+import type { PluginSpace } from '../context-types.ts'
+import type { ScanCheck } from './scan-options.ts'
+import type { ScanOptions } from './slice.ts'
+
+/** Keys of one step of an asynchronous scan. */
+const SCAN_STEP = 256
+
+export class SpaceReads {
+  readonly local: PluginSpace['local']
+  readonly #plugin: string
+  readonly #log: () => ReplicatedLog
+
+  constructor(plugin: string, log: () => ReplicatedLog, checkScan: ScanCheck | undefined) {
+    this.#plugin = plugin
+    this.#log = log
+    this.local = {
+      get: <T>(key: Key) => this.#valueNow(checkKey(key), this.#eventually()) as T | undefined,
+      revision: (key: Key) => this.#revisionNow(checkKey(key), this.#eventually()),
+      storeRevision: () => this.#running().machine.revision,
+      memory: () => {
+        const space = this.keyspace()
+        const { bytes, heapBytes } = space === undefined ? noUse() : memoryUseOfSpace(space)
+        return { usedBytes: bytes, heapUsedBytes: heapBytes, store: this.#running().status().memory }
+      },
+      scan: <T>(options?: ScanOptions) => {
+        checkScan?.(options)
+        return this.#scanNow<T>({ ...options })
+      },
+    }
+  }
+
+  /** Undefined until the plugin's first write. */
+  keyspace(): Keyspace | undefined {
+    return pluginSpace(this.#log().machine, this.#plugin)
+  }
+
+  async entry(key: Key, call: Call): Promise<Entry | undefined> {
+    const { clusterTime } = await readPointOf(this.#log(), call)
+    // Written again in the meantime, the key may be due again.
+    while (call.consistency !== 'eventual' && this.#isDue(key, clusterTime)) {
+      if (this.#log().isReadOnly === true) break
+      await this.#log().expireDue([{ space: this.keyspace()!.id, key }], call)
+    }
+    return this.#entryNow(key, clusterTime)
+  }
+
+  #isDue(key: Key, clusterTime: number): boolean {
+    const space = this.keyspace()
+    const slot = space === undefined ? -1 : find(space, key)
+    return slot !== -1 && dueAt(space!, slot, clusterTime)
+  }
+
+  async *scan<T>(options: ScanOptions, call: Call): AsyncGenerator<{ key: Key; value: T }, void, undefined> {
+    // Even the read point of an eventual read waits while a new cluster has no state.
+    const isLocal = call.consistency === 'eventual' && call.minRevision === 0
+    const point = isLocal ? undefined : await readPointOf(this.#log(), call)
+    let { after } = options
+    let left = options.limit ?? Infinity
+    while (left > 0) {
+      if (call.signal?.aborted === true) throw new AbortError(call.signal.reason, 'not-applied')
+      const limit = Math.min(left, SCAN_STEP)
+      const page = [...this.#scanNow<T>({ ...options, after, limit }, point?.clusterTime)]
+      yield* page
+      if (page.length < limit) return
+      left -= page.length
+      after = page.at(-1)?.key
+      await this.#log().pause()
+    }
+  }
+
+  #running(): ReplicatedLog {
+    const log = this.#log()
+    if (log.isStopped) throw stoppedError(log.stopCause)
+    return log
+  }
+
+  #eventually(): number {
+    return this.#running().clusterTimeNow()
+  }
+
+  #valueNow(key: Key, clusterTime: number): unknown {
+    const space = this.keyspace()
+    const slot = visibleIn(space, key, clusterTime)
+    return space === undefined || slot === -1 ? undefined : openAt(space, slot)
+  }
+
+  #revisionNow(key: Key, clusterTime: number): Revision {
+    const space = this.keyspace()
+    const slot = visibleIn(space, key, clusterTime)
+    return space === undefined || slot === -1 ? 0 : revisionAt(space, slot)
+  }
+
+  #entryNow(key: Key, clusterTime: number): Entry | undefined {
+    const space = this.keyspace()
+    const slot = visibleIn(space, key, clusterTime)
+    if (space === undefined || slot === -1) return undefined
+    const record = recordAt(space, slot)
+    return toEntry(record, clusterTime, openStored(record.value))
+  }
+
+  *#scanNow<T>(options: ScanOptions, readAt = 0): Generator<{ key: Key; value: T }, void, undefined> {
+    const space = this.keyspace()
+    if (space === undefined) return
+    const clusterTime = Math.max(readAt, this.#eventually())
+    for (const { key, value, expiresAt: at } of scan(space, options)) {
+      if (at === 0 || at > clusterTime) yield { key, value: openStored(value) as T }
+    }
+  }
+}
+
+/** The slot of a key that exists and has not expired; -1 otherwise. */
+function visibleIn(space: Keyspace | undefined, key: Key, clusterTime: number): number {
+  const slot = space === undefined ? -1 : find(space, key)
+  return space === undefined || slot === -1 || dueAt(space, slot, clusterTime) ? -1 : slot
+}
