@@ -75,7 +75,7 @@ export interface CalledStore {
   revision(): Revision
   /** Like `OperationCall.scan`, for this plugin, for a store with these defaults. */
   scan<T>(
-    parts: Pick<ScanParts, 'plugin' | 'clock' | 'onAdmitted' | 'steps'>,
+    parts: Pick<ScanParts, 'plugin' | 'clock' | 'onAdmitted'>,
     defaults: StoreDefaults,
     range: KeyRange,
     pick: (record: ScannedRecord) => T | undefined,

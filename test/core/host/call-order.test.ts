@@ -359,7 +359,7 @@ test('an undeclared operation counts alike in every form of its function, whose 
     renamed: ({ space: a, service: b }: Counting) => a.put('renamed', b('renamed')),
     async: async ({ space, service }: Counting) => space.put('async', service('async')),
   }
-  const texts = Object.values(forms).map((run) => t.mock.method(run as object, 'toString' as never))
+  const texts = Object.values(forms).map((run) => t.mock.method(run as { toString(): string }, 'toString'))
   const counting = Object.entries(forms).map(([name, run]) => [name, writing(run as never)])
   let next!: Counting['service']
   const setup = ({ space }: Context) => (next = (key) => (space.local.get<number>(key) ?? 0) + 1)
