@@ -33,7 +33,7 @@ export default defineConfig({
   // How long close() waits for pending calls.
   shutdownMs: 10_000,
 
-  // The eleven built-in plugins, all off by default. Turn one on with `true` or with its options, or for one
+  // The built-in plugins, all off by default. Turn one on with `true` or with its options, or for one
   // run with a variable: CONCORD_PLUGINS_HTTP=true npm start
   plugins: {
     // The HTTP API, for other languages and browsers: { port: 4000 }. Needs the package fastify.

@@ -1,5 +1,5 @@
 // Generates the option types, the editor's schema, and the references of options, errors and methods.
-// It also derives README's table of pages and docs/llms.txt from the index.
+// It also derives docs/llms.txt from the index.
 // `npm run schema`; with --check it writes nothing, and fails when a file is outdated.
 
 import { spawnSync } from 'node:child_process'
@@ -21,7 +21,7 @@ import { configSchema } from '../runtime/config/schema.ts'
 import type { AnyDefinition } from '../core/host/definition.ts'
 import { builtins } from '../plugins/index.ts'
 import { errorsPage } from './errors-page.ts'
-import { llmsText, readmeTable, sectionsOf } from './index-pages.ts'
+import { llmsText, sectionsOf } from './index-pages.ts'
 import { cell, withBlock } from './marked-block.ts'
 import { methodsPage } from './methods/page.ts'
 import { routesTables } from './routes-table.ts'
@@ -38,7 +38,6 @@ export async function generate(): Promise<ReadonlyMap<string, string>> {
   const sections = sectionsOf(readFileSync(`${root}docs/index.md`, 'utf8'))
   const { description } = JSON.parse(readFileSync(`${root}package.json`, 'utf8')) as { description: string }
   return new Map([
-    ['README.md', withBlock(readFileSync(`${root}README.md`, 'utf8'), 'pages', readmeTable(sections))],
     ['docs/llms.txt', llmsText(sections, description)],
     ['runtime/config/types.ts', await types()],
     ['config.schema.json', `${JSON.stringify(editorSchema(plugins), null, 2)}\n`],

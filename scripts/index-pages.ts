@@ -1,6 +1,4 @@
-// Derives README's table of pages and docs/llms.txt from docs/index.md.
-
-import { posix } from 'node:path'
+// Derives docs/llms.txt from docs/index.md.
 
 export interface IndexSection {
   readonly heading: string
@@ -28,15 +26,6 @@ export function sectionsOf(index: string): IndexSection[] {
     })
     return { heading, pages }
   })
-}
-
-/** One row for each section, with links from the root of the repository. */
-export function readmeTable(sections: readonly IndexSection[]): string {
-  const rows = sections.map(({ heading, pages }) => {
-    const links = pages.map(({ title, path }) => `[${title}](${posix.join('docs', path)})`)
-    return `| ${heading} | ${links.join(', ')} |`
-  })
-  return ['| part | pages |', '|---|---|', ...rows].join('\n')
 }
 
 /** The index in the format of llmstxt.org. The file lies in docs/, so its links also work in the installed package. */

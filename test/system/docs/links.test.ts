@@ -4,6 +4,7 @@ import { existsSync, globSync, readFileSync } from 'node:fs'
 import { posix } from 'node:path'
 import { test } from 'node:test'
 import { fileURLToPath } from 'node:url'
+import { builtins } from '../../../plugins/index.ts'
 import { sectionsOf } from '../../../scripts/index-pages.ts'
 
 const root = fileURLToPath(new URL('../../../', import.meta.url))
@@ -60,7 +61,7 @@ test('every source path that a page cites exists', () => {
   )
 })
 
-test('the index describes every page, and README and llms.txt link to the same', () => {
+test('the index describes every page, and llms.txt links to the same', () => {
   const listed = sectionsOf(read('docs/index.md')).flatMap((section) =>
     section.pages.map(({ path }) => posix.join('docs', path)),
   )
@@ -68,15 +69,24 @@ test('the index describes every page, and README and llms.txt link to the same',
     find('docs/{.,guides,internals}/*.md').filter((page) => !listed.includes(page)),
     ['docs/index.md'],
   )
-  for (const derived of ['README.md', 'docs/llms.txt']) {
-    const linked = new Set(links.filter(({ page }) => page === derived).map(({ target }) => target))
-    assert.deepEqual(
-      listed.filter((page) => !linked.has(page)),
-      [],
-      `${derived} is not current: npm run schema`,
-    )
-    assert.ok(isPacked(derived))
-  }
+  const linked = new Set(links.filter(({ page }) => page === 'docs/llms.txt').map(({ target }) => target))
+  assert.deepEqual(
+    listed.filter((page) => !linked.has(page)),
+    [],
+    'docs/llms.txt is outdated: npm run schema',
+  )
+  assert.ok(isPacked('docs/llms.txt'))
+})
+
+test('README and the example config have a line for each built-in plugin', () => {
+  const names = Object.keys(builtins).sort()
+  const namesIn = (file: string, line: RegExp) =>
+    [...read(file).matchAll(line)].map(([, name]) => name!).sort()
+  assert.deepEqual(namesIn('README.md', /^- \[`([\w-]+)`\]/gm), names)
+  assert.deepEqual(
+    namesIn('concord.config.ts', /^ {4}(?:\/\/ )?'?([\w-]+)'?: (?:true|false|\{ keep)/gm),
+    names,
+  )
 })
 
 test('the package contains what its pages link to', () => {

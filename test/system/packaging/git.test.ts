@@ -7,6 +7,7 @@ import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { blockWith, testMainUses } from './main-uses.ts'
 import { ok, root } from './shell.ts'
+import { testTutorials } from './tutorials.ts'
 
 let temp = ''
 let clone = ''
@@ -47,6 +48,7 @@ describe('installed from git, in a package that npm init has made', () => {
   })
 
   testMainUses(() => application)
+  testTutorials(() => application)
 })
 
 test('an install in the clone itself builds only where something asks for dist/ and can build it', () => {
