@@ -32,6 +32,7 @@ npm run chaos -- MEASUREMENT    prints one line of JSON: ${Object.keys(MEASUREME
 --fault NAME    only this fault; can be repeated
 --weak          all reads are eventual, and the run succeeds if stale ones are detected
 --burst N       combined: puts in a burst; default 2000. Version 1d2f6fa6 needs 500: larger bursts hang it
+--required      upgrade: fails if it cannot run, for lack of the git history
 --from DIR      combined: begins in the version that is built in DIR, and upgrades member by member
                 deploys: begins with three fixed members of that version, and upgrades them before the deploys
                 aging: tests that version instead of this one
@@ -64,6 +65,7 @@ const { values, positionals } = parseArgs({
     fault: { type: 'string', multiple: true },
     burst: { type: 'string', default: '2000' },
     from: { type: 'string' },
+    required: { type: 'boolean', default: false },
     short: { type: 'boolean', default: false },
     store: { type: 'string', multiple: true },
     heap: { type: 'boolean', default: false },
@@ -109,7 +111,7 @@ async function upgrade(): Promise<number> {
   } catch (error) {
     if (!(error instanceof MissingHistory)) throw error
     console.log(`the rolling upgrade cannot run: ${error.message}`)
-    return 0
+    return values.required ? 2 : 0
   }
   await (await import('./mixed-socket-io.ts')).checkSocketIo(from)
   await (await import('./mixed-cache.ts')).checkCache(from)

@@ -1,6 +1,6 @@
 /** What the checks against the previous build say in a copy of the source that lacks it. */
 import assert from 'node:assert/strict'
-import { execFileSync } from 'node:child_process'
+import { execFileSync, spawnSync } from 'node:child_process'
 import { cpSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
@@ -30,4 +30,16 @@ test('an archive and a shallow clone name their reason, and a whole history with
   await refuses(dir, /which lacks it/, false)
   git('clone', '--depth=1', pathToFileURL(dir).href, 'shallow')
   await refuses(join(dir, 'shallow'), /git fetch --unshallow/, true)
+})
+
+test('an upgrade that cannot run passes, unless it is required, as it is before a release', () => {
+  const upgrade = (...flags: string[]) => {
+    // Without a PATH there is no git.
+    const options = { env: { ...process.env, PATH: '' }, encoding: 'utf8' } as const
+    const main = join(import.meta.dirname, 'main.ts')
+    const { status, stdout } = spawnSync(process.execPath, [main, 'upgrade', ...flags], options)
+    assert.match(stdout, /^the rolling upgrade cannot run: /)
+    return status
+  }
+  assert.deepEqual([upgrade(), upgrade('--required')], [0, 2])
 })
