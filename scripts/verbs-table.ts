@@ -2,6 +2,7 @@
 
 import type { Command } from 'commander'
 import { Cli } from '../runtime/cli/cli.ts'
+import { asSentence } from '../runtime/cli/help-layout.ts'
 import { addPluginVerb, verbsOfPlugins } from '../runtime/cli/plugin-verbs.ts'
 import { createProgram } from '../runtime/cli/program.ts'
 import { cell } from './marked-block.ts'
@@ -28,9 +29,5 @@ function rowsOf(verb: Command, name: string): string[] {
   const usage = verb.usage().replace('[options]', '').replaceAll(/[<>]/g, '').replaceAll('...', '…')
   const line = `${name} ${usage.trim().toUpperCase()}`.trim()
   const flags = verb.options.map(({ long }) => `\`${long}\``).join(', ')
-  return [`| \`${line}\` | ${cell(sentence(verb.description()))} | ${flags} |`]
+  return [`| \`${line}\` | ${cell(asSentence(verb.description()))} | ${flags} |`]
 }
-
-/** Plugins write their summaries in lower case, and without a full stop. */
-const sentence = (text: string): string =>
-  `${text.charAt(0).toUpperCase()}${text.slice(1).replace(/\.$/, '')}.`

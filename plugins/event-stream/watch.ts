@@ -9,7 +9,7 @@ import { snapshot as snapshotOf } from './snapshot.ts'
 import { type Beginning, WatchStream } from './watch-stream.ts'
 
 export const watch = operation({
-  summary: 'changes of keys, in order, as they are committed',
+  summary: 'follow the changes of keys, in order, as they are committed',
   input: {
     prefix: { type: 'string', optional: true, description: 'only keys that start with this' },
     key: { type: 'string', optional: true, description: 'only this key' },

@@ -22,8 +22,8 @@ Takes a free lock for 30 seconds; revision 0 means that the key is absent:
     "failure": [{ "op": "get", "key": "lock" }] }
   END
 
-Operations: get, put, delete, touch and increment. When a compare does not hold, those of failure run, and the
-exit code is 6.`
+Operations: get, put, delete, touch and increment. When a compare does not hold,
+those of failure run, and the exit code is 6.`
 
 export function addBuiltinVerbs(program: Command, run: Run): void {
   addNode(program, run)
@@ -74,7 +74,7 @@ function addNode(program: Command, run: Run): void {
   program
     .command('health')
     .description(
-      'Whether the cluster serves, as an exit code: 0, 5 no node, 7 no leader, majority or database.',
+      'Check whether the cluster serves. Exit codes: 0, 5 no node, 7 no leader, majority or database.',
     )
     .option('--live', 'check only whether the node responds')
     .action(run(async () => (await import('./commands/health.ts')).health))

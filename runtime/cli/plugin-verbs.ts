@@ -73,6 +73,19 @@ async function builtIn(from: VerbSource): Promise<readonly AnyDefinition[]> {
 const isDefinition = (found: unknown): found is AnyDefinition =>
   typeof found === 'object' && found !== null && 'apiVersion' in found && 'setup' in found
 
+/** Summaries of the built-in families of verbs, by plugin and first word. */
+const FAMILIES: ReadonlyMap<string, string> = new Map([
+  ['audit-log audit', 'Search, verify and maintain the audit log.'],
+  ['auth token', 'Create, rotate and revoke access tokens.'],
+  ['auth role', 'Create roles, and assign them to tokens.'],
+  ['backup backup', 'Create, verify and restore backups.'],
+  ['cache cache', 'Inspect, invalidate and clear caches.'],
+  ['coordination locks', 'List locks, with their holders and waiters.'],
+  ['coordination limit', 'Count, list and reset rate limits.'],
+  ['coordination schedules', 'List, run, pause and remove scheduled jobs.'],
+  ['query indexes', 'Create, rebuild and drop indexes for queries.'],
+])
+
 /** Adds a verb of one word or more to the program, below `heading` in its help; an existing one is kept. */
 export function addPluginVerb(
   program: Command,
@@ -85,7 +98,11 @@ export function addPluginVerb(
   for (const word of words.slice(0, -1)) {
     parent =
       parent.commands.find((known) => known.name() === word) ??
-      parent.command(word).helpCommand(false).summary(`Verbs of the plugin ${verb.plugin}`).helpGroup(heading)
+      parent
+        .command(word)
+        .helpCommand(false)
+        .summary(FAMILIES.get(`${verb.plugin} ${word}`) ?? '')
+        .helpGroup(heading)
   }
   const last = words.at(-1)!
   if (parent.commands.some((known) => known.name() === last)) return

@@ -5,6 +5,7 @@ import { type Action, type Outcome, addBuiltinVerbs } from './builtin-verbs.ts'
 import { Cli, type GlobalFlags } from './cli.ts'
 import { ignoredDotenv } from './dotenv.ts'
 import { COMMAND } from './failure.ts'
+import { HELP_LAYOUT } from './help-layout.ts'
 
 export interface Program {
   readonly command: Command
@@ -81,10 +82,7 @@ function configure(program: Command): void {
     .exitOverride()
     // `main` prints the errors; only the help of a verb family is printed by commander.
     .configureOutput({ outputError: () => undefined })
-    .configureHelp({
-      subcommandTerm: (verb) => `${verb.name()} ${verb.usage()}`.replace(' [options]', '').trim(),
-      showGlobalOptions: false,
-    })
+    .configureHelp(HELP_LAYOUT)
     .addHelpText('after', AFTER)
     .addHelpText('afterAll', ({ command }) => (command === program ? '' : OF_EVERY_VERB))
   const help = new Command('help').argument('[VERB]').description('Print help, of one verb or of all.')
@@ -95,18 +93,20 @@ function configure(program: Command): void {
 
 const AFTER = `
 Durations: 500ms, 30s, 5m, 2h, 7d; a plain number is in seconds.
-Variables: CONCORD_OUTPUT, _DATA_DIR, _CONFIG, _ENV, _TIMEOUT, _CONSISTENCY, _TOKEN, _TOKEN_FILE,
-           _ENDPOINTS, _CACERT, _YES; NO_COLOR.
-Exit codes: 0 ok, 1 unexpected, 2 usage, 3 not found, 4 not allowed, 5 cannot connect, 6 conflict, 7 unavailable,
-            8 outcome unknown, 9 check failed, 10 limit reached, 75 lock held, 76 lock lost (docs/cli.md).
+Variables: CONCORD_OUTPUT, _DATA_DIR, _CONFIG, _ENV, _TIMEOUT, _CONSISTENCY,
+  _TOKEN, _TOKEN_FILE, _ENDPOINTS, _CACERT, _YES; NO_COLOR.
+Exit codes: 0 ok, 1 unexpected, 2 usage, 3 not found, 4 not allowed,
+  5 cannot connect, 6 conflict, 7 unavailable, 8 outcome unknown,
+  9 check failed, 10 limit reached, 75 lock held, 76 lock lost (docs/cli.md).
 
-  ${COMMAND} start                          run a node here; then, in another terminal:
+Run a node here, and use it from another terminal:
+  ${COMMAND} start
   ${COMMAND} put flags/beta '{"on":true}'   put a value; JSON is parsed
   ${COMMAND} get flags/beta                 get it back
   ${COMMAND} list flags/ --keys-only        list the keys`
 
 const OF_EVERY_VERB = `
-and those of every verb, such as -o, --raw, --timeout, --consistency and --data: ${COMMAND} help`
+and those of every verb, such as -o, --timeout and --data: ${COMMAND} help`
 
 function globals(): Option[] {
   return [

@@ -56,7 +56,7 @@ const result: JsonSchema = {
 }
 
 export const history = operation({
-  summary: 'the kept changes of a key, newest first',
+  summary: 'list the kept changes of a key, newest first',
   input: {
     key: { type: 'string', description: 'the key; it need not exist any more' },
     limit: {

@@ -22,8 +22,9 @@ const FLAGS = [
 ] as const
 
 const HELP = `
-The command runs once for each batch, without a shell, one run at a time. It gets the batch on stdin, a line of JSON,
-and CONCORD_WATCH_REVISION, _CHANGES (how many), _KEY and _TYPE (of a single change).`
+The command runs once for each batch, without a shell, one run at a time. It
+gets the batch on stdin, a line of JSON, and CONCORD_WATCH_REVISION,
+_CHANGES (how many), _KEY and _TYPE (of a single change).`
 
 /** A flag of the operation with the same name takes precedence. */
 export function addWatchFlags(command: Command): void {

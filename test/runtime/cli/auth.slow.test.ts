@@ -325,7 +325,7 @@ cliTest(
     await writeFile(join(cwd, 'concord.config.mjs'), 'export default { plugins: { auth: true } }')
     const run = inDirectory(cwd)
     const all = await run(['help'])
-    assert.match(all.stdout, /^ {2}token .*Verbs of the plugin auth$/m)
+    assert.match(all.stdout, /^ {2}token .*revoke access tokens\.$/m)
     for (const args of [
       ['-o', 'json', 'help'],
       ['--data', 'put', '--help'],

@@ -6,8 +6,9 @@ import { test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { join } from 'node:path'
 import type { Command } from 'commander'
-import { targetFlagsOf } from '../../../runtime/cli/cli.ts'
+import { Cli, targetFlagsOf } from '../../../runtime/cli/cli.ts'
 import { sentenceOf } from '../../../runtime/cli/failure.ts'
+import { addPluginVerb, verbsOfPlugins } from '../../../runtime/cli/plugin-verbs.ts'
 import { createProgram } from '../../../runtime/cli/program.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import { CORE_FLAGS, CORE_VERBS } from '../../../core/host/definition-checks.ts'
@@ -63,6 +64,24 @@ test('the help of a verb says where the options of every verb are', () => {
     command.configureOutput({ writeOut: (text) => (said += text) }).outputHelp()
     assert.match(said, /and those of every verb, such as -o, .*: npx concord-kv help$/m, name)
   }
+})
+
+test('every help page fits into 80 columns, and every verb has a sentence', async () => {
+  const { command: program } = createProgram()
+  for (const verb of await verbsOfPlugins(new Cli({}), 'built in'))
+    addPluginVerb(program, verb, async () => {})
+  const commands = [program]
+  let said = ''
+  for (const command of commands) {
+    commands.push(...command.commands)
+    command.configureOutput({ writeOut: (text) => (said += text) }).outputHelp()
+    assert.match(command.createHelp().subcommandDescription(command), /^[A-Z].*\.$/s, command.name())
+  }
+  assert.deepEqual(
+    said.split('\n').filter((line) => line.length > 80),
+    [],
+  )
+  assert.doesNotMatch(said, /Verbs: /, 'a built-in family has a summary')
 })
 
 test('after an unknown outcome the advice has only options that the verb has', () => {

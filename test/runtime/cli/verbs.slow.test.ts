@@ -394,7 +394,7 @@ cliTest('verbs of a plugin are parsed by the command, and run on the node', asyn
   assert.match(await failure(['acme', 'tickets', '--limit', 'x'], 2), /^USAGE: .*Expected a number/)
   assert.match(await failure(['acme', 'issue'], 2), /^USAGE: missing required argument 'name'/)
   assert.match(await failure(['acme', 'tikets'], 2), /Did you mean "tickets"\?/)
-  assert.match((await run(['help'])).stdout, /Plugins:\n +acme/)
+  assert.match((await run(['help'])).stdout, /Plugins:\n +acme .* Verbs: .*tickets/)
   assert.match((await run(['help', 'acme'])).stdout, /tickets +List the tickets/)
   assert.equal((await run(['stream', 'count', '3', '-o', 'jsonl'])).stdout, '{"n":1}\n{"n":2}\n{"n":3}\n')
   assert.deepEqual(await json(['stream', 'kinds', '--dry-run']), {
