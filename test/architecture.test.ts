@@ -137,7 +137,7 @@ const rules: readonly Rule[] = [
     name: 'plugins/ import of core only core/plugin.ts and core/base/, nothing of runtime/, and of other plugins only types',
     holds: inPlugins,
     allows: ({ target, typeOnly }, file) => {
-      // By the order of the parts, core/base/ can import only core/errors.ts, so it gives no access to a node.
+      // By the order of the parts, core/base/ can import only core/errors.ts. It reaches a node only by the symbols of core/base/private/.
       if (inCore(target)) return target === 'core/plugin.ts' || under('core/base')(target)
       if (inRuntime(target)) return false
       return (
@@ -503,6 +503,17 @@ const files = found('{core,plugins,runtime}/**/*.{ts,tsx}')
 const allFiles = [...files, ...found('{test,bench,scripts,docs/examples}/**/*.ts'), ...found('*.ts')]
 
 describe('architecture', () => {
+  test('architecture.md explains each private interface, and core shares no other symbol with plugins or adapters', () => {
+    const section = read('docs/internals/architecture.md')
+      .split('## What built-in plugins may use')[1]!
+      .split('\n## ')[0]!
+    const listed = [...section.matchAll(/^\| `(.*?)`/gm)].map(([, name]) => `core/base/private/${name}`)
+    assert.deepEqual(listed, found('core/base/private/*').sort())
+    // Only the plugin otel itself reads its symbol.
+    const hasSymbol = (file: string) => /Symbol\.for\('concord\.(?!otel\.)/.test(read(file))
+    assert.deepEqual(found('{core/base,plugins,runtime/adapters}/**/*.ts').filter(hasSymbol).sort(), listed)
+  })
+
   test('every import and every word follows the rules of its layer', () => {
     assert.ok(files.length > 0, 'no sources found')
     const wrong = files.flatMap((file) => violations(file, read(file)))

@@ -21,7 +21,7 @@
  * - `STOPPED`: this node has stopped; `cause` says why.
  * - `AbortError`: the signal aborted; `outcome` as above.
  */
-import type { FallbackMethods } from '../base/fallback-methods.ts'
+import type { FallbackMethods } from '../base/private/fallback-methods.ts'
 import type {
   CallOptions,
   ConditionalResult,

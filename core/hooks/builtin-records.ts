@@ -5,6 +5,7 @@
  */
 import type { ReadRequest, Write } from '../api/hook-events.ts'
 import type { Key } from '../api/types.ts'
+import { READS_ONLY_RECORDS } from '../base/private/only-records.ts'
 
 /** One kind of the records that a plugin keeps among the users' keys. */
 export interface RecordKind {
@@ -29,9 +30,6 @@ export function pluginOfRecord(
   return kind !== undefined && isRecord(kind, key, value()) ? kind.plugin : undefined
 }
 
-/** In the options of a read that looks for records: the other values below their prefix skip the taps, too. */
-const ONLY_RECORDS = Symbol.for('concord.onlyRecords')
-
 export class BuiltinRecords {
   #kinds: readonly DeclaredRecords[] = []
   #storedValue: (key: Key) => unknown = () => undefined
@@ -48,7 +46,7 @@ export class BuiltinRecords {
 
   hidesRead(value: unknown, { key, options }: ReadRequest): boolean {
     const kind = this.#kindAt(key)
-    return kind !== undefined && (ONLY_RECORDS in options || isRecord(kind, key, value))
+    return kind !== undefined && (READS_ONLY_RECORDS in options || isRecord(kind, key, value))
   }
 
   /** An arrow function, so that it can be passed to `some` and `map`. */

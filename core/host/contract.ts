@@ -3,7 +3,7 @@
  * `setup` gets is in context-types.ts. `core/plugin.ts` exports all of it to plugins.
  */
 import type { Store } from '../api/store.ts'
-import type { FallbackPlugins } from '../base/fallback-methods.ts'
+import type { FallbackPlugins } from '../base/private/fallback-methods.ts'
 import type { RecordKind } from '../hooks/builtin-records.ts'
 import type { Clock, Entropy } from '../ports.ts'
 import type { Context, Log } from './context-types.ts'

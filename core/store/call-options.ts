@@ -3,8 +3,8 @@
  * milliseconds. A misspelt option or a wrong type is refused, naming the option, what was found and what
  * was expected.
  */
-import { TOKEN_HOLDER } from '../base/token-holder.ts'
-import { type LimitsRequest, REPORT_LIMITS } from '../base/call-limits.ts'
+import { TOKEN_HOLDER } from '../base/private/token-holder.ts'
+import { type LimitsRequest, REPORT_LIMITS } from '../base/private/call-limits.ts'
 import type { CallRecord } from './call-events.ts'
 import { copyArgument } from '../codec/copy-argument.ts'
 import { checkKey } from '../codec/index.ts'

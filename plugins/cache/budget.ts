@@ -1,5 +1,5 @@
 /** Computes the budget of all caches on this node, proposes their commands with it, and evicts in the background. */
-import { IS_SLICE_ACTIVE } from '../../core/base/active-slice.ts'
+import { IS_SLICE_ACTIVE } from '../../core/base/private/active-slice.ts'
 import { untilBeat } from '../../core/base/time.ts'
 import { ConcordError, type Context, type Counter, sleep } from '../../core/plugin.ts'
 import { type Item, OUTDATED_KEY, PREFIX, STATE, STATE_KEY, type State, valueKey } from './records.ts'

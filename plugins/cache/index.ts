@@ -36,7 +36,7 @@ export const cache: Plugin<'cache', CacheOptions> = definePlugin({
   methods,
 })
 
-declare module '../../core/base/fallback-methods.ts' {
+declare module '../../core/base/private/fallback-methods.ts' {
   interface FallbackPlugins {
     cache: typeof cache
   }

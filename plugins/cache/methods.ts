@@ -1,7 +1,7 @@
 /** The calls of a `Cache`, which run in the caller's process. Clients load only this module and caller/. */
 import { EVERY_TAG } from '../../core/base/cache-tags.ts'
-import { limitsOf } from '../../core/base/call-limits.ts'
-import { asFallback } from '../../core/base/fallback-methods.ts'
+import { limitsOf } from '../../core/base/private/call-limits.ts'
+import { asFallback } from '../../core/base/private/fallback-methods.ts'
 import { BACKLOG, BATCH, batchesOf } from '../../core/base/removal-backlog.ts'
 import {
   AbortError,

@@ -10,7 +10,7 @@
  *   missed       a revalidation has arrived while the slice was not active
  *   h/NUMBER     a `Bucket` of the hash table of all tags
  */
-import { WAS_RESTORED } from '../../core/base/restored-state.ts'
+import { WAS_RESTORED } from '../../core/base/private/restored-state.ts'
 import { EVERY_TAG, HISTORY_TAG, type KnownInvalidations, softSecondsIn } from '../../core/base/cache-tags.ts'
 import { untraced } from '../../core/base/untraced.ts'
 import { type Revision, type Value, sleep } from '../../core/plugin.ts'

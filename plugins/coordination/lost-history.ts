@@ -14,7 +14,7 @@ import {
 } from '../../core/plugin.ts'
 import { DEFAULT_TTL } from './input.ts'
 import { LOCKS, ticketIn } from './locks/queue.ts'
-import { ONLY_RECORDS } from './locks/table.ts'
+import { ONLY_RECORDS } from '../../core/base/private/only-records.ts'
 import { hasFormat, isRunKey, SCHEDULES } from './schedules/record.ts'
 
 type LossContext = Pick<Context, 'on' | 'onReady' | 'store' | 'clock' | 'log' | 'signal'>

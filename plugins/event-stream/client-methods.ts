@@ -1,5 +1,5 @@
 /** The `methods` of the plugin. Clients load only this module. */
-import { asFallback } from '../../core/base/fallback-methods.ts'
+import { asFallback } from '../../core/base/private/fallback-methods.ts'
 import { publish } from './messages/publisher.ts'
 import { subscribe } from './messages/subscribe.ts'
 import { mirror } from './mirror/mirror.ts'

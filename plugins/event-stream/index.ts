@@ -91,7 +91,7 @@ declare module '../../core/plugin.ts' {
   }
 }
 
-declare module '../../core/base/fallback-methods.ts' {
+declare module '../../core/base/private/fallback-methods.ts' {
   interface FallbackMethods {
     publish: PublishMethod
     subscribe: SubscribeMethod

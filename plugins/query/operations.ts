@@ -1,6 +1,6 @@
 /** The operations of the plugin. methods.ts has the types of their methods. */
 import { inspect } from 'node:util'
-import { isFirstInOrder } from '../../core/base/first-in-order.ts'
+import { isFirstInOrder } from '../../core/base/private/first-in-order.ts'
 import { OneAtATime } from '../../core/base/one-at-a-time.ts'
 import {
   operation,

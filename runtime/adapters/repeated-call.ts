@@ -9,7 +9,7 @@ import type { Store } from '../../core/api/store.ts'
 import { codesOf } from '../../core/base/temporary-errors.ts'
 import { Backoff, sleep, withDeadline } from '../../core/base/time.ts'
 import { AbortError, ConcordError } from '../../core/errors.ts'
-import { limitsOf } from '../../core/base/call-limits.ts'
+import { limitsOf } from '../../core/base/private/call-limits.ts'
 import { systemPorts } from '../system/system-ports.ts'
 
 const PAUSE = { firstMs: 20, maxMs: 250 } as const

@@ -1,5 +1,5 @@
 /** Lets a plugin gain an operation without breaking the plugins that already use its name: see `Operation.isFallback`. */
-import { isFallbackMethod } from '../../base/fallback-methods.ts'
+import { isFallbackMethod } from '../../base/private/fallback-methods.ts'
 import type { AnyDefinition } from '../definition.ts'
 import type { Operation } from './operation.ts'
 import { commandsOf, verbName } from '../verbs/operation-verb.ts'

@@ -1,5 +1,5 @@
 /** What the calls of one node or client have in common, and how they wait for their store. */
-import { limitsOf } from '../../../core/base/call-limits.ts'
+import { limitsOf } from '../../../core/base/private/call-limits.ts'
 import {
   AbortError,
   Backoff,

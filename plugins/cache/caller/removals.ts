@@ -1,5 +1,5 @@
 /** The failed removals of one node or client. They are repeated in the background, and until then reads of this process miss. */
-import { limitsOf } from '../../../core/base/call-limits.ts'
+import { limitsOf } from '../../../core/base/private/call-limits.ts'
 import { BACKLOG, type Removal, RemovalBacklog } from '../../../core/base/removal-backlog.ts'
 import {
   type CallOptions,

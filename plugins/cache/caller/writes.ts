@@ -1,5 +1,5 @@
 /** Stores and removes items. What a failed call should have removed goes into the backlog of its caller. */
-import { limitsOf } from '../../../core/base/call-limits.ts'
+import { limitsOf } from '../../../core/base/private/call-limits.ts'
 import type { Removal } from '../../../core/base/removal-backlog.ts'
 import { heldBytes } from '../../../core/base/to-array.ts'
 import { AbortError } from '../../../core/plugin.ts'

@@ -4,13 +4,11 @@
  */
 import { StreamLoop } from '../../../core/base/stream-loop.ts'
 import { untraced, type ChangeBatch, type Context, type Key, type Revision } from '../../../core/plugin.ts'
+import { ONLY_RECORDS } from '../../../core/base/private/only-records.ts'
 import { isRepeatable } from '../renewal.ts'
 import { LOCKS, nameOf, type Queue, queueFor, ticketIn, type TicketState } from './queue.ts'
 
 type TableContext = Pick<Context, 'store' | 'changes' | 'clock' | 'log' | 'signal'>
-
-/** A `read` tap that refuses an application's own key among the records must not stop their reader (core/hooks/builtin-records.ts). */
-export const ONLY_RECORDS = { [Symbol.for('concord.onlyRecords')]: true }
 
 /** Whether a reader of the change log recovers from this error by loading its keys again. */
 export const isRecoverable = (error: unknown): boolean =>

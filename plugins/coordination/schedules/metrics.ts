@@ -4,7 +4,8 @@
  */
 import { StreamLoop } from '../../../core/base/stream-loop.ts'
 import { type Context, type Key, untraced } from '../../../core/plugin.ts'
-import { isRecoverable, ONLY_RECORDS } from '../locks/table.ts'
+import { ONLY_RECORDS } from '../../../core/base/private/only-records.ts'
+import { isRecoverable } from '../locks/table.ts'
 import { infoOf, isRecord, nameOf, runKey, SCHEDULES, type ScheduleRecord } from './record.ts'
 import type { ScheduleInfo } from './types.ts'
 

@@ -4,7 +4,7 @@
  * Each message names the one before it, and the slice applies only the next (slice.ts). So after any failure the publisher waits
  * for its calls in flight, and starts again at its oldest message: the slice drops those that it has already.
  */
-import { limitsOf } from '../../../core/base/call-limits.ts'
+import { limitsOf } from '../../../core/base/private/call-limits.ts'
 import { codesOf } from '../../../core/base/temporary-errors.ts'
 import { heldBytes } from '../../../core/base/to-array.ts'
 import {

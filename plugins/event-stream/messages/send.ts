@@ -1,5 +1,5 @@
 /** The operations that write messages: `pubsub.send` for `db.publish`, and `pubsub.publish` for HTTP and the command line. */
-import { isSliceActive } from '../../../core/base/active-slice.ts'
+import { isSliceActive } from '../../../core/base/private/active-slice.ts'
 import {
   MESSAGE_PREFIX,
   type MessageId,

@@ -1,6 +1,6 @@
 /** `db.subscribe`: checks the call, fixes the position at which the subscription starts, and adds it to the streams of its caller. */
-import { limitsOf } from '../../../core/base/call-limits.ts'
-import { ON_STORE_CLOSE, type StoreCloseSource } from '../../../core/base/store-close.ts'
+import { limitsOf } from '../../../core/base/private/call-limits.ts'
+import { ON_STORE_CLOSE, type StoreCloseSource } from '../../../core/base/private/store-close.ts'
 import {
   AbortError,
   addAbortListener,

@@ -3,7 +3,7 @@
  * namespace costs nothing.
  */
 import type { Store } from '../../../core/api/store.ts'
-import { ON_STORE_CLOSE, type StoreCloseSource } from '../../../core/base/store-close.ts'
+import { ON_STORE_CLOSE, type StoreCloseSource } from '../../../core/base/private/store-close.ts'
 import { sleep, withDeadline } from '../../../core/base/time.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import { systemPorts } from '../../system/system-ports.ts'

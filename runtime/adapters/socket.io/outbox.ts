@@ -6,7 +6,7 @@
  */
 import { randomBytes } from 'node:crypto'
 import type { Store } from '../../../core/api/store.ts'
-import { limitsOf } from '../../../core/base/call-limits.ts'
+import { limitsOf } from '../../../core/base/private/call-limits.ts'
 import { isThenable } from '../../../core/base/guards.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import { systemPorts } from '../../system/system-ports.ts'
