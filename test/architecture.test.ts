@@ -237,7 +237,7 @@ const alone = oneOf(
 )
 
 /** How the arguments of `String` in core/ may begin. None of them is a callback. */
-const printedData = String.raw`value|found|error|why|name|cell|token|revision|createRevision|details|settings|openAt|Object|\+\+lastId`
+const printedData = String.raw`value|found|error|why|name|cell|options\.token|revision|createRevision|details|settings|openAt|Object|\+\+lastId`
 
 const bans: readonly Ban[] = [
   {
