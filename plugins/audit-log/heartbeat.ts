@@ -4,7 +4,7 @@
  */
 import { operation } from '../../core/plugin.ts'
 
-/** In seconds; undefined for any other value. */
+/** Returns the TTL in the value of a heartbeat key, in seconds; undefined for any other value. */
 function ttlOfHeartbeat(value: unknown): number | undefined {
   const ttl = (value as { readonly concordHeartbeat?: unknown } | null | undefined)?.concordHeartbeat
   return typeof ttl === 'number' && Object.keys(value as object).length === 1 ? ttl : undefined

@@ -5,7 +5,7 @@ import type { StoreUse } from './writer/room.ts'
 /** Time for which the figures are used again, in milliseconds. */
 const FRESH_MS = 250
 
-/** The function returns undefined for a store without files, and until the node runs. */
+/** Returns a function that reads the store's figures. It gives undefined for a store without files, and until the node runs. */
 export function storeUseOf(ctx: Context): () => StoreUse | undefined {
   const { dataDir } = ctx.node
   let use: StoreUse | undefined

@@ -36,7 +36,7 @@ export interface Caller {
   readonly sources: readonly Key[]
   /** Aborts when the call has ended; the application has none. */
   readonly signal?: AbortSignal
-  /** See `OperationCall`; the application has none. */
+  /** See `OperationCall.nextWriteIsLast`. Absent if the application calls the service directly. */
   readonly nextWriteIsLast?: () => void
 }
 
@@ -100,13 +100,16 @@ export class Changes {
     })
   }
 
-  /** The first token may come from the config, and its text then lacks its id. */
+  /** Whether this is the key of the first token. That token may come from the config, and its text then lacks its id. */
   #isFirstToken(key: Key): boolean {
     const first = this.#ctx.space.local.get<{ readonly id: string }>(BOOTSTRAP)
     return first !== undefined && key === TOKENS + first.id
   }
 
-  /** Whether tokens name a role that does not exist. Only its deletion causes that, so they are read once in an epoch. */
+  /**
+   * Whether a token already names the role that is being created. That happens only after the role was deleted, so the tokens
+   * are read once per epoch.
+   */
   #isRoleOfToken(key: Key): boolean {
     if (!key.startsWith(ROLES)) return false
     const { local } = this.#ctx.space

@@ -46,7 +46,7 @@ async function allTokens(space: PluginSpace, options?: ReadOptions): Promise<Lis
   return found
 }
 
-/** As this node has them. */
+/** Lists the tokens from this node's own state. */
 export async function listTokens(space: PluginSpace): Promise<TokenInfo[]> {
   const tokens = await allTokens(space, { consistency: 'eventual' })
   const used = await lastUses(space)

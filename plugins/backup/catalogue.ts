@@ -49,7 +49,7 @@ export interface Listed {
   readonly file: KeptFile
   readonly info: BackupInfo
   readonly isUploaded?: boolean
-  /** Absent if it cannot be read. */
+  /** Fields of the file's header; absent if the header cannot be read. */
   readonly header?: Pick<Header, 'isLast' | 'isRecent' | 'clusterTime'>
 }
 
@@ -119,7 +119,7 @@ export class Catalogue {
     return { ...(known ?? (await describe(this.#place, file, this.#keyring))), file }
   }
 
-  /** A recent backup may be deleted between the listing and its read, and must not be reported as damaged. */
+  /** Leaves out recent backups that were deleted between the listing and their read, so that they are not reported as damaged. */
   async #withoutDeleted(found: readonly Listed[]): Promise<readonly Listed[]> {
     const hasFailed = ({ file, header }: Listed): boolean => header === undefined && isRecentName(file.name)
     if (!found.some(hasFailed)) return found

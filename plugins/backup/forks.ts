@@ -14,7 +14,7 @@ import { skipIfChosen } from './history/fencing.ts'
 import type { Forks } from './service.ts'
 
 const KEY = 'fork'
-/** A check needs no leader, and must not wait long for one. */
+/** Options of the write that shares the result of a check. The check needs no leader, so it must not wait long for one. */
 const SHARING = { timeoutMs: 2000 }
 /** Finds a fork in the reason for which a node waits. */
 const FORK = /the history has forked.*/s

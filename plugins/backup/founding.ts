@@ -115,7 +115,10 @@ export async function keepState(ctx: Context, config: BackupConfig, backups: Bac
   })
 }
 
-/** For `atFounding: 'empty'`. That is also the remedy for a backup destination that fails, so no failure holds it up. */
+/**
+ * Sets up `atFounding: 'empty'`. That option is also the remedy for a failing backup destination, so such a failure does not
+ * stop the start.
+ */
 function startEmpty(ctx: Context, backups: Backups, keeper: Keeper, recorder: Recorder): void {
   const restore = async (call: FoundingCall): Promise<void> => {
     const highest = await briefly(ctx, keeper.highest(call.signal)).catch((error: unknown) => {

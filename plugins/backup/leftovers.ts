@@ -16,13 +16,17 @@ import { ABANDONED_MS } from './targets/write-journal.ts'
 /** Longest time between two checks of whether the node is ready. */
 const MAX_POLL_MS = 2000
 
-/** For background work. Rejects when the node closes. */
+/** Resolves when the node is ready, and rejects when it closes. It is for background work, and does not keep the process alive. */
 export async function whenReady({ clock, store, signal }: Context): Promise<void> {
   for (let waitMs = 20; !(await store.status()).ready; waitMs = Math.min(2 * waitMs, MAX_POLL_MS))
     await sleep(clock, waitMs, { signal, keepAlive: false })
 }
 
-/** Only during `setup`. @param startsEmpty the config has `atFounding: 'empty'`, so only records are deleted. */
+/**
+ * Sets up the removal, and must be called during `setup`.
+ *
+ * @param startsEmpty the config has `atFounding: 'empty'`, so only records are deleted.
+ */
 export function removeLeftovers(
   ctx: Context,
   backups: Backups,

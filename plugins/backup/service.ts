@@ -53,7 +53,7 @@ interface CleanupRequest extends Retention {
   readonly cluster?: string | undefined
 }
 
-/** Has the `SavedState` of the latest scheduled or requested backup; only with `afterChangeMs`. */
+/** The key that holds the `SavedState` of the latest scheduled or requested backup. It is written only with `afterChangeMs`. */
 export const SAVED_KEY = 'saved'
 
 export interface SavedState {
@@ -95,7 +95,7 @@ export interface Forks {
   isReady(): boolean
   /** Like `ctx.state.keepWith`, and reports forks from then on. */
   keepWith(keeper: StateKeeper): boolean
-  /** See `forkIn`; undefined also if no new cluster would restore a backup. */
+  /** Describes the fork, if there is one: see `forkIn`. Also gives undefined if no new cluster would restore a backup. */
   check(signal: AbortSignal): Promise<string | undefined>
   /** See `lossesOf`. */
   losses(request: {
@@ -281,7 +281,7 @@ export class Backups {
     await this.#keyring.newCipher(await this.#scryptClusterId({ isRecent: true }))
   }
 
-  /** Takes no lock, and is not among the `outcomes`: it would hide that scheduled backups fail. */
+  /** Makes a recent backup, without the lock. It is not counted in `outcomes`, where it would hide that scheduled backups fail. */
   createRecent(creator: Pick<Creator, 'signal' | 'measure' | 'progress'>): Promise<Written> {
     const write: BackupPlace['write'] = async (name, file, signal) => {
       // The journal costs two replicated writes, so it is used only where no listing shows what a killed write has left.
@@ -557,7 +557,11 @@ export class Backups {
     return all.filter((listed) => isManagedBy(listed.info.cluster ?? cluster, listed)).filter(isContinued)
   }
 
-  /** The recent backups that this cluster, which has this id, may delete. */
+  /**
+   * Lists the recent backups that this cluster may delete.
+   *
+   * @param cluster the id of this cluster.
+   */
   async listRecent(cluster: string, signal: AbortSignal): Promise<Listed[]> {
     const from = this.#configured
     const all = await this.#turns.run('list', signal, () => from.catalogue.list())

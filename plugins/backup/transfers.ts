@@ -27,7 +27,7 @@ interface Destination {
   readonly journal: Pick<WriteJournal, 'write'>
   readonly spool: Spool
   readonly keyring: Keyring
-  /** The journal keeps the file on the node, for one restore. */
+  /** True if `journal` keeps the file on the node, for a single restore. */
   readonly isTemporary: boolean
 }
 

@@ -13,7 +13,10 @@ const DEFAULT = { share: 1 / 4, maxBytes: 256 * 2 ** 20 } as const
 /** The caches take at most this part of what other data leaves of a quota, so they shrink as that data grows. */
 const SHARE_OF_FREE = 3 / 4
 const CHECK_MS = 1000
-/** The budget bounds what commands add. A reservation of the quota for a burst of them would refuse other writes. */
+/**
+ * Options that keep a command from reserving memory quota. The budget already bounds what commands add, and the reservations of
+ * a burst would make other writes fail.
+ */
 const WITHIN_BUDGET = { freesMemory: true } as const
 
 export class Budget {
@@ -23,9 +26,9 @@ export class Budget {
   #bytes = 0
   /** The revision of the store for which `#bytes` holds. */
   #measuredAt = -1
-  /** On PostgreSQL no process leads, so each one trims. */
+  /** Whether this node trims the caches. The leader does; on PostgreSQL no process leads, so each one does. */
   #trims: boolean
-  /** No item may be served until the caches are cleared: PostgreSQL has lost writes, and perhaps invalidations. */
+  /** True if PostgreSQL has lost writes, and so perhaps invalidations. No item may be served until the caches are cleared. */
   isOutdated = false
   #wasActive = false
 
@@ -67,7 +70,7 @@ export class Budget {
     return this.#ctx.space.local.get<State>(STATE_KEY)?.[STATE.bytes] ?? 0
   }
 
-  /** False before the first command, and once the slice is retired. */
+  /** Whether the slice is active. It is not before the first command, or once it is retired. */
   get isActive(): boolean {
     const isActive = Reflect.get(this.#ctx.space, IS_SLICE_ACTIVE) === true
     this.#wasActive ||= isActive
@@ -85,7 +88,7 @@ export class Budget {
     this.#measuredAt = local.storeRevision()
     const { usedBytes, heapUsedBytes, store } = local.memory()
     const freeBytes = store.quotaBytes - store.usedBytes + usedBytes
-    // Only keys are on the heap, so its room is scaled by their part of the records.
+    // Only keys are on the heap, so the free heap is scaled by the ratio of the records' total size to their size on the heap.
     const byHeap =
       (store.heapQuotaBytes - store.heapUsedBytes + heapUsedBytes) * (usedBytes / heapUsedBytes || 1)
     const maxBytes = this.#maxBytes ?? Math.min(DEFAULT.maxBytes, store.quotaBytes * DEFAULT.share)
@@ -100,7 +103,7 @@ export class Budget {
     return outcome
   }
 
-  /** Never rejects. */
+  /** Checks each second whether the caches must be trimmed or cleared, until the plugin closes. Never rejects. */
   async #keepTrimming(onCheck: () => void): Promise<void> {
     const { clock, signal, slice, space, log } = this.#ctx
     while (!signal.aborted) {
@@ -108,13 +111,13 @@ export class Budget {
         // The quota can change without a write.
         this.#measuredAt = -1
         const isMarked = space.local.revision(OUTDATED_KEY) > 0
-        // Processes without the plugin will change the sources, and invalidate nothing.
+        // Mark the items as outdated: processes without the plugin will change their sources, and invalidate nothing.
         if (this.wasRetired && this.#trims && !isMarked) await space.put(OUTDATED_KEY, true)
         if (this.isActive && (this.isOutdated || (this.#trims && isMarked))) await this.#clearAll()
         if (this.#trims && this.isActive) onCheck()
         while (this.#trims && this.#needsTrim()) {
           await this.propose(slice, { op: 'trim' })
-          // Also bounds the rate of commands while items keep expiring.
+          // The pause also bounds the rate of commands while items keep expiring.
           await sleep(clock, 20, { signal, keepAlive: false })
         }
       } catch (err) {

@@ -1,7 +1,7 @@
 /** A slice stores a Buffer as a Uint8Array, so an item notes which of the byte arrays in its value were Buffers. */
 import { types } from 'node:util'
 
-/** In the order of the encoding. The value must be one that the store can hold. */
+/** Returns the byte arrays in a value, in the order in which they are encoded. The value must be one that the store can hold. */
 function byteArraysIn(value: unknown, found: object[] = []): object[] {
   if (typeof value !== 'object' || value === null) return found
   if (ArrayBuffer.isView(value)) found.push(value)
@@ -17,7 +17,7 @@ export const byteKindsOf = (value: unknown): string =>
     .map((bytes) => (Buffer.isBuffer(bytes) ? 'b' : 'u'))
     .join('')
 
-/** Changes a decoded value in place. */
+/** Turns the byte arrays that `kinds` marks with `b` back into Buffers. Changes the decoded value in place. */
 export function restoreBuffers(value: unknown, kinds: string): void {
   if (!kinds.includes('b')) return
   for (const [at, bytes] of byteArraysIn(value).entries())

@@ -1,10 +1,10 @@
 /** The limits that both a caller and its node apply. */
 
-/** In one `deleteMany`. */
+/** Maximum number of keys in one `deleteMany`. */
 export const MAX_DELETED_KEYS = 1024
-/** In one command of the slice. An item with more is wide: see wide-items.ts. */
+/** Maximum number of tags in one command of the slice. An item with more is wide: see wide-items.ts. */
 export const MAX_INDEXED_TAGS = 256
-/** An item with more tags is not cached, and a read with more misses, because each read would have to check them all. */
+/** Maximum number of tags of an item or a read, because a read has to check them all. With more, an item is not cached, and a read misses. */
 export const MAX_CACHED_TAGS = 2048
 
 /** Why a value was not cached: the label `reason` of the metric. */
@@ -20,7 +20,7 @@ export const UNCACHED_REASONS = [
 export type UncachedReason = (typeof UNCACHED_REASONS)[number]
 
 /**
- * Further values are not cached while the unfinished sets of one caller, or of one node, have this weight: they share their
+ * Maximum weight of the unfinished sets of one caller, and of one node. At it, further values are not cached, because sets share their
  * connection and the queue of the log with all other calls.
  */
 export const MAX_PENDING = { caller: 8 * 2 ** 20, node: 16 * 2 ** 20 } as const

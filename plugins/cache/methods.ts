@@ -52,7 +52,7 @@ async function read(call: CacheCall, input: Input): Promise<Read> {
   }
 }
 
-/** For a read whose tags the node cannot check. */
+/** Returns a miss with a ticket, for a read that has more tags than the node can check. */
 async function missWithTicket(call: CacheCall, input: Input): Promise<Read> {
   const found = await read(call, { ...input, tags: undefined })
   return found === NO_TICKET ? found : { ticket: found.ticket }
@@ -68,7 +68,7 @@ async function readForLoad(call: CacheCall, input: Input): Promise<Read> {
   return (await attempt(call, 'writes', begin).catch(() => undefined)) ?? NO_TICKET
 }
 
-/** Rejects in an outage, unless the cache has `onError`. */
+/** Runs a read. In an outage it rejects, or resolves with undefined if the cache has `onError`. */
 const reading = <R>(call: CacheCall, input: Input, work: () => Promise<R>): Promise<R | undefined> =>
   call.defaults.onError === undefined ? work() : attempt(call, kindOf(input), work)
 
@@ -102,7 +102,7 @@ async function getOrSet(call: CacheCall, key: unknown, load: unknown, options: u
     try {
       if (value !== undefined) await storeValue(call, { ...shared, ttl, ticket: found.ticket }, value)
     } catch (error) {
-      // The signal of the first caller's store concerns no other caller, and a token may allow only reads.
+      // The value is returned even if the first caller's store was aborted, which concerns no other caller, or if the token may only read.
       if (!(error instanceof AbortError) && !hasCode(error, 'FORBIDDEN')) throw error
     }
     return value

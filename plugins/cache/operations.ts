@@ -20,7 +20,7 @@ const writeId = {
   description: 'a delete cancels a delayed set that has the same id',
 } as const
 
-/** Also checks the name, because it runs first. */
+/** Returns the `access` function of an operation. That function runs first, so it also checks the name of the cache. */
 const accessTo =
   (permission: 'read' | 'write') =>
   (input: Named): readonly Access[] => {
@@ -135,7 +135,7 @@ export const operations: Operations<Items> = {
 
   'caches.countUncached': operation({
     ...read,
-    // It changes metrics.
+    // This operation also changes metrics, which are outside the store.
     isStoreOnly: undefined,
     summary: 'count values that a caller has not sent to a cache',
     input: {

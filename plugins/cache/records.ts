@@ -20,9 +20,9 @@ import { createHash } from 'node:crypto'
 import type { Revision } from '../../core/plugin.ts'
 
 export type State = readonly [
-  /** Differs after a restore, and between stores. */
+  /** The epoch to which tickets belong. It differs after a restore, and between stores. */
   epoch: number,
-  /** Invalidations up to this revision are forgotten, so everything counts as invalidated then. */
+  /** The revision up to which invalidations are forgotten. Everything counts as invalidated at this revision. */
   floor: Revision,
   serial: number,
   bytes: number,
@@ -51,11 +51,11 @@ export type Item = readonly [
   loadedAt: Revision,
   /** The total size of its records. */
   bytes: number,
-  /** In cluster time, which is safe because no backup has this space; 0 without a TTL. */
+  /** When the item expires; 0 without a TTL. It is in cluster time, which is safe because no backup has this space. */
   deadline: number,
   name: string,
   tags: readonly string[],
-  /** Null if the id is the key. */
+  /** The key of the item; null if it equals the id. */
   key: string | null,
   /** See `byteKindsOf`. */
   byteKinds: string,
@@ -99,11 +99,14 @@ export const PREFIX = {
 } as const
 
 export const MAX_NAME_LENGTH = 64
-/** An id begins with so many characters of its key. */
+/** Number of characters of a long key that its id keeps before the hash. */
 export const KEPT_LENGTH = 160
 export const MAX_ID_LENGTH = KEPT_LENGTH + 64
 
-/** A key or tag as part of a record's key. Only hashed ones have the greatest length, so no other text has their id. */
+/**
+ * Returns the id of a key or tag, for use in the keys of records. Only hashed ids have `MAX_ID_LENGTH`, so no short text
+ * collides with one.
+ */
 export const idOf = (text: string): string =>
   text.length < MAX_ID_LENGTH
     ? text
@@ -116,18 +119,18 @@ export const idIn = (ref: string): string => ref.slice(ref.indexOf('/') + 1)
 /** Items up to this size are read without waiting for the read budget. */
 export const SMALL_BYTES = 4096
 
-/** A value below `v/` is small and has no Buffer, so a read can return it without its `Item`. */
+/** Returns the key of an item's value. A value below `v/` is small and has no Buffer, so a read can return it without its `Item`. */
 export function valueKey(ref: string, item: Item): string {
   const isSmall = item[ITEM.bytes] <= SMALL_BYTES && !item[ITEM.byteKinds].includes('b')
   return (isSmall ? PREFIX.smallValue : PREFIX.otherValue) + ref
 }
 
-/** Sorts like the number. */
+/** Pads a number so that the texts sort like the numbers. */
 export const sortable = (number: number): string => String(number).padStart(16, '0')
 export const tagPrefix = (generation: number, tag: string): string =>
   `${PREFIX.byTag}${generation}/${tag.length}:${tag}/`
 
-/** `write` cancels one `set` whose answer was lost. */
+/** Returns the key of an `Invalidation`. The kind `write` cancels one `set` whose answer was lost. */
 export const invalidationKey = (name: string, kind: 'key' | 'tag' | 'all' | 'write', id = ''): string =>
   `${PREFIX.invalidation}${name}\n${kind} ${id}`
 
@@ -137,13 +140,13 @@ export function tagIn(invalidation: string): Readonly<Record<'name' | 'tag', str
   return name === undefined ? undefined : { name, tag: tag! }
 }
 
-/** At least what a string takes in memory, and encoded. */
+/** Returns an upper bound of the size of a string, both in memory and encoded. */
 export const textBytes = (text: string): number => {
   const bytes = Buffer.byteLength(text)
   return 6 + (bytes === text.length ? bytes : Math.max(bytes, 2 * text.length))
 }
 
-/** At least what the memory quota counts for a record. */
+/** Returns an upper bound of what the memory quota counts for a record. */
 export const recordBytes = (key: string, valueBytes: number): number =>
   112 + textBytes(key) + valueBytes + (valueBytes > 32_000 ? 200 : 0)
 

@@ -23,7 +23,7 @@ export const TICKET = { epoch: 0, revision: 1 } as const
 export interface SetChange extends NewItem {
   readonly op: 'set'
   readonly ticket: Ticket | null
-  /** A `delete` with the same id cancels this command, if that is applied first. */
+  /** The id of this set. A `delete` with the same id that is applied first cancels it. */
   readonly writeId: string | null
 }
 
@@ -77,7 +77,7 @@ function applyChange(space: SliceSpace, table: Table, change: Change): Outcome {
       )
     }
     case 'deleteMany':
-      // One invalidation instead of one for each key.
+      // One invalidation of the whole cache replaces one for each key.
       table.recordInvalidation(invalidationKey(change.name, 'all'))
       for (const [at, id] of change.ids.entries()) {
         if (table.isStepOver && at > 0) return at
@@ -130,7 +130,7 @@ const isId = (found: unknown): boolean =>
 const areIds = (found: unknown, max: number): boolean =>
   Array.isArray(found) && found.length <= max && found.every(isId)
 
-/** A slice refuses a malformed command by its answer. */
+/** Whether a change is well formed. A slice refuses a malformed command by its answer, and does not throw. */
 function isChange(change: Change | undefined): boolean {
   if (change?.op === 'trim' || change?.op === 'newEpoch') return true
   if (!change || !isId(change.name) || change.name.length > MAX_NAME_LENGTH) return false

@@ -22,26 +22,26 @@ import {
   valueKey,
 } from './records.ts'
 
-/** A command evicts until it has deleted so many records, which bounds its time on the event loop. */
+/** Number of deleted records at which a command stops evicting. It bounds the command's time on the event loop. */
 const STEP_RECORDS = 2048
 /** The part of the budget for recent invalidations. A load that outlasts them is not stored. */
 const INVALIDATIONS = { share: 1 / 16, maxBytes: 4 * 2 ** 20, slack: 1 / 256 } as const
 /** A full cache evicts this much more than a new item needs, so that many items share the scans of one eviction. */
 const SLACK = { share: 1 / 256, maxBytes: 64 * 1024 } as const
-/** More than the numbers of any record take. */
+/** An upper bound of the size of the numbers in any record. */
 const NUMBERS_BYTES = 72
 export const STATE_BYTES = recordBytes(STATE_KEY, NUMBERS_BYTES)
 
 export interface NewItem {
   readonly name: string
   readonly id: string
-  /** Null if the id is the key. */
+  /** The key of the item; null if it equals the id. */
   readonly key: string | null
   readonly value: Value
-  /** Encoded. */
+  /** The size of the encoded value. */
   readonly valueBytes: number
   readonly byteKinds: string
-  /** 0: none. */
+  /** The TTL in milliseconds; 0 if the item does not expire. */
   readonly ttlMs: number
   readonly tags: readonly string[]
 }
@@ -75,7 +75,7 @@ export class Table {
   readonly #nowMs: number
   readonly #wallMs: number
   readonly #budget: number
-  /** By name. Undefined: the cache has no record. Those in `#changed` are written by `save`. */
+  /** The totals of the caches by name; undefined for a cache without a record. `save` writes those in `#changed`. */
   readonly #totals = new Map<string, Totals | undefined>()
   readonly #changed = new Set<string>()
   #serial: number
@@ -139,7 +139,7 @@ export class Table {
   }
 
   /**
-   * Replaces the `earlier` item of the key, which is gone whatever the result is. `again`: the eviction of one step has not
+   * Stores an item in place of the `earlier` one, which is gone whatever the result is. Returns `again` if one step of eviction has not
    * freed enough.
    *
    * @param loadedAt undefined for a set without a ticket.
@@ -149,7 +149,7 @@ export class Table {
     loadedAt: Revision | undefined,
     earlier: Found | undefined,
   ): 'done' | 'again' | 'too-large' {
-    // Its two records are overwritten, which is cheaper than deleting and adding them.
+    // The earlier item and its value are overwritten, which is cheaper than deleting and adding their records.
     if (earlier !== undefined) this.#unlink(earlier.generation, earlier.item)
     const result = this.#add(item, loadedAt, earlier)
     if (earlier !== undefined && result !== 'done') this.#deleteRecords(earlier.ref, earlier.item)
@@ -199,7 +199,7 @@ export class Table {
     return 'done'
   }
 
-  /** Returns false if the item had expired. */
+  /** Removes an item. Returns false if it had expired. */
   remove(ref: string, item: Item): boolean {
     this.#unlink(generationIn(ref), item)
     return this.#deleteRecords(ref, item)
@@ -261,7 +261,7 @@ export class Table {
     this.#forgetInvalidations()
   }
 
-  /** Removes invalid and expired items, and then the oldest, until so many more bytes fit. False if they do not yet. */
+  /** Removes invalid and expired items, and then the oldest, until `bytes` more fit. Returns false if one step was not enough. */
   makeRoom(bytes: number): boolean {
     this.#forgetInvalidations()
     const limit = this.#budget - bytes
@@ -289,7 +289,7 @@ export class Table {
     )
   }
 
-  /** Like `removeUnusable`, for the items that the records with a prefix list, before the key `end`. */
+  /** Like `removeUnusable`, but removes the items that are listed below `prefix`, before the key `end`. */
   #removeListed(prefix: string, end: string | undefined, goal: number): boolean {
     for (const { key, value } of this.#space.scan<Item | string>({ prefix })) {
       if (end !== undefined && key >= end) break
@@ -300,7 +300,7 @@ export class Table {
     return true
   }
 
-  /** Removes an expired, invalidated or evicted item, and keeps refusing the loads that it has refused. */
+  /** Removes an expired, invalidated or evicted item. Loads that began before its set are still refused afterwards. */
   #discard(ref: string, isEvicted: boolean): void {
     const item = this.#space.get<Item>(PREFIX.item + ref)!
     this.remove(ref, item)
@@ -310,7 +310,7 @@ export class Table {
     if (!item[ITEM.isLoaded]) this.floor = Math.max(this.floor, item[ITEM.loadedAt])
   }
 
-  /** An item that was set without a ticket keeps earlier loads of its key from being stored. When it leaves, an invalidation does. */
+  /** Records an invalidation when an item that was set without a ticket is removed, so that earlier loads of its key are still refused. */
   rememberSet(ref: string, item: Item): void {
     const setAt = item[ITEM.loadedAt]
     if (item[ITEM.isLoaded] || setAt <= this.floor) return
@@ -340,7 +340,7 @@ export class Table {
     this.#invalidationBytes += bytes
   }
 
-  /** For totals and sweeps. */
+  /** Deletes the record of a cache's totals or of a sweep, and subtracts its size. */
   #deleteCounted(key: string): void {
     this.#space.delete(key)
     this.#deleted++

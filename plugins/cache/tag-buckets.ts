@@ -2,16 +2,16 @@
 import * as crypto from 'node:crypto'
 import type { Revision } from '../../core/plugin.ts'
 
-/** Neither part is earlier than the invalidations that it stands for. */
+/** A revision and a time that stand for some invalidations. Neither is earlier than any of them. */
 export type Moment = readonly [revision: Revision, wallMs: number]
 /** The last invalidation of a tag. */
 export type Entry = readonly [...Moment, softSeconds: number, hash: number]
 export const ENTRY = { revision: 0, wallMs: 1, softSeconds: 2, hash: 3 } as const
 
 export interface Bucket {
-  /** The latest of the entries that it has dropped. */
+  /** The latest moment among the entries that the bucket has dropped. */
   readonly floor: Moment
-  /** Four little-endian doubles each, so that a read decodes only the entry that it needs. */
+  /** The entries, as four little-endian doubles each, so that a read decodes only the one that it needs. */
   readonly entries: Uint8Array
 }
 
@@ -21,7 +21,7 @@ const ENTRY_BYTES = 32
 /** The full table takes 2 MiB, or this share of a small memory quota. */
 const TABLE = { buckets: 1024, entries: 64, share: 1 / 32 } as const
 
-/** 48 bits for the key of an `Invalidation`. */
+/** Returns a 48-bit hash of the key of an `Invalidation`. */
 export const hashOf = (key: string): number => Number.parseInt(crypto.hash('sha256', key).slice(0, 12), 16)
 export const bucketKey = (tagHash: number): string => `h/${tagHash % TABLE.buckets}`
 
@@ -30,7 +30,7 @@ export const later = (one: Moment, other: Moment | Entry): Moment => [
   Math.max(one[ENTRY.wallMs], other[ENTRY.wallMs]),
 ]
 
-/** All of them, or the one with a hash. */
+/** Decodes all entries of a bucket, or only the one with `tagHash`. */
 export function entriesIn({ entries }: Bucket, tagHash?: number): Entry[] {
   const view = new DataView(entries.buffer, entries.byteOffset, entries.length)
   const read = (offset: number, field: number): number => view.getFloat64(offset + 8 * field, true)
@@ -47,7 +47,7 @@ export function entriesIn({ entries }: Bucket, tagHash?: number): Entry[] {
   return found
 }
 
-/** Undefined if none is new. An entry that the bucket has already keeps its earlier time. */
+/** Returns the bucket with these entries added; undefined if none is new. An entry that it already has keeps its earlier time. */
 export function withEntries(bucket: Bucket, added: readonly Entry[], quotaBytes: number): Bucket | undefined {
   const byHash = new Map(entriesIn(bucket).map((entry) => [entry[ENTRY.hash], entry]))
   const newer = added.filter(

@@ -45,21 +45,21 @@ interface Head {
   /** The invalidations up to this serial number and revision have been copied. */
   readonly serial: number
   readonly revision: Revision
-  /** The caches that keep a history, oldest first. */
+  /** The floor of each cache that keeps a history, by name. The oldest history comes first. */
   readonly floors: ReadonlyMap<string, Moment>
 }
 
 export const MISSED_KEY = 'missed'
 const HEAD_KEY = 'history'
-/** A further cache ends the history of the oldest. */
+/** Maximum number of caches with a history. A further cache ends the oldest history. */
 const MAX_CACHES = 64
-/** Lets the invalidations of a burst share their writes. */
+/** The pause between two copies, which lets the invalidations of a burst share their writes. */
 const PAUSE_MS = 20
 
 export class TagHistory {
   readonly #ctx: CacheContext
   readonly #local: CacheContext['space']['local']
-  /** Until this serial number, no tag was invalidated after the head of this revision. Saves repeated scans. */
+  /** The result of the last scan, which saves repeating it: no tag was invalidated between the head with `headRevision` and `serial`. */
   #scanned = { headRevision: 0, serial: 0 }
   #isCopying = false
   #isDue = false
@@ -69,7 +69,11 @@ export class TagHistory {
     this.#local = ctx.space.local
   }
 
-  /** @param tags their ids. */
+  /**
+   * Returns when these tags of a cache were last invalidated.
+   *
+   * @param tags the ids of the tags.
+   */
   read(state: State, name: string, tags: readonly string[]): KnownInvalidations {
     const nowMs = this.#nowMs()
     const softSeconds = new Map<Revision, number>()
@@ -104,7 +108,7 @@ export class TagHistory {
     if (!this.#isCopying) void untraced(() => this.#copyWhileDue())
   }
 
-  /** Never rejects. */
+  /** Copies invalidations until no more are due. Never rejects. */
   async #copyWhileDue(): Promise<void> {
     const { clock, signal, log } = this.#ctx
     this.#isCopying = true
@@ -120,7 +124,10 @@ export class TagHistory {
     this.#isCopying = false
   }
 
-  /** Reads at one moment, and moves the head after the buckets. Resolves with whether there was anything to write. */
+  /**
+   * Copies the new invalidations: reads them at one moment, writes the buckets, and then moves the head. Resolves with whether
+   * there was anything to write.
+   */
   async #copy(): Promise<boolean> {
     const local = this.#local
     const state = local.get<State>(STATE_KEY)
@@ -175,7 +182,10 @@ export class TagHistory {
     return (await space.txn({ compare: [{ key, revision }], success: [put] }, { signal })).succeeded
   }
 
-  /** Covers what the history of a cache has missed. An epoch is the time at which it began. */
+  /**
+   * Returns the floor of a cache, which covers the invalidations that its history has missed. An epoch serves as a time, because
+   * its number is the time at which it began.
+   */
   #floorOf(state: State, head: Head | undefined, name: string): Moment {
     const { [STATE.epoch]: epoch, [STATE.tagFloor]: tagFloor } = state
     const kept = head?.floors.get(name)
@@ -189,7 +199,11 @@ export class TagHistory {
       : floor
   }
 
-  /** For an invalidation that the slice remembers. @param known the seconds of the commands that were examined. */
+  /**
+   * Builds the entry of an invalidation that the slice remembers.
+   *
+   * @param known the `softSeconds` of the commands examined so far, by revision.
+   */
   #entryOf(key: string, known: Map<Revision, number>): Entry {
     const [revision, serial] = this.#local.get<Invalidation>(key)!
     if (!known.has(revision)) {

@@ -31,9 +31,12 @@ export interface CacheDefaults {
 
 /** The options of a read of a cache. */
 export interface CacheReadOptions extends CallOptions {
-  /** An item is also missed if one of these was invalidated since its load, although it was stored without it. A read with more than 2,048 misses. */
+  /**
+   * Further tags to check. The read misses if one was invalidated since the item's load, even if the item was stored without it.
+   * A read with more than 2,048 tags always misses.
+   */
   readonly tags?: readonly string[] | undefined
-  /** Default `leader`, whatever the default of the store is. */
+  /** The consistency of the read. Default `leader`, whatever the default of the store is. */
   readonly consistency?: Consistency | undefined
 }
 
@@ -47,13 +50,16 @@ export interface CacheItemOptions extends CallOptions {
 
 /** The options of `Cache.set`. */
 export interface CacheSetOptions extends CacheItemOptions {
-  /** Of a `lookup`: nothing is stored if the key has a newer value, or if it, one of `tags` or the cache was invalidated since. */
+  /**
+   * The ticket of a `lookup`. Nothing is stored if the key has a newer value, or if the key, one of `tags` or the cache was
+   * invalidated since.
+   */
   readonly ticket?: string | undefined
 }
 
 /** The result of `Cache.lookup`. */
 export interface CacheLookupResult<T> {
-  /** Undefined after a miss. */
+  /** The cached value; undefined after a miss. */
   readonly value: T | undefined
   /** Identifies this moment, for a `set` of any key. Empty if the store is unreachable: such a `set` stores nothing. */
   readonly ticket: string
@@ -65,9 +71,12 @@ export interface CacheLookupResult<T> {
  * store answers again; until then, reads of this process miss. With auth, calls need `read` or `write` on `cache/NAME`.
  */
 export interface Cache<V = unknown> {
-  /** Undefined after a miss. */
+  /** Resolves with the cached value, or with undefined after a miss. */
   get<T extends V = V>(key: string, options?: CacheReadOptions): Promise<T | undefined>
-  /** Resolves with false if the value is too large, has too many tags or no room, is part of a large burst, or the answer was lost. Without a ticket, the earlier value is gone then, too. */
+  /**
+   * Stores a value. Resolves with false if it is too large, has too many tags or no room, is part of a large burst, or the
+   * answer was lost. Without a ticket, the earlier value is gone then, too.
+   */
   set(key: string, value: V & Value, options?: CacheSetOptions): Promise<boolean>
   /**
    * The cached value, or else the result of `load`, which is stored unless it is undefined or was invalidated meanwhile. Concurrent
@@ -81,23 +90,23 @@ export interface Cache<V = unknown> {
   ): Promise<unknown extends V ? T : V | Extract<T, undefined>>
   /** The first half of `getOrSet`, for code that stores in a later call. An unreachable store is a miss. */
   lookup<T extends V = V>(key: string, options?: CacheReadOptions): Promise<CacheLookupResult<T>>
-  /** Resolves with whether the key had a value. */
+  /** Deletes an item. Resolves with whether the key had a value. */
   delete(key: string, options?: CallOptions): Promise<boolean>
   /** Deletes the items that have one of the tags; with more than 10,000 tags, all items. Its time does not depend on the number of items. */
   invalidate(options: CallOptions & Required<Pick<CacheItemOptions, 'tags'>>): Promise<void>
   /** Deletes all items. Its time does not depend on their number. */
   clear(options?: CallOptions): Promise<void>
-  /** The keys that have a value, or those with a `prefix`. Reads no values, and is not a consistent view. */
+  /** The keys that have a value, or those with a `prefix`. Transfers no values, and is not a consistent view. */
   keys(options?: CallOptions & Partial<Record<'prefix', string | undefined>>): Promise<string[]>
 }
 
 /** The result of `db.caches.list`. */
 export interface CacheList {
-  /** Those with items that the caller may read. Invalidated and expired items count until they are removed, within seconds. */
+  /** The caches that have items, and that the caller may read. Invalidated and expired items count until they are removed, within seconds. */
   readonly caches: readonly Readonly<Record<'name', string> & Record<'items' | 'bytes', number>>[]
   /** The size of all caches. */
   readonly bytes: number
-  /** Their budget now. */
+  /** The current budget of all caches. */
   readonly maxBytes: number
 }
 
@@ -110,15 +119,15 @@ type CacheInput<Required extends string, Optional extends string = never> = Call
 export interface CacheOperations {
   /** The caches and their sizes. */
   list(options?: CallOptions): Promise<CacheList>
-  /** After a miss, `changedAt` is a revision since which the item was not invalidated. */
+  /** Reads an item. After a miss, `changedAt` is a revision since which the item was not invalidated. */
   get(
     input: CacheInput<'key'> & CacheReadOptions,
   ): Promise<{ ticket: string; value?: unknown; changedAt?: number }>
   /** One page of keys; `next` is null on the last one. */
   keys(input: CacheInput<never, 'prefix' | 'after'>): Promise<{ keys: string[]; next: string | null }>
-  /** Adds values that a caller has not sent to the metric of uncached values. */
+  /** Counts values that a caller has not sent, in the metric of uncached values. */
   countUncached(input: CacheInput<'reason'> & Record<'count', number>): Promise<{ ok: boolean }>
-  /** The first write, after which reads return a ticket. Its own is empty while a member lacks the plugin. */
+  /** Makes the first write, after which reads return a ticket. The ticket of this call is empty while a member lacks the plugin. */
   begin(input: CacheInput<never>): Promise<{ ticket: string }>
   /** One attempt of `Cache.set`. */
   set(
@@ -126,7 +135,7 @@ export interface CacheOperations {
   ): Promise<{ stored: boolean; isTooLarge?: true }>
   /** One attempt of `Cache.delete`. Also cancels a delayed `set` with the same `writeId`. */
   delete(input: CacheInput<'key', 'writeId'>): Promise<{ deleted: boolean }>
-  /** Deletes at most 1,024 keys whose sets were not sent. No load of the cache that has begun is stored. */
+  /** Deletes at most 1,024 keys whose sets were not sent. Loads of this cache that are in progress will not be stored. */
   deleteMany(input: CacheInput<never> & Record<'keys', readonly string[]>): Promise<{ ok: boolean }>
   /** One attempt of `Cache.invalidate`. */
   invalidate(input: CacheInput<never> & Pick<CacheItemOptions, 'tags'>): Promise<{ ok: boolean }>

@@ -13,7 +13,10 @@ import { type Records, idOf, invalidationsOf, latestOf } from './records.ts'
 export type WideValue = readonly [tags: readonly string[], value: Value]
 export const WIDE_VALUE = { tags: 0, value: 1 } as const
 
-/** No key of `db.cache` has this id, because there U+FFFF is always followed by four hex digits. */
+/**
+ * Returns the id of a key's wide item. No key of `db.cache` has this id, because in those keys U+FFFF is always followed by four
+ * hex digits.
+ */
 export const wideIdOf = (key: string): string => idOf(`${key}\uffff*`)
 
 /** The latest revision at which a wide item of the key became invalid. */

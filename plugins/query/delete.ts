@@ -127,7 +127,7 @@ export async function deleteWhere(
     search.matches > offset ? { key, revision } : undefined,
   )
   try {
-    // One page behind the scan, to know which batch is the last.
+    // The deletion stays one page behind the scan, so that it knows which batch is the last.
     let previous: readonly Candidate[] = []
     for await (const page of scan) {
       for (const { key } of page) report.add(key)

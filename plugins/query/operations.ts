@@ -208,7 +208,8 @@ function deleteInTurn(
   const { service, signal, store, nextWriteIsLast } = call
   const run = (): ReturnType<typeof deleteWhere> =>
     deleteWhere({ ...searchCallOf(call), store, nextWriteIsLast }, input)
-  // Two callers could otherwise each hold the deletion that the other has to make first.
+  // A deletion that waits for earlier calls skips the queue. Two callers could otherwise each block the deletion that the other
+  // has to make first.
   if (!isFirstInOrder(store)) return run()
   if (!deletions.has(service)) deletions.set(service, new OneAtATime())
   const key = inspect(input, { depth: null })

@@ -23,7 +23,10 @@ export async function verify(
   }
 }
 
-/** With `mayRestart`, returns undefined if a file was removed before it was read: its entries would count as missing. */
+/**
+ * Checks all files. With `mayRestart`, returns undefined if one was removed before it was read, because its entries would count
+ * as missing.
+ */
 async function checkFiles(
   dir: string,
   check: ChainCheck,

@@ -72,7 +72,7 @@ async function newestEntry(dir: string): Promise<AuditEntry & { readonly path: s
   throw invalid('dir', `found no entries in ${dir}, expected an audit log`)
 }
 
-/** The node could not open the files that another user creates. */
+/** Throws unless this user owns the file. The node could not open the files that another user creates. */
 async function checkOwner(path: string): Promise<void> {
   const { uid } = await stat(path)
   if (uid !== (process.geteuid?.() ?? uid))

@@ -94,7 +94,7 @@ export class LogQueue {
     return this.#failure
   }
 
-  /** Set while the log is running out of space. */
+  /** The warning that the log is running out of space; undefined while it has enough. */
   get warning(): string | undefined {
     return this.#warning
   }

@@ -36,7 +36,7 @@ export interface WriterOptions {
   readonly key: string | undefined
   /** Time at which the log is opened, in milliseconds since 1970. */
   readonly nowMs: number
-  /** A command has opened the log, which then gets an entry `audit.start` only to record that a partial entry was cut off. */
+  /** True if a command has opened the log. An entry `audit.start` is then written only if a partial entry was cut off. */
   readonly isNodeStopped?: boolean | undefined
   /** State of the previous writer, if its thread ended unexpectedly. */
   readonly resumption?: Resumption | undefined
@@ -50,10 +50,10 @@ const FULL: ReadonlySet<string | undefined> = new Set(['ENOSPC', 'EDQUOT'])
 
 /** With `maxBytes`, the log is split into at least this many files, so that a removal takes only a small part of it. */
 const MIN_FILES = 8
-/** Allowance for the entry with which a file passes its size for rotation, in bytes. */
+/** Bytes allowed for the last entry of a file, which may exceed the size for rotation. */
 const LAST_ENTRY_BYTES = 2048
 
-/** Entries that are not written yet. Those of the first list before the index `from` are written. */
+/** Entries that wait to be written. `from` is the index of the first unwritten entry in the first list. */
 interface Backlog {
   readonly lists: (readonly Entry[])[]
   from: number
@@ -80,7 +80,7 @@ export class LogWriter {
   /** Id of the directory in which the log was last continued. */
   #directoryId: string | undefined
   readonly #waiting: Backlog = { lists: [], from: 0 }
-  /** Entries about removed files. They pass the waiting ones, because the log does not verify without them. */
+  /** Entries about removed files. They are written before `#waiting`, because the log does not verify without them. */
   readonly #removals: Backlog = { lists: [], from: 0 }
   readonly room: Room
   readonly #rotateBytes: number
@@ -150,7 +150,7 @@ export class LogWriter {
     try {
       this.#write(this.#waiting, pause)
     } catch (error) {
-      // A large batch may have passed `maxBytes`, and the space for its rest is then in the oldest files.
+      // A large batch may have exceeded `maxBytes`. Removing the oldest files then makes room for the rest of it.
       if (isFull(error) && this.#trim(this.#newestMs).length > 0) return this.append()
       throw error
     }

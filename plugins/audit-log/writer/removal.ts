@@ -7,7 +7,11 @@ import { newestHead } from './tail.ts'
 /** Size of a file in bytes; 0 if it is gone. */
 export const sizeOf = ({ path }: LogFile): number => statSync(path, { throwIfNoEntry: false })?.size ?? 0
 
-/** The oldest files, without which the others take at most `bytes`. @param files oldest first. */
+/**
+ * Returns the oldest files that must go so that the others take at most `bytes`.
+ *
+ * @param files oldest first.
+ */
 export function filesBeyond(files: readonly LogFile[], bytes: number): LogFile[] {
   let total = 0
   return files.slice(0, files.findLastIndex((file) => (total += sizeOf(file)) > bytes) + 1)
@@ -19,7 +23,10 @@ export function describeRemoval(files: readonly LogFile[]): string {
   return jsonOf({ files: files.map(({ name }) => name), through_seq: seq, through_hash: hash })
 }
 
-/** False if Windows refuses because the file is open. Not `retryWhileBusy`: entries would wait meanwhile, and this thread loads no core. */
+/**
+ * Deletes a file, or returns false if Windows refuses because it is open. `retryWhileBusy` is not used, because entries would
+ * wait meanwhile, and this thread does not load core.
+ */
 export function unlinkUnlessBusy(path: string): boolean {
   try {
     unlinkSync(path)

@@ -17,7 +17,7 @@ export interface StoreUse {
 const MIB = 1024 * 1024
 /** The Raft log between two snapshots, with the part that is kept behind them, at the default settings. */
 const RAFT_LOG_BYTES = 96 * MIB
-/** Allowance for its spare and partly used segments, which are smaller on a small volume. */
+/** Allowance for the spare and partly used segments of the Raft log, which are smaller on a small volume. */
 const SEGMENTS_BYTES = 600 * MIB
 const SEGMENTS_SHARE = 1 / 8
 /** The audit log may always reach this fraction of the pool, and this size. */
@@ -49,7 +49,7 @@ export class Room {
   #capacityBytes = Infinity
   #isShared = false
   #unmeasuredBytes = Infinity
-  /** Undefined if the store has no files on this node. */
+  /** The store's use of its volume; undefined if it has no files on this node. */
   store: StoreUse | undefined
 
   /** @param countBytes returns the size of all files of the log. */
@@ -59,7 +59,7 @@ export class Room {
     this.#countBytes = countBytes
   }
 
-  /** Undefined unless the log is close to its possible size, and `maxBytes` does not keep it below that. */
+  /** The warning that the log is close to its possible size. There is none if `maxBytes` keeps the log within that size. */
   get warning(): string | undefined {
     const isLow =
       (this.#usedBytes ?? 0) > this.#capacityBytes * WARNING_SHARE && this.#maxBytes > this.#capacityBytes

@@ -60,6 +60,6 @@ export interface FromWriter extends LogEnd {
   readonly removed: Removed | undefined
   /** Number of written entries that were found missing since the last answer. */
   readonly lost?: number
-  /** Set while the log is running out of space. */
+  /** The warning that the log is running out of space; undefined while it has enough. */
   readonly warning?: string | undefined
 }

@@ -30,7 +30,7 @@ type Given = Pick<Call, 'arguments' | 'options'>
 interface Plan {
   /** The backup destination, if the command writes to it without a node. */
   readonly target?: string
-  /** Undefined if the node cannot tell them. */
+  /** What the choice gives up, as `lossesOf` describes it; undefined if the node cannot tell. */
   readonly losses: readonly string[] | undefined
   apply(): Promise<unknown>
 }
@@ -54,7 +54,7 @@ export async function chooseOnNode(call: CommandCall<BackupService>): Promise<un
   return call.options[PREVIEW] === undefined ? forks.choose(request, actor) : forks.losses(request)
 }
 
-/** Deletes the file, so that a secret counts once. */
+/** Whether the file for the caller's secret exists. The check deletes it, so that a secret works only once. */
 async function takeProof({ isLocal, options }: CommandCall, dataDir: string | undefined): Promise<boolean> {
   const secret = options[PROOF]
   if (!isLocal || dataDir === undefined || typeof secret !== 'string') return false
@@ -82,7 +82,7 @@ async function planOf(call: Call): Promise<Plan> {
     return await planAt(await placeOf({ ...call, node }, config as BackupConfig), call)
   } catch (error) {
     if (!ConcordError.is(error) || error.details?.['reason'] !== 'unknownCluster') throw error
-    // Only its own nodes know a cluster without backups.
+    // A cluster without backups is known only to its own nodes, so ask the node.
     const plan = await planOnNode(call, node.dataDir).catch(() => undefined)
     if (plan?.losses === undefined) throw error
     return plan

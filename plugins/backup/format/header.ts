@@ -56,9 +56,9 @@ interface Branch extends Point {
 export interface Ancestry {
   /** When the first cluster of this history was founded. */
   readonly beganMs?: number | undefined
-  /** Id of that cluster, if this one has restored a backup. */
+  /** Id of the first cluster of this history; present if this cluster has restored a backup. */
   readonly root?: string | undefined
-  /** True if that cluster started empty because it found no backup, and not at an operator's request. */
+  /** True if the first cluster started empty because it found no backup, and not at an operator's request. */
   readonly isUnasked?: true | undefined
   /** When this cluster restored a backup at founding; absent if it restored none. */
   readonly restoredMs?: number | undefined

@@ -7,7 +7,7 @@ import { type Backup, type Choice, type Evidence, historyOf } from './decide.ts'
  *
  * @param over one of them. Needed if the chosen cluster has no backup, or another has written on from its newest: that may have
  *   happened since the operator was told its id.
- * @returns the argument that is refused, and what was expected instead.
+ * @returns the choice, or else the argument that is refused and what was expected instead.
  */
 export function choiceOf(
   evidence: Evidence,
@@ -42,7 +42,7 @@ export interface ChoiceRequest {
   readonly over?: string | undefined
   /** The chosen cluster is known to exist, even if the backup destination has no trace of it. */
   readonly exists?: boolean | undefined
-  /** Of the node that is asked. It chooses only among the clusters of its name. */
+  /** The cluster name of the node that is asked. A node chooses only among the clusters of its name. */
   readonly clusterName?: string | undefined
 }
 
@@ -75,7 +75,7 @@ export function lossesOf(evidence: Evidence, { chosen, over, exists, clusterName
       'unknownCluster',
     )
   const kept = own.filter(({ cluster }) => cluster === chosen)
-  // An earlier choice is replaced, also one of a cluster without backups.
+  // This choice replaces an earlier one, so the cluster chosen then is given up too, even if it has no backups.
   const others = new Set([...choice.givenUp, earlier?.chosen ?? chosen])
   others.delete(chosen)
   return [...others].map((cluster) => {

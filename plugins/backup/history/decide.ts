@@ -21,10 +21,10 @@ import {
 } from './marks.ts'
 import { tagOf } from './records.ts'
 
-/** It has no file time, so that a copy of the backup destination gives the same decision. */
+/** A file at the backup destination. Its file time is left out, so that a copy of the destination gives the same decision. */
 interface BackupFile {
   readonly name: string
-  /** It was uploaded through Concord, so it may be of another deployment: see `isEvidence`. */
+  /** True if the file was uploaded through Concord, and so may come from another deployment: see `isEvidence`. */
   readonly isUploaded?: boolean | undefined
 }
 
@@ -49,12 +49,12 @@ export interface Choice {
   readonly givenUp: readonly string[]
 }
 
-/** A revision that a cluster had reached at that time. */
+/** A revision that a cluster had reached at the time `createdMs`. */
 export type Reached = Pick<Point, 'cluster' | 'revision' | 'createdMs'>
 
-/** A cluster has begun to serve, even if it has made no backup. */
+/** The record that a cluster has begun to serve. It exists even if the cluster has made no backup. */
 export interface FoundingRecord extends Reached {
-  /** `tagOf` its cluster name. */
+  /** The hash of the cluster name, from `tagOf`. */
   readonly tag: string
   /** See `WholeState.beganAs`. */
   readonly kind: 'restored' | 'empty' | 'requested'
@@ -174,7 +174,7 @@ export function historyOf(
   const own = evidence.backups
     .filter(({ cluster }) => ids.has(cluster))
     .toSorted((a, b) => b.revision - a.revision || b.clusterTime - a.clusterTime || b.createdMs - a.createdMs)
-  // A leader may have failed after its record, and the next one decided otherwise.
+  // A cluster may have several records: a leader may have failed after writing one, and the next leader decided otherwise.
   const unasked = [...Map.groupBy(records, ({ cluster }) => cluster)].flatMap(([cluster, group]) =>
     group.every(({ kind }) => kind === 'empty') ? cluster : [],
   )
@@ -199,7 +199,10 @@ export function historyOf(
   return { ...evidence, records, lineage, own, counted, choice, uploads, highest }
 }
 
-/** An upload counts only if a mark or a record shows that it belongs here: then an operator has put it back. */
+/**
+ * Whether a file counts as evidence. An upload does only if a mark or a record shows that it belongs here: then an operator has
+ * put it back.
+ */
 const isEvidence = (file: Backup | Damaged, { marks, records }: Evidence): boolean =>
   file.isUploaded !== true ||
   marks.some(({ backupMs }) => backupMs === Math.trunc(file.createdMs)) ||
@@ -249,7 +252,7 @@ function forkText([first, second]: readonly Backup[]): string {
   return `the history has forked: there are writes only in ${describe(first!)}, and only in ${describe(second!)}. Choose the one that continues, and give up the rest: \`${choose(first!.cluster)}\`, or the same with ${second!.cluster}. ${WHERE}`
 }
 
-/** Undefined unless a choice has given up every backup. */
+/** Returns the reason to wait if a choice has given up every backup; otherwise undefined. */
 function emptyChoiceText(history: History): string | undefined {
   const { choice, counted, own } = history
   if (choice === undefined || counted.length > 0) return undefined
@@ -290,7 +293,7 @@ function forFounder(history: History): Answer {
   return { action: 'restore', backup, formerClusters, ancestry, highest: highest! }
 }
 
-/** No cluster starts empty, unasked, beside backups that may be of its name. */
+/** Returns why the cluster must not start empty, if there is a reason. Beside backups that may be of its name, it does so only on request. */
 function obstacleToEmptyStart(history: History): string | undefined {
   const { backups, damaged, uploads } = history
   const ofChoice = emptyChoiceText(history)
@@ -388,7 +391,7 @@ export function fallbackOf(cluster: string, { backups, choices }: Evidence): num
   return passed.toSorted((a, b) => b.createdMs - a.createdMs)[0]?.createdMs
 }
 
-/** The records of other clusters that the record of the `running` one makes needless. */
+/** The records of other clusters that can be deleted, because the record of the `running` one supersedes them. */
 export function spentRecords({ records, backups }: Evidence, running: string): StoredRecord[] {
   const own = records.find(({ cluster }) => cluster === running)
   // COMPAT(data, 37fcb066): a member of that build does not say in its backups that the cluster started unasked.

@@ -21,7 +21,7 @@ const RECENT = 256
 /** The number counts the choices in the place, so that no wall clock orders them. */
 const CHOICE = /^concord_choice_(\d+)\.[0-9a-z]+\.json$/
 const MAX_CHOICE_BYTES = 1024 * 1024
-/** Bounds the readings of a backup destination in which files keep vanishing. */
+/** Maximum number of times that the backup destination is read if files keep vanishing from it. */
 const MAX_READINGS = 3
 const RECORD_TEXT =
   'The name of this file records the founding of a Concord cluster. Keep it with the backups.\n'
@@ -29,7 +29,7 @@ const MARK_TEXT =
   'The name of this file records an orderly stop of a Concord cluster. Keep it with the backups.\n'
 
 const numberOf = ({ name }: KeptFile): number => Number(CHOICE.exec(name)?.[1] ?? 0)
-/** By the name, because a copy has new file times. A file with another name may be the newest. */
+/** The time of a backup, taken from its name because a copy has new file times. A file without a time in its name counts as the newest. */
 const timeOf = ({ name }: KeptFile): number => timeIn(name) || Number.MAX_SAFE_INTEGER
 const unique = (): string => randomBytes(4).toString('hex')
 
@@ -105,7 +105,7 @@ export class EvidencePlace {
     return { backups, damaged, unreadable, marks, records, choices }
   }
 
-  /** Writes nothing if the cluster has a record of this kind. */
+  /** Writes the record of a founding, unless the cluster already has one of this kind. */
   async record(record: FoundingRecord, signal: AbortSignal): Promise<void> {
     const present = (await this.#place.list()).flatMap(({ name }) => recordNamed(name) ?? [])
     if (present.some(({ cluster, kind }) => cluster === record.cluster && kind === record.kind)) return

@@ -22,7 +22,10 @@ export async function skipRevisions(
   })
 }
 
-/** For a cluster that an operator has chosen while it runs: no start of a member follows, at which it would skip. */
+/**
+ * Skips revisions if an operator has chosen this cluster while it runs. A member skips them when it starts, but no start follows
+ * such a choice.
+ */
 export async function skipIfChosen({ state, store }: Context, evidence: Evidence): Promise<void> {
   const { choice, highest } = historyOf(evidence, state.clusterName)
   const { ready, clusterId, revision } = await store.status()

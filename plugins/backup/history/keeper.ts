@@ -79,7 +79,7 @@ export class Keeper implements EndKeeper {
     return this.#askOrThrow(() => ({ role: 'founder' }), signal, damaged)
   }
 
-  /** The revision above which a cluster begins that starts empty on request. */
+  /** Returns the highest revision of this cluster name. A cluster that starts empty on request begins above it. */
   async highest(signal: AbortSignal): Promise<Reached | undefined> {
     const { clusterName } = this.#parts
     return historyOf(await this.#parts.read(signal, clusterName), clusterName).highest
@@ -104,7 +104,7 @@ export class Keeper implements EndKeeper {
     }
   }
 
-  /** For the leader of a running cluster: deletes the records of the foundings below its own. */
+  /** Deletes the records of foundings that this cluster's own supersedes. The leader of a running cluster calls it. */
   async removeRecords({ clusterId, signal }: Omit<EndCall, 'term'>): Promise<void> {
     for (const { name } of spentRecords(await this.#parts.read(signal), clusterId)) {
       signal.throwIfAborted()

@@ -11,9 +11,12 @@ import type { Ancestry, Header, Point } from '../format/header.ts'
 
 /** Bounds the lists of an `Ancestry`. */
 export const MAX_LISTED = 100
-/** A late upload has begun at most this long before the restore. An older backup was missing for another reason. */
+/** Maximum time from the start of a late upload to the restore. An older backup was missing for another reason. */
 const LATE_UPLOAD_MS = 300_000
-/** A cluster uploads one scheduled and one recent backup at a time. More backups show that it has run on, or that files were hidden. */
+/**
+ * Maximum number of late uploads: a cluster uploads one scheduled and one recent backup at a time. More show that it kept
+ * running, or that files were hidden.
+ */
 const MAX_LATE_UPLOADS = 2
 
 /** A cluster, as one of its backups or disks describes it. */

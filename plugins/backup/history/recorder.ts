@@ -32,7 +32,7 @@ export class Recorder {
     this.#backups = backups
   }
 
-  /** Only during `setup`. */
+  /** Writes the record once the node is ready, and retries until that succeeds. Must be called during `setup`. */
   watch(): void {
     const ctx = this.#ctx
     const { clock, signal } = ctx
@@ -47,7 +47,7 @@ export class Recorder {
     ctx.onReady(() => void untraced(() => whenReady(ctx).then(attempt, () => undefined)))
   }
 
-  /** Writes nothing if the record exists. Never rejects. */
+  /** Writes the record, unless it exists. Never rejects. */
   async record(kind: FoundingRecord['kind'] | undefined): Promise<void> {
     if (kind === undefined) return
     const { log, signal } = this.#ctx

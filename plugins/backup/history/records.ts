@@ -7,7 +7,7 @@ import type { FoundingRecord, StoredRecord } from './decide.ts'
 
 const NAME = /^concord_founding_([0-9a-f]+)\.([\w-]+)\.(\d+)\.(\d+)\.[0-9a-z]+\.(restored|empty|requested)$/
 
-/** Stands for a cluster name, which may be too long for a file name. */
+/** Returns a short hash of a cluster name. The name itself may be too long for a file name. */
 export const tagOf = (clusterName = ''): string =>
   createHash('sha256').update(clusterName).digest('hex').slice(0, 12)
 
@@ -17,7 +17,7 @@ export const recordName = (
   unique: string,
 ): string => `concord_founding_${[tag, cluster, Math.trunc(createdMs), revision, unique, kind].join('.')}`
 
-/** Undefined unless this is the name of a record. */
+/** Parses the file name of a record; returns undefined for any other name. */
 export function recordNamed(name: string): StoredRecord | undefined {
   const [, tag, cluster, createdMs, revision, kind] = NAME.exec(name) ?? []
   if (tag === undefined || cluster === undefined) return undefined

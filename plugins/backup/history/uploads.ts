@@ -12,7 +12,7 @@ type BackupFile = Pick<KeptFile, 'name' | 'sizeBytes'>
 
 const RECORD = /^concord_upload_[0-9a-f]{32}\.\d+\.uploaded$/
 
-/** A hash, because the name of the backup may be almost as long as a file name can be. */
+/** The file name of a backup's record. It has a hash of the backup's name, which may be almost as long as a file name can be. */
 const recordOf = ({ name, sizeBytes }: BackupFile): string =>
   `concord_upload_${createHash('sha256').update(name).digest('hex').slice(0, 32)}.${sizeBytes}.uploaded`
 
@@ -43,7 +43,7 @@ export async function recordUpload(
     )
   const listing = await place.list()
   const needed = new Set(listing.map(recordOf))
-  // By the clock of the destination.
+  // Ages are measured from the file time of this record, so only the clock of the destination counts.
   const beforeMs = (listing.find(({ name }) => name === record)?.modifiedMs ?? 0) - ABANDONED_MS
   for (const { name, modifiedMs } of listing) {
     // A destination may refuse deletes, and a record without its backup does no harm.

@@ -22,7 +22,7 @@ interface Report {
   readonly unsavedSeconds: number
 }
 
-/** All times are on the monotonic clock. */
+/** Decides when a recent backup is due, and makes it. All times are on the monotonic clock. */
 export class AfterChange {
   readonly #ctx: Context
   readonly #backups: Backups
@@ -37,7 +37,7 @@ export class AfterChange {
   #isRunning = false
   /** Counts the changes of the leader: after one, another member may have made the newest backup. */
   #leaderChanges = 0
-  /** Undefined if this node does not know what the newest recent backup holds. */
+  /** The state in the newest recent backup; undefined if this node does not know it. */
   #saved: SavedState | undefined
   #unsavedSinceMs: number | undefined
   #startedMs = -Infinity
@@ -47,7 +47,7 @@ export class AfterChange {
   /** Whether the last attempt on this node has failed. */
   hasFailed = false
 
-  /** Only during `setup`. */
+  /** Must be called during `setup`. */
   constructor(ctx: Context, backups: Backups, intervalMs: number, level: number) {
     this.#ctx = ctx
     this.#backups = backups
@@ -87,7 +87,10 @@ export class AfterChange {
     return { made: this.#made, failed: this.#failed, unsavedSeconds }
   }
 
-  /** Needs the id of the cluster, which a node knows once it has a leader. A failure shows in the next backup. */
+  /**
+   * Prepares the encryption key in the background. That needs the id of the cluster, which a node knows once it has a leader.
+   * The next backup reports any failure.
+   */
   #prepareKey(): void {
     void untraced(() => this.#backups.prepareKey()).catch(() => undefined)
   }
@@ -102,7 +105,10 @@ export class AfterChange {
     this.#rotation.sweepSoon()
   }
 
-  /** PostgreSQL has no leader; all processes list the members in the same order. */
+  /**
+   * Whether this node makes the backups: the leader does. PostgreSQL has none, so there the first member does; all processes
+   * list the members in the same order.
+   */
   get #isWriter(): boolean {
     if (this.#ctx.node.storage !== 'postgres') return this.#isLeader
     return this.#ctx.figures().members[0]?.isSelf === true
@@ -161,7 +167,7 @@ export class AfterChange {
         measure: (file) => this.#pace.measure(file, () => stateBytes),
       })
       if (leaderChanges === this.#leaderChanges) this.#saved = written
-      // What is still unsaved has changed since the start. The next check clears this if nothing has.
+      // Any unsaved change was made after this backup began. The next check clears the time if there is none.
       this.#unsavedSinceMs = this.#startedMs
       this.#made++
       this.hasFailed = false

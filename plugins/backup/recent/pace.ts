@@ -1,12 +1,12 @@
 /** Limits the share of the time that a node spends on making recent backups. */
 import type { Clock } from '../../../core/plugin.ts'
 
-/** Each ms of work uses up this many ms of time. */
+/** Each millisecond of work postpones the next backup by this many milliseconds. */
 const TIME_PER_WORK = 20
 /** Up to this much unused time is saved, so that one slow backup of a small store, such as the first, delays no other. */
 const MAX_SAVED_MS = 10_000
 
-/** The work for one MB of small values on a slow core, in ms. That of zstd doubles about every two levels. */
+/** Estimated time to back up one MB of small values on a slow core, in ms. The time of zstd doubles about every two levels. */
 const workPerMegabyte = (level: number): number => 30 + 4 * 2 ** (level / 2)
 
 export class Pace {
@@ -15,7 +15,7 @@ export class Pace {
   /** The earliest start of the next backup, on the monotonic clock. */
   nextMs = -Infinity
 
-  /** @param level of the compression. */
+  /** @param level the compression level. */
   constructor(clock: Pick<Clock, 'monotonicMs'>, level: number) {
     this.#clock = clock
     this.#maxMsPerByte = workPerMegabyte(level) / 1e6

@@ -15,7 +15,7 @@ import { PART } from '../targets/directory-place.ts'
 const KEPT = 3
 /** With more files than this, backups slow down: a new cluster has to read the header of each. */
 const BACKLOG = 100
-/** Bound of the known files. A later sweep finds the others again. */
+/** Maximum number of files that are remembered. A later sweep finds the others again. */
 const MAX_KNOWN = 1000
 /** Time between two sweeps while backups are made. */
 const SWEEP_MS = 3_600_000
@@ -25,7 +25,7 @@ const LONGEST_RETRY_MS = 60_000
 
 interface Known {
   readonly name: string
-  /** -1 for a former cluster, whose clock is another one. */
+  /** The cluster time of the backup; -1 if a former cluster made it, whose clock is not comparable. */
   readonly clusterTime: number
   readonly revision: number
 }
@@ -42,9 +42,9 @@ export class Rotation {
   readonly #failureLog: LogThrottle
   /** See `removeOld`. */
   readonly #undeleted = new Set<string>()
-  /** The newest first. */
+  /** The recent backups that this node knows, newest first. */
   #known: readonly Known[] = []
-  /** On the monotonic clock; Infinity while files are being deleted. */
+  /** The earliest start of the next deletion, on the monotonic clock; Infinity while files are being deleted. */
   #removeAtMs = -Infinity
   #sweepAtMs = -Infinity
   #isSweeping = false
@@ -66,7 +66,7 @@ export class Rotation {
     this.#sweepAtMs = -Infinity
   }
 
-  /** This node has stored a backup. */
+  /** Adds a backup that this node has stored, and starts the deletions and the sweep that are due. */
   add({ info: { name, cluster }, clusterTime, revision }: Written): void {
     const stored: Known = { name, clusterTime, revision }
     this.#include([stored])
@@ -135,7 +135,7 @@ export class Rotation {
     }
   }
 
-  /** Those that killed writers have left in a directory. The name proves whose they are, even if they are empty. */
+  /** Deletes the partial files that killed writers have left in a directory. A file's name shows its cluster, even if the file is empty. */
   async #removePartialFiles(clusters: readonly string[], beforeMs: number): Promise<void> {
     const { place } = this.#backups
     for (const file of (await place.list()).filter(({ name }) => name.endsWith(PART))) {

@@ -175,7 +175,7 @@ function fileOf(
   }
 }
 
-/** Google Cloud Storage answers the deletion of a missing object with 404, as all services do for a missing upload. */
+/** Ignores the 404 of a deletion. Google Cloud Storage answers so for a missing object, and all services do for a missing upload. */
 function ignoreMissing(error: Error): void {
   if (statusOf(error) !== 404 || (error.cause as Error).name === 'NoSuchBucket') throw error
 }

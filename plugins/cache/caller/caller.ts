@@ -21,13 +21,13 @@ interface Caller {
   /** Outages of reads and of writes. They are tracked separately, because a store may answer only reads. */
   readonly reads: Outage
   readonly writes: Outage
-  /** Reads with `eventual`, which a node answers without a leader. */
+  /** Outages of reads with `eventual`, which a node answers without a leader. */
   readonly localReads: Outage
   readonly queue: WriteQueue
   readonly loads: SharedLoads
   readonly removals: Removals
   readonly uncached: Uncached
-  /** The `writeId` of a set is this id and the number of the set. */
+  /** The id of this caller. The `writeId` of a set is this id, followed by the number of the set. */
   readonly id: string
   sets: number
   /** Total weight of the sets in progress. */
@@ -46,7 +46,7 @@ export interface CacheCall {
   readonly defaults: CacheDefaults
 }
 
-/** At most so many calls of a store wait to be repeated. Further ones fail with their first error. */
+/** Maximum number of calls of one store that wait to be repeated. Further calls fail with their first error. */
 const MAX_REPEATING = 16_384
 
 const callers = new WeakMap<AbortSignal, Caller>()
@@ -55,7 +55,7 @@ export function callerOf({ signal, clock, entropy }: MethodContext): Caller {
   if (!callers.has(signal)) {
     const reads = new Outage(clock)
     const queue = new WriteQueue()
-    // One slow second must not drop a whole queue.
+    // While sets are queued, silence begins no outage: one slow second must not drop the whole queue.
     const writes = new Outage(clock, () => queue.hasWaiting)
     callers.set(signal, {
       reads,
@@ -74,7 +74,7 @@ export function callerOf({ signal, clock, entropy }: MethodContext): Caller {
   return callers.get(signal)!
 }
 
-/** The result of `work`. Undefined if the store is unavailable or silent, which `onError` is told. */
+/** Runs `work`. If the store is unavailable or silent, reports that to `onError`, and resolves with undefined. */
 export function attempt<R>(
   call: CacheCall,
   kind: 'reads' | 'localReads' | 'writes',

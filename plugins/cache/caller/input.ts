@@ -40,7 +40,7 @@ function checkObject(field: string, found: unknown): asserts found is object {
     throw invalidArgument(field, found, 'an object')
 }
 
-/** The operation checks the options that are not checked here. */
+/** Builds the input of an operation. It checks only `tags`; the operation checks the other options. */
 export function inputOf(name: string, key: string | undefined, options: unknown): Input {
   if (options === undefined) return { name, key } as Input
   checkObject('options', options)
@@ -52,14 +52,14 @@ export function inputOf(name: string, key: string | undefined, options: unknown)
   }) as Input
 }
 
-/** Each tag once. */
+/** Checks and escapes the tags, and removes duplicates. */
 function tagsOf(found: unknown): string[] {
   if (!Array.isArray(found)) throw invalidArgument('tags', found, 'an array of strings')
   const tags = Array.from(found, (tag, at) => escaped(`tags[${at}]`, tag))
   return tags.length > 1 ? [...new Set(tags)] : tags
 }
 
-/** Seconds; undefined if the item does not expire. */
+/** Checks a TTL, and returns it in seconds; undefined if the item does not expire. */
 export function ttlOf(found: unknown, field = 'ttl'): number | undefined {
   if (found === undefined || found === null || found === Infinity) return undefined
   if (typeof found === 'number' && found > 0 && found <= MAX_TTL_SECONDS) return found
@@ -67,7 +67,7 @@ export function ttlOf(found: unknown, field = 'ttl'): number | undefined {
   throw invalidArgument(field, found, expected, { hint: numberHint(found, 'seconds') })
 }
 
-/** The second argument of `db.cache`. */
+/** Checks the second argument of `db.cache`. */
 export function checkDefaults(defaults: unknown): void {
   checkObject('the options of db.cache', defaults)
   checkFields(defaults, ['ttl', 'onError', 'onTooLarge', 'queuesBursts'], 'the options of db.cache')
@@ -80,7 +80,7 @@ export function checkDefaults(defaults: unknown): void {
   if (typeof queuesBursts !== 'boolean') throw invalidArgument('queuesBursts', queuesBursts, 'a boolean')
 }
 
-/** The error with the name and the options of the user's call, instead of those of an operation. */
+/** Rewrites the error of an operation so that it names the user's call and that call's options. */
 export function errorOfCall(call: keyof Cache, error: unknown): unknown {
   if (!ConcordError.is(error)) return error
   const { code, message, outcome, retryable, details, cause } = error

@@ -8,9 +8,9 @@ import { Bag } from '../../../core/base/bag.ts'
 import { AbortError, type Clock, ConcordError, type Timer } from '../../../core/plugin.ts'
 import { isUnavailable } from '../error-kinds.ts'
 
-/** An outage begins after two such periods without any answer. One could be a pause of this process. */
+/** One period of silence. An outage begins after two without any answer, because one could be a pause of this process. */
 const SILENCE_MS = 500
-/** How long callers wait whose calls test the store during an outage. */
+/** How long a caller waits during an outage if its call is the one that tests the store. */
 const PROBE_MS = 100
 /** How long after a failure the outage counts as known, although no call tests it. */
 const KNOWN_MS = 1000

@@ -14,7 +14,7 @@ import { hasCode, isUnavailable } from '../error-kinds.ts'
 import type { Input } from './input.ts'
 import type { Outage } from './outage.ts'
 
-/** A backlog belongs to one cache and one token. Further ones are replaced by one for each token, which clears all caches. */
+/** Maximum number of backlogs, each for one cache and one token. Beyond it, a token gets a single backlog that clears all caches. */
 const MAX_BACKLOGS = 1024
 const MIN_TIMEOUT_MS = 5000
 /** How long `close()` waits for the last attempt. */
@@ -22,7 +22,7 @@ const CLOSE_MS = 1000
 const CLEAR: Removal = { op: 'clear' }
 
 interface Pending {
-  /** Undefined: all caches. */
+  /** The name of the cache; undefined if the backlog clears all caches. */
   readonly name: string | undefined
   readonly backlog: RemovalBacklog
 }
@@ -44,8 +44,8 @@ export class Removals {
   }
 
   /**
-   * To be called before a read. Returns a function that tells by the ticket of its answer whether that may be stale, or
-   * undefined if it cannot be. It covers the other clients and handles of the process, too.
+   * Must be called before a read. Returns a function that takes the ticket of the answer, and tells whether the answer may be stale;
+   * undefined if no removal is pending. The removals of the other clients and handles of the process count, too.
    */
   staleTest({ name, key }: Input): ((ticket: string) => boolean) | undefined {
     if (this.#ofProcess.size === 0) return undefined
@@ -61,12 +61,16 @@ export class Removals {
     return backlogs.length === 0 ? undefined : Promise.all(backlogs.map((backlog) => backlog.flush()))
   }
 
-  /** Settles with the next attempt. The caller may ignore a rejection. @throws `INVALID_OPTION` */
+  /**
+   * Adds a removal to its backlog, and settles with the next attempt to apply it. The caller may ignore a rejection.
+   *
+   * @throws `INVALID_OPTION`
+   */
   add(ctx: MethodContext, input: Input, removal: Removal): Promise<void> {
     const store = storeOf(ctx.store, input)
     const id = JSON.stringify([callerKey(store), input.name])
     if (!this.#pending.has(id) && this.#pending.size >= MAX_BACKLOGS) {
-      // Beyond as many tokens again, the further ones share the rights of the first.
+      // From twice the limit on, all further tokens share one backlog, which has the rights of the first of them.
       const owner = this.#pending.size < 2 * MAX_BACKLOGS ? callerKey(store) : ''
       return this.#backlog(ctx, store, owner, undefined).add(CLEAR)
     }

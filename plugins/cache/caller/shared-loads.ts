@@ -5,12 +5,12 @@
 import { type Clock, withDeadline } from '../../../core/plugin.ts'
 import { copyOf } from './values.ts'
 
-/** An older load may never end, so the callers that have joined it begin another. */
+/** Maximum time for which a load is shared. An older load may never end, so the callers that have joined it begin another. */
 const MAX_SHARED_MS = 30_000
-/** Without the store, a caller waits so long for an earlier load to end, and shares the next one with those who came meanwhile. */
+/** How long a caller without a ticket waits for an earlier load to end. It then shares the next load with the callers that came meanwhile. */
 const QUEUE_MS = 1000
 
-/** The answer of the store. `ticket` is empty if there was none. */
+/** The store's answer to a read that missed. `ticket` is empty if the store did not answer. */
 export interface Miss {
   readonly ticket: string
   readonly changedAt?: number
@@ -39,7 +39,11 @@ export class SharedLoads {
     this.#clock = clock
   }
 
-  /** @param countAtCall `count` when the caller made its call. */
+  /**
+   * Joins the running load of `id`, or starts `run`.
+   *
+   * @param countAtCall the value of `count` when the caller made its call.
+   */
   async share(id: string, countAtCall: number, miss: Miss, run: () => Promise<unknown>): Promise<unknown> {
     let load = this.#running.get(id)
     if (load !== undefined && load.number <= countAtCall && miss.ticket === '') {
@@ -67,7 +71,7 @@ export class SharedLoads {
     const value = await (load === joined
       ? withDeadline(this.#clock, leftMs + 1, load.value, again, { keepAlive: true })
       : load.value)
-    // Each caller may change its value, as after a hit.
+    // All callers but the last get a copy, so that each may change its value, as after a hit.
     return --load.callers === 0 ? value : copyOf(value)
   }
 }

@@ -4,7 +4,7 @@ import type { UncachedReason } from '../limits.ts'
 import type { Input } from './input.ts'
 import { storeOf } from './removals.ts'
 
-/** The values of further caches are not counted until a report was sent. */
+/** Maximum number of caches with unreported counts. The values of further caches are not counted until a report is sent. */
 const MAX_CACHES = 1024
 
 export class Uncached {

@@ -1,7 +1,7 @@
-/** Values as libraries return them: proxies of plain objects, and rows in a subclass of `Array`. */
+/** Converts and copies the values that libraries return, such as proxies of plain objects, and rows in a subclass of `Array`. */
 import { types } from 'node:util'
 
-/** An array of any class as a plain one, which is what a node makes of it. A client could not encode it otherwise. */
+/** Converts an array of a subclass to a plain array, as a node does. A client could not encode it otherwise. */
 export const storable = (value: unknown): unknown =>
   Array.isArray(value) && Object.getPrototypeOf(value) !== Array.prototype ? Array.from(value) : value
 

@@ -5,9 +5,9 @@
 import { getHeapStatistics } from 'node:v8'
 import { MAX_PENDING } from '../limits.ts'
 
-/** The queued sets in progress. They leave room for the other sets of the caller. */
+/** Limits of the sets that the queue runs at once. They leave room for the caller's other sets. */
 const WINDOW = { sets: 256, weight: MAX_PENDING.caller / 2 } as const
-/** Beyond this, all waiting writes start, and count as a burst. */
+/** Maximum total weight of the waiting writes. Beyond it they all start, and count as a burst. */
 const MAX_WAITING_WEIGHT = Math.min(256 * 2 ** 20, getHeapStatistics().heap_size_limit / 8)
 
 export class WriteQueue {

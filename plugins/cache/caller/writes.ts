@@ -55,7 +55,7 @@ export function storeValue(call: CacheCall, input: Input, given: unknown): Promi
   return queue.inOrder(call.name, weight, set)
 }
 
-/** A write must not wait for the queue then, and must not pass it either. */
+/** Whether reads or writes have a known outage. A write must then neither wait for the queue nor pass it, so the whole queue is started. */
 const isOutageKnown = ({ caller }: CacheCall): boolean => caller.reads.isKnown || caller.writes.isKnown
 
 async function storeNow(call: CacheCall, input: Input, value: unknown, weight: number): Promise<boolean> {
@@ -84,10 +84,10 @@ async function storeNow(call: CacheCall, input: Input, value: unknown, weight: n
   return result === true
 }
 
-/** The answer of the node, which counts its own refusals, or the reason why it has given none. */
+/** The result of a set: whether the node has stored the value, or the reason why it gave no answer. The node counts its own refusals. */
 type SetResult = boolean | UncachedReason
 
-/** The earlier values of a burst are deleted by a few calls. */
+/** Skips a set of a burst. Without a ticket, the key's earlier value is deleted through the backlog, which needs few calls for many keys. */
 async function skipInBurst(call: CacheCall, input: Input): Promise<SetResult> {
   const removal: Removal = { op: 'delete', keys: [input.key] }
   if (input.ticket === undefined)
@@ -119,7 +119,7 @@ async function send(
     const timeoutMs = input.timeoutMs ?? limitsOf(ctx.store).timeoutMs
     const leftMs = Math.floor(startedMs + timeoutMs - ctx.clock.monotonicMs())
     if (leftMs < 1 || input.ticket !== undefined) throw error
-    // A repetition could follow a later invalidation. Deleting is always safe, and cancels the lost attempt.
+    // The set is not repeated, because it could then follow a later invalidation. Deleting is always safe, and cancels the lost attempt.
     await deleteEarlier(call, { ...input, timeoutMs: leftMs }, writeId).catch(() => Promise.reject(error))
     return reason
   } finally {

@@ -1,4 +1,4 @@
-/** The caches that the token may read, with their sizes: clear one. */
+/** Lists the caches that the token may read, with their sizes and a button to clear each. */
 import type { VNode } from 'preact'
 import { may, useRights } from './keys/rights.ts'
 import { labelOf } from './keys/text.ts'

@@ -13,7 +13,7 @@ type Call = OperationCall<unknown, LimitCommand, LimitAnswer>
 
 /** Resets that are proposed together: a few milliseconds of work for each member. */
 const RESETS_AT_ONCE = 256
-/** One read makes this node current for the hundreds of local scans that follow it. */
+/** An arbitrary key. One read of it makes this node current for the hundreds of local scans that follow. */
 const ANY_KEY = '0'
 
 export async function listCounters(

@@ -31,7 +31,10 @@ const accessToPrefix =
   (permission: 'read' | 'write') =>
   ({ prefix }: { readonly prefix: string }): readonly Access[] => [{ permission, prefix: `limits/${prefix}` }]
 
-/** Giving back more than one unit amounts to a reset. express-rate-limit gives one back for each request that it skips. */
+/**
+ * Whether a call gives back more than one unit, which amounts to a reset. One unit is routine: express-rate-limit gives one back
+ * for each request that it skips.
+ */
 const isLikeReset = (units: number): boolean => units < -1
 
 const isRefusal = ({ ok }: { readonly ok: boolean }): boolean => !ok

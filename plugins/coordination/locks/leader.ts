@@ -55,7 +55,7 @@ export async function observeLeader(
   closing.signal.addEventListener('abort', () => watching.abort(closing.signal.reason))
   let hasRestarted = false
   const throwUnlessRestart = (error: unknown): void => {
-    // In a client, only the end of the watch reports a restart, or else that its history is gone.
+    // A client learns of a restart only from the error that ends the watch, which reports either the restart or a lost history.
     const { code, details } = ConcordError.is(error) ? error : { code: undefined, details: undefined }
     const isRestart = code === 'STOPPED' && details?.['reason'] !== undefined
     hasRestarted ||= isRestart || code === 'REVISION_UNKNOWN'
@@ -118,7 +118,8 @@ export async function observeLeader(
     loaded.reject(new ConcordError('TIMEOUT', text, { outcome: 'not-applied', retryable: true }))
     closing.abort()
   }
-  // The watch limits only its first batch, and begins again after a restart. Its own error comes first, if it has one.
+  // This timer bounds the whole wait: the watch limits only its first batch, and begins again after a restart. The grace lets
+  // the watch's own error come first.
   const timer =
     call.timeoutMs === undefined
       ? undefined

@@ -236,7 +236,7 @@ const release = operation({
   isStoreOnly: true,
   effect: 'write',
   passes: 'reads',
-  // With a token it reads the ticket first.
+  // A release with a fencing token reads the ticket before it writes.
   order: ({ fencingToken }) => (fencingToken === undefined ? 'pipelined' : 'exclusive'),
   touches,
   result: { type: 'object', required: ['released'], properties: { released: { type: 'boolean' } } },

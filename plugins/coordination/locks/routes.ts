@@ -110,7 +110,7 @@ async function acquireFor({ clock, log }: RouteContext, call: RouteCall): Promis
   const ctx = {
     store,
     clock,
-    // No jitter: its stream stays within this node.
+    // Retries need no jitter, because the claim's stream stays within this node.
     entropy: { id: randomUUID, random: () => 1 },
     signal: new AbortController().signal,
     onClose: () => () => {},

@@ -147,7 +147,7 @@ async function update(
   change: (record: ScheduleRecord, origin: Revision) => ScheduleRecord,
 ): Promise<ScheduleRecord> {
   for (;;) {
-    // Later writes wait for this read, and a `strong` one takes as long as a commit.
+    // The read uses `leader`, because later writes wait for it, and a `strong` read takes as long as a commit.
     const { value: record, revision, createRevision } = await recordOf(store, name, 'leader')
     const changed = change(record, createRevision)
     nextWriteIsLast()
@@ -167,7 +167,7 @@ const run = operation({
   access: accessTo('schedules.run', 'read', 'write'),
   isStoreOnly: true,
   effect: 'write',
-  // With `wait` it waits for later writes to the record.
+  // With `wait`, the call waits for later writes to the record.
   order: 'exclusive',
   touches,
   target: ['name'],

@@ -49,18 +49,18 @@ export const compactHistory = operation({
     const { node, changes, kept } = watchingOf(service)
     const compact = (through: Revision | undefined): Promise<CompactedHistory> =>
       node.state.compactHistory({ revision: through, actor, token, signal })
-    // Deletes nothing, but brings this node up to date, and is refused beside a member that cannot compact.
+    // A compaction to revision 0 deletes nothing, but brings this node up to date, and is refused if a member cannot compact.
     if (kept.isUsed) await compact(0)
     const { newest } = changes.range
     const erasesFirst = kept.isUsed && (revision ?? newest) <= newest
-    // The snapshots that the compaction causes must lack the kept versions.
+    // The kept versions are erased first, so that the snapshots that the compaction causes lack them.
     const compacted = await (erasesFirst
       ? kept
           .erase(revision ?? newest, signal)
           .then(() => compact(revision))
           .catch(incomplete)
       : compact(revision))
-    // Keys may have changed in between.
+    // Erase again, because keys may have changed between the first erasure and the compaction.
     if (kept.isUsed) await kept.erase(changes.range.compacted, signal).catch(incomplete)
     return compacted
   },

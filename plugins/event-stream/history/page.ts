@@ -22,7 +22,7 @@ export class Page {
     this.#limit = limit
   }
 
-  /** False: the change belongs to the next page. */
+  /** Adds a change. Returns false if it belongs to the next page instead. */
   add({ type, revision, time, version, ...rest }: ChangeFacts, read: () => unknown, bytes: number): boolean {
     if (this.changes.length === this.#limit || this.#bytes >= PAGE_BYTES) return false
     const value = type === 'put' || type === 'touch' ? this.#open(revision, read, bytes) : {}

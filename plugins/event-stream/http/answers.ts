@@ -28,7 +28,7 @@ const HEADERS = { 'cache-control': 'no-store', 'x-accel-buffering': 'no' } as co
 /** A long poll waits at least this long for the revision at which it begins: longer than a call's default deadline. */
 const FIRST_BATCH_MS = 10_000
 
-/** What the formats read of a batch of changes or messages. */
+/** The fields of a batch of changes or messages that the response formats need. */
 type Batch = Pick<WatchBatch, 'revision' | 'mark' | 'snapshot' | 'leaderlessMs'> & {
   readonly clusterTime?: number
 }
@@ -77,7 +77,7 @@ export async function answerSubscription(owner: WatchOwner, call: RouteCall): Pr
   const { options, ticket } = requestOf<{ channel?: string; prefix?: string }>('query', call)
   const { channel, prefix, ...others } = options
   const set = setOf({ channel, prefix })
-  // An object, so that it differs from the selection of every watch.
+  // The selection is an object, so that it differs from that of every watch.
   const admission = ticket === undefined ? undefined : await owner.tickets.admit(ticket, JSON.stringify(set))
   const input = { ...set, ...others, ...call.memory.options, signal: call.streamSignal }
   const stream = pubsubOf(callerOf(owner, call, admission)).receive(input)

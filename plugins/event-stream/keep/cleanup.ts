@@ -5,7 +5,7 @@ import { isRemoval, retained, weightOf } from './versions.ts'
 
 /** How long versions outlast the deletion of their key, or the last member that kept their prefix. */
 const ABANDONED_MS = 30 * 86_400_000
-/** An eviction reads the whole table, so it frees enough to be rare: this share of the bound remains. */
+/** The share of the table's bound that stays in use after an eviction. An eviction reads the whole table, so it frees enough to be rare. */
 const AFTER_EVICTION = 3 / 4
 
 async function allIds(table: VersionTable): Promise<string[]> {
@@ -23,7 +23,12 @@ export async function eraseCompacted(table: VersionTable, through: Revision = 0)
   await table.update({ ids: await allIds(table), raised: { erased: compacted } })
 }
 
-/** @param own the prefixes of this member. Those of other members count while they renew their cursors. */
+/**
+ * Removes the versions of keys that were deleted long ago, and of prefixes that no member keeps. Those of other members count as
+ * kept while their cursors are renewed.
+ *
+ * @param own the prefixes of this member.
+ */
 export async function removeAbandoned(
   table: VersionTable,
   own: readonly string[],
@@ -50,7 +55,7 @@ interface Candidate {
   readonly id: string
   readonly revision: Revision
   readonly freedBytes: number
-  /** The highest is evicted first. */
+  /** The order of eviction: the highest rank goes first. */
   readonly rank: number
 }
 
@@ -66,7 +71,7 @@ export async function evict(table: VersionTable): Promise<void> {
     for (const [at, version] of versions.entries()) {
       const { revision, change } = version
       if (change === undefined) continue
-      // A value goes with the change that replaced it.
+      // A value is evicted together with the change that replaced it.
       const replaced =
         versions[at + 1]?.revision === change.previousRevision ? weightOf(id, versions[at + 1]!) : 0
       const own = versions[at - 1]?.change?.previousRevision === revision ? 0 : weightOf(id, version)

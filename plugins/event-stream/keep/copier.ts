@@ -18,15 +18,18 @@ import { merged, retained, totalWeightOf, type Version, versionsIn } from './ver
 const QUEUE_BYTES = 8 * 1024 * 1024
 /** Reading yields to the event loop after so many keys. */
 const KEYS_PER_TURN = 512
-/** While only other keys change, the cursor is written after so many revisions, at this `left` of the log, or at this age. */
+/**
+ * When the cursor is written although only other keys change: when it is `revisions` behind, when `changes.left` of it falls
+ * below `left`, or when it is `ms` old.
+ */
 const CURSOR_DUE = { revisions: 20_000, left: 0.75, ms: 86_400_000 } as const
-/** A value that takes more of the table would evict most others. */
+/** The largest share of the table that one value may take. A larger value would evict most others. */
 const MAX_VALUE_SHARE = 1 / 4
 
 export interface CopierOwner {
-  /** There is something to save. */
+  /** Called when there is something to save. */
   wake(): void
-  /** Some versions cannot be kept. */
+  /** Called when some versions cannot be kept. */
   lost(reason: string): void
   /** Brings the table within its bound. */
   makeRoom(): Promise<void>
@@ -47,9 +50,9 @@ export class Copier {
   #reading!: ChangeReading
   /** The keys of the last batch that are not in the queue yet. */
   #rest: ChangeBatch[] = []
-  /** Whether `#read` has to be called, because the reader will not do so. */
+  /** Whether reading has paused at a full queue. The reader does not call `#read` then, so the next round must. */
   #isPaused = false
-  /** No change after this revision was missed. */
+  /** The revision after which this copier has missed no change. */
   #seenAfter = 0
   #savedThrough = 0
   #queue = new Map<string, Version[]>()
@@ -72,14 +75,17 @@ export class Copier {
     return this.#queue.size > 0 || (this.#round?.versions.size ?? 0) > 0
   }
 
-  /** Like the cursor, which is written only now and then. Unsaved versions of other keys are no gap for this one. */
+  /**
+   * Returns the span in which all changes of a key are saved. It is fresher than the cursor, which is written only now and then.
+   * Unsaved versions of other keys do not shorten it.
+   */
   copiedOf(key: string): Span {
     const id = idOf(key)
     const isUnsaved = this.#queue.has(id) || this.#round?.versions.has(id) === true
     return { after: this.#seenAfter, through: isUnsaved ? this.#savedThrough : this.#position }
   }
 
-  /** All changes up to this revision have reached the queue. */
+  /** The revision up to which all changes have reached the queue. */
   get #position(): Revision {
     return this.#rest.length > 0 ? this.#rest[0]!.revision - 1 : this.#reading.position
   }
@@ -147,7 +153,7 @@ export class Copier {
     if (cursor !== undefined && cursor.through > this.#position) this.#open(cursor.through)
     if (this.#round !== undefined) return true
     const { recorded } = this.#ctx.changes.range
-    // The revision that a cursor takes must not make the next one due.
+    // Writing a cursor takes a revision, which must not make the next write of it due.
     const isDue = this.#isOld(cursor) || (recorded > this.#recorded && this.#isBehind(cursor))
     if (this.#queue.size === 0 && !isDue) return false
     this.#recorded = recorded
@@ -169,7 +175,7 @@ export class Copier {
     return behind >= CURSOR_DUE.revisions || (behind > 0 && changes.left(through) < CURSOR_DUE.left)
   }
 
-  /** Writes what no other member has written of the round. Rejects like a write, and can then be repeated. */
+  /** Writes the versions of the round that no other member has written. Rejects like a write, and can then be repeated. */
   async save(): Promise<void> {
     const round = this.#round
     if (round === undefined) return
@@ -233,7 +239,7 @@ export class Copier {
   }
 }
 
-/** Both spans if they touch, and otherwise the later one. */
+/** Returns the union of two spans if they touch, and otherwise the later one. */
 function joined(a: Span, b: Span): Span {
   const [earlier, later] = a.through <= b.through ? [a, b] : [b, a]
   const after = later.after <= earlier.through ? Math.min(a.after, b.after) : later.after

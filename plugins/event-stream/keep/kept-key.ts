@@ -1,13 +1,16 @@
-/** Reads the kept versions of one key, and finds the gaps between them. Valid only in the turn in which it was made. */
+/**
+ * Reads the kept versions of one key, and finds the gaps between them. A `KeptKey` is valid only in the turn of the event loop
+ * that made it.
+ */
 import type { Key, Revision } from '../../../core/plugin.ts'
 import { idOf, type Span, type VersionTable } from './table.ts'
 import { isRemoval, type Version } from './versions.ts'
 
 /** A part of the history without a gap. */
 export interface Stretch {
-  /** Newest first. Only the last one may lack its change. */
+  /** The versions, newest first. Only the last one may lack its change. */
   readonly versions: readonly Version[]
-  /** Further changes are kept before this revision, beyond a gap. */
+  /** The revision before which further changes are kept, beyond a gap; undefined if there are none. */
   readonly beforeGap: Revision | undefined
 }
 
@@ -29,7 +32,7 @@ export class KeptKey {
     return this.#versions.find((version) => version.revision === revision)
   }
 
-  /** As it is stored, before the `read` taps. */
+  /** Returns the value of a version as it is stored, before the `read` taps. */
   value({ revision }: Version): unknown {
     return this.#table.value(this.#id, revision)
   }
@@ -59,7 +62,7 @@ export class KeptKey {
     if (expected === 0 && !isRemoval(version)) return false
     if (version.revision === through) return true
     if (at > 0) return follows(this.#versions[at - 1]!, version)
-    // After a change of the prefixes, the span of one continues that of another.
+    // After the configured prefixes have changed, the span of one prefix may continue that of another.
     let reached = version.revision
     for (const span of this.#copied.toSorted((a, b) => a.after - b.after))
       if (span.after <= reached) reached = Math.max(reached, span.through)

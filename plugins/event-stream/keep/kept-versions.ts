@@ -26,7 +26,7 @@ import { VersionTable } from './table.ts'
 /** The least time between two rounds, which bounds the writes for a busy key. */
 const PAUSE_MS = 100
 const CHECK_MS = 1000
-/** Without the option, a member only looks for versions that others, or earlier starts, have left. */
+/** Time between two checks on a member without the option. It only looks for versions that other members, or earlier starts, have left. */
 const CHECK_WHILE_OFF_MS = 60_000
 const TURN_MS = 500
 const MAX_TURNS = 10
@@ -63,7 +63,7 @@ export class KeptVersions {
       this.#copiers = [...new Set(prefixes)]
         .filter((prefix) => !prefixes.some((other) => other !== prefix && prefix.startsWith(other)))
         .map((prefix) => new Copier(ctx, this.table, prefix, versions, owner))
-      // It ends by the abort of a pause, when the plugin closes.
+      // The loop rejects when the plugin closes, which aborts its pause.
       this.#run().catch(() => undefined)
     })
     if (prefixes.length > 0) ctx.onDrain(() => this.#drain())
@@ -76,7 +76,7 @@ export class KeptVersions {
     return this.#failure ?? (isRecent ? loss.reason : undefined)
   }
 
-  /** The versions of a key, to be used in this turn. Undefined if the store keeps none. */
+  /** Returns the versions of a key, which are valid in this turn of the event loop; undefined if the store keeps none. */
   of(key: Key): KeptKey | undefined {
     const { table } = this
     if (!table.exists) return undefined
@@ -124,7 +124,7 @@ export class KeptVersions {
     }
   }
 
-  /** Resolves with whether there was work. */
+  /** Cleans up and saves what is due, when it is this member's turn. Resolves with whether there was work. */
   async #round(): Promise<boolean> {
     const { clock, signal } = this.#ctx
     const { table } = this
@@ -153,7 +153,7 @@ export class KeptVersions {
     return true
   }
 
-  /** 0 for the leader, or on PostgreSQL for the first process. */
+  /** Returns this member's place in the order of copying: 0 for the leader, or on PostgreSQL for the first process. */
   #turn(): number {
     const { members } = this.#ctx.figures()
     const ordered = members.toSorted((a, b) => Number(b.isLeader) - Number(a.isLeader))
@@ -169,12 +169,12 @@ export class KeptVersions {
     this.#lost('versions were evicted, because they filled their share of the memory quota')
   }
 
-  /** What is not saved in time is left to another member, or to the next start. */
+  /** Saves the waiting versions before the node closes. What is not saved in time is left to another member, or to the next start. */
   async #drain(): Promise<void> {
     const { clock, signal } = this.#ctx
     const saving = this.#writes.run('', signal, async () => {
       if (!this.#ctx.figures().raft.isReady) return
-      // Also without versions: if the log has passed a cursor, the next start may have to assume a gap.
+      // A copier without versions saves its cursor, too: if the log has dropped that position, the next start may have to assume a gap.
       for (const copier of this.#copiers) {
         await copier.save()
         if (copier.beginRound()) await copier.save()

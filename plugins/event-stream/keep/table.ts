@@ -16,7 +16,7 @@ import { MAX_PREFIX_CHARACTERS } from '../options.ts'
 import { retained, type Version, weightOf } from './versions.ts'
 
 const STATE = 'kept/state'
-/** Written once, so only a restore changes its revision. */
+/** The key that reveals a restore: it is written once, so only a restore changes its revision. */
 const ORIGIN = 'kept/origin'
 const CURSORS = 'kept/cursors/'
 const VERSIONS = 'kept/versions/'
@@ -25,7 +25,7 @@ const HASH_CHARACTERS = 22
 const DIGITS = 16
 /** A transaction takes no further version at this size. */
 const TXN_BYTES = 512 * 1024
-/** The two records of a version, a cursor and the state. */
+/** The fewest operations that a transaction must allow: the two records of a version, a cursor and the state. */
 const MIN_OPERATIONS = 4
 const SLICE_MS = 2
 const SHARE = { ofQuota: 1 / 32, ofHeapQuota: 1 / 8 } as const
@@ -47,13 +47,13 @@ export interface Cursor extends Span {
 interface State {
   /** The weight of all versions. */
   readonly bytes: number
-  /** No change up to this revision may be read or added. */
+  /** The revision up to which no change may be read or added. */
   readonly compacted: Revision
-  /** No change up to this revision is left. */
+  /** The revision up to which all changes have been erased. */
   readonly erased: Revision
 }
 
-/** Its functions are called again whenever another member has written first. */
+/** A change of the table. Its functions are called again whenever another member has written first. */
 export interface Update {
   readonly ids?: readonly string[]
   /** The versions that a key should have. Those that `compactHistory` has deleted are left out in any case. */
@@ -70,21 +70,24 @@ interface Step {
   readonly addedBytes: number
 }
 
-/** The name of a key in the table: its hash, because it may have the greatest length already, and enough of it to match prefixes. */
+/**
+ * Returns the id of a key in the table: its hash, and enough of its start to match prefixes. The whole key may be too long to be
+ * part of another key.
+ */
 export const idOf = (key: Key): string =>
   createHash('sha256').update(key).digest('base64url').slice(0, HASH_CHARACTERS) +
   (key.length <= MAX_PREFIX_CHARACTERS ? key : Array.from(key).slice(0, MAX_PREFIX_CHARACTERS).join(''))
 
 export const hasPrefix = (id: string, prefix: string): boolean => id.startsWith(prefix, HASH_CHARACTERS)
 
-/** Names sort by revision, and the state never grows, so it can be written at the memory quota. */
+/** Pads a number to a fixed length. Names then sort by revision, and the state never grows, so it can be written at the memory quota. */
 const padded = (number: number): string => String(number).padStart(DIGITS, '0')
 const nameOf = (id: string, revision: Revision): string => `${id}/${padded(revision)}`
 
 export class VersionTable {
   readonly #ctx: Context
   readonly #signal: AbortSignal
-  /** Lowered when `limits.batch` refuses a transaction. */
+  /** Maximum number of operations in a transaction. It is lowered when `limits.batch` refuses one. */
   #maxOperations = 256
 
   /** @param signal aborts all writes. */
@@ -109,7 +112,7 @@ export class VersionTable {
     return revision === this.#createdAt ? 0 : revision
   }
 
-  /** The first revision of `ORIGIN`, in whichever store. */
+  /** The revision at which `ORIGIN` was first written, in this store or in the one that was backed up. */
   get #createdAt(): Revision {
     const { local } = this.#ctx.space
     return Number(local.get<string[]>(STATE)?.[3]) || local.revision(ORIGIN)
@@ -143,12 +146,12 @@ export class VersionTable {
     }
   }
 
-  /** Without those that `compactHistory` has deleted, even if they are not erased yet. */
+  /** Returns the versions of a key, without those that `compactHistory` has deleted, even if they are not erased yet. */
   versions(id: string): Version[] {
     return retained(this.#stored(id), this.state.compacted)
   }
 
-  /** As it is stored, before the `read` taps. */
+  /** Returns the value of a version as it is stored, before the `read` taps. */
   value(id: string, revision: Revision): unknown {
     return this.#ctx.space.local.get(VALUES + nameOf(id, revision))
   }
@@ -159,7 +162,7 @@ export class VersionTable {
   }
 
   /**
-   * Takes as many transactions as needed. Rejects like a write, and can then be repeated.
+   * Applies an update in as many transactions as it needs. Rejects like a write, and can then be repeated.
    *
    * @param makeRoom awaited after each transaction that completes a key.
    */
@@ -173,7 +176,7 @@ export class VersionTable {
         steps.push({ writes: [writeOf(CURSORS + cursor[0], cursor[1])], addedBytes: 0 })
       const raised = isLast ? update.raised : undefined
       if (steps.length > 0 || raised !== undefined) {
-        // A transaction of its own, so that no backup has versions without `#createdAt`.
+        // `ORIGIN` gets a transaction of its own, so that no backup has versions without `#createdAt`.
         if (!this.exists) {
           await this.#commit([{ writes: [writeOf(ORIGIN, {})], addedBytes: 0 }])
           continue
@@ -206,7 +209,10 @@ export class VersionTable {
     return { steps, next: ids.length }
   }
 
-  /** Must be called in the turn in which the steps were planned. False: they have to be planned again. */
+  /**
+   * Writes the steps in one transaction, or returns false if they have to be planned again. Must be called in the turn of the
+   * event loop in which they were planned.
+   */
   async #commit(
     steps: readonly Step[],
     { compacted = 0, erased = 0 }: Update['raised'] = {},
@@ -236,7 +242,10 @@ export class VersionTable {
 const writeOf = (key: Key, record: object | null): Write =>
   record === null ? { op: 'delete', key } : { op: 'put', key, value: record as Value }
 
-/** Deletions first, and the oldest version first, so that the history has no unnoticed hole between two transactions. */
+/**
+ * Yields the steps from `stored` to `wanted`. Deletions come first, and older versions before newer ones, so that the history
+ * has no unnoticed hole between two transactions.
+ */
 function* stepsBetween(id: string, stored: readonly Version[], wanted: readonly Version[]): Generator<Step> {
   const staying = new Set(wanted.map(({ revision }) => revision))
   for (const version of stored.toReversed()) {

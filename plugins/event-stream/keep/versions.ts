@@ -4,25 +4,25 @@ import { factsOf } from '../history/facts.ts'
 import type { HistoryChange } from '../history/types.ts'
 
 export interface KeptChange extends Omit<HistoryChange, 'revision' | 'value'> {
-  /** 0 if the key was absent. */
+  /** The revision of the key before this change; 0 if the key was absent. */
   readonly previousRevision: Revision
-  /** The member that copied this change had seen all changes between this revision and it. */
+  /** The revision after which the copying member had seen every change, up to this one. */
   readonly seenAfter: Revision
 }
 
-/** How one revision left a key. */
+/** The state of a key after one revision. */
 export interface Version {
   readonly revision: Revision
   /** Size of the value as it is stored; 0 if the key was deleted or has expired. */
   readonly bytes: number
   readonly uncompressedBytes: number
-  /** Absent if only the value is kept, so that the next change can be undone. */
+  /** The change that made this version. Absent if only the value is kept, which allows the next change to be undone. */
   readonly change?: KeptChange
   /** The encoded value, in a version that has yet to be saved. */
   readonly encoded?: Value | undefined
 }
 
-/** The change log can return a value without decoding it. Written in that form, it stays compressed. */
+/** A change whose values can be read without decoding them. A value that is written in that form stays compressed. */
 interface EncodedChange extends LoggedChange {
   stored(field: 'value' | 'previous'): Value | undefined
 }
@@ -53,7 +53,7 @@ export function versionsIn(batch: ChangeBatch, seenAfter: Revision): Version[] {
   return [made, replaced]
 }
 
-/** Each revision once. A version of `known` is replaced only by one that adds its change. */
+/** Merges two lists into one with each revision once. A version of `known` is replaced only by one that adds its change. */
 export function merged(known: readonly Version[], added: readonly Version[]): Version[] {
   const all = new Map(known.map((version) => [version.revision, version]))
   for (const version of added) {

@@ -40,7 +40,7 @@ export class Feed {
   #marked: { readonly revision: Revision; readonly mark: string } | undefined
   /** The caller's grants are narrower than the prefixes that cover its channels. */
   #isExact = false
-  /** The last stream has asked for more than its subscribers want. */
+  /** Whether the last stream has asked for more channels than its subscribers want. */
   #isWidened = false
 
   constructor(ctx: MethodContext, store: Store, owner: FeedOwner) {

@@ -21,7 +21,7 @@ import type { PublishResult } from '../methods.ts'
 
 type Call = OperationCall<EventStream>
 
-/** The messages of a caller keep their order across channels. */
+/** What every publish touches. It covers all channels, so that the messages of a caller keep their order across them. */
 const MESSAGES = [{ space: 'messages', prefix: '' }] as const
 const UNNUMBERED: MessageId = { publisher: '0', number: 0, previous: 0 }
 /** The revisions that the first search for repeated messages reads. Each further one reads eight times as many. */
