@@ -53,7 +53,10 @@ export type FinishedCall = {
   readonly isRefused?: boolean | undefined
   /** The call only counts a request against a rate limit. */
   readonly isCount?: boolean | undefined
-  /** Within an operation, the call sets the TTL of an application's value that is below the prefix of a plugin's `records`. */
+  /**
+   * Whether the call, as a step of an operation, sets the TTL of an application's value below the prefix of a plugin's
+   * `records`.
+   */
   readonly touchesNonRecord?: boolean | undefined
   /** The call has renewed a lease, such as that of a lock. */
   readonly isRenewed?: boolean | undefined

@@ -174,10 +174,10 @@ export interface Touched {
   /** All keys that begin with this; `''` for all of the space. */
   readonly prefix?: string | undefined
   /**
-   * Any name for state of the plugin, usually the plugin's own name. Every call reads its own token in the space `tokens`.
-   * Default: the keys of the application.
+   * The space that the key or prefix is in: any name for state of the plugin, usually the plugin's own name. Every call
+   * reads its own token in the space `tokens`. Default: the keys of the application.
    */
   readonly space?: string | undefined
-  /** The call only reads it, and so does not overlap other readers. Default false. */
+  /** Whether the call only reads these keys, and so does not overlap other readers. Default false. */
   readonly isRead?: boolean | undefined
 }

@@ -4,7 +4,7 @@
  */
 
 export interface TagInvalidation {
-  /** It concerns values whose ticket has a lower revision. */
+  /** The revision of the invalidation. It affects the values whose ticket has a lower revision. */
   readonly revision: number
   /** When a node noticed it, in ms since 1970. */
   readonly wallMs: number
@@ -13,26 +13,30 @@ export interface TagInvalidation {
 }
 
 export interface KnownInvalidations {
-  /** The last one of each tag that is known to have one. */
+  /** The last invalidation of each tag that is known to have one. */
   readonly invalidations: readonly TagInvalidation[]
-  /** Stands for those that are forgotten. Its numbers are 0 if none is. */
+  /** An invalidation that stands for all forgotten ones. Its numbers are 0 if none is forgotten. */
   readonly floor: TagInvalidation
 }
 
-/** A read that has this as its key and as its first tag returns the `KnownInvalidations` of its other tags. */
+/**
+ * The key for reading the history. A read that has this as its key and as its first tag returns the `KnownInvalidations` of
+ * its other tags.
+ */
 export const HISTORY_KEY = '_concord/tag-history'
 /**
- * From its first invalidation on, the cache keeps a history. Every revalidation of Next.js has it.
+ * The tag whose first invalidation makes the cache keep a history. Every revalidation of Next.js includes it.
  * COMPAT(wire, 610fec7c): the name is that of the only tag which handlers of that build give to an item with over 256.
  */
 export const HISTORY_TAG = '_concord/any'
-/** Counts as an invalidation of every tag. It accompanies a clear that replaces too many invalidations. */
+/** The tag whose invalidation counts for every tag. It is sent with a clear that replaces too many invalidations. */
 export const EVERY_TAG = '_concord/every'
 
 const SOFT_PREFIX = '_concord/soft/'
 
 /**
- * As the last of at most 256 tags, it makes their invalidation soft: values may be served as stale for so many seconds.
+ * Returns the tag that makes an invalidation soft: values may be served as stale for `seconds`. It must be the last of at
+ * most 256 tags.
  *
  * @param id differs for each invalidation, because the cache remembers only the last one of a tag.
  */
@@ -42,7 +46,7 @@ export const softTag = (seconds: number, id: string): string => `${SOFT_PREFIX}$
 export const softSecondsIn = (tag: string): number =>
   tag.startsWith(SOFT_PREFIX) ? Number.parseFloat(tag.slice(SOFT_PREFIX.length)) || 0 : 0
 
-/** Operations refuse lone surrogates, so they are written as U+FFFF and four hex digits, like that character itself. */
+/** Escapes each lone surrogate as U+FFFF and four hex digits, because operations refuse them. U+FFFF itself is escaped too. */
 export function escapedText(text: string): string {
   if (text.isWellFormed() && !text.includes('\uffff')) return text
   return text.replace(/[\p{Surrogate}\uffff]/gu, (unit) => `\uffff${unit.charCodeAt(0).toString(16)}`)

@@ -4,7 +4,7 @@
  */
 import { ConcordError } from '../errors.ts'
 
-/** Added to the limit, so that the node's own error arrives first. That one names the cause, such as `NO_LEADER`. */
+/** Time added to the limit, so that the node's own error arrives first. That error names the cause, such as `NO_LEADER`. */
 export const GRACE_MS = 100
 
 interface Timed {

@@ -32,7 +32,10 @@ export class KeepAlive {
     this.#cancelIfUnused()
   }
 
-  /** Like `remove`, for a loop that usually waits again at once: a new timer would cost more than its record. */
+  /**
+   * Like `remove`, but keeps the timer for a moment. A loop usually waits again at once, and a new timer would cost more
+   * than reading a record.
+   */
   removeSoon(): void {
     if (--this.#callers > 0 || this.#isCheckScheduled) return
     this.#isCheckScheduled = true

@@ -27,9 +27,12 @@ export interface RemovalTarget {
 export const BATCH = { keys: 1024, tags: 256 } as const
 /** The total length of a batch, in UTF-16 code units. Its last text may exceed it. */
 const BATCH_LENGTH = 2 ** 17
-/** Beyond these, the cache is cleared instead. */
+/** The limits of a backlog. If it exceeds one, the whole cache is cleared instead. */
 export const BACKLOG = { keys: 65_536, tags: 10_000, bytes: 2 ** 24 } as const
-/** More than the sets that one store has in progress. Older ones have ended, so deleting their keys is enough. */
+/**
+ * The most cancels that are kept. A store has fewer sets in progress, so older sets have ended, and deleting their keys is
+ * enough.
+ */
 const MAX_CANCELS = 4096
 const CANCELS_AT_ONCE = 256
 const ENTRY_BYTES = 64
@@ -38,11 +41,14 @@ const RETRY_MS = 500
 export class RemovalBacklog {
   /** Whether the last round has failed, and is to be repeated. */
   hasFailed = false
-  /** About the memory that its keys and tags take. */
+  /** The approximate memory of the backlog's keys and tags. */
   bytes = 0
   readonly #clock: Clock
   readonly #target: RemovalTarget
-  /** Each key and tag has the number of the round that has to send it: one that was added again outlasts the current round. */
+  /**
+   * The pending keys and tags, each with the number of the round that has to send it. One that is added again therefore
+   * outlasts the current round.
+   */
   readonly #keys = new Map<string, number>()
   readonly #tags = new Map<string, number>()
   #clearRound: number | undefined
@@ -58,12 +64,12 @@ export class RemovalBacklog {
     this.#target = target
   }
 
-  /** Whether the cached value of the key may be stale. The tags of items are unknown here. */
+  /** Whether the cached value of the key may be stale. Any pending tag counts, because the tags of items are unknown here. */
   concerns(key: string): boolean {
     return this.#clearRound !== undefined || this.#tags.size > 0 || this.#keys.has(key)
   }
 
-  /** Settles like `flush`. */
+  /** Adds a removal to the backlog. Settles like `flush`. */
   add(removal: Removal): Promise<void> {
     if (removal.op === 'delete') this.#keep(this.#keys, removal.keys)
     if (removal.op === 'invalidate') this.#keep(this.#tags, removal.tags)
@@ -162,8 +168,8 @@ export class RemovalBacklog {
   }
 
   /**
-   * Makes one attempt. An attempt keeps the process alive, so those of several backlogs could do that for ever by overlapping.
-   * Retries therefore time out at common moments, after which all backlogs pause.
+   * Makes one attempt. An attempt keeps the process alive, so overlapping attempts of several backlogs could keep it alive
+   * for ever. Retries therefore time out at common moments, after which all backlogs pause.
    */
   #apply(removal: Removal): Promise<unknown> {
     const { timeoutMs } = this.#target

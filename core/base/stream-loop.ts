@@ -5,12 +5,15 @@ import { untraced } from './untraced.ts'
 
 export interface LoopPorts {
   readonly clock: Clock
-  /** For the jitter, which a node that reads its own change log does not need. */
+  /** The source of the jitter. A node that reads its own change log needs none. */
   readonly entropy?: { random(): number } | undefined
   readonly log?: { warn(fields: { err: unknown }, message: string): void } | undefined
 }
 
-/** `warning` is logged with the error, at most once a minute. `pauseMs` replaces the next pause. */
+/**
+ * What the loop does after an error. `warning` is logged with the error, at most once a minute. `pauseMs` replaces the next
+ * pause.
+ */
 export type Reaction = { readonly warning?: string; readonly pauseMs?: number } | void
 
 interface Reader {
@@ -20,7 +23,7 @@ interface Reader {
   readonly keepAlive: boolean
   /** Opens the stream, and reads it to its end. `done` ends the loop. */
   read(signal: AbortSignal, isRetry: boolean): Promise<'done' | void>
-  /** Throws to end the loop. Not called after an abort. */
+  /** Handles a failure of `read`, and may throw to end the loop. It is not called after an abort. */
   onError?(error: unknown, signal: AbortSignal): Reaction | Promise<Reaction>
 }
 

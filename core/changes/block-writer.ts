@@ -14,7 +14,7 @@ const RECENT_BYTES = 8 * 1024 * 1024
  * if it leads, are slowed down before it is used up (core/node/pacing.ts).
  */
 const WAITING_BYTES = 128 * 1024 * 1024
-/** The part of it that previous values leave free, for the changes that follow them. */
+/** The part of `WAITING_BYTES` that previous values must leave free for later changes. */
 const HEADROOM_BYTES = 8 * 1024 * 1024
 
 const NOTHING = Buffer.alloc(0)

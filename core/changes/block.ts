@@ -85,7 +85,7 @@ export class Block implements ChangeBlock {
     const bytes = this.#bytes
     if (bytes === undefined || this.sizeBytes >= bytes.length * MIN_USED_SHARE) return
     this.#bytes = Buffer.from(bytes.subarray(0, this.sizeBytes))
-    // Otherwise the reader would hold the old buffer, which `heldBytes` no longer counts.
+    // Move the reader to the new buffer. It would otherwise hold the old one, which `heldBytes` no longer counts.
     this.#reader?.extend(this.#bytes, this.sizeBytes)
   }
 

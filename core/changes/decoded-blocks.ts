@@ -2,11 +2,11 @@
 import type { RecordedBatch } from '../machine/index.ts'
 import type { Block } from './block.ts'
 
-/** With more, the garbage collector copies more than readers read. */
+/** The most blocks that stay decoded. With more, the garbage collector would copy more data than readers read. */
 const MAX_BLOCKS = 4
 
 export class DecodedBlocks {
-  /** In the order in which their decoding began. */
+  /** The decoded blocks, in the order in which their decoding began. */
   readonly #blocks: Block[] = []
 
   /** Like `block.at`. May drop the batches of another block. */

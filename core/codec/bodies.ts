@@ -14,7 +14,7 @@ let scratch = new Writer()
  * @throws `INVALID_VALUE`, and `VALUE_TOO_LARGE` above 16 MiB, like a write.
  */
 export function encodeBody(value: unknown): Uint8Array {
-  // Busy: a getter of the value that is being encoded has called this function.
+  // The shared writer is busy if a getter of the value that is being encoded has called this function.
   const writer = scratch.busy ? new Writer() : scratch
   try {
     encodeValue(writer, value)

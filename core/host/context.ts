@@ -104,7 +104,7 @@ export interface ContextHost {
   readonly guard: ObserverGuard
   readonly routes: Routes
   readonly metrics: MetricRegistry
-  /** Each returns a plugin's line for `status().unsafe`, if it has one now. */
+  /** Functions that each return a plugin's line for `status().unsafe`, or undefined while it has none. */
   readonly unsafe: (() => string | undefined)[]
   readonly urls: Map<string, string>
   /** Called before the result of a call that may write is returned, which waits for their promises. */

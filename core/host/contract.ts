@@ -159,7 +159,7 @@ export interface BuiltinPlugin {
   /** The names of its `methods`, and how a client loads the module that exports only them. Default: none. */
   readonly methods?:
     | {
-        /** As in the definition. */
+        /** The names of the methods, as in the definition. */
         readonly names: readonly string[]
         /** Imports the module. */
         readonly load: () => Promise<{ readonly methods: ClientMethods }>
@@ -235,8 +235,8 @@ export interface PluginDefinition<
    */
   readonly managesMembers?: boolean | undefined
   /**
-   * The plugin's space holds data that can be rebuilt, such as a cache. It is in no backup, and a restore of all keys empties it.
-   * Not with `slice.change`. Default: false.
+   * The plugin's space holds data that can be rebuilt, such as a cache. It is in no backup, and a restore of all keys
+   * empties it. It cannot be combined with `slice.change`. Default: false.
    */
   readonly isTransient?: boolean | undefined
   /**

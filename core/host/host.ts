@@ -176,7 +176,7 @@ export class PluginHost {
     this.#isReady = true
   }
 
-  /** From the end of `ready` until the plugins drain. */
+  /** Whether the plugins are in service: true from the end of `ready` until they drain. */
   get isServing(): boolean {
     return this.#isReady && this.#phase === 'sealed'
   }

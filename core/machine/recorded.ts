@@ -114,7 +114,7 @@ export class RecordedChange {
     return open(this.#buffer, this.#keptPrevious())
   }
 
-  /** Throws for an omitted value, because undefined would mean that the key did not exist. */
+  /** Returns the previous value. Throws if it was omitted, because undefined would mean that the key did not exist. */
   #keptPrevious(): ByteRange {
     if (this.#previous !== OMITTED_VALUE) return this.#previous
     const { revision } = this

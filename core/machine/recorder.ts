@@ -57,8 +57,9 @@ export function writeRestoreMark(writer: Writer, { after, revision, prefix }: Re
  */
 const MAX_ENTRY_BYTES = 64 * 1024 * 1024
 /**
- * Records that exceed their limit lose the previous values above the first size, and if that is not enough, those above the
- * second. Small ones stay, because the entry may also have the writes of other callers.
+ * The sizes above which previous values are omitted when an entry's records exceed their limit: first `LARGE_VALUE_BYTES`,
+ * and if that is not enough, `SMALL_VALUE_BYTES`. Smaller values stay, because the entry may also have the writes of other
+ * callers.
  */
 const LARGE_VALUE_BYTES = 4096
 const SMALL_VALUE_BYTES = 128
@@ -74,7 +75,7 @@ export class Recorder {
   writer: Writer
   /** The changes of the current entry exceed the limit even without previous values; its records are incomplete. */
   isTooLarge = false
-  /** Previous values are also omitted from an entry whose records exceed this. May be changed between two entries. */
+  /** A further limit on the size of an entry's records, above which previous values are omitted. It may change between entries. */
   roomBytes = MAX_ENTRY_BYTES
   /** Number of changes recorded so far. */
   count = 0
@@ -88,7 +89,7 @@ export class Recorder {
   #hasData = false
   #mayCopyData = false
   #caller: Caller = NO_CALLER
-  /** Larger previous values are omitted from the current entry. */
+  /** The size above which previous values are omitted from the current entry. */
   #maxPreviousBytes = Infinity
   /** Where `writer` has the entry's previous values above `SMALL_VALUE_BYTES`. */
   #omittable: { readonly from: number; readonly bytes: number }[] = []
@@ -157,7 +158,7 @@ export class Recorder {
     if (!this.#hasRoom()) return
     this.#change(RECORD.touch, space, slot, deadline, revision, caller)
     this.writer.utf8(keyAt(space.columns, slot))
-    // Never omitted: it is also the value after the change.
+    // This value is never omitted, because it is also the value after the change.
     writeAt(this.writer, space.columns, slot)
   }
 

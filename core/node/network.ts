@@ -15,7 +15,10 @@ export interface Network extends Pick<Transport, 'send' | 'call'> {
   readonly abstains?: boolean
   /** The node must not campaign. Default false. */
   readonly staysFollower?: boolean
-  /** Its next revisions may have been used before, so it is not ready, holds its commands, and serves no follower. Default false. */
+  /**
+   * Whether the node's next revisions may have been used before. The node is then not ready, holds its commands, and serves
+   * no follower. Default false.
+   */
   readonly isBelowFloor?: boolean
   /** What is known of the other members' runs (core/raft-node/cluster/member-history.ts). Absent without peers. */
   readonly history?: {

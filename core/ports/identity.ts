@@ -34,9 +34,9 @@ export interface Failure {
 
 /** The versions that a member has confirmed. They cannot change during one of its runs. */
 export interface ConfirmedVersions {
-  /** The newest that it supports; 0: unknown. */
+  /** The newest version of the rules for applying the log that the member supports; 0 if unknown. */
   readonly applyVersion: number
-  /** It has each of these slices, at this version or above. */
+  /** The slices that the member has, each at this version or above. */
   readonly slices: readonly (readonly [name: string, version: number])[]
 }
 
@@ -49,7 +49,7 @@ export interface MemberRecord {
   readonly run: string
   /** The second run was started from the data of the first. The latest are last; at most 8. */
   readonly runs: readonly (readonly [before: string, after: string])[]
-  /** Those of `run`. Absent if they are unknown, or the member has started again since. */
+  /** The versions that `run` has confirmed. Absent if they are unknown, or the member has started again since. */
   readonly versions?: ConfirmedVersions | undefined
 }
 
@@ -68,7 +68,10 @@ export interface IdentityStore {
   readonly endedClusterId?: string | undefined
   /** The term in which this node, as the last voter, marked the end of its cluster. Relevant until the log has a later term. */
   readonly endTerm?: Term | undefined
-  /** A cluster that started empty because it found no backup. A restarted node needs this before it has applied its log. */
+  /**
+   * The id of a cluster that started empty because it found no backup. A restarted node needs this before it has applied its
+   * log.
+   */
   readonly unaskedClusterId?: string | undefined
   /** `cluster.name`; absent until the node has known a leader, and on a single node. */
   readonly clusterName?: string | undefined

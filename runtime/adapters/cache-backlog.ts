@@ -1,4 +1,7 @@
-/** The removals of an adapter that opens its store on demand. `db.cache` can repeat only those that have reached it. */
+/**
+ * The backlog of removals for an adapter that opens its store on demand. `db.cache` can repeat only the removals that have
+ * reached it.
+ */
 import type { Store } from '../../core/api/store.ts'
 import { RemovalBacklog } from '../../core/base/removal-backlog.ts'
 import { systemPorts } from '../system/system-ports.ts'

@@ -24,15 +24,24 @@ export function checkCache(cache: unknown): string | undefined {
 export const itemsOf = (db: StoreSource, prefix: string, cache: string | undefined): Items =>
   cache === undefined ? new Collection(db, prefix) : new CachedItems(db, prefix, cache)
 
-/** Libraries store after every miss, and often await nothing. The metrics count what an outage has left uncached. */
+/**
+ * Options that make a cache ignore outages and queue bursts, because libraries store after every miss, and often await
+ * nothing. The metrics count what an outage has left uncached.
+ */
 const IGNORE_OUTAGES = { onError: (): void => undefined, queuesBursts: true } as const
 
 /** The errors of opening a store that mean an outage. A driver that was disposed of gives `STOPPED`. */
 const OUTAGES = codesOf(['nodeUnavailable', 'timedOut', 'connectionLost'], { except: ['STOPPED'] })
-/** The sets of one `putEach` in progress. They exceed what the cache sends at once, so that it knows of the rest. */
+/**
+ * The most sets that one `putEach` has in progress. This is more than the cache sends at once, so the cache sees that more
+ * are waiting.
+ */
 const PUTS_AT_ONCE = 512
 
-/** Each item has the prefix as its tag, so that `clear` is one write, and leaves the other users of the cache alone. */
+/**
+ * Items in a cache. Each item has the prefix as its tag, so that `clear` is one write, and leaves the other users of the
+ * cache alone.
+ */
 class CachedItems implements Items {
   readonly #db: StoreSource
   readonly #prefix: string
@@ -40,7 +49,7 @@ class CachedItems implements Items {
   readonly #tags: readonly string[]
   /** The removals that have failed because the store could not be opened. */
   readonly #unsent: RemovalBacklog
-  /** Whether an outage has failed the last attempt to open the store. */
+  /** Whether the last attempt to open the store has failed because of an outage. */
   #isDown = false
   #isReopening = false
 
@@ -66,7 +75,7 @@ class CachedItems implements Items {
       cache = (await this.#db).cache(this.#cache, defaults)
       this.#isDown = false
     } catch (error) {
-      // A promise stays rejected.
+      // A store that was given as a promise cannot recover, because the promise stays rejected.
       this.#isDown = !(this.#db instanceof Promise) && ConcordError.is(error) && OUTAGES.has(error.code)
       if (removal !== undefined) void this.#unsent.add(removal)
       throw error
@@ -74,7 +83,7 @@ class CachedItems implements Items {
     return call(cache)
   }
 
-  /** Like `#call`, but an outage gives undefined. Once it is known, the store is opened in the background. */
+  /** Like `#call`, but an outage gives undefined. During a known outage, the store is opened in the background. */
   async #tryCall<R>(
     removal: Removal | undefined,
     call: (cache: Cache) => Promise<R>,
@@ -106,7 +115,7 @@ class CachedItems implements Items {
     return (await this.get(name)) !== undefined
   }
 
-  /** The cache does not tell how long an item has left. */
+  /** Resolves with null if the item exists, because the cache does not tell how long an item has left. */
   async ttl(name: string): Promise<null | undefined> {
     return (await this.has(name)) ? null : undefined
   }
@@ -168,7 +177,10 @@ class CachedItems implements Items {
     return this.#call({ op: 'invalidate', tags }, defaults, (cache) => cache.invalidate({ tags }))
   }
 
-  /** A removal of several steps ends at its first failure. The cache could not repeat the later steps, so all items are removed. */
+  /**
+   * Awaits one step of a removal, and removes all items if it fails. A removal ends at its first failure, and the cache
+   * could not repeat the later steps.
+   */
   async #clearIfFailed<R>(step: Promise<R>): Promise<R> {
     try {
       return await step

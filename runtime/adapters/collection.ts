@@ -94,7 +94,10 @@ export class Collection<T = unknown> {
     return (await this.#db).ttl(this.keyOf(name))
   }
 
-  /** `ttl` in seconds. A value whose time is over already deletes the previous one. Only a cache resolves with false, for a value that it has not stored. */
+  /**
+   * Stores a value for `ttl` seconds. A `ttl` of 0 or less deletes the previous value instead. Resolves with true; only the
+   * `put` of a cache resolves with false, for a value that it has not stored.
+   */
   async put(name: string, value: T, ttl: number | undefined): Promise<boolean> {
     if (typeof ttl === 'number' && ttl <= 0) return this.delete(name).then(() => true)
     const item = this.itemOf(name, copyArgument(value))

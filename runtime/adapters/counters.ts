@@ -14,7 +14,7 @@ export interface Count {
   /** Infinity for a counter without an end. */
   readonly leftMs: number
   readonly isNew: boolean
-  /** An attempt whose answer was lost may have counted as well. */
+  /** Whether the call was repeated after a lost answer. The lost attempt may have counted as well. */
   readonly isRepeated: boolean
 }
 

@@ -22,7 +22,7 @@ export interface FastifySessionStore {
  * `regenerate()` passes them on too, but to a session with another id.
  */
 const STORED_ID = Symbol('storedId')
-/** The latest read of the session, which travels the same way. */
+/** The key of the session's latest read, which travels in the cookie's options like `STORED_ID`. */
 const READ = Symbol('read')
 
 type CookieOptions = { [STORED_ID]?: string; [READ]?: SessionRead | undefined }

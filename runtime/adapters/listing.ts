@@ -1,4 +1,7 @@
-/** Listings that continue after their last key when the node restarts or is replaced. They are then not of one moment. */
+/**
+ * Listings that continue after their last key when the node restarts or is replaced. Such a listing is then not a consistent
+ * view.
+ */
 import type { Store } from '../../core/api/store.ts'
 import type { Entries, EntriesOptions, Entry } from '../../core/api/types.ts'
 import { ConcordError } from '../../core/errors.ts'

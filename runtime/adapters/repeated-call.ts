@@ -17,12 +17,12 @@ const PAUSE = { firstMs: 20, maxMs: 250 } as const
 const MAX_WAITING = 16_384
 
 const LOST = codesOf(['connectionLost'])
-/** `isTemporary` has its own rule for `STOPPED`. */
+/** The errors of a store that cannot take a call now. `STOPPED` is left out, because `isTemporary` has its own rule for it. */
 const UNAVAILABLE = codesOf(['noLeader', 'nodeUnavailable', 'overloaded'], { except: ['STOPPED'] })
 
 /** An earlier attempt that may have taken effect. Others may have written since. */
 export interface LostAttempt {
-  /** Its outcome is unknown. A repetition throws it to give up. */
+  /** The error of the attempt, whose outcome is unknown. A repetition throws this error to give up. */
   readonly error: ConcordError
   /** The deadline of the call, in ms from its first attempt. */
   readonly timeoutMs: number
@@ -33,15 +33,21 @@ export interface LostAttempt {
 export interface RepeatableCall<R> {
   /** @param lost undefined while no attempt can have taken effect. */
   attempt(store: Store, lost: LostAttempt | undefined): Promise<R>
-  /** It is also repeated if it finds no node, or a full queue, at first. Other calls then fail at once, as the reads beside them do. */
+  /**
+   * Whether the call is also repeated if its first attempt finds no node, or a full queue. Without this it fails at once, as
+   * reads do.
+   */
   readonly awaitsNode?: boolean | undefined
 }
 
-/** An attempt must call the store before it awaits anything, or check `isReplaced` before it writes. */
+/**
+ * A repeatable call that writes one key. An attempt must call the store before it awaits anything, or check `isReplaced`
+ * before it writes.
+ */
 export interface RepeatableWrite<R> extends RepeatableCall<R> {
-  /** Writes to one key replace each other. */
+  /** The key that is written. Writes to one key replace each other. */
   readonly key: string
-  /** It is repeated even after a later write to its key. */
+  /** Whether the write is repeated even after a later write to its key. */
   readonly isFinal?: boolean | undefined
 }
 
@@ -154,14 +160,19 @@ async function repeat<R>(
   throw error instanceof AbortError ? new AbortError(error.cause, 'unknown') : lost.error
 }
 
-/** @param previous the error of the attempt before. */
+/**
+ * Whether a call may be repeated after this error.
+ *
+ * @param previous the error of the attempt before.
+ */
 export function isTemporary(
   error: unknown,
   awaitsNode: boolean,
   previous?: ConcordError,
 ): error is ConcordError {
   if (!ConcordError.is(error)) return false
-  // A node that stops then drops the connection. A store that the application has closed gives this error again.
+  // A second `STOPPED` in a row means that the application has closed the store: a stopping node drops the connection after
+  // the first.
   if (error.code === 'STOPPED')
     return error.outcome === 'unknown' || (awaitsNode && previous?.code !== 'STOPPED')
   return LOST.has(error.code) || (awaitsNode && UNAVAILABLE.has(error.code) && error.retryable)

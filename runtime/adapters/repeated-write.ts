@@ -1,9 +1,9 @@
 /**
  * The puts and deletes of adapters, and when they are repeated after a lost answer.
  *
- * A delete always is. A put may have been applied, and then undone by a logout or an invalidation, so it is repeated only if its key
- * provably has not changed since the call. The proof is a revision that the store had reached before the call: the highest one
- * in the answers that adapters have got from it. That saves a read before each write.
+ * A delete is always repeated. A put may have been applied, and then undone by a logout or an invalidation, so it is
+ * repeated only if its key provably has not changed since the call. The proof is a revision that the store had reached
+ * before the call: the highest one in the answers that adapters have got from it. That saves a read before each write.
  */
 import { isDeepStrictEqual } from 'node:util'
 import type { Store } from '../../core/api/store.ts'
@@ -17,9 +17,9 @@ interface Written {
 }
 
 interface PutRules {
-  /** The write while no attempt can have taken effect. Default: a plain put. */
+  /** Makes the write as long as no earlier attempt can have taken effect. Default: a plain put. */
   readonly first?: (store: Store) => Promise<Written>
-  /** The repetition if the key is absent. Default: a put, if nothing in the whole store has changed since the call. */
+  /** Repeats the write if the key is absent. Default: a put, if nothing in the whole store has changed since the call. */
   readonly whenAbsent?: (store: Store, lost: LostAttempt) => Promise<Written | undefined>
   readonly awaitsNode?: boolean
 }

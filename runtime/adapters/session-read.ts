@@ -13,7 +13,7 @@ export interface SessionLike {
 }
 
 export interface SessionRead {
-  /** Its value is a copy, which the request cannot change. */
+  /** The entry that was read. Its value is a copy, which the request cannot change. */
   readonly entry: Entry<SessionLike>
   /** When the read began, in monotonic milliseconds. */
   readonly atMs: number
@@ -21,7 +21,7 @@ export interface SessionRead {
   isSpent: boolean
 }
 
-/** Lifetimes that differ by less are the same: the libraries derive them from several readings of the clock. */
+/** The difference below which two lifetimes count as equal. The libraries derive them from several readings of the clock. */
 const DRIFT_MS = 500
 
 /** Whether the cookie has this `originalMaxAge`. */

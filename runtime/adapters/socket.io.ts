@@ -79,16 +79,13 @@ export function createAdapter(db: StoreSource, options: SocketIoAdapterOptions =
 }
 
 /**
- * Sends to the clients of all servers from a process without a server, with the methods of `@socket.io/redis-emitter`. It needs no
- * package of Socket.IO, and with auth `write` on the prefix. `db.close()` waits for its events. In an outage it retries them for two
- * minutes. Failures go to `onError`.
+ * Sends to the clients of all servers from a process without a server, with the methods of `@socket.io/redis-emitter`. It
+ * needs no package of Socket.IO, and with `auth` on it needs the permission `write` on the prefix. `db.close()` waits for
+ * its events. In an outage it retries them for two minutes. Failures go to `onError`.
  *
  * @throws `INVALID_ARGUMENT` or `INVALID_OPTION`.
  *
- * @example
- * ```ts
- * createEmitter(db).to('lobby').emit('news', 'hello')
- * ```
+ * @example ```ts createEmitter(db).to('lobby').emit('news', 'hello') ```
  */
 export function createEmitter<Events = Record<string, (...given: unknown[]) => void>>(
   db: StoreSource,

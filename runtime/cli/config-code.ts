@@ -1,4 +1,7 @@
-/** Keeps the code of a config from disturbing a verb. Libraries that read or check environment variables print, and exit. */
+/**
+ * Keeps the code of a config from disturbing a verb. Libraries that read or check environment variables may print, or exit
+ * the process.
+ */
 import { withDeadline } from '../../core/base/time.ts'
 import { systemPorts } from '../system/system-ports.ts'
 import { CliError } from './failure.ts'
@@ -6,9 +9,9 @@ import { CliError } from './failure.ts'
 const LOAD_MS = 60_000
 
 /**
- * While `load` runs, output goes to stderr, and `process.exit()` throws.
+ * Runs `load` while output goes to stderr, and `process.exit()` throws.
  *
- * @throws a `CliError` - it has not ended within a minute.
+ * @throws a `CliError` - `load` has not ended within a minute.
  */
 export async function contained<R>(load: () => Promise<R>): Promise<R> {
   const { stdout, stderr } = process

@@ -77,13 +77,13 @@ export async function storeName(cli: Cli): Promise<string> {
   const { endpoints, data } = cli
   if (endpoints !== undefined)
     return `the store at ${endpoints.map((url) => url.replace(/(?<=^|\/\/)[^/]*@/, '')).join(', ')}`
-  // A verb that needs the node reports the error when it connects.
+  // An error of the config is ignored here: a verb that needs the node reports it when it connects.
   const node = data === undefined ? await nodeOfConfig(cli).catch(() => undefined) : resolve(data)
   if (node === undefined) return `the store of ${cli.config ?? 'the config'}`
   return `the store in ${typeof node === 'string' ? node : `PostgreSQL (${describeStore(node.postgres)})`}`
 }
 
-/** A command chooses its store once, so that it changes the store that its question has named. */
+/** The store that each command has chosen. A command chooses once, so that it changes the store that its question has named. */
 const chosenNodes = new WeakMap<Cli, Promise<LocalNode>>()
 
 /** The directory or the store that the config names; `./data` without a config. */
@@ -119,7 +119,7 @@ async function nodeBeside(cli: Cli, file: string, loadError: unknown): Promise<s
   const mode = cli.mode ?? (process.env['NODE_ENV'] || 'development')
   if (endpoint?.config !== file || endpoint.mode !== mode || (await isLeftOver(endpoint))) throw loadError
   if (await namesOtherStore(file, mode, loadError)) throw loadError
-  // Also under --quiet: this may not be the store that the user meant.
+  // This is printed even under --quiet, because the store may not be the one that the user meant.
   const why = escapeText(messageOf(loadError))
   process.stderr.write(`Using the node that runs on ${dir}, because the config cannot be loaded: ${why}\n`)
   return dir

@@ -29,7 +29,7 @@ export function exitWhenPipeCloses(): void {
   exitsWithPipe = true
 }
 
-/** For a node, which keeps running when its output is lost, and ends the process by itself. */
+/** Undoes `guardExit` for a node, which keeps running when its output is lost, and ends the process by itself. */
 export function unguardExit(): void {
   process.stdout.off('error', onOutputError).on('error', () => undefined)
   process.off('exit', onEarlyExit)
@@ -47,9 +47,12 @@ export async function exitSoon(): Promise<void> {
   setTimeout(() => process.exit(), LINGER_MS).unref()
 }
 
-/** Node.js ignores that a file has taken only a part of a write, as on a full volume. Writing the rest gives the error. */
+/**
+ * Makes each write to a file complete, or fail. Node.js ignores that a file has taken only part of a write, as on a full
+ * volume; writing the rest raises the error.
+ */
 function completeShortWrites(stdout: Writable & { readonly fd: number }): void {
-  // A pipe or a terminal.
+  // Pipes and terminals need no such help.
   if (stdout instanceof Duplex) return
   // oxlint-disable-next-line no-underscore-dangle -- the name is that of Node.js
   stdout._write = (chunk: Buffer, _, done) => {

@@ -1,7 +1,10 @@
 /** The layout of all help pages: they fit the terminal, or 80 columns, and every summary is a sentence. */
 import { type Command, Help, type HelpConfiguration } from 'commander'
 
-/** A longer verb or option gets a line of its own, so that it does not widen the column of all others. */
+/**
+ * The greatest width of the first column. A longer verb or option gets a line of its own, so that it does not widen the
+ * column of all others.
+ */
 const MAX_TERM_WIDTH = 24
 
 export const HELP_LAYOUT: HelpConfiguration = {

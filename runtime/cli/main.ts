@@ -28,7 +28,7 @@ import { hasColor, red } from './text.ts'
 export async function runProcess(argv: readonly string[]): Promise<number> {
   const program = createProgram()
   const exitCode = await guardExit(() => main(argv, program))
-  // The verb of a plugin may leave work behind on purpose.
+  // Only a built-in verb ends the process: the verb of a plugin may leave work behind on purpose.
   if (program.verb() !== undefined) void exitSoon()
   return exitCode
 }

@@ -26,8 +26,8 @@ import { type Column, inCell, readable } from './text.ts'
 import { type Parsed, addWatchFlags, runWatch } from './watch/watch.ts'
 
 /**
- * `built in`: all plugins that come with Concord, on or off. `reserved`: those of them that no plugin can replace. `node`: those of
- * the node that the flags select.
+ * The plugins whose verbs are loaded. `built in`: all plugins that come with Concord, on or off. `reserved`: those of them
+ * that no plugin can replace. `node`: those of the node that the flags select.
  */
 export type VerbSource = 'config' | 'reserved' | 'built in' | 'node'
 

@@ -1,8 +1,8 @@
 /** Wraps prose for a terminal. What a user may paste stays on one line, even if that line gets too long. */
 
-/** A command lasts until the end of its clause. */
+/** The start of a command. The command lasts until the end of its clause. */
 const COMMAND = /(?:npx|npm|pnpm|yarn|bun|deno|CREATE|ALTER|GRANT) /
-/** A path may contain spaces, so it lasts until the last word of its clause that has a separator. */
+/** A path. It may contain spaces, so it lasts until the last word of its clause that has a separator. */
 const PATH = /\(?(?:[.~]*|[A-Za-z]:)[/\\](?:(?:(?![.,;:] | [/\\]).)*[/\\])?[^ ]*/
 const QUOTED = /"[^"]*"|`[^`]*`|\B'[^']*'\B/
 const CLAUSE = `(?:${QUOTED.source}|.)*?(?:[.,;:](?= )|$)`

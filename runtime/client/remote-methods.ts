@@ -41,7 +41,10 @@ export function remoteMethods(
   return runnerOf(sources, parts)
 }
 
-/** A plugin of the application has replaced a built-in one if the node lists methods under its name, but none of its operations. */
+/**
+ * Removes the built-in plugins that the application has replaced. The node lists methods under the name of such a plugin,
+ * but none of the built-in operations.
+ */
 function withoutReplacedPlugins(builtins: BuiltinPlugins, hello: NodeHello): BuiltinPlugins {
   const owners = Object.values(hello.methods ?? {})
   const kept = Object.entries(builtins).filter(

@@ -146,7 +146,8 @@ function optimist(calls: RemoteCalls, call: Call, part: PartOf = {}): RemoteOpti
     commit: async (request, owner) => {
       const { compares } = checkTxn(request, Infinity)
       const takesLocks = compares.length > 0 && mayLock(owner) && owner.written.size > lockedCount
-      // COMPAT(wire, 610fec7c): that node locks only for a read. A commit without locks could starve their holders.
+      // COMPAT(wire, 610fec7c): a node of that build locks only for a read. A commit without locks could starve their
+      // holders.
       if (takesLocks && !client.locksAtCommit && owner.written.size > 0) {
         const locked = await readKeys([...owner.written], owner, compares)
         if (!locked.succeeded) return locked

@@ -21,7 +21,7 @@ const REQUEST_BYTES = 4096
 const WAITING_SHARE = 2 / 3
 /** A new estimate is applied to all requests that wait at most once in this time. */
 const RECHECK_MS = 100
-/** The node is told of a wait from this length on. A request with that field takes longer to encode. */
+/** The shortest wait that is reported to the node. A request with `waitedMs` takes longer to encode. */
 const REPORTED_WAIT_MS = 500
 
 export interface Unsent {

@@ -5,7 +5,7 @@ import { ConcordError } from '../../core/errors.ts'
 const CODE_OF_MISTAKE = /^(?:INTERNAL|PLUGIN_FAILED|PLUGIN_INVALID|INVALID_\w+|\w+_TOO_LARGE)$/
 const CLASSES_OF_MISTAKE = [TypeError, RangeError, ReferenceError]
 const FRAMES = /\n {4}at .*/g
-/** Causes may form a cycle. */
+/** The most causes that are followed, because they may form a cycle. */
 const MAX_CAUSES = 8
 
 /** Whether it is a `ConcordError` about the config, the data or the cluster, and no mistake in code has caused it. */

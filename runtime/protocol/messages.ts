@@ -110,8 +110,9 @@ export interface ClientTransaction {
   /** Time since the transaction was called, in ms. */
   readonly waitedMs: number
   /**
-   * The keys that it both reads and writes. Their locks are exclusive, and those of its other keys shared. A read without this
-   * field locks all keys exclusively. A commit with this field takes the locks, or fails if it would have to wait for one.
+   * The keys that the transaction both reads and writes. Their locks are exclusive, and those of its other keys shared. A
+   * read without this field locks all keys exclusively. A commit with this field takes the locks, or fails if it would have
+   * to wait for one.
    */
   readonly written?: readonly string[] | undefined
 }

@@ -74,8 +74,8 @@ export class ClientLocks {
   }
 
   /**
-   * Commits a run that has read `keys` without their locks. If another transaction has one of them, the commit would
-   * fail, or make that one fail. So it is refused, and the next run waits with its first read.
+   * Commits a run that has read `keys` without their locks. If another transaction holds one of the locks, the commit would
+   * fail, or make that transaction fail. The commit is then refused, and the next run waits with its first read.
    */
   async lockAndCommit(
     transaction: ClientTransaction,
@@ -138,7 +138,10 @@ export interface CallLimits {
 export const namesWrittenKeys = (found: unknown): found is ClientTransaction =>
   isTransaction(found) && Array.isArray(found.written)
 
-/** Those of `keys` whose locks the transaction does not share. COMPAT(wire, 610fec7c): all, for clients of that build. */
+/**
+ * Returns the keys that the transaction locks exclusively. COMPAT(wire, 610fec7c): for clients of that build, these are all
+ * `keys`.
+ */
 function writtenOf(transaction: unknown, keys: readonly Key[]): readonly Key[] {
   if (!namesWrittenKeys(transaction)) return keys
   const written = new Set(transaction.written)

@@ -19,7 +19,7 @@ interface Sent {
   readonly through: Index
   /** How many times the leader had rewound its next index when this message was sent. */
   readonly era: number
-  /** Identifies the chunk of a snapshot that it carries. */
+  /** Identifies the chunk of a snapshot that the message carries. */
   readonly chunk: string | undefined
 }
 

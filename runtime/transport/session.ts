@@ -214,7 +214,10 @@ export class PeerSession implements PeerSessionFacts {
     return true
   }
 
-  /** The peer sends no entries or chunks of a snapshot again before it has their receipt (in-flight.ts). */
+  /**
+   * Sends the receipt for entries or snapshot chunks, if one is owed. The peer does not send them again before it has that
+   * receipt (in-flight.ts).
+   */
   confirmEntries(): void {
     if (this.#owesForEntries) this.#sendReceipt()
   }

@@ -87,7 +87,11 @@ export class WaitingCalls<T = void> {
     for (const { start } of Array.from(this.#waiters)) start(awaited)
   }
 
-  /** @param added an earlier value of `added`, to keep the calls that have come since. */
+  /**
+   * Rejects the waiting calls.
+   *
+   * @param added an earlier value of `added`. The calls that have come since keep waiting.
+   */
   reject(error: unknown, added = this.#added): void {
     for (const { number, fail } of this.#waiters) if (number < added) fail(error)
   }

@@ -3,8 +3,8 @@
  * key below the same prefix would otherwise stop the plugin's reader. See core/hooks/builtin-records.ts.
  */
 
-/** Registered, because two copies of the package may meet in one config. */
+/** The option that marks such a read. The symbol is registered, because two copies of the package may meet in one config. */
 export const READS_ONLY_RECORDS = Symbol.for('concord.onlyRecords')
 
-/** Spread into the options of such a read. */
+/** The object to spread into the options of such a read. */
 export const ONLY_RECORDS = { [READS_ONLY_RECORDS]: true }

@@ -1,6 +1,6 @@
 /** Lets an operation of a built-in plugin read `space.local` with the consistency of its call, without a promise if possible. */
 
-/** Registered, because two copies of the package may meet in one config. */
+/** A method of the plugin's space. The symbol is registered, because two copies of the package may meet in one config. */
 export const WHEN_CURRENT = Symbol.for('concord.whenCurrent')
 
 interface Space {

@@ -21,7 +21,7 @@ export interface KeepingPlugin {
 export interface StateKeeping {
   /** See `WholeState.keepWith`. */
   keepWith(plugin: KeepingPlugin): boolean
-  /** This node's state is not yet one that callers may see. */
+  /** Whether this node still waits for a state that callers may see. */
   readonly isAwaited: boolean
   /** See `WholeState.closeMs`. */
   readonly closeMs: number

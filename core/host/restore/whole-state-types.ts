@@ -132,8 +132,9 @@ export type DiskVerdict =
       /** See `DiskVerdict`. */
       readonly data: 'current' | 'behind' | 'ended'
       /**
-       * The saved state of this cluster name with the highest revision. A cluster below it skips revisions before it accepts a
-       * write, as a restore with this `revision`, and `createdMs` as `skipsSinceMs`, does. Default: none.
+       * The saved state of this cluster name with the highest revision. A cluster below that revision skips revisions before
+       * it accepts a write. It skips as far as a restore would with this `revision`, and with `createdMs` as `skipsSinceMs`.
+       * Default: none.
        */
       readonly highest?:
         | {
@@ -272,7 +273,7 @@ export interface RestoreOptions extends CheckOptions {
    * restores.
    */
   readonly applyVersion?: number | undefined
-  /** Only users' keys that start with this are replaced; `''` is all of them, and empties transient spaces. Undefined: none is. */
+  /** The prefix of the users' keys that are replaced. `''` replaces all, and empties transient spaces. Undefined replaces none. */
   readonly prefix: string | undefined
   /** `StateReading.clusterTime`, in ms. */
   readonly clusterTime: number

@@ -82,11 +82,11 @@ export interface StatePorts {
 
 /** What a restore does with the spaces of plugins. */
 interface RestoredSpaces {
-  /** Those whose keys come from the state. */
+  /** The spaces whose keys come from the state. */
   readonly spaces: Record<string, number>
-  /** `RestorePlan.spaces`: also those that are emptied. */
+  /** The value for `RestorePlan.spaces`: `spaces`, and the spaces that are emptied. */
   readonly replaced: Record<string, number>
-  /** Transient ones for which the state has keys. */
+  /** The transient spaces for which the state has keys. */
   readonly ignored: readonly LeftOut[]
 }
 
@@ -133,7 +133,7 @@ export class StateOfCluster implements WholeState {
   #spacesToRestore(saved: CheckOptions['spaces'] = {}, prefix: string | undefined): RestoredSpaces {
     const transient = this.#transient
     const spaces = restorable(Object.entries(saved).filter(([name]) => !transient.includes(name)))
-    // This plugin's own space holds the staged parts.
+    // This plugin's own space is not emptied, because it holds the staged parts.
     const emptied =
       prefix === '' ? [...transient.filter((name) => name !== this.#plugin), RESTORED_SPACE] : []
     const message = 'its keys are not restored: the plugin of that name is transient in this cluster'
@@ -357,7 +357,7 @@ export class StateOfCluster implements WholeState {
 const restorable = (spaces: readonly (readonly [name: string, id: number])[]): Record<string, number> =>
   Object.fromEntries(spaces.filter(([name]) => isPluginSpace(name)))
 
-/** `spaces`: those of the plugins, by name. `wanted`: the ids of all. */
+/** Selects the spaces of a saved state. `spaces` has the plugins' spaces by name, and `wanted` the ids of all spaces to read. */
 function spacesToRead(
   machine: Machine,
   leaveOut: readonly string[],
@@ -413,7 +413,7 @@ function revisionToContinue(
   return after > machine.revision ? after : undefined
 }
 
-/** A revision above all that another cluster can have used, which was at `revision`. See `CheckOptions`. */
+/** Returns a revision above any that another cluster can have used since it was at `revision`. See `CheckOptions`. */
 export function revisionAfter(revision: number, skipsSinceMs: number | undefined, clock: Clock): number {
   const skippedMs = skipsSinceMs === undefined ? 0 : Math.max(0, Math.ceil(clock.wallMs() - skipsSinceMs))
   return revision + LATER_REVISIONS + skippedMs * SKIPPED_PER_MS

@@ -23,7 +23,7 @@ import type { PluginSpace } from '../context-types.ts'
 import type { ScanCheck } from './scan-options.ts'
 import type { ScanOptions } from './slice.ts'
 
-/** Keys of one step of an asynchronous scan. */
+/** The number of keys that an asynchronous scan reads in one step. */
 const SCAN_STEP = 256
 
 export class SpaceReads {
@@ -50,14 +50,14 @@ export class SpaceReads {
     }
   }
 
-  /** Undefined until the plugin's first write. */
+  /** The plugin's keyspace; undefined until its first write. */
   keyspace(): Keyspace | undefined {
     return pluginSpace(this.#log().machine, this.#plugin)
   }
 
   async entry(key: Key, call: Call): Promise<Entry | undefined> {
     const { clusterTime } = await readPointOf(this.#log(), call)
-    // Written again in the meantime, the key may be due again.
+    // Repeat, because the key may have been written during the wait, and be due again.
     while (call.consistency !== 'eventual' && this.#isDue(key, clusterTime)) {
       if (this.#log().isReadOnly === true) break
       await this.#log().expireDue([{ space: this.keyspace()!.id, key }], call)
@@ -72,7 +72,7 @@ export class SpaceReads {
   }
 
   async *scan<T>(options: ScanOptions, call: Call): AsyncGenerator<{ key: Key; value: T }, void, undefined> {
-    // Even the read point of an eventual read waits while a new cluster has no state.
+    // A local scan takes no read point, because even an eventual one waits while a new cluster has no state.
     const isLocal = call.consistency === 'eventual' && call.minRevision === 0
     const point = isLocal ? undefined : await readPointOf(this.#log(), call)
     let { after } = options

@@ -14,14 +14,20 @@ export const RESTORED_SPACE = '$restored'
 
 export const flagSpaceOf = (plugin: string): string => `$transient/${plugin}`
 
-/** Proposes the flag unless the state has it. Not awaited, so writes keep their order; after a failure the next write repeats it. */
+/**
+ * Proposes the flag unless the state has it. The proposal is not awaited, so that writes keep their order. If it fails, the
+ * next write repeats it.
+ */
 export function recordTransient(log: ReplicatedLog, plugin: string, { deadlineMs }: Deadline): void {
   const name = flagSpaceOf(plugin)
   if (log.machine.spaceIds.has(name)) return
   log.propose((writer) => encodeSpace(writer, { space: USERS }, name), { deadlineMs }).catch(() => undefined)
 }
 
-/** The names of the transient plugins. For one that is on, its definition decides: it may have taken the name of another. */
+/**
+ * The names of the transient plugins. If a plugin is on, its definition overrides the stored flag, because it may have taken
+ * the name of another plugin.
+ */
 export const transientPlugins = ({ spaceIds }: Machine, on: TransientFlags = {}): string[] => [
   ...Object.keys(on).filter((name) => on[name]!.isTransient === true),
   ...[...spaceIds.keys()].filter((name) => !Object.hasOwn(on, name) && spaceIds.has(flagSpaceOf(name))),

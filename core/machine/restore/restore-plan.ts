@@ -11,7 +11,10 @@ export interface RestorePlan {
   readonly parts: number
   /** Only users' keys that start with this are replaced; `''` is all. Undefined: none. */
   readonly prefix?: string | undefined
-  /** Plugins whose keys are replaced: name -> the id of its space in the records. No record has a negative id: it empties the space. */
+  /**
+   * Plugins whose keys are replaced: name -> the id of its space in the records. A negative id empties the space, because no
+   * record has one.
+   */
   readonly spaces: Readonly<Record<string, number>>
   /**
    * Those of `spaces` whose slice observes changes, and whose keys are replaced nevertheless; any other such slice keeps

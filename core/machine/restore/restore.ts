@@ -44,7 +44,7 @@ export interface Restored {
   readonly result: RestoreDone | Refused
   /** The users' keys that start with this were replaced. Undefined: none has changed. */
   readonly prefix?: string | undefined
-  /** It has only skipped revisions. */
+  /** Whether the restore has only skipped revisions. */
   readonly isSkip?: boolean
   /** As in `Applied`. */
   readonly sliceFailures?: readonly SliceFailure[] | undefined
@@ -118,7 +118,11 @@ export function* restoring(
   return { machine: copy, result, prefix: plan.prefix, isSkip, sliceFailures }
 }
 
-/** @param replaced `RestorePlan.spaces`: those that the restore only empties are not copied, which saves their memory. */
+/**
+ * Copies the machine for a restore. Spaces that the restore only empties are not copied, which saves their memory.
+ *
+ * @param replaced `RestorePlan.spaces`.
+ */
 export function* copied(machine: Machine, replaced: RestorePlan['spaces'] = {}): Generator<void, Machine> {
   const spaces = new Map(machine.spaces)
   for (const [name, id] of machine.spaceIds)

@@ -53,7 +53,7 @@ export interface Slice {
   readonly baseVersion?: number | undefined
   /** The cluster is raised to this apply version before the slice is activated. */
   readonly applyVersion?: number | undefined
-  /** Gets the options of each scan, to log unknown ones. `more`: those that it has besides its range. */
+  /** Logs the unknown options of a scan. `more` names the options that this kind of scan has besides its range. */
   checkScan?(options: object | undefined, more?: readonly string[]): void
   /** Set by `unmarkedSlice`, whose result has no code. */
   readonly unmarkedSettings?: string | undefined

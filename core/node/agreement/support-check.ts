@@ -86,8 +86,8 @@ function objectionToSettings({ bounds, settings }: Support, values: SettingValue
 }
 
 /**
- * Whether a member that has confirmed these versions agrees. They settle no question about options: a member is often down
- * because its config is being changed.
+ * Whether the versions that a member has confirmed answer the question with yes. They never answer a question about options,
+ * because a member is often down while its config is being changed.
  */
 export function isConfirmedBy(versions: ConfirmedVersions, question: Question): boolean {
   if (question.kind === 'slice')

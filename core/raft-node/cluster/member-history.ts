@@ -140,8 +140,8 @@ export class MemberHistory {
   }
 
   /**
-   * Whether the recorded `run` follows the latest known one. `runs` omits those that no leader has seen, so it also counts that the
-   * record has moved on from that run.
+   * Whether the recorded `run` is later than the latest known run. `runs` omits the runs that no leader has seen, so `run`
+   * also counts as later if it replaces the latest known run in the record.
    */
   #isNewRun(
     id: NodeId,

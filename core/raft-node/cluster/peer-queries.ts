@@ -42,7 +42,7 @@ interface Report {
   nextPollMs: number
   /** The member has to load the state within these when it returns. */
   limits: MemoryLimits | undefined
-  /** The run of the member that was polled last, and the last one that has answered the questions for its versions. */
+  /** The member's run that was polled last, and its last run that has confirmed its versions. */
   polledRun?: string | undefined
   confirmedRun?: string
 }
@@ -74,7 +74,8 @@ export class PeerQueries implements OtherMembers {
       ),
     )
     const silent = new Set(others.filter((_, at) => !all[at]!.isAnswer).map(([id]) => id))
-    // A silent member has had the plugin. If it returns without it, it stops, and the quorum that has confirmed it goes on.
+    // At the first use, the answers of a quorum are enough, because a silent member has had the plugin. If that member
+    // returns without the plugin, it stops, and the quorum goes on.
     const ignoresSilent =
       isFirstUse && quorumValue(this.#node.membership, (id) => Number(!silent.has(id))) === 1
     return all.filter(({ reason, isAnswer }) => reason !== '' && (isAnswer || !ignoresSilent))

@@ -350,7 +350,7 @@ export class Peering implements Network, TransportHandlers {
 
   message(from: NodeId, message: Message): void {
     if (!this.#begun) return
-    // The cluster works with this node's data, although a member that refused it may never connect again.
+    // Forget the refusals: the cluster works with this node's data, and a member that refused it may never connect again.
     if (this.#dataRefusals.size > 0 && (this.#node.leads || from === this.#node.status().leader))
       this.#dataRefusals.clear()
     this.#node.receive(from, message)

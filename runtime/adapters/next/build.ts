@@ -21,7 +21,10 @@ export interface Build {
   readonly id: string
   /** Whether the config sets "generateBuildId" or "deploymentId". Next.js may then give several builds the same id. */
   readonly hasConfiguredId: boolean
-  /** The build has loaded its data between these times, in ms since 1970. The first is 0 if it ran without the handler. */
+  /**
+   * The times between which the build has loaded its data, in ms since 1970. `startedAt` is 0 if the build ran without the
+   * handler.
+   */
   readonly startedAt: number
   readonly endedAt: number
   /** The value of the header `x-prerender-revalidate` in a request of `res.revalidate()`. */
@@ -48,10 +51,13 @@ const builds = new Map<string, Build>()
 
 export const isBuilding = (): boolean => process.env['NEXT_PHASE'] === 'phase-production-build'
 
-/** Has `startedAt`, because copies lose the times of files. Standalone output includes this folder, whatever the router. */
+/**
+ * The file that stores `startedAt` as text, because copies lose the times of files. Standalone output includes this folder,
+ * whatever the router.
+ */
 const startFile = (serverDir: string): string => join(serverDir, 'pages', 'concord-build-start.txt')
 
-/** To be called during a build. Returns `startedAt`, which is the same in all of its workers. */
+/** Writes the start file during a build. Returns `startedAt`, which is the same in all workers of the build. */
 export function recordStart(serverDir: string): number {
   // Each build writes this file before it compiles.
   const startedAt = Math.floor(statSync(join(serverDir, '..', 'package.json')).mtimeMs)
@@ -74,8 +80,8 @@ export function builtFetches(
 }
 
 /**
- * Reads through the default handler of Next.js. That hides a page which this process has expired, but the store must decide. So it
- * is told that the files are from the far future.
+ * Reads a page of the build through the default handler of Next.js. That handler hides a page which this process has
+ * expired, but the store must decide. So the handler is told that the files are from the far future.
  */
 export async function readBuiltPage(
   server: ServerContext,
@@ -94,7 +100,7 @@ async function statInFuture(file: string): Promise<{ mtime: Date }> {
   return { mtime: new Date((await stat(file)).mtime.getTime() + FAR_FUTURE_MS) }
 }
 
-/** A build is read once. */
+/** Returns the build in `serverDir`, which is read only once. */
 export function buildOf(serverDir: string): Build {
   const build = builds.get(serverDir) ?? readBuild(serverDir)
   builds.set(serverDir, build)
@@ -111,7 +117,8 @@ function readBuild(serverDir: string): Build {
   const isRandom = RANDOM_ID.test(buildId)
   const hasStart = statSync(startFile(serverDir), { throwIfNoEntry: false }) !== undefined
   const startedAt = hasStart ? Number(readFileSync(startFile(serverDir), 'utf8')) || 0 : 0
-  // No file of Next.js differs for each build: it even reuses its secrets. Whole seconds, because archives keep no more.
+  // A time tells builds with the same id apart, because no file of Next.js differs for each build: it even reuses its
+  // secrets. A file's time is cut to whole seconds, because archives keep no more.
   const time = isRandom ? '' : startedAt || Math.floor(statSync(file('BUILD_ID')).mtimeMs / 1000)
   const writtenAt = statSync(file('prerender-manifest.json')).mtimeMs
   return {
@@ -129,6 +136,6 @@ function readBuild(serverDir: string): Build {
   }
 }
 
-/** Next.js names `/` and `/index` after their files. */
+/** Converts paths to the keys of pages. Next.js names `/` and `/index` after their files. */
 const asKeys = (paths: readonly string[]): ReadonlySet<string> =>
   new Set(paths.map((path) => (path === '/' ? '/index' : path.replace(/^\/index(?=\/|$)/, '$&$&'))))

@@ -5,7 +5,7 @@ import { withDeadline } from '../../../core/base/time.ts'
 import { outside, systemPorts } from '../../system/system-ports.ts'
 import type { StoreSource } from '../arguments.ts'
 
-/** How long after the first attempt to open the store requests wait for it. Later ones render without the cache. */
+/** How long requests wait for the store, counted from the first attempt to open it. Later requests render without the cache. */
 const OPEN_WAIT_MS = 5000
 /** The pause after a failed attempt to open the store. */
 const REOPEN_MS = 1000

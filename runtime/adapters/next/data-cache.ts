@@ -16,7 +16,7 @@ export async function getData(
   if (build === undefined || found.ticket === undefined) return request.entryFor(found, context)
   if (found.freshness !== undefined) {
     if (found.value === undefined || !mayPredate(found.value, build)) return request.entryFor(found, context)
-    // It may also be newer than the built value, so neither is used.
+    // A value that was requested since the build began may be older or newer than the built value, so neither is used.
     if (found.value.requestedAt >= build.startedAt) return null
   }
   const built = await readBuilt(request, key)
@@ -36,19 +36,25 @@ export async function setData(
     await request.shared.replaceBuilt(request.build!, `data/${key}`)
 }
 
-/** Without tags: given one that the file lacks, the default handler would write the file again. */
+/**
+ * Reads a fetch that the build has stored. No tags are passed, because the default handler rewrites a file that lacks one of
+ * them.
+ */
 async function readBuilt({ server, build }: RequestCache, key: string): Promise<Entry | null> {
   const files = build && builtFetches(server, build)
   return ((await files?.get(key, { kind: 'FETCH', tags: [] })) ?? null) as Entry | null
 }
 
-/** Whether a previous deployment has stored data that may be older than the pages of this one. Computed data may always be. */
+/**
+ * Whether a previous deployment has stored data that may be older than the pages of this one. Computed data, which has no
+ * URL, may be older whenever it was requested.
+ */
 const mayPredate = (stored: StoredEntry, build: Build): boolean =>
   stored.builtAt < build.startedAt && (!stored.value?.data?.url || stored.requestedAt < build.endedAt)
 
 function labelOf(key: string, value: Value, tags: readonly string[]): string {
   if (value.kind === 'IMAGE') return `the image with the key ${key}`
-  // A query may have a secret.
+  // The query is left out, because it may contain a secret.
   const url = value.data?.url?.split('?')[0]
   return url
     ? `the fetch of ${url}`

@@ -11,7 +11,10 @@ import { BATCH, batchesOf } from '../../../core/base/removal-backlog.ts'
 /** A stale value is served while Next.js renders a new one. */
 export type Freshness = 'fresh' | 'stale' | 'expired'
 
-/** When the load of a value began. An invalidation concerns it if it is later by the ticket or by the time. */
+/**
+ * The moment at which the load of a value began. An invalidation affects the value if it is later than the ticket or than
+ * the time.
+ */
 interface Loaded {
   readonly ticket: string
   /** In ms since 1970. */
@@ -20,7 +23,7 @@ interface Loaded {
 
 export const epochOf = (ticket: string): string => ticket.slice(0, ticket.indexOf('.'))
 
-/** Undefined if the store has not answered. */
+/** Judges a value by the invalidations of its tags since its load. Undefined if the store has not answered. */
 export async function freshnessOf(
   store: Store,
   name: string,
@@ -40,7 +43,7 @@ export async function freshnessOf(
   return later.every(({ isSoft }) => isSoft) ? 'stale' : 'expired'
 }
 
-/** Undefined if the store has not answered. */
+/** Reads the known invalidations of the tags, and a current ticket. Undefined if the store has not answered. */
 export async function historyOf(
   store: Store,
   name: string,

@@ -7,7 +7,7 @@ import type { NewItem, SharedCache } from './shared-cache.ts'
 
 interface StoredResult extends Omit<CachedResult, 'value'> {
   readonly value: Uint8Array
-  /** `startedAt` of the build that has stored it. */
+  /** `startedAt` of the build that has stored the result. */
   readonly builtAt: number
 }
 
@@ -15,7 +15,7 @@ export class FunctionCache {
   /** `.next/server`. Next.js tells it only to the handler of a request, which it creates before the render. */
   serverDir: string | undefined
   readonly #shared: SharedCache
-  /** All runs of `next dev` have one build id, although the code changes between them. */
+  /** An id for this run of `next dev`. All such runs have the same build id, although the code changes between them. */
   readonly #devRun = process.env['NODE_ENV'] === 'development' ? systemPorts.entropy.id() : undefined
 
   constructor(shared: SharedCache) {
@@ -26,7 +26,7 @@ export class FunctionCache {
     const { value: stored, freshness } = await this.#shared.lookup<StoredResult>(this.#keyFor(key), softTags)
     if (stored === undefined || freshness === 'expired') return undefined
     const { builtAt, ...result } = stored
-    // A previous deployment may have computed it from data that is older than the pages of this one.
+    // A previous deployment may have computed the result from data that is older than the pages of this one.
     if (builtAt < (this.#build()?.startedAt ?? 0)) return undefined
     if (timestamp() > result.timestamp + this.#lifetimeOf(result) * 1000) return undefined
     return {
@@ -47,12 +47,12 @@ export class FunctionCache {
     const ticket = this.#shared.ticketAt(result.timestamp)
     const builtAt = this.#build()?.startedAt ?? 0
     const value: StoredResult = { ...result, value: await buffer(result.value), builtAt }
-    // The key has the arguments of the function, which may be secret.
+    // The label omits the key, which has the arguments of the function: they may be secret.
     const label = `a result of 'use cache' with the tags ${JSON.stringify(tags.slice(0, 5))}`
     return { value, tags, expire: this.#lifetimeOf(result), ticket, label }
   }
 
-  /** In seconds. The default handler serves a result after `revalidate` only in development. */
+  /** How long a result may be served, in seconds. The default handler serves a result after `revalidate` only in development. */
   #lifetimeOf({ revalidate, expire }: Omit<CachedResult, 'value'>): number {
     return this.#devRun === undefined ? Math.min(revalidate, expire) : expire
   }

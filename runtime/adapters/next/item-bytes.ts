@@ -3,21 +3,22 @@ import { promisify } from 'node:util'
 import { deserialize, serialize } from 'node:v8'
 import * as zlib from 'node:zlib'
 
-/** Decompression would take several times as long as the rest of a read. */
+/** The size up to which items are not compressed: decompression would take several times as long as the rest of a read. */
 const SMALL_BYTES = 256 * 1024
-/** Bounds the memory of one read, and the time for which it is deserialized on the event loop. */
+/** The largest serialized item. It bounds the memory of one read, and the time that deserializing takes on the event loop. */
 const MAX_BYTES = 64 * 2 ** 20
-/** Each chunk of the output takes a turn of the event loop. */
+/** The size of zlib's output chunks. It is large, because each chunk takes a turn of the event loop. */
 const CHUNK_BYTES = 2 ** 20
 /** The first byte of all that V8 serializes. */
 const V8_MARK = 0xff
 
-/** Undefined if the item exceeds 64 MiB. */
+/** Serializes an item, and compresses a large one. Undefined if the item exceeds 64 MiB. */
 export async function toBytes(item: object): Promise<Uint8Array | undefined> {
   const bytes = serialize(item)
   if (bytes.length <= SMALL_BYTES) return bytes
   if (bytes.length > MAX_BYTES) return undefined
-  // A page of the App Router has its text three times or more, megabytes apart, and with different escapes.
+  // Search the whole item for matches: a page of the App Router has its text three times or more, megabytes apart, and with
+  // different escapes.
   const params = {
     [zlib.constants.ZSTD_c_compressionLevel]: 9,
     [zlib.constants.ZSTD_c_windowLog]: Math.ceil(Math.log2(bytes.length)),

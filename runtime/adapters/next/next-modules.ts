@@ -19,7 +19,7 @@ interface Source {
   /** The properties that lead to the export. */
   readonly path: readonly string[]
   readonly type: unknown
-  /** What the user notices without it. */
+  /** What the user notices if the export is missing. */
   readonly loss: string
 }
 
@@ -71,12 +71,12 @@ export class NextModules {
   readonly #loaded = new Map<keyof Exports, unknown>()
 
   constructor(serverDir: string) {
-    // Not imported, so that bundlers leave these files to the server, which has loaded them already.
+    // The modules are required at run time, so that bundlers leave them to the server, which has loaded them already.
     this.#require = (file) =>
       process.getBuiltinModule('node:module').createRequire(join(serverDir, 'handler.js'))(file)
   }
 
-  /** Compares the version of Next.js. */
+  /** Whether the version of Next.js is below `major.minor`. False if it is unknown. */
   isBefore(major: number, minor: number): boolean {
     const [foundMajor = Infinity, foundMinor = 0] = this.get('version')?.split('.').map(Number) ?? []
     return foundMajor === major ? foundMinor < minor : foundMajor < major

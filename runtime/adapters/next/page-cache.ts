@@ -37,13 +37,15 @@ export class PageCache {
     const found = await this.#find(key, context)
     const page = this.#request.entryFor(found, context)
     if (page === null) {
-      // Next.js may then render nothing, and it reports an outage to the caller only from here.
+      // Expire the page already here: after a miss Next.js may render nothing, and it reports an outage to the caller only
+      // from `get`.
       if (this.#isOnDemand) await this.#expire(key)
       return this.#miss(key, context, found.value)
     }
-    // After a miss, Next.js answers with the 404 of the build, and stores it, which begins its lifetime.
+    // Report a miss: Next.js then answers with the 404 of the build and stores it, which begins the lifetime of that 404.
     if (page === NOT_FOUND && !this.#isOnDemand) return null
-    // Those versions ignore the `cacheControl` of an entry. The earliest look it up by the path.
+    // Next.js before 16.4 ignores the `cacheControl` of an entry, so it goes into `lifetimes`. The earliest versions look it
+    // up by the path.
     const { modules } = this.#build
     if (page.cacheControl !== undefined && modules.isBefore(16, 4))
       modules.get('lifetimes')?.set(key === '/index' ? '/' : key, page.cacheControl)
@@ -79,14 +81,17 @@ export class PageCache {
     return request.checkBuilt(itemKey, built, [pageTag(key), ...tagsOf(built.value)], found.ticket)
   }
 
-  /** Null, unless Next.js would answer that with a 404. An entry of the time -1 then makes it render the page. */
+  /**
+   * Returns the answer for a miss, usually null. Where Next.js would turn null into a 404, it is an entry with
+   * `lastModified` -1, which makes Next.js render the page.
+   */
   async #miss(key: string, context: CallContext, outdated: Entry | undefined): Promise<Entry | null> {
     const { notFound, withoutFallback, modules } = this.#build
     const isListed =
       context.kind === 'APP_PAGE' && withoutFallback.has(pathOf(key)) && modules.isBefore(16, 4)
     if (!isListed && !notFound.has(pathOf(key))) return null
     if (!modules.isBefore(16, 3)) return { value: { isExpired: true }, lastModified: -1 }
-    // These versions serve the entry while they render.
+    // Next.js before 16.3 serves the entry while it renders.
     modules.warnOnce(
       'Next.js before 16.3 serves an expired page once more if it has dynamicParams = false, or was not found by the build. Upgrade Next.js',
     )
@@ -95,9 +100,9 @@ export class PageCache {
   }
 
   /**
-   * For `res.revalidate()`, which itself only overwrites the page: that would reach neither other builds nor renders in progress.
-   * It follows the render, so that visitors get the old page until then, and start no render from the old data.
-   * Resolves with false if another revalidation has made this render outdated.
+   * Expires the page for other builds and for renders in progress, which `res.revalidate()` does not reach: it only
+   * overwrites the page. This runs after the render, so that visitors get the old page until then, and start no render from
+   * the old data. Resolves with false if another revalidation has made this render outdated.
    */
   async #supersedeOthers(key: string, tags: readonly string[]): Promise<boolean> {
     const { shared, ticket, written } = this.#request

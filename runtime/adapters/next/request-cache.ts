@@ -9,7 +9,7 @@ import { type CallContext, type Entry, type Value, asStale, packed, unpacked } f
 import type { Found, NewItem, SharedCache } from './shared-cache.ts'
 
 export interface StoredEntry extends Entry {
-  /** `startedAt` of the build that has stored it, and the start of the request. */
+  /** `startedAt` of the build that has stored the entry, and the time at which the storing request began. */
   readonly builtAt: number
   readonly requestedAt: number
 }
@@ -18,9 +18,9 @@ export class RequestCache {
   readonly shared: SharedCache
   readonly server: ServerContext
   readonly #createdAt = timestamp()
-  /** That of the first read, which precedes all that the request renders. */
+  /** The ticket of the first read, which precedes all that the request renders. */
   #firstRead: { readonly ticket: string | undefined } | undefined
-  /** Resolves when the items that it has stored so far are written. */
+  /** Resolves when the items that the request has stored so far are written. */
   written: Promise<unknown> = Promise.resolve()
 
   constructor(shared: SharedCache, server: ServerContext) {
@@ -28,13 +28,13 @@ export class RequestCache {
     this.server = server
   }
 
-  /** Undefined in development, where Next.js caches no pages. */
+  /** The build that serves the request. Undefined in development, where Next.js caches no pages. */
   get build(): Build | undefined {
     const { dev, serverDistDir } = this.server
     return dev === true || serverDistDir === undefined ? undefined : buildOf(serverDistDir)
   }
 
-  /** Without one, nothing is stored. */
+  /** The ticket with which the request stores its items. Without a ticket, nothing is stored. */
   get ticket(): string | undefined {
     return this.#firstRead ? this.#firstRead.ticket : this.shared.ticketAt(this.#createdAt)
   }
@@ -62,7 +62,7 @@ export class RequestCache {
     return {}
   }
 
-  /** What Next.js gets for it; null for a miss. */
+  /** Converts the result of a lookup to the entry that Next.js gets; null for a miss. */
   entryFor({ value: entry, freshness }: Found<Entry>, context: CallContext): Entry | null {
     if (entry === undefined || freshness === 'expired') return null
     const { serverDistDir } = this.server
@@ -71,7 +71,7 @@ export class RequestCache {
       : entry
   }
 
-  /** Resolves with whether it was stored. */
+  /** Stores a value with the request's ticket, and resolves with whether it was stored. */
   set(
     itemKey: string,
     value: Value | null,
@@ -87,7 +87,8 @@ export class RequestCache {
       builtAt,
       requestedAt: this.#createdAt,
     }
-    // Images are never revalidated by tags, and their handler lives as long as the process.
+    // An image takes the latest ticket: images are never revalidated by tags, and their handler lives as long as the
+    // process.
     const ticket = isImage ? this.shared.ticketAt(timestamp()) : this.ticket
     const write = this.shared.set(itemKey, { ...item, value: stored, expire: cacheControl?.expire, ticket })
     this.written = this.written.then(() => write)

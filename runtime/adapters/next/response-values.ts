@@ -10,7 +10,7 @@ export interface Value {
   readonly pageData?: unknown
   /** Set by the handler on a value that must not be stored again. */
   readonly isExpired?: true
-  /** Of a fetch. The URL is empty for a result of `unstable_cache`. */
+  /** The response of a fetch. The URL is empty for a result of `unstable_cache`. */
   readonly data?: { readonly url?: string; readonly body?: string | Buffer }
 }
 
@@ -18,7 +18,7 @@ export interface Entry {
   /** `null` for a page that was not found. */
   readonly value: Value | null
   readonly lastModified: number
-  /** In seconds. Tells the other instances how long the page is fresh. */
+  /** The lifetimes of the page, in seconds. They tell the other instances how long it is fresh. */
   readonly cacheControl?: { readonly revalidate: number | false; readonly expire?: number } | undefined
 }
 
@@ -32,7 +32,7 @@ export interface CallContext extends Pick<Entry, 'cacheControl'> {
 export const tagsOfRead = ({ tags = [], softTags = [] }: CallContext): string[] => [...tags, ...softTags]
 
 const TAGS_HEADER = 'x-next-cache-tags'
-/** Next.js is told that this tag is stale for ever. */
+/** The tag that marks an entry as stale. Next.js is told that this tag is stale for ever. */
 const STALE_TAG = '_concord/stale'
 
 export function tagsOf(value: Value | null): string[] {
@@ -78,7 +78,7 @@ export function packed(value: Value | null): Value | null {
   // After a failed render, Next.js passes the stale page back.
   if (tags.at(-1) === STALE_TAG) return packed(withTags(value!, tags.slice(0, -1)))
   if (typeof value?.html === 'string') {
-    // As JSON, which is what the browser gets: V8 would ignore `toJSON`.
+    // The props are stored as JSON, which is what the browser gets. V8 would ignore `toJSON`.
     const props = value.pageData !== undefined && { pageData: Buffer.from(JSON.stringify(value.pageData)) }
     return { ...value, html: Buffer.from(value.html), ...props }
   }

@@ -16,9 +16,15 @@ const READ_WAIT_MS = 1000
 
 export class Revalidations {
   readonly #connection: Connection
-  /** For how long the items of a recently added tag may be served as stale. A tag that is missing expires them. */
+  /**
+   * The seconds for which the items of each recently added tag may be served as stale. A tag that is not listed expires its
+   * items.
+   */
   readonly #softSeconds = new Map<string, number>()
-  /** Next.js gives the same tags to each handler, and those calls share one round. */
+  /**
+   * The revalidations that the store has yet to apply. Next.js gives the same tags to each handler, and those calls share
+   * one round.
+   */
   readonly #backlog = new RemovalBacklog(systemPorts.clock, {
     timeoutMs: 5000,
     givesUp: () => false,
@@ -36,7 +42,10 @@ export class Revalidations {
     return !this.#backlog.hasFailed && (await this.#hasEnded) && !this.#backlog.hasFailed
   }
 
-  /** Settles with the first attempt. As in Next.js, the last revalidation of a tag decides whether it is soft. */
+  /**
+   * Revalidates the tags, and settles with the first attempt. As in Next.js, the last revalidation of a tag decides whether
+   * it is soft.
+   */
   add(tags: readonly string[], softSeconds = 0): Promise<void> {
     for (const tag of tags) {
       this.#softSeconds.delete(tag)
@@ -66,14 +75,15 @@ export class Revalidations {
       for (const batch of batchesOf(group, BATCH.tags - 2)) {
         const tags = [HISTORY_TAG, ...batch]
         const expire = (): Promise<void> => cache.invalidate({ tags, timeoutMs })
-        // Not through `cache`, whose retries would mix these tags with others.
+        // A soft invalidation bypasses `cache`, whose retries would mix these tags with others.
         const soften = (): Promise<unknown> =>
           store.caches.invalidate({
             name,
             tags: [...tags.map(escapedText), softTag(seconds, systemPorts.entropy.id())],
             timeoutMs,
           })
-        // `cache` waits for an election, and makes a last attempt when its store closes.
+        // A failed soft invalidation falls back on `cache`, which waits for an election, and makes a last attempt when its
+        // store closes.
         await (seconds === 0 ? expire() : soften().catch(() => expire().then(soften)))
       }
     }

@@ -13,9 +13,9 @@ import { type Freshness, epochOf, freshnessOf, historyOf } from './freshness.ts'
 import { fromBytes, toBytes } from './item-bytes.ts'
 import { Revalidations } from './revalidations.ts'
 
-/** A result is not stored if more tickets than this have arrived during its render. */
+/** The most tickets that are remembered. A result is not stored if more have arrived during its render. */
 const MAX_TICKETS = 10_000
-/** How many values that are too large are named in a minute, and remembered as named. */
+/** Limits of the warnings about values that are too large: how many are emitted in a minute, and how many labels are remembered. */
 const TOO_LARGE = { perMinute: 20, remembered: 1000 } as const
 
 interface Item<Value> {
@@ -35,15 +35,15 @@ export interface Found<Value> {
 export interface NewItem {
   readonly value: object
   readonly tags: readonly string[]
-  /** Seconds. Next.js says "never" by `undefined`, `Infinity` or a very large number. */
+  /** Seconds until the item expires. Next.js says "never" by `undefined`, `Infinity` or a very large number. */
   readonly expire: number | undefined
-  /** From before the render. Without one, nothing is stored. */
+  /** A ticket from before the render. Without one, nothing is stored. */
   readonly ticket: string | undefined
-  /** Names it in a warning. */
+  /** The name of the item in a warning. */
   readonly label: string
 }
 
-/** COMPAT(data, 610fec7c): handlers of that build store another format under the plain key. */
+/** The key of an item in the cache. COMPAT(data, 610fec7c): handlers of that build store another format under the plain key. */
 const storedKey = (key: string): string => key.replace('/', '/v2/')
 /** The tag of all that a build has rendered, or of its value for one key. */
 const builtTag = (build: Build, key = ''): string => `_concord/built/${build.id}/${key}`
@@ -51,7 +51,7 @@ const builtTag = (build: Build, key = ''): string => `_concord/built/${build.id}
 export class SharedCache {
   readonly revalidations: Revalidations
   readonly #connection: Connection
-  /** In the order of their arrival. */
+  /** The tickets that this process has received, in the order of their arrival. */
   readonly #tickets: { readonly arrivedAt: number; readonly ticket: string }[] = []
   /** The `set` in progress for each key. Next.js requires that a read waits for it. */
   readonly #writes = new Map<string, Promise<unknown>>()
@@ -59,7 +59,10 @@ export class SharedCache {
   readonly #sizeWarnings = new LogThrottle(systemPorts.clock, TOO_LARGE.perMinute)
   /** By build: the ticket of the moment at which any instance has first used its files. */
   readonly #firstUses = new Map<Build, string>()
-  /** The built values whose replacement the store has not taken, as under a token that may only read. At most those of the build. */
+  /**
+   * The tags of built values whose replacement the store has not recorded, as under a token that may only read. The number
+   * of built values bounds this set.
+   */
   readonly #unrecorded = new Set<string>()
   readonly #withdrawn = new Set<Build>()
 
@@ -77,7 +80,7 @@ export class SharedCache {
       this.#noteTicket(ticket)
       if (ticket === '') return {}
       if (bytes === undefined) return { ticket }
-      // The render then replaces the item, which a later Node.js may have serialized.
+      // An unreadable item counts as expired, so the render replaces it. A later Node.js may have serialized it.
       const item = (await fromBytes(bytes).catch((error: unknown) => connection.warn(error))) as
         | Item<Value>
         | undefined
@@ -93,7 +96,10 @@ export class SharedCache {
     return this.#tickets.findLast(({ arrivedAt }) => arrivedAt <= time)?.ticket
   }
 
-  /** Resolves with whether it was stored. Never rejects: only the render of the item can fail, and Next.js reports that itself. */
+  /**
+   * Stores an item, and resolves with whether it was stored. Never rejects: only the render of the item can fail, and
+   * Next.js reports that itself.
+   */
   async set(key: string, item: NewItem | Promise<NewItem>): Promise<boolean> {
     const write = Promise.resolve(item).then(
       (ready) => this.#write(key, ready),
@@ -112,7 +118,11 @@ export class SharedCache {
     return (await this.#connection.attempt((store) => freshnessOf(store, name, tags, { ticket }))) === 'fresh'
   }
 
-  /** Judges the value that the build has for a key; undefined if the store has not answered. @param ticket that of the key's lookup. */
+  /**
+   * Judges the value that the build has for a key; undefined if the store has not answered.
+   *
+   * @param ticket the ticket of the key's lookup.
+   */
   checkBuilt(
     build: Build,
     key: string,
@@ -155,7 +165,10 @@ export class SharedCache {
     return isStored === true
   }
 
-  /** Later revalidations count even if the clock of the build was ahead of that of the store. */
+  /**
+   * Returns the ticket of the build's first use, and records that use if no instance has. Revalidations after this ticket
+   * count even if the build's clock was ahead of the store's.
+   */
   async #findFirstUse(store: Store, build: Build, ticket: string): Promise<string | undefined> {
     const tag = `_concord/used/${build.id}`
     const history = await historyOf(store, this.#connection.name, [tag])
@@ -167,7 +180,10 @@ export class SharedCache {
     return this.#firstUses.get(build)
   }
 
-  /** The store has lost its history. Instances that start later cannot always tell, as when it was kept in memory. */
+  /**
+   * Expires all built values for every instance, after the store has lost its history. Instances that start later cannot
+   * always detect the loss, as when the store was kept in memory.
+   */
   async #withdraw(build: Build): Promise<Freshness> {
     if (!this.#withdrawn.has(build) && (await this.#record([HISTORY_TAG, builtTag(build)])))
       this.#withdrawn.add(build)

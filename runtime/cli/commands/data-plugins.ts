@@ -9,7 +9,10 @@ import { pluginVersionsOf } from '../../shared/plugin-fit.ts'
 import { COMMAND } from '../failure.ts'
 import { neededPlugins } from '../offline/needed-plugins.ts'
 
-/** The slices of replaceable built-in plugins are transient, so any other slice of such a name is the application's. */
+/**
+ * Whether a slice belongs to a built-in plugin. The slices of replaceable built-in plugins are transient, so any other slice
+ * of such a name is the application's.
+ */
 const isBuiltin = (name: string, transient: readonly string[]): boolean =>
   Object.hasOwn(builtins, name) && (builtins[name]!.isReplaceable !== true || transient.includes(name))
 
@@ -43,8 +46,8 @@ export async function pluginsForData(dir: string): Promise<{ plugins: string[]; 
 }
 
 /**
- * No result if the data needs no plugin. An application may pass its plugins to `open`, so the check fails only for a config
- * file whose node is not running.
+ * Checks that the config has the plugins that the data needs. There is no result if the data needs no plugin. An application
+ * may pass its plugins to `open`, so the check fails only for a config file whose node is not running.
  */
 export async function checkDataPlugins(
   dir: string,

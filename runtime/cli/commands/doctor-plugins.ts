@@ -51,7 +51,7 @@ export function checkReports(
 const WITH_CHECKS = ['backup', 'event-stream', 'http']
 /** Their checks only give advice. One that cannot run, as without a token, has no row. */
 const ADVISING: ReadonlySet<string> = new Set(['event-stream'])
-/** Their checks only read files, so the command runs them if the node refuses to, as without a token. */
+/** The plugins whose checks only read files. The command runs these checks itself if the node refuses to, as without a token. */
 const READING_FILES: ReadonlySet<string> = new Set(['http'])
 
 /**

@@ -59,7 +59,7 @@ export async function doctor(cli: Cli): Promise<void> {
   )
 }
 
-/** The findings on stdout, and what to do about them on stderr. */
+/** Prints the findings on stdout, and what to do about them on stderr. */
 function printChecks(cli: Cli, checks: readonly Check[]): void {
   const nameWidth = Math.max(...checks.map(({ check }) => escapeLine(check).length))
   const label = (result: string, check: string): string =>

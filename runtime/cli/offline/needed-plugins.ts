@@ -23,21 +23,21 @@ import { parseSnapshotName, snapshotDir } from '../../storage/file/layout.ts'
 import { isBehind } from '../../storage/file/log/recovery.ts'
 import { openSnapshotFile, readBlocks } from '../../storage/file/snapshots/snapshot-file.ts'
 
-/** A running node may append to a file, or delete it, while it is read. */
+/** How often the directory is read at most. A running node may append to a file, or delete it, during a read. */
 const ATTEMPTS = 3
 
 interface Needs {
   /** By plugin, the lowest version that its slice must have. */
   readonly slices: PluginVersions
-  /** `auth` has written to its space. A node whose config does not mention it starts, but refuses its clients. */
+  /** Whether `auth` has written to its space. A node whose config does not mention `auth` then starts, but refuses its clients. */
   readonly hasTokens: boolean
   /** Those of `slices` whose space is transient. */
   readonly transient: readonly string[]
 }
 
 /**
- * Nothing is needed if `dir` is not a data directory. All entries count as
- * committed. Rejects if a file is unreadable, damaged or of a newer format.
+ * Returns the plugins that the data in `dir` needs: none if it is not a data directory. All entries count as committed.
+ * Rejects if a file is unreadable, damaged or of a newer format.
  */
 export async function neededPlugins(dir: string): Promise<Needs> {
   for (let attempt = 1; ; attempt++) {
@@ -86,7 +86,7 @@ async function readFacts(dir: string, facts: Map<string, unknown>): Promise<Snap
 
 /** Follows the spaces and slices as core/machine/facts.ts does, and notes where a machine would ask for the code of a slice. */
 class SliceTracker {
-  /** A slice that the log retires stays here: a node needs its code for the entries before. */
+  /** The version that each slice needs. A slice that the log retires stays here: a node needs its code for the entries before. */
   readonly needed: Map<string, number> = new Map()
   readonly #empty = createMachine(withUnmarked([]))
   /** The names of the plugins' spaces, in the order of their ids. */

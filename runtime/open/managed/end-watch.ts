@@ -59,7 +59,10 @@ export class EndWatch {
   readonly #stopping = new AbortController()
   #node!: RaftNode
   #floor!: RevisionFloor
-  /** It has followed a leader without a verdict that names the floor, and that leader may not have skipped revisions yet. */
+  /**
+   * Whether this node has followed a leader without a verdict that names the floor. That leader may not have skipped
+   * revisions yet.
+   */
   #lacksFloor = false
   #timer: Timer
   #mustResume = false
@@ -92,7 +95,10 @@ export class EndWatch {
     return this.#verdict?.data === 'behind' || this.#lacksFloor
   }
 
-  /** Then a returning member must not rely on this node in place of a verdict: it would lead without the floor. */
+  /**
+   * Whether this node may be below the floor. If so, a returning member must not rely on it in place of a verdict, because
+   * that member would lead without the floor.
+   */
   get mayBeBelowFloor(): boolean {
     return this.#isUnjudged || this.#lacksFloor || this.isBelowFloor
   }
@@ -101,7 +107,10 @@ export class EndWatch {
     return this.#floor.isBelow
   }
 
-  /** Completes "waits for"; undefined while the node has a leader and is not below the floor, and during an ordinary election. */
+  /**
+   * What the node waits for, as the text after "waits for"; undefined while the node has a leader and is not below the
+   * floor, and during an ordinary election.
+   */
   get waitsFor(): string | undefined {
     if (this.#verdict?.data === 'outdated') return `an operator, because ${this.#verdict.reason}`
     if (this.#mustResume)
@@ -189,7 +198,7 @@ export class EndWatch {
     }
   }
 
-  /** A leader confirms a read only above its floor. */
+  /** Clears `#lacksFloor` if a read succeeds: a leader confirms a read only above its floor. */
   async #confirmFloor(): Promise<void> {
     const deadline = { deadlineMs: this.#parts.clock.monotonicMs() + CHECK_MS, signal: this.#stopping.signal }
     try {

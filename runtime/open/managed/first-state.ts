@@ -40,7 +40,10 @@ interface Progress {
   readonly origin?: object
   /** With `isDone` and `origin`: see `hashesOf`. */
   readonly hashes?: Readonly<Record<string, string>>
-  /** With `isDone`: the keeper has found no state. COMPAT(data, 37fcb066): never set by that build, so its empty starts count as requested. */
+  /**
+   * Set with `isDone` if the keeper has found no state. COMPAT(data, 37fcb066): that build never sets it, so its empty
+   * starts count as requested.
+   */
   readonly foundNone?: true
   /** Why the last attempt has failed. */
   readonly problem?: string
@@ -134,7 +137,7 @@ export class FirstState implements StateKeeping {
     return !this.#isPresent
   }
 
-  /** The state is awaited, and no restore has taken effect: no new cluster gets past this revision without one. */
+  /** Whether the state is awaited, and no restore has taken effect. A new cluster gets past `LATER_REVISIONS` only by a restore. */
   get awaitsRestore(): boolean {
     return this.isAwaited && this.#ports.log().machine.revision <= LATER_REVISIONS
   }

@@ -2,8 +2,9 @@
  * Keeps fencing tokens rising when a cluster continues from its disks, although a saved state has a higher revision: another
  * cluster of its name has run meanwhile. That revision is the floor; end-watch.ts gets it from the keeper.
  *
- * A node below the floor is not ready, and holds its writes and linearizable reads. As leader it also refuses those of its followers, so
- * those that know no floor wait, too. It appends one command itself: a restore of nothing, which skips revisions as a founding does.
+ * A node below the floor is not ready, and holds its writes and linearizable reads. As leader it also refuses those of its
+ * followers, so followers that know no floor wait, too. It appends one command itself: a restore of nothing, which skips
+ * revisions as a founding does.
  *
  * Nothing is stored. After a crash the keeper names the floor again, and a cluster that has skipped is above it.
  */
@@ -43,7 +44,7 @@ interface FloorParts {
 export class RevisionFloor {
   readonly #parts: FloorParts
   readonly #node: RaftNode
-  /** Undefined unless `#reach` runs. */
+  /** The floor that `#reach` is working towards; undefined otherwise. */
   #floor: Floor | undefined
   /** Why the last attempt has failed. */
   #problem: string | undefined
@@ -62,7 +63,7 @@ export class RevisionFloor {
     return this.isBelow ? this.#floor!.revision : 0
   }
 
-  /** Completes "waits for"; undefined unless only the floor holds the node back. */
+  /** What the node waits for, as the text after "waits for"; undefined unless only the floor holds the node back. */
   get waitsFor(): string | undefined {
     if (!this.isBelow || !this.#node.hasLeader || !this.#node.hasCaughtUp) return undefined
     const text = `its cluster to pass revision ${this.#floor!.revision}, which the backup destination shows`
@@ -77,7 +78,7 @@ export class RevisionFloor {
       )
     const isRunning = this.#floor !== undefined
     this.#floor = floor
-    // Only the signal rejects it. The floor then stays, so that a closing node accepts no write below it.
+    // `#reach` rejects only when the signal aborts. The floor then stays, so that a closing node accepts no write below it.
     if (!isRunning) this.#reach(signal).catch(() => undefined)
   }
 
@@ -106,7 +107,10 @@ export class RevisionFloor {
     node.schedule('event')
   }
 
-  /** May be repeated, also by several nodes: neither command lowers anything. */
+  /**
+   * Appends the commands that skip revisions. This may be repeated, also by several nodes, because neither command lowers
+   * anything.
+   */
   async #skip(deadline: () => CallDeadline): Promise<void> {
     const node = this.#node
     const applyVersion = CONTINUED_REVISIONS_VERSION

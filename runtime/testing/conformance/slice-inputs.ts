@@ -4,7 +4,7 @@
  */
 import { isPlainObject } from '../../../core/host/definition-checks.ts'
 
-/** At most this many valid commands, or fields of a value, are modified. */
+/** The most valid commands, or fields of a value, that are modified. */
 const MAX_MODIFIED = 20
 
 const MAX_KEY_BYTES = 1024

@@ -30,7 +30,7 @@ const STEP_MS = 1000
 const SNAPSHOT_BYTES = 64 * 1024
 
 export interface Slice extends SliceCode {
-  /** As JSON text; undefined if it has none. */
+  /** The settings as JSON text; undefined if the slice has none. */
   readonly settings: string | undefined
 }
 
@@ -150,7 +150,7 @@ export function atDate<T>(date: number, work: () => T): T {
   const RealDate = Date
   const { random } = Math
   let draws = 0
-  // Bounded, because a loop may draw until it gets another number.
+  // Only the first draws stay near 0 or 1, because a loop may draw until it gets another number.
   const fixed = (): number =>
     ++draws < 10_000 ? draws * 1e-10 + (date === FIRST_DATE ? 0 : 0.999_998) : (draws * Math.SQRT2) % 1
   Object.assign(Math, { random: fixed })

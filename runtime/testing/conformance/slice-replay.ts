@@ -45,7 +45,11 @@ interface Action {
   readonly run: (machine: Machine) => unknown
 }
 
-/** Reports only the first violation, because it may cause all later ones. @param listed the option `commands`. */
+/**
+ * Checks the replays, and reports only the first violation, because it may cause all later ones.
+ *
+ * @param listed the option `commands`.
+ */
 export function checkReplay(
   slice: Slice,
   listed: readonly unknown[],
@@ -67,7 +71,10 @@ export function checkReplay(
   }
 }
 
-/** The whole history; then its beginning up to a write, followed by other values at that key. */
+/**
+ * Returns the replays to run. The first is the whole history. The others follow it up to a write, and then try other values
+ * at that key.
+ */
 function replaysOf(slice: Slice, history: readonly SliceInput[]): Action[][] {
   // A slice without settings sees no change before its first command.
   const activeAt = slice.settings === undefined ? history.findIndex((input) => 'command' in input) : 0

@@ -16,7 +16,7 @@ interface Use {
 
 type Handler = (call: readonly unknown[], run: () => unknown) => unknown
 
-/** The definition, and the description of the first call whose repetition differed. */
+/** Returns a definition whose slice repeats each call, and a function that describes the first call whose repetition differed. */
 export function callTwice(definition: AnyDefinition): {
   repeating: AnyDefinition
   difference: () => string | undefined
@@ -29,13 +29,13 @@ export function callTwice(definition: AnyDefinition): {
       const again = copyArgument(given)
       const uses: Use[] = []
       const result = run(intercepted(space, recorder(uses)), ...given)
-      // Such a slice fails anyway, and a second promise would have no handler.
+      // An asynchronous call is not repeated: such a slice fails anyway, and a second promise would have no handler.
       if (result instanceof Promise) return result
       try {
         const second = run(intercepted(space, player(uses.reverse())), ...again)
         if (uses.length === 0 && isDeepStrictEqual(result, second)) return result
       } catch {
-        // The first call has not thrown.
+        // An error is a difference too, because the first call has not thrown.
       }
       difference ??= `${name} acts differently when it gets ${shown(again[0])} again in the same state: a slice may depend on nothing but its arguments`
       return result
@@ -95,7 +95,7 @@ function* recorded(records: Iterable<unknown>, copies: unknown[]): Generator<unk
   }
 }
 
-/** @param uses the last call first. */
+/** Returns a handler that answers with the recorded results. `uses` is in reverse order. */
 const player =
   (uses: Use[]): Handler =>
   (call) => {

@@ -27,7 +27,7 @@ export interface MethodUse {
   readonly given: readonly unknown[]
   /** Its result has functions, as an object has that lives until it is closed. */
   readonly isLive: boolean
-  /** An operation that may wait was called meanwhile. */
+  /** Whether an operation that may wait was called while the method ran. */
   readonly mayWait: boolean
 }
 

@@ -160,7 +160,7 @@ export class FileClaim {
     const result = await createHolderFile(this.#challengePath, this.#own)
     // Without space for a challenge, the locks of this machine are all there is.
     if (result === 'no-space') {
-      // A second challenge has met another contender, which may hold a lease.
+      // Give up if this is the second challenge: the first has met another contender, which may hold a lease.
       if (holder === this.#own) return false
       this.#predecessor = holder
       return true
@@ -209,8 +209,8 @@ export class FileClaim {
       await nodeDisk.rename(this.#challengePath, this.#holderPath)
     } catch (error) {
       unlessMissing(error)
-      // Another contender may have renamed this challenge in place of its own. It gives up if it then reads this name, but
-      // not if the file was still empty. A second challenge outlasts its lease.
+      // Another contender may have renamed this challenge in place of its own. That contender gives up if it then reads this
+      // process as the holder, but not if the file was still empty. So challenge a second time, which outlasts its lease.
       return isSame(await readUncached(this.#holderPath), this.#own) && this.#challenge(this.#own)
     }
     const holder = await readUncached(this.#holderPath)

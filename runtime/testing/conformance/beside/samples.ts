@@ -76,7 +76,10 @@ export const callOperation = (
   clock?: Clock,
 ): Promise<unknown> => repeatCall(db, operation, [input], mayWait, clock)
 
-/** A call that waits is aborted and resolves with undefined, because no other caller is there to end it. */
+/**
+ * Repeats a recorded call. A call that waits is aborted and resolves with undefined, because no other caller is there to end
+ * it.
+ */
 export async function repeatCall(
   db: Store,
   name: string,
