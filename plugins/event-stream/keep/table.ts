@@ -243,7 +243,7 @@ const writeOf = (key: Key, record: object | null): Write =>
   record === null ? { op: 'delete', key } : { op: 'put', key, value: record as Value }
 
 /**
- * Yields the steps from `stored` to `wanted`. Deletions come first, and older versions before newer ones, so that the history
+ * Yields the steps from `stored` to `wanted`. Deletions precede writes, and both go from old to new, so that the history
  * has no unnoticed hole between two transactions.
  */
 function* stepsBetween(id: string, stored: readonly Version[], wanted: readonly Version[]): Generator<Step> {
