@@ -7,7 +7,7 @@ export interface Limits {
 
 /** What the slice stores under the name of a tenant. */
 export interface Tenant {
-  /** Those that it has instead of the defaults. */
+  /** The limits that this tenant has instead of the defaults. */
   limits: Partial<Limits>
   keys: number
   bytes: number
