@@ -24,7 +24,7 @@ import type { Clock, Deadline } from '../../base/time.ts'
 import { heldBytes } from '../../base/to-array.ts'
 import { ConcordError } from '../../errors.ts'
 import { DirectWrites } from './direct-writes.ts'
-import { Overlaps, type Touches } from './overlaps.ts'
+import { Overlaps, type Touches, isFree } from './overlaps.ts'
 import { type Step, Turn, type TurnRules } from './turn.ts'
 import { TimedWaits } from './timed-waits.ts'
 
@@ -72,7 +72,7 @@ export class CallOrder {
   #firstBehind: Turn | undefined
   /** The waits of all turns, and those of `waitForAside`. No tick begins while it is empty. */
   readonly #waiting: TimedWaits
-  /** The `unappliedHold` of each turn that has not ended, and one hold for each replaced `direct` that has writes in progress. */
+  /** The `unappliedHold` of each turn that has not ended, and the holds of `holdUntilEnded`. */
   readonly #unapplied = new Overlaps()
   /** One hold for each turn that is `finishing`. Invariant: all of these turns are earlier than all queued ones. */
   readonly #finishing = new Overlaps()
@@ -171,6 +171,13 @@ export class CallOrder {
     return waiting.outcome.promise.finally(() => this.#aside.release(wait))
   }
 
+  /** Makes later overlapping calls that read first wait for writes that have taken no turn. */
+  holdUntilEnded<R>(touches: Touches, result: Promise<R>): Promise<R> {
+    const hold = this.#unapplied.hold(touches)
+    this.#lastWrite = result
+    return result.finally(() => this.#unapplied.release(hold))
+  }
+
   /** Records that a call has proposed a write with this result. */
   wrote(result: Promise<unknown>): void {
     this.#lastWrite = result
@@ -258,8 +265,7 @@ export class CallOrder {
   // ------------------------------------------------------------------------------------ moving through the queue
 
   #holdDirectWrites(): void {
-    const hold = this.#unapplied.hold(this.direct.touches)
-    this.#lastWrite = this.direct.ended().then(() => this.#unapplied.release(hold))
+    void this.holdUntilEnded(this.direct.touches, this.direct.ended())
     this.direct = new DirectWrites()
   }
 
@@ -286,11 +292,12 @@ export class CallOrder {
   }
 
   /**
-   * Sets the first call aside. An undeclared call cannot be set aside: if it waits for a slow call, it goes on waiting, but
-   * loses its order towards later writes.
+   * Sets the first call aside. An undeclared call cannot be set aside: if it waits for a slow call or a tap, it goes on
+   * waiting, but loses its order towards later writes.
    */
   #letOthersPass(first: Turn): void {
-    if (first.rules.isUndeclared && (first.asideWait?.blockedIn ?? 0) > 0) this.proposed(first)
+    const waitsForSlow = !isFree(first.asideWait) || (!first.hasStarted && this.#mayWaitForTap)
+    if (first.rules.isUndeclared && waitsForSlow) this.proposed(first)
     else this.#giveWay(first, 'aside')
   }
 
@@ -347,10 +354,9 @@ export class CallOrder {
     return this.#ticks - takenAtTick >= PATIENCE_TICKS
   }
 
-  /** Whether the first call may be waiting for a postponed write. Ticks must then go on, so that it can be set aside. */
+  /** Whether a call may be waiting for a postponed write. Ticks must then go on, so that other writes can pass it. */
   get #mayWaitForTap(): boolean {
-    const { first } = this.#queue
-    return first?.touches !== undefined && !first.hasStarted && this.#node?.hasPostponedWrites(this) === true
+    return this.#node?.hasPostponedWrites(this) === true
   }
 
   /**

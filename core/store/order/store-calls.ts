@@ -51,9 +51,12 @@ export function runInOrder(scope: CallScope, given: StoreCall): Promise<unknown>
   } else if (isOptimistic) result = run(given)
   else {
     result = run(given)
-    order?.direct.begin(touchesOf(operation, first))
-    result = relay(result, order?.direct)
-    if (backend.admission.postponedWrites.isIdle) return result
+    if (backend.admission.postponedWrites.isIdle) {
+      order?.direct.begin(touchesOf(operation, first))
+      return relay(result, order?.direct)
+    }
+    // The writes of `direct` end together, so one in a slow tap would delay the calls that overlap any of the others.
+    result = order?.holdUntilEnded(touchesOf(operation, first), result) ?? result
   }
   return unfinished?.write(result) ?? result
 }

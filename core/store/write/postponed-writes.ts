@@ -5,6 +5,7 @@
  *   a later write of the same caller   is proposed
  *   overlaps a postponed write         after that write, and is itself postponed until then
  *   is a message                       after all postponed writes, except those that a tap has delayed for a second
+ *   touches everything                 like a message, because all later writes wait for it
  *   any other                          at once
  *
  * Each caller has its own lane, so a client with invalid tokens delays no other client, and a tap may write any key through
@@ -112,7 +113,7 @@ export class PostponedWrites {
     this.#lanes.set(key, lane)
     const { unproposed, beforeMessages } = lane
     const touches = write.touches()
-    const overlapping = waitIn(unproposed, touches)
+    const overlapping = waitIn(touches === undefined ? beforeMessages : unproposed, touches)
     const earlier = write.isMessage === true ? waitIn(beforeMessages, undefined) : undefined
     const hold = unproposed.hold(touches)
     const messagesHold = beforeMessages.hold([])

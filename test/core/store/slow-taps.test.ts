@@ -2,12 +2,21 @@
 
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
-import { definePlugin } from '../../../core/plugin.ts'
+import { type OperationCall, definePlugin } from '../../../core/plugin.ts'
 import type { Store } from '../../../runtime/index.ts'
 import { type TestCluster, testCluster } from '../../../runtime/testing/index.ts'
 import { slowTap } from '../../support/slow-tap.ts'
+import { call, declared, pluginOf } from '../host/surfaces.ts'
 
 const RULE = { limit: 5, window: 600 }
+
+const writing = (more: object, run: (call: OperationCall) => unknown) =>
+  declared({ effect: 'write', run, ...more })
+const sample = pluginOf({
+  pipelined: writing({ order: 'pipelined' }, ({ space }) => space.put('own', 1)),
+  undeclared: writing({}, ({ store }) => store.get('k')),
+  tapped: writing({ touches: () => [{ key: 'k' }] }, async ({ store }) => store.put('k', 'wait 3000')),
+})
 
 /** @param inTap awaited by a tap for each put of the value `tapped`. It gets the plugin's store and the application's. */
 async function start(
@@ -27,7 +36,10 @@ async function start(
     },
   })
   const plugins = { 'slow-tap': true, calling: true, coordination: true, 'event-stream': true, query: true }
-  const cluster = await testCluster({ nodes: 1, config: { use: [slowTap, calling], plugins } })
+  const cluster = await testCluster({
+    nodes: 1,
+    config: { use: [slowTap, calling, sample], plugins: { ...plugins, sample: true } },
+  })
   t.after(() => cluster.close())
   const db: Store = (await cluster.leader()).db
   await Promise.all([db.publish('c', 0), db.limit('first', RULE)])
@@ -35,9 +47,9 @@ async function start(
 }
 
 /** The simulated milliseconds until the call has succeeded. */
-async function timeOf(cluster: TestCluster, call: Promise<unknown>): Promise<number> {
+async function timeOf(cluster: TestCluster, result: Promise<unknown>): Promise<number> {
   const began = cluster.now
-  await call
+  await result
   return cluster.now - began
 }
 
@@ -105,4 +117,39 @@ test('a tap may publish through the store whose write waits for it', async (t) =
   const { db } = await start(t, (_, store) => store.publish('c', 1))
   await Promise.all([db.put('k', 'tapped'), db.publish('c', 2)])
   assert.equal(await db.get('k'), 'tapped')
+})
+
+test('an operation that reads first waits for no unrelated write in a tap', async (t) => {
+  const { cluster, db } = await start(t)
+  const earlier = [db.put('a/1', 1), db.put('k', 'wait 3000'), db.put('a/2', 'wait 50')]
+  const removal = db.deleteWhere({ prefix: 'a/' })
+  assert.ok((await timeOf(cluster, removal)) < 100)
+  assert.equal((await removal).deleted, 2)
+  await Promise.all(earlier)
+})
+
+test('an operation whose own write is in a tap delays unrelated writes for only a second', async (t) => {
+  const { cluster, db } = await start(t)
+  const earlier = [call(db, 'tapped'), db.put('k', 'last')]
+  assert.ok((await timeOf(cluster, db.put('other', 1))) < 1200)
+  await Promise.all(earlier)
+  assert.equal(await db.get('k'), 'last')
+})
+
+test('an undeclared operation sees a write in a tap, and delays other writes for only a second', async (t) => {
+  const { cluster, db } = await start(t)
+  const earlier = Promise.all([db.put('k', 'wait 3000'), call(db, 'undeclared')])
+  assert.ok((await timeOf(cluster, db.put('other', 1))) < 1200)
+  assert.equal((await earlier)[1], 'wait 3000')
+})
+
+test('a pipelined operation without touches follows a write in a tap, but waits for only a second', async (t) => {
+  const { cluster, db } = await start(t)
+  await call(db, 'pipelined')
+  const [put, own] = await Promise.all([db.put('k', 'wait 50'), call(db, 'pipelined')])
+  assert.ok(put.revision < Object(own).revision)
+  const earlier = [db.put('k', 'wait 3000'), call(db, 'pipelined'), db.put('k', 'last')]
+  assert.ok((await timeOf(cluster, db.put('other', 1))) < 1200)
+  await Promise.all(earlier)
+  assert.equal(await db.get('k'), 'last')
 })
