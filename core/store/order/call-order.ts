@@ -379,7 +379,8 @@ export class CallOrder {
       const isTooLong = ++turn.runTicks >= PATIENCE_TICKS && this.#limited.has(turn)
       if (isTooLong && turn.earlier === undefined) this.end(turn)
     }
-    this.#setSlowCallAside()
+    // A call that has only just become first has had no chance to write.
+    if (first !== undefined && first === this.#queue.first) this.#setAsideIfSlow(first)
   }
 
   /** Lets the calls of an undeclared operation behind this one run side by side, so that their backlog times out no write. */
@@ -394,9 +395,7 @@ export class CallOrder {
     this.#unapplied.release(turn.unappliedWait)
   }
 
-  #setSlowCallAside(): void {
-    const { first } = this.#queue
-    if (first === undefined) return
+  #setAsideIfSlow(first: Turn): void {
     const lacksMembers = this.#ticks - (first.asksSinceTick ?? Infinity) >= MEMBERS_TICKS
     if (lacksMembers || this.#isOverdue(first)) this.#letOthersPass(first)
   }

@@ -53,7 +53,7 @@ export class TimedWaits {
     else call.outcome.reject(error)
     removeAbortListener(call.deadline.signal, call.onAbort)
     this.#calls.remove(call)
-    if (this.#calls.first !== undefined || this.#timer === undefined) return
+    if (this.#calls.first !== undefined) return
     this.#clock.cancel(this.#timer)
     this.#timer = undefined
   }

@@ -64,6 +64,13 @@ const copies = {
 const operations = {
   ...copies,
   effect: writing({ touches, access: [{ permission: 'write', prefix: '' }] }, () => 'has run'),
+  grouped: writing({ order: 'grouped' }, copy),
+  pair: writing({ touches }, async ({ store }, { key, from }) => {
+    const guard = { key: from, createRevision: (await store.getEntry(from))!.revision }
+    await Promise.all([store.put(key, 1, { guard }), store.put(key, 2, { guard })])
+  }),
+  read: writing({}, async ({ store }, { key }) => (await store.get(key)) ?? 0),
+  seven: writing({ order: 'pipelined' }, ({ store }, { key }) => store.put(key, 7)),
   zero: writing({}, ({ store }, { key }) => store.put(key, 0)),
   one: writing({ touches, order: 'pipelined' }, async ({ store }, { key }) => store.put(key, 1)),
 }
@@ -302,4 +309,104 @@ test('the first calls of a burst end before the last ones start, also if others 
     [times[0]!, times.at(-1)!].map((ms) => Math.floor(ms / 100)),
     [1, 2],
   )
+})
+
+test('a burst goes on when the first call that may not read ahead gives up', async (t) => {
+  const { db } = await start(t)
+  const calls = Array.from({ length: 1030 }, (_, n) =>
+    n === 1024
+      ? assert.rejects(call(db, 'copy', { key: 'late', timeoutMs: 50 }), { code: 'TIMEOUT' })
+      : call(db, 'copy', { key: `k${n}`, ms: 200 }),
+  )
+  await Promise.all(calls)
+  assert.equal(await db.get('k1029'), 1)
+})
+
+test('a slow log does not cost undeclared calls their order', async (t) => {
+  const { cluster, db } = await start(t)
+  for (const { name } of cluster.nodes) cluster.slowDisk(name, 400)
+  const store = db.with({ timeoutMs: 30_000 })
+  const calls = Array.from({ length: 6 }, () => [call(store, 'read', { key: 'n' }), store.increment('n')])
+  await Promise.all(calls.flat())
+  assert.deepEqual(await Promise.all(calls.map(([read]) => read!)), [0, 1, 2, 3, 4, 5])
+})
+
+test('a condition waits for an earlier slow call on its key, and for no later one', async (t) => {
+  const { db } = await start(t)
+  const [, { ok }] = await Promise.all([
+    call(db, 'copy', { key: 'a', ms: 1500 }),
+    db.putIf('a', 10, { expected: 1 }),
+    call(db, 'copy', { key: 'a', from: 'a', ms: 500 }),
+  ])
+  assert.equal(ok, true)
+})
+
+test('grouped calls start together after an earlier write', async (t) => {
+  const { db, timeOf } = await start(t)
+  const keys = ['a', 'b', 'c']
+  const calls = [db.put('n', 1), ...keys.map((key) => call(db, 'grouped', { key, from: 'n', ms: 100 }))]
+  assert.ok((await timeOf(Promise.all(calls))) < 150)
+  assert.deepEqual(await db.getMany(keys), [2, 2, 2])
+})
+
+test('an operation that is aborted right after its call does not wait for its turn', async (t) => {
+  const { db, timeOf } = await start(t)
+  const caller = new AbortController()
+  const slow = call(db, 'copy', { key: 'k', ms: 500 })
+  const aborted = call(db, 'copy', { key: 'k', signal: caller.signal })
+  caller.abort()
+  assert.ok((await timeOf(assert.rejects(aborted, { name: 'AbortError', outcome: 'not-applied' }))) < 50)
+  await slow
+})
+
+test('a transaction function may await an operation of its store', async (t) => {
+  const { db } = await start(t)
+  const outer = (key: string) =>
+    db.txn(async (tx) => {
+      await tx.get('other')
+      await call(db, 'copy', { key })
+    })
+  await outer('a')
+  await Promise.all([call(db, 'copy', { key: 'earlier' }), outer('b')])
+  assert.deepEqual(await db.getMany(['a', 'b']), [1, 1])
+})
+
+test('a put that has ended makes no operation wait for an unrelated one', async (t) => {
+  const { cluster, db, timeOf } = await start(t)
+  await db.put('a', 1)
+  for (const { name } of cluster.nodes) cluster.slowDisk(name, 200)
+  const [, ms] = await Promise.all([db.put('b', 1), timeOf(call(db, 'effect', { key: 'a' }))])
+  assert.ok(ms < 100, `${ms} ms`)
+})
+
+test('an operation keeps its place while two of its writes enable guards', async (t) => {
+  const { db } = await start(t, { coordination: false, query: false })
+  await db.put('g', 1)
+  const [, later] = await Promise.all([call(db, 'pair', { key: 'k', from: 'g' }), db.put('other', 1)])
+  assert.ok((await db.getEntry('k'))!.revision < later.revision)
+})
+
+test('two slow undeclared calls delay writes for a second in all, and those keep their order', async (t) => {
+  const { db, timeOf } = await start(t)
+  const calls = [800, 3000].map((ms) => call(db, 'undeclared', { key: 'slow', ms }))
+  const puts = Promise.all(['a', 'a', 'b'].map(async (key) => (await db.put(key, 1)).revision))
+  assert.ok((await timeOf(puts)) < 1200)
+  const revisions = await puts
+  assert.deepEqual(
+    revisions,
+    revisions.toSorted((a, b) => a - b),
+  )
+  await Promise.all(calls)
+})
+
+test('a pipelined operation without touches follows a slow call', async (t) => {
+  const { db } = await start(t)
+  await Promise.all([call(db, 'copy', { key: 'a', ms: 1500 }), call(db, 'seven', { key: 'a' })])
+  assert.equal(await db.get('a'), 7)
+})
+
+test('an unrelated put follows the commit of a transaction in an operation', async (t) => {
+  const { db } = await start(t)
+  const [, later] = await Promise.all([call(db, 'inTxn', { key: 'a' }), db.put('other', 1)])
+  assert.ok((await db.getEntry('a'))!.revision < later.revision)
 })

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import { type OperationCall, definePlugin } from '../../../core/plugin.ts'
-import type { Store } from '../../../runtime/index.ts'
+import type { Config, Store } from '../../../runtime/index.ts'
 import { type TestCluster, testCluster } from '../../../runtime/testing/index.ts'
 import { slowTap } from '../../support/slow-tap.ts'
 import { call, declared, pluginOf } from '../host/surfaces.ts'
@@ -35,10 +35,17 @@ async function start(
       )
     },
   })
-  const plugins = { 'slow-tap': true, calling: true, coordination: true, 'event-stream': true, query: true }
+  const plugins = {
+    'slow-tap': true,
+    calling: true,
+    sample: true,
+    coordination: true,
+    'event-stream': true,
+    query: true,
+  }
   const cluster = await testCluster({
     nodes: 1,
-    config: { use: [slowTap, calling, sample], plugins: { ...plugins, sample: true } },
+    config: { use: [slowTap, calling, sample], plugins },
   })
   t.after(() => cluster.close())
   const db: Store = (await cluster.leader()).db
@@ -86,7 +93,13 @@ test('a command of a slice waits for a write to the key of its guard', async (t)
 })
 
 test('the first Buffer of a cluster keeps its place behind a tap', async (t) => {
-  const { db } = await start(t)
+  // Not `start`, whose calls raise the apply version, and so enable Buffers.
+  const cluster = await testCluster({
+    nodes: 1,
+    config: { use: [slowTap], plugins: { 'slow-tap': true } } as Config,
+  })
+  t.after(() => cluster.close())
+  const { db } = await cluster.leader()
   await Promise.all([db.put('k', 'wait 50'), db.put('k', Buffer.from('b')), db.put('k', 'last')])
   assert.equal(await db.get('k'), 'last')
 })
