@@ -253,7 +253,7 @@ export class Admission {
     }
     const { decidedBy } = request
     if (decidedBy === undefined) return { request, rights: undefined }
-    // An operation may need more permissions than its step, whose rights revision then stands for both.
+    // Check the operation too: it may need more permissions than its step, and the step's rights revision stands for both.
     deferredCheckIn(request.options)?.recheck()
     return { request, rights: this.#rightsNow(decidedBy) }
   }

@@ -89,13 +89,13 @@ export interface Call {
   readonly record?: CallRecord | undefined
   /** See `CallRequest`. */
   readonly isDryRun?: boolean | undefined
-  /** For a call that reads before it commits, if it has earlier calls to wait for. */
+  /** Orders a call that reads before it commits. It is set if the call has earlier calls to wait for. */
   readonly order?: OptimisticOrder | undefined
 }
 
 /** Orders the reads and commits of a transaction function, or of a write with a condition on the value. */
 export interface OptimisticOrder {
-  /** Each is undefined if there is nothing to wait for. */
+  /** The waits before a read and before the commit. Each returns undefined if there is nothing to wait for. */
   waitToRead?(keys: readonly Key[]): Promise<void> | undefined
   waitToCommit(request: TxnRequest): Promise<void> | undefined
   /** Returns the result for the caller. */
@@ -321,7 +321,7 @@ export function checkDefaults(rules: CallRules, current: StoreDefaults, given: S
   }
   const outer = given?.guard === undefined ? NO_DEFAULTS : { guard: current.guard }
   const { options } = checkCall(rules, outer, given, OPTIONS.with)
-  // `checkCall` has copied them already.
+  // `checkCall` has copied the options already.
   const merged = current === NO_DEFAULTS && given !== undefined ? options : mergeOptions(current, options)
   // A store that is made from the options of a call keeps the holder of that call.
   if ('token' in options && !(TOKEN_HOLDER in options)) Object.assign(merged, { [TOKEN_HOLDER]: {} })

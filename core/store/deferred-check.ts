@@ -47,7 +47,10 @@ export class DeferredCheck {
     if (!this.#hasWritten) this.#admitted = this.#admission.recheck(this.#admitted)
   }
 
-  /** Before the caller is answered. Waits only if `run` has answered from this node's state alone. Throws or rejects like `recheck`. */
+  /**
+   * Completes the check before the caller is answered. Waits only if `run` has answered from this node's state alone. Throws
+   * or rejects like `recheck`.
+   */
   finish(log: ReplicatedLog, consistency: Call['consistency'], call: Call): Promise<void> | undefined {
     if (!this.#hasWritten && !this.#isCurrent && !log.canReadNow(consistency))
       return log.readPoint(consistency, 0, call).then(() => {

@@ -17,7 +17,7 @@ export const READ_HOOKS = Symbol.for('concord.readHooks')
 export const FOR_ANOTHER_CALLER = Symbol.for('concord.forAnotherCaller')
 export const BEGIN_OTHER = Symbol.for('concord.beginOther')
 
-// Of the input of an operation: how long the call has waited in its client.
+// A field of an operation's input: how long the call has waited in its client.
 export const WAITED_MS = Symbol.for('concord.waitedMs')
 
 // Of the node itself.

@@ -31,7 +31,10 @@ export interface MethodCalls {
    * @param isStep an operation in progress makes the call, so `close` does not refuse it.
    */
   call(name: string, store: Store, given: readonly unknown[], isStep?: boolean): Promise<unknown> | undefined
-  /** For the name of a fallback method: false if another plugin's method replaces it, undefined if there is neither. */
+  /**
+   * Whether the method of this name is the built-in fallback: false if another plugin's method replaces it, undefined if
+   * there is neither.
+   */
   isBuiltin(name: string): boolean | undefined
 }
 
@@ -61,7 +64,7 @@ export interface CalledStore {
   readonly order: CallOrder | undefined
   /** For a store that `scopedStore` created: orders the steps of its operation. */
   readonly steps: Steps | undefined
-  /** Undefined if a closing node does not wait for the calls of this store. */
+  /** Counts the calls of this store for a closing node; undefined if the node does not wait for them. */
   readonly unfinished: UnfinishedCalls | undefined
   /** For a store that `scopedStore` created: the operation that uses it. */
   readonly within: string | undefined

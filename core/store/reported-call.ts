@@ -26,7 +26,7 @@ export class ReportedCall implements Observer {
   readonly record: CallRecord
   /** Monotonic time. */
   readonly startedMs: number
-  /** Receives the outcome too. */
+  /** A further observer, which also receives the outcome. */
   next: Observer | undefined
   readonly #operation: StoreOperation
   readonly #own: CoreEvent<object> | undefined

@@ -69,7 +69,10 @@ export class CallRights {
     else this.#monitorCaller()
   }
 
-  /** After a wait for earlier calls, and before each record of a stream. Throws if permissions have changed, and the caller is refused now. */
+  /**
+   * Checks the caller again, after a wait for earlier calls and before each record of a stream. Throws if permissions have
+   * changed, and the caller is refused now.
+   */
   recheck(): void {
     if (this.#admitted !== undefined) this.#admitted = this.#store.admission.recheck(this.#admitted)
     // This node may not have known a new token when the stream began.

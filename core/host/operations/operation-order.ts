@@ -25,7 +25,10 @@ const TOUCHED_TYPES: Readonly<Record<string, string>> = {
   isRead: 'boolean',
 }
 
-/** Renewals pass other calls, and streams and long operations would hold them back. */
+/**
+ * Whether calls of the operation are ordered. Renewals are not, because they pass other calls; nor are streams and long
+ * operations, which would hold other calls back.
+ */
 export const takesTurn = ({ effect, passes, timeoutMs, stream }: Operation): boolean =>
   effect === 'write' && passes !== 'all' && timeoutMs === undefined && stream !== true
 
@@ -55,7 +58,11 @@ export function rulesOf(one: Registered, input: object, { isDryRun }: Call): Tur
   return touches === undefined ? RULES.undeclared : RULES.withTouches
 }
 
-/** Undefined: everything. @throws `PLUGIN_INVALID`, `PLUGIN_FAILED` */
+/**
+ * Returns what the operation declares to touch for this input; undefined means everything.
+ *
+ * @throws `PLUGIN_INVALID`, `PLUGIN_FAILED`
+ */
 export function declaredTouches(one: Registered, input: object): readonly Touched[] | undefined {
   const { plugin, name, operation } = one
   if (operation.touches === undefined) return undefined

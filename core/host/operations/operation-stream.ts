@@ -86,7 +86,7 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
   readonly #ended: (end: StreamEnd) => void
   readonly #waiting: Set<OperationStream>
   readonly #clock: Clock | undefined
-  /** Undefined after `unref`. */
+  /** Keeps the process alive during a pending `next`; undefined after `unref`. */
   #keepAlive: KeepAlive | undefined
   /** Whether `#keepAlive` counts a pending `next` of this stream. */
   #isCounted = false

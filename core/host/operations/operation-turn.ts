@@ -33,16 +33,20 @@ export class OperationTurn implements Steps {
   #isNextWriteLast = false
   #markedWrite: Write | undefined
   #latestWrite: Write | undefined
-  /** Later calls wait only for the writes that have begun. */
+  /** Whether later calls wait only for the writes that have already begun. */
   #hasBegunAllWrites = false
-  /** The operation is undeclared, and `run` has returned a promise. */
+  /** Whether the call holds back all later writes: the operation is undeclared, and `run` has returned a promise. */
   #holdsAllWrites = false
-  /** Its writes in progress: all, those that are not proposed, and those that may be repeated. */
+  /** The numbers of the call's writes in progress: all, those that are not proposed, and those that may be repeated. */
   #writes = 0
   #unproposed = 0
   #repeatable = 0
 
-  /** `end` must follow. @throws like `declaredTouches`. */
+  /**
+   * Takes a turn in `order`. The caller must call `end` later.
+   *
+   * @throws like `declaredTouches`.
+   */
   constructor(order: CallOrder, one: Registered, call: Call, input: object, warnings: OrderWarnings) {
     this.#order = order
     this.#registered = one
@@ -77,7 +81,7 @@ export class OperationTurn implements Steps {
     return returned
   }
 
-  /** However the call ends. */
+  /** Ends the turn. It must be called however the call ends. */
   end(): void {
     this.#warnOfDelay()
     this.#order.end(this.#turn)
@@ -118,7 +122,7 @@ export class OperationTurn implements Steps {
     return this.#order.askMembers(this.#turn, work)
   }
 
-  /** Pipelined calls are not checked, to keep them fast. */
+  /** Whether the call's steps are checked against its `touches`. Pipelined calls are not checked, to keep them fast. */
   get isChecked(): boolean {
     return this.#declared !== undefined && this.#turn.rules.readsFirst
   }
@@ -193,7 +197,7 @@ class Write implements WriteStep {
   }
 }
 
-/** Tests whether a key of the application is among these. */
+/** Returns a function that tests whether `declared` covers a key of the application. */
 function keysOf(declared: readonly Touched[]): (key: Key) => boolean {
   const own = declared.filter(({ space = '' }) => space === '')
   const keys = new Set(own.map(({ key }) => key))

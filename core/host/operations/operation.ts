@@ -47,7 +47,10 @@ export type Field = {
       readonly type: 'array'
       readonly items:
         | { readonly type: 'string' | 'number' | 'integer' }
-        /** Checked like the input itself; `fields` cannot have `default` or `isLocal`. On the command line: JSON. */
+        /**
+         * An object, which is checked like the input itself; `fields` cannot have `default` or `isLocal`. On the command
+         * line: JSON.
+         */
         | { readonly type: 'object'; readonly fields: Fields }
     }
   /** Any value that the store can hold; `run` checks it. `schema` describes it in the API document. */

@@ -3,7 +3,7 @@ import type { Log } from '../context-types.ts'
 import type { Registered } from './operation-calls.ts'
 
 export class OrderWarnings {
-  /** By operation. `pluginConformance` reports them. */
+  /** The warnings, by operation. `pluginConformance` reports them. */
   readonly messages = new Map<string, string>()
   readonly #log: Pick<Log, 'warn'>
 

@@ -177,7 +177,7 @@ export class KeyLocks {
 
   #yield(queue: KeyQueue): void {
     this.#clock.cancel(queue.timer)
-    // Without the holder's waits for other locks: those include yields, so each yield would lengthen the next.
+    // This time excludes the holder's waits for other locks: those include yields, so each yield would lengthen the next.
     const tookMs = this.#clock.monotonicMs() - Math.max(queue.grantedMs, queue.holder!.waitedUntilMs)
     queue.holder = undefined
     const yieldMs = Math.min(MAX_YIELD_MS, YIELD_FACTOR * tookMs)
@@ -228,16 +228,16 @@ export class LockOwner {
   #waitedFor: Key | undefined
   waitedUntilMs = 0
   #isReleased = false
-  /** It has asked for locks. From then on its reads take locks too. */
+  /** Whether the transaction has asked for locks. From then on its reads take locks too. */
   isLocking = false
-  /** In a client: it has asked the node for locks too. */
+  /** Whether the transaction of a client has also asked the node for locks. */
   isKnownToNode = false
   /**
-   * Since its last conflict it has skipped a lock to avoid a deadlock, and the holder may have that lock at the node too. It then
-   * asks the node for no locks, where it would meet the same deadlock.
+   * Whether the transaction has skipped a lock since its last conflict, to avoid a deadlock. The holder may have that lock
+   * at the node too, so the transaction asks the node for no locks: it would meet the same deadlock there.
    */
   hasSkippedLock = false
-  /** The keys that it is known to write. It shares the locks of other keys. */
+  /** The keys that the transaction is known to write. It shares the locks of other keys. */
   readonly written = new Set<Key>()
   /** Monotonic milliseconds: of those that wait, the earliest call gets the lock. */
   calledMs: number
@@ -311,7 +311,10 @@ export class LockOwner {
   }
 }
 
-/** The index behind all earlier calls. It bisects, because a transaction that has waited for another key is older than most. */
+/**
+ * Returns the owner's place in the queue, behind all earlier calls. It bisects, because a transaction that has waited for
+ * another key is older than most.
+ */
 function placeIn({ waiting }: KeyQueue, { calledMs }: LockOwner): number {
   let low = 0
   for (let high = waiting.length; low < high;) {

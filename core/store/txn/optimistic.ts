@@ -269,7 +269,7 @@ class Attempt implements Transaction {
     this.#done = true
   }
 
-  /** Locks the keys that it has read. Undefined if that needs no wait. */
+  /** Locks the keys that this run has read. Undefined if that needs no wait. */
   lock(): Promise<void> | undefined {
     const keys = [...this.#read.keys()]
     const written = keys.filter((key) => this.#written.has(key))

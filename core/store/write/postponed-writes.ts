@@ -25,10 +25,10 @@ export const HELD_CALL_BYTES = 512
 /** A write, as far as its order depends on it. */
 export interface PendingWrite {
   readonly call: Call
-  /** A function, because most writes find nothing to wait for. */
+  /** Returns what the write touches. It is computed on demand, because most writes find nothing to wait for. */
   readonly touches: () => Touches
   readonly isMessage?: boolean
-  /** Whether it still waits for a tap or for its admission. */
+  /** Whether the write still waits for a tap or for its admission. */
   readonly isInTap?: (() => boolean) | undefined
 }
 
@@ -118,7 +118,7 @@ export class PostponedWrites {
     const hold = unproposed.hold(touches)
     const messagesHold = beforeMessages.hold([])
     let isOverdue = false
-    // Taps publish through the store of plugins, so there they delay no message.
+    // A tap delays no message on the store of a plugin, because taps themselves publish through that store.
     const timer = clock.after(call.caller === 'plugin' ? 0 : TAP_PATIENCE_MS, () => {
       isOverdue = write.isInTap?.() === true
       if (isOverdue) lane.overdue++
@@ -142,11 +142,14 @@ export class PostponedWrites {
   }
 }
 
-/** A store without a lane serves many callers, which only their tokens tell apart. */
+/** Returns the key of the caller's lane. A store without a lane serves many callers, which only their tokens tell apart. */
 const laneKey = ({ lane }: Origin, { caller, options }: Call): unknown =>
   lane ?? `${caller} ${String(options.token)}`
 
-/** `free` resolves when the overlapping holds are released. Both fields are undefined if there are none. */
+/**
+ * Waits for the holds that overlap `touches`. `free` resolves when the overlapping holds are released. Both fields are
+ * undefined if there are none.
+ */
 function waitIn(
   holds: Overlaps,
   touches: Touches,

@@ -18,7 +18,7 @@ import { type MapResult, PLAIN_HEADER } from './revocable-write.ts'
 export interface RequestedWrite<R> {
   readonly operation: string
   readonly writes: readonly Write[]
-  /** The keys that it compares or returns. */
+  /** The keys that the write compares or returns. */
   readonly reads: readonly Access[]
   readonly access: readonly Access[]
   readonly encode: Encode

@@ -28,7 +28,7 @@ export interface RevocableCommand<R> {
   readonly encode: EncodeUnder
   readonly call: Call
   readonly map?: MapResult<R> | undefined
-  /** It writes to the space of a plugin, whose commands store no trace. */
+  /** Set if the command writes to the space of a plugin, whose commands store no trace. */
   readonly isOfPlugin?: true
 }
 

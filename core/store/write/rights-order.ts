@@ -55,7 +55,10 @@ export class RightsOrder {
     return this.#waitIn(this.#waiting, held, deadline, go)
   }
 
-  /** Like `inTurn`, for a refused write, before its `end`. The bound of the writes in progress is also theirs. */
+  /**
+   * Like `inTurn`, for a refused write; call it before the write's `end`. Refused writes need no bound of their own, because
+   * that of the writes in progress covers them.
+   */
   retry<R>(deadline: WithDeadline, go: () => Promise<R>): Promise<R> {
     return this.#waitIn(this.#refused, 0, deadline, go)
   }

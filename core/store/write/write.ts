@@ -49,7 +49,7 @@ const HELD_WRITE_BYTES = 64
 const TEXT_HEAD_BYTES = 8
 
 const NO_ACCESS: readonly Access[] = []
-/** Messages overlap each other, so they keep their order however long a tap takes. */
+/** What every message touches. Messages thus overlap each other, and keep their order however long a tap takes. */
 const MESSAGES = [{ space: 'messages', prefix: '' }] as const
 
 /** Checks a put and proposes it. Throws if it is invalid or refused. */
