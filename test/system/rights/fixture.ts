@@ -11,6 +11,7 @@ import {
   type Store,
 } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
+import { call } from '../../core/host/surfaces.ts'
 import { pluginsWithOperations, recordsOf } from './operations.ts'
 
 /** What the examples refer to. */
@@ -19,6 +20,8 @@ export interface Fixture {
   readonly spareToken: string
   /** The revision that has created the key of a schedule's run. */
   readonly runRevision: number
+  /** The fencing token of the lock `app/held`. */
+  readonly fencingToken: number
   /** Name of a backup. */
   readonly backup: string
   /** A revision of `app/k`. */
@@ -105,10 +108,11 @@ export async function fill(db: Store, keys = 10): Promise<Fixture> {
   await db.cache('app/pages').set('a', 1, { tags: ['t'] })
   // A reset that finds no counter writes nothing.
   await db.limit('app/counted', { limit: 1, window: 86_400 })
-  // Nor does the end of a pause without a pause, or the renewal of a run without its key.
+  // Nor does the end of a pause without a pause, or the renewal of a run or a lock without its key.
   for (const job of ['app/nightly', 'app/paused']) await (await db.schedule(job, '@yearly', () => {})).close()
   await db.schedules.pause({ name: 'app/paused' })
   const run = await db.put('schedules/app/running/run', { scheduleFormat: 1, id: 'a' })
+  const ticket = await call(db, 'locks.enqueue', { name: 'app/held', id: 'a', ttl: 600 })
   await db.put('beats/app/a', { concordHeartbeat: 600 }, { ttl: 600 })
   return {
     spareToken: id,
@@ -116,6 +120,7 @@ export async function fill(db: Store, keys = 10): Promise<Fixture> {
     revision: written!.revision,
     address: 'n9:4100',
     runRevision: run.revision,
+    fencingToken: (ticket as { token: number }).token,
   }
 }
 

@@ -152,7 +152,10 @@ const EXAMPLES: Readonly<Record<string, Example | readonly Example[]>> = {
   'limits.resetPrefix': example(ON_LIMIT, { prefix: 'app/' }),
   'locks.enqueue': example(ON_LOCK, { name: 'app/job', id: 'a' }),
   'locks.wait': example(ON_LOCK, { keys: ['locks/app/job/gone'], fencingTokens: [1] }),
-  'locks.renew': example(ON_LOCK, { name: 'app/job', id: 'a', fencingToken: 2 ** 40 }),
+  'locks.renew': {
+    needs: ON_LOCK.map((access) => ({ ...access, prefix: 'locks/app/held/' })),
+    args: ({ fencingToken }) => [{ name: 'app/held', id: 'a', fencingToken, ttl: 600 }],
+  },
   'locks.release': example(ON_LOCK, { name: 'app/job', id: 'a' }),
   'serviceInstances.renew': example([{ permission: 'write', prefix: 'services/app/' }], {
     service: 'app',
