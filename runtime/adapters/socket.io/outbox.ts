@@ -174,7 +174,7 @@ export class Outbox {
         ? Promise.reject(problem)
         : this.#publish(isNeeded ? this.#withRetries(db) : db, this.#prefix + channel, envelope, bytes)
     const result = this.write(`${subject} was not sent to the other servers`, publish, bytes)
-    // An event that cannot be encoded is no loss: Socket.IO's parser refuses it for the local clients, too.
+    // The server announces no loss for an event that it cannot encode: Socket.IO's parser refuses it for the local clients, too.
     const rooms = isNeeded && envelope !== undefined ? message.data.opts.rooms : undefined
     const { nsp } = message
     // A socket that lacks a command may be banned, or in a room that it was to leave.

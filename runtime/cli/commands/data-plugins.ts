@@ -46,7 +46,7 @@ export async function pluginsForData(dir: string): Promise<{ plugins: string[]; 
 }
 
 /**
- * Checks that the config has the plugins that the data needs. There is no result if the data needs no plugin. An application
+ * Checks that the config has the plugins that the data needs. The check is omitted if the data needs no plugin. An application
  * may pass its plugins to `open`, so the check fails only for a config file whose node is not running.
  */
 export async function checkDataPlugins(

@@ -259,7 +259,7 @@ describe('an event that is given up', () => {
     })
   }
 
-  test('disconnects nobody without recovery', async (t) => {
+  test('leaves all clients connected if recovery is off', async (t) => {
     const db = await store(t)
     const cut = refusing(db)
     const user = await member(t, await server(t, db), 'room')

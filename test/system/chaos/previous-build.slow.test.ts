@@ -34,7 +34,7 @@ test('an archive and a shallow clone name their reason, and a whole history with
 
 test('an upgrade that cannot run passes, unless it is required, as it is before a release', () => {
   const upgrade = (...flags: string[]) => {
-    // Without a PATH there is no git.
+    // The empty PATH keeps the command from finding git.
     const options = { env: { ...process.env, PATH: '' }, encoding: 'utf8' } as const
     const main = join(import.meta.dirname, 'main.ts')
     const { status, stdout } = spawnSync(process.execPath, [main, 'upgrade', ...flags], options)
