@@ -4,19 +4,10 @@
  * code 1. For a mutant that names a test, that test runs instead.
  */
 import { parseArgs } from 'node:util'
-import { cacheMutants } from './mutants/cache.ts'
-import { changeMutants } from './mutants/changes.ts'
-import { coordinationMutants } from './mutants/coordination.ts'
-import { deployMutants } from './mutants/deploys.ts'
-import { forwardMutants } from './mutants/forwarding.ts'
+import { allMutants } from './mutants/all.ts'
 import { hunt, huntByTest } from './mutants/hunt.ts'
 import type { Mutant, NamedTest } from './mutants/mutant.ts'
-import { messageMutants } from './mutants/messages.ts'
-import { coreMutants, nodeMutants } from './mutants/numbered.ts'
-import { olderCopyMutants } from './mutants/older-copy.ts'
-import { otherMutants } from './mutants/others.ts'
 import { huntRandom } from './mutants/random.ts'
-import { scheduleMutants } from './mutants/schedules.ts'
 
 const USAGE = `npm run mutants --
   --only M01,M05    only these mutants
@@ -55,19 +46,7 @@ if (values.random !== undefined) {
   process.exit(huntRandom(values.random, options) === 0 ? 0 : 1)
 }
 const isWanted = ({ id }: { readonly id: string }) => !only || only.includes(id)
-const wanted = [
-  ...coreMutants,
-  ...otherMutants,
-  ...nodeMutants,
-  ...forwardMutants,
-  ...messageMutants,
-  ...cacheMutants,
-  ...changeMutants,
-  ...coordinationMutants,
-  ...scheduleMutants,
-  ...olderCopyMutants,
-  ...deployMutants,
-].filter(isWanted)
+const wanted = allMutants.filter(isWanted)
 
 const counts: number[] = []
 let caughtByTests = 0

@@ -28,8 +28,8 @@ export const cacheMutants: readonly Mutant[] = [
     'K03',
     'reads a cache on a node that is behind',
     'items.ts',
-    "await call.space.get('none')\n    if (!this",
-    'if (!this',
+    'whenCurrent(call.space)?.then(() => this.#read(call, input)) ?? ',
+    '',
   ),
   mutant(
     'K04',
