@@ -39,7 +39,7 @@ const ALONE: readonly string[] = [
   'test/system/neighbours/cache-flood.slow.test.ts',
   'test/system/tools/postgres/restart.test.ts',
   // It compares Date.now() with performance.now(), which earlier files of a process move apart.
-  'test/runtime/adapters/next-built-pages.test.ts',
+  'test/runtime/adapters/next-built-pages.slow.test.ts',
   // They change which modules are found, or see which are loaded.
   'test/core/host/resolve.test.ts',
   'test/plugins/otel/older-copy.slow.test.ts',
