@@ -14,8 +14,9 @@
  *   finishing   has proposed its last write, and has not ended            later calls that overlap it
  *   aside       waits for all members, has delayed others for a second,   the same, and they are set aside too
  *               or overlaps a call that is aside
- *   proposed    makes no further write                                    the reads of later calls that overlap it
+ *   proposed    makes no further write, or has no order to keep           the reads of later calls that overlap it
  *
+ * A proposed call may still write if it is unordered, is a transaction function that waits to start, or has lost its order.
  * A write that waits for compression or a tap counts as proposed here: write/postponed-writes.ts keeps its order from then on.
  */
 import { assert } from '../../base/assert.ts'
@@ -207,7 +208,7 @@ export class CallOrder {
     }
   }
 
-  /** Records that a call makes no further write. May be called again. */
+  /** Records that later writes need not wait for a call. May be called again. */
   proposed(turn: Turn): void {
     const { state } = turn
     if (turn.rules.hasTimeLimit) this.#limited.delete(turn)

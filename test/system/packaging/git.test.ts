@@ -36,7 +36,7 @@ describe('installed from git, in a package that npm init has made', () => {
   before(() => {
     ok('sh', ['-euc', blockWith('git+file://')], clone)
     application = join(temp, 'hello-concord')
-    ok('npm', ['install', '--no-audit', '--no-fund', '--allow-git=root', 'fastify@5'], application)
+    ok('npm', ['install', '--no-audit', '--no-fund', 'fastify@5'], application)
   })
 
   test('nothing is built or installed in the clone itself', () => {
