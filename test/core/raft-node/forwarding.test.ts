@@ -15,8 +15,8 @@ const never = new Promise<never>(() => {})
 const lost = (): Promise<never> =>
   Promise.reject(new ConcordError('CONNECTION_LOST', 'the connection was lost'))
 
-async function start(t: TestContext, options?: Options) {
-  const cluster = new HeldCluster(3, options)
+async function start(t: TestContext, options?: Options, size = 3) {
+  const cluster = new HeldCluster(size, options)
   t.after(() => cluster.stop())
   const leader = await cluster.elect()
   const [follower, other] = cluster.followers(leader)
@@ -147,6 +147,26 @@ test('writes that a silent leader has appended alone go to its successor, before
   const newer = await count(2)
   await cluster.clock.advance(6000)
   assert.deepEqual([...appended(), ...newer()], [1, 2, 3, 4])
+})
+
+test('a follower that knows the new leader holds newer writes until it knows what became of the older ones', async (t) => {
+  const { cluster, leader, follower, count } = await start(t, undefined, 5)
+  const majority = cluster.followers(leader).filter((node) => node !== follower)
+  cluster.network.groups = [[leader.id, follower.id], majority.map(({ id }) => id)]
+  const uncommitted = await count(2)
+  await cluster.clock.advance(6000)
+  // The follower hears from the new leader, but not that other entries have replaced its writes.
+  const receive = follower.raftNode.receive.bind(follower.raftNode)
+  follower.raftNode.receive = (from, message) => {
+    if (message.type !== 'appendEntries' || message.entries.length === 0) receive(from, message)
+  }
+  cluster.network.groups = []
+  await cluster.clock.advance(1500)
+  const newer = await count(2)
+  assert.deepEqual(uncommitted(), [undefined, undefined])
+  follower.raftNode.receive = receive
+  await cluster.clock.advance(6000)
+  assert.deepEqual([...uncommitted(), ...newer()], [1, 2, 3, 4])
 })
 
 test('a write in doubt fails at its deadline with an unknown outcome, and holds up no later one', async (t) => {

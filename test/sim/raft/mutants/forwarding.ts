@@ -34,6 +34,7 @@ export const forwardMutants: readonly Mutant[] = [
     'core/raft-node/loop.ts',
     ' || proposals.hasPlacedBefore(leader.term)',
     '',
+    /holds newer writes/,
   ),
   mutant(
     'P04',
