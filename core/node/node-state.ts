@@ -59,7 +59,10 @@ export interface NodeState extends Pick<ReplicatedLog, 'nowMs' | 'clusterTimeNow
   /** Index of the newest snapshot that the log knows. */
   readonly snapshotIndex: Index
 
-  /** Whether this many bytes of commands fit on this node's disk, and on the disks that must store them for a commit. */
+  /**
+   * Whether this many bytes of commands fit on this node's disk, and on the disks that must store them for a commit. If its own
+   * disk has no space for them, the node begins to free its log.
+   */
   hasSpaceFor(bytes: number): boolean
   /** Schedules a turn of the loop, because there may be more to do. Default cause: `call`. */
   schedule(cause?: TurnCause): void

@@ -115,6 +115,8 @@ export class Snapshots {
   #failure = { index: 0, dueMs: -Infinity }
   /** An entry that a snapshot must cover: it cannot be read from the log, or has compacted the history. */
   #wantedIndex = 0
+  /** A command has not fitted on this node's volume since its last snapshot. */
+  #hasRefusedCommand = false
   /** The state is in doubt: no snapshot is taken. */
   inDoubt = false
   /** A long log is being replayed: a snapshot that becomes due begins afterwards. */
@@ -168,6 +170,15 @@ export class Snapshots {
   /** Makes a snapshot due that covers this applied entry. */
   cover(index: number): void {
     this.#wantedIndex = Math.max(this.#wantedIndex, index)
+  }
+
+  commandFoundNoSpace(): void {
+    this.#hasRefusedCommand = true
+  }
+
+  /** Whether the log should be freed early. A volume refuses large commands before it counts as full. */
+  get needsSpace(): boolean {
+    return this.#hasRefusedCommand || this.#node.lacksSpace
   }
 
   sliceFailed(index: number): void {
@@ -272,7 +283,7 @@ export class Snapshots {
    * the space: a snapshot is then due as soon as it frees more than it needs itself (H37).
    */
   get #dueBytes(): number {
-    if (!this.#node.lacksSpace) return this.#logBytes
+    if (!this.needsSpace) return this.#logBytes
     return Math.min(this.#logBytes, Math.max(WORTHWHILE_BYTES, this.#lastBytes))
   }
 
@@ -331,6 +342,7 @@ export class Snapshots {
         this.advanced()
         this.#node.pacing.release()
         this.#node.snapshotTaken(done)
+        this.#hasRefusedCommand = false
         return done
       },
       (error: Error) => {

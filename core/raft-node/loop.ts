@@ -260,6 +260,8 @@ export function tick(node: RaftNode): void {
     if (!ports.log.hasRoom(TURN_BYTES)) changes.maybeYieldForSpace()
     changes.maybeYieldForSlowDisk()
     if (node.lacksSpace) ports.changeLog?.freeSpace()
+    // The volume may have filled so soon after a snapshot that no other one becomes due.
+    if (node.snapshots.needsSpace) node.inputs.push({ type: 'spaceNeeded' })
     node.divergence.maybeCompare()
     node.memberQueries.agreement.maybeAgree()
     node.memberQueries.sliceAgreement.maybeAgree()

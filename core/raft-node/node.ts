@@ -137,7 +137,10 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
   // ------------------------------------------------------------------------------ writes and reads
 
   hasSpaceFor(bytes: number): boolean {
-    return this.ports.log.hasRoom(bytes) && bytes <= quorumRoomBytes(this.raft)
+    const { log } = this.ports
+    if (log.hasRoom(bytes)) return bytes <= quorumRoomBytes(this.raft)
+    if (log.isOutOfFiles !== true) this.snapshots.commandFoundNoSpace()
+    return false
   }
 
   canReadNow(consistency: Consistency): boolean {
@@ -253,7 +256,7 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
       meta: done.meta,
       dropThrough: done.dropThrough,
       // On a full volume, the log that is usually kept behind a snapshot may be all that can be freed.
-      keepAfter: this.lacksSpace ? done.meta.index : done.keepAfter,
+      keepAfter: this.snapshots.needsSpace ? done.meta.index : done.keepAfter,
     })
     this.events.snapshot(done)
   }

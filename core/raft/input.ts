@@ -30,6 +30,8 @@ export type Input =
       readonly dropThrough?: number | undefined
       readonly keepAfter?: number | undefined
     }
+  /** The log's volume lacks space: entries up to the snapshot are retained only for followers that respond. */
+  | { readonly type: 'spaceNeeded' }
   /**
    * Answers one `Ready.entryReads`, exactly once, with all of its entries or the first ones. Empty: they cannot be read.
    * They are then requested again at once, until a snapshot covers them.

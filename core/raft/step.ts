@@ -30,6 +30,7 @@ import { appendOwn, onAppendEntriesResult } from './replication.ts'
 import { becomeFollower } from './role.ts'
 import type { Leader } from './role.ts'
 import {
+  compactLog,
   onChunkRead,
   onChunkWritten,
   onInstallSnapshot,
@@ -91,6 +92,8 @@ function handle(raft: RaftState, input: Input): void {
       return read(raft, input.id)
     case 'snapshotTaken':
       return onSnapshotTaken(raft, input.meta, input.dropThrough, input.keepAfter)
+    case 'spaceNeeded':
+      return compactLog(raft, 0, raft.log.snapshot.index)
     case 'entriesRead':
       return onEntriesRead(raft, input.to, input.from, input.entries)
     case 'snapshotChunkRead':
