@@ -56,13 +56,12 @@ export interface NodeState extends Pick<ReplicatedLog, 'nowMs' | 'clusterTimeNow
   readonly commandRefusal: ConcordError | undefined
   /** The log's volume is full. False while the log only waits for a file descriptor: deleting files does not help then. */
   readonly lacksSpace: boolean
+  /** The bytes of log after which a snapshot should free space: 0 on a full volume, Infinity if there is enough. */
+  readonly earlySnapshotBytes: number
   /** Index of the newest snapshot that the log knows. */
   readonly snapshotIndex: Index
 
-  /**
-   * Whether this many bytes of commands fit on this node's disk, and on the disks that must store them for a commit. If its own
-   * disk has no space for them, the node begins to free its log.
-   */
+  /** Whether this many bytes of commands fit on this node's disk, and on the disks that must store them for a commit. */
   hasSpaceFor(bytes: number): boolean
   /** Schedules a turn of the loop, because there may be more to do. Default cause: `call`. */
   schedule(cause?: TurnCause): void

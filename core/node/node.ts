@@ -84,6 +84,7 @@ export abstract class Node<Ports extends NodeState['ports'] = NodeState['ports']
   abstract readonly hasLeader: boolean
   abstract readonly hasCaughtUp: boolean
   abstract readonly lacksSpace: boolean
+  abstract readonly earlySnapshotBytes: number
   abstract readonly snapshotIndex: Index
   /** No call waits for this node. */
   abstract readonly isIdle: boolean

@@ -74,7 +74,14 @@ export interface Installed {
 
 type SnapshottingNode = Pick<
   NodeState,
-  'machine' | 'lacksSpace' | 'snapshotIndex' | 'snapshotMeta' | 'snapshotTaken' | 'fail' | 'pacing'
+  | 'machine'
+  | 'lacksSpace'
+  | 'earlySnapshotBytes'
+  | 'snapshotIndex'
+  | 'snapshotMeta'
+  | 'snapshotTaken'
+  | 'fail'
+  | 'pacing'
 >
 
 interface SnapshotPorts extends Pick<NodePorts, 'clock' | 'changeLog' | 'recordCommit'> {
@@ -115,8 +122,6 @@ export class Snapshots {
   #failure = { index: 0, dueMs: -Infinity }
   /** An entry that a snapshot must cover: it cannot be read from the log, or has compacted the history. */
   #wantedIndex = 0
-  /** A command has not fitted on this node's volume since its last snapshot. */
-  #hasRefusedCommand = false
   /** The state is in doubt: no snapshot is taken. */
   inDoubt = false
   /** A long log is being replayed: a snapshot that becomes due begins afterwards. */
@@ -172,15 +177,6 @@ export class Snapshots {
     this.#wantedIndex = Math.max(this.#wantedIndex, index)
   }
 
-  commandFoundNoSpace(): void {
-    this.#hasRefusedCommand = true
-  }
-
-  /** Whether the log should be freed early. A volume refuses large commands before it counts as full. */
-  get needsSpace(): boolean {
-    return this.#hasRefusedCommand || this.#node.lacksSpace
-  }
-
   sliceFailed(index: number): void {
     const { dueMs } = this.#failure
     const nextMs = Math.max(this.#clock.monotonicMs() + AFTER_FAILURE_MS, dueMs + BETWEEN_FAILURES_MS)
@@ -225,6 +221,10 @@ export class Snapshots {
   /** Takes a snapshot if it is due. Called in every turn: it may be time to retry. */
   maybeSnapshot(): void {
     if (this.isDue && this.mayBegin) this.#start().catch(() => undefined)
+  }
+
+  get isRunning(): boolean {
+    return this.#running !== undefined
   }
 
   get mayBegin(): boolean {
@@ -279,12 +279,14 @@ export class Snapshots {
   }
 
   /**
-   * The bytes of log since the last snapshot that make the next one due. On a full volume the old log takes
-   * the space: a snapshot is then due as soon as it frees more than it needs itself (H37).
+   * The bytes of log since the last snapshot that make the next one due. If space is short,
+   * a snapshot is due as soon as it frees more than it needs itself (H37).
    */
   get #dueBytes(): number {
-    if (!this.needsSpace) return this.#logBytes
-    return Math.min(this.#logBytes, Math.max(WORTHWHILE_BYTES, this.#lastBytes))
+    return Math.min(
+      this.#logBytes,
+      Math.max(WORTHWHILE_BYTES, this.#lastBytes, this.#node.earlySnapshotBytes),
+    )
   }
 
   /**
@@ -342,7 +344,6 @@ export class Snapshots {
         this.advanced()
         this.#node.pacing.release()
         this.#node.snapshotTaken(done)
-        this.#hasRefusedCommand = false
         return done
       },
       (error: Error) => {

@@ -81,6 +81,13 @@ export interface LogStore {
   hasRoom(bytes: number): boolean
   /** Whether writes fail because the process has too many open files, and not because the volume is full. Default false. */
   readonly isOutOfFiles?: boolean
+  /**
+   * Tells the store about how large a snapshot of the present data is. The change log leaves it that space, and so do new commands
+   * while it `isRunning`. Synchronous and cheap: called in every turn. Absent in stores without a disk.
+   */
+  expectSnapshot?(bytes: number, isRunning: boolean): void
+  /** On a volume that is nearly full, the bytes of log after which a snapshot should free it. Default: Infinity. */
+  readonly earlySnapshotBytes?: number
   /** How much could be appended right now. Synchronous and cheap: called in every turn. */
   room(): LogRoom
   /**

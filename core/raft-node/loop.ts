@@ -4,9 +4,10 @@
  * plugin: one write is in flight, and what accumulates meanwhile forms the next one (group commit). core/node/turns.ts decides
  * when a turn runs.
  */
+import { MAX_VALUE_BYTES } from '../codec/format.ts'
 import { holdSlab } from '../codec/slabs.ts'
 import { ConcordError } from '../errors.ts'
-import { nextDue, tracesInAll } from '../machine/index.ts'
+import { memoryUse, nextDue, tracesInAll } from '../machine/index.ts'
 import {
   contactMs,
   hasReady,
@@ -230,10 +231,16 @@ function compact(node: RaftNode, index: number): void {
 /** Reports when space runs out, and when there is some again. In every turn, so that an idle follower notices too. */
 function checkSpace(node: RaftNode): void {
   const { log } = node.ports
+  log.expectSnapshot?.(memoryUse(node.machine).bytes, node.snapshots.isRunning)
   const isFull = !log.hasRoom(MIN_FREE_BYTES)
   if (isFull === node.isFull) return
   node.isFull = isFull
   node.events.space(isFull, log.isOutOfFiles === true)
+}
+
+/** Whether the largest value might be refused. Until then, a follower that pauses keeps the log that it needs. */
+function isNearlyFull({ ports: { log } }: RaftNode): boolean {
+  return log.isOutOfFiles !== true && log.room().commandBytes < MAX_VALUE_BYTES
 }
 
 /** Once a leader has sent again what a power failure may have lost, later starts need not check for it. */
@@ -261,7 +268,7 @@ export function tick(node: RaftNode): void {
     changes.maybeYieldForSlowDisk()
     if (node.lacksSpace) ports.changeLog?.freeSpace()
     // The volume may have filled so soon after a snapshot that no other one becomes due.
-    if (node.snapshots.needsSpace) node.inputs.push({ type: 'spaceNeeded' })
+    if (isNearlyFull(node)) node.inputs.push({ type: 'spaceNeeded' })
     node.divergence.maybeCompare()
     node.memberQueries.agreement.maybeAgree()
     node.memberQueries.sliceAgreement.maybeAgree()

@@ -137,10 +137,7 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
   // ------------------------------------------------------------------------------ writes and reads
 
   hasSpaceFor(bytes: number): boolean {
-    const { log } = this.ports
-    if (log.hasRoom(bytes)) return bytes <= quorumRoomBytes(this.raft)
-    if (log.isOutOfFiles !== true) this.snapshots.commandFoundNoSpace()
-    return false
+    return this.ports.log.hasRoom(bytes) && bytes <= quorumRoomBytes(this.raft)
   }
 
   canReadNow(consistency: Consistency): boolean {
@@ -255,8 +252,8 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
       type: 'snapshotTaken',
       meta: done.meta,
       dropThrough: done.dropThrough,
-      // On a full volume, the log that is usually kept behind a snapshot may be all that can be freed.
-      keepAfter: this.snapshots.needsSpace ? done.meta.index : done.keepAfter,
+      // If space is short, the log that is usually kept behind a snapshot may be all that can be freed.
+      keepAfter: this.earlySnapshotBytes < Infinity ? done.meta.index : done.keepAfter,
     })
     this.events.snapshot(done)
   }
@@ -308,6 +305,10 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
 
   get lacksSpace(): boolean {
     return this.isFull && this.ports.log.isOutOfFiles !== true
+  }
+
+  get earlySnapshotBytes(): number {
+    return this.lacksSpace ? 0 : (this.ports.log.earlySnapshotBytes ?? Infinity)
   }
 
   get isTailInDoubt(): boolean {

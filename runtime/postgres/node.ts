@@ -86,6 +86,7 @@ export class PostgresNode extends Node implements ManagedLog {
   // A process has no disk of its own.
   readonly isFull = false
   readonly lacksSpace = false
+  readonly earlySnapshotBytes = Infinity
   readonly isTailInDoubt = false
 
   readonly #logger: Log

@@ -33,7 +33,7 @@ const FILE_BYTES = 8 * 1024 * 1024
 export interface ChangeStoreOptions {
   readonly disk: Disk
   readonly dir: string
-  readonly space: Pick<Space, 'beyondLog' | 'wrote' | 'freed'>
+  readonly space: Pick<Space, 'roomForChanges' | 'changeFileBytes' | 'wrote' | 'freed'>
   readonly owner: () => FileOwner
 }
 
@@ -179,7 +179,8 @@ export class FileChanges implements ChangeStore {
   async #append(block: ChangeBlock, bytes: Uint8Array): Promise<void> {
     const { space } = this.#options
     const length = HEAD_BYTES + bytes.length
-    if (length > space.beyondLog) throw noSpace(this.#dir)
+    const heldBytes = this.#files.reduce((sum, { end }) => sum + end, 0)
+    if (length > space.roomForChanges(heldBytes)) throw noSpace(this.#dir)
     const { file, handle } = await this.#fileFor()
     const head = encodeBlockHead(block, bytes)
     if (this.#gatheredBytes + length > GATHERED_BYTES) await this.#write()
@@ -210,8 +211,12 @@ export class FileChanges implements ChangeStore {
     this.#gatheredBytes = 0
   }
 
+  #isComplete({ end }: ChangeFile): boolean {
+    return end >= Math.min(FILE_BYTES, this.#options.space.changeFileBytes)
+  }
+
   async #fileFor(): Promise<{ readonly file: ChangeFile; readonly handle: DiskFile }> {
-    if (this.#current !== undefined && this.#current.file.end < FILE_BYTES) return this.#current
+    if (this.#current !== undefined && !this.#isComplete(this.#current.file)) return this.#current
     await this.#end()
     const { disk, owner } = this.#options
     if (await disk.makeDir(this.#dir)) await disk.syncDir(dirname(this.#dir))
@@ -255,12 +260,15 @@ export class FileChanges implements ChangeStore {
 
   drop(blocks: readonly ChangeBlock[]): Promise<void> {
     return this.#queue('remove from', async () => {
+      const count = this.#files.length
       for (const { index } of blocks) this.#forget(index)
       if (this.#current?.file.needed === 0) {
         this.#current.file.end -= this.#gatheredBytes
         this.#gatheredBytes = 0
+        if (this.#isComplete(this.#current.file)) await this.#end()
       }
-      if (await this.#removeEmpty()) await this.#options.space.freed()
+      await this.#removeEmpty()
+      if (this.#files.length < count) await this.#options.space.freed()
     })
   }
 
@@ -288,14 +296,13 @@ export class FileChanges implements ChangeStore {
     })
   }
 
-  async #removeEmpty(): Promise<boolean> {
+  async #removeEmpty(): Promise<void> {
     const empty = this.#files.filter((file) => file.needed === 0 && file !== this.#current?.file)
     for (const file of empty) {
       if (this.#reading?.path === file.path) await this.#closeReading()
       this.#files = this.#files.filter((one) => one !== file)
       await this.#options.disk.unlink(file.path)
     }
-    return empty.length > 0
   }
 
   // -------------------------------------------------------------------------------------------- reading

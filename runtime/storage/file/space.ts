@@ -9,6 +9,7 @@
 import { dirname, join } from 'node:path'
 
 import { Backoff } from '../../../core/base/time.ts'
+import { MAX_VALUE_BYTES } from '../../../core/codec/format.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import type { Clock, LogRoom, Timer } from '../../../core/ports.ts'
 import { type Disk, diskFull, errorCode, isDiskFull, writeAll } from './disk.ts'
@@ -22,11 +23,20 @@ const PAGE_BYTES = 4096
 const SMALL_BYTES = MiB
 /** Files are written and synced in pieces of this size, so that an fsync of the log never waits long. */
 const PIECE_BYTES = MiB
-/** A segment takes at most 1/32 of the volume, the ballast 1/8. */
+/** A segment takes at most 1/32 of the volume, the ballast 1/8, a file of the change log about 1/128. */
 const SEGMENT_SHARE = 32
 const BALLAST_SHARE = 8
+const CHANGE_FILE_SHARE = 128
 /** A quarter of the free space is assumed to be still free when it is needed. */
 const FREE_SHARE = 4
+/**
+ * The change log leaves this much free, but at most a third of the volume. A follower offers its leader only a part of its free
+ * space, and the largest value must fit into that part.
+ */
+const HEADROOM_BYTES = (FREE_SHARE + 1) * MAX_VALUE_BYTES
+const HEADROOM_SHARE = 3
+/** Accepted commands may still take the space of this many segments: the one that they begin, and the next. */
+const SEGMENTS_AHEAD = 2
 /** The free space is measured again after this many bytes were written. */
 const MEASURE_BYTES = 4 * MiB
 /** From this size on, writing a batch to a sparse file is not slower. */
@@ -76,11 +86,15 @@ export class Space {
   #next: Spare | undefined
   #reserve: Spare | undefined
   #ballastBytes = 0
+  /** The ballast was released for the running snapshot, and is not created again before that ends. */
+  #isBallastInUse = false
   /** Minimum size of the next segment, and the preferred size if the volume allows it. */
   #needBytes = 0
   #wishBytes = SMALL_BYTES
   /** Undefined until a snapshot was loaded or taken. */
   #snapshotBytes: number | undefined
+  /** A snapshot of the present data: its estimated size, and how much of it is on the volume. */
+  readonly #nextSnapshot = { bytes: 0, isRunning: false, writtenBytes: 0 }
   #volume = { freeBytes: 0, totalBytes: 0 }
   /** The largest segment for this volume. Computed when that is measured, because each write needs it. */
   #mostBytes = MIN_SEGMENT_BYTES
@@ -170,12 +184,50 @@ export class Space {
     if (this.#full) return 0
     const reserve = this.#reserve === undefined ? this.#leastBytes : 0
     const ballast = this.#ballastBytes < this.#neededBallast ? withSlack(this.#neededBallast) : 0
-    return this.#volume.freeBytes - this.#unseenBytes - reserve - ballast
+    return this.#freeBytes - reserve - ballast
   }
 
   get #neededBallast(): number {
     const share = Math.floor(this.#volume.totalBytes / BALLAST_SHARE)
     return Math.max(this.#leastBytes, Math.min(this.#snapshotBytes ?? 0, share))
+  }
+
+  /** Free space that is kept for the log: at least one more segment. */
+  get #headroomBytes(): number {
+    return Math.max(this.#mostBytes, Math.min(HEADROOM_BYTES, this.#volume.totalBytes / HEADROOM_SHARE))
+  }
+
+  /** See `LogStore.expectSnapshot`. */
+  expectSnapshot(bytes: number, isRunning: boolean): void {
+    const next = this.#nextSnapshot
+    next.bytes = bytes
+    next.isRunning = isRunning
+    if (isRunning) return
+    next.writtenBytes = 0
+    if (!this.#isBallastInUse) return
+    this.#isBallastInUse = false
+    this.work()
+  }
+
+  /** The file of a snapshot has grown by `bytes`, to `fileBytes`. */
+  snapshotGrew(bytes: number, fileBytes: number): void {
+    this.#unseenBytes += bytes
+    this.#nextSnapshot.writtenBytes = fileBytes
+  }
+
+  /** The free space that the next snapshot still needs besides the ballast. */
+  get #beyondBallast(): number {
+    return Math.max(0, this.#nextSnapshot.bytes - this.#nextSnapshot.writtenBytes - this.#ballastBytes)
+  }
+
+  get #freeBytes(): number {
+    return this.#volume.freeBytes - this.#unseenBytes
+  }
+
+  /** The bytes of commands that leave a running snapshot its space. If it failed, nothing could free the log. */
+  get #besideSnapshot(): number {
+    if (!this.#nextSnapshot.isRunning || this.#beyondBallast === 0) return Infinity
+    return this.#freeBytes - this.#beyondBallast - this.#mostBytes * SEGMENTS_AHEAD
   }
 
   /** `bytes` is the size of the current segment: the next one will be twice as large. */
@@ -190,10 +242,10 @@ export class Space {
 
   /** The next segment is prepared, and giving up the rest of the current one takes no space that is needed. */
   get hasSegmentToSpare(): boolean {
-    return this.#next !== undefined && !this.#full && this.beyondLog > 0
+    return this.#next !== undefined && this.#unreservedBytes > this.#mostBytes
   }
 
-  /** `bytes` is the size of the last snapshot, from which that of the next one is estimated. */
+  /** `bytes` is the size of the last snapshot, which the ballast follows. */
   snapshotTaken(bytes: number): void {
     this.#snapshotBytes = bytes
     this.work()
@@ -206,6 +258,7 @@ export class Space {
    * be full, a spare file that is still being created counts.
    */
   hasRoom(bytes: number, left: number): boolean {
+    if (bytes > this.#besideSnapshot) return false
     if (!this.#full && !this.#closed && wholePages(bytes) <= this.#unreservedBytes) return true
     return bytes <= this.room(left).commandBytes
   }
@@ -218,7 +271,8 @@ export class Space {
     if (this.#closed) return { commandBytes: -1, entryBytes: -1 }
     const freeBytes = Math.max(left, this.#next?.bytes ?? 0)
     if (!this.#full) {
-      return { commandBytes: Math.max(freeBytes, this.#unreservedBytes / FREE_SHARE), entryBytes: Infinity }
+      const commandBytes = Math.max(freeBytes, this.#unreservedBytes / FREE_SHARE)
+      return { commandBytes: Math.min(commandBytes, this.#besideSnapshot), entryBytes: Infinity }
     }
     const kept = Math.min(HARD_STATE_BYTES, this.#leastBytes / HARD_STATE_SHARE)
     if (this.#reserve === undefined) return { commandBytes: -1, entryBytes: freeBytes - kept }
@@ -240,14 +294,37 @@ export class Space {
     return this.#full ? 0 : this.#volume.freeBytes / FREE_SHARE
   }
 
-  /** Free space that the log will not need soon: without the reserve and one more segment. */
-  get beyondLog(): number {
-    return this.#unreservedBytes - this.#mostBytes
+  /** Free space that neither the log nor the snapshot that frees it will need soon. The data may have outgrown the ballast. */
+  get #beyondLog(): number {
+    return this.#unreservedBytes - this.#headroomBytes - this.#beyondBallast
+  }
+
+  /**
+   * Free space for a change log whose files have `heldBytes`. Up to the size of a segment, it leaves the log only one more
+   * segment: even watches that keep up need the latest changes.
+   */
+  roomForChanges(heldBytes: number): number {
+    return heldBytes < this.#mostBytes ? this.#unreservedBytes - this.#mostBytes : this.#beyondLog
+  }
+
+  /** The largest file of the change log for this volume. Only whole files can be freed. */
+  get changeFileBytes(): number {
+    return Math.max(MIN_SEGMENT_BYTES, this.#volume.totalBytes / CHANGE_FILE_SHARE)
+  }
+
+  /** See `LogStore.earlySnapshotBytes`. A snapshot should free a whole segment, and as much as it takes itself. */
+  get earlySnapshotBytes(): number {
+    if (this.#beyondLog >= this.#headroomBytes) return Infinity
+    const lastBytes = this.#snapshotBytes ?? 0
+    // An attempt that cannot succeed would only take the space of writes.
+    if (lastBytes > this.#freeBytes + withSlack(this.#neededBallast)) return Infinity
+    const segmentBytes = Math.min(this.#mostBytes, this.#unreservedBytes / FREE_SHARE)
+    return Math.max(segmentBytes, lastBytes)
   }
 
   /** Files were deleted. If space is short, resolves when it has been measured again. */
   async freed(): Promise<void> {
-    const isTight = this.beyondLog < this.#mostBytes
+    const isTight = this.#beyondLog < this.#mostBytes
     if (isTight) await this.#working
     this.work()
     if (isTight) await this.#working
@@ -336,9 +413,13 @@ export class Space {
     return { path, bytes }
   }
 
-  /** Deletes the ballast, so that a snapshot can use its space. False if there was none. */
+  /** Deletes the ballast, so that a snapshot can use its space. False if no space can have become free. */
   async releaseBallast(): Promise<boolean> {
-    if (this.#ballastBytes === 0) return false
+    // A ballast that is being created already takes space. If it cannot be completed, its file is deleted.
+    const working = this.#working
+    this.#isBallastInUse = this.#nextSnapshot.isRunning
+    await working
+    if (this.#ballastBytes === 0) return working !== undefined
     this.#ballastBytes = 0
     this.#full = true
     await this.#options.disk.unlink(this.#ballastPath)
@@ -458,6 +539,7 @@ export class Space {
       return { ...spare, done: () => (this.#reserve = spare) }
     }
     if (this.#ballastBytes < this.#neededBallast) {
+      if (this.#isBallastInUse) throw diskFull('a snapshot uses the space of the ballast')
       const bytes = withSlack(this.#neededBallast)
       return { path: this.#ballastPath, bytes, done: () => (this.#ballastBytes = bytes) }
     }

@@ -3,24 +3,16 @@
 import assert from 'node:assert/strict'
 import { readdirSync, statfsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { suite, test, type TestContext } from 'node:test'
+import { suite, test } from 'node:test'
 import type { Concord } from '../../../runtime/index.ts'
 import { commands } from '../../support/cli/command.ts'
-import { canMount } from '../../support/mount.ts'
-import { atEnd, temporary } from '../../support/node.ts'
+import { canMount, mounted } from '../../support/mount.ts'
+import { temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
-import { Volume } from '../../system/chaos/volume.ts'
 import { reopened } from './log.ts'
 
 const MIB = 1024 * 1024
 const rotateBytes = MIB / 4
-
-async function mounted(t: TestContext, sizeMib = 32): Promise<Volume> {
-  const volume = Volume.mount(await temporary(t), sizeMib)
-  assert.ok(volume instanceof Volume)
-  atEnd(t, async () => volume.unmount())
-  return volume
-}
 
 /** Adds a quarter of a MiB to the log, and returns its trouble. */
 async function grow(db: Concord): Promise<string> {
@@ -36,7 +28,7 @@ const recovered = (db: Concord): Promise<unknown> =>
 suite('a small volume', { skip: !canMount() && 'needs root and tmpfs' }, () => {
   for (const failClosed of [false, true]) {
     test(`the log warns, stops before the volume is full, and goes on after a prune; failClosed: ${failClosed}`, async (t) => {
-      const { path } = await mounted(t)
+      const { path } = await mounted(t, 32)
       const { db } = await reopened(t, path, { rotateBytes, failClosed })
       assert.match(await until('the log warns', () => grow(db)), /three quarters/)
       await db.put('warned', 1)
@@ -56,7 +48,7 @@ suite('a small volume', { skip: !canMount() && 'needs root and tmpfs' }, () => {
   }
 
   test('the log goes on by itself when space returns', async (t) => {
-    const { path } = await mounted(t)
+    const { path } = await mounted(t, 32)
     writeFileSync(join(path, 'other'), Buffer.alloc(20 * MIB))
     const { db } = await reopened(t, path, { failClosed: true })
     await until('the log stops', async () => (await grow(db)).includes('kept for the store'))
@@ -85,7 +77,7 @@ suite('a small volume', { skip: !canMount() && 'needs root and tmpfs' }, () => {
   })
 
   test('the command frees a full volume, with the node running and stopped', async (t) => {
-    const volume = await mounted(t)
+    const volume = await mounted(t, 32)
     const options = { rotateBytes, failClosed: true, key: 'sixteen or more characters' }
     const configure = (given: object): void =>
       writeFileSync(

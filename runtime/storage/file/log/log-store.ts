@@ -372,6 +372,14 @@ export class FileLog implements LogStore {
     return this.#options.disk.isWaiting === true || this.#options.urgentDisk.isWaiting === true
   }
 
+  expectSnapshot(bytes: number, isRunning: boolean): void {
+    this.#options.space.expectSnapshot(bytes, isRunning)
+  }
+
+  get earlySnapshotBytes(): number {
+    return this.#options.space.earlySnapshotBytes
+  }
+
   room(): LogRoom {
     const current = this.#current
     if (this.#failure !== undefined) return { commandBytes: Infinity, entryBytes: Infinity }

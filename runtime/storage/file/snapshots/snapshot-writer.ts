@@ -101,6 +101,7 @@ export class FileSnapshotWriter implements SnapshotWriter {
       await writeAll(file, bytes, this.#position)
     }
     this.#position += bytes.length
+    space.snapshotGrew(bytes.length, this.#position)
     this.#unsynced += bytes.length
     if (this.#unsynced < SYNC_BYTES) return
     this.#unsynced = 0
