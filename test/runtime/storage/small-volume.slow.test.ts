@@ -57,13 +57,15 @@ suite('a small volume', { skip: !canMount() && 'needs root and tmpfs', concurren
 
   for (const restarts of [false, true]) {
     test(`the log behind a snapshot is freed when the volume fills later; restarts: ${restarts}`, async (t) => {
-      const volume = await mounted(t, 64)
-      let db = await fileNode(t, volume.path)
-      await overwrite(db, 64, 100)
+      const volume = await mounted(t, 256)
+      const config = { storage: { dir: join(volume.path, 'data'), segmentBytes: 2 ** 20 } }
+      let db = await fileNode(t, volume.path, config)
+      // The data is larger than the prepared segments, so filling them makes no snapshot due.
+      for (let n = 0; n < 64; n++) await overwrite(db, 64, 3, `page:${n}`)
       await db.cluster.snapshot()
       if (restarts) {
         await db.close()
-        db = await fileNode(t, volume.path)
+        db = await fileNode(t, volume.path, config)
       }
       volume.fill()
       await overwrite(db, 64, 100)
