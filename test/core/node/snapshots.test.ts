@@ -99,6 +99,20 @@ test('H37: on a full volume a snapshot is taken once when it can free log space,
   assert.deepEqual(spaces, [true, false])
 })
 
+test('H37: a write that is larger than the remaining space makes one snapshot due', async () => {
+  const { clock, db, log, snapshots, spaces } = await heldNode()
+  const large = 'x'.repeat(300_000)
+  for (let n = 0; n < 5; n++) void db.put('k', large)
+  await clock.settle()
+  log.roomBytes = 200_000
+  log.earlySnapshotBytes = 0
+  for (let n = 0; n < 3; n++) {
+    await assert.rejects(db.put('k', large), { code: 'STORAGE_FULL' })
+    await clock.settle()
+  }
+  assert.deepEqual([snapshots.tried, spaces], [1, []])
+})
+
 test('a failed snapshot reports its cause, even if its files cannot be removed', async () => {
   const { raftNode, snapshots, failures } = await heldNode()
   snapshots.held = 'write'

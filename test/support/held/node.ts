@@ -38,6 +38,7 @@ export class HeldLog implements LogStore {
   entryBytes = Infinity
   volumeBytes = Infinity
   isOutOfFiles = false
+  earlySnapshotBytes = Infinity
   failure: Error | undefined
   /** Breaks the store while no call is under way. */
   breakDown!: (error: Error) => void
