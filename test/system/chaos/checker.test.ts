@@ -16,6 +16,19 @@ test('correct histories are accepted, whatever operations overlap', () => {
   }
 })
 
+test('one change may have keys of several other workloads, in any order, but no key that nobody has written', () => {
+  const rulesOf = (...keys: string[]): string[] => {
+    const draft = trueHistory(1)
+    const revision = nextRevision(draft)
+    const { index, term } = draft.histories[0]!.changes.at(-1)!
+    for (const key of keys) add(draft, { revision, index: index + 1, term, key, value: 'other' })
+    return checkHistory({ ...draft, foreignPrefixes: ['schedules/'] }).map(({ rule }) => rule)
+  }
+  assert.deepEqual(rulesOf('schedules/tick/run', 'locks/mutex/a'), [])
+  assert.deepEqual(rulesOf('locks/mutex/a', 'schedules/tick/run'), [])
+  assert.deepEqual(rulesOf('locks/mutex/a', 'unwritten'), ['nothing from nowhere'])
+})
+
 /** An error, and the rule that must detect it. */
 const FALSEHOODS: Readonly<Record<string, readonly [rule: string, (draft: Draft) => void]>> = {
   'a stale read': [

@@ -23,11 +23,13 @@ export function writesOf(
   const blame = (rule: string, message: string, ...evidence: unknown[]): void => {
     if (problems.length < 20) problems.push({ rule, message, evidence })
   }
+  const isForeign = ({ key }: ObservedChange): boolean =>
+    hasTtl(key) || foreignPrefixes.some((prefix) => key.startsWith(prefix))
   const authors = authorsOf(operations)
   const done = new Map<Operation, number>()
   for (const [revision, change] of changes.entries()) {
-    if (change === undefined || change.length === 0 || hasTtl(change[0]!.key)) continue
-    if (change.every(({ key }) => foreignPrefixes.some((prefix) => key.startsWith(prefix)))) continue
+    // Keys of different workloads share a change when they expire together.
+    if (change === undefined || change.every(isForeign)) continue
     const author = authors.get(signOf(change[0]!))
     if (author === undefined) {
       blame('nothing from nowhere', `no call has requested the change at ${revision}`, change)
