@@ -139,7 +139,7 @@ export interface ManagedLog extends ReplicatedLog {
   readonly managed?: ManagedMembership | undefined
   /** Before a clean stop: hands leadership to another node, if one can take over in time. Never rejects. */
   yieldLeadership(timeoutMs: number): Promise<void>
-  /** Accepts no new commands. Resolves when no call is waiting any more, or after the timeout. */
+  /** Accepts no new commands. Resolves when no call and no membership change waits for this node any more, or after the timeout. */
   drain(timeoutMs: number): Promise<void>
   /** After `drain`: takes a snapshot if that shortens the next start. Never rejects. */
   snapshotBeforeClose(timeoutMs: number): Promise<void>

@@ -307,6 +307,7 @@ function noLeaderError(node: RaftNode, what: string): ConcordError {
     role,
     term,
     voters: membership.voters,
+    outgoing: membership.outgoing,
     waitsFor,
     dataRefusal,
     isManaged: node.managed !== undefined,

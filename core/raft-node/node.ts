@@ -7,6 +7,7 @@ import { assert } from '../base/assert.ts'
 import type { ConcordError } from '../errors.ts'
 import {
   clusterTimeNow,
+  isNeededForChange,
   membershipNow,
   nextDeadline,
   quorumRoomBytes,
@@ -196,6 +197,11 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
   protected beginDrain(): undefined {
     // Also records how far the clocks have advanced since the last tick.
     this.input({ type: 'tick' })
+  }
+
+  /** A joint membership also needs a majority of the old voters, which the members that stay may not have. */
+  override maybeEndDrain(): void {
+    if (!isNeededForChange(this.raft)) super.maybeEndDrain()
   }
 
   override fail(error: Error): void {

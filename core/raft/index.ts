@@ -11,7 +11,7 @@ import type { Input } from './input.ts'
 import { checkInvariants as checkInvariantsOf } from './invariants.ts'
 import type { CheckedState } from './invariants.ts'
 import { effectiveMembership, lastStamp } from './log.ts'
-import { isJoint } from './membership.ts'
+import { isJoint, isSoleVoter, isVoter } from './membership.ts'
 import type { MembershipChange } from './membership.ts'
 import type { CurrentMembership } from './next-membership.ts'
 import { membershipDue as membershipDueIn, promotable as promotableIn } from './promotion.ts'
@@ -156,6 +156,17 @@ export function membershipNow(raft: Raft): CurrentMembership {
 export function isMembershipSettled(raft: Raft): boolean {
   const { index, membership } = membershipNow(raft)
   return index <= inside(raft).commitIndex && !isJoint(membership)
+}
+
+/**
+ * Whether a membership change in progress may be unable to complete without this node: it votes in a joint membership, or
+ * it leads and the other voters may still lack the entry that ends one.
+ */
+export function isNeededForChange(raft: Raft): boolean {
+  const { config, role, commitIndex } = inside(raft)
+  const { index, membership } = membershipNow(raft)
+  if (isJoint(membership)) return isVoter(membership, config.id)
+  return role.kind === 'leader' && index > commitIndex && !isSoleVoter(membership, config.id)
 }
 
 /**

@@ -52,6 +52,8 @@ export function proposeMembership(raft: RaftState, change: MembershipChange): Me
 export function completeMembershipChange(raft: RaftState, leader: Leader): void {
   const { index, membership } = effectiveMembership(raft.log)
   if (index > raft.commitIndex || !isEstablished(raft) || !isJoint(membership)) return
+  // A successor that already campaigns would lack the entry, and be refused this node's vote. It completes the change itself.
+  if (leader.transfer !== null && leader.transfer.sentAtMs !== -Infinity) return
   appendOwn(raft, leader, [{ kind: 'membership', membership: leaveJoint(membership) }])
 }
 

@@ -4,8 +4,8 @@ import { join } from 'node:path'
 import { suite, test } from 'node:test'
 
 import { ConcordError, type Store, connect } from '../../../runtime/index.ts'
-import { testCluster } from '../../../runtime/testing/index.ts'
-import { localCluster, makeLeader } from '../../support/local-cluster.ts'
+import { type TestCluster, testCluster } from '../../../runtime/testing/index.ts'
+import { localCluster, makeLeader, rolesOf } from '../../support/local-cluster.ts'
 import { atEnd } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 
@@ -102,6 +102,57 @@ suite('a leader that closes', () => {
     await writes.stop()
     assert.deepEqual(writes.seen.errors, [])
     assert.equal(await nodes[1]!.get('count'), writes.seen.applied)
+  })
+})
+
+suite('while the voters become three', () => {
+  /** Starts the missing nodes, and returns as soon as the change is in the log of the member `seenBy`. */
+  async function beginChange(cluster: TestCluster, seenBy: string): Promise<void> {
+    for (let n = cluster.nodes.length + 1; n <= 3; n++) await cluster.start(`n${n}`)
+    // Small steps: the change takes a few milliseconds.
+    for (let step = 0; (await rolesOf(cluster.node(seenBy).db))['voters']!.length < 3; step++) {
+      assert.ok(step < 20_000, 'the voters become three')
+      await cluster.advance(0.25)
+    }
+  }
+
+  for (const [who, nodes, leads] of [
+    ['the only voter', 1, true],
+    ['the leader of two', 2, true],
+    ['the follower of two', 2, false],
+  ] as const) {
+    test(`${who} closes, and the other two have a quorum`, async (t) => {
+      for (let seed = 1; seed <= 6; seed++) {
+        const cluster = await testCluster({ nodes, voters: 3, seed })
+        t.after(() => cluster.close())
+        const leader = await cluster.leader()
+        const { name } = leads ? leader : cluster.nodes.find((node) => node.name !== leader.name)!
+        await beginChange(cluster, name)
+        await cluster.stop(name)
+        const [one, other] = cluster.nodes.filter(({ isUp }) => isUp)
+        await one!.db.put('seed', seed)
+        assert.equal(await other!.db.get('seed'), seed)
+        await cluster.close()
+      }
+    })
+  }
+
+  test('the only voter is killed: the others name it, can close, and go on when it returns', async (t) => {
+    const cluster = await testCluster({ nodes: 1, voters: 3 })
+    t.after(() => cluster.close())
+    await beginChange(cluster, 'n2')
+    cluster.crash('n1')
+    const { db } = cluster.node('n2')
+    await cluster.until(async () => (await db.status()).leader === null)
+    await assert.rejects(db.put('a', 1), {
+      code: 'NO_LEADER',
+      message: /a majority of the old voters: n1\/\S+$/,
+    })
+    await cluster.stop('n3')
+    await cluster.start('n1')
+    await cluster.leader()
+    await db.put('a', 2)
+    assert.equal(await db.get('a'), 2)
   })
 })
 

@@ -11,7 +11,8 @@ test('H59: a single node opens its port, and one voter becomes three in one step
   const single = await start('n1', { cluster: null })
   await single.put('a', 1)
   await single.close()
-  const alone = await start('n1')
+  // The default: this node may close in the middle of the change, and must have the time to complete it.
+  const alone = await start('n1', { shutdownMs: 10_000 })
   await alone.ready()
   const second = await start('n2')
   await second.ready()
