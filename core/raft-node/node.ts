@@ -7,12 +7,12 @@ import { assert } from '../base/assert.ts'
 import type { ConcordError } from '../errors.ts'
 import {
   clusterTimeNow,
-  isNeededForChange,
   membershipNow,
   nextDeadline,
   quorumRoomBytes,
   snapshotMeta,
   status,
+  staysForChange,
   step,
 } from '../raft/index.ts'
 import type { EntryId, Index, Input, Leadership, Membership, Message } from '../raft/index.ts'
@@ -93,6 +93,8 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
   compaction: Promise<void> = Promise.resolve()
   /** `ports.settle`, until it has been called. */
   settleTail: NodePorts['settle']
+
+  #drainsSinceMs: number | undefined
 
   constructor(raft: Raft, start: NodeStart, ports: NodePorts, limits: NodeLimits, events: NodeListener) {
     super(status(raft).id, start, ports, limits, events)
@@ -195,13 +197,15 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
   }
 
   protected beginDrain(): undefined {
+    this.#drainsSinceMs = this.now.monotonicMs
     // Also records how far the clocks have advanced since the last tick.
     this.input({ type: 'tick' })
   }
 
-  /** A joint membership also needs a majority of the old voters, which the members that stay may not have. */
+  /** Prolongs the drain during a membership change: without this node, the others may have no majority of the old voters. */
   override maybeEndDrain(): void {
-    if (!isNeededForChange(this.raft)) super.maybeEndDrain()
+    if (this.#drainsSinceMs === undefined) return
+    if (!staysForChange(this.raft, this.now.monotonicMs - this.#drainsSinceMs)) super.maybeEndDrain()
   }
 
   override fail(error: Error): void {

@@ -158,12 +158,16 @@ export function isMembershipSettled(raft: Raft): boolean {
   return index <= inside(raft).commitIndex && !isJoint(membership)
 }
 
+/** Election timeouts for which a closing node waits for a membership change: enough for one election. */
+const CHANGE_TIMEOUTS = 3
+
 /**
- * Whether a membership change in progress may be unable to complete without this node: it votes in a joint membership, or
- * it leads and the other voters may still lack the entry that ends one.
+ * Whether a closing node that has waited `waitedMs` should stay for a membership change in progress: it votes in a joint
+ * membership, or it leads and the other voters may still lack the entry that ends one.
  */
-export function isNeededForChange(raft: Raft): boolean {
+export function staysForChange(raft: Raft, waitedMs: number): boolean {
   const { config, role, commitIndex } = inside(raft)
+  if (waitedMs >= CHANGE_TIMEOUTS * config.electionTimeoutMs) return false
   const { index, membership } = membershipNow(raft)
   if (isJoint(membership)) return isVoter(membership, config.id)
   return role.kind === 'leader' && index > commitIndex && !isSoleVoter(membership, config.id)

@@ -52,7 +52,7 @@ export function proposeMembership(raft: RaftState, change: MembershipChange): Me
 export function completeMembershipChange(raft: RaftState, leader: Leader): void {
   const { index, membership } = effectiveMembership(raft.log)
   if (index > raft.commitIndex || !isEstablished(raft) || !isJoint(membership)) return
-  // A successor that already campaigns would lack the entry, and be refused this node's vote. It completes the change itself.
+  // Leave the entry to a successor that already campaigns: with a longer log, this node would refuse to vote for it.
   if (leader.transfer !== null && leader.transfer.sentAtMs !== -Infinity) return
   appendOwn(raft, leader, [{ kind: 'membership', membership: leaveJoint(membership) }])
 }

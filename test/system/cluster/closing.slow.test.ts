@@ -148,11 +148,13 @@ suite('while the voters become three', () => {
       code: 'NO_LEADER',
       message: /a majority of the old voters: n1\/\S+$/,
     })
-    await cluster.stop('n3')
+    const beganMs = cluster.now
+    await cluster.stop('n2')
+    assert.ok(cluster.now - beganMs < 4000, 'it does not wait for all of shutdownMs')
     await cluster.start('n1')
     await cluster.leader()
-    await db.put('a', 2)
-    assert.equal(await db.get('a'), 2)
+    await cluster.node('n3').db.put('a', 2)
+    assert.equal(await cluster.node('n1').db.get('a'), 2)
   })
 })
 
