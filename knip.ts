@@ -30,7 +30,7 @@ export default {
   ignore: ['test/**/fixtures/**'],
   ignoreBinaries: [
     'bindfs',
-    'chromium',
+    'chromium-headless-shell',
     'fusermount',
     'gcc',
     'ip',

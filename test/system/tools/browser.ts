@@ -27,7 +27,6 @@ type Json = Record<string, unknown>
 type Listener = (method: string, params: Json, session: string | undefined) => void
 
 const FLAGS = [
-  '--headless=new',
   '--no-sandbox', // root has no sandbox
   '--disable-dev-shm-usage',
   '--disable-gpu',
@@ -44,7 +43,7 @@ export async function browse(t: TestContext): Promise<Page> {
   const dir = await temporary(t)
   const profile = join(dir, 'profile')
   await mkdir(profile)
-  const child = spawn('chromium', [...FLAGS, `--user-data-dir=${profile}`, 'about:blank'], {
+  const child = spawn('chromium-headless-shell', [...FLAGS, `--user-data-dir=${profile}`, 'about:blank'], {
     env: { ...process.env, HOME: dir, TMPDIR: dir, XDG_RUNTIME_DIR: dir },
     stdio: 'ignore',
     detached: true, // its own process group, so that its child processes end with it
@@ -52,7 +51,7 @@ export async function browse(t: TestContext): Promise<Page> {
   let hasEnded: string | undefined
   const ended = new Promise<void>((resolve) => {
     child.once('error', (error) => {
-      hasEnded = `cannot be started (${error.message}): this test needs Debian's chromium`
+      hasEnded = `cannot be started (${error.message}): this test needs Debian's chromium-headless-shell`
       resolve()
     })
     child.once('exit', (code, signal) => {

@@ -34,7 +34,8 @@ export type OpenConsole = (t: TestContext, visit: Visit) => Promise<Page>
 export async function consoleBrowser(owner: TestContext): Promise<OpenConsole> {
   const home = await temporary(owner)
   const browser = await chromium.launch({
-    executablePath: '/usr/bin/chromium',
+    // The full browser would also render its own window for each context.
+    executablePath: '/usr/bin/chromium-headless-shell',
     args: ['--disable-gpu', '--no-proxy-server', '--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1'],
     env: { ...process.env, HOME: home, TMPDIR: home, XDG_RUNTIME_DIR: home },
   })
