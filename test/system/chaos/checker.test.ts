@@ -16,7 +16,7 @@ test('correct histories are accepted, whatever operations overlap', () => {
   }
 })
 
-test('one change may have keys of several other workloads, in any order, but no key that nobody has written', () => {
+test('one change may have keys of several other workloads, in any order, but a key outside them needs an operation', () => {
   const rulesOf = (...keys: string[]): string[] => {
     const draft = trueHistory(1)
     const revision = nextRevision(draft)
