@@ -185,9 +185,9 @@ export interface Store extends StoreOperations, Omit<FallbackMethods, keyof Stor
    *
    * Functions that only share reads run side by side. If another one is changing a key that a function has read, that
    * function waits for its turn among those of this node and its clients, and runs a second time. One that waits for anything
-   * other than `tx` in its turn delays the others by at most 250 ms, and may then have to run again. A function runs about once
-   * more for each other node whose callers change the same keys. `putIf` and `deleteIf` with `expected` or `condition` wait in
-   * the same queue.
+   * other than `tx` in its turn delays the others by at most 250 ms, and may then have to run again. Turns do not span nodes:
+   * with a hot key that callers on three nodes change, a function can run 30 to 60 times. `putIf` and `deleteIf` with `expected`
+   * or `condition` wait in the same queue.
    *
    * @throws `CONFLICT` - other calls were changing `details.key` until the deadline. Nothing was written; may be retried.
    *

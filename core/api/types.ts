@@ -249,7 +249,8 @@ export interface TxnResult {
 
 /**
  * The argument of a transaction function. Reads see one consistent view; writes are applied when the function
- * returns.
+ * returns. Calls take effect in their order, awaited or not. An error of a call that the function leaves unhandled rejects the
+ * transaction.
  */
 export interface Transaction {
   /**
@@ -268,7 +269,8 @@ export interface Transaction {
   delete(key: Key): void
   /**
    * The sum; rejects with `INVALID_VALUE` when the key does not hold a number. For a key that holds a bigint the sum is one:
-   * pass `by` as a bigint for the right type.
+   * pass `by` as a bigint for the right type. A function that catches such a refusal before it returns goes on without the
+   * increment. After any other failure of an increment, the function runs again or the transaction rejects.
    */
   increment(key: Key, options?: Pick<IncrementOptions<number>, 'by' | 'ttl'>): Promise<number>
   increment(key: Key, options?: Pick<IncrementOptions, 'by' | 'ttl'>): Promise<number | bigint>

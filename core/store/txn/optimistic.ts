@@ -17,6 +17,7 @@ import { add } from '../../machine/index.ts'
 import { checkFields } from '../../base/arguments.ts'
 import { NO_DETAILS } from '../call-options.ts'
 import type { KeyLocks, LockOwner } from './key-locks.ts'
+import { type RejectionTracker, TrackedPromise } from './tracked-promise.ts'
 import { copyOf } from '../write/copied-values.ts'
 import type {
   ConditionalResult,
@@ -192,7 +193,7 @@ async function runOnce<R>(
 ): Promise<{ readonly value: R } | undefined> {
   let value: R
   try {
-    value = await store.within(Promise.resolve(run(attempt)))
+    value = await store.within(attempt.run(run))
   } catch (error) {
     attempt.end()
     if (attempt.isStale && !endsCall(error)) return undefined
@@ -208,32 +209,46 @@ const endsCall = (error: unknown): boolean =>
 /** Thrown into the transaction function when what it read has changed: it runs again from the start. */
 const RERUN = new Error('the transaction read something that has changed; it runs again')
 
-/** One run of a transaction function: what it has read so far, and what it will write. */
+/**
+ * One run of a transaction function: what it has read so far, and what it will write. Calls take effect in the order in which
+ * they were made, whenever the function awaits them.
+ */
 class Attempt implements Transaction {
   readonly #store: OptimisticStore
   readonly #owner: LockOwner
   readonly #read = new Map<Key, Entry | undefined>()
-  /** Values that the transaction has written, for its own later reads. */
-  readonly #written = new Map<Key, unknown>()
+  /** Values that the transaction has written, for its own later reads. A sum is known once its increment has had its turn. */
+  readonly #written = new Map<Key, () => unknown>()
   readonly #writes: TxnOperation[] = []
+  /** Errors of calls. The first that the function has not handled rejects the transaction. */
+  readonly #failures: { readonly error: unknown; readonly promise?: TrackedPromise<unknown> }[] = []
   isStale = false
-  #reading: Promise<void> = Promise.resolve()
-  #done = false
+  /** Resolves when all calls so far have ended. */
+  #calls: Promise<unknown> = Promise.resolve()
+  #stage: 'running' | 'returned' | 'committing' | 'failed' = 'running'
 
   constructor(store: OptimisticStore, owner: LockOwner) {
     this.#store = store
     this.#owner = owner
   }
 
-  async get<T = unknown>(key: Key): Promise<T | undefined> {
-    return (await this.getMany<T>([key]))[0]
+  get<T = unknown>(key: Key): Promise<T | undefined> {
+    return this.#call(() => this.#reader([key], ([value]) => value as T | undefined))
   }
 
-  async getMany<T = unknown>(keys: readonly Key[]): Promise<(T | undefined)[]> {
-    this.#checkOpen()
+  getMany<T = unknown>(keys: readonly Key[]): Promise<(T | undefined)[]> {
+    return this.#call(() => this.#reader(keys, (values) => values as (T | undefined)[]))
+  }
+
+  #reader<R>(keys: readonly Key[], resultOf: (values: unknown[]) => R): () => Promise<R> {
     const checked = keys.map(checkKey)
-    await this.#readInTurn(checked)
-    return checked.map((key) => this.#valueOf(key) as T | undefined)
+    const values = checked.map((key) => this.#valueOf(key))
+    return async () => {
+      if (!this.isStale) await this.#readAll(checked)
+      if (this.isStale) throw RERUN
+      // A copy for each read: the function may change it, and read the key again.
+      return resultOf(values.map((value) => copyArgument(value())))
+    }
   }
 
   put(key: Key, value: Value, options: { readonly ttl?: number | null | undefined } = {}): void {
@@ -241,32 +256,64 @@ class Attempt implements Transaction {
     checkKey(key)
     checkFields(options, ['ttl'], 'tx.put', NO_DETAILS)
     const kept = copyFor(key, value)
-    this.#written.set(key, kept)
+    this.#written.set(key, () => kept)
     this.#writes.push({ op: 'put', key, value: kept, ttl: options.ttl })
   }
 
   delete(key: Key): void {
     this.#checkOpen()
     checkKey(key)
-    this.#written.set(key, undefined)
+    this.#written.set(key, () => undefined)
     this.#writes.push({ op: 'delete', key })
   }
 
   increment(key: Key, options?: Pick<IncrementOptions<number>, 'by' | 'ttl'>): Promise<number>
   increment(key: Key, options?: Pick<IncrementOptions, 'by' | 'ttl'>): Promise<number | bigint>
-  async increment(key: Key, options: Pick<IncrementOptions, 'by' | 'ttl'> = {}): Promise<number | bigint> {
-    this.#checkOpen()
-    const { by, ttl } = options
-    await this.#readInTurn([checkKey(key)])
-    const sum = sumOf(key, this.#valueOf(key), by ?? 1)
-    this.#written.set(key, sum)
-    this.#writes.push({ op: 'increment', key, by, ttl })
-    return sum
+  increment(key: Key, options: Pick<IncrementOptions, 'by' | 'ttl'> = {}): Promise<number | bigint> {
+    return this.#call(() => {
+      const { by, ttl } = options
+      const write: TxnOperation = { op: 'increment', key: checkKey(key), by, ttl }
+      let value = this.#valueOf(key)
+      this.#written.set(key, () => value())
+      this.#writes.push(write)
+      return async () => {
+        try {
+          if (!this.#mustStop) await this.#readAll([key])
+          if (this.#mustStop) throw RERUN
+          const sum = sumOf(key, value(), by ?? 1)
+          value = () => sum
+          return sum
+        } catch (error) {
+          this.#dropWrite(write, error)
+          throw error
+        }
+      }
+    })
   }
 
-  /** The function has returned, or the call no longer waits for it. */
+  /** A function that has returned needs no `RERUN`, which would be an unhandled rejection in `keys.forEach(async …)`. */
+  get #mustStop(): boolean {
+    return this.isStale && this.#stage !== 'returned'
+  }
+
+  /** The transaction goes on without a write only if that was refused for good, and the function can still react. */
+  #dropWrite(write: TxnOperation, error: unknown): void {
+    const isRefusal = ConcordError.is(error) && !error.retryable
+    if (isRefusal && this.#stage === 'running') this.#writes.splice(this.#writes.lastIndexOf(write), 1)
+    else this.#failures.push({ error })
+  }
+
+  /** Runs the function, and waits for the calls that it has not awaited. */
+  async run<R>(run: TxnFunction<R>): Promise<R> {
+    const value = await run(this)
+    if (this.#stage === 'running') this.#stage = 'returned'
+    await this.#calls
+    return value
+  }
+
+  /** The function has thrown, or the call no longer waits for it. */
   end(): void {
-    this.#done = true
+    this.#stage = 'failed'
   }
 
   /** Locks the keys that this run has read. Undefined if that needs no wait. */
@@ -279,8 +326,9 @@ class Attempt implements Transaction {
 
   /** True when the writes happened, or there were none; false when it has to run again. */
   async commit(): Promise<boolean> {
-    this.end()
-    await this.#reading
+    const failure = this.#failures.find(({ promise }) => promise?.isHandled !== true)
+    if (failure !== undefined) throw failure.error
+    this.#stage = 'committing'
     if (this.#writes.length === 0) return true
     // A later run locks only if it writes a new key. If it waited for a revoked lock, a slow function would never commit.
     const isNew = ({ key }: TxnOperation): boolean => this.#read.has(key) && !this.#owner.written.has(key)
@@ -294,11 +342,26 @@ class Attempt implements Transaction {
     return succeeded
   }
 
-  /** One read after another: two concurrent ones could see different revisions. */
-  #readInTurn(keys: readonly Key[]): Promise<void> {
-    const read = this.#reading.then(() => this.#readAll(keys))
-    this.#reading = read.catch(() => undefined)
-    return read
+  /**
+   * Makes a call: `begin` runs at once, and the function that it returns after all earlier calls. Two concurrent reads could
+   * see different revisions.
+   */
+  #call<R>(begin: () => () => Promise<R>): Promise<R> {
+    try {
+      this.#checkOpen()
+      const result = this.#calls.then(begin())
+      this.#calls = result.catch(() => undefined)
+      return new TrackedPromise(result, this.#track)
+    } catch (error) {
+      return new TrackedPromise(Promise.reject(error), this.#track)
+    }
+  }
+
+  /** Once the commit has begun, the transaction can no longer report an error. */
+  readonly #track: RejectionTracker = (promise, error) => {
+    if (this.#stage === 'committing') return false
+    this.#failures.push({ promise, error })
+    return true
   }
 
   /** Reads new keys together with all earlier ones, so that everything is one consistent view. */
@@ -318,17 +381,16 @@ class Attempt implements Transaction {
       this.#owner.conflicted(key)
     }
     for (const [at, key] of fresh.entries()) this.#read.set(key, entries[earlier.length + at])
-    if (this.isStale) throw RERUN
   }
 
-  /** A copy for each read: the function may change it, and read the key again. */
-  #valueOf(key: Key): unknown {
-    return copyArgument(this.#written.has(key) ? this.#written.get(key) : this.#read.get(key)?.value)
+  /** The value that `key` has after the calls so far. It can be asked for when those have ended and the key has been read. */
+  #valueOf(key: Key): () => unknown {
+    return this.#written.get(key) ?? (() => this.#read.get(key)?.value)
   }
 
   #checkOpen(): void {
-    if (this.isStale) throw RERUN
-    if (this.#done) {
+    if (this.#mustStop) throw RERUN
+    if (this.#stage !== 'running') {
       throw new ConcordError(
         'INVALID_ARGUMENT',
         'this transaction has ended; its methods may be used only inside it',

@@ -12,6 +12,7 @@ import { optionTests } from './options.ts'
 import { rateLimitTests } from './rate-limits.ts'
 import { refusalTests } from './refusals.ts'
 import { selectionTests } from './selections.ts'
+import { transactionTests } from './transactions.ts'
 import { valueTests } from './values.ts'
 import type { Subject, Surface } from './surfaces.ts'
 
@@ -23,6 +24,7 @@ export function contractTests(subject: Subject, surface: Surface): void {
   if (surface.api === 'full') rateLimitTests(subject)
   if (surface.api === 'full') argumentTests(subject)
   if (surface.api === 'full') cacheTests(subject)
+  if (surface.api === 'full') transactionTests(subject)
   valueTests(subject, surface)
   optionTests(subject, surface)
   guardTests(subject, surface)

@@ -8,6 +8,7 @@ import { methodTests } from './methods.ts'
 import { mirrorTests } from './mirrors.ts'
 import { scheduleTests } from './schedules.ts'
 import { MAIN_SURFACES, ON_THREAD, SURFACES, onEverySurface } from './surfaces.ts'
+import { transactionTests } from './transactions.ts'
 
 onEverySurface(
   {},
@@ -24,6 +25,7 @@ onEverySurface(
     lockTests(subject)
     scheduleTests(subject)
     argumentTests(subject)
+    transactionTests(subject)
     historyTests(subject)
   },
   [ON_THREAD],

@@ -11,6 +11,7 @@ import { mutating } from '../../contract/mutating.ts'
 import { optionTests } from '../../contract/options.ts'
 import { selectionTests } from '../../contract/selections.ts'
 import { onEverySurface, type Subject, type Surface } from '../../contract/surfaces.ts'
+import { transactionTests } from '../../contract/transactions.ts'
 import { valueTests } from '../../contract/values.ts'
 import { type Fleet, inTurn, routesToServer, startFleet } from './fleet.ts'
 
@@ -43,6 +44,7 @@ for (const route of routesToServer()) {
     lockTests(subject)
     scheduleTests(subject)
     argumentTests(observed)
+    transactionTests(subject)
     valueTests(subject, surface)
     optionTests(observed, surface)
     guardTests(subject, surface)
