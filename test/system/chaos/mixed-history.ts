@@ -40,8 +40,8 @@ export async function checkKeptVersions(from: string): Promise<void> {
 
   const rolledBack = await start(earlier, 'n1')
   assert.equal(await rolledBack.get(key), 'good')
-  await rolledBack.compactHistory()
   const { usedBytes } = (await rolledBack.status()).memory
+  await rolledBack.compactHistory()
   await rolledBack.close()
 
   const upgraded = await start(current, 'n1')
