@@ -137,6 +137,8 @@ export function nodeExitCodeOf(error: unknown): number {
       return NODE_EXIT.storage
     case 'DIRECTORY_LOCKED':
       return NODE_EXIT.locked
+    // The port may become free, so a service manager should try again.
+    case 'ADDRESS_IN_USE':
     case 'INTERNAL':
     case 'PLUGIN_FAILED':
     case 'PLUGIN_TIMEOUT':
