@@ -45,7 +45,8 @@ export async function failedCommands(t: TestContext, node: MonitoredNode, backup
   const env = cleanEnvironment({ ...node.env, PATH, CONCORD_TIMEOUT: '60s' })
   const failed: string[] = []
   for (const command of commands()) {
-    if (LEFT_OUT.has(command)) continue
+    // The rescues to a spare volume run in test/system/deploy/procedures.slow.test.ts.
+    if (LEFT_OUT.has(command) || command.includes('/mnt/spare/')) continue
     const line = command
       .replace('127.0.0.1:9568', node.target)
       .replace('schedules run NAME', 'schedules run sweep')
