@@ -86,6 +86,15 @@ export async function storeName(cli: Cli): Promise<string> {
 /** The store that each command has chosen. A command chooses once, so that it changes the store that its question has named. */
 const chosenNodes = new WeakMap<Cli, Promise<LocalNode>>()
 
+/** The commands that have fallen back to `./data`, because their config cannot be loaded. */
+const fallenBack = new WeakSet<Cli>()
+
+/** Whether the selected store is only a guess: see `nodeBeside`. */
+export async function isStoreGuessed(cli: Cli): Promise<boolean> {
+  if (cli.endpoints === undefined && cli.data === undefined) await nodeOfConfig(cli).catch(() => undefined)
+  return fallenBack.has(cli)
+}
+
 /** The directory or the store that the config names; `./data` without a config. */
 function nodeOfConfig(cli: Cli): Promise<LocalNode> {
   if (!chosenNodes.has(cli)) chosenNodes.set(cli, chooseNode(cli))
@@ -122,6 +131,7 @@ async function nodeBeside(cli: Cli, file: string, loadError: unknown): Promise<s
   // This is printed even under --quiet, because the store may not be the one that the user meant.
   const why = escapeText(messageOf(loadError))
   process.stderr.write(`Using the node that runs on ${dir}, because the config cannot be loaded: ${why}\n`)
+  fallenBack.add(cli)
   return dir
 }
 

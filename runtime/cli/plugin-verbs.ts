@@ -17,7 +17,7 @@ import { builtins } from '../../plugins/index.ts'
 import type { RemoteStore } from '../client/remote-store.ts'
 import { type Cli, seconds } from './cli.ts'
 import { contained } from './config-code.ts'
-import { confirmChange } from './confirm.ts'
+import { confirmChange, confirmGuessedStore } from './confirm.ts'
 import { exitWhenPipeCloses } from './exit.ts'
 import { loadConfig, localNode, withNode } from './connection.ts'
 import { runStandalone } from './standalone-verb.ts'
@@ -140,6 +140,18 @@ function numberOf(text: string): number {
   throw new InvalidArgumentError('Expected a number.')
 }
 
+/** A verb counts as replacing or deleting in bulk if it has a `confirm` question. These built-in verbs are the exceptions. */
+const IS_BULK: ReadonlyMap<string, boolean> = new Map([
+  ['audit cleanup', true],
+  ['backup cleanup', true],
+  ['cache clear', true],
+  ['cache invalidate', true],
+  ['audit accept', false],
+  ['indexes drop', false],
+  ['role delete', false],
+  ['token revoke', false],
+])
+
 /**
  * @param behind the command after `--`, for a verb that can run one.
  * @returns the exit code.
@@ -151,15 +163,22 @@ export async function runPluginVerb(
   behind?: readonly string[],
 ): Promise<number> {
   const verb = await withCodeIfNeeded(cli, found)
-  const { confirm } = verb
+  const { confirm, name } = verb
+  const isDryRun = parsed.options['dry-run'] === true
+  const isBulk = IS_BULK.get(name) ?? confirm !== undefined
+  const guardStore = async (): Promise<void> => {
+    if (isBulk && !isDryRun) await confirmGuessedStore(cli, confirm ?? `run "${name}"?`)
+  }
   if ('run' in verb && verb.runStandalone !== undefined) {
     return runStandalone(cli, verb, parsed, behind, {
+      guardStore,
       runOn: (node, given) => runOnNode(node, verb, given),
       print: (result) => print(cli, verb, result),
     })
   }
+  await guardStore()
   // A dry run needs no confirmation, so that `--yes` does not become a habit.
-  if (confirm !== undefined && parsed.options['dry-run'] !== true) await confirmChange(cli, confirm)
+  if (confirm !== undefined && !isDryRun) await confirmChange(cli, confirm)
   if (!('run' in verb)) return runWithoutCode(cli, verb, parsed)
   if (verb.runHere !== undefined && cli.endpoints === undefined) {
     const ended = new AbortController()

@@ -12,6 +12,8 @@ import type { VerbWithCode } from './plugin-verbs.ts'
 import type { Parsed } from './watch/watch.ts'
 
 interface Steps {
+  /** Rejects if the verb may not use the selected store. */
+  readonly guardStore: () => Promise<void>
   /** Calls the verb's `run` on the node. */
   readonly runOn: (node: RemoteStore, given: Parsed) => Promise<unknown>
   /** Returns the exit code. */
@@ -29,23 +31,26 @@ export async function runStandalone(
   verb: VerbWithCode,
   parsed: Parsed,
   behind: readonly string[] | undefined,
-  { runOn, print }: Steps,
+  { guardStore, runOn, print }: Steps,
 ): Promise<number> {
   const ended = new AbortController()
   const command = verb.takesCommand === true ? new VerbCommand(cli, behind, () => ended.abort()) : undefined
   const opened: { close(): Promise<void> }[] = []
   let connecting: Promise<ConnectedNode> | undefined
   const connect = (): Promise<ConnectedNode> =>
-    (connecting ??= connectNode(cli).then((store) => {
-      opened.push({ close: () => store[DISCONNECT]() })
-      return { store, run: (given) => runOn(store, given) }
-    }))
+    (connecting ??= guardStore()
+      .then(() => connectNode(cli))
+      .then((store) => {
+        opened.push({ close: () => store[DISCONNECT]() })
+        return { store, run: (given) => runOn(store, given) }
+      }))
   const call: StandaloneCommandCall = {
     ...parsed,
     signal: ended.signal,
     clock: systemPorts.clock,
     hint: (text) => cli.hint(text),
     async confirm({ target, isForced = false } = {}) {
+      if (target === undefined) await guardStore()
       if (isForced) await announceChange(cli, target)
       else if (verb.confirm !== undefined) await confirmChange(cli, verb.confirm, target)
     },

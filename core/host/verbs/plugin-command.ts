@@ -76,7 +76,7 @@ export interface PluginCommand<Service = unknown> {
   readonly permission?: RoutePermission | undefined
   /**
    * A confirmation question for a destructive verb; asked on a terminal, or answered by `--yes`. Not asked with
-   * `--dry-run`.
+   * `--dry-run`. If the config cannot be loaded, `--yes` also needs `--data` or `--endpoint`.
    */
   readonly confirm?: string | undefined
   /**

@@ -19,6 +19,7 @@ import { type CheckWrites, withDryRun } from '../dry-run.ts'
 import { CliError, EXIT } from '../failure.ts'
 import { toJson } from '../../../core/codec/tagged-json.ts'
 import { BATCH_LIMIT } from '../../../core/store/internal.ts'
+import { confirmGuessedStore } from '../confirm.ts'
 import { withNode } from '../connection.ts'
 import { OtherExport, storeOf } from '../import/other-stores.ts'
 import { type Item, ownItems } from '../import/own-export.ts'
@@ -67,6 +68,7 @@ export interface ImportFlags {
 type Write = (lines: readonly Item[]) => Promise<void>
 
 export async function importKeys(cli: Cli, file: string, flags: ImportFlags): Promise<void> {
+  if (flags.dryRun !== true) await confirmGuessedStore(cli, `import the keys of ${sourceOf(file)}?`)
   await withNode(cli, async (node) => {
     const verb = flags.dryRun === true ? 'would import' : 'imported'
     const { items, other } = await opened(file, flags)

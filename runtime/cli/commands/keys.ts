@@ -8,7 +8,7 @@ import { parseGuard } from '../../../core/store/write/guard.ts'
 import { BATCH_LIMIT } from '../../../core/store/internal.ts'
 import { type Cli, seconds, whole } from '../cli.ts'
 import { exitWhenPipeCloses } from '../exit.ts'
-import { confirmChange } from '../confirm.ts'
+import { confirmChange, confirmGuessedStore } from '../confirm.ts'
 import { CliError, COMMAND } from '../failure.ts'
 import { withNode } from '../connection.ts'
 import { withDryRun } from '../dry-run.ts'
@@ -222,10 +222,10 @@ async function delPrefix(cli: Cli, node: RemoteStore, prefix: string, dryRun: bo
     })
     return showKeys(cli, keys)
   }
-  if (keys.length > 0) {
-    const what = keys.length === 1 ? '1 key that begins' : `${keys.length} keys that begin`
-    await confirmChange(cli, `delete ${what} with ${inCell(prefix)}?`)
-  }
+  const what = keys.length === 1 ? '1 key that begins' : `${keys.length} keys that begin`
+  const question = `delete ${what} with ${inCell(prefix)}?`
+  await confirmGuessedStore(cli, question)
+  if (keys.length > 0) await confirmChange(cli, question)
   let deleted = 0
   let revision = 0
   const batch = node[BATCH_LIMIT]

@@ -3,7 +3,7 @@ import { mkdir, writeFile } from 'node:fs/promises'
 import { dirname, join, resolve } from 'node:path'
 import { inTurn } from '../../../core/base/hints.ts'
 import type { Cli } from '../cli.ts'
-import { confirmChange } from '../confirm.ts'
+import { confirmChange, confirmGuessedStore } from '../confirm.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import { CORE_VERBS } from '../../../core/host/definition-checks.ts'
 import { commandsOf } from '../../../core/host/verbs/operation-verb.ts'
@@ -104,7 +104,9 @@ export async function create(cli: Cli, name: string): Promise<void> {
  * its old commands.
  */
 export async function retire(cli: Cli, name: string): Promise<void> {
-  await confirmChange(cli, `remove the plugin ${JSON.stringify(name)} from the replicated state?`)
+  const question = `remove the plugin ${JSON.stringify(name)} from the replicated state?`
+  await confirmGuessedStore(cli, question)
+  await confirmChange(cli, question)
   await withNode(cli, async (node) => {
     const done = await node.cluster.retire(name)
     const { retired, revision, pending } = done

@@ -8,7 +8,7 @@ import { test, type TestContext } from 'node:test'
 import { promisify } from 'node:util'
 import type { Cli } from '../../../runtime/cli/cli.ts'
 import { verbsOfPlugins } from '../../../runtime/cli/plugin-verbs.ts'
-import { cleanEnvironment, commands, launch, startNode } from '../../support/cli/command.ts'
+import { bin, cleanEnvironment, commands, launch, startNode } from '../../support/cli/command.ts'
 import { fileNode, temporary } from '../../support/node.ts'
 
 const ENTRY = new URL('../../../dist/runtime/index.js', import.meta.url).href
@@ -47,6 +47,73 @@ test('the node on ./data is used only if the config names it, or cannot be loade
     assert.match(stderr, why)
   }
   assert.equal((await run(['get', 'key', '--env', 'other'], { MISSING: 'throws' })).code, 2)
+})
+
+test('if the config throws, a verb that replaces or deletes in bulk needs --data or an answer', async (t) => {
+  const cwd = await project(
+    t,
+    `if (!process.env.SECRET) throw new Error('SECRET is not set')
+    export default { plugins: { backup: true, cache: true, query: true } }`,
+  )
+  await startNode(t, cwd, [], { SECRET: 'set' })
+  const data = join(cwd, 'data')
+  const run = commands(t, cwd)
+  const value = async () => (await run(['get', 'key', '--raw'])).stdout
+  await run(['put', 'key', 'old'])
+  await writeFile(join(cwd, 'keys.jsonl'), (await run(['export'])).stdout)
+  const { name } = JSON.parse((await run(['backup', 'create'])).stdout) as { name: string }
+  await run(['put', 'key', 'live'])
+
+  for (const line of [
+    `backup restore ${name}`,
+    `backup restore ${name} --force`,
+    `backup restore data/backups/${name}`,
+    'backup cleanup',
+    'import keys.jsonl --overwrite',
+    'del --prefix k',
+    'delete-where k',
+    'compact-history',
+    'cache clear pages',
+    'cache invalidate pages tag',
+    'limit reset-prefix k',
+    'audit cleanup',
+    'audit prune 0',
+    'plugin retire acme',
+  ]) {
+    for (const flags of [[], ['--yes']]) {
+      const { code, stderr } = await run([...line.split(' '), ...flags])
+      assert.equal(code, 2, `${line}: ${stderr}`)
+      assert.match(stderr, /in bulk.*--data DIR/s, line)
+    }
+  }
+  for (const line of [
+    `backup restore ${name} --dry-run`,
+    'backup cleanup --path data/backups --keep-count 1',
+    'import keys.jsonl --overwrite --dry-run',
+    'del --prefix k --dry-run',
+    'delete-where k --dry-run',
+    'indexes drop none --yes',
+  ]) {
+    const { code, stderr } = await run(line.split(' '))
+    assert.equal(code, 0, `${line}: ${stderr}`)
+  }
+  assert.equal(await value(), 'live')
+
+  await writeFile(join(cwd, 'terminal.cjs'), 'process.stdin.isTTY = process.stderr.isTTY = true')
+  const answered = async (answer: string, ...args: string[]): Promise<string> => {
+    const options = { cwd, env: cleanEnvironment() }
+    const running = promisify(execFile)(process.execPath, ['-r', './terminal.cjs', bin, ...args], options)
+    running.child.stdin!.end(`${answer}\n`)
+    const { stderr } = await running.catch((error: { stderr: string }) => error)
+    assert.ok(stderr.includes(`the store in ${data}: `), stderr)
+    return value()
+  }
+  assert.equal(await answered('n', 'import', 'keys.jsonl', '--overwrite'), 'live')
+  assert.equal(await answered('y', 'backup', 'restore', name), 'old')
+
+  await run(['put', 'key', 'live'])
+  assert.equal((await run(['backup', 'restore', name, '--yes', '--data', data])).code, 0)
+  assert.equal(await value(), 'old')
 })
 
 test('every destructive verb names its store, in its question and under --yes', async (t) => {
