@@ -37,7 +37,7 @@ async function checkFork({
   const found = await service?.unreported.forks.check(signal).catch(() => undefined)
   if (found === undefined) return []
   const next =
-    'choose the cluster that continues, unless you have; stop the others, and empty their data directories'
+    'choose the cluster that continues, unless you have; stop the others, and move their data directories aside'
   return [{ check: 'history', result: 'failed', found, expected: 'one history in the backups', next }]
 }
 

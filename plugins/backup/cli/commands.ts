@@ -130,7 +130,7 @@ export const commands: readonly PluginCommand<BackupService>[] = [
     run: chooseOnNode,
     runStandalone: choose,
     text: ({ chosen, givenUp }: Choice) =>
-      `Cluster ${chosen} continues. Given up: ${givenUp.join(', ') || 'none'}. Waiting nodes go on within 15 s. Stop any instances of the clusters that were given up, and empty their data directories: their further writes are lost.`,
+      `Cluster ${chosen} continues. Given up: ${givenUp.join(', ') || 'none'}. Waiting nodes go on within 15 s. Stop any instances of the clusters that were given up, and move their data directories aside: their further writes are lost.`,
   },
   ...fileCommands,
 ]

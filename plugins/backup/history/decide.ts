@@ -352,7 +352,7 @@ export function forkIn(
   const history = historyOf(evidence, clusterName)
   const { choice } = history
   if (running !== undefined && choice?.givenUp.includes(running) === true)
-    return `an operator has given up this cluster for cluster ${choice.chosen}. Its writes will be lost: stop its instances, and empty their data directories. Only to reverse that choice, run \`${choose(running)} --over ${choice.chosen}\`. ${WHERE}`
+    return `an operator has given up this cluster for cluster ${choice.chosen}. Its writes will be lost: stop its instances, and move their data directories aside. Only to reverse that choice, run \`${choose(running)} --over ${choice.chosen}\`. ${WHERE}`
   const heads = headsOf(history)
   return heads.length > 1 ? forkText(heads) : emptyChoiceText(history)
 }
@@ -475,7 +475,7 @@ function forDisk(history: History, question: DiskQuestion): Answer | Step {
   const [later] = lacked
   const behind =
     later &&
-    `this node's data is older than ${later.name}. Unless members with newer data return, empty its data directory, so that a new cluster restores that backup`
+    `this node's data is older than ${later.name}. Unless members with newer data return, move its data directory aside, so that a new cluster restores that backup`
 
   if (question.role === 'member')
     return { action: 'continue', isBehind: later !== undefined, highest: history.highest }
@@ -528,12 +528,12 @@ function besideRival(history: History, question: DiskQuestion, rival: Backup): A
   const keep = `give up those writes, run \`${choose(cluster)} --over ${other.cluster}\``
   if (history.choice?.givenUp.includes(cluster) === true)
     return wait(
-      `${fork}. An operator has given up this node's cluster: empty this node's data directory. Only to reverse that choice, and ${keep}. ${WHERE}`,
+      `${fork}. An operator has given up this node's cluster: move this node's data directory aside. Only to reverse that choice, and ${keep}. ${WHERE}`,
     )
   // If the backups have forked too, an emptied node would wait again.
   const first = others.length === 0 ? '' : `run \`${choose(other.cluster)}\`, and `
   return wait(
-    `${fork}. To continue with this data, and ${keep}. To continue with those, ${first}empty this node's data directory. ${WHERE}`,
+    `${fork}. To continue with this data, and ${keep}. To continue with those, ${first}move this node's data directory aside. ${WHERE}`,
   )
 }
 

@@ -69,14 +69,14 @@ export class OtherClusterWatch implements OtherClusters {
 
   get waitsFor(): string | undefined {
     if (!this.#isReturning || this.#found.size === 0) return undefined
-    return `an operator, because ${this.#finding}. This node keeps its data, and takes part in no election. Either empty its data directory, so that it joins that cluster; or stop all instances of that cluster, and this node continues by itself`
+    return `an operator, because ${this.#finding}. This node keeps its data, and takes part in no election. Either move its data directory aside, so that it joins that cluster; or stop all instances of that cluster, and this node continues by itself`
   }
 
   get problem(): string | undefined {
     if (this.#found.size === 0) return undefined
     return this.#isReturning
       ? `this node waits for ${this.waitsFor}`
-      : `${this.#finding}. The two share no data: stop the instances of one, and empty their data directories`
+      : `${this.#finding}. The two share no data: stop the instances of one, and move their data directories aside`
   }
 
   get #finding(): string {

@@ -8,7 +8,7 @@ const OLD = ['n1', 'n2', 'n3']
 const NEW = ['m1', 'm2', 'm3']
 const PATIENT = { timeoutMs: 60_000 }
 const FINDING = /DNS lists another cluster of the same name, at /
-const CHOICES = /another cluster of the same name, at .*empty its data directory.*or stop all instances/
+const CHOICES = /another cluster of the same name, at .*move its data directory aside.*or stop all instances/
 
 const start = (cluster: TestCluster, names: readonly string[]): Promise<unknown> =>
   Promise.all(names.map((name) => cluster.start(name)))

@@ -44,7 +44,7 @@ const runCommand =
 const emptyDirectory =
   (order: string): Remedy =>
   async (app, db, message) => {
-    assert.match(message, /empty (?:its|this node's) data directory/)
+    assert.match(message, /move (?:its|this node's) data directory aside/)
     await app.empty(db)
     assert.equal(await orderAt(await app.start()), order)
   }
@@ -243,7 +243,7 @@ test('a waiting node goes on after each remedy that it names', { concurrency: 6 
   )
 })
 
-for (const remedy of ['empty its data directory', 'stop all instances of that cluster']) {
+for (const remedy of ['move its data directory aside', 'stop all instances of that cluster']) {
   test(`a node that finds another cluster in DNS goes on after "${remedy}"`, async (t) => {
     const long = { timeoutMs: 2 ** 31 - 1 }
     const place = memoryPlace()
@@ -262,7 +262,7 @@ for (const remedy of ['empty its data directory', 'stop all instances of that cl
       async () => (await db.status(long)).waitsFor?.includes(remedy) === true,
       long.timeoutMs,
     )
-    const isEmptied = remedy.startsWith('empty')
+    const isEmptied = remedy.startsWith('move')
     await cluster.stop(isEmptied ? 'a' : 'second')
     cluster.remove(isEmptied ? 'a' : 'second')
     if (isEmptied) ({ db } = await cluster.start('a'))

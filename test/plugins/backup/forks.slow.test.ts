@@ -286,7 +286,7 @@ test('an older copy of the only voter’s disk serves nothing', async (t) => {
   cluster.copy('older', 'a')
   const older = await cluster.start('a')
   await assert.rejects(older.get('order', { timeoutMs: 2000 }), { code: 'NO_LEADER' })
-  await waitsFor(older, /is older than concord_backup_.*empty its data directory/)
+  await waitsFor(older, /is older than concord_backup_.*move its data directory aside/)
 })
 
 test('the command that a waiting node prints lets it continue, and doctor reports a cluster that was given up', async (t) => {
