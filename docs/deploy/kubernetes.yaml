@@ -61,7 +61,7 @@ spec:
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
             - name: CONCORD_CLUSTER_ADVERTISE
               value: $(CONCORD_NODE_ID).concord-peers.$(NAMESPACE).svc.cluster.local:4100
-            # The founders. Do not change this when you add replicas.
+            # The founders. Do not change this when you add replicas. To recover from an added pod, see docs/recovery.md.
             - name: CONCORD_CLUSTER_MEMBERS
               value: >-
                 concord-0=concord-0.concord-peers.$(NAMESPACE).svc.cluster.local:4100,

@@ -49,6 +49,24 @@ export async function checkMembersAreDown(
   throw cannotProbe(known, why)
 }
 
+/**
+ * Checks that `cluster.members` lists the node to recover. Empty nodes found a cluster as soon as all listed ones are there,
+ * and look for no other.
+ *
+ * @throws `USAGE`
+ */
+export async function checkIsListed(cli: Cli, name: string): Promise<void> {
+  // `checkMembersAreDown` reports a config that cannot be used.
+  const cluster = await configOf(cli, name).catch(() => undefined)
+  if (cluster?.members === undefined || Object.hasOwn(cluster.members, name)) return
+  const found = Object.keys(cluster.members).join(', ')
+  throw new CliError(
+    'USAGE',
+    `cluster.members: found ${found}, expected ${name} among them: the others would found a second, empty cluster without it`,
+    `add ${name}, with the address ${cluster.advertise}, to cluster.members or CONCORD_CLUSTER_MEMBERS on every node, and run the same command again`,
+  )
+}
+
 const namesOf = (others: readonly Other[]): string =>
   others.map((other) => `${other.name} (${other.address})`).join(', ')
 

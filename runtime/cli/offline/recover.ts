@@ -10,7 +10,7 @@ import { confirmChange } from '../confirm.ts'
 import { onDirectory } from './directory-command.ts'
 import { type Examined, examine, isInDoubt, slicesAt } from './examine.ts'
 import { CliError, COMMAND, EXIT } from '../failure.ts'
-import { checkMembersAreDown } from './recover-peers.ts'
+import { checkIsListed, checkMembersAreDown } from './recover-peers.ts'
 import { type Recovered, recoverDirectory, resumeRecovery, endOfLog } from './recover-directory.ts'
 import { facts } from '../text.ts'
 
@@ -28,8 +28,10 @@ export const recover = (
   })
 
 const AFTERWARDS =
-  'Now: empty the data directory of every other member before it starts again, then start this node, then the\n' +
-  'others: they join it. A member that starts on its old data is refused; two of them could go on as the old cluster.'
+  'Now: move the data directory of every other member aside; it may hold backups. If the config has cluster.members,\n' +
+  'it must list this node on every member, or the others found a second, empty cluster. Start this node, then the others,\n' +
+  'each when the previous one has joined it.\n' +
+  'A member that starts on its old data is refused; two of them could go on as the old cluster.'
 
 async function recoverLocked(cli: Cli, dir: string, unasked: boolean): Promise<Recovered> {
   const examined = await examine(dir, () => slicesAt(cli))
@@ -46,6 +48,7 @@ async function recoverLocked(cli: Cli, dir: string, unasked: boolean): Promise<R
   checkRecoverable(dir, examined, last)
   const others = othersOf(examined, last)
   const silent = await checkMembersAreDown(cli, examined.content!.identity, others, unasked)
+  await checkIsListed(cli, examined.content!.identity.name)
   cli.hint(facts(recoveryPreview(dir, examined, last, silent)))
   const names = others.map(({ name }) => name).join(', ')
   const question = `make ${examined.content!.identity.name} a cluster by itself, without ${names}?`

@@ -86,14 +86,14 @@ export interface Manifest {
 
 export const statefulSet = (): Manifest => documents<Manifest>('kubernetes.yaml')[0]!
 
-export function kubernetesNodes(): Described[] {
+export function kubernetesNodes(replicas?: number): Described[] {
   const { metadata, spec } = statefulSet()
   const [container] = spec.template.spec.containers
   // `kubectl create secret generic concord --from-literal=KEY=…`, at the head of the file
   const keys = new Set(
     [...read('kubernetes.yaml').matchAll(/--from-literal=([\w-]+)=/g)].map(([, key]) => key),
   )
-  return Array.from({ length: spec.replicas }, (_, at) => {
+  return Array.from({ length: replicas ?? spec.replicas }, (_, at) => {
     const name = `${metadata.name}-${at}`
     const fields: Readonly<Record<string, string>> = { 'metadata.name': name, 'metadata.namespace': 'shop' }
     const env: Record<string, string> = {}

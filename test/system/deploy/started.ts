@@ -32,6 +32,8 @@ export async function machines(
     assert.match(address, /:4100$/)
     members.set(address, places[`${name}:4100`]!)
   }
+  for (const { name, env } of nodes.slice(members.size))
+    members.set(env['CONCORD_CLUSTER_ADVERTISE']!, places[`${name}:4100`]!)
   return async (name, extra = {}) => {
     const { command, env } = nodes.find((node) => node.name === name)!
     const cwd = join(dir, name)
