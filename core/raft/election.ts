@@ -123,7 +123,7 @@ export function countOwnVote(raft: RaftState): void {
   if (role.kind !== 'candidate' || role.answers.has(config.id) || !isHardStateDurable(raft)) return
   countVote(raft, role, config.id, {
     granted: true,
-    ...voterTime(raft),
+    ...voterTime(raft, false),
   })
 }
 
@@ -207,11 +207,13 @@ export function onRequestVote(raft: RaftState, from: NodeId, message: RequestVot
     setVote(raft, from)
     armElectionTimer(raft)
   }
+  const last = lastId(raft.log)
+  const isBehind = granted && (last.term < message.lastTerm || last.index < message.lastIndex)
   send(raft, from, {
     type: 'requestVoteResult',
     term: raft.term,
     granted,
-    ...voterTime(raft),
+    ...voterTime(raft, isBehind),
   })
 }
 

@@ -66,8 +66,8 @@ export interface RequestVoteResult {
   readonly clusterTime: number | null
   /** Term of the leader that the estimate comes from; 0 without one. */
   readonly clockTerm: Term
-  /** The voter has restarted, and used its own wall clock to measure how long it was down (clock.ts). */
-  readonly isWallEstimate: boolean
+  /** The voter has measured a restart by its wall clock, or lacks entries of the candidate (clock.ts). */
+  readonly isUncertain: boolean
 }
 
 /** Entries, a heartbeat (no entries, `round` > 0) or a new commit index (no entries, `round` 0). */

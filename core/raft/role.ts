@@ -40,13 +40,13 @@ export interface Candidate {
   /** Includes the node's own vote once that is durable (H01). */
   readonly answers: Map<NodeId, boolean>
   /**
-   * Lowest estimate of cluster time from voters with `clockTerm`, as its offset to this node's monotonic
-   * clock.
+   * Lowest certain estimate of cluster time from voters with `clockTerm`, as its offset to this node's
+   * monotonic clock.
    */
   clusterOffsetMs: number | null
-  /** The latest term of a leader that any voter has heard from since it started; 0: none has. */
+  /** The latest term of a leader that a certain estimate comes from; 0: there is none. */
   clockTerm: Term
-  /** From all voters, including restarted ones: the lowest offset, and the latest term. */
+  /** From all estimates, including uncertain ones: the lowest offset, and the latest term. */
   lowestOffsetMs: number | null
   lowestTerm: Term
   /** Every voter has heard from a leader, in this run or an earlier one. */

@@ -159,7 +159,7 @@ function answerStale(raft: RaftState, from: NodeId, message: Exclude<Message, Re
         granted: false,
         clusterTime: null,
         clockTerm: 0,
-        isWallEstimate: false,
+        isUncertain: false,
       })
     case 'appendEntries':
     case 'installSnapshot':

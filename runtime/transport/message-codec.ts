@@ -111,12 +111,12 @@ function writeCandidate(writer: Writer, message: PreVote | RequestVote): void {
 }
 
 function writeVoteResult(writer: Writer, vote: RequestVoteResult): void {
-  const { granted, clusterTime, clockTerm, isWallEstimate } = vote
+  const { granted, clusterTime, clockTerm, isUncertain } = vote
   writeFlag(writer, granted)
   writeFlag(writer, clusterTime !== null)
   if (clusterTime !== null) writer.f64le(clusterTime)
   writer.varint(clockTerm)
-  writeFlag(writer, isWallEstimate)
+  writeFlag(writer, isUncertain)
 }
 
 function writeAppendEntries(writer: Writer, message: AppendEntries): void {
@@ -257,7 +257,7 @@ function readVoteResult(reader: Reader, term: Term): RequestVoteResult {
     granted,
     clusterTime,
     clockTerm,
-    isWallEstimate: readFlag(reader),
+    isUncertain: readFlag(reader),
   }
 }
 

@@ -66,7 +66,7 @@ class Lone {
         granted: true,
         clusterTime: null,
         clockTerm: 0,
-        isWallEstimate: false,
+        isUncertain: false,
       }),
     )
   }
@@ -259,7 +259,7 @@ describe('Figure 3.1, rules for servers', () => {
         granted: false,
         clusterTime: null,
         clockTerm: 0,
-        isWallEstimate: false,
+        isUncertain: false,
       },
       { type: 'preVoteResult', term: 9, round: 1, granted: false },
       { type: 'timeoutNow', term: 9 },
@@ -343,7 +343,7 @@ describe('Figure 3.1, rules for servers', () => {
       granted: true,
       clusterTime: null,
       clockTerm: 0,
-      isWallEstimate: false,
+      isUncertain: false,
     })
     assert.equal(node.status.role, 'leader')
   })
@@ -664,7 +664,7 @@ describe('cluster time', () => {
           granted: true,
           clusterTime,
           clockTerm,
-          isWallEstimate: false,
+          isUncertain: false,
         })
       const { monotonicMs, wallMs } = node.cluster
       assert.equal(node.status.role, 'leader')

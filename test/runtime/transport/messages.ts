@@ -84,7 +84,7 @@ export const messages: { readonly [Type in Message['type']]: fc.Arbitrary<Messag
     granted: fc.boolean(),
     clusterTime: fc.option<number>(time),
     clockTerm: natural,
-    isWallEstimate: fc.boolean(),
+    isUncertain: fc.boolean(),
   }),
   appendEntries,
   appendEntriesResult,

@@ -33,19 +33,11 @@ export function isOverdue({ cluster, operation }: Call, key: string): boolean {
   return isPastItsLife(cluster, cluster.history.valueAt(key, cluster.history.top))
 }
 
-/**
- * Whether the key with this value may have expired. Cluster time may include the time during which a leader
- * was suspended, if a node without newer messages from it elects the next leader together with restarted
- * nodes.
- */
-export function isPastItsLife(
-  { lives, simulation, profile, counters, sleptMs }: SimulatedCluster,
-  value: Held,
-): boolean {
+/** Whether the key with this value may have expired. */
+export function isPastItsLife({ lives, simulation, profile }: SimulatedCluster, value: Held): boolean {
   const life = lives.get(value ?? '')
   if (life === undefined) return false
-  const unsureMs = counters.restarts > profile.nodes ? sleptMs : 0
-  return simulation.now - life.fromMs >= life.ttlMs * (1 - 2 * profile.drift) - 1 - unsureMs
+  return simulation.now - life.fromMs >= life.ttlMs * (1 - 2 * profile.drift) - 1
 }
 
 /** Unique, higher than counters reach, and of the length in the profile. */

@@ -82,8 +82,6 @@ export interface SimulatedCluster {
   voters: number
   /** Members that are being removed. */
   removals: number
-  /** How long machines have been suspended, in total. */
-  sleptMs: number
   /** The newest revision when a client was told that no two keys have the same badge. */
   badgesFrom: number | undefined
   /** The faults have ended, also those of slow disks. */
@@ -143,7 +141,6 @@ export function createCluster(plan: Plan, trace?: (line: string) => void): Simul
     leader: '',
     voters: 0,
     removals: 0,
-    sleptMs: 0,
     badgesFrom: undefined,
     isHealed: false,
     isScheduleOver: false,

@@ -174,10 +174,7 @@ export function pause(
   cluster.simulation.after(forMs, () => {
     if (computer.process !== process || !process.isPaused) return
     log(cluster, `${name} goes on`)
-    if (kind === 'suspend') {
-      suspendMachine(computer.clocks, forMs)
-      cluster.sleptMs += forMs
-    }
+    if (kind === 'suspend') suspendMachine(computer.clocks, forMs)
     process.resume()
   })
 }
