@@ -58,8 +58,13 @@ export async function* exportFiles(call: LocalCommandCall): AsyncGenerator<strin
   yield* exported(await logOf(call), filterOf(call), formatOf(call))
 }
 
+/** The signing key. Its variable also counts if no config here turns the plugin on, as with a config in an application's code. */
+export const signingKeyOf = ({ config }: Pick<LocalCommandCall, 'config'>): string | undefined =>
+  (config as AuditConfig | undefined)?.key ?? (process.env['CONCORD_AUDIT_LOG_KEY'] || undefined)
+
 export async function verifyFiles(call: LocalCommandCall): Promise<AuditReport> {
-  const { key, oldKeys = [] } = (call.config ?? {}) as Partial<AuditConfig>
+  const key = signingKeyOf(call)
+  const { oldKeys = [] } = (call.config ?? {}) as Partial<AuditConfig>
   const keys = [...(key === undefined ? [] : [key]), ...oldKeys, ...(await keysFromFile(call))]
   const head = headIn(call.options['head'] as string | undefined)
   const log = await logOf(call)
@@ -68,7 +73,7 @@ export async function verifyFiles(call: LocalCommandCall): Promise<AuditReport> 
   if (keys.length === 0 && isSigned(report))
     throw invalid(
       'key-file',
-      'found none, expected the key that signed the log, in this file or in the config',
+      'found none, expected the key that signed the log, in this file, in the config or in CONCORD_AUDIT_LOG_KEY',
     )
   if (report.result !== 'incomplete') return report
   await sleep(RECHECK_MS, undefined, { ref: true })

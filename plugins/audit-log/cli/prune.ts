@@ -4,11 +4,10 @@ import { type CommandCall, ConcordError, quote, type StandaloneCommandCall } fro
 import { Digest } from '../chain/digest.ts'
 import { listFiles } from '../files.ts'
 import type { AuditEntry } from '../methods.ts'
-import type { AuditConfig } from '../options.ts'
 import { entryIn, invalidField } from '../reader/selection.ts'
 import type { Removed } from '../writer/log-writer.ts'
 import { invalid } from './command-options.ts'
-import { logOf } from './file-commands.ts'
+import { logOf, signingKeyOf } from './file-commands.ts'
 
 export function maxBytesOf(call: Pick<CommandCall, 'arguments'>): number {
   const text = String(call.arguments['max-bytes'])
@@ -35,7 +34,7 @@ async function pruneFiles(call: StandaloneCommandCall, maxBytes: number): Promis
       call.hint('A node uses this log. Stop it first, or reach it with --endpoint and without --dir.')
     throw error
   })
-  const { key } = (local.config ?? {}) as Partial<AuditConfig>
+  const key = signingKeyOf(local)
   // An entry with another signature would count as tampering.
   if (keyId !== undefined && keyId !== new Digest(key).keyId)
     throw invalid(

@@ -161,6 +161,19 @@ test('concord audit', async (t) => {
     assert.equal((await run(['audit', 'verify', '--dir', signed, '--key-file', join(signed, 'key')])).code, 0)
   })
 
+  await t.test('takes the key from its variable without a config', async () => {
+    const cwd = await temporary(t)
+    const key = 'a key of the tests'
+    const writer = writerFor(cwd, { key })
+    writer.append(puts(['a']))
+    writer.close()
+    const options = { cwd, env: { CONCORD_AUDIT_LOG_KEY: key } }
+    const pruned = await run(['audit', 'prune', '0', '--yes', '--dir', cwd], options)
+    assert.match(pruned.stdout, /audit_2026-01-31\.jsonl/, pruned.stderr)
+    const verified = await run(['audit', 'verify', '--dir', cwd], options)
+    assert.equal(verified.code, 0, verified.stderr)
+  })
+
   await t.test('has an exit code for each result of verify', async () => {
     const verify = async (...more: string[]) => {
       const { code, stdout } = await run(['audit', 'verify', ...more])
