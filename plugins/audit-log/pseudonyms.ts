@@ -9,6 +9,7 @@ import crypto from 'node:crypto'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { syncDirectory } from './writer/open-file.ts'
 
 /** Length of a pseudonym, in hexadecimal digits. */
 const DIGITS = 32
@@ -95,6 +96,7 @@ export function openPseudonyms(dir: string): Pseudonyms {
   if (!TRUNCATED_KEY.test(found)) throw new Error(`${path}: found no key, expected 64 hexadecimal digits`)
   const key = crypto.randomBytes(32).toString('hex')
   writeFileSync(path, `${key}\n`, { mode: 0o600, flush: true })
+  syncDirectory(dir)
   return new Pseudonyms(key)
 }
 

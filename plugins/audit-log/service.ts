@@ -121,11 +121,11 @@ export class AuditLog {
         'the node ended while its audit log could not be written: entries since then may be missing',
       )
       this.recorder.add({ ...OWN, operation: 'audit.lost' }, undefined, { metadata: jsonOf(run) })
-      return this.#written()
+      return this.#synced()
     })
     const record = (operation: string, facts: object): Promise<void> => {
       this.recorder.add({ ...OWN, operation }, undefined, { metadata: jsonOf(facts) })
-      return this.#written()
+      return this.#synced()
     }
     this.#succession = new Succession(ctx, {
       dir,
@@ -164,6 +164,7 @@ export class AuditLog {
         await this.#written()
         return this.#queue.end
       },
+      () => this.#queue.sync(),
       () => this.#succession.dropPredecessor(),
     )
   }
@@ -272,6 +273,8 @@ export class AuditLog {
     const isCut = seq < own.seq || (seq === own.seq && hash !== own.hash)
     for (const head of [isCut ? own : undefined, known])
       if (head !== undefined && report.result !== 'altered') report = await check(head)
+    // The caller may keep the head as an anchor.
+    await this.#synced()
     return report
   }
 
@@ -335,6 +338,12 @@ export class AuditLog {
   async #written(): Promise<void> {
     this.recorder.flush()
     await this.#queue.written()
+  }
+
+  /** Resolves when all entries so far are on disk, or cannot be written. */
+  async #synced(): Promise<void> {
+    await this.#written()
+    if (this.#queue.failure === undefined) await this.#queue.sync().catch(() => undefined) // the queue logs the reason
   }
 
   #cleanRegularly(): void {

@@ -24,6 +24,7 @@ export class Anchors {
   readonly #dir: string
   readonly #intervalMs: number
   readonly #end: () => Promise<LogEnd>
+  readonly #sync: () => Promise<void>
   readonly #dropPredecessor: (() => Promise<void>) | undefined
   #timer: Timer | undefined
   #last: LogEnd | undefined
@@ -31,6 +32,7 @@ export class Anchors {
 
   /**
    * @param end resolves with the current end of the log, once all pending entries are written.
+   * @param sync resolves when the written entries are on disk.
    * @param dropPredecessor see `Succession.dropPredecessor`.
    */
   constructor(
@@ -38,6 +40,7 @@ export class Anchors {
     dir: string,
     intervalMs: number,
     end: () => Promise<LogEnd>,
+    sync: () => Promise<void>,
     dropPredecessor?: () => Promise<void>,
   ) {
     this.#dropPredecessor = dropPredecessor
@@ -45,6 +48,7 @@ export class Anchors {
     this.#dir = dir
     this.#intervalMs = intervalMs
     this.#end = end
+    this.#sync = sync
   }
 
   /** Whether the log lacks the entry that the anchor names. */
@@ -88,6 +92,8 @@ export class Anchors {
       this.#reportMismatch(last.head)
     const { seq, hash } = end.head
     if (this.#isBroken || seq === last?.head.seq) return
+    // An anchor whose entry is lost in a power cut would look like tampering.
+    await this.#sync()
     const { incarnation } = this.#ctx.node
     await this.#ctx.space.put(ANCHORS + this.#ctx.node.id, { seq, hash, ...(incarnation && { incarnation }) })
     this.#last = end

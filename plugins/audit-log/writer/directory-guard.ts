@@ -2,7 +2,7 @@
  * Holds the lock of the log's directory, and notices changes in it while no entry is written. The writer writes only to a
  * directory that is locked: two writers would break the chain.
  */
-import { readdir, stat } from 'node:fs/promises'
+import { mkdir, readdir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { untilBeat } from '../../../core/base/time.ts'
 import {
@@ -37,10 +37,16 @@ export class DirectoryGuard {
   /**
    * Tries to lock the directory for at most `deadlineMs`. The node also starts if the directory cannot be used now.
    *
+   * The deadline is for a disk that does not respond. It does not apply to taking over a lock that was never released, which
+   * after a power cut waits five seconds for the former holder.
+   *
    * @throws `DIRECTORY_LOCKED` - another node writes its log there.
    */
   async open(deadlineMs: number): Promise<void> {
-    await withDeadline(this.#ctx.clock, deadlineMs, this.renew(), () => undefined, { keepAlive: false })
+    let isTakeover = false
+    const attempt = this.#attempt(canTakeOver(this.path).then((can) => (isTakeover = can)))
+    await withDeadline(this.#ctx.clock, deadlineMs, attempt, () => undefined, { keepAlive: false })
+    if (isTakeover) await attempt
     this.path = this.#lock?.path ?? this.path
     if (this.state.code !== 'DIRECTORY_LOCKED') return
     const message = `the audit log needs a directory of its own (plugins.audit-log.dir): ${this.state.error}`
@@ -51,7 +57,12 @@ export class DirectoryGuard {
   async renew(): Promise<LockResult> {
     // An attempt in progress may have begun before the cause of the failure was removed.
     if (this.#renewing !== undefined) await this.#renewing
-    return (this.#renewing ??= this.#renew().finally(() => (this.#renewing = undefined)))
+    return this.#attempt()
+  }
+
+  /** Runs one attempt at a time, so that a disk that hangs occupies only one thread of the pool. */
+  #attempt(after: Promise<unknown> = Promise.resolve()): Promise<LockResult> {
+    return (this.#renewing ??= after.then(() => this.#renew()).finally(() => (this.#renewing = undefined)))
   }
 
   async #renew(): Promise<LockResult> {
@@ -102,3 +113,12 @@ export class DirectoryGuard {
     return file !== undefined && (await stat(join(this.path, file))).size < bytes
   }
 }
+
+/** Whether the directory has a lock file, and its disk responds. A frozen file system answers `stat`, but not `mkdir`. */
+const canTakeOver = (dir: string): Promise<boolean> =>
+  stat(join(dir, '.concord.pid'))
+    .then(() => mkdir(dir, { mode: 0o700 }))
+    .then(
+      () => false,
+      (error: unknown) => !isMissing(error),
+    )

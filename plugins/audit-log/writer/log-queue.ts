@@ -125,12 +125,19 @@ export class LogQueue {
       const post = (): void =>
         this.#post(message, 0, (answer) => {
           this.#options.clock.cancel(timer)
-          if (answer.error === undefined || answer.removed !== undefined) resolve(answer)
+          if (answer.error === undefined || answer.removed !== undefined || answer.hasSynced === true)
+            resolve(answer)
           else reject(this.refusal())
         })
       if (this.#failure === undefined || this.#options.guard === undefined) post()
       else void this.#retry().then(post)
     })
+  }
+
+  /** Resolves when the entries that are in the files are on disk, even if further ones cannot be written. */
+  async sync(): Promise<void> {
+    if (this.#isClosed) throw new ConcordError('STOPPED', 'the audit log is closed')
+    await this.request({ kind: 'sync' })
   }
 
   /** Makes the writer check its files. After a failure, the retries do that already. */

@@ -11,7 +11,7 @@ import { jsonOf } from '../text.ts'
 import { entriesIn, OWN, type Batch, type Entry, type Extra } from './batch.ts'
 import { EntryJson, LineBuffer } from './entry-json.ts'
 import { Inventory, ownFiles } from './inventory.ts'
-import { isMissing, makeLogDirectory, OpenFile, type WriteSync } from './open-file.ts'
+import { isMissing, makeLogDirectory, OpenFile, syncDirectory, type WriteSync } from './open-file.ts'
 import { describeRemoval, filesBeyond, sizeOf, unlinkUnlessBusy } from './removal.ts'
 import { Room } from './room.ts'
 import { isContinuable, newestHead, tailOf } from './tail.ts'
@@ -275,6 +275,7 @@ export class LogWriter {
       writeEarlier()
       record()
     }
+    syncDirectory(this.#options.dir)
     return removed
   }
 

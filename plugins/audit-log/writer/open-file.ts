@@ -199,8 +199,8 @@ function openNew(path: string): number | undefined {
   }
 }
 
-/** Ensures that the name of a new file survives a power failure. Windows does not support this. */
-function syncDirectory(dir: string): void {
+/** Makes new and removed names survive a power failure, without loading core. Windows does not support this. */
+export function syncDirectory(dir: string): void {
   if (process.platform === 'win32') return
   const fd = openSync(dir, 'r')
   try {

@@ -26,8 +26,13 @@ export class WriterHandler {
   handle(message: ToWriter): void {
     let error: FromWriter['error']
     let removed: Removed | undefined
+    let hasSynced = false
     this.#writer.room.store = message.store
     try {
+      if (message.kind === 'sync') {
+        this.#writer.sync()
+        hasSynced = true
+      }
       if (message.kind === 'cleanup') removed = this.#writer.cleanup(message.nowMs)
       if (message.kind === 'prune')
         removed = this.#writer.prune(message.maxBytes, message.nowMs, message.user)
@@ -36,10 +41,10 @@ export class WriterHandler {
     } catch (thrown) {
       error = errorOf(thrown)
     }
-    this.#report(message.id, error, removed)
+    this.#report(message.id, error, removed, hasSynced)
   }
 
-  #report(id: number, error: FromWriter['error'], removed?: Removed): void {
+  #report(id: number, error: FromWriter['error'], removed?: Removed, hasSynced = false): void {
     const { head, file, bytes, room } = this.#writer
     this.#answer({
       id,
@@ -48,6 +53,7 @@ export class WriterHandler {
       file,
       bytes,
       removed,
+      hasSynced,
       lost: this.#writer.takeLost(),
       warning: room.warning,
     })

@@ -41,6 +41,7 @@ type Request =
       readonly maxBytes: number
       readonly user: string | undefined
     }
+  | { readonly kind: 'sync'; readonly id: number }
   | { readonly kind: 'close'; readonly id: number }
 
 /** The end of the log. */
@@ -58,6 +59,8 @@ export interface FromWriter extends LogEnd {
   /** Undefined if everything up to this message is written. */
   readonly error: { readonly message: string; readonly code: string | undefined } | undefined
   readonly removed: Removed | undefined
+  /** True if a `sync` has succeeded. `error` may still report that further entries cannot be written. */
+  readonly hasSynced?: boolean
   /** Number of written entries that were found missing since the last answer. */
   readonly lost?: number
   /** The warning that the log is running out of space; undefined while it has enough. */

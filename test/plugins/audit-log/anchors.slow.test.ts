@@ -102,5 +102,6 @@ test('closing cancels the retry of an anchor read', async () => {
     signal: AbortSignal.abort(),
     clock: { after: () => assert.fail('a timer that nothing ends') },
   }
-  await new Anchors(ctx as unknown as Context, '', 10, () => assert.fail('no head is needed')).begin()
+  const unused = (): never => assert.fail('the log is not needed')
+  await new Anchors(ctx as unknown as Context, '', 10, unused, unused).begin()
 })

@@ -1,7 +1,7 @@
 // A node whose audit log meets errors of the operating system. They are injected into the thread that writes the log.
 
 import assert from 'node:assert/strict'
-import { appendFile, rm, writeFile } from 'node:fs/promises'
+import fs, { appendFile, readFile, rm, truncate, writeFile } from 'node:fs/promises'
 import { syncBuiltinESMExports } from 'node:module'
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
@@ -85,4 +85,63 @@ test('the log continues after a torn entry where an appending descriptor cannot 
   await db.put('after', 1)
   assert.equal((await db.audit.verify()).result, 'intact')
   assert.deepEqual(inWords(await entriesOf(db), 'key'), ['before', 'after'])
+})
+
+for (const kept of ['an anchor', 'the head of a verification']) {
+  test(`a power cut keeps the entry of ${kept}`, async (t) => {
+    const dir = await withChangedFs(
+      t,
+      `fs.appendFileSync(__dirname + '/synced', '0\\n')
+      fs.fdatasyncSync = (fd) => fs.appendFileSync(__dirname + '/synced', fs.fstatSync(fd).size + '\\n')`,
+    )
+    const { db, log } = await reopened(t, dir, { sync: 'never' })
+    await db.put('a', 1)
+    if (kept === 'an anchor') await db.audit.accept()
+    const head = kept === 'an anchor' ? undefined : (await db.audit.verify()).head
+    const { file } = await db.audit.stats()
+    const syncedBytes = Number((await readFile(join(dir, 'synced'), 'utf8')).split('\n').at(-2))
+    await db.close()
+    await truncate(join(log, file!), syncedBytes)
+
+    const { db: again } = await reopened(t, dir)
+    assert.deepEqual((await again.audit.verify({ head: head && `${head.seq}:${head.hash}` })).problems, [])
+  })
+}
+
+/** Returns an audit directory whose lock file names a process of an earlier boot. */
+async function lockedBeforeBoot(t: TestContext, dir: string): Promise<string> {
+  const log = join(dir, 'audit')
+  const { db } = await reopened(t, dir, { dir: log })
+  const holder = await readFile(join(log, '.concord.pid'), 'utf8')
+  await db.close()
+  await writeFile(join(log, '.concord.pid'), holder.replace(/"bootId":"[^"]*"/, '"bootId":"an earlier boot"'))
+  return log
+}
+
+test('failClosed accepts the first write after a power cut, although the lock outlasts deadlineMs', async (t) => {
+  // With its usual low priority, the writer itself could miss this deadline on a busy machine.
+  const dir = await withChangedFs(t, `require('node:os').setPriority = () => {}`)
+  const options = { dir: await lockedBeforeBoot(t, dir), failClosed: true, deadlineMs: 4900 }
+  const { db } = await reopened(t, dir, options, { pluginTimeoutMs: 60_000 })
+  await db.put('a', 1)
+  assert.deepEqual(inWords(await entriesOf(db), 'operation', 'result'), ['put ok'])
+})
+
+test('a node starts after a power cut although the disk of its audit log is frozen', async (t) => {
+  const dir = await temporary(t)
+  const log = await lockedBeforeBoot(t, dir)
+  const { mkdir } = fs
+  const { mock } = t.mock.method(fs, 'mkdir', (path: string, options: object) =>
+    path === log ? new Promise(() => undefined) : mkdir(path, options),
+  )
+  syncBuiltinESMExports()
+  t.after(() => {
+    mock.restore()
+    syncBuiltinESMExports()
+  })
+  const { db } = await reopened(t, dir, { dir: log, deadlineMs: 100 })
+  await db.put('a', 1)
+  await until('the stall is reported', async () =>
+    (await db.audit.stats()).trouble?.includes('not responded'),
+  )
 })
