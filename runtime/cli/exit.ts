@@ -1,12 +1,15 @@
 /** How the process of a command ends: with 0 only after its verb has finished and its output is written whole. */
-import { writeFileSync } from 'node:fs'
+import fs, { writeFileSync } from 'node:fs'
 import { Duplex, type Writable } from 'node:stream'
+import { syncDescriptor } from '../../core/base/durable-files.ts'
 import { EXIT } from './failure.ts'
 
 /** How long the process may go on after its verb. */
 const LINGER_MS = 200
 
 let exitsWithPipe = false
+/** Whether output has gone to a file or a device. */
+let hasFileOutput = false
 
 /** Runs the command of this process. Reports an end of the process before that of `command`, and output that is lost. */
 export async function guardExit(command: () => Promise<number>): Promise<number> {
@@ -15,7 +18,9 @@ export async function guardExit(command: () => Promise<number>): Promise<number>
   process.stderr.on('error', () => undefined)
   process.on('exit', onEarlyExit)
   try {
-    return await command()
+    const exitCode = await command()
+    await syncOutput().catch((error: unknown) => process.stdout.emit('error', error))
+    return exitCode
   } finally {
     process.off('exit', onEarlyExit)
   }
@@ -58,11 +63,18 @@ function completeShortWrites(stdout: Writable & { readonly fd: number }): void {
   stdout._write = (chunk: Buffer, _, done) => {
     try {
       writeFileSync(stdout.fd, chunk)
+      hasFileOutput = true
     } catch (error) {
       return done(error as Error)
     }
     done()
   }
+}
+
+/** Syncs output that was redirected to a file, which may be the only copy of an export or a token. */
+async function syncOutput(): Promise<void> {
+  const { fd } = process.stdout
+  if (hasFileOutput && fs.fstatSync(fd).isFile()) await syncDescriptor(fd, fs)
 }
 
 function onOutputError({ code, message }: NodeJS.ErrnoException): void {

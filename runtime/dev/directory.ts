@@ -1,7 +1,9 @@
 /** The directory of `concord dev`: a directory of data and a log for each node, and how many there are. */
+import fs from 'node:fs'
 import { readdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { retryWhileBusy } from '../../core/base/busy-files.ts'
+import { syncCreated } from '../../core/base/durable-files.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { nodeDisk } from '../storage/file/disk.ts'
 import { DATA_LOCK } from '../storage/file/layout.ts'
@@ -53,6 +55,7 @@ export async function takeDirectory(
     if (made === undefined) {
       await writeFile(join(dir, '.gitignore'), '*\n', { flag: 'wx' }).catch(unlessExists)
       await writeFile(join(dir, FACTS), `${JSON.stringify({ format: 1, nodes })}\n`, { mode: 0o600 })
+      await syncCreated(dir, ['.gitignore', FACTS], fs)
     }
     return { dir, count: nodes, isNew: made === undefined, lock }
   } catch (error) {

@@ -1,7 +1,7 @@
 /** Implements `ctx.lockDirectory`: the directories that a plugin of this node writes alone. */
-import fs from 'node:fs/promises'
+import fs from 'node:fs'
 import { sep } from 'node:path'
-import { makeDirectory } from '../../core/base/make-directory.ts'
+import { makeDurableDirectory } from '../../core/base/durable-files.ts'
 import { ConcordError } from '../../core/errors.ts'
 import type { LockedDirectory, Log } from '../../core/host/context-types.ts'
 import type { SystemLock } from '../storage/file/lock/lock.ts'
@@ -20,15 +20,15 @@ export async function lockPluginDirectory(dir: string, owner: DirectoryOwner): P
   const { storage, log, isRunning } = owner
   // The directory may lie in a data directory that has been deleted or replaced.
   await storage.verify?.()
-  await makeDirectory(dir, fs)
-  const path = await fs.realpath(dir)
+  await makeDurableDirectory(dir, fs)
+  const path = await fs.promises.realpath(dir)
   if (owner.isSimulated) {
-    const { dev, ino } = await fs.stat(path, { bigint: true })
+    const { dev, ino } = await fs.promises.stat(path, { bigint: true })
     return { path, id: `${dev}:${ino}`, isHeld: async () => true, release: async () => {} }
   }
   const { PLUGIN_LOCK, buildOutputWarning, lockDirectory } = await import('./node-files.ts')
   // The kernel's lock is taken by synchronous calls, which must not be the first to meet a disk that hangs.
-  await fs.access(path, fs.constants.W_OK)
+  await fs.promises.access(path, fs.constants.W_OK)
   const isInData = storage.dir !== undefined && `${path}${sep}`.startsWith(`${storage.dir}${sep}`)
   const warning = isInData || isRunning ? undefined : await buildOutputWarning('the directory', path)
   if (warning !== undefined) log.warn(warning)

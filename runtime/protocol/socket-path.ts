@@ -16,7 +16,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { retryWhileBusy } from '../../core/base/busy-files.ts'
 import { VERSION } from '../../core/base/version.ts'
 import { isListening } from '../system/local-socket.ts'
-import { replaceFile } from '../system/replace-file.ts'
+import { replaceFiles } from '../system/replace-file.ts'
 
 /** The kernel's limit is 103 to 107 bytes; some systems truncate a longer path silently. */
 const MAX_PATH_BYTES = 100
@@ -98,7 +98,10 @@ export async function writeEndpointFile(
 
 /** The temporary name is one that the storage deletes after a crash. */
 const write = (path: string, content: EndpointFile): Promise<void> =>
-  replaceFile(path, `${JSON.stringify(content, undefined, 2)}\n`, { mode: 0o600, temp: `${path}.tmp` })
+  replaceFiles(
+    [{ path, text: `${JSON.stringify(content, undefined, 2)}\n`, mode: 0o600, temp: `${path}.tmp` }],
+    { flush: false },
+  )
 
 /** The endpoint file of the node that runs, or was killed; undefined when there is none, or none that can be read. */
 export async function readEndpointFile(dir: string): Promise<EndpointFile | undefined> {

@@ -3,18 +3,17 @@
  * runs.
  */
 import { randomUUID } from 'node:crypto'
-import { fsync } from 'node:fs'
+import fs from 'node:fs'
 import { type FileHandle, open, rename, rm, stat } from 'node:fs/promises'
 import { basename, dirname } from 'node:path'
-import { promisify } from 'node:util'
 import { setTimeout } from 'node:timers/promises'
 import { retryWhileBusy } from '../../../core/base/busy-files.ts'
+import { syncDescriptor, syncDirectory } from '../../../core/base/durable-files.ts'
 import { ConcordError, type PluginCommand, type Store } from '../../../core/plugin.ts'
 import type { Progress } from '../caller.ts'
 import { SUFFIX } from '../catalogue.ts'
 import { progress, withProgress } from './progress.ts'
 import { sizeText } from './text.ts'
-import { syncDirectory } from '../targets/directory-place.ts'
 import { isName } from '../transfers.ts'
 
 const PART_BYTES = 256 * 1024
@@ -49,11 +48,11 @@ export async function downloadTo(
       await file.writeFile(bytes)
       report((sizeBytes += bytes.length), sizeBytes / total)
     }
-    await promisify(fsync)(file.fd)
+    await syncDescriptor(file.fd, fs)
     await file.close()
     await mustBeNew(path)
     await retryWhileBusy(() => rename(part, path))
-    await syncDirectory(dirname(path)).catch(() => undefined) // some network file systems cannot
+    await syncDirectory(dirname(path), fs)
     return { name, sizeBytes }
   } catch (error) {
     await file.close()

@@ -1,8 +1,9 @@
 /** What the verbs of backup do in the process of the command line: with files of the user, and without a node. */
 import { randomBytes } from 'node:crypto'
-import fs from 'node:fs/promises'
+import fs from 'node:fs'
 import { join } from 'node:path'
-import { ConcordError, makeDirectory } from '../../../core/plugin.ts'
+import { makeDurableDirectory } from '../../../core/base/durable-files.ts'
+import { ConcordError } from '../../../core/plugin.ts'
 import { SUFFIX } from '../catalogue.ts'
 import type { BackupInfo, RestoreReport, RestoreRequest } from '../methods.ts'
 import { DEFAULT_RETENTION } from '../options.ts'
@@ -51,8 +52,8 @@ export async function* create(call: Call): AsyncGenerator<object, void, undefine
   const dir = await pathOf(call)
   if (dir === undefined) return yield* (await onNode(call)) as AsyncIterable<object>
   const { store } = await call.connect()
-  await makeDirectory(dir, fs)
-    .then(() => fs.access(dir, fs.constants.W_OK))
+  await makeDurableDirectory(dir, fs)
+    .then(() => fs.promises.access(dir, fs.constants.W_OK))
     .catch((error: Error) => {
       throw invalid('path', `${dir}: ${error.message}`)
     })

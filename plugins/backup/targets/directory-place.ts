@@ -1,12 +1,12 @@
 /** Stores backups in a directory of the node's machine, which may be a mounted one. */
 import { once } from 'node:events'
-import { createReadStream, createWriteStream, fsync } from 'node:fs'
-import fs, { open, readdir, rename, rm, stat } from 'node:fs/promises'
+import fs, { createReadStream, createWriteStream } from 'node:fs'
+import { readdir, rename, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
-import { promisify } from 'node:util'
 import { retryWhileBusy } from '../../../core/base/busy-files.ts'
-import { ConcordError, makeDirectory } from '../../../core/plugin.ts'
+import { makeDurableDirectory, syncDirectory } from '../../../core/base/durable-files.ts'
+import { ConcordError } from '../../../core/plugin.ts'
 import type { BackupPlace, KeptFile } from './place.ts'
 
 /** Not just `.part`, which browsers append to a download. */
@@ -33,9 +33,9 @@ export function directoryPlace(dir: string, verify?: () => Promise<void>): Backu
     async write(name, file, signal) {
       try {
         await verify?.()
-        await makeDirectory(dir, fs)
+        await makeDurableDirectory(dir, fs)
         await writeNew(dir, name, file, signal)
-        await syncDirectory(dir)
+        await syncDirectory(dir, fs)
       } catch (error) {
         throw cannot(dir, error as NodeJS.ErrnoException)
       }
@@ -75,17 +75,6 @@ async function fileOf(dir: string, name: string): Promise<KeptFile | undefined> 
     // Fail if the volume does: a list without the newest backup or mark would lead to a wrong founding.
     if (['EIO', 'ESTALE'].includes((error as NodeJS.ErrnoException).code ?? '')) throw error
     return undefined // the file was removed in the meantime
-  }
-}
-
-/** Makes the new name durable. Windows has no such call. */
-export async function syncDirectory(dir: string): Promise<void> {
-  if (process.platform === 'win32') return
-  const handle = await open(dir)
-  try {
-    await promisify(fsync)(handle.fd)
-  } finally {
-    await handle.close()
   }
 }
 

@@ -1,7 +1,8 @@
 /** `concord init`: a config to start from. Never overwrites a file. */
-import { constants, existsSync } from 'node:fs'
+import fs, { constants, existsSync } from 'node:fs'
 import { copyFile, mkdir, readFile, writeFile } from 'node:fs/promises'
 import { basename, dirname, join, resolve } from 'node:path'
+import { syncCreated } from '../../../core/base/durable-files.ts'
 import { didYouMean } from '../../../core/base/hints.ts'
 import { builtins } from '../../../plugins/index.ts'
 import { resolveConfig } from '../../config/index.ts'
@@ -63,6 +64,7 @@ export async function init(cli: Cli, { template, plugins: names }: InitFlags): P
   // In a package of another type Node.js loads a .ts file as CommonJS, or has to guess.
   const file = join(cwd, (await isModule(cwd)) ? 'concord.config.ts' : 'concord.config.mts')
   await writeFile(file, configWith(plugins), { flag: 'wx' })
+  await syncCreated(cwd, [basename(file)], fs)
   const ignored = await readFile(join(cwd, '.gitignore'), 'utf8').catch(() => '')
   const ignores = /^\/?data\/?$/m.test(ignored)
   // This command may be a copy of npx, whose packages the project does not have.
@@ -133,6 +135,8 @@ async function writeTemplate(cli: Cli, template: Template): Promise<void> {
     await mkdir(dirname(join(to, name)), { recursive: true })
     await copyFile(join(from, name), join(to, name), constants.COPYFILE_EXCL)
   }
-  cli.show({ created }, () => FILES[template].map((name) => `wrote deploy/${name}`).join('\n'))
+  const files = FILES[template].map((name) => `deploy/${name}`)
+  await syncCreated(process.cwd(), files, fs)
+  cli.show({ created }, () => files.map((file) => `wrote ${file}`).join('\n'))
   cli.hint(`The first lines of deploy/${FILES[template][0]} say what to do next`)
 }

@@ -1,6 +1,8 @@
 /** `concord plugin`: lists the plugins of the config, writes a new one, retires one. */
+import fs from 'node:fs'
 import { mkdir, writeFile } from 'node:fs/promises'
 import { dirname, join, resolve } from 'node:path'
+import { syncCreated, syncDirectory } from '../../../core/base/durable-files.ts'
 import { inTurn } from '../../../core/base/hints.ts'
 import type { Cli } from '../cli.ts'
 import { confirmChange, confirmGuessedStore } from '../confirm.ts'
@@ -78,6 +80,8 @@ export async function create(cli: Cli, name: string): Promise<void> {
     await mkdir(dirname(join(dir, file)), { recursive: true })
     await writeFile(join(dir, file), text, { flag: 'wx' })
   }
+  await syncCreated(dir, Object.keys(files), fs)
+  await syncDirectory(dirname(dir), fs)
   cli.show(
     { created: dir, files: Object.keys(files) },
     () => `wrote ${Object.keys(files).join(', ')} in ${dir}`,

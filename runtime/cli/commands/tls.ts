@@ -4,12 +4,13 @@
  * confirmation.
  */
 import { X509Certificate } from 'node:crypto'
-import fs, { readFile, stat } from 'node:fs/promises'
+import fs from 'node:fs'
+import { readFile, stat } from 'node:fs/promises'
 import { dirname, join, relative } from 'node:path'
 import { inShell } from '../../../core/base/hints.ts'
-import { makeDirectory } from '../../../core/base/make-directory.ts'
+import { makeDurableDirectory } from '../../../core/base/durable-files.ts'
 import { systemPorts } from '../../system/system-ports.ts'
-import { replaceFile } from '../../system/replace-file.ts'
+import { replaceFiles } from '../../system/replace-file.ts'
 import { type Cli, whole } from '../cli.ts'
 import { CliError, COMMAND } from '../failure.ts'
 import { createAuthority, isAddress, issue as sign, type Issued, type Validity } from './x509.ts'
@@ -102,11 +103,13 @@ async function mayWrite(cli: Cli, files: Issued, loss: string): Promise<void> {
   }
 }
 
-/** Replaces each file atomically; the key is never readable by other users. */
+/** Keeps the old pair until the new one is on disk. The key is never readable by other users. */
 async function write(files: Issued, issued: Issued): Promise<void> {
-  await makeDirectory(dirname(files.key), fs)
-  await replaceFile(files.key, issued.key, { mode: 0o600 })
-  await replaceFile(files.cert, issued.cert, { mode: 0o644 })
+  await makeDurableDirectory(dirname(files.key), fs)
+  await replaceFiles([
+    { path: files.key, text: issued.key, mode: 0o600 },
+    { path: files.cert, text: issued.cert, mode: 0o644 },
+  ])
 }
 
 function printIssued(cli: Cli, { cert, key }: Issued, { untilMs }: Pick<Validity, 'untilMs'>): void {

@@ -1,6 +1,6 @@
 /** Stores the position of a watch with `--state` between two runs. */
 import { readFile } from 'node:fs/promises'
-import { replaceFile } from '../../system/replace-file.ts'
+import { replaceFiles } from '../../system/replace-file.ts'
 import { CliError } from '../failure.ts'
 
 const FORMAT = 'concord-watch/1'
@@ -42,7 +42,7 @@ export async function readPosition(file: string): Promise<Position | undefined> 
 /** Replaces the file as a whole: after a crash it has the old position or the new one. */
 export async function writePosition(file: string, position: Position): Promise<void> {
   try {
-    await replaceFile(file, `${JSON.stringify({ format: FORMAT, ...position })}\n`, { flush: true })
+    await replaceFiles([{ path: file, text: `${JSON.stringify({ format: FORMAT, ...position })}\n` }])
   } catch (error) {
     throw new CliError('USAGE', `--state: ${file} cannot be written: ${(error as Error).message}`)
   }
