@@ -233,11 +233,11 @@ class Attempt implements Transaction {
   }
 
   get<T = unknown>(key: Key): Promise<T | undefined> {
-    return this.#call(() => this.#reader([key], ([value]) => value as T | undefined))
+    return this.#call('read', () => this.#reader([key], ([value]) => value as T | undefined))
   }
 
   getMany<T = unknown>(keys: readonly Key[]): Promise<(T | undefined)[]> {
-    return this.#call(() => this.#reader(keys, (values) => values as (T | undefined)[]))
+    return this.#call('read', () => this.#reader(keys, (values) => values as (T | undefined)[]))
   }
 
   #reader<R>(keys: readonly Key[], resultOf: (values: unknown[]) => R): () => Promise<R> {
@@ -252,7 +252,7 @@ class Attempt implements Transaction {
   }
 
   put(key: Key, value: Value, options: { readonly ttl?: number | null | undefined } = {}): void {
-    this.#checkOpen()
+    this.#checkOpen('write')
     checkKey(key)
     checkFields(options, ['ttl'], 'tx.put', NO_DETAILS)
     const kept = copyFor(key, value)
@@ -261,7 +261,7 @@ class Attempt implements Transaction {
   }
 
   delete(key: Key): void {
-    this.#checkOpen()
+    this.#checkOpen('write')
     checkKey(key)
     this.#written.set(key, () => undefined)
     this.#writes.push({ op: 'delete', key })
@@ -270,7 +270,7 @@ class Attempt implements Transaction {
   increment(key: Key, options?: Pick<IncrementOptions<number>, 'by' | 'ttl'>): Promise<number>
   increment(key: Key, options?: Pick<IncrementOptions, 'by' | 'ttl'>): Promise<number | bigint>
   increment(key: Key, options: Pick<IncrementOptions, 'by' | 'ttl'> = {}): Promise<number | bigint> {
-    return this.#call(() => {
+    return this.#call('write', () => {
       const { by, ttl } = options
       const write: TxnOperation = { op: 'increment', key: checkKey(key), by, ttl }
       let value = this.#valueOf(key)
@@ -346,9 +346,9 @@ class Attempt implements Transaction {
    * Makes a call: `begin` runs at once, and the function that it returns after all earlier calls. Two concurrent reads could
    * see different revisions.
    */
-  #call<R>(begin: () => () => Promise<R>): Promise<R> {
+  #call<R>(kind: 'read' | 'write', begin: () => () => Promise<R>): Promise<R> {
     try {
-      this.#checkOpen()
+      this.#checkOpen(kind)
       const result = this.#calls.then(begin())
       this.#calls = result.catch(() => undefined)
       return new TrackedPromise(result, this.#track)
@@ -388,14 +388,16 @@ class Attempt implements Transaction {
     return this.#written.get(key) ?? (() => this.#read.get(key)?.value)
   }
 
-  #checkOpen(): void {
+  #checkOpen(kind: 'read' | 'write'): void {
     if (this.#mustStop) throw RERUN
-    if (this.#stage !== 'running') {
-      throw new ConcordError(
-        'INVALID_ARGUMENT',
-        'this transaction has ended; its methods may be used only inside it',
-      )
-    }
+    if (this.#stage === 'running') return
+    const error = new ConcordError(
+      'INVALID_ARGUMENT',
+      'this transaction has ended; its methods may be used only inside it',
+    )
+    // A callback of the function came too late. The transaction must not commit the other writes without this one.
+    if (kind === 'write' && this.#stage === 'returned') this.#failures.push({ error })
+    throw error
   }
 }
 

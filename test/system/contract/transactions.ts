@@ -139,13 +139,19 @@ export function transactionTests(subject: Subject): void {
           tx.get('refused/text'),
         ][1],
       (tx) => void tx.increment(''),
+      (tx) => {
+        tx.increment('refused/first')
+          .then(() => tx.increment('refused/late'))
+          .catch(() => {})
+        void tx.get('refused/text')
+      },
     ]
     for (const way of ways) {
       const run = (tx: Transaction): unknown => {
         tx.put('refused/other', 1)
         return way(tx)
       }
-      await assert.rejects(db.txn(run), { code: /^INVALID_(VALUE|KEY)$/ }, String(way))
+      await assert.rejects(db.txn(run), { code: /^INVALID_(VALUE|KEY|ARGUMENT)$/ }, String(way))
     }
     assert.equal(await db.get('refused/other'), undefined)
 
