@@ -87,7 +87,7 @@ export const ERROR_CODES = {
   CONFLICT: later,
   /** The volume has no space, or the process has too many open files. */
   STORAGE_FULL: later,
-  /** The write would exceed the memory quota, or the share of it for rate limits. Delete keys, or raise `limits.memoryBytes`. */
+  /** The write would exceed the quota of the memory or the volume, or its share for rate limits. Delete keys, raise `limits.memoryBytes` or enlarge the volume. */
   MEMORY_FULL: later,
   /** The store was closed, or its node has stopped. */
   STOPPED: never,

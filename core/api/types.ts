@@ -356,8 +356,12 @@ export interface MemberState {
 
 /** How much data a node can hold, in bytes. */
 export interface MemoryLimits {
-  /** For keys, values and indexes together: `limits.memoryBytes`, or what its container or machine can hold. */
+  /** For keys, values and indexes together: the smaller of `memoryQuotaBytes` and `volumeQuotaBytes`. In a `MemberState`, the former. */
   readonly quotaBytes: number
+  /** `limits.memoryBytes`, or what its container or machine can hold. If absent, it is `quotaBytes`. */
+  readonly memoryQuotaBytes?: number | undefined
+  /** What the volume of `storage.dir` can hold twice, beside the log. Absent without a data directory. */
+  readonly volumeQuotaBytes?: number | undefined
   /** For the part of them that is on V8's heap: keys and indexes. Derived from the limit of the heap. */
   readonly heapQuotaBytes: number
   /** For a restore, which holds the data twice: what its container or machine can hold, or `quotaBytes` if that is more. */

@@ -1,6 +1,6 @@
 /**
- * Keeps the state within the memory of the smallest member. Every member holds all data, so each node refuses the
- * commands of its own callers that would exceed that quota, before they are proposed. Nothing is refused when the log
+ * Keeps the state within the memory and the volume of the smallest member. Every member holds all data, so each node refuses
+ * the commands of its own callers that would exceed that quota, before they are proposed. Nothing is refused when the log
  * is applied: a member with too much data still starts, reads and deletes.
  *
  * The quotas come from the members' status reports, not from the log: a member that restarts with more memory needs
@@ -20,7 +20,7 @@ import {
 } from '../machine/index.ts'
 import type { MemoryLimits, MemoryStatus } from '../api/types.ts'
 import type { NodeState } from './node-state.ts'
-import { PluginReserves, coveredByReserves } from './plugin-reserves.ts'
+import { PluginReserves, coveredByReserves, volumeReserveOf } from './plugin-reserves.ts'
 
 /** `full` begins before 100 %, because the last bytes stay free when every write is larger than they are. */
 export type MemoryLevel = 'ok' | 'high' | 'full'
@@ -37,6 +37,9 @@ const UNEXAMINED_FACTOR = 128
 /** For the writes that several nodes had accepted when a store became full, and for the errors of an estimate. */
 const OVERSHOOT_SHARE = 1 / 100
 
+/** Beyond the quota of a volume no snapshot fits, so staged data stays in the log, which by default may have 512 MiB. */
+const STAGED_LOG_BYTES = 384 * 1024 * 1024
+
 export const NO_MEMORY_LIMITS: MemoryLimits = {
   quotaBytes: Number.MAX_SAFE_INTEGER,
   heapQuotaBytes: Number.MAX_SAFE_INTEGER,
@@ -50,7 +53,11 @@ export interface MemberLimits {
 }
 
 export class MemoryQuota {
-  readonly own: MemoryLimits
+  /** What this node reports. Other files on its volume do not count: one member's full disk must not stop the others' writes. */
+  own: MemoryLimits
+  /** The limits for this node's callers, in which those files count. */
+  #local: MemoryLimits
+  readonly #ofMemory: MemoryLimits
   readonly #node: NodeState
   readonly #onLevel: (level: MemoryLevel, status: MemoryStatus) => void
   /** The growth of the examined commands that are not applied yet. */
@@ -70,9 +77,9 @@ export class MemoryQuota {
   ) {
     this.#node = node
     this.#reserves = new PluginReserves(node)
-    this.own = own
-    this.#smallest = own
+    this.own = this.#local = this.#ofMemory = this.#smallest = own
     this.#onLevel = onLevel
+    this.#followVolume()
   }
 
   get status(): MemoryStatus {
@@ -119,8 +126,20 @@ export class MemoryQuota {
     }
   }
 
-  /** Called at every tick: reports when the level of use changes. */
+  #followVolume(): void {
+    const volume = this.#node.ports.log?.volumeQuota?.()
+    if (volume === undefined) return
+    // An earlier version would delete kept versions if `quotaBytes` fell, so each receiver takes the minimum. COMPAT(wire, 426ee756)
+    this.own = { ...onVolume(this.#ofMemory, volume.quotaBytes), ...this.#ofMemory }
+    const local = onVolume(this.#ofMemory, volume.quotaBesideOthersBytes)
+    if (local.volumeQuotaBytes === this.#local.volumeQuotaBytes) return
+    this.#local = local
+    this.setOthers(this.#others)
+  }
+
+  /** Called at every tick: follows the size of the volume, and reports when the level of use changes. */
   check(): void {
+    this.#followVolume()
     this.#measure()
     const share = usedShare(
       { usedBytes: this.#use.bytes, heapUsedBytes: this.#use.heapBytes },
@@ -141,25 +160,36 @@ export class MemoryQuota {
 
   setOthers(others: readonly MemberLimits[]): void {
     this.#others = others
-    const all = [this.own, ...others.map(({ limits }) => limits)]
-    const least = (name: keyof MemoryLimits): number => Math.min(...all.map((limits) => limits[name]))
-    this.#smallest = {
-      quotaBytes: least('quotaBytes'),
-      heapQuotaBytes: least('heapQuotaBytes'),
-      capacityBytes: least('capacityBytes'),
+    const all = [this.#local, ...others.map(({ limits }) => limits)]
+    const least = (bytesOf: (limits: MemoryLimits) => number): number => Math.min(...all.map(bytesOf))
+    const ofMemory = {
+      quotaBytes: least((limits) => limits.memoryQuotaBytes ?? limits.quotaBytes),
+      heapQuotaBytes: least((limits) => limits.heapQuotaBytes),
+      capacityBytes: least((limits) => limits.capacityBytes),
     }
+    this.#smallest = onVolume(
+      ofMemory,
+      least((limits) => limits.volumeQuotaBytes ?? Infinity),
+    )
     this.#measure()
   }
 
   #statusWith({ bytes: usedBytes, heapBytes: heapUsedBytes }: MemoryUse): MemoryStatus {
     const used = { usedBytes, heapUsedBytes }
-    let fullest = { name: this.#node.id.split('/')[0]!, share: usedShare(used, this.own) }
+    let fullest = { name: this.#node.id.split('/')[0]!, share: usedShare(used, this.#local) }
     for (const { name, limits } of this.#others) {
-      const share = usedShare(used, limits)
+      const share = usedShare(used, onVolume(limits, limits.volumeQuotaBytes ?? Infinity))
       if (share > fullest.share) fullest = { name, share }
     }
     return { ...used, ...this.#smallest, limitedBy: fullest.name }
   }
+}
+
+/** Adds the quota of a volume to limits by memory. Some network file systems report exabytes. */
+function onVolume(limits: MemoryLimits, volumeQuotaBytes: number): MemoryLimits {
+  if (!Number.isSafeInteger(volumeQuotaBytes)) return limits
+  const quotaBytes = Math.min(limits.quotaBytes, volumeQuotaBytes)
+  return { ...limits, quotaBytes, memoryQuotaBytes: limits.quotaBytes, volumeQuotaBytes }
 }
 
 /** A restore replaces the data, and checks the size of its result itself. */
@@ -180,15 +210,20 @@ const inMiB = (bytes: number): string => `${Math.round((bytes / 1024 / 1024) * 1
 const isHeapFuller = (status: MemoryStatus): boolean =>
   status.heapUsedBytes / status.heapQuotaBytes > status.usedBytes / status.quotaBytes
 
+const isOfVolume = (status: MemoryStatus): boolean =>
+  status.quotaBytes === status.volumeQuotaBytes && !isHeapFuller(status)
+
 /** `41 MiB of the 48 MiB that n2 has for data`, about the fuller of the two quotas. */
 export function describeMemory(status: MemoryStatus): string {
   const { usedBytes, quotaBytes, heapUsedBytes, heapQuotaBytes, limitedBy } = status
   return isHeapFuller(status)
     ? `${inMiB(heapUsedBytes)} of the ${inMiB(heapQuotaBytes)} of heap that ${limitedBy} has for keys and indexes`
-    : `${inMiB(usedBytes)} of the ${inMiB(quotaBytes)} that ${limitedBy} has for data`
+    : `${inMiB(usedBytes)} of the ${inMiB(quotaBytes)} that ${isOfVolume(status) ? 'the volume of ' : ''}${limitedBy} has for data`
 }
 
 function remedyFor(status: MemoryStatus): string {
+  if (isOfVolume(status))
+    return `delete keys, or give ${status.limitedBy} more space on the volume of its storage.dir, which must hold the data twice`
   return isHeapFuller(status)
     ? `delete keys, or give ${status.limitedBy} a larger heap (--max-old-space-size)`
     : `delete keys, or give ${status.limitedBy} more memory (limits.memoryBytes)`
@@ -199,18 +234,18 @@ export function memoryQuotaWarning(status: MemoryStatus): string | undefined {
   const level = levelAt(usedShare(status, status))
   if (level === 'ok') return undefined
   const when = level === 'full' ? 'are refused' : 'will be refused at the quota'
-  return `memory: the store uses ${describeMemory(status)}. Writes that add data ${when}: ${remedyFor(status)}`
+  return `${isOfVolume(status) ? 'volume' : 'memory'}: the store uses ${describeMemory(status)}. Writes that add data ${when}: ${remedyFor(status)}`
 }
 
 /** @param after the use if `what` were carried out. */
 function memoryFull(what: string, after: MemoryStatus): ConcordError {
   const { limitedBy: member, ...details } = after
-  const text = `memory quota exceeded: with ${what}, the store would use ${describeMemory(after)}; ${remedyFor(after)}`
+  const text = `${isOfVolume(after) ? 'volume' : 'memory'} quota exceeded: with ${what}, the store would use ${describeMemory(after)}; ${remedyFor(after)}`
   return new ConcordError('MEMORY_FULL', text, { details: { member, ...details } })
 }
 
 /**
- * What a store under these quotas can grow to, so that it can restore its own backup.
+ * What a store under these quotas by memory can grow to, so that it can restore its own backup.
  *
  * @param ofPlugins the parts of the data that have a reserve each.
  */
@@ -219,7 +254,7 @@ export function withReserves(status: MemoryStatus, ofPlugins: Iterable<MemoryUse
   const most = (quota: number, covered: number): number => Math.floor(quota * (1 + OVERSHOOT_SHARE) + covered)
   return {
     ...status,
-    quotaBytes: most(status.quotaBytes, bytes),
+    quotaBytes: most(status.memoryQuotaBytes ?? status.quotaBytes, bytes),
     heapQuotaBytes: most(status.heapQuotaBytes, heapBytes),
   }
 }
@@ -229,7 +264,10 @@ export function withReserves(status: MemoryStatus, ofPlugins: Iterable<MemoryUse
  * can grow to under the default quotas, which the memory of the members determines.
  */
 export function withLimitsOfHost(status: MemoryStatus, ofPlugins: Iterable<MemoryUse>): MemoryStatus {
-  const limits = withReserves({ ...status, quotaBytes: status.capacityBytes }, ofPlugins)
+  const limits = withReserves(
+    { ...status, quotaBytes: status.capacityBytes, memoryQuotaBytes: undefined },
+    ofPlugins,
+  )
   return { ...limits, capacityBytes: limits.quotaBytes }
 }
 
@@ -246,4 +284,25 @@ export function checkFits(what: string, status: MemoryStatus, after: MemoryUse, 
   const { capacityBytes: quotaBytes } = status
   const meanwhile = { ...status, usedBytes: peak.bytes, heapUsedBytes: peak.heapBytes, quotaBytes }
   if (usedShare(meanwhile, meanwhile) > 1) throw memoryFull(`${what} in progress`, meanwhile)
+}
+
+/**
+ * Checks that a restore leaves the smallest volume room for a snapshot. Until that is taken, the volume holds the old data and the
+ * staged backup.
+ *
+ * @param heldBytes the old data and the staged backup.
+ * @param afterBytes the data afterwards, whether the restore succeeds or not.
+ * @throws `MEMORY_FULL`
+ */
+export function checkFitsVolume(status: MemoryStatus, heldBytes: number, afterBytes: number): void {
+  const { limitedBy: _, ...details } = status
+  const { volumeQuotaBytes: quotaBytes = Infinity } = status
+  // The reserve lets a store at its quota restore a small backup, and an empty store the backup of a full one.
+  const mostBytes = quotaBytes + volumeReserveOf(quotaBytes)
+  const usedBytes = Math.max(afterBytes, (heldBytes + afterBytes) / 2, heldBytes - STAGED_LOG_BYTES)
+  if (usedBytes <= mostBytes) return
+  const text =
+    `volume quota exceeded: this restore needs more than the ${inMiB(quotaBytes)} that the smallest volume of a storage.dir has ` +
+    'for data. A volume holds the old data, the backup and the new data at once: enlarge it, or first delete the keys'
+  throw new ConcordError('MEMORY_FULL', text, { details: { ...details, quotaBytes, usedBytes } })
 }

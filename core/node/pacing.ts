@@ -41,11 +41,13 @@ export class Pacing {
   /** The lag of this node's snapshots or change log, from 0 to 1. Snapshots count only if waiting for them helps. */
   get ownLag(): number {
     const { snapshots, memory } = this.#node
-    return Math.max(snapshots.isAdvancing ? snapshots.lag(memory.spareBytes) : 0, this.#changeLogLag)
+    return Math.max(snapshots.isAdvancing ? snapshots.lag(memory.spareBytes) : 0, this.#diskLag)
   }
 
-  get #changeLogLag(): number {
-    return this.#node.ports.changeLog?.backlog ?? 0
+  /** The lag of the change log, or of a snapshot on a volume that has little space beside it. */
+  get #diskLag(): number {
+    const { changeLog, log } = this.#node.ports
+    return Math.max(changeLog?.backlog ?? 0, log?.spaceLag ?? 0)
   }
 
   /** The leader refuses forwarded commands by its own log, so its lag slows down the callers of this node, too. */
@@ -58,7 +60,7 @@ export class Pacing {
   pace<R>(answer: Promise<R>, bytes: number, deadline: Deadline): Promise<R> {
     const { snapshots, memory, proposals } = this.#node
     const snapshotLag = snapshots.lag(memory.spareBytes, proposals.queuedBytes)
-    const expectedLag = Math.max(snapshotLag, this.#changeLogLag, this.#leaderLag)
+    const expectedLag = Math.max(snapshotLag, this.#diskLag, this.#leaderLag)
     return delayMsOf(bytes, expectedLag) < MIN_DELAY_MS ? answer : this.#delay(answer, bytes, deadline)
   }
 

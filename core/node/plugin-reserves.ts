@@ -20,10 +20,19 @@ import type { NodeState } from './node-state.ts'
 
 const RESERVE_SHARE = 1 / 32
 const MIN_RESERVE_BYTES = 1024 * 1024
+/** Beyond the quota of a volume, reserves take the space of the log, which does not grow with the volume. */
+const MAX_VOLUME_RESERVE_BYTES = 8 * MIN_RESERVE_BYTES
+
+/** How far one reserve may take a store beyond this quota of its volume. */
+export const volumeReserveOf = (quotaBytes: number): number =>
+  Math.max(MIN_RESERVE_BYTES, Math.min(quotaBytes * RESERVE_SHARE, MAX_VOLUME_RESERVE_BYTES))
 
 /** The size of one reserve. */
-const reserveOf = ({ quotaBytes, heapQuotaBytes }: MemoryLimits): MemoryUse => ({
-  bytes: Math.max(MIN_RESERVE_BYTES, quotaBytes * RESERVE_SHARE),
+const reserveOf = ({ quotaBytes, heapQuotaBytes, volumeQuotaBytes = Infinity }: MemoryLimits): MemoryUse => ({
+  bytes: Math.max(
+    MIN_RESERVE_BYTES,
+    Math.min(quotaBytes * RESERVE_SHARE, volumeQuotaBytes - quotaBytes + MAX_VOLUME_RESERVE_BYTES),
+  ),
   heapBytes: Math.max(MIN_RESERVE_BYTES, heapQuotaBytes * RESERVE_SHARE),
 })
 

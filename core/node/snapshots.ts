@@ -100,8 +100,6 @@ export class Snapshots {
   readonly #cost: RecoveryCost
   /** When the last snapshot was complete, or the node started. */
   #lastAtMs: number
-  /** Size of the last snapshot that this run has taken. */
-  #lastBytes = 0
   /** The largest size of the data since the last snapshot began. */
   #peakBytes = 0
   #notBeforeMs = -Infinity
@@ -278,15 +276,9 @@ export class Snapshots {
     return this.#peakBytes >= Math.max(bytes * SHRUNK_FACTOR, bytes + SHRUNK_BYTES)
   }
 
-  /**
-   * The bytes of log since the last snapshot that make the next one due. If space is short,
-   * a snapshot is due as soon as it frees more than it needs itself (H37).
-   */
+  /** The bytes of log since the last snapshot that make the next one due: fewer if space is short (H37). */
   get #dueBytes(): number {
-    return Math.min(
-      this.#logBytes,
-      Math.max(WORTHWHILE_BYTES, this.#lastBytes, this.#node.earlySnapshotBytes),
-    )
+    return Math.min(this.#logBytes, Math.max(WORTHWHILE_BYTES, this.#node.earlySnapshotBytes))
   }
 
   /**
@@ -338,7 +330,6 @@ export class Snapshots {
         const done = { ...written, keepAfter: this.#cost.coverThrough(written.meta.index, keptUs) }
         this.#running = undefined
         this.#lastAtMs = this.#clock.monotonicMs()
-        this.#lastBytes = done.sizeBytes
         this.#lastIndex = Math.max(this.#lastIndex, done.meta.index)
         this.#lastError = undefined
         this.advanced()

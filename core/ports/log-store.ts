@@ -30,7 +30,8 @@ export interface LogRoom {
   readonly commandBytes: number
   /**
    * For entries that must be written, including the reserve: all free space except what term and vote need. Infinity
-   * while the volume is not full; an append may then have to wait until a file has been created.
+   * while the volume is not full and no snapshot is short of space; an
+   * append may then have to wait until a file has been created.
    */
   readonly entryBytes: number
 }
@@ -82,12 +83,19 @@ export interface LogStore {
   /** Whether writes fail because the process has too many open files, and not because the volume is full. Default false. */
   readonly isOutOfFiles?: boolean
   /**
-   * Tells the store about how large a snapshot of the present data is. The change log leaves it that space, and so do new commands
-   * while it `isRunning`. Synchronous and cheap: called in every turn. Absent in stores without a disk.
+   * Tells the store about how large a snapshot of the present data is. The change log leaves it that space, and so do new
+   * commands. Synchronous and cheap: called in every turn. Absent in stores without a disk.
    */
   expectSnapshot?(bytes: number, isRunning: boolean): void
-  /** On a volume that is nearly full, the bytes of log after which a snapshot should free it. Default: Infinity. */
+  /** On a volume that is nearly full, the bytes of log after which a snapshot should free it; otherwise Infinity. */
   readonly earlySnapshotBytes?: number
+  /** From 0 to 1: how near writes are to taking the space of a running snapshot, at which they are refused. Default 0. */
+  readonly spaceLag?: number
+  /**
+   * The most data of which a snapshot can still be taken, in bytes: on the whole volume, and beside the other files on it. Called
+   * at every tick, which keeps the measurement up to date. Absent in stores without a disk.
+   */
+  volumeQuota?(): { readonly quotaBytes: number; readonly quotaBesideOthersBytes: number }
   /** How much could be appended right now. Synchronous and cheap: called in every turn. */
   room(): LogRoom
   /**

@@ -69,6 +69,8 @@ export function turn(node: RaftNode): void {
     node.readiness.update()
     checkSpace(node)
     node.snapshots.maybeSnapshot()
+    // The next turn may come only when the snapshot has run out of space.
+    if (node.snapshots.isRunning) checkSpace(node)
     node.ticker.reschedule()
     node.maybeEndDrain()
   } catch (error) {

@@ -435,7 +435,7 @@ const limits = {
     memoryBytes: {
       type: 'integer',
       description:
-        'Memory for keys, values and indexes. At the quota of the smallest member, writes that add data are refused with `MEMORY_FULL`. Default: what the container or the machine can hold.',
+        'Memory for keys, values and indexes. At the quota of the smallest member, writes that add data are refused with `MEMORY_FULL`. A small volume lowers the quota. Default: what the container or the machine can hold.',
       minimum: MiB,
       maximum: 1024 * 1024 * MiB,
       'x-unit': 'bytes',

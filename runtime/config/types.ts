@@ -249,7 +249,7 @@ export interface LimitsOptions {
    */
   readonly readBytes?: number | undefined
   /**
-   * Memory for keys, values and indexes. At the quota of the smallest member, writes that add data are refused with `MEMORY_FULL`. Default: what the container or the machine can hold. (1 048 576 to 1 099 511 627 776; bytes)
+   * Memory for keys, values and indexes. At the quota of the smallest member, writes that add data are refused with `MEMORY_FULL`. A small volume lowers the quota. Default: what the container or the machine can hold. (1 048 576 to 1 099 511 627 776; bytes)
    */
   readonly memoryBytes?: number | undefined
   /**
@@ -560,7 +560,7 @@ export interface LimitsConfig {
    */
   readonly readBytes?: number | undefined
   /**
-   * Memory for keys, values and indexes. At the quota of the smallest member, writes that add data are refused with `MEMORY_FULL`. Default: what the container or the machine can hold. (1 048 576 to 1 099 511 627 776; bytes)
+   * Memory for keys, values and indexes. At the quota of the smallest member, writes that add data are refused with `MEMORY_FULL`. A small volume lowers the quota. Default: what the container or the machine can hold. (1 048 576 to 1 099 511 627 776; bytes)
    */
   readonly memoryBytes?: number | undefined
   /**

@@ -18,14 +18,17 @@ import {
   noUse,
   pluginSpace,
 } from '../../machine/index.ts'
-import { checkFits, withLimitsOfHost, withReserves } from '../../node/memory-quota.ts'
+import { checkFits, checkFitsVolume, withLimitsOfHost, withReserves } from '../../node/memory-quota.ts'
 import { type Reserve, usesOfPluginSpaces } from '../../node/plugin-reserves.ts'
 import type { ReplicatedLog } from '../../node/replicated-log.ts'
+import { type Stager, packedOf } from './stager.ts'
 import type { CheckOptions } from './whole-state-types.ts'
 
 interface Scope extends Pick<CheckOptions, 'prefix' | 'spaces'> {
   /** Plugins whose data can be dropped, and so does not count against the quota. */
   readonly transient: readonly string[]
+  /** Absent if nothing is staged, as in a dry run: the size of the parts is then computed here. */
+  readonly stager?: Pick<Stager, 'storedBytes'> | undefined
 }
 
 const INDEX = 'index/'
@@ -53,7 +56,9 @@ export async function* withinQuota(
   const copied = scope.prefix === '' ? noUse() : transient
   const size = new RestoredSize(machine, scope, kinds, after)
   const kept = keptSpaces(machine, scope)
+  let stagedBytes = 0
   for await (const chunk of state) {
+    stagedBytes = scope.stager?.storedBytes ?? stagedBytes + packedOf(chunk)[1]
     size.add(chunk)
     // The old state stays until its copy, which begins as large as it, has become the new state.
     const peak = {
@@ -63,6 +68,7 @@ export async function* withinQuota(
     const grows = after.bytes > lasting.bytes || after.heapBytes > lasting.heapBytes
     const limits = (isFirst ? withLimitsOfHost : withReserves)(memory, [...kept, ...size.ofPlugins.values()])
     checkFits('this restore', limits, grows ? after : noUse(), peak)
+    checkFitsVolume(memory, before.bytes + stagedBytes, Math.max(lasting.bytes, after.bytes))
     yield chunk
   }
 }

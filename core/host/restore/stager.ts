@@ -29,6 +29,8 @@ export interface StagerOptions {
 export class Stager {
   /** Number of bytes that were added so far. */
   bytes = 0
+  /** The size of the parts so far, after compression. */
+  storedBytes = 0
   readonly #space: PluginSpace
   readonly #staged: string
   readonly #options: StagerOptions
@@ -92,7 +94,8 @@ export class Stager {
   }
 
   async #put(key: string, value: Uint8Array): Promise<void> {
-    const packed = packedOf(value)
+    const [packed, bytes] = packedOf(value)
+    this.storedBytes += bytes
     const { clock, timeoutMs, signal } = this.#options
     const deadline: Deadline = { deadlineMs: clock.monotonicMs() + timeoutMs, signal }
     // Writing a part is idempotent, so it can be retried after an unknown outcome.
@@ -109,10 +112,12 @@ export class Stager {
  * Compresses a part if that makes it smaller, because each part is in the log, in memory and in the next snapshot of
  * every member. At this level a part takes about a millisecond.
  */
-function packedOf(value: Uint8Array): Uint8Array | Packed {
+export function packedOf(value: Uint8Array): [part: Uint8Array | Packed, bytes: number] {
   const writer = new Writer(value.length + PART_OVERHEAD_BYTES)
   encodeValue(writer, value)
   const body = valueBody(writer.take())
   const data = zlib.zstdCompressSync(body, { params: { [zlib.constants.ZSTD_c_compressionLevel]: 1 } })
-  return data.length < body.length ? packCompressed('zstd', body.length, data) : value
+  return data.length < body.length
+    ? [packCompressed('zstd', body.length, data), data.length]
+    : [value, value.length]
 }

@@ -234,7 +234,7 @@ export class StateOfCluster implements WholeState {
     const slices = new RestoredSlices(log, spaces, (ask) => this.#askAllMembers(signal, ask), prefix)
     try {
       const isFirst = fence !== undefined
-      for await (const chunk of slices.checked(this.#accepted(state, { prefix, spaces }, isFirst))) {
+      for await (const chunk of slices.checked(this.#accepted(state, { prefix, spaces, stager }, isFirst))) {
         await stager.add(chunk)
         progress?.(stager.bytes)
       }
@@ -274,7 +274,7 @@ export class StateOfCluster implements WholeState {
   /** Passes the chunks on, as long as this node can take their keys. */
   #accepted(
     state: AsyncIterable<Uint8Array>,
-    scope: CheckOptions,
+    scope: CheckOptions & { readonly stager?: Stager },
     isFirst = false,
   ): AsyncIterable<Uint8Array> {
     const log = this.#ports.log()

@@ -31,7 +31,8 @@ export function memberStateOf(value: unknown): MemberState {
 }
 
 export const isMemoryLimits = (limits: MemberState['memory']): boolean =>
-  MEMORY_LIMITS.every((name) => isSize(limits?.[name]))
+  MEMORY_LIMITS.every((name) => isSize(limits?.[name])) &&
+  [limits?.memoryQuotaBytes, limits?.volumeQuotaBytes].every((bytes) => bytes === undefined || isSize(bytes))
 
 const isSize = (bytes: unknown): boolean => Number.isSafeInteger(bytes) && (bytes as number) > 0
 

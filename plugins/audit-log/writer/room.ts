@@ -5,6 +5,7 @@
  * On a volume without the store, the log may take everything, and only the warning applies.
  */
 import { statfsSync, statSync } from 'node:fs'
+import { storeNeeds } from '../../../core/base/volume-plan.ts'
 
 /** The files of the store on this node. */
 export interface StoreUse {
@@ -15,11 +16,6 @@ export interface StoreUse {
 }
 
 const MIB = 1024 * 1024
-/** The Raft log between two snapshots, with the part that is kept behind them, at the default settings. */
-const RAFT_LOG_BYTES = 96 * MIB
-/** Allowance for the spare and partly used segments of the Raft log, which are smaller on a small volume. */
-const SEGMENTS_BYTES = 600 * MIB
-const SEGMENTS_SHARE = 1 / 8
 /** The audit log may always reach this fraction of the pool, and this size. */
 const MIN_SHARE = 1 / 4
 const MIN_BYTES = MIB
@@ -34,9 +30,7 @@ const REMEDY =
 /** The possible size of the log beside the store. @param availableBytes the free space plus the size of the log. */
 function capacityBeside({ logBytes, snapshotBytes, volumeBytes }: StoreUse, availableBytes: number): number {
   const pool = availableBytes + logBytes
-  const segments = Math.min(SEGMENTS_BYTES, volumeBytes * SEGMENTS_SHARE)
-  // The next snapshot is written before the last one is deleted, and may be larger.
-  const needed = Math.max(RAFT_LOG_BYTES, logBytes) + segments + 2 * snapshotBytes
+  const needed = storeNeeds(volumeBytes, logBytes, snapshotBytes)
   return Math.max(pool - needed, pool * MIN_SHARE, MIN_BYTES)
 }
 

@@ -61,10 +61,8 @@ export class CounterQuota {
       help: 'How much of their share of the memory quota the counters of rate limits use; 1 is all of it.',
       collect: (set) => {
         const { usedBytes, heapUsedBytes, store } = ctx.space.local.memory()
-        set(
-          Math.max(usedBytes / store.quotaBytes, heapUsedBytes / store.heapQuotaBytes) /
-            config.limitsMemoryShare,
-        )
+        const share = config.limitsMemoryShare
+        set(Math.max(usedBytes / shareOfQuota(store, share), heapUsedBytes / store.heapQuotaBytes / share))
       },
     })
   }
@@ -167,6 +165,12 @@ function versionOf(command: Counting): { readonly version: number } | undefined 
 const proposeExisting = (call: Proposer, command: Counting): Promise<Counted> =>
   call.propose<Counted>(command, { ...ADDS_NOTHING, ...versionOf(command) })
 
+/** `share` refers to the quota by memory. Where the volume allows less, counters may take half of that, or a larger share. */
+const shareOfQuota = (
+  { quotaBytes, memoryQuotaBytes = quotaBytes }: Memory['store'],
+  share: number,
+): number => Math.min(memoryQuotaBytes * share, quotaBytes * Math.max(share, 1 / 2))
+
 /** Of the fuller of the two quotas. */
 const freeBytesOf = ({ usedBytes, heapUsedBytes, store }: Memory, share: number): number =>
-  Math.min(store.quotaBytes * share - usedBytes, store.heapQuotaBytes * share - heapUsedBytes)
+  Math.min(shareOfQuota(store, share) - usedBytes, store.heapQuotaBytes * share - heapUsedBytes)

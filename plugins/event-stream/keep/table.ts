@@ -118,10 +118,10 @@ export class VersionTable {
     return Number(local.get<string[]>(STATE)?.[3]) || local.revision(ORIGIN)
   }
 
-  /** The bound of `state.bytes`. */
+  /** The bound of `state.bytes`. It ignores the volume: a disk that is full for a moment must not delete versions. */
   get maxBytes(): number {
-    const { quotaBytes, heapQuotaBytes } = this.#ctx.space.local.memory().store
-    return Math.floor(Math.min(quotaBytes * SHARE.ofQuota, heapQuotaBytes * SHARE.ofHeapQuota))
+    const { quotaBytes, memoryQuotaBytes = quotaBytes, heapQuotaBytes } = this.#ctx.space.local.memory().store
+    return Math.floor(Math.min(memoryQuotaBytes * SHARE.ofQuota, heapQuotaBytes * SHARE.ofHeapQuota))
   }
 
   cursor(prefix: string): Cursor | undefined {

@@ -14,6 +14,8 @@ import { ConcordError, messageOf } from '../../../core/errors.ts'
 import { LOST_MAJORITY } from '../../../core/node/waiters.ts'
 import { NO_FILE } from '../../config/resolve.ts'
 import { listenAddress } from '../../open/node-peers.ts'
+import { nodeDisk } from '../../storage/file/disk.ts'
+import { sizesOfFiles } from '../../storage/file/file-sizes.ts'
 import { systemPorts } from '../../system/system-ports.ts'
 import { readCertificates } from '../../transport/certificates.ts'
 import { portProblem } from '../../transport/probe.ts'
@@ -35,6 +37,8 @@ const FSYNC_BYTES = 4096
 /** Tolerated clock difference between members, in addition to the duration of the status call. */
 const SKEW_MS = 1000
 const SPARE_SEGMENTS = 4
+/** With less free space, the log of a stopped node has filled the volume, and is taken for new data. */
+const FULL_BYTES = 2 * 1024 * 1024
 
 interface Check extends Omit<CheckResult, 'result' | 'next'> {
   readonly result: CheckResult['result'] | Advice['result']
@@ -102,7 +106,15 @@ async function checksOf(cli: Cli): Promise<Check[]> {
     ...checkNode(cli, config, running),
     ...(running === undefined || isAbsent(running) ? await checkPort(config) : []),
     ...(answered === undefined ? [] : checkMembers(answered, config)),
-    ...(files === undefined ? [] : await checkDisk(cli, dir!, files.segmentBytes, config)),
+    ...(files === undefined
+      ? []
+      : await checkDisk(
+          cli,
+          dir!,
+          files.segmentBytes,
+          config,
+          cli.endpoints === undefined ? answered : undefined,
+        )),
     ...(dir === undefined ? [] : await checkDataPlugins(dir, config, isRunning)).map(asCheck),
     ...checkReports(answered?.status.reports ?? {}).map(asCheck),
     ...(await checkPlugins(cli, config, isRunning, answered?.status.plugins ?? [])).map(asCheck),
@@ -333,9 +345,12 @@ async function checkDisk(
   dir: string,
   segmentBytes: number,
   { raft }: ResolvedConfig,
+  running: Running | undefined,
 ): Promise<Check[]> {
   try {
     const { place, freeBytes } = await volumeOf(dir)
+    const stuck = await checkSnapshotFits(dir, freeBytes, running)
+    if (stuck !== undefined) return [stuck]
     const enough = SPARE_SEGMENTS * segmentBytes
     const space = by(freeBytes >= enough, 'warning')
     const checks = [
@@ -373,6 +388,32 @@ async function checkDisk(
       ),
     ]
   }
+}
+
+/** The failed check if no snapshot fits on the volume. Nothing then frees the log, and when that is full, deletes fail too. */
+async function checkSnapshotFits(
+  dir: string,
+  freeBytes: number,
+  running: Running | undefined,
+): Promise<Check | undefined> {
+  const { totalBytes, logBytes, snapshotBytes } = await sizesOfFiles(nodeDisk, dir)
+  // The ballast and the change log give up their space. A snapshot may have replaced another since the volume was measured.
+  const roomBytes =
+    Math.max(freeBytes, (await volumeOf(dir)).freeBytes) + totalBytes - logBytes - snapshotBytes
+  const memory = running?.status.memory
+  // The data may have grown or shrunk since the last snapshot. All but its values takes less than three times its part on the heap.
+  const neededBytes =
+    memory === undefined
+      ? snapshotBytes + (freeBytes < FULL_BYTES ? logBytes : 0)
+      : Math.max(memory.usedBytes - 3 * memory.heapUsedBytes, Math.min(memory.usedBytes, snapshotBytes))
+  if (neededBytes <= roomBytes) return undefined
+  return checkResult(
+    'disk space',
+    'failed',
+    `the volume of ${dir} has ${megabytes(roomBytes)} for the next snapshot, so the log cannot be freed`,
+    `${megabytes(neededBytes)} or more`,
+    'enlarge the volume, free space on it, or delete keys. If deletes fail too, see ConcordStorageFull in docs/runbook.md',
+  )
 }
 
 const megabytes = (bytes: number): string => `${Math.floor(bytes / 1024 / 1024)} MiB`

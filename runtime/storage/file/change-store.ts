@@ -33,7 +33,7 @@ const FILE_BYTES = 8 * 1024 * 1024
 export interface ChangeStoreOptions {
   readonly disk: Disk
   readonly dir: string
-  readonly space: Pick<Space, 'roomForChanges' | 'changeFileBytes' | 'wrote' | 'freed'>
+  readonly space: Pick<Space, 'roomForChanges' | 'plan' | 'wrote' | 'freed'>
   readonly owner: () => FileOwner
 }
 
@@ -212,7 +212,7 @@ export class FileChanges implements ChangeStore {
   }
 
   #isComplete({ end }: ChangeFile): boolean {
-    return end >= Math.min(FILE_BYTES, this.#options.space.changeFileBytes)
+    return end >= Math.min(FILE_BYTES, this.#options.space.plan.changeFileBytes)
   }
 
   async #fileFor(): Promise<{ readonly file: ChangeFile; readonly handle: DiskFile }> {

@@ -55,8 +55,10 @@ export interface Disk {
   readonly stat?: ((path: string) => Promise<FileState | undefined>) | undefined
   /** True while a call waits for a file descriptor. Absent: such calls fail. */
   readonly isWaiting?: boolean
-  /** Free and total size of the volume that contains `dir`. */
-  space(dir: string): Promise<{ readonly freeBytes: number; readonly totalBytes: number }>
+  /** Free and total size of the volume that contains `dir`, and the free space that only root may use. */
+  space(
+    dir: string,
+  ): Promise<{ readonly freeBytes: number; readonly totalBytes: number; readonly reservedBytes?: number }>
 }
 
 export const FILE_MODE = 0o600
@@ -197,7 +199,12 @@ export const nodeDisk: Disk = {
     }
   },
 
-  space: async (dir) => volumeSpace(await fs.promises.statfs(dir)),
+  async space(dir) {
+    const counts = await fs.promises.statfs(dir)
+    const space = volumeSpace(counts)
+    const reservedShare = Math.max(0, (counts.bfree - counts.bavail) / counts.blocks || 0)
+    return { ...space, reservedBytes: Math.round(space.totalBytes * reservedShare) }
+  },
 }
 
 export function errorCode(error: unknown): string | undefined {

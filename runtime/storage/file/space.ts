@@ -5,38 +5,31 @@
  * While one of these files cannot be created, the volume counts as full: `hasRoom` returns false before a command is appended,
  * and creation is retried with increasing delays until there is space. All of this runs in the background, one file at a time,
  * in pieces. Only a full disk and the deletion of these files are not fatal.
+ *
+ * This class measures the volume and creates the files. `planVolume` decides all sizes.
  */
 import { dirname, join } from 'node:path'
 
 import { Backoff } from '../../../core/base/time.ts'
-import { MAX_VALUE_BYTES } from '../../../core/codec/format.ts'
+import {
+  SMALL_SEGMENT_BYTES,
+  type VolumePlan,
+  type VolumeUse,
+  planVolume,
+  withSlack,
+} from '../../../core/base/volume-plan.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import type { Clock, LogRoom, Timer } from '../../../core/ports.ts'
 import { type Disk, diskFull, errorCode, isDiskFull, writeAll } from './disk.ts'
 import { storageFailed, storageRefused } from './errors.ts'
+import { sizesOfFiles } from './file-sizes.ts'
 import { BALLAST, logDir, parseSpareName, snapshotDir, spareName, temporary } from './layout.ts'
 import { MAX_SEGMENT_BYTES, MIN_SEGMENT_BYTES } from './log/segment.ts'
 
 const MiB = 1024 * 1024
 const PAGE_BYTES = 4096
-/** Size of the first segment of a log, and of the reserve. */
-const SMALL_BYTES = MiB
 /** Files are written and synced in pieces of this size, so that an fsync of the log never waits long. */
 const PIECE_BYTES = MiB
-/** A segment takes at most 1/32 of the volume, the ballast 1/8, a file of the change log about 1/128. */
-const SEGMENT_SHARE = 32
-const BALLAST_SHARE = 8
-const CHANGE_FILE_SHARE = 128
-/** A quarter of the free space is assumed to be still free when it is needed. */
-const FREE_SHARE = 4
-/**
- * The change log leaves this much free, but at most a third of the volume. A follower offers its leader only a part of its free
- * space, and the largest value must fit into that part.
- */
-const HEADROOM_BYTES = (FREE_SHARE + 1) * MAX_VALUE_BYTES
-const HEADROOM_SHARE = 3
-/** Accepted commands may still take the space of this many segments: the one that they begin, and the next. */
-const SEGMENTS_AHEAD = 2
 /** The free space is measured again after this many bytes were written. */
 const MEASURE_BYTES = 4 * MiB
 /** From this size on, writing a batch to a sparse file is not slower. */
@@ -44,8 +37,10 @@ const LARGE_BATCH_BYTES = 128 * 1024
 /** On a full volume, entries leave this much space for term and vote, but at most a quarter of the reserve. */
 const HARD_STATE_BYTES = 64 * 1024
 const HARD_STATE_SHARE = 4
-/** The ballast shrinks when it is this many times as large as a new one would be. */
-const BALLAST_EXCESS = 2
+/** Without writes, the volume is measured at these intervals: the shorter one if the data has over half of its quota. */
+const MEASURE_MS = { near: 1000, far: 10_000 } as const
+/** With this much free space beside two more snapshots, it does not matter what other files take. */
+const AMPLE_BYTES = 2048 * MiB
 const RETRY_FIRST_MS = 50
 const RETRY_LAST_MS = 5000
 
@@ -76,36 +71,28 @@ interface Missing {
 }
 
 const wholePages = (bytes: number): number => Math.ceil(bytes / PAGE_BYTES) * PAGE_BYTES
-/** The next snapshot may be larger than the last. */
-const withSlack = (bytes: number): number => Math.ceil(bytes * 1.25)
-const powerOfTwoUpTo = (bytes: number): number => 2 ** Math.floor(Math.log2(Math.max(1, bytes)))
 
 export class Space {
   readonly #options: SpaceOptions
   readonly #ballastPath: string
   #next: Spare | undefined
   #reserve: Spare | undefined
-  #ballastBytes = 0
+  /** Only `#update` changes it. */
+  readonly #use: Readonly<VolumeUse>
+  #plan: VolumePlan | undefined
   /** The ballast was released for the running snapshot, and is not created again before that ends. */
   #isBallastInUse = false
   /** Minimum size of the next segment, and the preferred size if the volume allows it. */
   #needBytes = 0
-  #wishBytes = SMALL_BYTES
-  /** Undefined until a snapshot was loaded or taken. */
-  #snapshotBytes: number | undefined
-  /** A snapshot of the present data: its estimated size, and how much of it is on the volume. */
-  readonly #nextSnapshot = { bytes: 0, isRunning: false, writtenBytes: 0 }
-  #volume = { freeBytes: 0, totalBytes: 0 }
-  /** The largest segment for this volume. Computed when that is measured, because each write needs it. */
-  #mostBytes = MIN_SEGMENT_BYTES
+  #wishBytes = SMALL_SEGMENT_BYTES
+  /** The last measurement of the other files on the volume. */
+  #others = { bytes: Infinity, atMs: -Infinity }
   /** Bytes written since the volume was measured, and how many of them took space that was free then. */
   #writtenBytes = 0
   #unseenBytes = 0
   #sparesMade = 0
   /** Spare files that were too small. */
   readonly #discarded: string[] = []
-  /** The last attempt to create a file failed because the disk was full. */
-  #full = false
   #broken: ConcordError | undefined
   #closed = false
   #working: Promise<void> | undefined
@@ -117,6 +104,35 @@ export class Space {
   constructor(options: SpaceOptions) {
     this.#options = options
     this.#ballastPath = join(snapshotDir(options.dir), BALLAST)
+    this.#use = {
+      totalBytes: 0,
+      freeBytes: 0,
+      reservedBytes: 0,
+      otherBytes: 0,
+      minSegmentBytes: MIN_SEGMENT_BYTES,
+      maxSegmentBytes: options.segmentBytes,
+      ballastBytes: 0,
+      hasReserve: false,
+      isFull: false,
+      lastSnapshotBytes: 0,
+      nextSnapshotBytes: 0,
+      writtenSnapshotBytes: 0,
+      isSnapshotRunning: false,
+    }
+  }
+
+  get plan(): VolumePlan {
+    return (this.#plan ??= planVolume(this.#use))
+  }
+
+  #update(change: Partial<VolumeUse>): void {
+    Object.assign(this.#use, change)
+    this.#plan = undefined
+  }
+
+  #setReserve(spare: Spare | undefined): void {
+    this.#reserve = spare
+    this.#update({ hasReserve: spare !== undefined })
   }
 
   /** Finds the spare files of an earlier run, and deletes those that are not needed. */
@@ -133,11 +149,11 @@ export class Space {
     }
     spares.sort((a, b) => a.bytes - b.bytes)
     for (const spare of spares) {
-      if (spare.bytes >= this.#leastBytes && this.#reserve === undefined) this.#reserve = spare
-      else if (spare.bytes >= this.#leastBytes && this.#next === undefined) this.#next = spare
+      if (spare.bytes >= this.plan.smallSegmentBytes && this.#reserve === undefined) this.#setReserve(spare)
+      else if (spare.bytes >= this.plan.smallSegmentBytes && this.#next === undefined) this.#next = spare
       else await disk.unlink(spare.path)
     }
-    this.#ballastBytes = await this.#sizeOf(this.#ballastPath)
+    this.#update({ ballastBytes: await this.#sizeOf(this.#ballastPath) })
   }
 
   async #sizeOf(path: string): Promise<number> {
@@ -152,58 +168,60 @@ export class Space {
     }
   }
 
+  // ---------------------------------------------------------------------------------------------- measuring
+
   async #measure(): Promise<void> {
     const seen = this.#unseenBytes
     this.#writtenBytes = 0
-    this.#volume = await this.#options.disk.space(this.#options.dir)
+    const volume = await this.#options.disk.space(this.#options.dir)
     this.#unseenBytes -= seen
-    const share = powerOfTwoUpTo(this.#volume.totalBytes / SEGMENT_SHARE)
-    this.#mostBytes = Math.max(MIN_SEGMENT_BYTES, Math.min(this.#options.segmentBytes, share))
+    this.#update({ ...volume, freeBytes: volume.freeBytes - this.#unseenBytes })
   }
 
-  // ---------------------------------------------------------------------------------------------- sizes
+  /** False on a disk that no other process can change. */
+  #areOthersOlderThan(ms: number): boolean {
+    const { disk, clock } = this.#options
+    return disk.stat !== undefined && clock.monotonicMs() - this.#others.atMs >= ms
+  }
 
-  get #leastBytes(): number {
-    return Math.min(SMALL_BYTES, this.#mostBytes)
+  /** A file of the store that is being deleted looks like another's, so the smaller of two measurements counts. */
+  async #measureOthers(): Promise<void> {
+    const { disk, dir, clock } = this.#options
+    let bytes = 0
+    if (this.#use.freeBytes < 2 * this.#use.nextSnapshotBytes + AMPLE_BYTES) {
+      const own = await sizesOfFiles(disk, dir).catch(() => undefined)
+      await this.#measure()
+      const { totalBytes, reservedBytes, freeBytes } = this.#use
+      if (own !== undefined) bytes = totalBytes - reservedBytes - freeBytes - own.totalBytes
+    }
+    this.#update({ otherBytes: Math.min(bytes, this.#others.bytes) })
+    this.#others = { bytes, atMs: clock.monotonicMs() }
+  }
+
+  /** See `LogStore.volumeQuota`. */
+  quota(): VolumePlan {
+    const isNear = 2 * this.#use.nextSnapshotBytes > this.plan.quotaBesideOthersBytes
+    if (this.#areOthersOlderThan(isNear ? MEASURE_MS.near : MEASURE_MS.far)) this.work()
+    return this.plan
+  }
+
+  /** A file has grown into space that was free at the last measurement. */
+  #took(bytes: number): void {
+    this.#unseenBytes += bytes
+    this.#update({ freeBytes: this.#use.freeBytes - bytes })
   }
 
   get #nextBytes(): number {
-    const preferredBytes = Math.min(
-      this.#wishBytes,
-      this.#mostBytes,
-      powerOfTwoUpTo(this.#volume.freeBytes / FREE_SHARE),
-    )
-    return Math.max(preferredBytes, this.#needBytes, this.#leastBytes)
-  }
-
-  /**
-   * Free space after the reserve and the ballast have been created, without the space that sparse files have taken since the
-   * volume was measured.
-   */
-  get #unreservedBytes(): number {
-    if (this.#full) return 0
-    const reserve = this.#reserve === undefined ? this.#leastBytes : 0
-    const ballast = this.#ballastBytes < this.#neededBallast ? withSlack(this.#neededBallast) : 0
-    return this.#freeBytes - reserve - ballast
-  }
-
-  get #neededBallast(): number {
-    const share = Math.floor(this.#volume.totalBytes / BALLAST_SHARE)
-    return Math.max(this.#leastBytes, Math.min(this.#snapshotBytes ?? 0, share))
-  }
-
-  /** Free space that is kept for the log: at least one more segment. */
-  get #headroomBytes(): number {
-    return Math.max(this.#mostBytes, Math.min(HEADROOM_BYTES, this.#volume.totalBytes / HEADROOM_SHARE))
+    const { spareBytes, smallSegmentBytes } = this.plan
+    return Math.max(Math.min(this.#wishBytes, spareBytes), this.#needBytes, smallSegmentBytes)
   }
 
   /** See `LogStore.expectSnapshot`. */
   expectSnapshot(bytes: number, isRunning: boolean): void {
-    const next = this.#nextSnapshot
-    next.bytes = bytes
-    next.isRunning = isRunning
+    if (bytes !== this.#use.nextSnapshotBytes || isRunning !== this.#use.isSnapshotRunning)
+      this.#update({ nextSnapshotBytes: bytes, isSnapshotRunning: isRunning })
     if (isRunning) return
-    next.writtenBytes = 0
+    if (this.#use.writtenSnapshotBytes > 0) this.#update({ writtenSnapshotBytes: 0 })
     if (!this.#isBallastInUse) return
     this.#isBallastInUse = false
     this.work()
@@ -211,23 +229,8 @@ export class Space {
 
   /** The file of a snapshot has grown by `bytes`, to `fileBytes`. */
   snapshotGrew(bytes: number, fileBytes: number): void {
-    this.#unseenBytes += bytes
-    this.#nextSnapshot.writtenBytes = fileBytes
-  }
-
-  /** The free space that the next snapshot still needs besides the ballast. */
-  get #beyondBallast(): number {
-    return Math.max(0, this.#nextSnapshot.bytes - this.#nextSnapshot.writtenBytes - this.#ballastBytes)
-  }
-
-  get #freeBytes(): number {
-    return this.#volume.freeBytes - this.#unseenBytes
-  }
-
-  /** The bytes of commands that leave a running snapshot its space. If it failed, nothing could free the log. */
-  get #besideSnapshot(): number {
-    if (!this.#nextSnapshot.isRunning || this.#beyondBallast === 0) return Infinity
-    return this.#freeBytes - this.#beyondBallast - this.#mostBytes * SEGMENTS_AHEAD
+    this.#took(bytes)
+    this.#update({ writtenSnapshotBytes: fileBytes })
   }
 
   /** `bytes` is the size of the current segment: the next one will be twice as large. */
@@ -242,12 +245,12 @@ export class Space {
 
   /** The next segment is prepared, and giving up the rest of the current one takes no space that is needed. */
   get hasSegmentToSpare(): boolean {
-    return this.#next !== undefined && this.#unreservedBytes > this.#mostBytes
+    return this.#next !== undefined && this.plan.batchBytes > this.plan.segmentBytes
   }
 
   /** `bytes` is the size of the last snapshot, which the ballast follows. */
   snapshotTaken(bytes: number): void {
-    this.#snapshotBytes = bytes
+    this.#update({ lastSnapshotBytes: bytes })
     this.work()
   }
 
@@ -258,8 +261,8 @@ export class Space {
    * be full, a spare file that is still being created counts.
    */
   hasRoom(bytes: number, left: number): boolean {
-    if (bytes > this.#besideSnapshot) return false
-    if (!this.#full && !this.#closed && wholePages(bytes) <= this.#unreservedBytes) return true
+    if (bytes > this.plan.besideSnapshotBytes) return false
+    if (!this.#use.isFull && !this.#closed && wholePages(bytes) <= this.plan.batchBytes) return true
     return bytes <= this.room(left).commandBytes
   }
 
@@ -270,13 +273,16 @@ export class Space {
   room(left: number): LogRoom {
     if (this.#closed) return { commandBytes: -1, entryBytes: -1 }
     const freeBytes = Math.max(left, this.#next?.bytes ?? 0)
-    if (!this.#full) {
-      const commandBytes = Math.max(freeBytes, this.#unreservedBytes / FREE_SHARE)
-      return { commandBytes: Math.min(commandBytes, this.#besideSnapshot), entryBytes: Infinity }
+    if (!this.#use.isFull) {
+      const { batchesBytes, besideSnapshotBytes, segmentBytes } = this.plan
+      const commandBytes = Math.min(Math.max(freeBytes, batchesBytes), besideSnapshotBytes)
+      // A leader that has a quorum without this node does not keep to `commandBytes`.
+      const entryBytes = Math.max(PAGE_BYTES, besideSnapshotBytes + segmentBytes)
+      return { commandBytes, entryBytes: this.plan.earlySnapshotBytes < Infinity ? entryBytes : Infinity }
     }
-    const kept = Math.min(HARD_STATE_BYTES, this.#leastBytes / HARD_STATE_SHARE)
+    const kept = Math.min(HARD_STATE_BYTES, this.plan.smallSegmentBytes / HARD_STATE_SHARE)
     if (this.#reserve === undefined) return { commandBytes: -1, entryBytes: freeBytes - kept }
-    const isWhole = this.#ballastBytes > 0
+    const isWhole = this.#use.ballastBytes > 0
     return {
       commandBytes: isWhole ? freeBytes : -1,
       entryBytes: Math.max(freeBytes, this.#reserve.bytes - kept),
@@ -286,45 +292,19 @@ export class Space {
   /** The values of the last measurement; this call starts the next one. */
   usage(): { readonly snapshotBytes: number; readonly freeBytes: number; readonly totalBytes: number } {
     this.work()
-    return { snapshotBytes: this.#snapshotBytes ?? 0, ...this.#volume }
+    const { lastSnapshotBytes, freeBytes, totalBytes } = this.#use
+    return { snapshotBytes: lastSnapshotBytes, freeBytes: freeBytes + this.#unseenBytes, totalBytes }
   }
 
-  /** Free space that sparse files can rely on. */
-  get promised(): number {
-    return this.#full ? 0 : this.#volume.freeBytes / FREE_SHARE
-  }
-
-  /** Free space that neither the log nor the snapshot that frees it will need soon. The data may have outgrown the ballast. */
-  get #beyondLog(): number {
-    return this.#unreservedBytes - this.#headroomBytes - this.#beyondBallast
-  }
-
-  /**
-   * Free space for a change log whose files have `heldBytes`. Up to the size of a segment, it leaves the log only one more
-   * segment: even watches that keep up need the latest changes.
-   */
+  /** Free space for a change log whose files have `heldBytes`. */
   roomForChanges(heldBytes: number): number {
-    return heldBytes < this.#mostBytes ? this.#unreservedBytes - this.#mostBytes : this.#beyondLog
-  }
-
-  /** The largest file of the change log for this volume. Only whole files can be freed. */
-  get changeFileBytes(): number {
-    return Math.max(MIN_SEGMENT_BYTES, this.#volume.totalBytes / CHANGE_FILE_SHARE)
-  }
-
-  /** See `LogStore.earlySnapshotBytes`. A snapshot should free a whole segment, and as much as it takes itself. */
-  get earlySnapshotBytes(): number {
-    if (this.#beyondLog >= this.#headroomBytes) return Infinity
-    const lastBytes = this.#snapshotBytes ?? 0
-    // An attempt that cannot succeed would only take the space of writes.
-    if (lastBytes > this.#freeBytes + withSlack(this.#neededBallast)) return Infinity
-    const segmentBytes = Math.min(this.#mostBytes, this.#unreservedBytes / FREE_SHARE)
-    return Math.max(segmentBytes, lastBytes)
+    const { segmentBytes, firstChangesBytes, moreChangesBytes } = this.plan
+    return heldBytes < segmentBytes ? firstChangesBytes : moreChangesBytes
   }
 
   /** Files were deleted. If space is short, resolves when it has been measured again. */
   async freed(): Promise<void> {
-    const isTight = this.#beyondLog < this.#mostBytes
+    const isTight = this.plan.moreChangesBytes < this.plan.segmentBytes
     if (isTight) await this.#working
     this.work()
     if (isTight) await this.#working
@@ -332,14 +312,14 @@ export class Space {
 
   /** Bytes were written; `sparse`: into space that was not allocated before. */
   wrote(bytes: number, sparse: boolean): void {
-    if (sparse) this.#unseenBytes += bytes
+    if (sparse) this.#took(bytes)
     this.#writtenBytes += bytes
     if (this.#writtenBytes >= MEASURE_BYTES) this.work()
   }
 
   /** A write has failed because the disk is full, before this class noticed it. */
   foundFull(): void {
-    this.#full = true
+    this.#update({ isFull: true })
     this.#retryLater()
   }
 
@@ -359,7 +339,7 @@ export class Space {
     for (;;) {
       const next = this.#next
       const fits = next !== undefined && next.bytes >= bytes && bytes < LARGE_BATCH_BYTES
-      if (sparse && !fits && bytes <= this.promised) return this.#makeSparse(bytes)
+      if (sparse && !fits && bytes <= this.plan.sparseBytes) return this.#makeSparse(bytes)
       if (next !== undefined && next.bytes >= bytes) {
         this.#next = undefined
         this.#needBytes = 0
@@ -367,14 +347,14 @@ export class Space {
         return next
       }
       const reserve = this.#reserve
-      if (this.#full && reserve !== undefined && reserve.bytes >= bytes) {
-        this.#reserve = undefined
+      if (this.#use.isFull && reserve !== undefined && reserve.bytes >= bytes) {
+        this.#setReserve(undefined)
         if (await this.#isGone(reserve.path, this.#options.urgentDisk)) continue
         return reserve
       }
       if (this.#broken !== undefined) throw this.#broken
       if (this.#closed) throw new ConcordError('STORAGE_FULL', 'closed while waiting for space on the volume')
-      if (this.#full)
+      if (this.#use.isFull)
         throw new ConcordError('STORAGE_FULL', `the volume has no space for ${bytes} bytes of log`)
       const changed = new Promise<void>((resolve) => (this.#wake = resolve))
       this.#require(bytes)
@@ -384,7 +364,7 @@ export class Space {
 
   async #makeSparse(bytes: number): Promise<Spare> {
     const path = temporary(this.#newSparePath())
-    const size = bytes < LARGE_BATCH_BYTES ? this.#nextBytes : this.#mostBytes
+    const size = bytes < LARGE_BATCH_BYTES ? this.#nextBytes : this.plan.segmentBytes
     const spare = { path, bytes: Math.max(size, bytes), sparse: true }
     const file = await this.#options.urgentDisk.open(path, 'create')
     try {
@@ -400,10 +380,10 @@ export class Space {
     const found = this.#next ?? this.#reserve
     if (found !== undefined) {
       if (found === this.#next) this.#next = undefined
-      else this.#reserve = undefined
+      else this.#setReserve(undefined)
       return found
     }
-    const bytes = this.#leastBytes
+    const bytes = this.plan.smallSegmentBytes
     const path = this.#newSparePath()
     try {
       await this.#make(path, bytes)
@@ -417,11 +397,10 @@ export class Space {
   async releaseBallast(): Promise<boolean> {
     // A ballast that is being created already takes space. If it cannot be completed, its file is deleted.
     const working = this.#working
-    this.#isBallastInUse = this.#nextSnapshot.isRunning
+    this.#isBallastInUse = this.#use.isSnapshotRunning
     await working
-    if (this.#ballastBytes === 0) return working !== undefined
-    this.#ballastBytes = 0
-    this.#full = true
+    if (this.#use.ballastBytes === 0) return working !== undefined
+    this.#update({ ballastBytes: 0, isFull: true })
     await this.#options.disk.unlink(this.#ballastPath)
     this.#retryLater()
     return true
@@ -440,7 +419,7 @@ export class Space {
   }
 
   get #paths(): string[] {
-    const ballast = this.#ballastBytes > 0 ? this.#ballastPath : dirname(this.#ballastPath)
+    const ballast = this.#use.ballastBytes > 0 ? this.#ballastPath : dirname(this.#ballastPath)
     return [ballast, ...[this.#next, this.#reserve].flatMap((spare) => spare?.path ?? [])]
   }
 
@@ -451,8 +430,8 @@ export class Space {
     for (const path of this.#paths) {
       if (!(await this.#isGone(path))) continue
       if (path === this.#next?.path) this.#next = undefined
-      if (path === this.#reserve?.path) this.#reserve = undefined
-      if (path === this.#ballastPath) this.#ballastBytes = 0
+      if (path === this.#reserve?.path) this.#setReserve(undefined)
+      if (path === this.#ballastPath) this.#update({ ballastBytes: 0 })
     }
     this.work()
   }
@@ -470,19 +449,20 @@ export class Space {
   async #makeAll(): Promise<void> {
     try {
       await this.#measure()
+      if (this.#areOthersOlderThan(MEASURE_MS.near)) await this.#measureOthers()
       while (!this.#closed) {
-        const one = this.#isBallastTooLarge ? 'excess' : this.#missing()
+        const one = this.plan.ballastBytes < this.#use.ballastBytes ? 'excess' : this.#missing()
         if (one === undefined) break
         if (one === 'excess') await this.#shrinkBallast()
         else if (await this.#make(one.path, one.bytes)) one.done()
         for (const path of this.#discarded.splice(0)) await this.#options.disk.unlink(path)
         await this.#measure()
       }
-      this.#full = false
+      this.#update({ isFull: false })
       this.#backoff.reset()
     } catch (error) {
       if (isDiskFull(error)) {
-        this.#full = true
+        this.#update({ isFull: true })
         // Callers that still wait for a large segment request it again; for others a small one is better than none.
         this.#needBytes = 0
         this.#retryLater()
@@ -496,15 +476,10 @@ export class Space {
     }
   }
 
-  get #isBallastTooLarge(): boolean {
-    const limit = withSlack(this.#neededBallast) * BALLAST_EXCESS
-    return this.#snapshotBytes !== undefined && this.#ballastBytes > limit
-  }
-
   /** Frees the space that a larger snapshot has reserved. Truncation needs no free space, and no fsync. */
   async #shrinkBallast(): Promise<void> {
-    const bytes = withSlack(this.#neededBallast)
-    this.#ballastBytes = bytes
+    const bytes = this.plan.ballastBytes
+    this.#update({ ballastBytes: bytes })
     const file = await this.#options.disk.open(this.#ballastPath, 'update')
     try {
       await file.resize(bytes)
@@ -535,13 +510,13 @@ export class Space {
   /** The most important missing file. */
   #missing(): Missing | undefined {
     if (this.#reserve === undefined) {
-      const spare = { path: this.#newSparePath(), bytes: this.#leastBytes }
-      return { ...spare, done: () => (this.#reserve = spare) }
+      const spare = { path: this.#newSparePath(), bytes: this.plan.smallSegmentBytes }
+      return { ...spare, done: () => this.#setReserve(spare) }
     }
-    if (this.#ballastBytes < this.#neededBallast) {
+    if (this.#use.ballastBytes < this.plan.ballastBytes) {
       if (this.#isBallastInUse) throw diskFull('a snapshot uses the space of the ballast')
-      const bytes = withSlack(this.#neededBallast)
-      return { path: this.#ballastPath, bytes, done: () => (this.#ballastBytes = bytes) }
+      const bytes = this.plan.ballastBytes
+      return { path: this.#ballastPath, bytes, done: () => this.#update({ ballastBytes: bytes }) }
     }
     const small = this.#next
     if (small === undefined || small.bytes < this.#needBytes) {
@@ -563,7 +538,7 @@ export class Space {
   /** Durably creates a file of zeros. False if the store was closed in the meantime. */
   async #make(path: string, bytes: number): Promise<boolean> {
     const { disk } = this.#options
-    if (bytes > this.#volume.freeBytes) throw diskFull('the volume has no space for it')
+    if (bytes > this.#use.freeBytes) throw diskFull('the volume has no space for it')
     const temp = temporary(path)
     const file = await disk.open(temp, 'create', { durable: true })
     try {

@@ -1,5 +1,5 @@
 /** A small volume in memory that can be filled completely. Mounting requires root. */
-import { spawnSync } from 'node:child_process'
+import { execFileSync, spawnSync } from 'node:child_process'
 import { closeSync, mkdirSync, openSync, rmSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
 
@@ -43,6 +43,10 @@ export class Volume {
       closeSync(file)
     }
     return bytes
+  }
+
+  resize(sizeMib: number): void {
+    execFileSync('mount', ['-o', `remount,size=${sizeMib}m`, this.path])
   }
 
   clear(): void {

@@ -175,12 +175,14 @@ test(
     await stuck.running.ready
     for (const verb of ['del key/10', 'backup create', 'snapshot'])
       await assert.rejects(shell(`concord ${verb}`), /STORAGE_FULL/, verb)
+    await assert.rejects(shell('concord doctor'), /checks failed: .*disk space/)
 
     const [save, copy] = blockWith('runbook.md', '/mnt/spare/data').split('\n')
     await shell(save!)
     const saved = await readFile(join(spare.path, 'keys.jsonl'), 'utf8')
     assert.ok(saved === keys.map((key) => `${JSON.stringify({ key, value })}\n`).join(''))
     await stop(stuck, 'SIGTERM')
+    await assert.rejects(shell('concord doctor'), /checks failed: .*disk/)
     await shell(copy!)
 
     const moved = await clientOf(

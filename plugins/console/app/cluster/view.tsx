@@ -167,8 +167,9 @@ function columnsOf({ status, members, isStale, isDisconnected }: ClusterProps): 
 /** Shows the quota that is nearer: that of all data, or that of the part on V8's heap. */
 function memoryCell(use: NodeStatus['memory'], quota: MemberState['memory']): VNode | string {
   if (quota === undefined) return '–'
-  const isHeap = use.heapUsedBytes / quota.heapQuotaBytes > use.usedBytes / quota.quotaBytes
-  const [used, limit] = isHeap ? [use.heapUsedBytes, quota.heapQuotaBytes] : [use.usedBytes, quota.quotaBytes]
+  const quotaBytes = Math.min(quota.quotaBytes, quota.volumeQuotaBytes ?? Infinity)
+  const isHeap = use.heapUsedBytes / quota.heapQuotaBytes > use.usedBytes / quotaBytes
+  const [used, limit] = isHeap ? [use.heapUsedBytes, quota.heapQuotaBytes] : [use.usedBytes, quotaBytes]
   return <Meter share={used / limit} text={`${bytes(used)} of ${bytes(limit)}${isHeap ? ' heap' : ''}`} />
 }
 

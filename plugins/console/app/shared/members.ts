@@ -30,7 +30,11 @@ export interface MemberState {
   readonly ready: boolean
   readonly version: string
   readonly urls?: { readonly http?: string }
-  readonly memory?: { readonly quotaBytes: number; readonly heapQuotaBytes: number }
+  readonly memory?: {
+    readonly quotaBytes: number
+    readonly volumeQuotaBytes?: number
+    readonly heapQuotaBytes: number
+  }
   readonly reports?: { readonly console?: ConsoleReport; readonly autopilot?: AutopilotReport }
 }
 

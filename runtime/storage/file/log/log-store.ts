@@ -377,7 +377,15 @@ export class FileLog implements LogStore {
   }
 
   get earlySnapshotBytes(): number {
-    return this.#options.space.earlySnapshotBytes
+    return this.#options.space.plan.earlySnapshotBytes
+  }
+
+  get spaceLag(): number {
+    return this.#options.space.plan.lag
+  }
+
+  volumeQuota(): ReturnType<Space['quota']> {
+    return this.#options.space.quota()
   }
 
   room(): LogRoom {
@@ -399,7 +407,7 @@ export class FileLog implements LogStore {
   /** Bytes that the current segment is certain to accept. */
   #leftIn(current: OpenSegment): number {
     const left = roomIn(current)
-    return current.sparse ? Math.min(left, this.#options.space.promised) : left
+    return current.sparse ? Math.min(left, this.#options.space.plan.sparseBytes) : left
   }
 
   readEntries(from: Index, through: Index): Promise<readonly Entry[]> {

@@ -44,6 +44,8 @@ interface Known {
   damage: Damage | undefined
   /** A new snapshot at the same index is taking its name. */
   isReplaced?: boolean
+  /** `prune` has kept it only for its readers. */
+  isObsolete?: boolean
 }
 
 const newestFirst = (a: EntryId, b: EntryId): number => b.index - a.index || b.term - a.term
@@ -96,9 +98,14 @@ export class FileSnapshots implements SnapshotStore {
       if (file === undefined) continue
       this.#options.space.snapshotTaken(file.payloadBytes)
       known.readers++
-      return new FileSnapshotReader(file, () => known.readers--)
+      return new FileSnapshotReader(file, () => this.#release(known))
     }
     return undefined
+  }
+
+  /** The volume may have no room for the next snapshot beside two others. A failure is reported by the next `create`. */
+  async #release(known: Known): Promise<void> {
+    if (--known.readers === 0 && known.isObsolete === true) await this.prune().catch(() => undefined)
   }
 
   /** Opens the file, and verifies all of it the first time; undefined if it is damaged. */
@@ -178,16 +185,17 @@ export class FileSnapshots implements SnapshotStore {
   async prune(): Promise<void> {
     const newest = this.#known.find(({ damage }) => damage === undefined)
     if (newest === undefined) return
-    const old = this.#known.filter(({ id, readers }) => newestFirst(newest.id, id) < 0 && readers === 0)
+    for (const known of this.#known) known.isObsolete = newestFirst(newest.id, known.id) < 0
+    const old = this.#known.filter(({ isObsolete, readers }) => isObsolete === true && readers === 0)
     if (old.length === 0) return
+    this.#known = this.#known.filter((known) => !old.includes(known))
     try {
       for (const { path } of old) await this.#options.disk.unlink(path)
       await this.#options.disk.syncDir(this.#dir)
     } catch (error) {
       throw this.#fail('remove', old[0]!.path, error)
     }
-    this.#known = this.#known.filter((known) => !old.includes(known))
-    this.#options.space.work()
+    await this.#options.space.freed()
   }
 
   async close(): Promise<void> {}
@@ -195,10 +203,10 @@ export class FileSnapshots implements SnapshotStore {
 
 class FileSnapshotReader implements SnapshotReader {
   readonly #file: SnapshotFile
-  readonly #released: () => void
+  readonly #released: () => Promise<void>
   #open = true
 
-  constructor(file: SnapshotFile, released: () => void) {
+  constructor(file: SnapshotFile, released: () => Promise<void>) {
     this.#file = file
     this.#released = released
   }
@@ -227,7 +235,6 @@ class FileSnapshotReader implements SnapshotReader {
   async close(): Promise<void> {
     if (!this.#open) return
     this.#open = false
-    this.#released()
-    await this.#file.file.close()
+    await this.#file.file.close().finally(this.#released)
   }
 }
