@@ -8,7 +8,7 @@ import fs from 'node:fs'
 import { promisify } from 'node:util'
 import { retryWhileBusy } from '../../../core/base/busy-files.ts'
 import { isDesktopFile } from '../../../core/base/desktop-files.ts'
-import { makeDirectory } from '../../../core/base/make-directory.ts'
+import { makeDurableDirectory } from '../../../core/base/durable-files.ts'
 import { volumeSpace } from '../../../core/base/volume-space.ts'
 
 export type Done<T = void> = (error: Error | null, value: T) => void
@@ -182,7 +182,7 @@ export const nodeDisk: Disk = {
   stat: (path) => statFile(path),
   list: (dir) => listDirectory(dir),
 
-  makeDir: (dir) => makeDirectory(dir, fs.promises),
+  makeDir: (dir) => makeDurableDirectory(dir, fs),
 
   removeDir: (dir) =>
     retryWhileBusy(() => fs.promises.rmdir(dir)).catch((error: unknown) => {
