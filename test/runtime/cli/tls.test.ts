@@ -2,18 +2,20 @@
 // overwrite.
 
 import assert from 'node:assert/strict'
+import { execFile } from 'node:child_process'
 import { X509Certificate } from 'node:crypto'
 import { once } from 'node:events'
-import { readFileSync, statSync } from 'node:fs'
+import { readdirSync, readFileSync, statSync } from 'node:fs'
 import { writeFile } from 'node:fs/promises'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { connect, createServer } from 'node:tls'
+import { promisify } from 'node:util'
 import { createAuthority, isAddress, issue, type Issued } from '../../../runtime/cli/commands/x509.ts'
 import { readCertificates } from '../../../runtime/transport/certificates.ts'
 import { atEnd, temporary } from '../../support/node.ts'
-import { commands } from '../../support/cli/command.ts'
+import { bin, cleanEnvironment, commands } from '../../support/cli/command.ts'
 import { has } from '../../support/features.ts'
 
 const DAY_MS = 86_400_000
@@ -127,6 +129,37 @@ test('concord tls issues usable certificates; overwriting needs --yes', async (t
   assert.equal(readFileSync(at('n1.pem'), 'utf8'), 'precious')
   assert.equal((await run(['tls', 'issue', 'n1', '--yes'])).code, 0)
   await readCertificates(certificates, 'n1')
+})
+
+test('concord tls keeps the old key if it cannot replace the certificate', async (t) => {
+  const cwd = await temporary(t)
+  const run = commands(t, cwd)
+  await run(['tls', 'init'])
+  for (let round = 0; round < 2; round++) assert.equal((await run(['tls', 'issue', 'n1', '--yes'])).code, 0)
+  const dir = join(cwd, 'tls')
+  const contents = () =>
+    readdirSync(dir)
+      .sort()
+      .map((name) => [name, modeOf(join(dir, name)), readFileSync(join(dir, name), 'utf8')])
+  const before = contents()
+  assert.equal(before.length, 4)
+  await writeFile(
+    join(cwd, 'fault.cjs'),
+    `const fs = require('node:fs/promises'), { rename } = fs
+    const fail = async () => { throw Object.assign(new Error('EIO: i/o error'), { code: 'EIO' }) }
+    fs.rename = (from, to) => to.endsWith('.pem') ? fail() : rename(from, to)
+    // As on a file system without hard links.
+    if (process.argv.includes('init')) fs.link = fail
+    require('node:module').syncBuiltinESMExports()`,
+  )
+  for (const verb of [['issue', 'n1'], ['issue', 'new'], ['init']]) {
+    const args = ['--require', './fault.cjs', bin, 'tls', ...verb, '--yes']
+    await assert.rejects(
+      promisify(execFile)(process.execPath, args, { cwd, env: cleanEnvironment({}) }),
+      /EIO/,
+    )
+    assert.deepEqual(contents(), before, verb.join(' '))
+  }
 })
 
 test('concord tls refuses invalid names, addresses and numbers of days', async (t) => {
