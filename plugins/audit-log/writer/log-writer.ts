@@ -350,7 +350,7 @@ export class LogWriter {
       const { seq, hash } = newestHead(this.#files())
       if (seq > 0 && hash !== this.#head.hash)
         throw new Error(
-          `${dir} was replaced and contains another log; empty it, or restart the node to continue that log`,
+          `${dir} was replaced and contains another log; move its files aside, or restart the node to continue that log`,
         )
     }
     this.#directoryId = lock.id

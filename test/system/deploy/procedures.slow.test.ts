@@ -38,7 +38,9 @@ function firstNodes(count: number): Described[] {
 
 /** Stand-ins that do not change the user. Like the real `sudo`, this one drops Concord's variables unless it is told to keep them. */
 const PROGRAMS = {
-  sudo: `if [ "$1" = --preserve-env=CONCORD_TOKEN_FILE ]; then shift; else unset CONCORD_TOKEN_FILE; fi; exec "$@"`,
+  sudo: `kept=; case $1 in --preserve-env=*) kept=$1; shift;; esac
+    for name in $(env | grep -o '^CONCORD_[^=]*'); do case $kept, in *[=,]$name,*) ;; *) unset $name;; esac; done
+    exec "$@"`,
   runuser: `[ "$1 $2 $3" = '-u ${settings('User')[0]} --' ] && shift 3 && exec "$@"`,
   concord: `CONCORD_TIMEOUT=60s exec '${process.execPath}' '${bin}' "$@"`,
 }
@@ -124,6 +126,16 @@ test('the shell function for systemd', needs('a POSIX shell'), async (t) => {
     await shell(`concord put 'a $key' hello; concord limit take calls 5 1h`)
   })
 
+  await t.test('passes on CONCORD_TOKEN, and refuses variables that it would drop', async () => {
+    for (const name of ['DATA_DIR', 'CONFIG', 'ENDPOINTS', 'STORAGE_POSTGRES_URL'])
+      await assert.rejects(shell(`CONCORD_${name}=/mnt/spare/drill concord del 'a $key'`), {
+        code: 2,
+        stderr: new RegExp(`^CONCORD_${name}\\n.*--data`),
+      })
+    const line = `unset CONCORD_TOKEN_FILE; CONCORD_TOKEN=$(cat token) concord get 'a $key' --raw`
+    assert.equal(await shell(line), 'hello')
+  })
+
   await t.test('lets doctor examine the node', async () => {
     // Its exit code depends on the machine's disk, too.
     assert.match(await shell('concord doctor || true'), /n1: ready[^]*of 2 voters answer/)
@@ -137,6 +149,7 @@ test('the shell function for systemd', needs('a POSIX shell'), async (t) => {
     for (const line of blockWith('runbook.md', 'rescue').split('\n')) {
       if (line.startsWith('concord start'))
         await launch(inner, line.replaceAll('/mnt/spare', spare).split(' ').slice(1), node).ready
+      else if (line.startsWith('concord recover')) assert.doesNotMatch(await shell(`${line} 2>&1`), /aside/)
       else await shell(line)
     }
     assert.equal(await readFile(join(node.cwd, 'keys.jsonl'), 'utf8'), '{"key":"a $key","value":"hello"}\n')
@@ -177,10 +190,11 @@ test(
       await assert.rejects(shell(`concord ${verb}`), /STORAGE_FULL/, verb)
     await assert.rejects(shell('concord doctor'), /checks failed: .*disk space/)
 
-    const [save, copy] = blockWith('runbook.md', '/mnt/spare/data').split('\n')
+    const [save, halt, copy] = blockWith('runbook.md', '/mnt/spare/data').split('\n')
     await shell(save!)
     const saved = await readFile(join(spare.path, 'keys.jsonl'), 'utf8')
     assert.ok(saved === keys.map((key) => `${JSON.stringify({ key, value })}\n`).join(''))
+    assert.match(halt!, /^sudo systemctl stop concord /)
     await stop(stuck, 'SIGTERM')
     await assert.rejects(shell('concord doctor'), /checks failed: .*disk/)
     await shell(copy!)
