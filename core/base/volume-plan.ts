@@ -4,9 +4,9 @@
  * Only a snapshot frees the log, and it is written before the last one is deleted. Hence the invariants:
  *
  * 1. Two snapshots of data at the quota leave the log its allowance.
- * 2. While the data is within the quota, the log is never offered the space of the next snapshot. Before it gets there, one is due.
+ * 2. While the data is within the quota, the log is not offered the space of the next snapshot. Before it gets there, one is due.
  * 3. The ballast grows only into space that the next snapshot does not need, and shrinks as the data nears the quota.
- * 4. If the next snapshot does not fit, small commands may take all free space: deletes, or the end of a restore, can make a snapshot fit again.
+ * 4. If the next snapshot does not fit, small commands go on, and beyond the quota all: deletes, or the end of a restore, make it fit.
  */
 import { assert } from './assert.ts'
 
@@ -31,6 +31,11 @@ const HEADROOM = { bytes: (FREE_SHARE + 1) * 16 * MiB, share: 1 / 3 } as const
 const ALLOWANCE = { baseBytes: 8 * MiB, share: 1 / 8, maxBytes: 152 * MiB, segments: 16 } as const
 /** Accepted commands may still take the space of this many segments: the one that they begin, and the next. */
 const SEGMENTS_AHEAD = 2
+/** Deletes and other batches up to this size may use one of those segments. */
+const SMALL_BATCH_BYTES = 96 * 1024
+/** Entries get more than commands, so that accepted ones are written, and always enough for an election's no-op. */
+const ENTRY_FACTOR = 1.125
+const MIN_ENTRY_BYTES = 1024
 /** Writes are slowed down within this many segments of the space that a running snapshot needs. */
 const PACED_SEGMENTS = 6
 /** The ballast shrinks when it is this many times as large as a new one would be. */
@@ -56,6 +61,8 @@ export interface VolumeUse {
   /** The last attempt to create a file has failed for lack of space. */
   isFull: boolean
   lastSnapshotBytes: number
+  /** Older snapshots, which are deleted when they have been sent. */
+  obsoleteSnapshotBytes: number
   /** An upper estimate for a snapshot of the present data, and how much of it is written. */
   nextSnapshotBytes: number
   writtenSnapshotBytes: number
@@ -79,6 +86,8 @@ export interface VolumePlan {
   readonly sparseBytes: number
   /** The commands that leave a snapshot its space, also in prepared segments, since those are replaced. Infinity if none is kept. */
   readonly besideSnapshotBytes: number
+  /** The same for entries: a leader that has a quorum without this node sends more than the node has offered. */
+  readonly entryBytes: number
   /** From 0 to 1: how near writes are to the end of `besideSnapshotBytes`. */
   readonly lag: number
   /** See `LogStore.earlySnapshotBytes`. */
@@ -130,14 +139,20 @@ export function planVolume(use: Readonly<VolumeUse>): VolumePlan {
   const missing = (use.hasReserve ? 0 : small) + (ballast > use.ballastBytes ? ballast : 0)
   const unreserved = isFull ? 0 : freeBytes - missing
 
-  const beyondBallast = Math.max(0, nextSnapshotBytes - use.writtenSnapshotBytes - use.ballastBytes)
-  const slack = beyondBallast === 0 ? Infinity : freeBytes - beyondBallast
-  // The reserves of plugins take a store a little beyond its quota.
-  const isWithinQuota = nextSnapshotBytes <= quotaOf(pool) + segment * SEGMENTS_AHEAD
-  // A command can take its size twice: in the log, and in the next snapshot.
-  const safeBytes = Math.max(isWithinQuota ? 0 : segment * SEGMENTS_AHEAD, (slack - segment) / 2)
-  const offered = isWithinQuota || slack >= 0 ? safeBytes : Infinity
+  const unwritten = Math.max(0, nextSnapshotBytes - use.writtenSnapshotBytes)
+  const beyondBallast = Math.max(0, unwritten - use.ballastBytes)
+  // This also holds when a snapshot is nearly written: the one after it gets only the space of the one before.
+  const slack =
+    nextSnapshotBytes <= use.ballastBytes
+      ? Infinity
+      : freeBytes + use.obsoleteSnapshotBytes + use.ballastBytes - unwritten
   const beside = slack - segment * SEGMENTS_AHEAD
+  // The reserves of plugins take a store a little beyond its quota. On a full volume there is no space left to keep.
+  const isWithinQuota = nextSnapshotBytes <= quotaOf(pool) + segment * SEGMENTS_AHEAD
+  const keepsSpace = use.isSnapshotRunning || (isWithinQuota && !isFull && freeBytes > segment)
+  const allowsSmall = slack > segment || (slack < 0 && !use.isSnapshotRunning)
+  // A command can take its size twice: in the log, and in the next snapshot.
+  const offered = keepsSpace ? Math.max(beside / 2, allowsSmall ? SMALL_BATCH_BYTES : 0) : Infinity
   const beyondLog = unreserved - headroom - beyondBallast
 
   // A snapshot should free a whole segment, and as much as it takes itself. It cannot wait for that if its own space runs out.
@@ -157,8 +172,8 @@ export function planVolume(use: Readonly<VolumeUse>): VolumePlan {
     batchBytes: Math.min(unreserved, offered),
     batchesBytes: Math.min(unreserved / FREE_SHARE, offered),
     sparseBytes: isFull ? 0 : Math.min(freeBytes / FREE_SHARE, offered),
-    besideSnapshotBytes:
-      use.isSnapshotRunning || (isWithinQuota && slack >= 0 && !isFull) ? beside : Infinity,
+    besideSnapshotBytes: offered,
+    entryBytes: beyondLog >= headroom ? Infinity : Math.max(offered * ENTRY_FACTOR, MIN_ENTRY_BYTES),
     lag: use.isSnapshotRunning ? Math.max(0, Math.min(1, 1 - beside / (segment * PACED_SEGMENTS))) : 0,
     earlySnapshotBytes: beyondLog >= headroom ? Infinity : early,
     firstChangesBytes: Math.min(unreserved - segment, offered),
@@ -170,7 +185,7 @@ export function planVolume(use: Readonly<VolumeUse>): VolumePlan {
   }
   assert(plan.quotaBesideOthersBytes <= plan.quotaBytes, 'other files add no space')
   assert(
-    !isWithinQuota || plan.batchBytes <= Math.max(0, slack),
+    !keepsSpace || plan.batchBytes <= Math.max(SMALL_BATCH_BYTES, slack),
     'the log leaves the next snapshot its space',
   )
   assert(

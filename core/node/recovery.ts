@@ -56,6 +56,8 @@ export async function recover(
     inSteps(checkEntries(found, snapshot.index), ports.clock),
   )
   await ports.changeLog?.recover({ machine, snapshot, entries: log.entries })
+  // A crash may have left an older snapshot, whose space the next one needs.
+  await ports.snapshots.prune()
   return { ...log, machine, snapshot, loaded }
 }
 

@@ -166,6 +166,8 @@ export class Installs {
     this.#ports.clock.soon(() => {
       if (this.#received === received) this.#received = undefined
     })
+    // The volume may have no room for the next snapshot beside two others.
+    await this.#ports.snapshots.prune()
   }
 
   async #begin(meta: SnapshotMeta): Promise<void> {

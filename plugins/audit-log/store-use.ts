@@ -1,4 +1,5 @@
 /** Tells the writer how much of its volume the store uses. */
+import { storeNeeds } from '../../core/base/volume-plan.ts'
 import type { Context } from '../../core/plugin.ts'
 import type { StoreUse } from './writer/room.ts'
 
@@ -15,7 +16,12 @@ export function storeUseOf(ctx: Context): () => StoreUse | undefined {
     try {
       const { diskBytes, snapshotBytes, volumeBytes } = ctx.figures().log
       if (volumeBytes)
-        use = { dataDir, logBytes: diskBytes ?? 0, snapshotBytes: snapshotBytes ?? 0, volumeBytes }
+        use = {
+          dataDir,
+          logBytes: diskBytes ?? 0,
+          neededBytes: storeNeeds(volumeBytes, diskBytes ?? 0, snapshotBytes ?? 0),
+          volumeBytes,
+        }
       readMs = ctx.clock.monotonicMs()
     } catch {} // the node is still starting, or has stopped
     return use

@@ -21,7 +21,7 @@ import {
 import { checkFits, checkFitsVolume, withLimitsOfHost, withReserves } from '../../node/memory-quota.ts'
 import { type Reserve, usesOfPluginSpaces } from '../../node/plugin-reserves.ts'
 import type { ReplicatedLog } from '../../node/replicated-log.ts'
-import { type Stager, packedOf } from './stager.ts'
+import { type Stager, stagedSizeOf } from './stager.ts'
 import type { CheckOptions } from './whole-state-types.ts'
 
 interface Scope extends Pick<CheckOptions, 'prefix' | 'spaces'> {
@@ -58,7 +58,7 @@ export async function* withinQuota(
   const kept = keptSpaces(machine, scope)
   let stagedBytes = 0
   for await (const chunk of state) {
-    stagedBytes = scope.stager?.storedBytes ?? stagedBytes + packedOf(chunk)[1]
+    stagedBytes = scope.stager?.storedBytes ?? stagedBytes + stagedSizeOf(chunk)
     size.add(chunk)
     // The old state stays until its copy, which begins as large as it, has become the new state.
     const peak = {

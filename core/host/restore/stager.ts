@@ -112,12 +112,18 @@ export class Stager {
  * Compresses a part if that makes it smaller, because each part is in the log, in memory and in the next snapshot of
  * every member. At this level a part takes about a millisecond.
  */
-export function packedOf(value: Uint8Array): [part: Uint8Array | Packed, bytes: number] {
+function packedOf(value: Uint8Array): [part: Uint8Array | Packed, bytes: number] {
   const writer = new Writer(value.length + PART_OVERHEAD_BYTES)
   encodeValue(writer, value)
   const body = valueBody(writer.take())
-  const data = zlib.zstdCompressSync(body, { params: { [zlib.constants.ZSTD_c_compressionLevel]: 1 } })
+  const data = compress(body)
   return data.length < body.length
     ? [packCompressed('zstd', body.length, data), data.length]
     : [value, value.length]
 }
+
+const compress = (bytes: Uint8Array): Buffer =>
+  zlib.zstdCompressSync(bytes, { params: { [zlib.constants.ZSTD_c_compressionLevel]: 1 } })
+
+/** About what a chunk would add to `storedBytes`. */
+export const stagedSizeOf = (chunk: Uint8Array): number => Math.min(chunk.length, compress(chunk).length)

@@ -5,13 +5,13 @@
  * On a volume without the store, the log may take everything, and only the warning applies.
  */
 import { statfsSync, statSync } from 'node:fs'
-import { storeNeeds } from '../../../core/base/volume-plan.ts'
 
 /** The files of the store on this node. */
 export interface StoreUse {
   readonly dataDir: string
   readonly logBytes: number
-  readonly snapshotBytes: number
+  /** For the Raft log, `logBytes` included, and the next snapshot. */
+  readonly neededBytes: number
   readonly volumeBytes: number
 }
 
@@ -28,10 +28,9 @@ const REMEDY =
   'Enlarge the volume, set plugins.audit-log.maxBytes to a size that fits, or run "concord audit prune"'
 
 /** The possible size of the log beside the store. @param availableBytes the free space plus the size of the log. */
-function capacityBeside({ logBytes, snapshotBytes, volumeBytes }: StoreUse, availableBytes: number): number {
+function capacityBeside({ logBytes, neededBytes }: StoreUse, availableBytes: number): number {
   const pool = availableBytes + logBytes
-  const needed = storeNeeds(volumeBytes, logBytes, snapshotBytes)
-  return Math.max(pool - needed, pool * MIN_SHARE, MIN_BYTES)
+  return Math.max(pool - neededBytes, pool * MIN_SHARE, MIN_BYTES)
 }
 
 export class Room {

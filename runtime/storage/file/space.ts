@@ -87,9 +87,12 @@ export class Space {
   #wishBytes = SMALL_SEGMENT_BYTES
   /** The last measurement of the other files on the volume. */
   #others = { bytes: Infinity, atMs: -Infinity }
-  /** Bytes written since the volume was measured, and how many of them took space that was free then. */
+  /** Bytes written since the volume was measured. */
   #writtenBytes = 0
-  #unseenBytes = 0
+  /** All bytes that were written into free space. A measurement may miss those that are written while it runs. */
+  #takenBytes = 0
+  /** Calls of `deleteSnapshots` in progress. */
+  #deletions = 0
   #sparesMade = 0
   /** Spare files that were too small. */
   readonly #discarded: string[] = []
@@ -115,6 +118,7 @@ export class Space {
       hasReserve: false,
       isFull: false,
       lastSnapshotBytes: 0,
+      obsoleteSnapshotBytes: 0,
       nextSnapshotBytes: 0,
       writtenSnapshotBytes: 0,
       isSnapshotRunning: false,
@@ -170,12 +174,14 @@ export class Space {
 
   // ---------------------------------------------------------------------------------------------- measuring
 
-  async #measure(): Promise<void> {
-    const seen = this.#unseenBytes
+  /** @param afterDeletion what changes together with the free space. */
+  async #measure(afterDeletion?: Partial<VolumeUse>): Promise<void> {
+    const takenBytes = this.#takenBytes
     this.#writtenBytes = 0
     const volume = await this.#options.disk.space(this.#options.dir)
-    this.#unseenBytes -= seen
-    this.#update({ ...volume, freeBytes: volume.freeBytes - this.#unseenBytes })
+    const mostBytes = this.#deletions > 0 && afterDeletion === undefined ? this.#use.freeBytes : Infinity
+    const freeBytes = Math.min(mostBytes, volume.freeBytes - (this.#takenBytes - takenBytes))
+    this.#update({ ...volume, freeBytes, ...afterDeletion })
   }
 
   /** False on a disk that no other process can change. */
@@ -207,8 +213,30 @@ export class Space {
 
   /** A file has grown into space that was free at the last measurement. */
   #took(bytes: number): void {
-    this.#unseenBytes += bytes
+    this.#takenBytes += bytes
     this.#update({ freeBytes: this.#use.freeBytes - bytes })
+  }
+
+  /**
+   * Runs `remove`, which deletes older snapshots or an incomplete one. Their space passes to the next snapshot in one step, so
+   * that it is never offered to the log.
+   *
+   * @param obsoleteSnapshotBytes of the files that are kept for their readers.
+   */
+  async deleteSnapshots(
+    remove: () => Promise<void>,
+    obsoleteSnapshotBytes: number = this.#use.obsoleteSnapshotBytes,
+  ): Promise<void> {
+    const after = { writtenSnapshotBytes: 0, obsoleteSnapshotBytes }
+    this.#deletions++
+    try {
+      await remove()
+      // `work` reports a volume that cannot be measured.
+      await this.#measure(after).catch(() => this.#update(after))
+    } finally {
+      this.#deletions--
+    }
+    this.work()
   }
 
   get #nextBytes(): number {
@@ -220,9 +248,7 @@ export class Space {
   expectSnapshot(bytes: number, isRunning: boolean): void {
     if (bytes !== this.#use.nextSnapshotBytes || isRunning !== this.#use.isSnapshotRunning)
       this.#update({ nextSnapshotBytes: bytes, isSnapshotRunning: isRunning })
-    if (isRunning) return
-    if (this.#use.writtenSnapshotBytes > 0) this.#update({ writtenSnapshotBytes: 0 })
-    if (!this.#isBallastInUse) return
+    if (isRunning || !this.#isBallastInUse) return
     this.#isBallastInUse = false
     this.work()
   }
@@ -274,18 +300,15 @@ export class Space {
     if (this.#closed) return { commandBytes: -1, entryBytes: -1 }
     const freeBytes = Math.max(left, this.#next?.bytes ?? 0)
     if (!this.#use.isFull) {
-      const { batchesBytes, besideSnapshotBytes, segmentBytes } = this.plan
-      const commandBytes = Math.min(Math.max(freeBytes, batchesBytes), besideSnapshotBytes)
-      // A leader that has a quorum without this node does not keep to `commandBytes`.
-      const entryBytes = Math.max(PAGE_BYTES, besideSnapshotBytes + segmentBytes)
-      return { commandBytes, entryBytes: this.plan.earlySnapshotBytes < Infinity ? entryBytes : Infinity }
+      const { batchesBytes, besideSnapshotBytes, entryBytes } = this.plan
+      return { commandBytes: Math.min(Math.max(freeBytes, batchesBytes), besideSnapshotBytes), entryBytes }
     }
     const kept = Math.min(HARD_STATE_BYTES, this.plan.smallSegmentBytes / HARD_STATE_SHARE)
     if (this.#reserve === undefined) return { commandBytes: -1, entryBytes: freeBytes - kept }
     const isWhole = this.#use.ballastBytes > 0
     return {
       commandBytes: isWhole ? freeBytes : -1,
-      entryBytes: Math.max(freeBytes, this.#reserve.bytes - kept),
+      entryBytes: Math.min(Math.max(freeBytes, this.#reserve.bytes - kept), this.plan.entryBytes),
     }
   }
 
@@ -293,7 +316,7 @@ export class Space {
   usage(): { readonly snapshotBytes: number; readonly freeBytes: number; readonly totalBytes: number } {
     this.work()
     const { lastSnapshotBytes, freeBytes, totalBytes } = this.#use
-    return { snapshotBytes: lastSnapshotBytes, freeBytes: freeBytes + this.#unseenBytes, totalBytes }
+    return { snapshotBytes: lastSnapshotBytes, freeBytes: Math.max(0, freeBytes), totalBytes }
   }
 
   /** Free space for a change log whose files have `heldBytes`. */

@@ -32,6 +32,7 @@ test('every plan holds two snapshots of its quota, and settles on one size of th
         hasReserve: random() < 0.8,
         isFull: random() < 0.2,
         lastSnapshotBytes: upTo(size),
+        obsoleteSnapshotBytes: upTo(size),
         nextSnapshotBytes: upTo(size),
         writtenSnapshotBytes: upTo(size),
         isSnapshotRunning: random() < 0.5,

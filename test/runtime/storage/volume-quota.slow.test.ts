@@ -99,6 +99,8 @@ suite('the quota of a volume', { skip: !canMount() && 'needs root and tmpfs', co
     const plugins = { backup: { dir: await temporary(t) } }
     const full = await fileNode(t, (await mounted(t, 64)).path, { plugins })
     const { keys } = await grow(full)
+    // The first may join one that began before the last writes.
+    await full.cluster.snapshot()
     await full.cluster.snapshot()
     const { name } = await full.backup.create(TIMEOUT_BY_CLOCK)
 

@@ -46,6 +46,8 @@ interface Known {
   isReplaced?: boolean
   /** `prune` has kept it only for its readers. */
   isObsolete?: boolean
+  /** Known once it has had a reader. */
+  bytes?: number
 }
 
 const newestFirst = (a: EntryId, b: EntryId): number => b.index - a.index || b.term - a.term
@@ -97,6 +99,7 @@ export class FileSnapshots implements SnapshotStore {
       const file = await this.#openWhole(known)
       if (file === undefined) continue
       this.#options.space.snapshotTaken(file.payloadBytes)
+      known.bytes = file.payloadBytes
       known.readers++
       return new FileSnapshotReader(file, () => this.#release(known))
     }
@@ -156,7 +159,8 @@ export class FileSnapshots implements SnapshotStore {
         this.#renaming = renamed.catch(() => undefined)
         return renamed
       }
-      const drop = (): Promise<void> => disk.unlink(temp).finally(() => this.#temporaries.delete(temp))
+      const drop = (): Promise<void> =>
+        space.deleteSnapshots(() => disk.unlink(temp)).finally(() => this.#temporaries.delete(temp))
       return new FileSnapshotWriter({ file, space, whole, drop, fail }, encodeHeader(meta, owner()))
     } catch (error) {
       this.#temporaries.delete(temp)
@@ -187,15 +191,20 @@ export class FileSnapshots implements SnapshotStore {
     if (newest === undefined) return
     for (const known of this.#known) known.isObsolete = newestFirst(newest.id, known.id) < 0
     const old = this.#known.filter(({ isObsolete, readers }) => isObsolete === true && readers === 0)
-    if (old.length === 0) return
     this.#known = this.#known.filter((known) => !old.includes(known))
+    const keptBytes = this.#known.reduce(
+      (sum, { isObsolete, bytes = 0 }) => sum + (isObsolete ? bytes : 0),
+      0,
+    )
+    const { disk, space } = this.#options
     try {
-      for (const { path } of old) await this.#options.disk.unlink(path)
-      await this.#options.disk.syncDir(this.#dir)
+      await space.deleteSnapshots(async () => {
+        for (const { path } of old) await disk.unlink(path)
+        if (old.length > 0) await disk.syncDir(this.#dir)
+      }, keptBytes)
     } catch (error) {
       throw this.#fail('remove', old[0]!.path, error)
     }
-    await this.#options.space.freed()
   }
 
   async close(): Promise<void> {}

@@ -134,7 +134,6 @@ export class FileSnapshotWriter implements SnapshotWriter {
     } catch (error) {
       throw this.#context.fail('abort', error)
     }
-    this.#context.space.work()
   }
 
   /** A full disk only aborts this snapshot, which frees its space; all other errors are fatal for the store. */
