@@ -157,9 +157,9 @@ export function planVolume(use: Readonly<VolumeUse>): VolumePlan {
 
   // A snapshot should free a whole segment, and as much as it takes itself. It cannot wait for that if its own space runs out.
   const worthwhile = Math.max(Math.min(segment, unreserved / FREE_SHARE), lastSnapshotBytes)
-  const urgent = isFull && beyondBallast > 0 ? 0 : Math.max(0, beside / 2)
+  const urgent = Math.max(0, beside / 2)
   // An attempt that cannot succeed would only take the space of writes.
-  const isHopeless = !isFull && Math.min(lastSnapshotBytes, nextSnapshotBytes) > freeBytes + ballast
+  const isHopeless = Math.min(lastSnapshotBytes, nextSnapshotBytes) > freeBytes + ballast
   const early = isHopeless ? Number.MAX_SAFE_INTEGER : Math.min(worthwhile, urgent)
 
   const plan: VolumePlan = {

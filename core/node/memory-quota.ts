@@ -297,7 +297,7 @@ export function checkFits(what: string, status: MemoryStatus, after: MemoryUse, 
 export function checkFitsVolume(status: MemoryStatus, heldBytes: number, afterBytes: number): void {
   const { limitedBy: _, ...details } = status
   const { volumeQuotaBytes: quotaBytes = Infinity } = status
-  // The reserve lets a store at its quota restore a small backup, and an empty store the backup of a full one.
+  // The reserve lets a store at its quota restore a small backup.
   const mostBytes = quotaBytes + volumeReserveOf(quotaBytes)
   const usedBytes = Math.max(afterBytes, (heldBytes + afterBytes) / 2, heldBytes - STAGED_LOG_BYTES)
   if (usedBytes <= mostBytes) return

@@ -318,7 +318,7 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
   }
 
   get earlySnapshotBytes(): number {
-    return this.ports.log.earlySnapshotBytes ?? (this.lacksSpace ? 0 : Infinity)
+    return this.lacksSpace ? 0 : (this.ports.log.earlySnapshotBytes ?? Infinity)
   }
 
   get isTailInDoubt(): boolean {

@@ -31,11 +31,14 @@ import { type Retention, type Selection, isManagedBy, removeOld, selectOld } fro
 import type { SaveTime } from './save-time.ts'
 import { Spool } from './spool.ts'
 import { TemporaryFiles } from './temporary-files.ts'
-import { type Received, receive } from './transfers.ts'
+import { type Received, receive, withinFreeSpace } from './transfers.ts'
 import { withBackupLock } from './lock.ts'
 import { backupFile } from './format/write-file.ts'
 import { PART_BYTES } from './targets/s3-place.ts'
 import { WriteJournal } from './targets/write-journal.ts'
+
+/** The copy of a backup that is restored leaves the rest of the free space to the node's log. */
+const RESTORE_DISK_SHARE = 0.9
 
 /** Plugins whose keys are not part of a backup: anchors of the nodes' audit logs, and the notes of this plugin. */
 export const LEFT_OUT = ['audit-log', 'backup']
@@ -425,7 +428,8 @@ export class Backups {
       }
     }
     await mustFind(from.place, name)
-    return this.spool.with(from.place.read(name), caller.signal, restoreFrom)
+    const content = withinFreeSpace(from.place.read(name), this.spool.dir, RESTORE_DISK_SHARE)
+    return this.spool.with(content, caller.signal, restoreFrom)
   }
 
   /** See `Restorer.restoreFirst`. */
@@ -435,7 +439,8 @@ export class Backups {
     origin: Origin,
     after: Pick<Header, 'revision' | 'skipsSinceMs'>,
   ): Promise<void> {
-    return this.spool.with(this.place.read(name), call.signal, async (file) => {
+    const content = withinFreeSpace(this.place.read(name), this.spool.dir, RESTORE_DISK_SHARE)
+    return this.spool.with(content, call.signal, async (file) => {
       // No operator has chosen this file, and it brings its own tokens.
       if (await this.#isUnauthenticated(file)) throw new Error(`it ${UNAUTHENTICATED}`)
       await this.#restorer.restoreFirst(file, call, origin, after)

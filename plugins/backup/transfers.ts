@@ -69,15 +69,19 @@ export async function receive(
   })
 }
 
-async function* withinFreeSpace(
+/** Passes the chunks on, until they would take more than `share` of the free space in `dir`. @throws `STORAGE_FULL` */
+export async function* withinFreeSpace(
   content: AsyncIterable<Uint8Array>,
   dir: string,
+  share: number = MAX_DISK_SHARE,
 ): AsyncGenerator<Uint8Array, void, undefined> {
-  let left = volumeSpace(await statfs(dir)).freeBytes * MAX_DISK_SHARE
+  const { freeBytes, totalBytes } = volumeSpace(await statfs(dir))
+  // Some file systems report no sizes.
+  let left = totalBytes === 0 ? Infinity : freeBytes * share
   for await (const chunk of content) {
     left -= chunk.length
     if (left < 0) {
-      const text = `the backup would take more than half of the free space in ${dir}, where it is stored until it is complete`
+      const text = `the backup would take more than ${share === 1 / 2 ? 'half' : `${share * 100} %`} of the free space in ${dir}, where it is stored until it is complete`
       throw new ConcordError('STORAGE_FULL', text)
     }
     yield chunk

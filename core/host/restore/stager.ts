@@ -3,6 +3,7 @@ import * as zlib from 'node:zlib'
 import { retry, isTransient } from '../../base/retry.ts'
 import { Writer } from '../../codec/bytes.ts'
 import { type Packed, encodeValue, packCompressed, valueBody } from '../../codec/index.ts'
+import { ConcordError } from '../../errors.ts'
 import type { Deadline, Clock } from '../../ports.ts'
 import type { PluginSpace } from '../context-types.ts'
 
@@ -15,6 +16,12 @@ const PART_TTL = 6 * 3600
 const PUT_MS = 10_000
 /** Concurrent deletions. */
 const MAX_DELETED = 64
+
+/** A small volume refuses writes until a snapshot has freed the log. */
+const lacksSpace = (error: unknown): boolean => ConcordError.is(error) && error.code === 'STORAGE_FULL'
+
+/** Whether a restore repeats a write after this error. */
+export const mayPass = (error: unknown): boolean => isTransient(error) || lacksSpace(error)
 
 export interface StagerOptions {
   readonly clock: Clock
@@ -73,11 +80,13 @@ export class Stager {
   async discard(): Promise<void> {
     this.#isDiscarded = true
     await Promise.all(this.#inFlight)
+    const { clock } = this.#options
+    const deadline: Deadline = { deadlineMs: clock.monotonicMs() + PUT_MS }
+    const remove = (part: number): Promise<unknown> =>
+      retry(clock, deadline, () => this.#space.delete(`${this.#staged}${part}`), lacksSpace)
     for (let part = 0; part < this.#parts; part += MAX_DELETED) {
       const count = Math.min(MAX_DELETED, this.#parts - part)
-      await Promise.all(
-        Array.from({ length: count }, (_, at) => this.#space.delete(`${this.#staged}${part + at}`)),
-      )
+      await Promise.all(Array.from({ length: count }, (_, at) => remove(part + at)))
     }
   }
 
@@ -103,7 +112,7 @@ export class Stager {
       clock,
       deadline,
       () => this.#space.put(key, packed, { ttl: PART_TTL, signal, timeoutMs: PUT_MS }),
-      (error) => isTransient(error) && !this.#isDiscarded && this.#failure === undefined,
+      (error) => mayPass(error) && !this.#isDiscarded && this.#failure === undefined,
     )
   }
 }

@@ -3,7 +3,7 @@
  * writes them in parts to the plugin's own space, through the log like any write; then one command replaces the keys by them
  * (core/machine/restore/restore.ts).
  */
-import { retry, isTransient } from '../../base/retry.ts'
+import { retry } from '../../base/retry.ts'
 import { AbortError, ConcordError, refusedAs } from '../../errors.ts'
 import type { Hooks } from '../../hooks/hooks.ts'
 import {
@@ -35,7 +35,7 @@ import { leftOutOf, SavedSlices, checkSliceVersions } from './saved-slices.ts'
 import { withinQuota } from './restore-size.ts'
 import { RestoredSlices } from './restored-slices.ts'
 import { withCheckedValues } from './restored-values.ts'
-import { PART_OVERHEAD_BYTES, Stager } from './stager.ts'
+import { PART_OVERHEAD_BYTES, Stager, mayPass } from './stager.ts'
 import type { PluginSpace } from '../context-types.ts'
 import type {
   CheckOptions,
@@ -345,7 +345,7 @@ export class StateOfCluster implements WholeState {
       }
     }
     const shouldRetry = (error: unknown): boolean =>
-      isTransient(error) || (fence === undefined && ConcordError.is(error) && error.code === 'RIGHTS_CHANGED')
+      mayPass(error) || (fence === undefined && ConcordError.is(error) && error.code === 'RIGHTS_CHANGED')
     return retry(clock, deadline, attempt, shouldRetry)
   }
 }

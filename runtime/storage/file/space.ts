@@ -227,7 +227,7 @@ export class Space {
     remove: () => Promise<void>,
     obsoleteSnapshotBytes: number = this.#use.obsoleteSnapshotBytes,
   ): Promise<void> {
-    const after = { writtenSnapshotBytes: 0, obsoleteSnapshotBytes }
+    const after = { isSnapshotRunning: false, writtenSnapshotBytes: 0, obsoleteSnapshotBytes }
     this.#deletions++
     try {
       await remove()

@@ -1,7 +1,7 @@
 // H37: a store on a real volume stops growing while its next snapshot still fits.
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
-import { rm, writeFile } from 'node:fs/promises'
+import { rm, statfs, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { suite, test } from 'node:test'
 import type { Concord, ConcordError } from '../../../runtime/index.ts'
@@ -95,16 +95,27 @@ suite('the quota of a volume', { skip: !canMount() && 'needs root and tmpfs', co
     assert.equal(await refusalOf(() => small.deleteMany(keys)), undefined)
   })
 
-  test('refuses a restore that does not fit, and accepts the backup of a full store into an empty one', async (t) => {
+  test('refuses a restore that does not fit, and accepts one that does', async (t) => {
     const plugins = { backup: { dir: await temporary(t) } }
-    const full = await fileNode(t, (await mounted(t, 64)).path, { plugins })
+    const { path } = await mounted(t, 64)
+    const full = await fileNode(t, path, { plugins })
     const { keys } = await grow(full)
     // The first may join one that began before the last writes.
     await full.cluster.snapshot()
     await full.cluster.snapshot()
+    await until('the log has been freed', async () => {
+      const { bavail, bsize } = await statfs(path)
+      return bavail * bsize > 29 * MiB
+    })
     const { name } = await full.backup.create(TIMEOUT_BY_CLOCK)
 
-    const smaller = await fileNode(t, (await mounted(t, 32)).path, { plugins })
+    const tiny = await fileNode(t, (await mounted(t, 16)).path, { plugins })
+    await assert.rejects(
+      tiny.backup.restore({ name, ...TIMEOUT_BY_CLOCK }),
+      /more than 90 % of the free space/,
+    )
+
+    const smaller = await fileNode(t, (await mounted(t, 48)).path, { plugins })
     await smaller.put(keys[0]!, value())
     for (const db of [smaller, full]) {
       const before = await db.status()
@@ -121,7 +132,7 @@ suite('the quota of a volume', { skip: !canMount() && 'needs root and tmpfs', co
       await overwrite(db, [keys[0]!])
     }
 
-    const empty = await fileNode(t, (await mounted(t, 64)).path, { plugins })
+    const empty = await fileNode(t, (await mounted(t, 96)).path, { plugins })
     await empty.backup.restore({ name, ...TIMEOUT_BY_CLOCK })
     assert.equal((await empty.status()).keys, keys.length)
     await overwrite(empty, keys)

@@ -244,6 +244,10 @@ class FileSnapshotReader implements SnapshotReader {
   async close(): Promise<void> {
     if (!this.#open) return
     this.#open = false
-    await this.#file.file.close().finally(this.#released)
+    try {
+      await this.#file.file.close()
+    } finally {
+      await this.#released()
+    }
   }
 }
