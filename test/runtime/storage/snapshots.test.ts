@@ -185,7 +185,6 @@ test('H51: a snapshot is not pruned while it is read, but afterwards', async () 
   assert.ok(disk.names.has(SNAPSHOT(5, 1)))
   assert.ok((await readSnapshot(reader)).equals(bytesOf(200_000)))
   await reader.close()
-  await storage.snapshots.prune()
   assert.ok(!disk.names.has(SNAPSHOT(5, 1)) && disk.names.has(SNAPSHOT(8, 1)))
 })
 
