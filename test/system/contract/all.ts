@@ -24,7 +24,8 @@ export function contractTests(subject: Subject, surface: Surface): void {
   if (surface.api === 'full') rateLimitTests(subject)
   if (surface.api === 'full') argumentTests(subject)
   if (surface.api === 'full') cacheTests(subject)
-  if (surface.api === 'full') transactionTests(subject)
+  // Encrypted keys refuse increments, which refusals.ts tests.
+  if (surface.api === 'full' && !subject.isEncrypted) transactionTests(subject)
   valueTests(subject, surface)
   optionTests(subject, surface)
   guardTests(subject, surface)
