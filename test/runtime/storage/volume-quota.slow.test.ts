@@ -5,7 +5,7 @@ import { rm, statfs, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { suite, test } from 'node:test'
 import type { Concord, ConcordError } from '../../../runtime/index.ts'
-import { TIMEOUT_BY_CLOCK } from '../../support/deadlines.ts'
+import { LONG_TIMEOUT } from '../../support/deadlines.ts'
 import { localCluster, makeLeader } from '../../support/local-cluster.ts'
 import { canMount, mounted } from '../../support/mount.ts'
 import { fileNode, temporary } from '../../support/node.ts'
@@ -30,7 +30,7 @@ async function refusalOf(write: () => Promise<unknown>): Promise<ConcordError | 
 
 async function grow(db: Concord): Promise<{ keys: string[]; refusal: ConcordError }> {
   for (const keys: string[] = []; keys.length < 500; keys.push(`key/${keys.length}`)) {
-    const refusal = await refusalOf(() => db.put(`key/${keys.length}`, value()))
+    const refusal = await refusalOf(() => db.put(`key/${keys.length}`, value(), LONG_TIMEOUT))
     if (refusal !== undefined) return { keys, refusal }
   }
   assert.fail('no write was refused')
@@ -38,10 +38,10 @@ async function grow(db: Concord): Promise<{ keys: string[]; refusal: ConcordErro
 
 /** Writes more than the log can hold. */
 async function overwrite(db: Concord, keys: readonly string[]): Promise<void> {
-  for (const key of keys) assert.equal(await refusalOf(() => db.put(key, value())), undefined)
+  for (const key of keys) assert.equal(await refusalOf(() => db.put(key, value(), LONG_TIMEOUT)), undefined)
 }
 
-suite('the quota of a volume', { skip: !canMount() && 'needs root and tmpfs', concurrency: true }, () => {
+suite('the quota of a volume', { skip: !canMount() && 'needs root and tmpfs' }, () => {
   test('refuses only growth, also with limits.memoryBytes and after a restart, and follows the volume', async (t) => {
     const volume = await mounted(t, 64)
     const config = { limits: { memoryBytes: 1024 * MiB }, plugins: { 'event-stream': true } }
@@ -54,8 +54,8 @@ suite('the quota of a volume', { skip: !canMount() && 'needs root and tmpfs', co
     await db.close()
 
     db = await fileNode(t, volume.path, config)
-    await db.ready(TIMEOUT_BY_CLOCK)
-    assert.equal((await refusalOf(() => db.put('more', value())))?.code, 'MEMORY_FULL')
+    await db.ready(LONG_TIMEOUT)
+    assert.equal((await refusalOf(() => db.put('more', value(), LONG_TIMEOUT)))?.code, 'MEMORY_FULL')
     assert.equal(await refusalOf(() => db.delete(keys[0]!)), undefined)
     await overwrite(db, ['more'])
     volume.resize(128)
@@ -84,7 +84,7 @@ suite('the quota of a volume', { skip: !canMount() && 'needs root and tmpfs', co
       cluster.start('b'),
       cluster.start('c', { storage: { dir: join(path, 'data') } }),
     ])
-    await leader.ready(TIMEOUT_BY_CLOCK)
+    await leader.ready(LONG_TIMEOUT)
     await makeLeader(leader, 'a')
     await until('the leader knows the quota', async () => (await quotaOf(leader)) === 17)
     const { keys, refusal } = await grow(leader)
@@ -101,28 +101,25 @@ suite('the quota of a volume', { skip: !canMount() && 'needs root and tmpfs', co
     const full = await fileNode(t, path, { plugins })
     const { keys } = await grow(full)
     // The first may join one that began before the last writes.
-    await full.cluster.snapshot()
-    await full.cluster.snapshot()
+    await full.cluster.snapshot(LONG_TIMEOUT)
+    await full.cluster.snapshot(LONG_TIMEOUT)
     await until('the log has been freed', async () => {
       const { bavail, bsize } = await statfs(path)
       return bavail * bsize > 29 * MiB
     })
-    const { name } = await full.backup.create(TIMEOUT_BY_CLOCK)
+    const { name } = await full.backup.create(LONG_TIMEOUT)
 
     const tiny = await fileNode(t, (await mounted(t, 16)).path, { plugins })
-    await assert.rejects(
-      tiny.backup.restore({ name, ...TIMEOUT_BY_CLOCK }),
-      /more than 90 % of the free space/,
-    )
+    await assert.rejects(tiny.backup.restore({ name, ...LONG_TIMEOUT }), /more than 90 % of the free space/)
 
     const smaller = await fileNode(t, (await mounted(t, 48)).path, { plugins })
-    await smaller.put(keys[0]!, value())
+    await smaller.put(keys[0]!, value(), LONG_TIMEOUT)
     for (const db of [smaller, full]) {
       const before = await db.status()
-      await assert.rejects(db.backup.restore({ name, dryRun: true, ...TIMEOUT_BY_CLOCK }), {
+      await assert.rejects(db.backup.restore({ name, dryRun: true, ...LONG_TIMEOUT }), {
         code: 'MEMORY_FULL',
       })
-      await assert.rejects(db.backup.restore({ name, ...TIMEOUT_BY_CLOCK }), {
+      await assert.rejects(db.backup.restore({ name, ...LONG_TIMEOUT }), {
         code: 'MEMORY_FULL',
         message: /volume/,
       })
@@ -133,7 +130,7 @@ suite('the quota of a volume', { skip: !canMount() && 'needs root and tmpfs', co
     }
 
     const empty = await fileNode(t, (await mounted(t, 96)).path, { plugins })
-    await empty.backup.restore({ name, ...TIMEOUT_BY_CLOCK })
+    await empty.backup.restore({ name, ...LONG_TIMEOUT })
     assert.equal((await empty.status()).keys, keys.length)
     await overwrite(empty, keys)
   })
