@@ -10,7 +10,7 @@ import { until } from '../../support/until.ts'
 import { kubernetesNodes, SECRETS } from './described.ts'
 import { machines, type Started } from './started.ts'
 
-test('a pod that is no founder is recovered once it is listed, and the empty founders wait for it', async (t) => {
+test('a pod that joined later is recovered once it is listed, and the empty founders wait for it', async (t) => {
   const dir = await temporary(t)
   const described = kubernetesNodes(4)
   const start = await machines(t, dir, described)
