@@ -29,7 +29,8 @@ const MAX_NAME_BYTES = 256
 /** Every counter has an end. One that should have none gets the longest TTL, 100 years, and is recognized by half of that. */
 const ENDLESS_MS = (MAX_TTL_SECONDS * 1000) / 2
 
-const ttlOf = (ttlMs: number): number => Math.min(Math.max(1, ttlMs) / 1000, MAX_TTL_SECONDS)
+const ttlOf = (ttlMs: number | undefined): number | undefined =>
+  ttlMs === undefined ? undefined : Math.min(Math.max(1, ttlMs) / 1000, MAX_TTL_SECONDS)
 
 const countOf = ({ ok, count, resetMs, existed }: Counted, isRepeated: boolean): Count => ({
   count: ok ? count : REFUSED,
@@ -51,10 +52,10 @@ export class Counters {
   }
 
   /**
-   * @param ttlMs applies only to a new counter.
+   * @param ttlMs applies only to a new counter. Without it, none is created.
    * @param most the library's limit, near which less is reserved.
    */
-  async add(name: string, by: number, ttlMs: number, most: number): Promise<Count> {
+  async add(name: string, by: number, ttlMs: number | undefined, most: number): Promise<Count> {
     const reserve = this.#reserve
     if (reserve === undefined) return this.#count(name, 'add', by, ttlMs, by < 0)
     const limit = most >= 0 ? Math.min(Math.floor(most), Number.MAX_SAFE_INTEGER) : undefined
@@ -95,8 +96,7 @@ export class Counters {
     ttlMs: number | undefined,
     mayLower = false,
   ): Promise<Count> {
-    const ttl = ttlMs === undefined ? undefined : ttlOf(ttlMs)
-    const input = { key: this.#keyOf(name), mode, by, ttl }
+    const input = { key: this.#keyOf(name), mode, by, ttl: ttlOf(ttlMs) }
     return countRepeatedly(
       await this.#db,
       async (store, lost) => countOf(await store.limits.count(input), lost !== undefined),

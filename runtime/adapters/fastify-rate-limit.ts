@@ -35,6 +35,8 @@ export interface RateLimitStore {
   incr(client: string, callback: HitsCallback, timeWindow: number, max: number): void
   /** Counts nothing: for `{ increment: false }`. */
   read(client: string, callback: HitsCallback): void
+  /** Takes a request off the count, but not below 0: for `{ refund: true }`. The window stays. */
+  decr(client: string, callback: HitsCallback): void
   /** The store of a limiter with options of its own. */
   child(settings: object): RateLimitStore
 }
@@ -103,6 +105,14 @@ export function rateLimitStore(
       counters.get(`${this.#name}|${client}`).then((found) => callback(null, hitsOf(found)), callback)
     }
 
+    decr(client: string, callback: HitsCallback): void {
+      const key = `${this.#name}|${client}`
+      counters
+        .get(key)
+        .then((found) => (hitsOf(found).current > 0 ? counters.add(key, -1, undefined, Infinity) : found))
+        .then((left) => callback(null, hitsOf(left)), callback)
+    }
+
     child(settings: Settings): RateLimitStore {
       return new ConcordRateLimitStore(settings)
     }
@@ -113,7 +123,10 @@ export function rateLimitStore(
         throw invalidArgument('timeWindow', timeWindow, expected, { code: 'INVALID_OPTION' })
       }
       if (timeWindow === 0) return { current: 1, ttl: 0 }
-      const hits = hitsOf(await counters.add(key, 1, timeWindow, max))
+      let hits: ClientHits
+      // Parallel refunds can take the counter below 0. Those units admit nobody.
+      do hits = hitsOf(await counters.add(key, 1, timeWindow, max))
+      while (hits.current === 0)
       // The counter had no room. This is the lowest count that is refused: a high one would trigger the option `ban`.
       if (hits.current === REFUSED) return { ...hits, current: max + 1 }
       const excess = hits.current - max
@@ -126,5 +139,8 @@ export function rateLimitStore(
 }
 
 function hitsOf(found: Count | undefined): ClientHits {
-  return { current: found?.count ?? 0, ttl: Math.min(found?.leftMs ?? 0, Number.MAX_SAFE_INTEGER) }
+  return {
+    current: Math.max(0, found?.count ?? 0),
+    ttl: Math.min(found?.leftMs ?? 0, Number.MAX_SAFE_INTEGER),
+  }
 }

@@ -48,6 +48,7 @@ async function limited(
     ['/peek', false],
   ] as const)
     app.get(url, unlimited, (request) => check(request, { increment }))
+  app.get('/refund', unlimited, (request) => check(request, { refund: true }))
   return async (url, client = 0) => {
     const { statusCode, headers, body } = await app.inject({ url, headers: { client } })
     const limit = ['remaining', 'reset'].map((name) => headers[`x-ratelimit-${name}`] ?? '-').join(' ')
@@ -64,13 +65,37 @@ for (const seed of seeds(20)) {
     const statuses = new Set<string>()
     for (let step = 0; step < 300; step++) {
       if (random.chance(0.03)) await clock.advance(0.37 * HOUR_MS)
-      const url = random.pick([...Object.keys(ROUTES), '/ban', '/continue', '/hook', '/take', '/peek'])
+      const url = random.pick([
+        ...Object.keys(ROUTES),
+        '/ban',
+        '/continue',
+        '/hook',
+        '/take',
+        '/peek',
+        '/refund',
+      ])
       const client = random.chance(0.7) ? 0 : random.below(CLIENTS.length)
       const answer = await actual(url, client)
       assert.equal(answer, await expected(url, client), `step ${step}: ${url}`)
       statuses.add(answer.slice(0, 3))
     }
     assert.deepEqual(statuses, new Set(['200', '403', '429']))
+  })
+}
+
+for (const reserve of [undefined, 10]) {
+  test(`refunds free what was taken and no more, also in parallel, with reserve ${reserve}`, async (t) => {
+    const request = await limited(t, { store: rateLimitStore(await memoryNode(t, config), { reserve }) })
+    const burst = (url: string): Promise<string[]> =>
+      Promise.all(Array.from({ length: 20 }, () => request(url)))
+    for (let login = 0; login < 10; login++) {
+      assert.match(await request('/take'), /"remaining":1,/)
+      assert.match(await request('/refund'), /"remaining":2,/)
+    }
+    await request('/take')
+    for (const answer of await burst('/refund')) assert.match(answer, /"remaining":2,/)
+    const admitted = (await burst('/take')).filter((answer) => answer.includes('"isExceeded":false'))
+    assert.equal(admitted.length, 2)
   })
 }
 
