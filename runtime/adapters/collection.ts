@@ -77,8 +77,12 @@ export class Collection<T = unknown> {
   async getEntry(name: string, db = this.#db): Promise<Entry<T> | undefined> {
     const store = await db
     const entry = noteRevision(store, await store.getEntry(this.keyOf(name)))
-    if (entry === undefined || !this.#isHashed(entry.key)) return entry as Entry<T> | undefined
-    return { ...entry, value: (entry.value as Named).value as T }
+    return entry && this.unwrap(entry)
+  }
+
+  /** An entry of the store, without the name that is stored beside the value of a hashed key. */
+  unwrap(entry: Entry): Entry<T> {
+    return (this.#isHashed(entry.key) ? { ...entry, value: (entry.value as Named).value } : entry) as Entry<T>
   }
 
   async get(name: string): Promise<T | undefined> {

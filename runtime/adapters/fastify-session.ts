@@ -12,6 +12,11 @@ export interface FastifySessionStore {
   get<Session>(id: string, callback: Callback<Session>): void
   /** Stores the JSON form of the session until its cookie ends. Does nothing if the session has left the store. */
   set(id: string, session: object, callback: Callback): void
+  /**
+   * Like `set`, but only over a stored session of this generation; a session without one has its id as generation. Otherwise
+   * the error has the code `ENOENT`. The library calls it since version 11.2.
+   */
+  compareAndSet(id: string, generation: string, session: object, callback: Callback): void
   /** Deletes the session. */
   destroy(id: string, callback: Callback): void
 }
@@ -19,7 +24,7 @@ export interface FastifySessionStore {
 /**
  * The library builds its session objects without the store, and builds new ones in `reload()`, also if the session is gone.
  * Only the options of the cookie pass from the loaded data to all of them, so these carry the id that was in the store.
- * `regenerate()` passes them on too, but to a session with another id.
+ * `regenerate()` passes them on too, but to a session with another id or generation.
  */
 const STORED_ID = Symbol('storedId')
 /** The key of the session's latest read, which travels in the cookie's options like `STORED_ID`. */
@@ -57,14 +62,16 @@ function cookieOptionsOf(session: SessionLike): CookieOptions | undefined {
  */
 export function sessionStore(db: StoreSource, options: SessionStoreOptions = {}): FastifySessionStore {
   const sessions = new Sessions(db, options)
-  /** Set during the callback of `destroy`, where `regenerate()` saves its new session: a generator may repeat the id. */
+  /** Set during the callback of `destroy`, where `regenerate()` before 11.2 saves its new session: a generator may repeat the id. */
   let replacedId: string | undefined
 
-  async function set(id: string, session: SessionLike): Promise<undefined> {
+  async function set(id: string, session: SessionLike, generation?: string): Promise<undefined> {
+    const isExpected = (stored: SessionLike): boolean =>
+      (stored?.['__fastifySessionMetadata']?.generation ?? id) === generation
     const cookieOptions = cookieOptionsOf(session)
     if (cookieOptions?.[STORED_ID] === id && id !== replacedId) sessions.markStored(id, session)
     sessions.markRead(session, cookieOptions?.[READ])
-    await sessions.setOrTouch(id, session)
+    await sessions.setOrTouch(id, session, generation === undefined ? undefined : isExpected)
     if (cookieOptions !== undefined && sessions.storedIdOf(session) === id) cookieOptions[STORED_ID] = id
   }
 
@@ -86,6 +93,7 @@ export function sessionStore(db: StoreSource, options: SessionStoreOptions = {})
         callback,
       ),
     set: (id, session, callback) => settle(set(id, session), callback),
+    compareAndSet: (id, generation, session, callback) => settle(set(id, session, generation), callback),
     destroy: (id, callback: Callback | undefined) =>
       settle(sessions.destroy(id), callback && replacing(id, callback)),
   }

@@ -27,6 +27,8 @@ async function setUp(t: TestContext, options: { readonly lazy?: boolean } = {}, 
   const port = Number(new URL(node.plugin('http').url!).port)
   const sockets = new Set<Socket>()
   let lost: Lost | undefined
+  /** Messages are lost only from the first request on that has this text. */
+  let awaited = ''
   let isCut = false
   let drops = 0
   const bytes = { requests: 0, answers: 0 }
@@ -39,7 +41,8 @@ async function setUp(t: TestContext, options: { readonly lazy?: boolean } = {}, 
     ] as const) {
       sockets.add(from.on('error', () => undefined).on('close', () => to.destroy()))
       from.on('data', (data) => (bytes[kind] += data.length))
-      from.on('data', (data) => (lost === kind ? drops++ : to.write(data)))
+      from.on('data', (data) => kind === 'requests' && data.includes(awaited) && (awaited = ''))
+      from.on('data', (data) => (lost === kind && awaited === '' ? drops++ : to.write(data)))
     }
   })
   await once(proxy.listen(0, '127.0.0.1'), 'listening')
@@ -61,9 +64,11 @@ async function setUp(t: TestContext, options: { readonly lazy?: boolean } = {}, 
     kind: Lost,
     write: () => Promise<unknown>,
     meanwhile?: () => unknown,
+    from = '',
   ): Promise<unknown> {
     const before = drops
     lost = kind
+    awaited = from
     const outcome = write().then(
       () => 'done',
       (error: { code: string; outcome: string }) => `${error.code}, ${error.outcome}`,
@@ -82,6 +87,7 @@ function sessionsOn(db: Store, options?: SessionStoreOptions) {
   return {
     get: promisify<string, { user: string } | undefined>(store.get.bind(store)),
     set: promisify(store.set.bind(store)),
+    compareAndSet: promisify(store.compareAndSet.bind(store)),
     destroy: promisify(store.destroy.bind(store)),
   }
 }
@@ -100,6 +106,33 @@ for (const lost of ['requests', 'answers'] as const) {
     assert.deepEqual(await there.get('a'), { user: 'bob' })
     assert.equal(await interrupt(lost, () => here.destroy('a')), 'done')
     assert.equal(await there.get('a'), undefined)
+  })
+}
+
+for (const lost of ['requests', 'answers'] as const) {
+  test(`compareAndSet is repeated unless that could undo another request, when ${lost} are lost`, async (t) => {
+    const { node, client, interrupt } = await setUp(t)
+    const [here, there] = [sessionsOn(client), sessionsOn(node)]
+    const of = (generation: string, user: string) => ({ user, __fastifySessionMetadata: { generation } })
+    const saving = (session: object) => () =>
+      there.compareAndSet('a', 'first', session).catch(() => undefined)
+    const [saved, regenerated] = [of('first', 'carol'), of('second', 'carol')]
+    const ENDED = 'ENOENT, undefined'
+    for (const [session, meanwhile, outcome, user] of [
+      [saved, undefined, 'done', 'carol'],
+      [saved, () => there.destroy('a'), ENDED, undefined],
+      [saved, saving(of('third', 'bob')), ENDED, 'bob'],
+      [saved, saving(of('first', 'nobody')), UNKNOWN, 'nobody'],
+      [regenerated, undefined, 'done', 'carol'],
+      [regenerated, () => there.destroy('a'), ENDED, undefined],
+      [regenerated, saving(of('first', 'bob')), 'done', 'carol'],
+    ] as const) {
+      await there.set('a', of('first', 'nobody'))
+      const found = await interrupt(lost, () => here.compareAndSet('a', 'first', session), meanwhile, 'carol')
+      assert.deepEqual([found, (await there.get('a'))?.user], [outcome, user])
+    }
+    // Here the read before the write is lost.
+    assert.equal(await interrupt(lost, () => here.compareAndSet('a', 'second', of('second', 'ann'))), 'done')
   })
 }
 

@@ -1,5 +1,6 @@
 /** The session stores, through express-session and @fastify/session. */
 import assert from 'node:assert/strict'
+import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { type TestContext, describe, test } from 'node:test'
 import { promisify } from 'node:util'
@@ -16,6 +17,10 @@ import { stopSystemClock } from '../../support/clock.ts'
 import { atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
 import { seeds } from '../../support/seeds.ts'
 import { AWKWARD_NAMES, keysOf, serve } from './support.ts'
+
+const require = createRequire(import.meta.url)
+// Not imported, because both versions declare the type of `request.session`.
+const fastifySession111 = require('fastify-session-11.1') as typeof fastifySession
 
 const secret = 'a secret that has more than 32 characters'
 const HOUR_MS = 3_600_000
@@ -97,13 +102,13 @@ async function expressApp(t: TestContext, setup: Setup): Promise<Send> {
   }
 }
 
-async function fastifyApp(t: TestContext, setup: Setup): Promise<Send> {
+async function fastifyApp(t: TestContext, setup: Setup, library = fastifySession): Promise<Send> {
   const { db, options, cookie = { maxAge: HOUR_MS }, actions = new Actions() } = setup
   const app = fastify()
   atEnd(t, () => app.close())
   await app.register(fastifyCookie)
-  const store: fastifySession.SessionStore = db ? sessionStore(db, options) : new fastifySession.MemoryStore()
-  await app.register(fastifySession, {
+  const store: fastifySession.SessionStore = db ? sessionStore(db, options) : new library.MemoryStore()
+  await app.register(library, {
     store,
     secret,
     cookie: { ...cookie, secure: false },
@@ -136,6 +141,7 @@ async function writesOf(db: Store, work: () => Promise<unknown>): Promise<number
 for (const [name, start] of Object.entries({
   'express-session': expressApp,
   '@fastify/session': fastifyApp,
+  '@fastify/session 11.1': (t: TestContext, setup: Setup) => fastifyApp(t, setup, fastifySession111),
 })) {
   describe(name, () => {
     for (const seed of seeds(20)) {
@@ -281,7 +287,8 @@ for (const [name, start] of Object.entries({
             else await visit(end)
             const keys = await keysOf(db)
             if (reloads === 'after the end') await reload()
-            await save(8)
+            if (start === fastifyApp) await assert.rejects(save(8), { code: 'ENOENT' }, what)
+            else await save(8)
             assert.deepEqual(await keysOf(db), keys, what)
           }
         }
@@ -307,6 +314,71 @@ for (const [name, start] of Object.entries({
       await visit('count')
       await db.close()
       assert.equal(await visit('read'), 'STOPPED')
+    })
+  })
+}
+
+for (const touchAfter of [0, 60]) {
+  describe(`generations of @fastify/session, with touchAfter ${touchAfter}`, () => {
+    const cookieOf = (answer: { cookie: string | undefined }): string => answer.cookie!.split(';')[0]!
+
+    test('a slow request changes nothing after the end of its session, and its cookie is cleared', async (t) => {
+      const clock = stopSystemClock(t)
+      const db = await memoryNode(t)
+      for (const end of ['logout', 'regenerate', 'regenerate-count']) {
+        for (const [late, idleMs] of [
+          ['slow', 0],
+          ['slow', 120_000],
+          ['slow-count', 0],
+          ['slow-regenerate', 0],
+        ] as const) {
+          const what = `${late} after ${idleMs} ms, beside ${end}`
+          const setup = { db, actions: new Actions(), options: { touchAfter } }
+          const [one, other] = [await fastifyApp(t, setup), await fastifyApp(t, setup)]
+          const cookie = cookieOf(await one('count', ''))
+          await clock.advance(idleMs)
+          const slow = one(late, cookie)
+          await setup.actions.entered.promise
+          await other(end, cookie)
+          const { revision } = await db.status()
+          setup.actions.released.resolve()
+          assert.equal(cookieOf(await slow), 'sessionId=', what)
+          assert.equal((await db.status()).revision, revision, what)
+          assert.equal((await one('read', cookie)).body, '0', what)
+        }
+      }
+    })
+
+    test('a session of 11.1 stays valid until it is regenerated', async (t) => {
+      const setup = { db: await memoryNode(t), options: { touchAfter } }
+      const [before, after] = [await fastifyApp(t, setup, fastifySession111), await fastifyApp(t, setup)]
+      const cookie = cookieOf(await before('count', ''))
+      assert.equal((await after('count', cookie)).body, '2')
+      assert.equal((await before('count', cookie)).body, '3')
+      const renewed = cookieOf(await after('read', cookie))
+      assert.equal((await after('read', renewed)).body, '3')
+      await after('regenerate-count', renewed)
+      for (const old of [cookie, renewed]) assert.equal((await after('read', old)).body, '0')
+    })
+
+    test('parallel requests all save their session, also under a hashed id', async (t) => {
+      const db = await memoryNode(t)
+      const send = await fastifyApp(t, { db, id: '#hashed', options: { touchAfter } })
+      const cookie = cookieOf(await send('count', ''))
+      const { revision } = await db.status()
+      const answers = await Promise.all(Array.from({ length: 100 }, () => send('count', cookie)))
+      assert.deepEqual(new Set(answers.map(cookieOf)), new Set([cookie]))
+      assert.equal((await db.status()).revision, revision + 100)
+    })
+
+    test('the save of an ended cookie deletes its own generation only', async (t) => {
+      const db = await memoryNode(t)
+      const store = sessionStore(db, { touchAfter })
+      const save = promisify(store.compareAndSet.bind(store))
+      await db.put('sessions/a', {})
+      await assert.rejects(save('a', 'other', { cookie: { maxAge: 0 } }), { code: 'ENOENT' })
+      await save('a', 'a', { cookie: { maxAge: 0 } })
+      assert.deepEqual(await keysOf(db), [])
     })
   })
 }
