@@ -1,15 +1,18 @@
 /**
  * The programs of docs/guides/frameworks.md for NestJS, Apollo Server and GraphQL Yoga. Each runs in two processes, which are
  * members of a cluster of four. The test runs the other two members, and closes them to take away the majority.
+ * Nuxt is too large to install, so its config is tested with unstorage alone.
  */
 import assert from 'node:assert/strict'
-import { spawn } from 'node:child_process'
+import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type TestContext, describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { connect, open } from 'concord-kv'
+import mountedDriver, { type MountOptions } from 'concord-kv/adapters/unstorage'
+import { createStorage } from 'unstorage'
 import { cleanEnvironment } from '../../support/cli/command.ts'
 import { LONG_TIMEOUT } from '../../support/deadlines.ts'
 import { atEnd, temporary } from '../../support/node.ts'
@@ -148,16 +151,18 @@ async function prepareCluster(
   return { start, stop }
 }
 
-/** Resolves with the URL of the instance when it listens. */
+/** Resolves when the instance listens. */
 async function startInstance(
   t: TestContext,
   cwd: string,
   main: string,
   id: string,
   port: number,
-): Promise<string> {
+  release = '1',
+): Promise<{ url: string; kill: () => Promise<unknown> }> {
   const env = cleanEnvironment({
     PORT: String(port),
+    RELEASE: release,
     CONCORD_NODE_ID: id,
     CONCORD_DATA_DIR: join(cwd, id),
   })
@@ -166,9 +171,12 @@ async function startInstance(
   for (const stream of [child.stdout, child.stderr])
     stream.on('data', (chunk: Buffer) => (output += chunk.toString()))
   const ended = once(child, 'close')
-  atEnd(t, async () => {
+  function kill(): Promise<unknown> {
     child.kill('SIGKILL')
-    await ended
+    return ended
+  }
+  atEnd(t, async () => {
+    await kill()
     if (child.exitCode !== null) t.diagnostic(`${id} has ended: ${output.slice(-2000)}`)
   })
   const url = `http://127.0.0.1:${port}`
@@ -176,7 +184,7 @@ async function startInstance(
     assert.equal(child.exitCode, null)
     return fetch(url, { method: 'HEAD' }).catch(() => undefined)
   })
-  return url
+  return { url, kill }
 }
 
 /** Waits until the member knows no leader. A leader would append the invalidation to its log, and might commit it later. */
@@ -204,7 +212,7 @@ async function editDuringOutage(t: TestContext, program: Program): Promise<void>
   const others = await prepareCluster(t, dir)
   await others.start()
   const ports = await freePorts(2)
-  const [editor, reader] = await Promise.all([
+  const [{ url: editor }, { url: reader, kill: killReader }] = await Promise.all([
     startInstance(t, dir, main, 'editor', ports[0]!),
     startInstance(t, dir, main, 'reader', ports[1]!),
   ])
@@ -246,13 +254,71 @@ async function editDuringOutage(t: TestContext, program: Program): Promise<void>
   })
   await untilShared('busy', 'third')
   for (const url of [reader, editor]) assert.match(await read(url, 'quiet'), /^third/)
+
+  // A deploy replaces the reader. The editor still runs the old release.
+  const cached = (url: string): Promise<string> =>
+    until('the page is cached', async () => {
+      const answer = await read(url, 'busy')
+      return answer === (await read(url, 'busy')) && answer
+    })
+  await killReader()
+  await startInstance(t, dir, main, 'reader', ports[1]!, '2')
+  assert.notEqual(await cached(reader), await cached(editor), 'two releases share a response')
+  await program.rename(editor, 'fourth')
+  await until('the edit reaches the new release', async () =>
+    (await read(reader, 'busy')).startsWith('fourth'),
+  )
 }
 
 // Two at a time, because each spends most of its time waiting in the outage.
 describe(
-  'two instances share responses, and an edit during an outage reaches both',
+  'two instances share responses within a release, and an edit during an outage or a deploy reaches both',
   { concurrency: 2 },
   () => {
     for (const [title, program] of Object.entries(PROGRAMS)) test(title, (t) => editDuringOutage(t, program))
   },
 )
+
+interface NuxtConfig {
+  readonly routeRules: Record<string, { readonly cache?: { readonly group?: string } }>
+  readonly nitro: { readonly storage: { readonly cache: MountOptions } }
+}
+
+test('each build of Nuxt has its own pages, and an edit clears those of all builds', async (t) => {
+  const dir = await temporary(t)
+  copyFromGuide(dir, 'nuxt.config.js')
+  const input = `const defineNuxtConfig = (config) => console.log(JSON.stringify(config))
+    ${readFileSync(join(dir, 'nuxt.config.js'), 'utf8')}`
+  /** Like `nuxt build`, which evaluates the config once and copies the result into its output. */
+  const build = (): NuxtConfig =>
+    JSON.parse(
+      execFileSync(process.execPath, ['--input-type=module'], { input, encoding: 'utf8' }),
+    ) as NuxtConfig
+  const store = {
+    shared: true,
+    storage: { dir: join(dir, 'data') },
+    plugins: { cache: true },
+    log: { level: 'silent' },
+  } as const
+
+  function instanceOf({ routeRules, nitro }: NuxtConfig) {
+    const storage = createStorage({
+      driver: mountedDriver({ ...nitro.storage.cache, ...LONG_TIMEOUT, open: store }),
+    })
+    atEnd(t, () => storage.dispose())
+    const key = `${routeRules['/products/**']?.cache?.group ?? 'nitro/routes'}:_:products1.json`
+    return {
+      get: () => storage.getItem(key),
+      set: (page: string) => storage.setItem(key, page),
+      clear: () => storage.clear(),
+    }
+  }
+
+  const first = build()
+  const [writer, reader, deployed] = [instanceOf(first), instanceOf(first), instanceOf(build())]
+  await until('the instances of one build share a page', () => writer.set('old').then(reader.get))
+  assert.equal(await deployed.get(), null)
+  await deployed.clear()
+  assert.equal(await reader.get(), null)
+  assert.ok(first.nitro.storage.cache.ttl, 'the pages of old builds never expire')
+})

@@ -10,13 +10,16 @@ import { ReportService } from './report.service.js'
 import { ShopController } from './shop.controller.js'
 import { throttlerStorage } from './throttler-storage.js'
 
+// The cache outlives a deploy. Set RELEASE to your version, so that new code never serves the responses of old code.
+const namespace = `nest${process.env['RELEASE'] ?? ''}`
+
 @Module({
   imports: [
     ConcordModule,
     CacheModule.registerAsync({
       inject: [DB],
       useFactory: (db: Store) => ({
-        stores: [new Keyv(keyvStore(db, { cache: 'nest' }), { namespace: 'nest' })],
+        stores: [new Keyv(keyvStore(db, { cache: 'nest' }), { namespace })],
         ttl: 600_000,
       }),
     }),
