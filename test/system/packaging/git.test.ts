@@ -1,13 +1,29 @@
-// From a clone to an application, by the commands of the README: npm builds the package while it installs it from git.
+// From a clone to an application: by the commands of the README, which pack the package, and by an install from git.
 
 import assert from 'node:assert/strict'
-import { cpSync, existsSync, mkdtempSync, rmSync, symlinkSync } from 'node:fs'
+import {
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
+import { VERSION } from '../../../core/base/version.ts'
+import { copyCheckout } from '../../../scripts/copy-checkout.ts'
 import { blockWith, testMainUses } from './main-uses.ts'
-import { ok, root } from './shell.ts'
+import { INSTALL, ok, root } from './shell.ts'
 import { testTutorials } from './tutorials.ts'
+import { IS_NEWEST } from './versions.ts'
+
+const INSTALLATION = blockWith('npm pack')
+/** Package managers besides the npm that runs the tests. Each costs a download and a build. */
+const OTHER_MANAGERS = IS_NEWEST ? ['npm@11', 'npm@latest', 'pnpm@latest'] : []
 
 let temp = ''
 let clone = ''
@@ -15,40 +31,91 @@ let clone = ''
 before(() => {
   temp = mkdtempSync(join(tmpdir(), 'concord-git-'))
   clone = join(temp, 'clone')
-  const files = ok('git', ['ls-files', '-z', '--cached', '--others', '--exclude-standard'], root).split('\0')
-  for (const file of files) {
-    // One that is deleted and not committed yet is still in the list.
-    if (file !== '' && existsSync(join(root, file))) cpSync(join(root, file), join(clone, file))
-  }
-  const author = ['-c', 'user.name=test', '-c', 'user.email=test@localhost']
-  ok('git', ['init', '--quiet'], clone)
-  ok('git', ['add', '--all'], clone)
-  ok('git', [...author, 'commit', '--quiet', '--message', 'A clone'], clone)
+  copyCheckout(clone)
 })
 
 after(() => {
   rmSync(temp, { recursive: true, force: true })
 })
 
-describe('installed from git, in a package that npm init has made', () => {
+/**
+ * Runs README's commands in a fresh clone, and installs the project again from its lockfile as on another machine: at
+ * another path, without the clone and without a cache. Returns the project.
+ *
+ * @param manager the package manager to download for that; by default the npm of this machine is used.
+ */
+function installTwice(manager?: string): string {
+  const dir = mkdtempSync(join(temp, 'readme-'))
+  const [tools, first, project] = [join(dir, 'tools'), join(dir, 'first'), join(dir, 'project')]
+  if (manager !== undefined) {
+    mkdirSync(tools)
+    writeFileSync(join(tools, 'package.json'), JSON.stringify({ allowScripts: { pnpm: true } }))
+    ok('npm', [...INSTALL, manager], tools)
+  }
+  const type = (commands: string, cwd: string) =>
+    ok('sh', ['-euc', `PATH="${tools}/node_modules/.bin:$PATH"\n${commands}`], cwd)
+  const isPnpm = manager?.startsWith('pnpm') === true
+  ok('git', ['clone', '--quiet', clone, join(first, 'clone')], dir)
+  type(isPnpm ? INSTALLATION.replace(/^npm install .*# or: /m, '') : INSTALLATION, join(first, 'clone'))
+  renameSync(join(first, 'hello-concord'), project)
+  for (const gone of [first, join(project, 'node_modules')]) rmSync(gone, { recursive: true })
+  type(
+    isPnpm ? 'pnpm install --frozen-lockfile --store-dir ../cache' : 'npm ci --no-audit --cache ../cache',
+    project,
+  )
+  return project
+}
+
+function assertCommandRuns(project: string): void {
+  assert.ok(ok('npx', ['--no', 'concord-kv', 'version'], project).includes(VERSION))
+}
+
+function assertWorks(project: string): void {
+  assertCommandRuns(project)
+  writeFileSync(join(project, 'quickstart.mts'), blockWith('nightly-report'))
+  assert.equal(ok(process.execPath, ['quickstart.mts'], project), blockWith('new checkout: true'))
+}
+
+test('start.md and the commands for Windows show the installation of the README', () => {
+  const read = (page: string) => readFileSync(join(root, 'docs', page), 'utf8')
+  assert.ok(read('start.md').includes(INSTALLATION))
+  const commands = INSTALLATION.replace(/ +#.*/, '').replaceAll('/', '\\').replaceAll(' && ', '\n')
+  assert.ok(read('runtimes.md').includes(commands), commands)
+})
+
+describe('installed as the README says, and again from the lockfile', () => {
   let application = ''
 
   before(() => {
-    ok('sh', ['-euc', blockWith('git+file://')], clone)
-    application = join(temp, 'hello-concord')
+    application = installTwice()
     ok('npm', ['install', '--no-audit', '--no-fund', 'fastify@5'], application)
+  })
+
+  test("the command and the README's example run", () => assertWorks(application))
+  testTutorials(() => application)
+
+  for (const manager of OTHER_MANAGERS) test(`with ${manager}`, () => assertWorks(installTwice(manager)))
+})
+
+describe('installed from git', () => {
+  let application = ''
+
+  before(() => {
+    application = mkdtempSync(join(temp, 'application-'))
+    writeFileSync(join(application, 'package.json'), '{ "type": "module" }')
+    ok(
+      'npm',
+      ['install', '--no-audit', '--no-fund', '--allow-git=root', `git+file://${clone}`, 'fastify@5'],
+      application,
+    )
   })
 
   test('nothing is built or installed in the clone itself', () => {
     for (const name of ['dist', 'node_modules']) assert.ok(!existsSync(join(clone, name)), name)
   })
 
-  test('the command runs by npx', () => {
-    assert.match(ok('npx', ['--no', 'concord-kv', '--version'], application), /^\d+\.\d+\.\d+/)
-  })
-
+  test('the command runs by npx', () => assertCommandRuns(application))
   testMainUses(() => application)
-  testTutorials(() => application)
 })
 
 test('an install in the clone itself builds only where something asks for dist/ and can build it', () => {
