@@ -4,7 +4,7 @@ on:
   push:
     branches: [main]
   pull_request:
-  # With --release, which repeats the tests with more seeds and versions.
+  # With --release, which repeats the tests with more seeds and versions. The stage `tools` then also runs test:newest.
   schedule:
     - cron: '17 2 * * *'
   workflow_dispatch:

@@ -22,6 +22,7 @@ import { variants } from '../../support/repeats.ts'
 import { testMainUses } from './main-uses.ts'
 import * as shell from './shell.ts'
 import { testUnitTests } from './unit-tests.ts'
+import { IS_NEWEST, PUBLISHED_BEFORE } from './versions.ts'
 
 const { INSTALL, root } = shell
 const fixtures = fileURLToPath(new URL('fixtures', import.meta.url))
@@ -33,6 +34,7 @@ const OLDEST_NODE = '22.18.0'
 const OLD_NODE = '20.0.0'
 /** The first versions with which the tests of the plugin http pass. */
 const OLDEST_PEERS = ['fastify@5.5.0', 'swagger-ui-dist@5.0.0'] as const
+const NODE_TYPES = IS_NEWEST ? '@types/node@latest' : '@types/node@24'
 const COMPILERS = variants(
   [{ name: 'TypeScript 7', spec: 'typescript@7', tsc: 'node_modules/typescript/bin/tsc' }],
   [
@@ -72,7 +74,7 @@ before(() => {
   // prettier-ignore
   ok('npm', [
     ...INSTALL, tarball, ...COMPILERS.map(({ spec }) => spec), 'typescript-5.6@npm:typescript@5.6',
-    '@types/node@24', 'vitest@5', 'jest@30', 'jest-environment-jsdom@30', 'esbuild', 'zod@4', '@vercel/nft@1', `node@${OLDEST_NODE}`,
+    NODE_TYPES, 'vitest@5', 'jest@30', 'jest-environment-jsdom@30', 'esbuild', 'zod@4', '@vercel/nft@1', `node@${OLDEST_NODE}`,
   ])
   served = join(temp, 'served')
   cpSync(fixtures, served, { recursive: true })
@@ -239,7 +241,15 @@ test("under Yarn Plug'n'Play the audit log and a backup are written", () => {
   }
   ok('npm', [...INSTALL, '--ignore-scripts', '@yarnpkg/cli-dist@4'], tools)
   const npmRegistryServer = ok('npm', ['config', 'get', 'registry'], tools).trim()
-  const settings = { npmRegistryServer, globalFolder: join(tools, 'cache'), enableTelemetry: false }
+  // Yarn takes an age in minutes instead of a date.
+  const npmMinimalAgeGate =
+    PUBLISHED_BEFORE === undefined ? 0 : Math.floor((Date.now() - Date.parse(PUBLISHED_BEFORE)) / 60_000)
+  const settings = {
+    npmRegistryServer,
+    npmMinimalAgeGate,
+    globalFolder: join(tools, 'cache'),
+    enableTelemetry: false,
+  }
   writeFileSync(join(app, '.yarnrc.yml'), JSON.stringify(settings))
   writeFileSync(join(app, 'yarn.lock'), '')
   writeFileSync(

@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { delimiter, dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
+import { IS_NEWEST, PUBLISHED_BEFORE } from './versions.ts'
 
 export const root = fileURLToPath(new URL('../../..', import.meta.url))
 
@@ -23,6 +24,7 @@ export function environment(): NodeJS.ProcessEnv {
     NO_COLOR: '1',
     NEXT_TELEMETRY_DISABLED: '1',
     npm_config_update_notifier: 'false',
+    npm_config_before: PUBLISHED_BEFORE,
     // On a busy machine a call can take longer than the default of 5 s. `open(config)` reads neither.
     CONCORD_TIMEOUT: '60s',
     CONCORD_TIMEOUT_MS: '60000',
@@ -48,16 +50,18 @@ export function run(command: string, args: readonly string[], cwd: string) {
   return { status: done.status, stdout: done.stdout, stderr: done.stderr }
 }
 
-/** What it prints; it has to end well. */
+/** What it prints; it has to end well. `npm run test:newest` also shows which versions an install has chosen. */
 export function ok(command: string, args: readonly string[], cwd: string): string {
   const { status, stdout, stderr } = run(command, args, cwd)
   assert.equal(status, 0, `${command} ${args.join(' ')} ended with ${status}\n${stdout}\n${stderr}`)
+  if (IS_NEWEST && command === 'npm' && args[0] === 'install') console.log(run('npm', ['ls'], cwd).stdout)
   return stdout
 }
 
 /** The package as npm publishes it, of the dist/ that is there; the path of its file. */
 export function pack(directory: string): string {
   const args = ['pack', '--json', '--ignore-scripts', '--pack-destination', directory]
-  const [packed] = JSON.parse(ok('npm', args, root)) as [{ filename: string }]
-  return join(directory, packed.filename)
+  // npm 11 prints an array, and npm 12 an object.
+  const [packed] = Object.values<{ filename: string }>(JSON.parse(ok('npm', args, root)))
+  return join(directory, packed!.filename)
 }
