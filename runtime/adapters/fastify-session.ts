@@ -66,12 +66,10 @@ export function sessionStore(db: StoreSource, options: SessionStoreOptions = {})
   let replacedId: string | undefined
 
   async function set(id: string, session: SessionLike, generation?: string): Promise<undefined> {
-    const isExpected = (stored: SessionLike): boolean =>
-      (stored?.['__fastifySessionMetadata']?.generation ?? id) === generation
     const cookieOptions = cookieOptionsOf(session)
     if (cookieOptions?.[STORED_ID] === id && id !== replacedId) sessions.markStored(id, session)
     sessions.markRead(session, cookieOptions?.[READ])
-    await sessions.setOrTouch(id, session, generation === undefined ? undefined : isExpected)
+    await sessions.setOrTouch(id, session, generation)
     if (cookieOptions !== undefined && sessions.storedIdOf(session) === id) cookieOptions[STORED_ID] = id
   }
 

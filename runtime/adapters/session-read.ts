@@ -10,8 +10,6 @@ export interface SessionLike {
     readonly expires?: Date | string | null
   }
   readonly save?: unknown
-  /** Since @fastify/session 11.2, whose `regenerate()` keeps the id and changes the generation. */
-  readonly __fastifySessionMetadata?: { readonly generation?: string }
 }
 
 export interface SessionRead {

@@ -17,7 +17,7 @@ import { storageDriver } from '../../../runtime/adapters/unstorage.ts'
 import { type Config, type Store, connect } from '../../../runtime/index.ts'
 import { atEnd, memoryNode } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
-import { keysOf } from './support.ts'
+import { fillQuota, keysOf } from './support.ts'
 
 type Lost = 'requests' | 'answers'
 
@@ -131,6 +131,15 @@ for (const lost of ['requests', 'answers'] as const) {
       const found = await interrupt(lost, () => here.compareAndSet('a', 'first', session), meanwhile, 'carol')
       assert.deepEqual([found, (await there.get('a'))?.user], [outcome, user])
     }
+    let later: Promise<unknown> | undefined
+    const outcome = await interrupt(
+      lost,
+      () => here.compareAndSet('a', 'second', of('second', 'dave')),
+      () => void (later = here.compareAndSet('a', 'second', of('second', 'nobody'))),
+      'dave',
+    )
+    await later
+    assert.deepEqual([outcome, (await there.get('a'))?.user], ['done', 'nobody'], 'saves keep their order')
     // Here the read before the write is lost.
     assert.equal(await interrupt(lost, () => here.compareAndSet('a', 'second', of('second', 'ann'))), 'done')
   })
@@ -257,12 +266,7 @@ test('a logout passes at the quota, and a repeated save does not undo it', async
   const [here, there] = [sessionsOn(client), sessionsOn(node)]
   const id = 'a'.repeat(32)
   async function logOutAtQuota(): Promise<void> {
-    let count = 0
-    await node.put('fill/last', '')
-    for (const size of [500_000, 20_000, 1000, 1]) {
-      while (await node.put(`fill/${count++}`, 'x'.repeat(size)).catch(() => false));
-    }
-    for (let size = 1; await node.put('fill/last', 'x'.repeat(size)).catch(() => false); size++);
+    await fillQuota(node)
     await there.destroy('absent')
     await there.destroy(id)
     assert.deepEqual(await keysOf(node, 'sessions/'), ['sessions/#'])

@@ -16,7 +16,7 @@ import { Stream } from '../../../runtime/testing/prng.ts'
 import { stopSystemClock } from '../../support/clock.ts'
 import { atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
 import { seeds } from '../../support/seeds.ts'
-import { AWKWARD_NAMES, keysOf, serve } from './support.ts'
+import { AWKWARD_NAMES, fillQuota, keysOf, serve } from './support.ts'
 
 const require = createRequire(import.meta.url)
 // Not imported, because both versions declare the type of `request.session`.
@@ -361,14 +361,28 @@ for (const touchAfter of [0, 60]) {
       for (const old of [cookie, renewed]) assert.equal((await after('read', old)).body, '0')
     })
 
-    test('parallel requests all save their session, also under a hashed id', async (t) => {
+    test('parallel requests of one session share their writes, also under a hashed id', async (t) => {
       const db = await memoryNode(t)
       const send = await fastifyApp(t, { db, id: '#hashed', options: { touchAfter } })
       const cookie = cookieOf(await send('count', ''))
       const { revision } = await db.status()
       const answers = await Promise.all(Array.from({ length: 100 }, () => send('count', cookie)))
       assert.deepEqual(new Set(answers.map(cookieOf)), new Set([cookie]))
-      assert.equal((await db.status()).revision, revision + 100)
+      assert.ok((await db.status()).revision < revision + 50)
+      assert.equal((await send('read', cookie)).body, answers.at(-1)!.body)
+    })
+
+    test('at the quota a session of 11.1 is renewed, and regenerate() ends it', async (t) => {
+      const db = await memoryNode(t, { limits: { memoryBytes: 4 * 1024 * 1024 } })
+      const setup = { db, options: { touchAfter } }
+      const [before, after] = [await fastifyApp(t, setup, fastifySession111), await fastifyApp(t, setup)]
+      const cookie = cookieOf(await before('count', ''))
+      await before('count', cookie)
+      await fillQuota(db)
+      const renewed = cookieOf(await after('read', cookie))
+      assert.equal((await after('read', renewed)).body, '2')
+      await after('regenerate', renewed)
+      assert.equal((await after('read', renewed)).body, '0')
     })
 
     test('the save of an ended cookie deletes its own generation only', async (t) => {

@@ -41,3 +41,13 @@ export async function serve(t: TestContext, app: Express): Promise<string> {
   })
   return `http://127.0.0.1:${(server.address() as AddressInfo).port}`
 }
+
+/** Writes keys below `fill/` until not one more byte fits. */
+export async function fillQuota(node: Store): Promise<void> {
+  let count = 0
+  await node.put('fill/last', '')
+  for (const size of [500_000, 20_000, 1000, 1]) {
+    while (await node.put(`fill/${count++}`, 'x'.repeat(size)).catch(() => false));
+  }
+  for (let size = 1; await node.put('fill/last', 'x'.repeat(size)).catch(() => false); size++);
+}
