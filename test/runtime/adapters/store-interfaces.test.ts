@@ -2,6 +2,8 @@
  * Compiles only while every member of a library's interface for stores, optional or not, is implemented or listed here.
  * `npm run typecheck` names a new member: implement it, or list it with the reason why it is left out.
  */
+import type { FastifyRateLimitStore } from '@fastify/rate-limit'
+import type { SessionStore as StoreOfFastify } from '@fastify/session'
 import type { ThrottlerStorage } from '@nestjs/throttler'
 import type { Provider } from '@openfeature/server-sdk'
 import type { SecondaryStorage } from 'better-auth'
@@ -15,6 +17,8 @@ import type { ClusterAdapter } from 'socket.io-adapter'
 import type { Driver } from 'unstorage'
 import type { secondaryStorage } from '../../../runtime/adapters/better-auth.ts'
 import type { rateLimitStore } from '../../../runtime/adapters/express-rate-limit.ts'
+import type { RateLimitStore as FastifyCounts } from '../../../runtime/adapters/fastify-rate-limit.ts'
+import type { FastifySessionStore } from '../../../runtime/adapters/fastify-session.ts'
 import type { keyv5Store, keyvStore } from '../../../runtime/adapters/keyv.ts'
 import type { flagProvider } from '../../../runtime/adapters/openfeature.ts'
 import type { RateLimiterOptions } from '../../../runtime/adapters/rate-limiter-flexible.ts'
@@ -39,6 +43,10 @@ compare<
   load: 'inherited',
   regenerate: 'inherited',
 })
+
+compare<StoreOfFastify, FastifySessionStore>({})
+
+compare<FastifyRateLimitStore, FastifyCounts>({})
 
 // The limiter inherits its methods, but refuses options that it does not know.
 compare<IRateLimiterStoreOptions, RateLimiterOptions>({
