@@ -11,8 +11,9 @@ import manifest from '../../../package.json' with { type: 'json' }
 import { atEnd, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 import { INSTALL, environment, ok, root } from '../packaging/shell.ts'
+import { IS_NEWEST } from '../packaging/versions.ts'
 
-const PM2 = 'pm2@7.0.4'
+const PM2 = IS_NEWEST ? 'pm2@latest' : 'pm2@7.0.4'
 
 /**
  * The config of the example, without what only costs CPU time: metrics, source maps, and calls of `git` and `ps`. Its limits
