@@ -65,13 +65,14 @@ export interface NextCacheHandler {
   refreshTags(): Promise<void>
   /** Resolves to `Infinity`, which tells Next.js that `get` checks the soft tags. */
   getExpiration(): Promise<number>
-  /** Revalidates the tags for all instances and builds. If that fails, it rejects, and is repeated in the background. */
+  /** Revalidates the tags for all instances and builds. If that fails, it warns, and is repeated in the background. */
   updateTags(tags: readonly string[], profile?: RevalidationProfile): Promise<void>
 }
 
 /**
  * The default export for the file that "cacheHandler" and "cacheHandlers" name in the config of Next.js. The store needs the
  * plugin `cache`. A read or write that fails counts as a miss, and causes a process warning, at most one a minute.
+ * In an outage, a built page is served for 60 seconds after this process last found it fresh, unless the process revalidates it.
  *
  * @param store opens the store. It is called at the first request, again after it has failed, and never by `next build`.
  * @throws `INVALID_ARGUMENT`, `INVALID_OPTION` - names the argument or option.
@@ -89,8 +90,9 @@ export function cacheHandler(store: () => StoreSource, options: CacheHandlerOpti
   const results = (): BuildingCache['functions'] => (isBuilding() ? building?.functions : functions)
 
   async function revalidate(tags: readonly string[], profile?: RevalidationProfile): Promise<void> {
-    if (tags.length > 0 && !isBuilding())
-      await shared.revalidations.add(tags, profile ? (profile.expire ?? Infinity) : 0)
+    if (tags.length === 0 || isBuilding()) return
+    // A failure is logged and repeated. A rejection would make a Server Action answer 500 after it has saved.
+    await shared.revalidations.add(tags, profile ? (profile.expire ?? Infinity) : 0).catch(() => undefined)
   }
 
   return class implements RequestCacheHandler {

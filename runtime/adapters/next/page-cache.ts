@@ -1,11 +1,14 @@
 /** The pages and route handlers of one request. Their items belong to one build. */
+import { systemPorts } from '../../system/system-ports.ts'
 import { type Build, readBuiltPage } from './build.ts'
 import type { RequestCache } from './request-cache.ts'
-import { type CallContext, type Entry, type Value, tagsOf } from './response-values.ts'
+import { type CallContext, type Entry, type Value, tagsOf, withoutData } from './response-values.ts'
 import type { Found } from './shared-cache.ts'
 
 /** Stands for a page that the build has not found. */
 const NOT_FOUND: Entry = { value: null, lastModified: 0 }
+/** How long an outage serves a built page after it was last found fresh. A render would lack the variables of the build. */
+const OUTAGE_MS = 60_000
 
 /** The tag of one page in all builds. */
 const pageTag = (key: string): string => `_concord/page${key}`
@@ -34,7 +37,11 @@ export class PageCache {
   }
 
   async get(key: string, context: CallContext): Promise<Entry | null> {
-    const found = await this.#find(key, context)
+    let found = await this.#find(key, context)
+    // Next.js answers 500 for an empty shell that it cannot render again. So keep the shell, and let it try in the background.
+    const shell = context.isFallback && found.freshness === 'expired' ? found.value : undefined
+    if (shell?.value?.html === '' && shell.value.postponed)
+      found = { value: withoutData(shell), freshness: this.#request.ticket ? 'stale' : 'fresh' }
     const page = this.#request.entryFor(found, context)
     if (page === null) {
       // Expire the page already here: after a miss Next.js may render nothing, and it reports an outage to the caller only
@@ -74,11 +81,25 @@ export class PageCache {
     const isNotFound = this.#build.notFound.has(pathOf(key))
     const found = await request.lookup(itemKey)
     if (isNotFound && found.value?.value === null) this.#replacesBuilt.add(key)
-    if (found.freshness !== undefined || found.ticket === undefined) return found
+    const { freshPages } = request.shared.revalidations
+    if (found.freshness !== undefined) {
+      freshPages.delete(itemKey)
+      return found
+    }
     const built = isNotFound ? NOT_FOUND : await readBuiltPage(request.server, this.#build, key, context)
     if (built === null) return {}
     this.#replacesBuilt.add(key)
-    return request.checkBuilt(itemKey, built, [pageTag(key), ...tagsOf(built.value)], found.ticket)
+    // The page is listed before its check, so that a revalidation during the check removes it.
+    const page = freshPages.get(itemKey) ?? { tags: [pageTag(key), ...tagsOf(built.value)], untilMs: 0 }
+    freshPages.set(itemKey, page)
+    const nowMs = systemPorts.clock.monotonicMs()
+    const { freshness } = found.ticket
+      ? await request.checkBuilt(itemKey, built, page.tags, found.ticket)
+      : found
+    if (freshness === 'fresh') page.untilMs = nowMs + OUTAGE_MS
+    else if (freshness !== undefined) freshPages.delete(itemKey)
+    const wasFresh = freshPages.get(itemKey) === page && nowMs < page.untilMs && !this.#isOnDemand
+    return { value: built, freshness: freshness ?? (wasFresh ? 'fresh' : 'expired') }
   }
 
   /**

@@ -6,6 +6,9 @@ export interface Value {
   readonly kind?: string | undefined
   readonly headers?: Readonly<Record<string, unknown>>
   readonly html?: string | Buffer
+  /** The state from which Next.js resumes a shell: `<length>:<state of React><cached data, or null>`. */
+  readonly postponed?: string
+  readonly segmentData?: ReadonlyMap<string, Buffer>
   /** The props of a page of the Pages Router. */
   readonly pageData?: unknown
   /** Set by the handler on a value that must not be stored again. */
@@ -25,6 +28,7 @@ export interface Entry {
 /** The last argument of `get` and `set`. */
 export interface CallContext extends Pick<Entry, 'cacheControl'> {
   readonly kind?: string
+  readonly isFallback?: boolean
   readonly tags?: readonly string[]
   softTags?: readonly string[]
 }
@@ -67,6 +71,13 @@ export function asStale(entry: Entry, context: CallContext, modules: NextModules
     lastModified: Math.max(entry.lastModified, earliest),
     value: withTags(value, [...tagsOf(value), STALE_TAG]),
   }
+}
+
+/** A new shell without the results of `'use cache'` and `fetch()` that it carries for renders and prefetches. */
+export function withoutData(shell: Entry): Entry {
+  const state = shell.value!.postponed!
+  const postponed = `${state.slice(0, state.indexOf(':') + 1 + Number.parseInt(state, 10))}null`
+  return { ...shell, lastModified: timestamp(), value: { ...shell.value, postponed, segmentData: new Map() } }
 }
 
 /**

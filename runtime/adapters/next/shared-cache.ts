@@ -131,6 +131,7 @@ export class SharedCache {
   ): Promise<Freshness | undefined> {
     return this.#connection.attempt(async (store) => {
       if (this.#unrecorded.has(builtTag(build, key))) return 'expired'
+      if (!(await this.revalidations.areApplied())) return undefined
       const firstUse = this.#firstUses.get(build) ?? (await this.#findFirstUse(store, build, ticket))
       if (firstUse === undefined) return undefined
       if (epochOf(firstUse) !== epochOf(ticket)) return this.#withdraw(build)
@@ -142,6 +143,7 @@ export class SharedCache {
   /** Keeps the built value from being served again, even as stale, when the item that has replaced it is evicted. */
   async replaceBuilt(build: Build, key: string): Promise<void> {
     const tag = builtTag(build, key)
+    this.revalidations.freshPages.delete(key)
     if (await this.#record([tag])) this.#unrecorded.delete(tag)
     else this.#unrecorded.add(tag)
   }

@@ -8,6 +8,7 @@ import { serialize } from 'node:v8'
 import { cacheHandler, type RequestCacheHandler } from '../../../runtime/adapters/next.ts'
 import type { Store } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
+import { stopSystemClock } from '../../support/clock.ts'
 import { until } from '../../support/until.ts'
 import {
   FETCH,
@@ -182,13 +183,83 @@ test('an instance whose store was replaced by an empty one expires its build for
   assert.deepEqual(await statesOf(dir, db), ['miss', 'miss'])
 })
 
-test('without the store, a built page is not served: it may have been revalidated', async (t) => {
+test('without the store, a built page that was never checked is not served: it may have been revalidated', async (t) => {
   warningsOf(t)
   assert.equal(
     await stateOf(serverIn(await build(t), () => Promise.reject(new Error('down')))(), '/a'),
     'miss',
   )
 })
+
+/** An instance whose link to the store can be cut. `link.onAnswer` runs before each lookup resolves. */
+function linkedServer(t: TestContext, db: Store) {
+  const link = { isDown: false, onAnswer: async (_tags: string[]): Promise<void> => undefined }
+  const cache = db.cache('next')
+  const linked = {
+    set: cache.set.bind(cache),
+    invalidate: (input: { tags: string[] }) =>
+      link.isDown ? Promise.reject(new Error('down')) : cache.invalidate(input),
+    async lookup(key: string, options?: { tags: string[] }) {
+      const found = link.isDown ? { ticket: '' } : await cache.lookup(key, options)
+      await link.onAnswer(options?.tags ?? [])
+      return found
+    },
+  }
+  const store = { caches: db.caches, cache: () => linked } as unknown as Store
+  const request = serverIn(serverDirOf(t, 'build', 1000, PAGES), () => store)
+  return {
+    link,
+    request,
+    states: async () => [await stateOf(request(), '/a'), await stateOf(request(), '/b')],
+  }
+}
+
+test('an outage serves a built page for a minute after it was last found fresh', async (t) => {
+  const clock = stopSystemClock(t)
+  const { link, request, states } = linkedServer(t, await openStore(t))
+  await states()
+  await clock.advance(1000)
+  await request().get('/b', PAGE)
+  link.isDown = true
+  await clock.advance(58_999)
+  assert.deepEqual(await states(), ['fresh', 'fresh'])
+  await clock.advance(1)
+  assert.deepEqual(await states(), ['miss', 'fresh'])
+})
+
+const OUTDATING: Record<string, (server: ReturnType<typeof linkedServer>, db: Store) => Promise<unknown>> = {
+  'was revalidated here': ({ request }) => request().revalidateTag('a', {}),
+  'was rendered again': ({ request }) => render(request(), '/a', page('a')),
+  'was found revalidated': async ({ states }, db) => {
+    await db.cache('next').invalidate({ tags: ['a'] })
+    await states()
+  },
+  'was revalidated during its check': async ({ link, request }) => {
+    link.onAnswer = async (tags) => (tags.includes('a') ? request().revalidateTag('a') : undefined)
+    assert.equal(await stateOf(request(), '/a'), 'fresh')
+  },
+  'has a failed revalidation': ({ link, request }) => {
+    link.isDown = true
+    return request().revalidateTag('a')
+  },
+  'has a failed res.revalidate(), which rejects': ({ link, request }) => {
+    link.isDown = true
+    return assert.rejects(request({ 'x-prerender-revalidate': 'secret' }).get('/a', PAGE), /down/)
+  },
+}
+
+for (const [what, outdate] of Object.entries(OUTDATING)) {
+  test(`an outage serves the other built pages, but not one that ${what}`, async (t) => {
+    stopSystemClock(t)
+    warningsOf(t)
+    const db = await openStore(t)
+    const server = linkedServer(t, db)
+    await server.states()
+    await outdate(server, db)
+    server.link.isDown = true
+    assert.deepEqual(await server.states(), ['miss', 'fresh'])
+  })
+}
 
 test('the fetches of a build serve its workers and its servers, but not the next build', async (t) => {
   const [db, dir] = [await openStore(t), await build(t)]

@@ -126,7 +126,7 @@ test('the one handler of images goes on storing after the cache was cleared', as
   assert.deepEqual((await images.get('logo', image))?.value, image)
 })
 
-test('without its store it misses and warns once; a failed revalidation rejects, and is applied later', async (t) => {
+test('without its store it misses and warns once; a failed revalidation warns each minute, and is applied later', async (t) => {
   const clock = stopSystemClock(t)
   const warn = t.mock.method(process, 'emitWarning', () => undefined)
   const db = await openStore(t)
@@ -137,10 +137,19 @@ test('without its store it misses and warns once; a failed revalidation rejects,
   await render(healthy(), '/b', page('b'))
   await render(cutOff(), '/a', page('a'))
   assert.equal(await cutOff().get('/a', PAGE), null)
-  await assert.rejects(cutOff().revalidateTag('a'), /down/)
+  await cutOff().revalidateTag('a')
   assert.deepEqual(
     warn.mock.calls.map((call) => call.arguments[0]),
-    ['Next.js cannot use the cache "next": Error: down'],
+    [
+      'Next.js cannot use the cache "next": Error: down',
+      'Next.js cannot revalidate the cache "next": Error: down',
+    ],
+  )
+  warn.mock.resetCalls()
+  await clock.advance(61_000)
+  assert.equal(
+    warn.mock.calls.filter((call) => /cannot revalidate/.test(String(call.arguments[0]))).length,
+    1,
   )
 
   isDown = false

@@ -1,6 +1,6 @@
 // Standalone builds of the application in fixtures/next-reference.
 
-import { cpSync, mkdirSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { cpSync, mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { configureStore, writeFilesOf } from './manual-files.ts'
 import { buildNext } from './next-server.ts'
@@ -14,7 +14,7 @@ export interface Build {
   readonly requests: Record<string, number>
 }
 
-const SETTINGS = JSON.stringify({
+const SETTINGS = {
   output: 'standalone',
   serverExternalPackages: ['concord-kv'],
   // Cache Components forbid `dynamicParams`; next-cache.ts tests them. Several workers would race for a shared fetch.
@@ -23,7 +23,9 @@ const SETTINGS = JSON.stringify({
   // These only save time.
   compress: false,
   generateEtags: false,
-})
+}
+/** The settings with which Next.js serves the shell of a route after a miss. */
+const SHELL_SETTINGS = { ...SETTINGS, cacheComponents: true, partialPrefetching: true }
 
 export function install(project: string, version: string): void {
   mkdirSync(project)
@@ -31,15 +33,28 @@ export function install(project: string, version: string): void {
   ok('npm', [...INSTALL, '--ignore-scripts', pack(project), `next@${version}`, 'react', 'react-dom'], project)
 }
 
-export async function build(project: string, cache: 'plain' | 'concord'): Promise<Build> {
+/** `shell` has the handler too, and the route of fixtures/next-shell in place of most of the App Router. */
+export async function build(project: string, kind: 'plain' | 'concord' | 'shell'): Promise<Build> {
   cpSync(join(import.meta.dirname, 'fixtures/next-reference'), project, { recursive: true })
+  if (kind === 'shell') {
+    for (const route of ['dynamic', 'dynamic-route', 'form', 'listed', 'static', 'static-route'])
+      rmSync(join(project, 'app', route), { recursive: true })
+    cpSync(join(import.meta.dirname, 'fixtures/next-shell'), project, { recursive: true })
+  }
   writeFilesOf('docs/bundling.md', project)
   writeFilesOf('docs/guides/cache.md', project)
   configureStore(project, '...JSON.parse(process.env.STORE_CONFIG)')
+  const store = readFileSync(join(project, 'store.js'), 'utf8')
+    .replace('{ open }', '{ connect, open }')
+    .replace('return open(', 'return process.env.IS_CLIENT ? connect(dir, { timeoutMs: 60_000 }) : open(')
+  writeFileSync(join(project, 'store.js'), store)
   const config = join(project, 'next.config.js')
   renameSync(config, join(project, 'manual.config.js'))
-  const base = cache === 'concord' ? `import base from './manual.config.js'` : 'const base = {}'
-  writeFileSync(config, `${base}\nexport default { ...base, ...${SETTINGS} }`)
+  const base = kind !== 'plain' ? `import base from './manual.config.js'` : 'const base = {}'
+  writeFileSync(
+    config,
+    `${base}\nexport default { ...base, ...${JSON.stringify(kind === 'shell' ? SHELL_SETTINGS : SETTINGS)} }`,
+  )
   rmSync(join(project, '.next/cache/fetch-cache'), { recursive: true, force: true })
 
   const source = new Source()
@@ -48,7 +63,7 @@ export async function build(project: string, cache: 'plain' | 'concord'): Promis
   } finally {
     source.close()
   }
-  const directory = `${project}-${cache}`
+  const directory = `${project}-${kind}`
   renameSync(join(project, '.next/standalone'), directory)
   return { directory, requests: source.takeRequests() }
 }

@@ -96,6 +96,65 @@ for (const seed of seeds(4)) {
   })
 }
 
+test('through an outage and a restore, two instances show what one server shows without the handler', async (t) => {
+  const reference = await Site.start(t, plain, { instances: 1 })
+  const tested = await Site.start(t, concord, { instances: 2, hasNode: true })
+  const revalidated = '/static/used-built'
+  const others = [
+    ...Object.keys(REVALIDATED),
+    '/dynamic/used-live',
+    '/static/fetched-later',
+    '/listed/fetched-listed_not',
+  ]
+
+  /** A page that the handler may render again asks its source more often. */
+  async function compare(
+    instance: number,
+    paths: readonly string[],
+    { mayRender = false } = {},
+  ): Promise<void> {
+    for (const path of paths) {
+      const [expected, actual] = await Promise.all([
+        reference.request(0, path),
+        tested.request(instance, path),
+      ])
+      assert.deepEqual(
+        { path, ...actual },
+        { path, ...expected, ...(mayRender && { requests: actual.requests }) },
+      )
+    }
+  }
+
+  await compare(0, [...others, ...UNTOUCHED])
+  await tested.duringOutage(async () => {
+    for (const site of [reference, tested]) await publish(site, { [revalidated]: REVALIDATED[revalidated]! })
+    await compare(0, UNTOUCHED)
+    await compare(0, others, { mayRender: true })
+  })
+  await compare(1, UNTOUCHED)
+  await compare(1, others, { mayRender: true })
+  await tested.restore()
+  for (const instance of [0, 1])
+    await compare(instance, [...others, '/listed/fetched-listed'], { mayRender: true })
+})
+
+test('a route with an empty shell shows current data in an outage, after a restore and after a revalidation', async (t) => {
+  const site = await Site.start(t, await build(join(temp, CURRENT), 'shell'), { instances: 1, hasNode: true })
+  async function assertCurrent(text: string): Promise<void> {
+    site.source.texts.set('used-shell', text)
+    for (const id of ['built', text, `${text}-too`, 'built'])
+      await assertShows(site, 0, `/articles/${id}`, `${id} ${text}`)
+  }
+
+  await site.duringOutage(() => assertCurrent('away'))
+  await assertShows(site, 0, '/articles/built', 'built original')
+  await site.restore()
+  await assertCurrent('restored')
+  assert.match((await site.request(0, '/articles/built')).cacheControl!, /^s-maxage=86400,/)
+  await site.revalidate(0, { call: 'revalidateTag', tag: 'used-shell', profile: { expire: 0 } })
+  await assertCurrent('revalidated')
+})
+
 test('revalidations hold on an instance that starts later, which serves the other pages as built', async (t) => {
   const site = await Site.start(t, concord, { instances: 1 })
   const stale = '/static/memoized-built'

@@ -15,7 +15,7 @@ const PROBE = join(import.meta.dirname, 'fixtures/next-probe.cjs')
 export interface NextServer {
   readonly url: string
   /** Waits for the work that Next.js does after it has answered. Then moves a clock that `STOPPED_CLOCK` has stopped. */
-  settle(now?: number): Promise<void>
+  settle(now?: number, isOutage?: boolean): Promise<void>
   /** Ends the process, if it still runs. */
   stop(signal?: NodeJS.Signals): Promise<void>
 }
@@ -56,8 +56,8 @@ async function start(args: readonly string[], cwd: string, env: NodeJS.ProcessEn
   })
   return {
     url: await urlSaidBy(server),
-    async settle(now) {
-      server.send({ now })
+    async settle(now, isOutage) {
+      server.send({ now, isOutage })
       await until('the server is idle', () => once(server, 'message'))
     },
     async stop(signal) {

@@ -5,6 +5,7 @@ import { hash } from 'node:crypto'
 import { cpSync, mkdtempSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import type { TestContext } from 'node:test'
+import { open, type Store } from '../../../runtime/index.ts'
 import { until } from '../../support/until.ts'
 import type { Build } from './next-builds.ts'
 import { type NextServer, startStandalone } from './next-server.ts'
@@ -39,6 +40,8 @@ interface SiteOptions {
   readonly maxBytes?: number
   /** Runs the store in a thread, and the site on the real clock, since the probe cannot move that of a thread. */
   readonly thread?: boolean
+  /** Runs the store in the process of the test, for `duringOutage` and `restore`. */
+  readonly hasNode?: boolean
 }
 
 /** The text of `<main>` in HTML, or in the payload for a navigation of the App Router. */
@@ -56,6 +59,8 @@ export class Site {
   readonly #options: SiteOptions
   readonly #sourceUrl = this.source.listen()
   #now = Date.now()
+  #node: Store | undefined
+  #isOutage = false
 
   private constructor(build: Build, options: SiteOptions) {
     this.#build = build
@@ -70,7 +75,9 @@ export class Site {
     t.after(async () => {
       await Promise.all(site.#servers.map((server) => server.stop()))
       site.source.close()
+      await site.#node?.close()
     })
+    if (options.hasNode) await site.#startNode()
     for (let count = 0; count < options.instances; count++) await site.addInstance()
     return site
   }
@@ -85,21 +92,55 @@ export class Site {
       NODE_COMPILE_CACHE: `${this.#build.directory}.compiled`,
       DATA_DIR: this.dataDir,
       STORE_CONFIG: JSON.stringify({ thread, plugins, timeoutMs: 60_000 }),
+      IS_CLIENT: this.#node ? '1' : '',
       PATIENT_CACHE: '1',
       STOPPED_CLOCK: thread ? '' : String(this.#now),
     })
     this.#servers.push(server)
+    await this.#untilCaching(instance)
+    return instance
+  }
+
+  /** Stops the store for the time of `work`. Resolves when all instances use it again. */
+  async duringOutage(work: () => Promise<void>): Promise<void> {
+    this.#isOutage = true
+    await this.pass(0)
+    await this.#node!.close()
+    await work()
+    await this.#startNode()
+    for (const instance of this.#servers.keys()) await this.#untilCaching(instance)
+    this.#isOutage = false
+    await this.pass(0)
+  }
+
+  /** Restores a backup of this moment. */
+  async restore(): Promise<void> {
+    const { backup } = this.#node!
+    await backup.restore({ name: (await backup.create()).name })
+    for (const instance of this.#servers.keys()) await this.#untilCaching(instance)
+  }
+
+  async #startNode(): Promise<void> {
+    this.#node = await open({
+      shared: true,
+      storage: { dir: this.dataDir },
+      plugins: { cache: true, backup: true },
+      log: { level: 'silent' },
+      timeoutMs: 60_000,
+    })
+  }
+
+  async #untilCaching(instance: number): Promise<void> {
     await until('the instance caches a page', async () => {
       const { status, requests } = await this.request(instance, '/posts/ready')
       assert.equal(status, 200)
       return requests['ready'] === undefined
     })
-    return instance
   }
 
   /** Waits until all instances are idle, and moves their clocks. */
   async pass(ms: number): Promise<void> {
-    const settle = () => Promise.all(this.#servers.map((server) => server.settle(this.#now)))
+    const settle = () => Promise.all(this.#servers.map((server) => server.settle(this.#now, this.#isOutage)))
     await settle()
     this.#now += ms
     await settle()
