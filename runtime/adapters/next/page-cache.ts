@@ -38,10 +38,16 @@ export class PageCache {
 
   async get(key: string, context: CallContext): Promise<Entry | null> {
     let found = await this.#find(key, context)
-    // Next.js answers 500 for an empty shell that it cannot render again. So keep the shell, and let it try in the background.
     const shell = context.isFallback && found.freshness === 'expired' ? found.value : undefined
-    if (shell?.value?.html === '' && shell.value.postponed)
-      found = { value: withoutData(shell), freshness: this.#request.ticket ? 'stale' : 'fresh' }
+    if (shell?.value?.html === '' && shell.value.postponed) {
+      // Next.js answers 500 for an empty shell that it cannot render again. So it gets one attempt, in the background.
+      const { ticket, shared } = this.#request
+      found = {
+        value: withoutData(shell),
+        freshness: ticket && !shared.triedShells.has(key) ? 'stale' : 'fresh',
+      }
+      if (ticket) shared.triedShells.add(key)
+    }
     const page = this.#request.entryFor(found, context)
     if (page === null) {
       // Expire the page already here: after a miss Next.js may render nothing, and it reports an outage to the caller only
@@ -69,6 +75,7 @@ export class PageCache {
       const { value: current, freshness } = await request.lookup(itemKey)
       if (freshness === 'fresh' && current!.lastModified !== this.#returned.get(value)) return
     } else if (this.#isOnDemand && !(await this.#supersedeOthers(key, tags))) return
+    if (!hasFailed) request.shared.triedShells.delete(key)
     const label = `the page ${JSON.stringify(pathOf(key))}`
     const isStored = await request.set(itemKey, value, context, { tags: [pageTag(key), ...tags], label })
     const isAsBuilt = value === null ? this.#build.notFound.has(pathOf(key)) : hasFailed && !isStored

@@ -50,6 +50,8 @@ const builtTag = (build: Build, key = ''): string => `_concord/built/${build.id}
 
 export class SharedCache {
   readonly revalidations: Revalidations
+  /** The keys of the empty shells whose last render has not succeeded. The number of routes bounds this set. */
+  readonly triedShells = new Set<string>()
   readonly #connection: Connection
   /** The tickets that this process has received, in the order of their arrival. */
   readonly #tickets: { readonly arrivedAt: number; readonly ticket: string }[] = []

@@ -261,6 +261,23 @@ for (const [what, outdate] of Object.entries(OUTDATING)) {
   })
 }
 
+test('an expired empty shell is served without its data, and Next.js gets one attempt to render it', async (t) => {
+  const db = await openStore(t)
+  const shell = { ...page('a'), html: '', postponed: '5:statedata' }
+  const files = { 'server/empty': serialize(shell), 'server/full': serialize({ ...shell, html: 'text' }) }
+  const request = serverIn(await build(t, { files }), () => db)
+  const context = { ...PAGE, isFallback: true }
+  for (const origin of ['built', 'stored']) {
+    assert.deepEqual((await request().get('empty', context))?.value, shell, origin)
+    await request().revalidateTag('a')
+    assert.equal(await stateOf(request(), 'full', context), 'miss')
+    assert.equal(await stateOf(request(), 'empty', context), 'stale')
+    const bare = { ...shell, postponed: '5:statenull', segmentData: new Map() }
+    assert.deepEqual((await request().get('empty', context))?.value, bare)
+    await render(request(), 'empty', shell, context)
+  }
+})
+
 test('the fetches of a build serve its workers and its servers, but not the next build', async (t) => {
   const [db, dir] = [await openStore(t), await build(t)]
   const inBuild = () => duringBuild(dir, (worker) => stateOf(worker, 'built', FETCH))
