@@ -59,7 +59,7 @@ export class Site {
   readonly #options: SiteOptions
   readonly #sourceUrl = this.source.listen()
   #now = Date.now()
-  #node: Store | undefined
+  #node: (Store & { close(): Promise<void> }) | undefined
   #isOutage = false
 
   private constructor(build: Build, options: SiteOptions) {
