@@ -6,6 +6,7 @@ import { cpSync, mkdtempSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import type { TestContext } from 'node:test'
 import { open, type Store } from '../../../runtime/index.ts'
+import { testClock } from '../../../scripts/test-clock.ts'
 import { until } from '../../support/until.ts'
 import type { Build } from './next-builds.ts'
 import { type NextServer, startStandalone } from './next-server.ts'
@@ -71,6 +72,8 @@ export class Site {
 
   /** Starts a site with an empty store, for the time of a test. Its files are beside the build. */
   static async start(t: TestContext, build: Build, options: SiteOptions): Promise<Site> {
+    // On a busy machine the clock of the tests lags, and a revalidation would seem older than the files of the build.
+    testClock?.catchUp()
     const site = new Site(build, options)
     t.after(async () => {
       await Promise.all(site.#servers.map((server) => server.stop()))
