@@ -13,8 +13,8 @@ export interface RateLimitStoreOptions {
   readonly prefix?: string | undefined
   /**
    * The most requests that a process counts with one write, 1 to 1,000,000; default 1. See `reserve` of `db.limit`: a busy
-   * client may then be refused early, by up to `reserve - 1` requests for each process. More refunds than requests can exceed
-   * the limit by as many.
+   * client may then be refused early, by up to `reserve - 1` requests for each process. If refunds outnumber requests, each
+   * process may admit up to `reserve - 1` too many.
    */
   readonly reserve?: number | undefined
 }

@@ -14,7 +14,8 @@ export interface FastifySessionStore {
   set(id: string, session: object, callback: Callback): void
   /**
    * Like `set`, but only over a stored session of this generation; a session without one has its id as generation. Otherwise
-   * the error has the code `ENOENT`. The library calls it since version 11.2.
+   * the error has the code `ENOENT`. The library calls it since version 11.2. Saves of one session wait for each other, and
+   * the deadline of each begins with its turn.
    */
   compareAndSet(id: string, generation: string, session: object, callback: Callback): void
   /** Deletes the session. */

@@ -1,25 +1,38 @@
 /** Writes that overwrite each other, by name. They run one at a time, and of those that wait only the latest runs. */
+import { ConcordError } from '../../core/errors.ts'
 
-interface Turn {
-  /** Undefined once it has begun. */
-  write: (() => Promise<undefined>) | undefined
-  readonly done: Promise<undefined>
+interface Waiting {
+  readonly write: () => Promise<undefined>
+  readonly resolve: (result: Promise<undefined>) => void
 }
 
-export class LatestWrites {
-  readonly #lastTurns = new Map<string, Turn>()
+const isTooLarge = (error: unknown): boolean =>
+  ConcordError.is(error) && (error.code === 'VALUE_TOO_LARGE' || error.code === 'MEMORY_FULL')
 
-  /** Settles like `write`, or like the later write that has run in its place. */
-  run(name: string, write: () => Promise<undefined>): Promise<undefined> {
-    const last = this.#lastTurns.get(name)
-    if (last?.write !== undefined) return Object.assign(last, { write }).done
-    const begin = (): Promise<undefined> => {
-      const written = turn.write!()
-      turn.write = undefined
-      return written.finally(() => this.#lastTurns.get(name) === turn && this.#lastTurns.delete(name))
+export class LatestWrites {
+  readonly #queues = new Map<string, Waiting[][]>()
+
+  /** Settles like `write`, or like the later write that has run in its place. A write that `isSeparate` only waits its turn. */
+  run(name: string, write: Waiting['write'], isSeparate: boolean): Promise<undefined> {
+    return new Promise((resolve) => {
+      const groups = this.#queues.get(name) ?? []
+      if (isSeparate) groups.push([{ write, resolve }], [])
+      else (groups.at(-1) ?? (groups[0] = [])).push({ write, resolve })
+      if (!this.#queues.has(name)) void this.#drain(name, groups)
+    })
+  }
+
+  async #drain(name: string, groups: Waiting[][]): Promise<void> {
+    this.#queues.set(name, groups)
+    for (let group = groups.shift(); group !== undefined; group = groups.shift()) {
+      let shared: Promise<undefined> | undefined
+      for (const { write, resolve } of group.toReversed()) {
+        const result = shared ?? write()
+        resolve(result)
+        // If the value was too large, that of the write before it may still fit.
+        if (!(await result.catch(isTooLarge))) shared = result
+      }
     }
-    const turn: Turn = { write, done: Promise.resolve(last?.done).then(begin, begin) }
-    this.#lastTurns.set(name, turn)
-    return turn.done
+    this.#queues.delete(name)
   }
 }

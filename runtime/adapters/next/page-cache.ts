@@ -8,7 +8,7 @@ import type { Found } from './shared-cache.ts'
 /** Stands for a page that the build has not found. */
 const NOT_FOUND: Entry = { value: null, lastModified: 0 }
 /** How long an outage serves a built page after it was last found fresh. A render would lack the variables of the build. */
-const OUTAGE_MS = 60_000
+const OUTAGE_GRACE_MS = 60_000
 
 /** The tag of one page in all builds. */
 const pageTag = (key: string): string => `_concord/page${key}`
@@ -38,7 +38,10 @@ export class PageCache {
 
   async get(key: string, context: CallContext): Promise<Entry | null> {
     let found = await this.#find(key, context)
-    const shell = context.isFallback && found.freshness === 'expired' ? found.value : undefined
+    const isExpiredShell = context.isFallback && found.freshness === 'expired'
+    const shell = isExpiredShell
+      ? (found.value ?? (await readBuiltPage(this.#request.server, this.#build, key, context)))
+      : null
     if (shell?.value?.html === '' && shell.value.postponed) {
       // Next.js answers 500 for an empty shell that it cannot render again. So it gets one attempt, in the background.
       const { ticket, shared } = this.#request
@@ -88,24 +91,24 @@ export class PageCache {
     const isNotFound = this.#build.notFound.has(pathOf(key))
     const found = await request.lookup(itemKey)
     if (isNotFound && found.value?.value === null) this.#replacesBuilt.add(key)
-    const { freshPages } = request.shared.revalidations
+    const { outagePages } = request.shared.revalidations
     if (found.freshness !== undefined) {
-      freshPages.delete(itemKey)
+      outagePages.delete(itemKey)
       return found
     }
     const built = isNotFound ? NOT_FOUND : await readBuiltPage(request.server, this.#build, key, context)
     if (built === null) return {}
     this.#replacesBuilt.add(key)
     // The page is listed before its check, so that a revalidation during the check removes it.
-    const page = freshPages.get(itemKey) ?? { tags: [pageTag(key), ...tagsOf(built.value)], untilMs: 0 }
-    freshPages.set(itemKey, page)
+    const page = outagePages.get(itemKey) ?? { tags: [pageTag(key), ...tagsOf(built.value)], untilMs: 0 }
+    outagePages.set(itemKey, page)
     const nowMs = systemPorts.clock.monotonicMs()
     const { freshness } = found.ticket
       ? await request.checkBuilt(itemKey, built, page.tags, found.ticket)
       : found
-    if (freshness === 'fresh') page.untilMs = nowMs + OUTAGE_MS
-    else if (freshness !== undefined) freshPages.delete(itemKey)
-    const wasFresh = freshPages.get(itemKey) === page && nowMs < page.untilMs && !this.#isOnDemand
+    if (freshness === 'fresh') page.untilMs = nowMs + OUTAGE_GRACE_MS
+    else if (freshness !== undefined) outagePages.delete(itemKey)
+    const wasFresh = outagePages.get(itemKey) === page && nowMs < page.untilMs && !this.#isOnDemand
     return { value: built, freshness: freshness ?? (wasFresh ? 'fresh' : 'expired') }
   }
 

@@ -16,7 +16,7 @@ const READ_WAIT_MS = 1000
 
 export class Revalidations {
   /** The built pages that an outage may serve until a monotonic time, by item key. The number of built pages bounds it. */
-  readonly freshPages = new Map<string, { readonly tags: readonly string[]; untilMs: number }>()
+  readonly outagePages = new Map<string, { readonly tags: readonly string[]; untilMs: number }>()
   readonly #connection: Connection
   /**
    * The seconds for which the items of each recently added tag may be served as stale. A tag that is not listed expires its
@@ -29,7 +29,10 @@ export class Revalidations {
    */
   readonly #backlog = new RemovalBacklog(systemPorts.clock, {
     timeoutMs: 5000,
-    givesUp: (error) => this.#connection.warn(error, 'revalidate') ?? false,
+    givesUp: (error) => {
+      this.#connection.warn(error, 'revalidate')
+      return false
+    },
     apply: (removal, timeoutMs) => this.#apply(removal, timeoutMs),
   })
   /** Whether the latest revalidation has ended in time for a read. A route handler answers without waiting for it. */
@@ -50,8 +53,8 @@ export class Revalidations {
    */
   add(tags: readonly string[], softSeconds = 0): Promise<void> {
     const added = new Set(tags)
-    for (const [key, page] of this.freshPages)
-      if (page.tags.some((tag) => added.has(tag))) this.freshPages.delete(key)
+    for (const [key, page] of this.outagePages)
+      if (page.tags.some((tag) => added.has(tag))) this.outagePages.delete(key)
     for (const tag of tags) {
       this.#softSeconds.delete(tag)
       if (softSeconds > 0) this.#softSeconds.set(tag, softSeconds)

@@ -145,7 +145,7 @@ export class SharedCache {
   /** Keeps the built value from being served again, even as stale, when the item that has replaced it is evicted. */
   async replaceBuilt(build: Build, key: string): Promise<void> {
     const tag = builtTag(build, key)
-    this.revalidations.freshPages.delete(key)
+    this.revalidations.outagePages.delete(key)
     if (await this.#record([tag])) this.#unrecorded.delete(tag)
     else this.#unrecorded.add(tag)
   }
@@ -189,6 +189,7 @@ export class SharedCache {
    * always detect the loss, as when the store was kept in memory.
    */
   async #withdraw(build: Build): Promise<Freshness> {
+    this.revalidations.outagePages.clear()
     if (!this.#withdrawn.has(build) && (await this.#record([HISTORY_TAG, builtTag(build)])))
       this.#withdrawn.add(build)
     return 'expired'

@@ -397,6 +397,22 @@ for (const touchAfter of [0, 60]) {
   })
 }
 
+test('waiting saves of a session are neither overtaken by regenerate() nor refused with a larger one', async (t) => {
+  const db = await memoryNode(t)
+  const store = sessionStore(db)
+  const save = (data: object) =>
+    promisify(store.compareAndSet.bind(store))('a', 'a', data).catch((error: { code: string }) => error.code)
+  await db.put('sessions/a', {})
+  const large = await Promise.all([{ n: 1 }, { n: 2 }, { n: 'x'.repeat(2_000_000) }].map(save))
+  assert.deepEqual([large, await db.get('sessions/a')], [[undefined, undefined, 'VALUE_TOO_LARGE'], { n: 2 }])
+  const regenerated = { __fastifySessionMetadata: { generation: 'b' } }
+  const outcomes = await Promise.all([{ n: 3 }, { n: 4 }, regenerated, { n: 5 }].map(save))
+  assert.deepEqual(
+    [outcomes, await db.get('sessions/a')],
+    [[undefined, undefined, undefined, 'ENOENT'], regenerated],
+  )
+})
+
 test('data that the application has read is not created again, except under another id', async (t) => {
   const db = await memoryNode(t)
   for (const store of [expressStore(session, db), sessionStore(db)]) {

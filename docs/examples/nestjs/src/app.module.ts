@@ -11,6 +11,7 @@ import { ShopController } from './shop.controller.js'
 import { throttlerStorage } from './throttler-storage.js'
 
 // The cache outlives a deploy. Set RELEASE to your version, so that new code never serves the responses of old code.
+// cache-manager's del() then reaches only this release; db.cache('nest').clear() reaches them all.
 const namespace = `nest${process.env['RELEASE'] ?? ''}`
 
 @Module({
