@@ -5,8 +5,15 @@ import { basename } from 'node:path'
 import { test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 
-const MAX_WORDS = 63_500
-const PAGES = ['README.md', 'docs/*.md', 'docs/guides/*.md', 'docs/examples/*/README.md']
+const MAX_WORDS = 68_120
+/** The rare cases count too, so that moving a warning there gains nothing. */
+const PAGES = [
+  'README.md',
+  'docs/*.md',
+  'docs/guides/*.md',
+  'docs/examples/*/README.md',
+  'docs/internals/rare-cases.md',
+]
 /** References that `npm run schema` writes, wholly or for the most part. */
 const GENERATED = new Set(['config.md', 'errors.md', 'methods.md'])
 
@@ -25,6 +32,6 @@ test('the prose for users stays within its budget', (t) => {
   t.diagnostic(`${words} of ${MAX_WORDS} words`)
   assert.ok(
     words <= MAX_WORDS,
-    `found ${words} words, expected at most ${MAX_WORDS}. Leave out rare cases, or move them to docs/internals/rare-cases.md; do not compress sentences`,
+    `found ${words} words, expected at most ${MAX_WORDS}. Cut repetitions and details that no user can act on; keep warnings, and do not compress sentences`,
   )
 })
