@@ -6,6 +6,7 @@ import { X509Certificate } from 'node:crypto'
 import { readFile, stat } from 'node:fs/promises'
 import type { Socket } from 'node:net'
 import { dirname, isAbsolute, join, resolve } from 'node:path'
+import { succeeds } from '../core/base/succeeds.ts'
 import { type CallRules, checkCall, invalidOption } from '../core/store/call-options.ts'
 import { addWaitingMethods } from '../core/store/waiting-methods.ts'
 import { describe } from '../core/base/arguments.ts'
@@ -378,11 +379,7 @@ async function noPermission(dir: string, path: string, cause: unknown): Promise<
   )
 }
 
-const exists = (path: string): Promise<boolean> =>
-  stat(path).then(
-    () => true,
-    () => false,
-  )
+const exists = (path: string): Promise<boolean> => succeeds(stat(path))
 
 /** In a list, a bare name is more likely a host without its scheme than a directory. */
 const isPath = (target: unknown): target is string =>

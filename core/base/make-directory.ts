@@ -35,7 +35,7 @@ export async function makeDirectory(dir: string, fs: DirectoryFunctions): Promis
   return true
 }
 
-const isDirectory = (path: string, { stat }: DirectoryFunctions): Promise<boolean> =>
+export const isDirectory = (path: string, { stat }: Pick<DirectoryFunctions, 'stat'>): Promise<boolean> =>
   stat(path).then(
     (found) => found.isDirectory(),
     () => false,

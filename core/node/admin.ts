@@ -2,6 +2,7 @@
  * An operator's commands to the cluster. A member is given by its name, or by its whole id where two
  * incarnations have the same name. The leader executes them.
  */
+import { succeeds } from '../base/succeeds.ts'
 import { ConcordError } from '../errors.ts'
 import { demote, promote, remove } from '../raft/index.ts'
 import type { CurrentMembership, Membership, MembershipChange, NodeId } from '../raft/index.ts'
@@ -77,10 +78,7 @@ async function transferAway(leader: Leader, self: NodeId): Promise<void> {
 }
 
 const tookOver = (leader: Leader, successor: NodeId | undefined): Promise<boolean> =>
-  leader.handOver(successor).then(
-    () => true,
-    () => false,
-  )
+  succeeds(leader.handOver(successor))
 
 function requestFor(kind: 'remove' | 'promote' | 'demote', id: NodeId): ChangeRequest {
   return (current) => {

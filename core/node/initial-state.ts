@@ -12,11 +12,12 @@ export function beginning(founding: Founding | null): SnapshotMeta {
 
 function foundersOf(members: readonly NodeDescriptor[]): Membership {
   const voters = members.map(idOf)
-  const infos = Object.fromEntries(members.map((member) => [idOf(member), infoOf(member)]))
+  const infos = Object.fromEntries(members.map((member) => [idOf(member), descriptorOf(member)]))
   return { voters, outgoing: [], learners: [], members: infos, removed: [] }
 }
 
-const infoOf = ({ name, incarnation, address }: NodeDescriptor): NodeDescriptor => ({
+/** A copy without any other fields of the object. */
+export const descriptorOf = ({ name, incarnation, address }: NodeDescriptor): NodeDescriptor => ({
   name,
   incarnation,
   address,

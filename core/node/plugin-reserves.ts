@@ -15,6 +15,7 @@ import {
   memoryUseOfPrefix,
   memoryUseOfSpace,
   noUse,
+  opsOf,
 } from '../machine/index.ts'
 import type { NodeState } from './node-state.ts'
 
@@ -121,13 +122,4 @@ export class PluginReserves {
     }
     return this.#scanned.get(plugin)!
   }
-}
-
-type Ops = Extract<Command, { kind: 'batch' }>['ops']
-
-/** Of a transaction, both branches. Empty for a command that cannot write a record. */
-function opsOf(command: Command): Ops {
-  if (command.kind === 'put') return [{ op: 'put', key: command.key, value: command.value }]
-  if (command.kind === 'batch') return command.ops
-  return command.kind === 'txn' ? [...command.success, ...command.failure] : []
 }

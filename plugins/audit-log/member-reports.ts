@@ -2,6 +2,7 @@
  * Reports to all members, through the store, whether each of them can write its log. Otherwise, a missing directory on
  * one member would be noticed only when its log is needed.
  */
+import { succeeds } from '../../core/base/succeeds.ts'
 import type { Context, Timer } from '../../core/plugin.ts'
 import type { WriteFailure } from './writer/log-queue.ts'
 
@@ -50,12 +51,11 @@ export class MemberReports {
     clock.cancel(this.#timer)
     const failure = this.#failure()
     const report = failure?.message ?? null
-    const isReported = await this.#beforeReport(failure)
-      .then(() => space.put(REPORTS + node.id, report, { ttl: TTL_SECONDS, signal }))
-      .then(
-        () => true,
-        () => false,
-      )
+    const isReported = await succeeds(
+      this.#beforeReport(failure).then(() =>
+        space.put(REPORTS + node.id, report, { ttl: TTL_SECONDS, signal }),
+      ),
+    )
     if (signal.aborted) return
     clock.cancel(this.#timer)
     const isCurrent = isReported && this.#failure() === failure

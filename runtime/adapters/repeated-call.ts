@@ -6,6 +6,7 @@
  * adapter says what is safe to send then. A repetition never follows a later write to the same key through the same store.
  */
 import type { Store } from '../../core/api/store.ts'
+import { succeeds } from '../../core/base/succeeds.ts'
 import { codesOf } from '../../core/base/temporary-errors.ts'
 import { Backoff, sleep, withDeadline } from '../../core/base/time.ts'
 import { AbortError, ConcordError } from '../../core/errors.ts'
@@ -141,10 +142,7 @@ async function repeat<R>(
       await sleep(clock, pauseMs, { signal, keepAlive: true })
       if (pending.successor === undefined)
         return await call.attempt(store.with({ timeoutMs: Math.max(1, leftMs()) }), lost)
-      const succeeded = pending.successor.then(
-        () => true,
-        () => false,
-      )
+      const succeeded = succeeds(pending.successor)
       if (
         await withDeadline(clock, Math.max(1, leftMs()), succeeded, () => false, { signal, keepAlive: true })
       )

@@ -4,6 +4,7 @@
  * finally takes the path of all other calls. The first answer counts, because all nodes may be equally slow.
  */
 import { within } from '../../core/base/deadline.ts'
+import { succeeds } from '../../core/base/succeeds.ts'
 import { Backoff } from '../../core/base/time.ts'
 import { codesOf } from '../../core/base/temporary-errors.ts'
 import { ConcordError } from '../../core/errors.ts'
@@ -113,10 +114,7 @@ export class ReadSpread {
       .finally(() => {
         if (this.#unnotedWrite === write) this.#unnotedWrite = undefined
       })
-    return within(clock, attemptDeadline(clock, request), write.noted).then(
-      () => true,
-      () => false,
-    )
+    return succeeds(within(clock, attemptDeadline(clock, request), write.noted))
   }
 
   async close(): Promise<void> {

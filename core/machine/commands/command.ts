@@ -175,3 +175,10 @@ export type Command = { readonly header: CommandHeader } & (
   /** `body` is a `RestorePlan`. */
   | { readonly kind: 'restore'; readonly body: Stored }
 )
+
+/** The operations of a put, a batch, or both branches of a transaction. Empty for other commands. */
+export function opsOf(command: Command): readonly DecodedOp[] {
+  if (command.kind === 'put') return [{ op: 'put', key: command.key, value: command.value }]
+  if (command.kind === 'batch') return command.ops
+  return command.kind === 'txn' ? [...command.success, ...command.failure] : []
+}

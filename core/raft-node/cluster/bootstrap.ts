@@ -15,6 +15,7 @@
  * every node in it: see `NodeSearch.doubt`.
  */
 import { ConcordError } from '../../errors.ts'
+import { descriptorOf } from '../../node/initial-state.ts'
 import type { Clock, Discovery, Entropy, Founding, IdentityStore, NodeDescriptor } from '../../ports.ts'
 import {
   decodeJoin,
@@ -474,12 +475,6 @@ const isSame = (a: Named, b: Named): boolean => a.name === b.name && a.incarnati
 const isFounder = (node: Named, { members }: Founding): boolean => members.some((each) => isSame(each, node))
 
 const nameOf = ({ name, incarnation }: NodeDescriptor): Named => ({ name, incarnation })
-
-const descriptorOf = ({ name, incarnation, address }: NodeDescriptor): NodeDescriptor => ({
-  name,
-  incarnation,
-  address,
-})
 
 const notReady = (why: string): ConcordError => new ConcordError('NOT_READY', why, { retryable: true })
 

@@ -3,8 +3,7 @@ import type { Access, CallRequest, Write } from '../../api/hook-events.ts'
 import { MAX_VALUE_BYTES } from '../../codec/format.ts'
 import { openStored, storedOf } from '../../codec/index.ts'
 import { refusedAs } from '../../errors.ts'
-import { type Command, callOf, decodeCommand, encodeInto } from '../../machine/index.ts'
-import type { DecodedOp } from '../../machine/commands/command.ts'
+import { callOf, decodeCommand, encodeInto, opsOf } from '../../machine/index.ts'
 import { unlessCompacted } from '../../machine/compacted.ts'
 import { afterwards } from '../../node/waiters.ts'
 import type { Call } from '../call-options.ts'
@@ -104,10 +103,4 @@ function fingerprintsOf<R>(
     // The writes are too large or too deep for this fingerprint, so a node with hooks has refused them.
     return fingerprints
   }
-}
-
-function opsOf(command: Command): readonly DecodedOp[] {
-  if (command.kind === 'put') return [{ op: 'put', key: command.key, value: command.value }]
-  if (command.kind === 'txn') return [...command.success, ...command.failure]
-  return command.kind === 'batch' ? command.ops : []
 }

@@ -10,6 +10,7 @@
 import { createHash, randomBytes } from 'node:crypto'
 import { rm, unlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { succeeds } from '../../../core/base/succeeds.ts'
 import { type CommandCall, ConcordError } from '../../../core/plugin.ts'
 import { type ChoiceRequest, lossesOf } from '../history/choice.ts'
 import { EvidencePlace } from '../history/evidence.ts'
@@ -58,10 +59,7 @@ export async function chooseOnNode(call: CommandCall<BackupService>): Promise<un
 async function takeProof({ isLocal, options }: CommandCall, dataDir: string | undefined): Promise<boolean> {
   const secret = options[PROOF]
   if (!isLocal || dataDir === undefined || typeof secret !== 'string') return false
-  return unlink(proofPath(dataDir, secret)).then(
-    () => true,
-    () => false,
-  )
+  return succeeds(unlink(proofPath(dataDir, secret)))
 }
 
 export async function choose(call: Call): Promise<unknown> {

@@ -8,6 +8,7 @@ import { dirname, join } from 'node:path'
 import { promisify } from 'node:util'
 import { checkCertificateDates } from '../../../core/base/certificate-dates.ts'
 import { escapeLine } from '../../../core/base/control-characters.ts'
+import { isDirectory } from '../../../core/base/make-directory.ts'
 import { volumeSpace } from '../../../core/base/volume-space.ts'
 import { type ResolvedConfig, filesIn, postgresIn } from '../../config/index.ts'
 import { ConcordError, messageOf } from '../../../core/errors.ts'
@@ -421,15 +422,9 @@ const megabytes = (bytes: number): string => `${Math.floor(bytes / 1024 / 1024)}
 /** Free space for the directory, or for its nearest ancestor that exists. */
 async function volumeOf(dir: string): Promise<{ readonly place: string; readonly freeBytes: number }> {
   let place = dir
-  while (!(await isDirectory(place)) && dirname(place) !== place) place = dirname(place)
+  while (!(await isDirectory(place, { stat })) && dirname(place) !== place) place = dirname(place)
   return { place, freeBytes: volumeSpace(await statfs(place)).freeBytes }
 }
-
-const isDirectory = (path: string): Promise<boolean> =>
-  stat(path).then(
-    (found) => found.isDirectory(),
-    () => false,
-  )
 
 /**
  * Durations of successive writes with fdatasync in the data directory, each as small as the log's smallest; in ms,

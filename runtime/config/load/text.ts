@@ -1,6 +1,7 @@
 /** Reads the text of a config file in any encoding that editors write, and finds what could not be decoded. */
 import { lstat, readFile } from 'node:fs/promises'
 import { TextDecoder } from 'node:util'
+import { succeeds } from '../../../core/base/succeeds.ts'
 import { decodeText, type Encoding, encodingOf, UndecodableText } from '../../../core/base/text.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import { isPlainObject } from './layers.ts'
@@ -41,10 +42,7 @@ async function readBytes(file: string): Promise<Buffer> {
   try {
     return await readFile(file)
   } catch (cause) {
-    const exists = await lstat(file).then(
-      () => true,
-      () => false,
-    )
+    const exists = await succeeds(lstat(file))
     if (exists || (cause as NodeJS.ErrnoException).code !== 'ENOENT') throw unreadable(file, cause)
     throw new ConcordError('CONFIG_NOT_FOUND', `there is no ${file}`, { cause, details: { file } })
   }

@@ -6,6 +6,7 @@
  */
 import { crc32 } from '../../../core/codec/crc32.ts'
 import type { ConcordError } from '../../../core/errors.ts'
+import { isPlainObject } from '../../../core/host/definition-checks.ts'
 import type {
   ConfirmedVersions,
   Failure,
@@ -110,7 +111,7 @@ export function decodeIdentity(bytes: Buffer, path: string): IdentityFile {
   } catch (error) {
     throw damageAt(split, `invalid JSON: ${(error as Error).message}`)
   }
-  const { format, ...content } = (isObject(value) ? value : {}) as unknown as IdentityFile & {
+  const { format, ...content } = (isPlainObject(value) ? value : {}) as unknown as IdentityFile & {
     format?: unknown
   }
   if (format !== FORMAT) {
@@ -122,10 +123,6 @@ export function decodeIdentity(bytes: Buffer, path: string): IdentityFile {
   const wrong = wrongField(content)
   if (wrong !== undefined) throw damageAt(split, `${wrong} is missing or invalid`)
   return content
-}
-
-function isObject(value: unknown): value is Readonly<Record<string, unknown>> {
-  return typeof value === 'object' && value !== null && !Array.isArray(value)
 }
 
 const isText = (value: unknown): boolean => typeof value === 'string'
@@ -198,7 +195,7 @@ const FILE: Record<keyof IdentityFile, Check> = {
 }
 
 const holds = (value: unknown, checks: Readonly<Record<string, Check>>): boolean =>
-  isObject(value) && Object.entries(checks).every(([field, check]) => check(value[field]))
+  isPlainObject(value) && Object.entries(checks).every(([field, check]) => check(value[field]))
 
 function wrongField(content: object): string | undefined {
   const fields: Readonly<Record<string, unknown>> = { ...content }

@@ -1,6 +1,7 @@
 /** The checks on a real node with all built-in plugins, and through a client of its socket. */
 import type { Store } from '../../../../core/api/store.ts'
 import type { Value } from '../../../../core/api/types.ts'
+import { succeeds } from '../../../../core/base/succeeds.ts'
 import { ConcordError, messageOf } from '../../../../core/errors.ts'
 import type { BuiltinPlugins } from '../../../../core/plugin.ts'
 import { connectToDirectory } from '../../../connect.ts'
@@ -100,10 +101,7 @@ async function byClient(
     await call(client)
     return true
   } catch (cause) {
-    const worksInProcess = await call(db).then(
-      () => true,
-      () => false,
-    )
+    const worksInProcess = await succeeds(call(db))
     if (!worksInProcess || (ConcordError.is(cause) && !UNINTENDED_CODES.has(cause.code))) return false
     throw new Error(`${what} works only in the node's process: ${messageOf(cause)}`, { cause })
   }
