@@ -104,6 +104,19 @@ export async function interleave(cases: readonly Case[], plan: Plan): Promise<Me
   })
 }
 
+/** The id of a case in `interleaveSettled`. */
+export const settledId = (id: string): string => `${id}, settled`
+
+/** Measures cases again that `interleave` has measured: for four times the plan's rounds, after as many that do not count. */
+export async function interleaveSettled(cases: readonly Case[], plan: Plan): Promise<Measured[]> {
+  const longer = { ...plan, rounds: 4 * plan.rounds }
+  await interleave(cases, longer)
+  return interleave(
+    cases.map((each) => ({ ...each, id: settledId(each.id) })),
+    longer,
+  )
+}
+
 /**
  * Runs slices until one takes about `wantedMs`, which also warms up the code. Returns the number of calls for that
  * time.

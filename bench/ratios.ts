@@ -31,7 +31,7 @@ export interface Comparison {
 }
 
 /** Compares a case of Concord with that of a peer, whose id is the same after the peer's name. */
-export const versus = ({ id }: Case, peer: string): Comparison => ({
+export const versus = ({ id }: Pick<Case, 'id'>, peer: string): Comparison => ({
   id: `${id} / ${peer}`,
   of: id,
   against: `${peer}: ${id}`,

@@ -3,7 +3,7 @@
  * auto-pipelined ioredis by a Unix socket: once with `appendfsync always`, and once without a log.
  */
 import type { Config, Store } from '../../runtime/index.ts'
-import { type Case, expect, interleave } from '../measure.ts'
+import { type Case, expect, interleave, interleaveSettled, settledId } from '../measure.ts'
 import { startRedis } from '../peers/redis.ts'
 import { compare } from '../ratios.ts'
 import { build, startNode } from '../single/nodes.ts'
@@ -50,9 +50,12 @@ export const ratesBesideRedis: Suite = async ({ plan, quick }, say) => {
   const cases: Case[] = []
   for (const each of [...ours, ...theirs])
     cases.push({ ...(await filledCase(each, records)), warmCalls: quick ? undefined : WARM_CALLS })
-  const measured = await interleave(cases, plan)
+  const measured = [...(await interleave(cases, plan)), ...(await interleaveSettled(cases, plan))]
   const comparisons = ours.flatMap(({ id: of }) =>
-    theirs.map(({ id: against }) => ({ id: `${of} / ${against}`, of, against })),
+    theirs.flatMap(({ id: against }) => [
+      { id: `${of} / ${against}`, of, against },
+      { id: `${settledId(of)} / ${against}`, of: settledId(of), against: settledId(against) },
+    ]),
   )
   return { measured, ratios: compare(measured, comparisons) }
 }

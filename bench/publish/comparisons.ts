@@ -35,7 +35,8 @@ export const THROUGHPUT: Rows = [
 /** Like `THROUGHPUT`, for the suite `client`. */
 export const BY_SOCKET: Rows = [
   ['by socket: put, 1 caller', 'by socket: put 100 B, 1 callers, fsync'],
-  ['by socket: put, 256 callers', 'by socket: put 100 B, 256 callers, fsync'],
+  ['by socket: put, 256 callers, first seconds', 'by socket: put 100 B, 256 callers, fsync'],
+  ['by socket: put, 256 callers, settled', 'by socket: put 100 B, 256 callers, fsync, settled'],
   ['by socket: get, 1 caller', 'by socket: get 100 B, 1 callers, fsync'],
   ['by socket: get, 256 callers', 'by socket: get 100 B, 256 callers, fsync'],
 ]
@@ -47,9 +48,6 @@ export const ON_POSTGRES: Rows = [
   ['on PostgreSQL: get, 1 caller', 'on PostgreSQL: get 100 B, 1 callers, fsync'],
   ['on PostgreSQL: get, 64 callers', 'on PostgreSQL: get 100 B, 64 callers, fsync'],
 ]
-
-/** Of the suite `setups`. */
-export const SETUPS = ['one process', 'a client by the socket', 'the leader of three', 'PostgreSQL'] as const
 
 /** The rows of the suite `scenarios`. */
 export const scenariosIn = ({ measured }: SuiteResult): Rows =>

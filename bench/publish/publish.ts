@@ -1,24 +1,34 @@
 /**
- * Writes the results of one run into the manual: the tables of performance.md, the chart of the README, the results in
- * bench/README.md, and the figures that other pages repeat. A section that is from another run names it.
+ * Writes the results of one run into the manual: the tables of performance.md, the chart of the README, and the figures
+ * that other pages repeat. A section that is from another run names it.
  */
 import { writeFile } from 'node:fs/promises'
 import { plain, ratiosOf, type Run } from '../report.ts'
 import type { SuiteResult } from '../suite.ts'
 import { TARGETS } from '../targets.ts'
 import { chartOf } from './chart.ts'
-import { busyHostOf, BY_SOCKET, comparisonsOf, scenariosIn, THROUGHPUT } from './comparisons.ts'
-import { type Pages, PERFORMANCE, readPages, ROOT, withQuotes } from './quotes.ts'
+import type { Comparison } from './comparisons.ts'
+import { type Pages, PERFORMANCE, readPages, ROOT, rowsOf, withQuotes } from './quotes.ts'
 import { markdown, SUITE_TABLES } from './tables.ts'
 
-const METHOD = 'bench/README.md'
 const CHART = 'docs/internals/performance.svg'
-/** Indexes of `THROUGHPUT`, followed by `BY_SOCKET`. */
-const IN_CHART = [0, 1, 3, 5, 6, 7, 10, 12]
+/** Rows of performance.md. */
+const IN_CHART = [
+  'durable put, 1 caller',
+  'durable put, 256 callers',
+  'durable put of 10 KiB, 256 callers',
+  'awaited get, 256 callers',
+  'three nodes: put, 1 caller',
+  'three nodes: put, 256 callers',
+  'by socket: put, 256 callers, first seconds',
+  'by socket: put, 256 callers, settled',
+  'a put in a busy application',
+  'lock: acquire and release, uncontended',
+]
 /** The targets whose results performance.md shows, because none of its other tables has them. */
-const SHOWN_TARGETS = new Set(['P4', 'P13', 'P14', 'P15', 'P16', 'P17', 'P27', 'P28', 'C4', 'C5', 'C6'])
+const SHOWN_TARGETS = new Set(['P3', 'P13', 'P14', 'P15', 'P16', 'P17', 'P27', 'P28', 'C4', 'C5', 'C6', 'F4'])
 /** The suites of the chart, and of the figures that other pages repeat. */
-const REQUIRED = ['peers', 'busy', 'client', 'scenarios', 'setups', 'growth', 'mirrors', 'recovery']
+const REQUIRED = ['peers', 'busy', 'client', 'scenarios', 'growth', 'mirrors', 'recovery']
 /** The suites that performance.md shows. Those that a run may lack come last. */
 export const PUBLISHED = [...new Set([...REQUIRED, 'http', 'start', ...Object.keys(SUITE_TABLES)])]
 const RUN_LABEL = 'The run: '
@@ -28,9 +38,9 @@ export function publish(run: Run, only?: string): Promise<readonly string[]> {
   return rewrite((pages) => (only === undefined ? withRun(pages, run) : withSuite(pages, run, only)))
 }
 
-/** Copies the figures of performance.md to the pages that repeat them. @returns the files that it has changed. */
+/** Copies the figures of performance.md to the chart and the pages that repeat them. @returns the files that it has changed. */
 export function quote(): Promise<readonly string[]> {
-  return rewrite(withQuotes)
+  return rewrite(withCopies)
 }
 
 async function rewrite(change: (pages: Pages) => Pages): Promise<readonly string[]> {
@@ -63,23 +73,22 @@ export function withRun(pages: Pages, run: Run): Pages {
   }
   replace(PERFORMANCE, 'run', describeRun(run))
   replace(PERFORMANCE, 'results', resultTable(run))
-  replace(METHOD, 'targets', targetTable(run))
-  return withQuotes(files.set(CHART, chartOfRun(run)))
+  return withCopies(files)
 }
 
 /**
  * The pages with the section of one suite replaced, which then names its own run.
- * @throws if the run is quick or lacks the suite, or if the suite has no section or is one of `REQUIRED`.
+ * @throws if the run is quick or lacks the suite, or if the suite has no section.
  */
 export function withSuite(pages: Pages, run: Run, name: string): Pages {
   refuseQuick(run)
-  const allowed = Object.keys(SUITE_TABLES).filter((each) => !REQUIRED.includes(each))
+  const allowed = Object.keys(SUITE_TABLES)
   if (!allowed.includes(name)) throw new Error(`--only: found ${name}, expected one of ${allowed.join(', ')}`)
   const suite = run.suites[name]
   if (suite === undefined || !hasFigures(suite))
     throw new Error(`the run lacks ${name}: expected one of "npm run bench -- ${name}"`)
   const text = `${SUITE_TABLES[name]!(suite)}\n\n${describeRun(run)}`
-  return withQuotes(
+  return withCopies(
     new Map(pages).set(PERFORMANCE, withSection(PERFORMANCE, pages.get(PERFORMANCE)!, name, text)),
   )
 }
@@ -114,20 +123,24 @@ function boundsOf(path: string, page: string, name: string): [from: number, to: 
   return [from + start.length, to]
 }
 
-function chartOfRun(run: Run): string {
-  const [peers, client, busy, scenarios] = ['peers', 'client', 'busy', 'scenarios'].map(
-    (name) => run.suites[name],
+/** The pages with the chart and the repeated figures, which both copy the tables of performance.md. */
+export function withCopies(pages: Pages): Pages {
+  const page = pages.get(PERFORMANCE)!
+  const panels = IN_CHART.flatMap((title) =>
+    rowsOf(page, title).map(([first, ...cells]) => ({
+      title,
+      unit: first![0] as Comparison['unit'],
+      figures: cells
+        .filter(([, cell]) => cell !== '')
+        .map(([name, cell]) => ({ name, value: Number(cell.replaceAll(',', '')) })),
+    })),
   )
-  const throughput = [...comparisonsOf(peers!, THROUGHPUT), ...comparisonsOf(client!, BY_SOCKET)]
-  const locks = comparisonsOf(scenarios!, scenariosIn(scenarios!)).filter(({ title }) =>
-    title.startsWith('lock'),
-  )
-  const panels = [...IN_CHART.map((at) => throughput[at]!), busyHostOf(busy!), ...locks]
-  const caption = `Values of 100 B unless noted; every write is fsynced before its response. Measured on ${run.environment.cores} cores, which callers and servers share.`
-  return chartOf(
+  const caption = `Values of 100 B unless noted; every write is fsynced before its response. Measured on ${/\d+ cores/.exec(page)?.[0]}, which callers and servers share.`
+  const chart = chartOf(
     panels.filter(({ figures }) => figures.length > 1),
     caption,
   )
+  return new Map(withQuotes(pages)).set(CHART, chart)
 }
 
 function describeRun({ environment, settings, startedAt }: Run): string {
@@ -138,17 +151,6 @@ function describeRun({ environment, settings, startedAt }: Run): string {
     `${cpu}, ${cores} cores, ${memoryGiB} GiB, ${filesystem}, load average ${loadAverage[0]} at its start; ` +
     `Node.js ${node}, ${used.map((each) => each.join(' ')).join(', ')}.`
   )
-}
-
-function targetTable(run: Run): string {
-  const ratios = ratiosOf(run)
-  const rows = TARGETS.flatMap(({ number, what, against, ratio }) => {
-    const found = ratios.find(({ id }) => id === ratio)
-    if (found === undefined) return []
-    const range = found.low === found.high ? '' : ` (${plain(found.low)} to ${plain(found.high)})`
-    return [[`${number}: ${what} / ${against}`, plain(found.ratio) + range]]
-  })
-  return markdown(['', 'result (lowest to highest round)'], rows)
 }
 
 function resultTable(run: Run): string {

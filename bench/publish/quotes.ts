@@ -15,14 +15,15 @@ export type Pages = ReadonlyMap<string, string>
 type Cell = readonly [row: string, column: string]
 
 const FIGURES: Readonly<Record<string, Cell>> = {
-  'put-1': ['one process', '1 caller'],
-  'put-256': ['one process', '256 callers'],
-  'socket-1': ['a client by the socket', '1 caller'],
-  'socket-256': ['a client by the socket', '256 callers'],
-  'voters-1': ['the leader of three', '1 caller'],
-  'voters-256': ['the leader of three', '256 callers'],
-  'postgres-1': ['PostgreSQL', '1 caller'],
-  'postgres-256': ['PostgreSQL', '256 callers'],
+  'put-1': ['durable put, 1 caller', 'Concord'],
+  'put-256': ['durable put, 256 callers', 'Concord'],
+  'socket-1': ['by socket: put, 1 caller', 'Concord'],
+  'socket-256': ['by socket: put, 256 callers, settled', 'Concord'],
+  'socket-256-first': ['by socket: put, 256 callers, first seconds', 'Concord'],
+  'voters-1': ['three nodes: put, 1 caller', 'Concord'],
+  'voters-256': ['three nodes: put, 256 callers', 'Concord'],
+  'postgres-1': ['on PostgreSQL: put, 1 caller', 'Concord'],
+  'postgres-64': ['on PostgreSQL: put, 64 callers', 'Concord'],
   'memory-1m': ['process, MiB', '1,000,000'],
   'memory-10m': ['process, MiB', '10,000,000'],
   'restart-1m': ['restart with 1,000,000 keys, in s', 'result'],
@@ -52,12 +53,18 @@ export function withQuotes(pages: Pages): Pages {
   return new Map([...pages].map(([path, text]) => [path, quoted(path, text)]))
 }
 
-function figureAt(page: string, [row, column]: Cell): string {
-  const found = (page.match(/(?:^\|.*\n)+/gm) ?? []).flatMap((table) => {
+/** The rows with this title in all tables of a page. Each cell comes with the head of its column. */
+export const rowsOf = (page: string, title: string): [column: string, cell: string][][] =>
+  (page.match(/(?:^\|.*\n)+/gm) ?? []).flatMap((table) => {
     const [head, ...rows] = table.trim().split('\n').map(cellsOf)
-    return rows.find(([title]) => title === row)?.[head!.indexOf(column)] ?? []
+    return rows
+      .filter(([first]) => first === title)
+      .map((row) => row.map((cell, at): [string, string] => [head![at]!, cell.replaceAll('*', '')]))
   })
-  if (found.length === 1 && found[0] !== '') return found[0]!.replaceAll('*', '')
+
+function figureAt(page: string, [row, column]: Cell): string {
+  const found = rowsOf(page, row).flatMap((cells) => new Map(cells).get(column) ?? [])
+  if (found.length === 1 && found[0] !== '') return found[0]!
   throw new Error(
     `${PERFORMANCE}: expected one figure in row "${row}" and column "${column}", found ${JSON.stringify(found)}`,
   )

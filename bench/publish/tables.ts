@@ -1,7 +1,9 @@
 /** The tables of performance.md that show one suite each. */
+import { settledId } from '../measure.ts'
 import { plain } from '../report.ts'
 import type { SuiteResult } from '../suite.ts'
 import {
+  busyHostOf,
   BY_SOCKET,
   type Comparison,
   comparisonsOf,
@@ -9,7 +11,6 @@ import {
   PEERS,
   rounded,
   scenariosIn,
-  SETUPS,
   THROUGHPUT,
 } from './comparisons.ts'
 
@@ -22,7 +23,7 @@ export const SUITE_TABLES: Readonly<Record<string, (suite: SuiteResult) => strin
   messages: (suite) => pairTable(suite, ['Concord', 'Redis']),
   sockets: (suite) => pairTable(suite, ['Concord', 'in memory']),
   overhead: (suite) => pairTable(suite, ['measured', 'reference']),
-  setups: setupsTable,
+  busy: busyTable,
   growth: sizeTables,
   mirrors: sizeTables,
   postgres: (suite) => `${comparisonTable(comparisonsOf(suite, ON_POSTGRES))}\n\n${sizeTables(suite)}`,
@@ -68,11 +69,12 @@ function ratioTable({ ratios, facts = {} }: SuiteResult): string {
   return markdown(['', ...names], rows)
 }
 
-function setupsTable({ measured }: SuiteResult): string {
-  const rateOf = (name: string, callers: number): string =>
-    rounded(measured.find(({ id }) => id === `${name}: put, ${callers} callers`)!.operationsPerSecond.median)
-  const rows = SETUPS.map((name) => [name, rateOf(name, 1), rateOf(name, 256)])
-  return markdown(['durable puts per second', '1 caller', '256 callers'], rows)
+function busyTable(suite: SuiteResult): string {
+  const { title, unit, figures } = busyHostOf(suite)
+  return markdown(
+    [unit, ...figures.map(({ name }) => name)],
+    [[title, ...figures.map(({ value }) => rounded(value))]],
+  )
 }
 
 /** The figures whose ids begin with a size and its unit, such as `200 mirrors:`. A table for each unit, a column for each size. */
@@ -97,19 +99,26 @@ function sizeTables({ measured, facts = {} }: SuiteResult): string {
   })
   const tables = [...Map.groupBy(figures, ({ unit }) => unit)].map(([unit, some]) => {
     const sizes = [...new Set(some.map(({ size }) => size))]
-    const rows = [...Map.groupBy(some, ({ what }) => what)].map(([what, row]) => [
-      what,
-      ...row.map(({ value }) => rounded(value)),
-    ])
+    const rows = [...Map.groupBy(some, ({ what }) => what)].map(([what, row]) =>
+      // The rates of puts and gets stand in the table of `peers`.
+      /^(?:put|get) 100 B, .*, per second$/.test(what)
+        ? [
+            what.replace('per second', 'relative rate'),
+            ...row.map(({ value }) => (value / row[0]!.value).toFixed(2)),
+          ]
+        : [what, ...row.map(({ value }) => rounded(value))],
+    )
     return markdown([unit, ...sizes], rows)
   })
   return tables.join('\n\n')
 }
 
 function cacheTable({ measured, ratios }: SuiteResult): string {
-  const peers = [...new Set(ratios.filter(({ absolute }) => absolute !== true).map(({ against }) => against))]
+  const peers = [
+    ...new Set(ratios.filter(({ absolute }) => absolute !== true).map(({ id }) => id.split(' / ')[1]!)),
+  ]
   const rows = measured.map(({ id, operationsPerSecond }) => [
-    id,
+    id.endsWith(settledId('')) ? id : `${id}, first seconds`,
     rounded(operationsPerSecond.median),
     ...peers.map((peer) => ratios.find((each) => each.id === `${id} / ${peer}`)?.ratio.toFixed(2) ?? ''),
   ])

@@ -5,7 +5,7 @@
 import { connect } from '../../runtime/index.ts'
 import { startCluster } from '../cluster/index.ts'
 import { cpuPerCall, type Server } from '../cpu.ts'
-import { interleave, type Plan } from '../measure.ts'
+import { type Case, interleave, interleaveSettled, type Plan, settledId } from '../measure.ts'
 import { PeerSubject, storeAsPeer } from '../peers/peer.ts'
 import { redisPeer, startRedis } from '../peers/redis.ts'
 import { compare, versus } from '../ratios.ts'
@@ -42,7 +42,27 @@ export const clientSuite: Suite = async ({ plan, quick }, say) => {
       results.push(await measure(operation, callers, concord, callers === 1 ? forOne : forMany, plan))
     }
   }
-  return merge(results)
+  say('put, 256 callers, settled')
+  const cases = casesOf('put', 256, concord, forMany)
+  const measured = await interleaveSettled(cases, plan)
+  for (const { subject } of [concord, ...forMany]) await subject.verify()
+  const ratios = compare(measured, [versus({ id: settledId(cases[0]!.id) }, 'Redis')])
+  return merge([...results, { measured, ratios }])
+}
+
+/** That of Concord comes first. */
+function casesOf(
+  operation: 'put' | 'get',
+  callers: number,
+  concord: Contender,
+  peers: readonly Contender[],
+): Case[] {
+  const id = `by socket: ${operation} ${VALUE_BYTES} B, ${callers} callers, fsync`
+  const shape = { id, callers, conditions: { durable: 'fsync', valueBytes: VALUE_BYTES } } as const
+  return [
+    { ...concord.subject[operation](shape), id },
+    ...peers.map(({ subject }) => subject[operation](shape)),
+  ]
 }
 
 async function measure(
@@ -52,10 +72,7 @@ async function measure(
   peers: readonly Contender[],
   plan: Plan,
 ): Promise<SuiteResult> {
-  const id = `by socket: ${operation} ${VALUE_BYTES} B, ${callers} callers, fsync`
-  const shape = { id, callers, conditions: { durable: 'fsync', valueBytes: VALUE_BYTES } } as const
-  const ours = { ...concord.subject[operation](shape), id }
-  const cases = [ours, ...peers.map(({ subject }) => subject[operation](shape))]
+  const cases = casesOf(operation, callers, concord, peers)
   const measured = await interleave(cases, plan)
   const facts: Record<string, number> = {}
   for (const [i, { subject, server }] of [concord, ...peers].entries()) {
@@ -63,6 +80,6 @@ async function measure(
     Object.assign(facts, await cpuPerCall(cases[i]!, Math.max(calls, 4 * callers), server))
     await subject.verify()
   }
-  const comparisons = peers.map(({ subject }) => versus(ours, subject.name))
+  const comparisons = peers.map(({ subject }) => versus(cases[0]!, subject.name))
   return { measured, ratios: compare(measured, comparisons), facts }
 }

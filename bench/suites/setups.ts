@@ -4,7 +4,6 @@ import { openCluster, startCluster } from '../cluster/index.ts'
 import { interleave } from '../measure.ts'
 import { type Peer, PeerSubject, storeAsPeer } from '../peers/peer.ts'
 import { openNode, startServer } from '../postgres/server.ts'
-import { SETUPS } from '../publish/comparisons.ts'
 import { openStore } from '../stores.ts'
 import { QUICK_KEYS, strings } from '../subject.ts'
 import type { Suite } from '../suite.ts'
@@ -15,7 +14,7 @@ const KEYS = 16_384
 export const setupsSuite: Suite = async ({ plan, quick }, say) => {
   await using stack = new AsyncDisposableStack()
   say('filling the stores')
-  const stores: Readonly<Record<(typeof SETUPS)[number], Store>> = {
+  const stores: Readonly<Record<string, Store>> = {
     'one process': stack.use(await openStore('fsync')).db,
     'a client by the socket': stack.use(await connect((await startCluster(stack, 1))[0]!.dir)),
     'the leader of three': (await openCluster(stack, 3)).db,
@@ -23,8 +22,8 @@ export const setupsSuite: Suite = async ({ plan, quick }, say) => {
   }
   const records = strings(VALUE_BYTES, quick ? QUICK_KEYS : KEYS)
   const subjects: PeerSubject[] = []
-  for (const name of SETUPS) {
-    const peer: Peer = Object.assign(storeAsPeer(stores[name]), { name })
+  for (const [name, store] of Object.entries(stores)) {
+    const peer: Peer = Object.assign(storeAsPeer(store), { name })
     subjects.push(await PeerSubject.fill(peer, records))
   }
   const conditions = { durable: 'fsync', valueBytes: VALUE_BYTES } as const

@@ -1,14 +1,14 @@
 /** The measured figures that pages repeat are those of performance.md, and publishing a run replaces them all. */
 import assert from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
-import { BY_SOCKET, ON_POSTGRES, SETUPS, THROUGHPUT } from '../../../bench/publish/comparisons.ts'
-import { withRun, withSuite } from '../../../bench/publish/publish.ts'
-import { type Pages, PERFORMANCE, readPages, withQuotes } from '../../../bench/publish/quotes.ts'
+import { BY_SOCKET, ON_POSTGRES, THROUGHPUT } from '../../../bench/publish/comparisons.ts'
+import { withCopies, withRun, withSuite } from '../../../bench/publish/publish.ts'
+import { type Pages, PERFORMANCE, readPages, ROOT, withQuotes } from '../../../bench/publish/quotes.ts'
 import { SUITE_TABLES } from '../../../bench/publish/tables.ts'
 import type { Run } from '../../../bench/report.ts'
 import { resultOf } from '../../../bench/single/rounds.ts'
 import type { SuiteResult } from '../../../bench/suite.ts'
-import { TARGETS } from '../../../bench/targets.ts'
 
 const CHART = 'docs/internals/performance.svg'
 const pages = readPages()
@@ -77,10 +77,6 @@ const run: Run = {
       ON_POSTGRES.map(([, id]) => id),
       200,
     ),
-    setups: suiteOf(
-      SETUPS.flatMap((name) => [1, 256].map((callers) => `${name}: put, ${callers} callers`)),
-      500,
-    ),
     growth: { ...empty, facts: sizes },
     recovery: { ...empty, ratios: [restart] },
     busy: empty,
@@ -107,14 +103,15 @@ test('every page repeats the figures of performance.md', () => {
 test('publishing a run renews the repeated figures and the chart', () => {
   const published = withRun(earlier, run)
   assert.deepEqual(quotesIn(published.get('docs/choosing.md')!), {
-    'put-1': '500',
-    'put-256': '501',
-    'socket-1': '502',
-    'socket-256': '503',
-    'voters-1': '504',
-    'voters-256': '505',
-    'postgres-1': '506',
-    'postgres-256': '507',
+    'put-1': '100',
+    'put-256': '101',
+    'socket-1': '109',
+    'socket-256-first': '110',
+    'socket-256': '111',
+    'voters-1': '106',
+    'voters-256': '107',
+    'postgres-1': '200',
+    'postgres-64': '201',
     'memory-1m': '301',
     'memory-10m': '3,020',
     'restart-1m': '1.5',
@@ -125,12 +122,12 @@ test('publishing a run renews the repeated figures and the chart', () => {
   assert.match(published.get(CHART)!, />101<\/text>/)
 })
 
-test('bench/README.md gets the results of the run, and no others', () => {
-  const page = withRun(earlier, run).get('bench/README.md')!
-  assert.deepEqual(page.match(/^\| [A-Z]\d+: .*/gm), [
-    '| P13: restart with 1,000,000 keys / in s | 1.5 (1 to 2) |',
-    '| C7: a message, 64 in flight: CPU time / Redis | 3 |',
-  ])
+test('the chart shows the figures of performance.md', () => {
+  assert.equal(
+    readFileSync(ROOT + CHART, 'utf8'),
+    withCopies(pages).get(CHART),
+    'run "npm run bench -- quote"',
+  )
 })
 
 test('performance.md gets the figures of the run, and names it once', () => {
@@ -159,7 +156,7 @@ test('publishing one suite changes only its section, which names the run', () =>
   assert.match(section.exec(page)![0], /\| 30 \| 10 \| 3 \|\s+The run: commit abcd1234/)
   assert.equal(page.replace(section, ''), pages.get(PERFORMANCE)!.replace(section, ''))
   assert.throws(() => withSuite(pages, run, 'overhead'), /the run lacks overhead/)
-  assert.throws(() => withSuite(pages, run, 'peers'), /--only: found peers, expected one of single/)
+  assert.throws(() => withSuite(pages, run, 'ops'), /--only: found ops, expected one of peers/)
 })
 
 test('the table of requests has each figure with its ratio', () => {
@@ -181,15 +178,6 @@ test('the table of requests has each figure with its ratio', () => {
 test('a run without the suites of the chart and of the repeated figures is refused', () => {
   const { growth: _, ...suites } = run.suites
   assert.throws(() => withRun(earlier, { ...run, suites }), /the run lacks growth: expected/)
-})
-
-test('every published result belongs to a current target', () => {
-  const titles = TARGETS.map(({ number, what, against }) => `${number}: ${what} / ${against}`)
-  const published = pages.get('bench/README.md')!.match(/(?<=^\| )[A-Z]\d+: .*?(?= \|)/gm)!
-  assert.deepEqual(
-    published.filter((title) => !titles.includes(title)),
-    [],
-  )
 })
 
 test('a figure that cannot be filled is refused', () => {
