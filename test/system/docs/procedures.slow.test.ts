@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
 import { globSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
 import { promisify } from 'node:util'
 import { project } from '../../core/host/project.ts'
@@ -152,7 +153,13 @@ test('the config for R2 writes a backup to a local imitation of S3, from which i
   assert.ok(s3.objects.has(`concord/${name}`))
   await on.concord(verify!.replace('NAME', name))
   await on.concord('npx concord-kv del orders/1')
-  await on.concord(`npx concord-kv backup restore ${name} --yes`)
+  const [list, dryRun, restore] = sectionOf('backup.md', 'Restoring').lines.map((line) =>
+    line.replace('NAME', name),
+  )
+  assert.ok((await on.concord(list!)).includes(name))
+  await on.concord(dryRun!)
+  await assert.rejects(on.concord(GET))
+  await on.concord(`${restore} --yes`)
   assert.match(await on.concord(GET), /paid/)
 })
 
@@ -182,4 +189,22 @@ test('the commands for a full disk show the free space, and take a snapshot', as
   const before = snapshots()
   await on.concord(snapshot!)
   assert.notDeepEqual(snapshots(), before)
+})
+
+test('an erased value is in no file of the node', async (t) => {
+  const on = machine(t, "export default { plugins: { 'event-stream': true } }")
+  const secret = 'a-password-stored-by-mistake'
+  const isOnDisk = (): boolean =>
+    globSync('data/**', { cwd: on.at.dir, withFileTypes: true }).some(
+      (file) => file.isFile() && readFileSync(join(file.parentPath, file.name)).includes(secret),
+    )
+  await on.start()
+  await on.concord(`npx concord-kv put config/password ${secret}`)
+  await on.stop()
+  assert.ok(isOnDisk())
+  await on.start()
+  on.at.write('erase.mjs', sectionOf('history.md', 'Erasing a value from the disks').program)
+  await on.node('node erase.mjs')
+  await on.stop()
+  assert.ok(!isOnDisk())
 })
