@@ -125,7 +125,7 @@ export function rateLimitStore(
       }
       if (timeWindow === 0) return { current: 1, ttl: 0 }
       let hits: ClientHits
-      // Parallel refunds can take the counter below 0. Those units admit nobody.
+      // Parallel refunds can take the counter below 0. The adapter then counts again until it is positive.
       do hits = hitsOf(await counters.add(key, 1, timeWindow, max))
       while (hits.current === 0)
       // The counter had no room. This is the lowest count that is refused: a high one would trigger the option `ban`.

@@ -122,12 +122,12 @@ for (const lost of ['requests', 'answers'] as const) {
       [saved, undefined, 'done', 'carol'],
       [saved, () => there.destroy('a'), ENDED, undefined],
       [saved, saving(of('third', 'bob')), ENDED, 'bob'],
-      [saved, saving(of('first', 'nobody')), UNKNOWN, 'nobody'],
+      [saved, saving(of('first', 'guest')), UNKNOWN, 'guest'],
       [regenerated, undefined, 'done', 'carol'],
       [regenerated, () => there.destroy('a'), ENDED, undefined],
       [regenerated, saving(of('first', 'bob')), 'done', 'carol'],
     ] as const) {
-      await there.set('a', of('first', 'nobody'))
+      await there.set('a', of('first', 'guest'))
       const found = await interrupt(lost, () => here.compareAndSet('a', 'first', session), meanwhile, 'carol')
       assert.deepEqual([found, (await there.get('a'))?.user], [outcome, user])
     }
@@ -135,11 +135,11 @@ for (const lost of ['requests', 'answers'] as const) {
     const outcome = await interrupt(
       lost,
       () => here.compareAndSet('a', 'second', of('second', 'dave')),
-      () => void (later = here.compareAndSet('a', 'second', of('second', 'nobody'))),
+      () => void (later = here.compareAndSet('a', 'second', of('second', 'guest'))),
       'dave',
     )
     await later
-    assert.deepEqual([outcome, (await there.get('a'))?.user], ['done', 'nobody'], 'saves keep their order')
+    assert.deepEqual([outcome, (await there.get('a'))?.user], ['done', 'guest'], 'saves keep their order')
     // Here the read before the write is lost.
     assert.equal(await interrupt(lost, () => here.compareAndSet('a', 'second', of('second', 'ann'))), 'done')
   })
