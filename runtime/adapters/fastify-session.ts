@@ -1,5 +1,6 @@
 /** `concord-kv/adapters/fastify-session`: a store for @fastify/session. */
 import '../../core/base/supported-node.cts'
+import { invalidArgument } from '../../core/base/arguments.ts'
 import type { StoreSource } from './arguments.ts'
 import type { SessionLike, SessionRead } from './session-read.ts'
 import { type Callback, type SessionStoreOptions, Sessions, isOfRequest, settle } from './sessions.ts'
@@ -92,7 +93,13 @@ export function sessionStore(db: StoreSource, options: SessionStoreOptions = {})
         callback,
       ),
     set: (id, session, callback) => settle(set(id, session), callback),
-    compareAndSet: (id, generation, session, callback) => settle(set(id, session, generation), callback),
+    compareAndSet: (id, generation, session, callback) =>
+      settle(
+        generation === undefined
+          ? Promise.reject(invalidArgument('generation', generation, 'a string'))
+          : set(id, session, generation),
+        callback,
+      ),
     destroy: (id, callback: Callback | undefined) =>
       settle(sessions.destroy(id), callback && replacing(id, callback)),
   }

@@ -535,3 +535,13 @@ describe('the store of express-session', () => {
     }
   })
 })
+
+test('compareAndSet without a generation saves nothing', async (t) => {
+  const db = await memoryNode(t)
+  const store = sessionStore(db)
+  await assert.rejects(promisify(store.compareAndSet.bind(store))('a', undefined as never, {}), {
+    code: 'INVALID_ARGUMENT',
+    message: /generation: found .*, expected a string/,
+  })
+  assert.deepEqual(await keysOf(db), [])
+})
