@@ -16,7 +16,7 @@ export interface FastifySessionStore {
   /**
    * Like `set`, but only over a stored session of this generation; a session without one has its id as generation. Otherwise
    * the error has the code `ENOENT`. The library calls it since version 11.2. Saves of one session wait for each other, and
-   * the deadline of each begins with its turn.
+   * the deadline of each begins with its turn. While 4,096 wait, further ones fail with `OVERLOADED`.
    */
   compareAndSet(id: string, generation: string, session: object, callback: Callback): void
   /** Deletes the session. */

@@ -6,6 +6,9 @@ interface Waiting {
   readonly resolve: (result: Promise<undefined>) => void
 }
 
+/** The most writes of one name that wait for their turn. */
+const MAX_WAITING = 4096
+
 const isTooLarge = (error: unknown): boolean =>
   ConcordError.is(error) && (error.code === 'VALUE_TOO_LARGE' || error.code === 'MEMORY_FULL')
 
@@ -16,6 +19,8 @@ export class LatestWrites {
   run(name: string, write: Waiting['write'], isSeparate: boolean): Promise<undefined> {
     return new Promise((resolve) => {
       const groups = this.#queues.get(name) ?? []
+      if (groups.reduce((sum, { length }) => sum + length, 0) >= MAX_WAITING)
+        throw new ConcordError('OVERLOADED', `${MAX_WAITING} writes of one key are waiting; try again later`)
       if (isSeparate) groups.push([{ write, resolve }], [])
       else (groups.at(-1) ?? (groups[0] = [])).push({ write, resolve })
       if (!this.#queues.has(name)) void this.#drain(name, groups)

@@ -545,3 +545,18 @@ test('compareAndSet without a generation saves nothing', async (t) => {
   })
   assert.deepEqual(await keysOf(db), [])
 })
+
+test('at most 4,096 saves of one session wait, and other sessions are not refused', async (t) => {
+  const db = await memoryNode(t)
+  const store = sessionStore(db)
+  const save = promisify(store.compareAndSet.bind(store))
+  for (const id of ['a', 'b']) await db.put(`sessions/${id}`, {})
+  const saves = Array.from({ length: 4097 }, (_, n) => save('a', 'a', { n }))
+  await Promise.all([
+    ...saves,
+    assert.rejects(save('a', 'a', {}), { code: 'OVERLOADED' }),
+    save('b', 'b', {}),
+  ])
+  assert.deepEqual(await db.get('sessions/a'), { n: 4096 })
+  await save('a', 'a', {})
+})
