@@ -117,10 +117,14 @@ export interface TestProcess {
 }
 
 /** `quick` is `npm test`. `platform` has the quick and slow files that may differ on another Node.js. */
-export type Selection = 'quick' | 'static' | 'slow' | 'tools' | 'windows' | 'platform'
+export type Selection = 'quick' | 'static' | 'slow' | 'tools' | 'package' | 'windows' | 'platform'
 
 /** The folders that have a selection of their own. */
-const KIND_OF: Readonly<Record<string, Selection>> = { 'system/tools': 'tools', 'system/windows': 'windows' }
+const KIND_OF: Readonly<Record<string, Selection>> = {
+  'system/packaging': 'package',
+  'system/tools': 'tools',
+  'system/windows': 'windows',
+}
 
 /** The name of the process in which a file runs. */
 function processOf(file: string, kind: Selection): string {
@@ -142,7 +146,8 @@ export function testProcesses(root: string, ...selections: Selection[]): TestPro
     const isOnPlatform =
       ON_PLATFORM[file] ?? ((kind === 'quick' || kind === 'slow') && !SAME_EVERYWHERE.includes(folder))
     const isSelected = selections.some((one) => (one === 'platform' ? isOnPlatform : one === kind))
-    if (folder === 'system/packaging' || !isSelected) continue
+    // The fixtures of the package's tests run inside those tests.
+    if (!isSelected || file.startsWith('test/system/packaging/fixtures/')) continue
     const name = processOf(file, kind)
     processes.set(name, [...(processes.get(name) ?? []), file])
   }

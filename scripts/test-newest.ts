@@ -7,7 +7,7 @@
 
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { globSync, mkdtempSync, readFileSync, realpathSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, readFileSync, realpathSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { copyCheckout } from './copy-checkout.ts'
@@ -36,11 +36,7 @@ const suites = [
   { name: 'tests', files: filesOf('quick', 'static'), args: ['scripts/test.ts'] },
   { name: 'slow tests', files: filesOf('slow'), args: ['scripts/test.ts', '--slow'] },
   { name: 'tests with tools', files: filesOf('tools'), args: ['scripts/test.ts', '--tools'] },
-  {
-    name: 'package',
-    files: globSync('test/system/packaging/*.test.ts', { cwd: root }),
-    args: ['--test', '--test-reporter=spec', '--test-timeout=900000', '--test-concurrency=2'],
-  },
+  { name: 'package', files: filesOf('package'), args: ['scripts/test.ts', '--package'] },
 ]
 
 /** What each check changes in tsconfig.json. */

@@ -4,6 +4,7 @@
 //   --slow        the files named `*.slow.test.ts` instead of the others
 //   --static      the checks of the architecture, the manual and generated files instead
 //   --tools       the files of test/system/tools instead
+//   --package     the files of test/system/packaging instead
 //   --platform    the tests, slow or not, that may differ on another version of Node.js
 //   --pauses      stops each test, with its threads and child processes, for 1.5 s after every 2 s
 //   --coverage    also reports the coverage of the source
@@ -12,12 +13,12 @@
 //
 // All processes load the same sources. They share the compile cache of Node.js (sources without types, compiled), which
 // cuts the CPU time of a small file to a third. It is kept between runs, in NODE_COMPILE_CACHE or node_modules/.cache/.
-// Four files run at a time, even on two cores, because many wait for timers or the disk; of the slow files, which start
-// processes of their own, three do, and of those with tools two. Most files share their process with others
-// (test-files.ts), and all but the tests with tools run on a clock that leaves out load (test-clock.ts).
+// Most files share their process with others (test-files.ts). All but the tests with tools and of the package run on a
+// clock that leaves out load (test-clock.ts). The times of all files are appended to GATE_TIMES_FILE, if that is set.
 
 import { spawn, spawnSync } from 'node:child_process'
 import {
+  appendFileSync,
   existsSync,
   mkdtempSync,
   readdirSync,
@@ -26,7 +27,7 @@ import {
   rmSync,
   writeFileSync,
 } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { availableParallelism, tmpdir, totalmem } from 'node:os'
 import { basename, join, relative, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import type { FileUsage, Usage } from './test-cpu-time.ts'
@@ -36,6 +37,7 @@ const OWN_OPTIONS = [
   '--slow',
   '--static',
   '--tools',
+  '--package',
   '--platform',
   '--pauses',
   '--coverage',
@@ -44,7 +46,12 @@ const OWN_OPTIONS = [
 ]
 /** Ends a test that hangs. Node.js 22 applies it to each process, later versions to each test. */
 const TIMEOUT_MS = Number.parseInt(process.versions.node, 10) >= 24 ? 240_000 : 1_200_000
-const CONCURRENCY = { quick: 4, static: 1, platform: 4, slow: 3, tools: 2, windows: 4 }
+/** A test of the package may install and build a whole application. */
+const PACKAGE_TIMEOUT_MS = 1_200_000
+/** Test processes for each core. Quick tests often wait for timers or the disk; the others start processes of their own. */
+const PER_CORE = { quick: 2, static: 1, platform: 2, slow: 1.5, tools: 1, package: 1 }
+/** A core is used only with this much memory, because a container may see all cores of a large host. */
+const BYTES_PER_CORE = 2 * 2 ** 30
 const TABLE_ROWS = 12
 /** A file of `npm test` that takes more CPU time is named at the end. That fails nothing: machines differ. */
 const QUICK_FILE_SECONDS = 3
@@ -74,19 +81,28 @@ if (!existsSync(join(root, 'dist'))) {
 const temporary = realpathSync.native(tmpdir())
 const own = mkdtempSync(join(temporary, 'concord-suite-'))
 const timesFile = join(own, 'times.jsonl')
-const { NODE_DISABLE_COMPILE_CACHE: _, TEST_CLOCK: __, ...environment } = process.env
+const { NODE_DISABLE_COMPILE_CACHE: _, TEST_CLOCK: __, GATE_TIMES_FILE, ...environment } = process.env
 
 const given = process.argv.slice(2)
 const named = given.filter((one) => !one.startsWith('-'))
 const options = given.filter((one) => one.startsWith('-') && !OWN_OPTIONS.includes(one))
 const selection =
-  (['slow', 'static', 'tools', 'platform'] as const).find((one) => given.includes(`--${one}`)) ?? 'quick'
+  (['slow', 'static', 'tools', 'package', 'platform'] as const).find((one) => given.includes(`--${one}`)) ??
+  'quick'
+/** These tests use the installed package as an application does: without our loader and clock. */
+const isOfPackage = selection === 'package'
 const hasCoverage = given.includes('--coverage')
 const isQuiet = given.includes('--quiet')
 /** V8 counts the branches only of code that it compiles anew. */
 const compileCache = hasCoverage
   ? { NODE_DISABLE_COMPILE_CACHE: '1' }
   : { NODE_COMPILE_CACHE: environment['NODE_COMPILE_CACHE'] ?? keptCache() }
+
+/** At least two, since tests also wait on a machine with one. */
+function usableCores(): number {
+  const bytes = Math.min(totalmem(), process.constrainedMemory() || Infinity)
+  return Math.max(2, Math.min(availableParallelism(), Math.round(bytes / BYTES_PER_CORE)))
+}
 
 /** Processes that start together on an empty cache would each compile the same sources. */
 function fillCache(files: readonly string[]): void {
@@ -120,6 +136,9 @@ function entriesOf({ name, files }: TestProcess): readonly string[] {
   return [path]
 }
 
+const rowOf = ([name, { cpuSeconds, seconds }]: [string, Usage]): string =>
+  `${cpuSeconds.toFixed(1).padStart(9)} ${seconds.toFixed(1).padStart(9)}  ${name}\n`
+
 function printTimes(): void {
   const quick = new Set(testProcesses(root, 'quick').flatMap(({ files }) => files))
   const usages = new Map<string, Usage>()
@@ -135,12 +154,10 @@ function printTimes(): void {
   }
   const rows = [...usages].sort(([, a], [, b]) => b.cpuSeconds - a.cpuSeconds)
   const costly = rows.filter(([name, { cpuSeconds }]) => cpuSeconds > QUICK_FILE_SECONDS && quick.has(name))
+  if (GATE_TIMES_FILE !== undefined) appendFileSync(GATE_TIMES_FILE, rows.map(rowOf).join(''))
   if (!given.includes('--all-times')) rows.splice(TABLE_ROWS)
   rows.push(['total', { cpuSeconds: cpuTotal, seconds: process.uptime() }])
-  console.log('\n    CPU s elapsed s')
-  for (const [name, { cpuSeconds, seconds }] of rows) {
-    console.log(`${cpuSeconds.toFixed(1).padStart(9)} ${seconds.toFixed(1).padStart(9)}  ${name}`)
-  }
+  process.stdout.write(`\n    CPU s elapsed s\n${rows.map(rowOf).join('')}`)
   if (costly.length === 0) return
   console.log(
     `\nAbove ${QUICK_FILE_SECONDS} CPU seconds; make these cheaper, or move tests to a *.slow.test.ts:`,
@@ -151,7 +168,7 @@ function printTimes(): void {
 const processes = named.length > 0 ? processesFor(root, selection, named) : testProcesses(root, selection)
 const entries = processes.flatMap(entriesOf)
 writeFileSync(timesFile, '')
-if (named.length === 0 && !hasCoverage && selection !== 'static')
+if (named.length === 0 && !hasCoverage && selection !== 'static' && !isOfPackage)
   fillCache(processes.flatMap(({ files }) => files))
 
 const suite = spawn(
@@ -162,8 +179,8 @@ const suite = spawn(
     '--test-reporter-destination=stdout',
     `--test-reporter=${new URL('test-exits.ts', import.meta.url).href}`,
     '--test-reporter-destination=stderr',
-    `--test-concurrency=${CONCURRENCY[selection]}`,
-    `--test-timeout=${TIMEOUT_MS}`,
+    `--test-concurrency=${Math.floor(usableCores() * PER_CORE[selection])}`,
+    `--test-timeout=${isOfPackage ? PACKAGE_TIMEOUT_MS : TIMEOUT_MS}`,
     ...PRELOADED.map((file) => `--import=${new URL(file, import.meta.url).href}`),
     ...(hasCoverage ? COVERAGE_OPTIONS : []),
     ...options,
@@ -174,8 +191,9 @@ const suite = spawn(
     env: {
       ...environment,
       ...compileCache,
-      NODE_OPTIONS: `${environment['NODE_OPTIONS'] ?? ''} ${TEST_LOADER}`,
-      TEST_LOADER,
+      ...(isOfPackage
+        ? { TEST_CLOCK: 'none' }
+        : { NODE_OPTIONS: `${environment['NODE_OPTIONS'] ?? ''} ${TEST_LOADER}`, TEST_LOADER }),
       [process.platform === 'win32' ? 'TEMP' : 'TMPDIR']: temporary,
       CPU_TIMES_FILE: timesFile,
       // For what several test files need, and only the first has to make.

@@ -44,11 +44,10 @@ test('every test file is run once', () => {
     (file) => !file.startsWith('test/system/packaging/fixtures/'),
   )
   assert.ok(there.length > 100)
-  const [, packaging] = /"(.*)"/.exec(JSON.parse(read('package.json')).scripts['test:packaging'])!
-  const run = (['quick', 'static', 'slow', 'tools', 'windows'] as const).flatMap((selection) =>
+  const run = (['quick', 'static', 'slow', 'tools', 'package', 'windows'] as const).flatMap((selection) =>
     runIn(root, selection),
   )
-  assert.deepEqual([...run, ...find(packaging!)].sort(), there.sort())
+  assert.deepEqual(run.sort(), there.sort())
   assert.deepEqual(
     NAMED_FILES.filter((file) => !existsSync(join(root, file))),
     [],
