@@ -1,2 +1,2 @@
-/** The package's version; a test keeps it equal to package.json's. */
-export const VERSION = '0.1.0'
+/** The package's version. `npm version` sets it, through scripts/set-version.ts. */
+export const VERSION = '0.1.1'

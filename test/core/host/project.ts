@@ -17,6 +17,7 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 import { promisify } from 'node:util'
+import { VERSION } from '../../../core/base/version.ts'
 import { cleanEnvironment } from '../../support/cli/command.ts'
 
 const root = fileURLToPath(new URL('../../..', import.meta.url))
@@ -80,7 +81,7 @@ export function project(): Project {
   }
   write('node_modules/concord-kv/package.json', {
     name: 'concord-kv',
-    version: '0.1.0',
+    version: VERSION,
     type: 'module',
     exports,
   })

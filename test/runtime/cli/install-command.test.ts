@@ -31,7 +31,7 @@ test('an installation is suggested from where this copy of the package came', (t
     put('tool/node_modules/.package-lock.json', { packages })
     return installCommand(app, cli)
   }
-  const released = 'https://registry.npmjs.org/concord-kv/-/concord-kv-0.1.0.tgz'
+  const released = 'https://registry.npmjs.org/concord-kv/-/concord-kv-1.2.3.tgz'
   assert.equal(from(released), 'npm install concord-kv')
   assert.equal(from('file:../a%20b.tgz'), `npm install ${quoted(join(dir, 'a b.tgz'))}`)
   assert.equal(

@@ -7,6 +7,7 @@ import { chmod, mkdir, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { describe, test } from 'node:test'
+import { VERSION } from '../../../core/base/version.ts'
 import { ConcordError, connect, open } from '../../../runtime/index.ts'
 import { asNobody, giveToNobody } from '../../support/unprivileged.ts'
 import { atEnd, fileNode, temporary } from '../../support/node.ts'
@@ -39,7 +40,7 @@ describe('concord start', () => {
     assert.deepEqual(JSON.parse(await node.ready), {
       ready: true,
       node: 'n1',
-      version: '0.1.0',
+      version: VERSION,
       pid: node.child.pid,
       data,
       socket: join(data, 'endpoint.sock'),

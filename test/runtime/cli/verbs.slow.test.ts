@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { readFileSync, readdirSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type TestContext, after, test } from 'node:test'
+import { VERSION } from '../../../core/base/version.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import { builtins } from '../../../plugins/index.ts'
 import { sentenceOf } from '../../../runtime/cli/failure.ts'
@@ -81,8 +82,8 @@ async function failure(args: readonly string[], code: number, options?: Paramete
 
 cliTest('the quick start, with a process for each command', async (t) => {
   assert.match(
-    await node.ready,
-    /^Concord 0\.1\.0: node n1 is ready \(pid \d+\)\n {2}data {4}\S+data {2}\(0 keys\)\n {2}socket {2}\S+endpoint\.sock\n {2}try {5}npx concord-kv put hello world\n/,
+    (await node.ready).replace(VERSION, '<version>'),
+    /^Concord <version>: node n1 is ready \(pid \d+\)\n {2}data {4}\S+data {2}\(0 keys\)\n {2}socket {2}\S+endpoint\.sock\n {2}try {5}npx concord-kv put hello world\n/,
   )
   const put = await launch(t, ['put', 'hello', 'world'], { cwd: app.dir }).ended
   assert.deepEqual([put.code, put.stderr], [0, ''])
@@ -546,13 +547,13 @@ cliTest('help, version, colours', async () => {
   const example = /<<'END'\n(.*)\n +END/s.exec((await run(['help', 'txn'])).stdout)![1]!
   const took = (await json(['txn'], 0, { input: example })) as { succeeded: boolean }
   assert.equal(took.succeeded, true)
-  assert.equal((await run(['--version'])).stdout, '0.1.0\n')
+  assert.equal((await run(['--version'])).stdout, `${VERSION}\n`)
   const version = (await json(['version'])) as Record<string, string>
   assert.deepEqual(
     [version['schema'], version['version'], version['node']],
-    ['concord.cli/v1', '0.1.0', process.versions.node],
+    ['concord.cli/v1', VERSION, process.versions.node],
   )
-  assert.equal(await text(['version']), `concord-kv  0.1.0\nNode.js     ${process.versions.node}`)
+  assert.equal(await text(['version']), `concord-kv  ${VERSION}\nNode.js     ${process.versions.node}`)
   assert.ok(!(await text(['list'])).includes('\u001b'))
   assert.ok(
     (await run(['list', '-o', 'table'], { env: { FORCE_COLOR: '1' } })).stdout.startsWith('\u001b[1mKEY'),

@@ -6,12 +6,16 @@ import { chmod, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { promisify } from 'node:util'
+import { VERSION } from '../../../core/base/version.ts'
 import { builtins } from '../../../plugins/index.ts'
 import { loadConfig } from '../../../runtime/config/index.ts'
 import { specifiersOf, unmetPackages } from '../../../runtime/config/packages/unmet.ts'
 import { temporary } from '../../support/node.ts'
 import { folder, read } from './files.ts'
 import { needs } from '../../support/features.ts'
+
+/** The minor version, or a prerelease in full. */
+const RELEASED = `concord-kv@${VERSION.replace(/^(\d+\.\d+)\.\d+$/, '$1')}`
 
 /** All that the config of the templates needs in an empty directory, optional packages included. */
 async function neededPackages(dir: string): Promise<string[]> {
@@ -39,14 +43,14 @@ test('the image', needs('a POSIX shell'), async (t) => {
       .split(' ')
       .filter((word) => !/^(?:install|--.*)$/.test(word))
   }
-  assert.deepEqual(await installed(), ['concord-kv@0.1', ...needed])
-  const own = join(dir, 'concord-kv-0.1.0.tgz')
+  assert.deepEqual(await installed(), [RELEASED, ...needed])
+  const own = join(dir, `concord-kv-${VERSION}.tgz`)
   await writeFile(own, '')
   assert.deepEqual(await installed(), [own, ...needed])
 })
 
 test('the instructions for systemd install what the config needs', async (t) => {
-  const line = `npm install --prefix /opt/concord concord-kv@0.1 ${(await neededPackages(await temporary(t))).join(' ')}\n`
+  const line = `npm install --prefix /opt/concord ${RELEASED} ${(await neededPackages(await temporary(t))).join(' ')}\n`
   for (const file of ['concord.service', '../deploy.md'])
     assert.ok(read(file).includes(line), `${file}: ${line}`)
 })

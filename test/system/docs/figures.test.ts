@@ -57,7 +57,7 @@ const run: Run = {
   format: 1,
   startedAt: '2030-01-02T03:04:05Z',
   environment: {
-    concord: '0.1.0',
+    concord: '1.2.3',
     commit: 'abcd1234',
     node: 'v24',
     v8: '13',
