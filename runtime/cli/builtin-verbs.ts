@@ -220,7 +220,7 @@ function addCluster(program: Command, run: Run): void {
   program
     .command('members')
     .helpGroup('The cluster:')
-    .description('List the members of the cluster, with voters and leader.')
+    .description('List the members of the cluster, with roles and versions.')
     .action(run(async () => (await load()).members))
   const member = program
     .command('member')

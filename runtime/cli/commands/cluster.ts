@@ -5,15 +5,22 @@ import { confirmChange } from '../confirm.ts'
 import { withNode } from '../connection.ts'
 import type { Column } from '../text.ts'
 
-const COLUMNS: readonly Column<Member>[] = [
+const COLUMNS: readonly Column<Member & { readonly version: string | null }>[] = [
   { title: 'NAME', cell: ({ name }) => name },
   { title: 'ROLE', cell: (member) => (member.leader ? 'leader' : member.role) },
+  { title: 'VERSION', cell: ({ version }) => version ?? '-' },
   { title: 'ADDRESS', cell: ({ address }) => address },
   { title: 'ID', cell: ({ id }) => id, flexible: true },
 ]
 
 export async function members(cli: Cli): Promise<void> {
-  await withNode(cli, async (node) => cli.rows(await node.cluster.members(), COLUMNS))
+  await withNode(cli, async ({ cluster }) => {
+    // A silent member delays the states by a second. A shorter `--timeout` must not fail the list, which the node knows itself.
+    const [listed, states] = await Promise.all([cluster.members(), cluster.status().catch(() => [])])
+    const versions = new Map(states.map(({ id, state }) => [id, state?.version]))
+    const rows = listed.map((member) => ({ ...member, version: versions.get(member.id) ?? null }))
+    cli.rows(rows, COLUMNS)
+  })
 }
 
 export async function add(cli: Cli, address: string): Promise<void> {

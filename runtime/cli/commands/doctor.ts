@@ -307,7 +307,7 @@ function checkVersions(members: readonly MemberStatus[]): Check {
     by(versions.length < 2, 'warning'),
     versions.join(', '),
     'one',
-    'upgrade the other members',
+    `finish the upgrade; ${COMMAND} members shows the version of each`,
   )
 }
 
