@@ -12,7 +12,7 @@ const STATIC = /^test\/(?:[^/]+|system\/docs\/[^/]+|runtime\/config\/generated\.
 
 /**
  * Test files share processes, because loading and compiling the sources again for each would take much of their time.
- * Slow files share one with those of their folder. The others run in the process of the longest of these prefixes.
+ * A file of `npm test` runs in the process of the longest of these prefixes.
  */
 const QUICK_PROCESSES: readonly string[] = [
   'test/',
@@ -23,6 +23,24 @@ const QUICK_PROCESSES: readonly string[] = [
   'test/runtime/client/',
   'test/runtime/storage/',
   'test/system/',
+]
+
+/** The same for the slow files. Each takes some minutes at most, so that they spread evenly over the cores. */
+const SLOW_PROCESSES: readonly string[] = [
+  'test/',
+  'test/core/',
+  'test/plugins/',
+  'test/plugins/backup/',
+  'test/plugins/coordination/',
+  'test/plugins/event-stream/',
+  'test/runtime/',
+  'test/runtime/adapters/',
+  'test/runtime/cli/',
+  'test/runtime/storage/',
+  'test/system/',
+  'test/system/cluster/',
+  'test/system/contract/',
+  'test/system/verbs/',
 ]
 
 /** Files that need a process of their own. */
@@ -131,8 +149,9 @@ function processOf(file: string, kind: Selection): string {
   if (ALONE.includes(file)) return file
   if (kind === 'static') return 'static checks'
   if (kind === 'quick') return QUICK_PROCESSES.findLast((prefix) => file.startsWith(prefix))!
+  if (kind === 'slow') return SLOW_PROCESSES.findLast((prefix) => file.startsWith(prefix))!
   const folder = file.slice(0, file.lastIndexOf('/') + 1)
-  return kind === 'slow' || folder === 'test/system/tools/postgres/' ? folder : file
+  return folder === 'test/system/tools/postgres/' ? folder : file
 }
 
 /** The processes of a run, for the project in `root`. */

@@ -124,13 +124,13 @@ function keptCache(): string {
 
 /**
  * What to run: the test files themselves, or a new file that runs them together. node:test sorts the paths, so the new files,
- * whose paths are absolute, start first.
+ * whose paths are absolute, start first, by their `rank`.
  */
-function entriesOf({ name, files }: TestProcess): readonly string[] {
+function entriesOf({ name, files }: TestProcess, rank: number): readonly string[] {
   // node:test filters a suite before it has loaded its file.
   const isFiltered = options.some((one) => /^--test-(?:name-pattern|skip-pattern|only)/.test(one))
   if ((files.length === 1 && !STARTED_EARLY.includes(files[0]!)) || isFiltered) return files
-  const path = join(own, `${name.replaceAll('/', '+')}.test.mjs`)
+  const path = join(own, `${String(rank).padStart(3, '0')}+${name.replaceAll('/', '+')}.test.mjs`)
   const together = JSON.stringify(new URL('test-together.ts', import.meta.url))
   writeFileSync(path, `import { runTogether } from ${together}\nawait runTogether(${JSON.stringify(files)})`)
   return [path]
@@ -146,7 +146,9 @@ function printTimes(): void {
   for (const line of readFileSync(timesFile, 'utf8').split('\n').slice(0, -1)) {
     const { file, cpuSeconds, seconds } = JSON.parse(line) as FileUsage
     const name = file.startsWith(own)
-      ? `${basename(file, '.test.mjs').replaceAll('+', '/')} (shared)`
+      ? `${basename(file, '.test.mjs')
+          .replace(/^\d+\+/, '')
+          .replaceAll('+', '/')} (shared)`
       : relative(root, resolve(root, file))
     const sum = usages.get(name) ?? { cpuSeconds: 0, seconds: 0 }
     usages.set(name, { cpuSeconds: sum.cpuSeconds + cpuSeconds, seconds: sum.seconds + seconds })
@@ -166,7 +168,8 @@ function printTimes(): void {
 }
 
 const processes = named.length > 0 ? processesFor(root, selection, named) : testProcesses(root, selection)
-const entries = processes.flatMap(entriesOf)
+// The processes with the most files start first, so that none of them runs alone in the end.
+const entries = processes.toSorted((a, b) => b.files.length - a.files.length).flatMap(entriesOf)
 writeFileSync(timesFile, '')
 if (named.length === 0 && !hasCoverage && selection !== 'static' && !isOfPackage)
   fillCache(processes.flatMap(({ files }) => files))

@@ -47,7 +47,7 @@ export class Wine {
     const beside = join(dirname(this.#loader), 'wineserver')
     this.#server = process.env['WINESERVER'] ?? (existsSync(beside) ? beside : 'wineserver')
     // Windows programs would take these for their own, and they name files of Linux or describe its npm.
-    const foreign = /^(?:NODE(?:_|$)|npm_|(?:WAYLAND_)?DISPLAY$|WINEARCH$|XDG_RUNTIME_DIR$)/
+    const foreign = /^(?:NODE(?:_|$)|npm_|GATE_TIMES_FILE$|(?:WAYLAND_)?DISPLAY$|WINEARCH$|XDG_RUNTIME_DIR$)/
     this.#env = {
       ...Object.fromEntries(Object.entries(process.env).filter(([name]) => !foreign.test(name))),
       WINEPREFIX: join(folder, 'prefix'),
