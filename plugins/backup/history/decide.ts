@@ -359,17 +359,25 @@ export function forkIn(
 
 /** The names of the former clusters' backups that retention may count and delete for `own`: none at or before a fork. */
 export function inheritedBy(own: Omit<Descent, 'createdMs'>, evidence: Evidence): Set<string> {
-  const { backups, choices } = withoutUploads(evidence)
+  const { backups, choices, marks } = withoutUploads(evidence)
   const lineage = new Lineage([...backups, { ...own, createdMs: Infinity }])
   const isPast = (backup: Backup): boolean => lineage.isAfter(endOf(own.cluster), backup)
   const names = new Set<string>()
-  const choice = choices.findLast(({ chosen, givenUp }) => [chosen, ...givenUp].includes(own.cluster))
+  // Until `own` has a backup, a founder goes by the latest cluster of its line that has one.
+  const [saved] = lineage.lineOf(own.cluster).flatMap((id) => backups.find((one) => one.cluster === id) ?? [])
+  const isOurs = (id: string): boolean => id === own.cluster || id === saved?.cluster
+  const choice = choices.findLast(({ chosen, givenUp }) => [chosen, ...givenUp].some(isOurs))
   // A founder ignores the backups of a cluster that was given up, and may restore one of the former clusters'.
-  if (choice !== undefined && choice.chosen !== own.cluster) return names
+  if (choice?.givenUp.some(isOurs) === true && choice.chosen !== own.cluster) return names
+  // A former cluster may have stopped again without a write. A founder waits for that backup: see `marksOfLostEnds`.
+  const isAwaited = (backup: Backup): boolean =>
+    backup.createdMs > (saved?.ancestry?.restoredMs ?? NO_BACKUP) &&
+    backup.createdMs > (lineage.branchFrom(backup.cluster, own.cluster)?.createdMs ?? Infinity) &&
+    marks.some((mark) => markedBy(mark, [backup]) !== undefined)
   for (const cluster of own.formerClusters ?? []) {
     const all = backups.filter((backup) => backup.cluster === cluster)
     if (all.some((backup) => !isPast(backup) && !lineage.hasPassedOver(own.cluster, backup))) return names
-    for (const { name } of all.filter(isPast)) names.add(name)
+    for (const backup of all) if (isPast(backup) && !isAwaited(backup)) names.add(backup.name)
   }
   const givenUp = new Set(choices.flatMap((one) => one.givenUp))
   for (const backup of backups)

@@ -257,6 +257,54 @@ test('the retention of a cluster that was given up keeps the backup that the cho
   assert.ok(files('backup').includes(name))
 })
 
+test('retention keeps the backup of the chosen cluster while its own continues only one that was given up', async (t) => {
+  const { cluster, start, outcome, lostWith } = await fleetOf(t)
+  await lostWith(['open'])
+  await lostWith(['paid'])
+  const third = await start('third')
+  await third.ready(LONG)
+  const [second, first] = await third.backup.list(LONG)
+  await cluster.settle(third.plugin('backup').choose(first!.cluster!, second!.cluster!))
+  await third.backup.cleanup({ keepCount: 1, ...LONG })
+  cluster.remove('third')
+  assert.equal(await outcome(await start('next')), 'open')
+})
+
+for (const end of ['a later cluster has a backup', 'its mark is deleted']) {
+  test(`retention keeps a former cluster's last backup from after the restore until ${end}`, async (t) => {
+    const { place, cluster, start, outcome, retire, files } = await fleetOf(t)
+    const cleanUp = (db: Concord) => db.backup.cleanup({ keepCount: 1, ...LONG })
+    await (await start('old')).put('order', 'open', LONG)
+    await cluster.stop('old')
+    // The second cluster begins at a copy of the destination, so the old one continues, and stops again without a write.
+    const copy = memoryPlace()
+    for (const [name, bytes] of place.files) copy.files.set(name, bytes)
+    let db = await start('second', { place: () => copy })
+    await db.put('order', 'paid', LONG)
+    const { name: own } = await db.backup.create(LONG)
+    cluster.crash('second')
+    assert.equal(await outcome(await start('old')), 'open')
+    await retire('old')
+    const last = files('backup').at(-1)!
+    place.files.set(own, copy.files.get(own)!)
+    db = await start('second')
+    await db.ready(LONG)
+    let newest = await db.backup.create(LONG)
+    // The third cluster has no backup, so the fourth restores that of the second too.
+    for (const next of ['third', 'fourth']) {
+      await cleanUp(db)
+      cluster.remove(cluster.nodes[0]!.name)
+      db = await start(next)
+      assert.equal(await outcome(db), 'paid')
+    }
+    assert.deepEqual(files('backup'), [last, newest.name])
+    if (end === 'its mark is deleted') for (const name of files('end')) place.files.delete(name)
+    else newest = await db.backup.create(LONG)
+    await cleanUp(db)
+    assert.deepEqual(files('backup'), [newest.name])
+  })
+}
+
 test('a disk that started empty at a wrong destination waits at the right one', async (t) => {
   const { cluster, start, outcome, lostWith } = await fleetOf(t)
   await lostWith(['paid'])
