@@ -24,7 +24,7 @@ import { expendable } from '../../../plugins/backup/retention.ts'
 const NAME = 'app'
 const TAG = tagOf(NAME)
 const { signal } = new AbortController()
-const OUTAGE = 'the place does not answer'
+const OUTAGE = new Error('the place does not answer')
 /** Older disks than these do not return. */
 const KEPT_DISKS = 3
 
@@ -51,9 +51,34 @@ interface SavedBackup extends Backup {
 type File =
   | { readonly backup: SavedBackup }
   | { readonly mark: StoredMark }
-  | { readonly choice: Choice }
+  /** `sidelined`: the clusters that it gives up, without those that the chosen one continues. */
+  | { readonly choice: Choice; readonly sidelined: readonly string[] }
   | { readonly record: StoredRecord }
   | { readonly upload: Backup }
+
+interface Listing {
+  readonly files: readonly File[]
+  /** Without the uploads. */
+  readonly backups: readonly SavedBackup[]
+  readonly evidence: Evidence
+}
+
+function listingOf(files: readonly File[]): Listing {
+  const backups: SavedBackup[] = []
+  const uploads: Backup[] = []
+  const marks: StoredMark[] = []
+  const records: StoredRecord[] = []
+  const choices: Choice[] = []
+  for (const file of files) {
+    if ('backup' in file) backups.push(file.backup)
+    else if ('upload' in file) uploads.push(file.upload)
+    else if ('mark' in file) marks.push(file.mark)
+    else if ('record' in file) records.push(file.record)
+    else choices.push(file.choice)
+  }
+  const evidence = { backups: [...backups, ...uploads], damaged: [], unreadable: [], marks, records, choices }
+  return { files, backups, evidence }
+}
 
 /** As the core does: a state below the highest revision skips beyond it. */
 const raised = (disk: Disk, highest: { readonly revision: number } | undefined): Disk =>
@@ -61,6 +86,7 @@ const raised = (disk: Disk, highest: { readonly revision: number } | undefined):
     ? disk
     : { ...disk, revision: highest.revision + 100 }
 
+/** Its public fields are all that an event depends on, and are plain data: the enumeration compares worlds by their JSON. */
 export class World {
   /** The oldest first. */
   files: readonly File[] = []
@@ -84,24 +110,31 @@ export class World {
   isOrdinary = true
   /** What the last event has shown. */
   seen: string | undefined
+  /** Cached until `files` is replaced. */
+  #listing: Listing | undefined
 
   clone(): World {
-    return Object.assign(new World(), this, { seen: undefined })
+    const copy = Object.assign(new World(), this)
+    copy.seen = undefined
+    copy.#listing = this.#listing
+    return copy
   }
 
-  get backups(): SavedBackup[] {
-    return this.files.flatMap((file) => ('backup' in file ? file.backup : []))
+  get #listed(): Listing {
+    if (this.#listing?.files !== this.files) this.#listing = listingOf(this.files)
+    return this.#listing
+  }
+
+  get backups(): readonly SavedBackup[] {
+    return this.#listed.backups
   }
 
   get evidence(): Evidence {
-    const marks = this.files.flatMap((file) => ('mark' in file ? file.mark : []))
-    const choices = this.files.flatMap((file) => ('choice' in file ? file.choice : []))
-    const backups = [...this.backups, ...this.files.flatMap((file) => ('upload' in file ? file.upload : []))]
-    return { backups, damaged: [], unreadable: [], marks, records: this.records, choices }
+    return this.#listed.evidence
   }
 
-  get records(): StoredRecord[] {
-    return this.files.flatMap((file) => ('record' in file ? file.record : []))
+  get records(): readonly StoredRecord[] {
+    return this.evidence.records
   }
 
   record(disk: Disk, kind: StoredRecord['kind']): Disk {
@@ -198,9 +231,11 @@ export class World {
   requireCurrent({ cluster, writes, revision }: Disk): void {
     for (const shown of [...this.backups, ...this.records])
       assert.ok(revision >= shown.revision, `${cluster} is ready below the revision of ${shown.name}`)
-    for (const { name, writes: shown, isDamaged } of this.backups)
+    // While a choice stands, the other side's backups are never restored, even for a write that the chosen cluster had too.
+    const sidelined = this.files.findLast((file) => 'choice' in file)?.sidelined ?? []
+    for (const { name, cluster: writer, writes: shown, isDamaged } of this.backups)
       assert.ok(
-        isDamaged || (shown & ~writes & ~this.excused) === 0,
+        isDamaged || sidelined.includes(writer) || (shown & ~writes & ~this.excused) === 0,
         `${cluster} is ready without the writes of ${name}`,
       )
   }
@@ -234,7 +269,7 @@ export class World {
     }
   }
 
-  /** That build takes the newest cluster that no other continues, and records no branch. */
+  /** That build takes the newest cluster that no other continues, ignores choices, and records no branch. */
   foundAsEarlierBuild(): Disk {
     const intact = this.backups.filter(({ isDamaged }) => !isDamaged)
     const continued = new Set(intact.flatMap(({ formerClusters }) => formerClusters ?? []))
@@ -275,7 +310,9 @@ export class World {
     const states = [this.backups, this.disks, this.running ?? [], this.missing ?? [], this.late ?? []].flat()
     const kept = states.reduce((all, { cluster, writes }) => (cluster === chosen ? all & writes : all), -1)
     for (const { cluster, writes } of states) if (cluster !== chosen) this.excused |= writes & ~kept
-    this.files = [...this.files, { choice }]
+    const continued = states.find(({ cluster }) => cluster === chosen)?.formerClusters ?? []
+    const sidelined = choice.givenUp.filter((id) => !continued.includes(id))
+    this.files = [...this.files, { choice, sidelined }]
   }
 
   /** Checks that the wait is needed, and returns the cluster of the command that its reason prints. */
@@ -284,7 +321,7 @@ export class World {
     // A marked backup that has expired, with no other left, looks like one that has not arrived yet.
     const lacksMarked =
       this.backups.length === 0 && this.evidence.marks.length > 0 && message.includes('missing')
-    if (message !== OUTAGE && !hasOnlyUploads && !lacksMarked)
+    if (message !== OUTAGE.message && !hasOnlyUploads && !lacksMarked)
       assert.ok(!this.isOrdinary, `an operator is needed: ${message}`)
     const chosen = /backup choose (\w+)/.exec(message)?.[1]
     this.seen = chosen === undefined ? 'wait' : 'fork'
@@ -300,15 +337,18 @@ const failure = (error: unknown): Error => {
 /** Changes the world. Returns false if the event cannot happen now, or changes nothing. */
 type Event = (world: World) => Promise<boolean> | boolean
 
+const hasHappened = (result: unknown): ReturnType<Event> =>
+  result instanceof Promise ? result.then(hasHappened) : result !== false
+
 const running =
   (event: (world: World, disk: Disk) => unknown): Event =>
-  async (world) =>
-    world.running !== undefined && (await event(world, world.running)) !== false
+  (world) =>
+    world.running !== undefined && hasHappened(event(world, world.running))
 
 const stopped =
   (event: (world: World) => unknown): Event =>
-  async (world) =>
-    world.running === undefined && (await event(world)) !== false
+  (world) =>
+    world.running === undefined && hasHappened(event(world))
 
 const withDisk = (at: number, event: (world: World, disk: Disk) => unknown): Event =>
   stopped((world) => world.disks[at] !== undefined && event(world, world.disks[at]))
