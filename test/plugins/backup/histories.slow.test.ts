@@ -23,6 +23,7 @@ const STARTS: Readonly<Record<string, readonly string[]>> = {
   'an orderly stop and a founding': REPLACED,
   'a second cluster with writes': FORKED,
   'a second cluster of the earlier build': EARLIER,
+  'an empty start on request': [...BACKED_UP, 'loss of all', 'start empty', 'backup', 'loss of all'],
   'a late destination': [...BACKED_UP, 'orderly stop', 'a founding at a wrong or late destination'],
   'a late upload': UPLOADING,
   'a late upload beside a second cluster with writes': [
