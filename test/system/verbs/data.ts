@@ -2,8 +2,14 @@
 import assert from 'node:assert/strict'
 import { createHash } from 'node:crypto'
 import type { Store, Value } from '../../../runtime/index.ts'
+import { rounds } from '../../support/repeats.ts'
 
-export const COUNT = 20_000
+/**
+ * More than a page of a scan (4,096). Half of it is more than a step of the cache (2,048), and than the keys after which the
+ * verification of a backup pauses (1,024). The checks need a multiple of 200, and at most 20,000.
+ */
+export const COUNT = rounds(4200, 20_000)
+const HALF = COUNT / 2
 const BATCH = 500
 
 export interface Pair {
@@ -13,11 +19,12 @@ export interface Pair {
 
 const sha256 = (text: string): string => createHash('sha256').update(text).digest('hex')
 
-/** `user/00000` to `user/19999`. The hashes keep a compressed backup large. */
+/** One half counts from `user/00000`, the other from `user/10000`. The hashes keep a compressed backup large. */
 export const USERS = Array.from({ length: COUNT }, (_, id) => ({
-  key: `user/${String(id).padStart(5, '0')}`,
+  key: `user/${Math.floor(id / HALF)}${String(id % HALF).padStart(4, '0')}`,
   value: { id, team: id % 4, hash: sha256(String(id)) },
 }))
+export const LAST_KEY = USERS.at(-1)!.key
 
 export async function inBatches<T>(
   items: readonly T[],

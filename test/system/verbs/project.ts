@@ -1,4 +1,4 @@
-/** A user's directory, with a config and a store of 20,000 keys, in which one verb runs as a process of its own. */
+/** A user's directory, with a config and a store of thousands of keys, in which one verb runs as a process of its own. */
 import assert from 'node:assert/strict'
 import { cpSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'

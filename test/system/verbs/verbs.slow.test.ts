@@ -1,5 +1,5 @@
 /**
- * Runs every verb as a process of its own on 20,000 keys, and checks its effect. Most other tests of the command use a few keys
+ * Runs every verb as a process of its own on thousands of keys, and checks its effect. Most other tests of the command use a few keys
  * and share a process that stays alive, so they cannot see a verb that exits with 0 before it has finished.
  */
 import assert from 'node:assert/strict'

@@ -5,7 +5,7 @@ import type { Concord } from '../../../../runtime/index.ts'
 import { systemPorts } from '../../../../runtime/system/system-ports.ts'
 import { until } from '../../../support/until.ts'
 import { family } from '../check.ts'
-import { COUNT, USERS, assertPairs, inBatches } from '../data.ts'
+import { COUNT, LAST_KEY, USERS, assertPairs, inBatches } from '../data.ts'
 import type { Printed, Project } from '../project.ts'
 
 const { checks, withNode, bothWays } = family(
@@ -31,7 +31,7 @@ const filesOf = (project: Project): string[] =>
     .filter((name) => name.endsWith('.jsonl'))
     .map((name) => `data/audit/${name}`)
 
-const LAST_PUT = '"key":"user/19999"'
+const LAST_PUT = `"key":"${LAST_KEY}"`
 const fileWithLastPut = (project: Project): string =>
   filesOf(project).find((file) => project.read(file).includes(LAST_PUT))!
 
@@ -43,7 +43,8 @@ bothWays('audit search', 'prints all entries, newest first', async (project) => 
 })
 
 bothWays('audit tail', 'prints the newest entries', async (project) => {
-  assertPairs(callsIn(await project.records('--operation', 'put', '--limit', '5000')), PUTS.slice(-5000))
+  const newest = PUTS.slice(-COUNT / 4)
+  assertPairs(callsIn(await project.records('--operation', 'put', '--limit', String(newest.length))), newest)
 })
 
 withNode('audit tail', 'follows new entries', async (project) => {

@@ -1,5 +1,6 @@
 /** The verbs of the plugin `backup`. */
 import assert from 'node:assert/strict'
+import { randomBytes } from 'node:crypto'
 import { cpSync, readFileSync, readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Concord } from '../../../../runtime/index.ts'
@@ -8,7 +9,7 @@ import { localCluster } from '../../../support/local-cluster.ts'
 import { fileNode, memoryNode } from '../../../support/node.ts'
 import { until } from '../../../support/until.ts'
 import { family } from '../check.ts'
-import { COUNT, USERS, assertStore, fill } from '../data.ts'
+import { COUNT, LAST_KEY, USERS, assertStore, fill } from '../data.ts'
 import { CONFIG_FILE, type Printed, type Project } from '../project.ts'
 
 const plugins = { backup: true }
@@ -37,7 +38,7 @@ async function changeKeys(project: Project): Promise<void> {
     { key: 'user/00000', value: 2 },
   ]
   await db.putMany(written)
-  await db.delete('user/19999')
+  await db.delete(LAST_KEY)
   project.expected = [...written, ...USERS.slice(1, -1)]
 }
 
@@ -156,13 +157,22 @@ bothWays('backup cleanup', 'keeps only the newest backup in --path', (project) =
   checkCleanup(project, '--path', BACKUPS),
 )
 
+/** Like `backUp`, for a file that is sent in several parts of 256 KiB. */
+async function backUpLarge(project: Project): Promise<string> {
+  const db = await project.node()
+  await db.put('noise', randomBytes(600_000))
+  const name = await backUp(project)
+  await db.delete('noise')
+  return name
+}
+
 withNode('backup download', 'copies every byte', async (project) => {
-  await project.run(await backUp(project), 'downloaded.backup')
+  await project.run(await backUpLarge(project), 'downloaded.backup')
   assertSameBytes(project, 'downloaded.backup')
 })
 
 withNode('backup upload', 'copies every byte', async (project) => {
-  await backUp(project)
+  await backUpLarge(project)
   await project.run(FILE, 'uploaded.backup')
   assertSameBytes(project, join(BACKUPS, 'uploaded.backup'))
 })

@@ -1,7 +1,7 @@
 /** The verbs of the plugin `cache`. */
 import assert from 'node:assert/strict'
 import { family } from '../check.ts'
-import { COUNT, USERS, inBatches } from '../data.ts'
+import { COUNT, LAST_KEY, USERS, inBatches } from '../data.ts'
 import type { Project } from '../project.ts'
 
 const { checks, withNode } = family({ cache: true }, (db) =>
@@ -27,12 +27,12 @@ function withItems(
 }
 
 withItems('cache get', 'prints an item', COUNT, async (project) => {
-  assert.deepEqual((await project.json('users', 'user/19999')).value, USERS.at(-1)!.value)
+  assert.deepEqual((await project.json('users', LAST_KEY)).value, USERS.at(-1)!.value)
 })
 
 withItems('cache keys', 'prints the last page', COUNT, async (project) => {
   const keys = USERS.slice(-100).map(({ key }) => key)
-  assert.deepEqual(await project.json('users', '--after', 'user/19899'), { keys, next: null })
+  assert.deepEqual(await project.json('users', '--after', USERS.at(-101)!.key), { keys, next: null })
 })
 
 withItems('cache list', 'counts the items', COUNT, async (project) => {
@@ -40,8 +40,8 @@ withItems('cache list', 'counts the items', COUNT, async (project) => {
 })
 
 withItems('cache delete', 'deletes one item', COUNT - 1, async (project) => {
-  await project.run('users', 'user/19999', '--yes')
-  assert.equal(await (await project.node()).cache('users').get('user/19999'), undefined)
+  await project.run('users', LAST_KEY, '--yes')
+  assert.equal(await (await project.node()).cache('users').get(LAST_KEY), undefined)
 })
 
 withItems('cache invalidate', 'deletes the items of two tags', COUNT / 2, async (project) => {

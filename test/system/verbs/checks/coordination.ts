@@ -5,7 +5,7 @@ import type { Concord } from '../../../../runtime/index.ts'
 import { bin } from '../../../support/cli/command.ts'
 import { until } from '../../../support/until.ts'
 import { family } from '../check.ts'
-import { USERS, inBatches } from '../data.ts'
+import { COUNT, USERS, inBatches } from '../data.ts'
 import type { Printed, Project } from '../project.ts'
 
 const { checks, withNode, withoutNode } = family({ coordination: true })
@@ -29,7 +29,7 @@ withNode('lock', 'waits for the lock, runs its command to the end, and releases 
   await held.release()
   assert.equal((await ended).code, 0)
   assert.deepEqual(await db.locks.list(), [])
-  project.expected = USERS.slice(0, 10_000)
+  project.expected = USERS.slice(0, COUNT / 2)
 })
 
 withoutNode('lock', 'does not run its command', async (project) => {

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { until } from '../../../support/until.ts'
 import { family } from '../check.ts'
-import { USERS, assertPairs, fill, inBatches } from '../data.ts'
+import { LAST_KEY, USERS, assertPairs, fill, inBatches } from '../data.ts'
 import type { Printed, Project } from '../project.ts'
 
 const { checks, withNode } = family({ 'event-stream': true })
@@ -66,7 +66,7 @@ withNode('subscribe', 'prints all messages', async (project) => {
   const db = await project.node()
   const subscriber = await project.follow('news', '--after', String((await db.status()).revision))
   await inBatches(USERS, (batch) => Promise.all(batch.map((user) => db.publish('news', user))))
-  const batches = await subscriber.recordsUntil('user/19999')
+  const batches = await subscriber.recordsUntil(LAST_KEY)
   assertPairs(
     batches.flatMap(({ messages }) => messages ?? []).map(({ message }) => message),
     USERS,

@@ -25,7 +25,7 @@ withNode('put', 'stores a large file', async (project) => {
 withNode('del', 'deletes a key, and all keys of a prefix', async (project) => {
   await project.run('user/00000')
   await project.run('--prefix', 'user/1', '--yes')
-  project.expected = USERS.slice(1, 10_000)
+  project.expected = USERS.slice(1, COUNT / 2)
 })
 
 withNode('del', 'deletes nothing in a dry run', async (project) => {
@@ -69,7 +69,7 @@ withNode('export', 'prints all keys', async (project) => {
 withNode('import', 'writes all keys, and none in a dry run', async (project) => {
   const copies = USERS.map(({ key, value }) => ({ key: `copy/${key}`, value }))
   project.write('keys.jsonl', copies.map((pair) => `${JSON.stringify(pair)}\n`).join(''))
-  assert.match(await project.run('keys.jsonl', '--dry-run'), /:20000\b/)
+  assert.match(await project.run('keys.jsonl', '--dry-run'), new RegExp(`:${COUNT}\\b`))
   assert.equal((await (await project.node()).status()).keys, COUNT)
   assert.equal((await project.json('keys.jsonl')).imported, COUNT)
   project.expected = [...copies, ...USERS]

@@ -1,7 +1,7 @@
 /** The verbs for rate limits. Each check begins with one counted call for each user. */
 import assert from 'node:assert/strict'
 import { family } from '../check.ts'
-import { COUNT, USERS, inBatches } from '../data.ts'
+import { COUNT, LAST_KEY, USERS, inBatches } from '../data.ts'
 import type { Printed, Project } from '../project.ts'
 
 const { checks, withNode } = family({ coordination: true }, (db) =>
@@ -25,7 +25,7 @@ async function counted(project: Project): Promise<number> {
 }
 
 withNode('limit take', 'counts a call', async (project) => {
-  assert.equal((await project.json('user/19999', '10', '1h', '--cost', '3')).remaining, 6)
+  assert.equal((await project.json(LAST_KEY, '10', '1h', '--cost', '3')).remaining, 6)
   assert.equal(await counted(project), COUNT + 3)
 })
 
@@ -35,7 +35,8 @@ withNode('limit count', 'raises a counter', async (project) => {
 })
 
 withNode('limit list', 'prints the last page', async (project) => {
-  const counters: Printed[] = (await project.json('--prefix', 'user/199', '--limit', '1000')).counters
+  const prefix = LAST_KEY.slice(0, -2)
+  const counters: Printed[] = (await project.json('--prefix', prefix, '--limit', '1000')).counters
   assert.deepEqual(
     counters.map(({ key, used }) => [key, used]),
     USERS.slice(-100).map(({ key }) => [key, 1]),
@@ -43,7 +44,7 @@ withNode('limit list', 'prints the last page', async (project) => {
 })
 
 withNode('limit reset', 'forgets one counter', async (project) => {
-  await project.run('user/19999', '--yes')
+  await project.run(LAST_KEY, '--yes')
   assert.equal(await counted(project), COUNT - 1)
 })
 

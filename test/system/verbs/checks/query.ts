@@ -24,8 +24,9 @@ withNode('query', 'prints all matches', async (project) => {
 })
 
 withNode('query-page', 'prints the last page', async (project) => {
-  const { entries, more } = await project.json(...WHERE, '--offset', '4500', '--limit', '500')
-  assertPairs(entries, MATCHES.slice(4500))
+  const offset = MATCHES.length - 500
+  const { entries, more } = await project.json(...WHERE, '--offset', String(offset), '--limit', '500')
+  assertPairs(entries, MATCHES.slice(offset))
   assert.equal(more, false)
 })
 
@@ -38,7 +39,7 @@ withNode('explain', 'counts the keys that were read', async (project) => {
 })
 
 withNode('delete-where', 'deletes all matches, and none in a dry run', async (project) => {
-  assert.match(await project.run('user/', ...WHERE, '--dry-run'), /:5000\b/)
+  assert.match(await project.run('user/', ...WHERE, '--dry-run'), new RegExp(`:${MATCHES.length}\\b`))
   await assertPlan(project, BY_SCAN)
   await project.run('user/', ...WHERE, '--yes')
   project.expected = USERS.filter(({ value }) => value.team !== 3)
