@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { execSync, spawnSync } from 'node:child_process'
-import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { cpSync, globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { test } from 'node:test'
@@ -58,4 +58,22 @@ test('npm version sets a patch, a prerelease and a minor version, but not in his
   writeFileSync(join(dir, 'README.md'), 'concord-kv-0.70.0.tgz')
   assert.deepEqual(check(dir), [1, 'README.md\n'])
   assert.equal(read(dir, 'README.md'), 'concord-kv-0.70.0.tgz')
+})
+
+test('the changelog has a section for this version', () => {
+  assert.ok(read(root, 'CHANGELOG.md').includes(`\n## [${VERSION.split('-')[0]}]`))
+})
+
+test('only the pages on older builds, formats and measurements name commits, and each has a date', () => {
+  const allowed = /^docs.internals.(?:older-builds|[a-z-]+-format|performance|verification)\.md$/
+  const builds = read(root, 'docs/internals/older-builds.md')
+  const commit = /(?<=`|commit )(?=\d*[a-f])(?=[a-f]*\d)[\da-f]{7,8}(?![\w-])/g
+  for (const page of globSync(['{README,CHANGELOG,SECURITY}.md', 'docs/**/*.md'], { cwd: root })) {
+    const text = read(root, page)
+    for (const hash of new Set(text.match(commit))) {
+      assert.ok(allowed.test(page), `${page} names the commit ${hash}: name a version`)
+      const dated = new RegExp(`${hash}\\W+\\d{4}-\\d\\d-\\d\\d`)
+      assert.ok(dated.test(text) || dated.test(builds), `${page}: write the date after ${hash}`)
+    }
+  }
 })
