@@ -20,6 +20,7 @@ export interface Orders {
   readonly role: { readonly config: Concord.Config } | { readonly connectTo: string | readonly string[] }
   readonly isOperator: boolean
   readonly burstKeys: number
+  readonly watches: number
   /** Whether all members have the plugin `coordination`. */
   readonly hasCoordination: boolean
   /** By how much its wall clock is ahead; negative: behind. */
@@ -45,9 +46,8 @@ const START_MS = 120_000
 /** The pid of the process to kill during the next restore. */
 let victim: number | undefined
 
-const { name, entry, token, role, isOperator, burstKeys, hasCoordination, wallOffsetMs } = JSON.parse(
-  process.argv[2]!,
-) as Orders
+const { name, entry, token, role, isOperator, burstKeys, watches, hasCoordination, wallOffsetMs } =
+  JSON.parse(process.argv[2]!) as Orders
 const say = (report: Report): void => void process.send!(report, () => {})
 const violation = (message: string): void => say({ kind: 'violation', message })
 const observe = (observation: Observation): void => say({ kind: 'observation', observation })
@@ -91,6 +91,7 @@ const workload = new Workload(db, {
   name,
   isOperator,
   burstKeys,
+  watches,
   violation,
   observe: hasCoordination ? observe : undefined,
   observeSchedule: reportSchedule,

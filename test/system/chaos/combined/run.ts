@@ -18,6 +18,7 @@ import { CoordinationChecker } from '../../../support/coordination/checker.ts'
 import { ScheduleChecker } from '../../../support/coordination/schedule-checker.ts'
 import { startPgBouncer, startPostgres } from '../../../support/postgres.ts'
 import { addresses } from '../../../support/local-cluster.ts'
+import { rounds } from '../../../support/repeats.ts'
 import { pause } from '../node-cluster.ts'
 import { ApplicationProcess } from './application-process.ts'
 import type { Orders } from './application.ts'
@@ -25,13 +26,15 @@ import type { Orders } from './application.ts'
 const MEMBERS = ['n1', 'n2', 'n3']
 const TOKEN = 'sk_concord_the.first.token.of.the.combined.workload'
 const THIS_VERSION = import.meta.resolve('../../../../dist/runtime/index.js')
+/** Of each application. */
+const WATCHES = 16
 /** Longer than an election timeout, and than the TTL of the workload's locks. */
 const PAUSE_MS = 2500
 /** A start, a fault, the recovery from it, or the last checks never take this long unless something hangs. */
 const STEP_MS = 300_000
 /** The wall clock of each process is off by up to this much: several periods of the schedule. */
 const SKEW_MS = 3000
-/** How long the planned times that still wait at the end may take to start. */
+/** How long each planned time that still waits at the end may take to start. On a busy machine, hundreds wait. */
 const OWED_RUNS_MS = 60_000
 /** A run in which one of these never happened proves nothing. */
 const REQUIRED = [
@@ -186,6 +189,7 @@ class Fleet {
   readonly #where: Addresses
   readonly #collectorUrl: string
   readonly #burstKeys: number
+  readonly #watches: number
   readonly #running = new Map<string, ApplicationProcess>()
   readonly #all: ApplicationProcess[] = []
   /** Of the running processes. An application gets a new name at each start. */
@@ -202,6 +206,8 @@ class Fleet {
       from === undefined ? REQUIRED_OF_FAULTS : [],
     )
     this.#burstKeys = burstKeys
+    // More watches add load, but no kind of message between two versions.
+    this.#watches = from === undefined ? WATCHES : rounds(4, WATCHES)
     this.#dir = dir
     this.#where = where
     this.#collectorUrl = collectorUrl
@@ -256,6 +262,7 @@ class Fleet {
       role,
       isOperator: name === 'http',
       burstKeys: this.#burstKeys,
+      watches: this.#watches,
       hasCoordination: this.coordination !== undefined,
       wallOffsetMs: this.coordination ? Math.round(this.#clocks.between(-SKEW_MS, SKEW_MS)) : 0,
     }
@@ -328,9 +335,11 @@ class Fleet {
   /** To be called when all applications have stopped writing. @throws Violation */
   async requireOwedRuns(): Promise<void> {
     const findMissed = () => this.schedule.findMissed([...this.#applicationNames.values()])
-    const endMs = performance.now() + OWED_RUNS_MS
-    while (findMissed() !== undefined) {
-      if (performance.now() > endMs) throw findMissed()!
+    let last = { message: '', atMs: 0 }
+    for (let missed = findMissed(); missed !== undefined; missed = findMissed()) {
+      // The message lists the owed times, so it changes with each one that starts.
+      if (missed.message !== last.message) last = { message: missed.message, atMs: performance.now() }
+      if (performance.now() - last.atMs > OWED_RUNS_MS) throw missed
       await pause(200)
     }
   }

@@ -14,7 +14,6 @@ import { CoordinationWorkload, type Environment } from '../../../support/coordin
 
 /** A burst goes to one group of keys, so that several watches each get more changes at once than the node notes for them. */
 const GROUPS = 2
-const WATCHES = 16
 const GET_KEYS = 500
 /** In seconds. Keys of an application that was killed expire. */
 const TTL = 90
@@ -47,6 +46,8 @@ export interface WorkloadPlan {
   readonly isOperator: boolean
   /** Number of puts that it makes at once. */
   readonly burstKeys: number
+  /** A multiple of 4. */
+  readonly watches: number
   readonly violation: (message: string) => void
   /** Reports to the checker of locks, limits and mirrors; undefined if the cluster has none of them. */
   readonly observe: ((observation: Observation) => void) | undefined
@@ -90,7 +91,7 @@ export class Workload {
       write(3000, (round) => this.#endToken(round)),
       ...(plan.isOperator ? [write(5000, (round) => this.#backUp(round))] : []),
     ]
-    this.#watchers = Array.from({ length: WATCHES }, (_, n) =>
+    this.#watchers = Array.from({ length: plan.watches }, (_, n) =>
       this.#repeat(this.#watching.signal, 200, () => this.#watch(n)),
     )
     const { name, observe } = plan
@@ -142,7 +143,7 @@ export class Workload {
       await this.#coordination?.closeMirror()
       return true
     })
-    for (let n = 0; n < WATCHES; n++) {
+    for (let n = 0; n < this.#plan.watches; n++) {
       const prefix = prefixOf(n)
       await this.#eventually(`the watch of ${prefix} has the keys of the store`, async () => {
         const stored = new Map<string, number>()
@@ -293,7 +294,7 @@ export class Workload {
   /** A quarter of the watches select by pattern, the others by prefix. */
   async #watch(n: number): Promise<void> {
     const prefix = prefixOf(n)
-    const selection = n < WATCHES / 4 ? { pattern: `${prefix}*` } : { prefix }
+    const selection = n < this.#plan.watches / 4 ? { pattern: `${prefix}*` } : { prefix }
     const { signal } = this.#watching
     const copy = new Map<string, number>()
     this.#copies[n] = copy
