@@ -22,7 +22,7 @@ npm run chaos -- aging          a million calls on shared, a cluster and Postgre
 npm run chaos -- combined       all plugins at once
 npm run chaos -- deploys        an Express application with autopilot is deployed, scaled and killed, on dist/
 npm run chaos -- postgres       the log in PostgreSQL; each episode has every fault once
-npm run chaos -- upgrade        combined with --from the previous build, ${PREVIOUS_BUILD}; and Socket.IO servers of both builds
+npm run chaos -- upgrade        combined with --from the previous build, ${PREVIOUS_BUILD}; and both builds side by side
 npm run chaos -- MEASUREMENT    prints one line of JSON: ${Object.keys(MEASUREMENTS).join(', ')}
 
 --minutes N     default 1
@@ -32,7 +32,7 @@ npm run chaos -- MEASUREMENT    prints one line of JSON: ${Object.keys(MEASUREME
 --fault NAME    only this fault; can be repeated
 --weak          all reads are eventual, and the run succeeds if stale ones are detected
 --burst N       combined: puts in a burst; default 2000. Version 1d2f6fa6 needs 500: larger bursts hang it
---required      upgrade: fails if it cannot run, for lack of the git history
+--required      upgrade: fails without the git history, or if both builds have the same version
 --from DIR      combined: begins in the version that is built in DIR, and upgrades member by member
                 deploys: begins with three fixed members of that version, and upgrades them before the deploys
                 aging: tests that version instead of this one
@@ -113,11 +113,17 @@ async function upgrade(): Promise<number> {
     console.log(`the rolling upgrade cannot run: ${error.message}`)
     return values.required ? 2 : 0
   }
+  const [earlier, current] = await (await import('./mixed-versions.ts')).checkVersions(from)
+  if (earlier === current) {
+    console.log(`both builds have the version ${current}: set a new one before a release`)
+    if (values.required) return 2
+  } else console.log(`ok: the commands, the console and the metrics tell ${current} from ${earlier}`)
+  await (await import('./mixed-shared.ts')).checkShared(from)
   await (await import('./mixed-socket-io.ts')).checkSocketIo(from)
   await (await import('./mixed-cache.ts')).checkCache(from)
   await (await import('./mixed-history.ts')).checkKeptVersions(from)
   console.log(
-    `ok: Socket.IO servers, caches and histories of ${values.from ?? PREVIOUS_BUILD} and of this build work together`,
+    `ok: shared processes, clients, Socket.IO servers, caches and histories of ${values.from ?? PREVIOUS_BUILD} and of this build work together`,
   )
   return combined(from)
 }
