@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { inspect } from 'node:util'
 import type { Config, Store } from '../../../runtime/index.ts'
 import { type TestCluster, testCluster } from '../../../runtime/testing/index.ts'
-import { rounds } from '../../support/repeats.ts'
+import { rounds, variants } from '../../support/repeats.ts'
 import { MemoryPlace } from '../rights/fixture.ts'
 import type { TestedOperation } from './operations.ts'
 import type { Scene } from './samples.ts'
@@ -43,16 +43,24 @@ const TIMEOUT_MS = 5000
 /** Simulated time runs on, and fast, while a plugin waits for a real file. */
 const FILE_TIMEOUTS = { timeoutMs: 2e9, pluginTimeoutMs: 2e9 }
 
+type Rate = Omit<Load, 'hasSilentMember'>
+
+const RATE_ALONE: Rate = { perSecond: 5, calls: 3 }
+const LOW_RATE: Rate = { perSecond: 200, calls: 13 * LENGTH }
+const HIGH_RATE: Rate = { perSecond: 2000, calls: 65 * LENGTH }
+
+/** The hardest load and the easiest, and before a release the other two. The low rate comes first. */
+const ratesFor = (hasSilentMember: boolean): readonly Rate[] =>
+  hasSilentMember ? variants([HIGH_RATE], [LOW_RATE]).toReversed() : variants([LOW_RATE], [HIGH_RATE])
+
 /** The loads with a silent member come first, so that they include the first use of the operation. */
 function loadsOf({ standsAlone, maxCalls = Infinity }: TestedOperation): Load[] {
-  const rates = standsAlone
-    ? [{ perSecond: 5, calls: 3 }]
-    : [
-        { perSecond: 200, calls: 13 * LENGTH },
-        { perSecond: 2000, calls: 65 * LENGTH },
-      ]
   return [true, false].flatMap((hasSilentMember) =>
-    rates.map(({ perSecond, calls }) => ({ perSecond, calls: Math.min(calls, maxCalls), hasSilentMember })),
+    (standsAlone ? [RATE_ALONE] : ratesFor(hasSilentMember)).map(({ perSecond, calls }) => ({
+      perSecond,
+      calls: Math.min(calls, maxCalls),
+      hasSilentMember,
+    })),
   )
 }
 
