@@ -12,6 +12,7 @@ import { builtins } from '../../../plugins/index.ts'
 import { type Concord, type Config, open } from '../../../runtime/index.ts'
 import { cleanEnvironment } from '../../support/cli/command.ts'
 import { atEnd, temporary } from '../../support/node.ts'
+import { variants } from '../../support/repeats.ts'
 import { until } from '../../support/until.ts'
 import { SCENARIOS, configOf } from './scenarios.ts'
 
@@ -67,10 +68,27 @@ test('every method and every stream of a built-in plugin has a scenario', () => 
   )
 })
 
+/** A thread is called through a client, like `connect()`, and costs the most to start. Other scenarios get one before a release. */
+const ALWAYS_ON_THREAD = [
+  'entries',
+  'audit.query',
+  'backup.restore',
+  'cache.getOrSet',
+  'schedule',
+  'subscribe',
+]
+
+function kindsFor(name: string): readonly string[] {
+  // With `shared`, the process also serves its own streams, and reads them ahead.
+  if (/^(?:lock|watch)/.test(name)) return ['open', 'connect', 'thread', 'shared']
+  return ALWAYS_ON_THREAD.includes(name)
+    ? ['open', 'connect', 'thread']
+    : variants(['open', 'connect'], ['thread'])
+}
+
 describe('a bare script finishes its call, and then exits', { concurrency: 2 }, () => {
   for (const [name, scenario] of SCENARIOS) {
-    // With `shared`, the process also serves its own streams, and reads them ahead.
-    for (const kind of ['open', 'thread', 'connect', ...(/^(?:lock|watch)/.test(name) ? ['shared'] : [])]) {
+    for (const kind of kindsFor(name)) {
       test(`${name}, with ${kind}`, async (t) => {
         const dir = await temporary(t)
         const config = configOf(dir, scenario)
