@@ -3,9 +3,10 @@
  * its own project, and a text block after it has its output. If the page starts a node, that runs beside its blocks.
  */
 import assert from 'node:assert/strict'
-import { readFileSync } from 'node:fs'
+import { readFileSync, rmSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
+import { fileURLToPath } from 'node:url'
 import { type Project, project } from '../../core/host/project.ts'
 import { fileNode } from '../../support/node.ts'
 
@@ -97,6 +98,13 @@ const DEPENDENCIES = [
   'zod',
 ]
 
+/** Makes the blocks import dist/ by the package's own exports, as a reader's would. That also loads faster than the sources. */
+function linkBuiltPackage(at: Project): void {
+  const installed = at.path('node_modules/concord-kv')
+  rmSync(installed, { recursive: true })
+  symlinkSync(fileURLToPath(new URL('../../..', import.meta.url)), installed, 'junction')
+}
+
 describe('the pages for users', () => {
   const blocks = pages.flatMap((page) => {
     const found = blocksOf(page)
@@ -106,6 +114,7 @@ describe('the pages for users', () => {
   let at: Project
   before(() => {
     at = project()
+    linkBuiltPackage(at)
     for (const beside of DEPENDENCIES) at.link(beside)
     for (const { folder, file, text } of blocks) at.write(join(folder, file), text)
   })
