@@ -1,6 +1,5 @@
 // Does what a waiting node says, with `auth` and a config in code. Commands, options and file names come from its message.
 import assert from 'node:assert/strict'
-import { createHash } from 'node:crypto'
 import { existsSync, readFileSync, readdirSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
@@ -10,6 +9,7 @@ import { commands } from '../../support/cli/command.ts'
 import { rolesOf } from '../../support/local-cluster.ts'
 import { temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
+import { withHeader } from './edit-backup.ts'
 import { memoryPlace } from './memory-place.ts'
 import {
   AS_ADMIN,
@@ -167,9 +167,10 @@ const WAITS: Readonly<Record<string, Wait>> = {
     async cause(app) {
       await loseDisk(app)
       const path = join(app.dir, app.backup)
-      const text = readFileSync(path, 'latin1').replace('"clusterName":"test",', '')
-      const hash = createHash('sha256').update(text.slice(0, text.lastIndexOf('{"blocks"')), 'latin1')
-      writeFileSync(path, text.replace(/(?<="sha256":")\w+/, hash.digest('hex')), 'latin1')
+      writeFileSync(
+        path,
+        withHeader(readFileSync(path), (header) => ({ ...header, clusterName: undefined })),
+      )
     },
     message: /does not name its cluster/,
     remedies: { 'the option and the command': restoreByHand },

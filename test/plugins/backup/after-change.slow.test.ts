@@ -59,8 +59,9 @@ class Fleet {
     await this.cluster.advance(1000)
   }
 
-  until(condition: () => boolean | Promise<boolean>): Promise<void> {
-    return this.cluster.until(condition, LONG.timeoutMs)
+  /** Some waits take minutes, and all conditions last, so it checks less often than `cluster.until`. */
+  async until(condition: () => boolean | Promise<boolean>): Promise<void> {
+    while (!(await this.cluster.settle(condition()))) await this.cluster.advance(200)
   }
 
   /** Waits until the leader has noticed all changes, and has saved them. */

@@ -23,8 +23,11 @@ async function afterRestore(t: TestContext) {
     limits: { memoryBytes: 32 * 2 ** 20 },
     plugins: { backup: { place: () => place }, query: true },
   })
-  const fill = (keys: number): Promise<unknown> =>
-    Promise.all(Array.from({ length: keys }, (_, at) => node.put(`k/${10_000 + at}`, Buffer.alloc(4000))))
+  const fill = async (keys: number): Promise<void> => {
+    const value = Buffer.alloc(4000)
+    for (let from = 0; from < keys; from += 100)
+      await node.putMany(Array.from({ length: 100 }, (_, at) => ({ key: `k/${10_000 + from + at}`, value })))
+  }
   await node.put('first', 1)
   const { name } = await node.backup.create()
   await fill(KEYS)

@@ -6,6 +6,7 @@ import assert from 'node:assert/strict'
 import { hash } from 'node:crypto'
 import { test } from 'node:test'
 import { rounds } from '../../support/repeats.ts'
+import { omitStacks } from '../../support/stacks.ts'
 import { EVENTS, RARE_EVENTS, World } from './history-model.ts'
 
 const DEPTH = rounds(4, 6)
@@ -128,9 +129,7 @@ for (const [title, paths] of Object.entries(CASES))
 
 test('no sequence of events makes old data current', async (t) => {
   // The keeper throws for each wait. The sequence locates a failure, so no stack is needed.
-  const limit = Error.stackTraceLimit
-  t.after(() => Object.assign(Error, { stackTraceLimit: limit }))
-  Error.stackTraceLimit = 0
+  omitStacks(t)
   const seen = new Map<string, number>()
   const search = { seen, depths: new Map<string, number>() }
   for (const start of Object.values(STARTS))

@@ -3,11 +3,14 @@ import assert from 'node:assert/strict'
 import { extname } from 'node:path'
 import { Readable } from 'node:stream'
 import { type TestContext, test } from 'node:test'
+import type { Header } from '../../../plugins/backup/format/header.ts'
 import type { BackupOptions } from '../../../plugins/backup/options.ts'
 import type { Concord } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { localCluster } from '../../support/local-cluster.ts'
+import { rounds } from '../../support/repeats.ts'
 import { until as eventually } from '../../support/until.ts'
+import { withHeader } from './edit-backup.ts'
 import { memoryPlace } from './memory-place.ts'
 
 /** Simulated time runs on while files are read, so only the test's own time limit counts. */
@@ -227,14 +230,27 @@ test('a founder waits if the chosen cluster has no backup, and restores the othe
 })
 
 test('retention deletes a backup from more than 100 foundings ago, although all between are gone', async (t) => {
-  const { until, start, retire, lostWith, files } = await fleetOf(t)
+  const { place, until, start, outcome, retire, lostWith, files } = await fleetOf(t)
   const [first] = await lostWith(['paid'])
-  for (let life = 0; life < 104; life++) {
+  const lives = rounds(8, 104)
+  // The other foundings exist only in a header. The lists reach their limit in those that run.
+  const skipped = Array.from({ length: 104 - lives }, (_, at) => `skipped${at}`)
+  const withSkipped = (header: Header): Header => {
+    const { branches, restoredMs } = header.ancestry!
+    const points = skipped.map((cluster) => ({ ...branches[0]!, cluster, createdMs: restoredMs! }))
+    const ancestry = { ...header.ancestry!, branches: [...points, ...branches] }
+    return { ...header, formerClusters: [...skipped, ...header.formerClusters!], ancestry }
+  }
+  for (let life = 0; life < lives; life++) {
     await (await start(`n${life}`, { keepCount: 1, keepDays: 0 })).put('life', life, LONG)
     await retire(`n${life}`)
+    const name = files('backup').at(-1)!
+    if (life === 0) place.files.set(name, withHeader(place.files.get(name)!, withSkipped))
   }
+  // A quick stop interrupts retention, and a backup that it leaves may still name the first cluster.
+  for (const name of files('backup').slice(1, -1)) place.files.delete(name)
   const last = await start('last')
-  await last.ready(LONG)
+  assert.equal(await outcome(last), 'paid')
   assert.ok((await last.backup.cleanup({ keepCount: 1, ...LONG })).removed.includes(first!))
   assert.equal(files('backup').length, 1)
   await until(() => files('founding').length === 1)

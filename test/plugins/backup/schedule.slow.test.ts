@@ -1,9 +1,9 @@
 // When scheduled backups are made: once for each planned time, whatever wall clocks do and however long a run
 // takes.
 import assert from 'node:assert/strict'
-import { suite, test } from 'node:test'
+import { type TestContext, suite, test } from 'node:test'
 
-import type { Context, TxnRequest } from '../../../core/plugin.ts'
+import { type Context, Timetable, type TxnRequest } from '../../../core/plugin.ts'
 import type { BackupConfig } from '../../../plugins/backup/options.ts'
 import { Schedule } from '../../../plugins/backup/schedule.ts'
 import type { Backups } from '../../../plugins/backup/service.ts'
@@ -94,6 +94,21 @@ async function nodesAt(
   }
 }
 
+/** A waiting node asks its timetable the same question again and again, which is costly over weeks. For tests with one schedule. */
+function cacheTimes(t: TestContext): void {
+  const times = new Map<number, number | undefined>()
+  const of = Timetable.of.bind(Timetable)
+  t.mock.method(Timetable, 'of', async (...given: Parameters<typeof of>) => {
+    const timetable = await of(...given)
+    const next = timetable.next.bind(timetable)
+    timetable.next = (afterMs) => {
+      if (!times.has(afterMs)) times.set(afterMs, next(afterMs))
+      return times.get(afterMs)
+    }
+    return timetable
+  })
+}
+
 suite('scheduled backups', () => {
   test('are made once a day when clocks skip the planned time', async () => {
     const { made, pass } = await nodesAt('2026-03-28T12:00Z', {
@@ -120,7 +135,8 @@ suite('scheduled backups', () => {
     assert.deepEqual(made, ['2026-03-29T03:00', '2026-03-30T03:00'])
   })
 
-  test('continue after the wall clock was wrong for a while', async () => {
+  test('continue after the wall clock was wrong for a while', async (t) => {
+    cacheTimes(t)
     const year = 365 * 24 * HOUR
     for (const byMs of [year, -year, 5 * HOUR, -5 * HOUR, HOUR / 2]) {
       const { made, clock, pass } = await nodesAt('2026-06-01T12:30Z', { schedule: '0 3 * * *', nodes: 2 })
