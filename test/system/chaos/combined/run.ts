@@ -34,7 +34,7 @@ const PAUSE_MS = 2500
 const STEP_MS = 300_000
 /** The wall clock of each process is off by up to this much: several periods of the schedule. */
 const SKEW_MS = 3000
-/** How long each planned time that still waits at the end may take to start. On a busy machine, hundreds wait. */
+/** How long the planned times that still wait at the end may take to start. */
 const OWED_RUNS_MS = 60_000
 /** A run in which one of these never happened proves nothing. */
 const REQUIRED = [
@@ -335,11 +335,9 @@ class Fleet {
   /** To be called when all applications have stopped writing. @throws Violation */
   async requireOwedRuns(): Promise<void> {
     const findMissed = () => this.schedule.findMissed([...this.#applicationNames.values()])
-    let last = { message: '', atMs: 0 }
-    for (let missed = findMissed(); missed !== undefined; missed = findMissed()) {
-      // The message lists the owed times, so it changes with each one that starts.
-      if (missed.message !== last.message) last = { message: missed.message, atMs: performance.now() }
-      if (performance.now() - last.atMs > OWED_RUNS_MS) throw missed
+    const endMs = performance.now() + OWED_RUNS_MS
+    while (findMissed() !== undefined) {
+      if (performance.now() > endMs) throw findMissed()!
       await pause(200)
     }
   }
