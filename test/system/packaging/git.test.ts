@@ -16,12 +16,13 @@ import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { VERSION } from '../../../core/base/version.ts'
 import { copyCheckout } from '../../../scripts/copy-checkout.ts'
+import { pack } from './installations.ts'
 import { blockWith, testMainUses } from './main-uses.ts'
 import { INSTALL, ok, root } from './shell.ts'
 import { testTutorials } from './tutorials.ts'
 import { IS_NEWEST } from './versions.ts'
 
-const INSTALLATION = blockWith('npm pack')
+const INSTALLATION = blockWith('npm init')
 /** Package managers besides the npm that runs the tests. Each costs a download and a build. */
 const OTHER_MANAGERS = IS_NEWEST ? ['npm@11', 'npm@latest', 'pnpm@latest'] : []
 
@@ -44,7 +45,7 @@ after(() => {
  *
  * @param manager the package manager to download for that; by default the npm of this machine is used.
  */
-function installTwice(manager?: string): string {
+async function installTwice(manager?: string): Promise<string> {
   const dir = mkdtempSync(join(temp, 'readme-'))
   const [tools, first, project] = [join(dir, 'tools'), join(dir, 'first'), join(dir, 'project')]
   if (manager !== undefined) {
@@ -52,17 +53,23 @@ function installTwice(manager?: string): string {
     writeFileSync(join(tools, 'package.json'), JSON.stringify({ allowScripts: { pnpm: true } }))
     ok('npm', [...INSTALL, manager], tools)
   }
-  const type = (commands: string, cwd: string) =>
-    ok('sh', ['-euc', `PATH="${tools}/node_modules/.bin:$PATH"\n${commands}`], cwd)
+  const type = (lines: string, cwd: string) =>
+    ok('sh', ['-euc', `PATH="${tools}/node_modules/.bin:$PATH"\n${lines}`], cwd)
   const isPnpm = manager?.startsWith('pnpm') === true
-  ok('git', ['clone', '--quiet', clone, join(first, 'clone')], dir)
-  type(isPnpm ? INSTALLATION.replace(/^npm install .*# or: /m, '') : INSTALLATION, join(first, 'clone'))
+  const commands = isPnpm ? INSTALLATION.replace(/^npm install .*# or: /m, '') : INSTALLATION
+  if (commands.includes('npm pack')) {
+    ok('git', ['clone', '--quiet', clone, join(first, 'clone')], dir)
+    type(commands, join(first, 'clone'))
+  } else {
+    // The registry does not have this build, so its tarball takes the place of the name.
+    const byName = /^(npm install|pnpm add) concord-kv\S*/m
+    assert.match(commands, byName)
+    mkdirSync(first)
+    type(commands.replace(byName, `cp '${await pack()}' concord.tgz\n$1 ./concord.tgz`), first)
+  }
   renameSync(join(first, 'hello-concord'), project)
   for (const gone of [first, join(project, 'node_modules')]) rmSync(gone, { recursive: true })
-  type(
-    isPnpm ? 'pnpm install --frozen-lockfile --store-dir ../cache' : 'npm ci --no-audit --cache ../cache',
-    project,
-  )
+  type(isPnpm ? 'pnpm install --frozen-lockfile --store-dir ../cache' : 'npm ci --cache ../cache', project)
   return project
 }
 
@@ -86,15 +93,16 @@ test('start.md and the commands for Windows show the installation of the README'
 describe('installed as the README says, and again from the lockfile', () => {
   let application = ''
 
-  before(() => {
-    application = installTwice()
-    ok('npm', ['install', '--no-audit', '--no-fund', 'fastify@5'], application)
+  before(async () => {
+    application = await installTwice()
+    ok('npm', ['install', 'fastify@5'], application)
   })
 
   test("the command and the README's example run", () => assertWorks(application))
   testTutorials(() => application)
 
-  for (const manager of OTHER_MANAGERS) test(`with ${manager}`, () => assertWorks(installTwice(manager)))
+  for (const manager of OTHER_MANAGERS)
+    test(`with ${manager}`, async () => assertWorks(await installTwice(manager)))
 })
 
 describe('installed from git', () => {
@@ -103,11 +111,7 @@ describe('installed from git', () => {
   before(() => {
     application = mkdtempSync(join(temp, 'application-'))
     writeFileSync(join(application, 'package.json'), '{ "type": "module" }')
-    ok(
-      'npm',
-      ['install', '--no-audit', '--no-fund', '--allow-git=root', `git+file://${clone}`, 'fastify@5'],
-      application,
-    )
+    ok('npm', ['install', '--allow-git=root', `git+file://${clone}`, 'fastify@5'], application)
   })
 
   test('nothing is built or installed in the clone itself', () => {
@@ -119,6 +123,8 @@ describe('installed from git', () => {
 })
 
 test('an install in the clone itself builds only where something asks for dist/ and can build it', () => {
+  // The install from git runs the real build.
+  writeFileSync(join(clone, 'scripts/build.ts'), `import { mkdirSync } from 'node:fs'\nmkdirSync('dist')`)
   const prepare = (command: string): boolean => {
     ok('sh', ['-euc', `npm_command=${command} node scripts/after-install.js`], clone)
     return existsSync(join(clone, 'dist'))

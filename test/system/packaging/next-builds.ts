@@ -1,11 +1,10 @@
 // Standalone builds of the application in fixtures/next-reference.
 
-import { cpSync, mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { cpSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { configureStore, writeFilesOf } from './manual-files.ts'
-import { buildNext } from './next-server.ts'
+import { QUICK_BUILD, buildNext } from './next-server.ts'
 import { Source } from './next-source.ts'
-import { INSTALL, ok, pack } from './shell.ts'
 
 export interface Build {
   /** The standalone output. It is outside the project, so it finds only the packages that were traced. */
@@ -19,19 +18,13 @@ const SETTINGS = {
   serverExternalPackages: ['concord-kv'],
   // Cache Components forbid `dynamicParams`; next-cache.ts tests them. Several workers would race for a shared fetch.
   cacheComponents: false,
-  experimental: { useCache: true, cpus: 1, agentUpgrade: false },
+  experimental: { ...QUICK_BUILD, useCache: true, cpus: 1, agentUpgrade: false },
   // These only save time.
   compress: false,
   generateEtags: false,
 }
 /** The settings with which Next.js serves the shell of a route after a miss. */
 const SHELL_SETTINGS = { ...SETTINGS, cacheComponents: true, partialPrefetching: true }
-
-export function install(project: string, version: string): void {
-  mkdirSync(project)
-  writeFileSync(join(project, 'package.json'), JSON.stringify({ name: 'application', type: 'module' }))
-  ok('npm', [...INSTALL, '--ignore-scripts', pack(project), `next@${version}`, 'react', 'react-dom'], project)
-}
 
 /** `shell` has the handler too, and the route of fixtures/next-shell in place of most of the App Router. */
 export async function build(project: string, kind: 'plain' | 'concord' | 'shell'): Promise<Build> {

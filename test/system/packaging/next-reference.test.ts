@@ -9,7 +9,8 @@ import { after, before, test, type TestContext } from 'node:test'
 import { connect } from '../../../runtime/index.ts'
 import { variants } from '../../support/repeats.ts'
 import { seeds } from '../../support/seeds.ts'
-import { type Build, build, install } from './next-builds.ts'
+import { installNext } from './installations.ts'
+import { type Build, build } from './next-builds.ts'
 import { differences, recordOf, sequence } from './next-sequence.ts'
 import { HOUR_MS, type Revalidation, Site } from './next-site.ts'
 
@@ -36,7 +37,7 @@ let concord: Build
 
 before(async () => {
   temp = mkdtempSync(join(tmpdir(), 'concord-next-'))
-  install(join(temp, CURRENT), CURRENT)
+  await installNext(join(temp, CURRENT), CURRENT)
   plain = await build(join(temp, CURRENT), 'plain')
   concord = await build(join(temp, CURRENT), 'concord')
 })
@@ -214,7 +215,7 @@ test('the standalone output runs a store with thread: true, for the handler and 
 // Before 16.4, Next.js takes a miss of a listed page for a 404, and does not read lifetimes from the handler.
 for (const version of variants([CURRENT], ['16.3.8'])) {
   test(`two instances of Next.js ${version}`, async (t) => {
-    if (version !== CURRENT) install(join(temp, version), version)
+    if (version !== CURRENT) await installNext(join(temp, version), version)
     const built = version === CURRENT ? concord : await build(join(temp, version), 'concord')
     const site = await Site.start(t, built, { instances: 2 })
 

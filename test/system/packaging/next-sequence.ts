@@ -1,6 +1,7 @@
 // A seeded sequence of requests, changes and revalidations for fixtures/next-reference, and its comparison on two sites.
 
 import { inspect, isDeepStrictEqual } from 'node:util'
+import { rounds } from '../../support/repeats.ts'
 import { pick, type RandomInteger, seededIntegers } from '../../support/seeds.ts'
 import { type Answer, HOUR_MS, type Revalidation, type Site } from './next-site.ts'
 
@@ -14,7 +15,7 @@ type Action =
 /** A step without a record may affect all pages. */
 type Step = Action & { readonly record?: string; readonly instance: number }
 
-const ROUNDS = 21
+const ROUNDS = rounds(12, 21)
 /** A large record takes part in one of so many rounds, because its pages are costly. */
 const LARGE_EVERY = 3
 

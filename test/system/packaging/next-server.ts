@@ -6,11 +6,21 @@ import { once } from 'node:events'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
+import { variants } from '../../support/repeats.ts'
 import { until } from '../../support/until.ts'
 import { environment } from './shell.ts'
 
 const NEXT = 'node_modules/next/dist/bin/next'
 const PROBE = join(import.meta.dirname, 'fixtures/next-probe.cjs')
+
+const SAVINGS = {
+  turbopackMinify: false,
+  turbopackSourceMaps: false,
+  turbopackInputSourceMaps: false,
+  preloadEntriesOnStart: false,
+}
+/** Settings under `experimental` that only save time. Before a release, the builds have Next.js' defaults instead. */
+export const QUICK_BUILD = variants<object>([SAVINGS], [{}]).at(-1)!
 
 export interface NextServer {
   readonly url: string

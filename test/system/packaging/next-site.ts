@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { hash } from 'node:crypto'
-import { cpSync, mkdtempSync, symlinkSync } from 'node:fs'
+import { cpSync, mkdtempSync, rmSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import type { TestContext } from 'node:test'
 import { open, type Store } from '../../../runtime/index.ts'
@@ -55,7 +55,6 @@ export class Site {
   readonly source = new Source()
   readonly dataDir: string
   readonly #build: Build
-  readonly #directory: string
   readonly #servers: NextServer[] = []
   readonly #options: SiteOptions
   readonly #sourceUrl = this.source.listen()
@@ -66,11 +65,10 @@ export class Site {
   private constructor(build: Build, options: SiteOptions) {
     this.#build = build
     this.#options = options
-    this.#directory = mkdtempSync(`${build.directory}-`)
-    this.dataDir = join(this.#directory, 'data')
+    this.dataDir = join(mkdtempSync(`${build.directory}-`), 'data')
   }
 
-  /** Starts a site with an empty store, for the time of a test. Its files are beside the build. */
+  /** Starts a site with an empty store, for the time of a test. Its files are beside the build, which has one site at a time. */
   static async start(t: TestContext, build: Build, options: SiteOptions): Promise<Site> {
     // On a busy machine the clock of the tests lags, and a revalidation would seem older than the files of the build.
     testClock?.catchUp()
@@ -184,7 +182,9 @@ export class Site {
   }
 
   #copyBuild(instance: number): string {
-    const copy = join(this.#directory, `instance-${instance}`)
+    // The compile cache goes by paths, so all sites use the same ones.
+    const copy = `${this.#build.directory}-instance-${instance}`
+    rmSync(copy, { recursive: true, force: true })
     const packages = join(this.#build.directory, 'node_modules')
     const filter = (path: string): boolean => path !== packages
     cpSync(this.#build.directory, copy, {

@@ -19,6 +19,7 @@ import { join, posix } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { variants } from '../../support/repeats.ts'
+import { downloadNode, pack } from './installations.ts'
 import { testMainUses } from './main-uses.ts'
 import * as shell from './shell.ts'
 import { testUnitTests } from './unit-tests.ts'
@@ -30,6 +31,7 @@ const manifest = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
 
 /** The oldest Node.js that package.json promises. */
 const OLDEST_NODE = '22.18.0'
+const NODE_NAMES = ['on this Node.js', `on Node.js ${OLDEST_NODE}`]
 /** One that is too old, and cannot load an ES module by require() either. */
 const OLD_NODE = '20.0.0'
 /** The first versions with which the tests of the plugin http pass. */
@@ -49,7 +51,7 @@ const EMPTY_PROJECT = JSON.stringify({
   name: 'consumer',
   private: true,
   type: 'module',
-  allowScripts: { node: true, esbuild: false },
+  allowScripts: { esbuild: false },
 })
 
 let temp = ''
@@ -62,20 +64,23 @@ let nodes: readonly { name: string; path: string }[] = []
 
 const run = (command: string, args: readonly string[], cwd = project) => shell.run(command, args, cwd)
 const ok = (command: string, args: readonly string[], cwd = project) => shell.ok(command, args, cwd)
+const tool = (script: string, args: readonly string[]) => shell.tool(script, args, project)
 
 const bin = (name: string, base = project) => join(base, 'node_modules/.bin', name)
 
-before(() => {
+before(async () => {
   temp = mkdtempSync(join(tmpdir(), 'concord-packed-'))
   project = join(temp, 'consumer')
-  tarball = shell.pack(temp)
+  tarball = await pack()
   cpSync(fixtures, project, { recursive: true })
   writeFileSync(join(project, 'package.json'), EMPTY_PROJECT)
   // prettier-ignore
   ok('npm', [
     ...INSTALL, tarball, ...COMPILERS.map(({ spec }) => spec), 'typescript-5.6@npm:typescript@5.6',
-    NODE_TYPES, 'vitest@5', 'jest@30', 'jest-environment-jsdom@30', 'esbuild', 'zod@4', '@vercel/nft@1', `node@${OLDEST_NODE}`,
+    NODE_TYPES, 'vitest@5', 'jest@30', 'jest-environment-jsdom@30', 'esbuild', 'zod@4', '@vercel/nft@1',
   ])
+  // npm's scripts find it there, so the tests of the plugins' packages run on it.
+  symlinkSync(await downloadNode(OLDEST_NODE), bin('node'))
   served = join(temp, 'served')
   cpSync(fixtures, served, { recursive: true })
   writeFileSync(join(served, 'package.json'), EMPTY_PROJECT)
@@ -159,7 +164,7 @@ describe('what is in the package', () => {
     const further = Object.keys(manifest.exports).filter(
       (entry) => ![...usual, './config.schema.json'].includes(entry),
     )
-    ok(bin('attw', root), [tarball, '--profile', 'strict', '--entrypoints', ...variants(usual, further)])
+    tool(bin('attw', root), [tarball, '--profile', 'strict', '--entrypoints', ...variants(usual, further)])
   })
 })
 
@@ -183,12 +188,12 @@ describe('types', () => {
 })
 
 describe('types in a CommonJS project with TypeScript 5.6', () => {
-  for (const module of ['commonjs', 'nodenext']) {
+  for (const module of variants(['commonjs'], ['nodenext'])) {
     test(`${module}, with library checks and without any optional peer`, () => {
       const out = join(temp, `compiled-${module}`)
       // prettier-ignore
-      ok(process.execPath, [
-        join(project, 'node_modules/typescript-5.6/bin/tsc'), '--strict', '--skipLibCheck', 'false', '--esModuleInterop',
+      tool(join(project, 'node_modules/typescript-5.6/bin/tsc'), [
+        '--strict', '--skipLibCheck', 'false', '--esModuleInterop',
         '--skipDefaultLibCheck', '--target', 'es2022', '--types', 'node', '--module', module, '--outDir', out, 'commonjs.cts',
       ])
       symlinkSync(join(project, 'node_modules'), join(out, 'node_modules'), 'junction')
@@ -199,11 +204,8 @@ describe('types in a CommonJS project with TypeScript 5.6', () => {
 
 describe('on a Node.js that is too old', () => {
   let old = ''
-  before(() => {
-    old = join(temp, 'old')
-    mkdirSync(old)
-    writeFileSync(join(old, 'package.json'), EMPTY_PROJECT)
-    ok('npm', [...INSTALL, `node@${OLD_NODE}`], old)
+  before(async () => {
+    old = await downloadNode(OLD_NODE)
   })
 
   const sentence = `Error: Concord needs Node.js ${manifest.engines.node}, and this is ${OLD_NODE}.\n`
@@ -218,7 +220,7 @@ describe('on a Node.js that is too old', () => {
       for (const entry of scripts) {
         const type = way === 'import' ? 'module' : 'commonjs'
         const args = [`--input-type=${type}`, '--eval', code[way](posix.join(manifest.name, entry))]
-        const { status, stderr } = run(bin('node', old), args)
+        const { status, stderr } = run(old, args)
         assert.equal(status, 1)
         assert.ok(stderr.includes(sentence), stderr)
       }
@@ -226,7 +228,7 @@ describe('on a Node.js that is too old', () => {
   }
 
   test('the command reports it, too', () => {
-    const { status, stderr } = run(bin('node', old), [join(installed, manifest.bin.concord)])
+    const { status, stderr } = run(old, [join(installed, manifest.bin.concord)])
     assert.equal(status, 2)
     assert.equal(`Error: ${stderr}`, sentence)
   })
@@ -373,9 +375,7 @@ describe('plugins as packages', () => {
 })
 
 describe('use', () => {
-  for (const index of [0, 1]) {
-    const name = index === 0 ? 'on this Node.js' : `on Node.js ${OLDEST_NODE}`
-
+  for (const [index, name] of NODE_NAMES.entries()) {
     test(`the quick start ${name}`, () => {
       assert.equal(ok(nodes[index]!.path, ['quick-start.mjs']), 'hello\n')
     })
@@ -391,8 +391,11 @@ describe('use', () => {
       const cli = join(installed, manifest.bin.concord)
       assert.ok(ok(nodes[index]!.path, [cli, '--version']).includes(manifest.version))
     })
+  }
 
-    test(`under vitest ${name}`, () => {
+  // testUnitTests always runs vitest on this Node.js.
+  for (const index of variants([1], [0])) {
+    test(`under vitest ${NODE_NAMES[index]}`, () => {
       ok(nodes[index]!.path, [
         join(project, 'node_modules/vitest/vitest.mjs'),
         'run',
@@ -403,9 +406,7 @@ describe('use', () => {
     })
   }
 
-  for (const index of [0, 1]) {
-    const name = index === 0 ? 'on this Node.js' : `on Node.js ${OLDEST_NODE}`
-
+  for (const [index, name] of NODE_NAMES.entries()) {
     test(`HTTP and tokens ${name}`, () => {
       assert.equal(ok(nodes[index]!.path, ['served.mjs'], served), '200 200 hello 401 200 200\n')
     })
@@ -471,7 +472,7 @@ describe('use', () => {
 
   test('the files that @vercel/nft traces are enough for the threads of the node and of the audit log', () => {
     const out = join(temp, 'traced')
-    ok(process.execPath, ['copy-traced.mjs', out, 'thread.cjs', 'audited.mjs'])
+    tool('copy-traced.mjs', [out, 'thread.cjs', 'audited.mjs'])
     assert.equal(ok(process.execPath, ['thread.cjs'], out), 'hello\n')
     const { stdout, stderr } = run(process.execPath, ['audited.mjs', 'data'], out)
     assert.equal(stdout, 'audited\n', stderr)

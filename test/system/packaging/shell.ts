@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
-import { delimiter, dirname, join } from 'node:path'
+import { delimiter, dirname } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { IS_NEWEST, PUBLISHED_BEFORE } from './versions.ts'
 
@@ -17,6 +17,9 @@ export const INSTALL = [
   '--loglevel=error',
 ] as const
 
+/** Options of Node.js for a tool that allocates much, and ends before the optimizing compiler pays off. */
+const SHORT_RUN = ['--no-opt', '--min-semi-space-size=32'] as const
+
 /** The environment of such a command; `node` is the one that runs this test. */
 export function environment(): NodeJS.ProcessEnv {
   const env: NodeJS.ProcessEnv = {
@@ -24,6 +27,8 @@ export function environment(): NodeJS.ProcessEnv {
     NO_COLOR: '1',
     NEXT_TELEMETRY_DISABLED: '1',
     npm_config_update_notifier: 'false',
+    npm_config_audit: 'false',
+    npm_config_fund: 'false',
     npm_config_before: PUBLISHED_BEFORE,
     // On a busy machine a call can take longer than the default of 5 s. `open(config)` reads neither.
     CONCORD_TIMEOUT: '60s',
@@ -58,10 +63,7 @@ export function ok(command: string, args: readonly string[], cwd: string): strin
   return stdout
 }
 
-/** The package as npm publishes it, of the dist/ that is there; the path of its file. */
-export function pack(directory: string): string {
-  const args = ['pack', '--json', '--ignore-scripts', '--pack-destination', directory]
-  // npm 11 prints an array, and npm 12 an object.
-  const [packed] = Object.values<{ filename: string }>(JSON.parse(ok('npm', args, root)))
-  return join(directory, packed!.filename)
+/** Like `ok`, for a tool in JavaScript. Not for one that passes its options to threads, which refuse them. */
+export function tool(script: string, args: readonly string[], cwd: string): string {
+  return ok(process.execPath, [...SHORT_RUN, script, ...args], cwd)
 }

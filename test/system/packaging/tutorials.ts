@@ -26,7 +26,7 @@ function blocksOf(page: string, heading: string) {
 
 function type(t: TestContext, cwd: string, command: string) {
   // A process group of its own, which gets Ctrl-C as a whole; and the format of a terminal.
-  const env = { ...environment(), CONCORD_OUTPUT: 'table', npm_config_audit: 'false' }
+  const env = { ...environment(), CONCORD_OUTPUT: 'table' }
   const child = spawn('sh', ['-ec', command], { cwd, env, detached: true })
   const closed = once(child, 'close')
   const terminal = { closed, isClosed: false, stdout: '', stderr: '', shown: '', interrupt }
