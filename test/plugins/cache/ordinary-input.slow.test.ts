@@ -9,6 +9,7 @@ import { storageDriver } from '../../../runtime/adapters/unstorage.ts'
 import { type Cache, type Config, connect } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
+import { rounds } from '../../support/repeats.ts'
 import { until } from '../../support/until.ts'
 
 const names = (length: number) => Array.from({ length }, (_, at) => `n${at}`)
@@ -31,7 +32,7 @@ async function simulated(t: TestContext, maxBytes?: number) {
 test('no call rejects for its number of tags, and none leaves an old value', async (t) => {
   const { node, client } = await nodeAndClient(t)
   for (const db of [node, client])
-    for (const count of [256, 257, 2048, 2049, 10_000, 100_000]) {
+    for (const count of [256, 257, 2048, 2049, 10_000, rounds(10_001, 100_000)]) {
       const [cache, tags, isCached] = [db.cache('a'), names(count), count <= 2048]
       await cache.set('k', 'old')
       assert.equal(await cache.set('k', 'new', { tags }), isCached)

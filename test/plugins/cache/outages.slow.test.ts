@@ -11,6 +11,7 @@ import { type Cache, connect } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
 import { freePorts } from '../../support/ports.ts'
+import { rounds } from '../../support/repeats.ts'
 import { until } from '../../support/until.ts'
 
 const UNAVAILABLE = { code: /NO_LEADER|TIMEOUT|_LOST|NOT_READY/ }
@@ -52,7 +53,8 @@ for (const [name, remove] of Object.entries(REMOVALS))
       cut()
       const removing = remove(db.cache('a', defaults))
       await (defaults ? removing : assert.rejects(removing, UNAVAILABLE))
-      await cluster.advance(60_000)
+      // Several attempts fail, each after 5 s.
+      await cluster.advance(rounds(20_000, 60_000))
       assert.equal(await db.cache('a').get('k', LOCAL), undefined)
       assert.equal(await db.cache('b').get('k', LOCAL), 'of another cache')
       assert.equal(await elsewhere.get('k'), 'old')
@@ -107,8 +109,9 @@ test('with onError no call rejects, and in a known outage none waits', async (t)
 test('a backlog that is too large becomes a clear', async (t) => {
   const { db, elsewhere, cut, heal } = await follower(t)
   const cache = db.cache('a', TOLERANT)
+  // Each exceeds one limit: of keys, tags, bytes and backlogs.
   const floods = [
-    () => names(100_000).map((key) => cache.delete(key)),
+    () => names(rounds(65_537, 100_000)).map((key) => cache.delete(key)),
     () => names(10_001).map((tag) => cache.invalidate({ tags: [tag] })),
     () => names(200).map((key) => cache.delete(key.padEnd(100_000))),
     () => [...names(1024), 'a'].map((name) => db.cache(name, TOLERANT).delete('k')),

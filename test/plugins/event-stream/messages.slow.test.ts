@@ -13,6 +13,7 @@ import { type Concord, type Config, type Store, connect, open } from '../../../r
 import { cleanEnvironment, commands, launch } from '../../support/cli/command.ts'
 import { localCluster } from '../../support/local-cluster.ts'
 import { atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
+import { rounds } from '../../support/repeats.ts'
 import { until } from '../../support/until.ts'
 import { count, listen, publishThrough } from './message-traffic.ts'
 
@@ -283,13 +284,15 @@ test('a quiet subscription misses nothing while other channels displace the hist
   for (const { seen } of all) assert.deepEqual(seen, [1])
 })
 
-test('a burst of 100,000 messages arrives in order', async (t) => {
+test('a burst of messages arrives in order', async (t) => {
+  // The window of a publisher and the queue of a subscriber each hold about 8,000.
+  const messages = count(rounds(20_000, 100_000))
   const { client } = await restartable(t)
   const { seen } = await listen(client, 'a')
   const db = client.with({ timeoutMs: 120_000 })
-  await Promise.all(count(100_000).map((at) => db.publish('a', at)))
-  await until('all messages have arrived', () => seen.length >= 100_000)
-  assert.deepEqual(seen, count(100_000))
+  await Promise.all(messages.map((at) => db.publish('a', at)))
+  await until('all messages have arrived', () => seen.length >= messages.length)
+  assert.deepEqual(seen, messages)
 })
 
 test('messages go on after their slice was retired, and repetitions are dropped again', async (t) => {
