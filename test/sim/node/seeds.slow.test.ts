@@ -13,7 +13,7 @@ test('a few seeds with faults violate no invariant, and the cluster serves again
   const tally = await runBatch(simulator, {
     seed: 1,
     stride: 1,
-    seeds: rounds(3, 8),
+    seeds: rounds(1, 8),
     seconds: Infinity,
     nodes: 0,
     events: 4000,

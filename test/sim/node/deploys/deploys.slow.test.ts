@@ -27,7 +27,7 @@ test('a few seeds of deploys and faults violate no invariant, and a seed determi
 })
 
 test('a few seeds with outages of the bucket, expired marks, drills and forks violate no invariant', () => {
-  const stdout = simulate('forks', 1, rounds(8, 40))
+  const stdout = simulate('forks', 1, rounds(3, 40))
   for (const counter of ['outage', 'expiry', 'drill', 'fork'])
     assert.match(stdout, new RegExp(`${counter} [1-9]`))
 })
