@@ -1,7 +1,7 @@
 // Runs several test files in one process, one after the other.
 
 import { flushCompileCache } from 'node:module'
-import { describe } from 'node:test'
+import { type TestContext, before, describe } from 'node:test'
 import { testClock } from './test-clock.ts'
 import { recordUsage } from './test-cpu-time.ts'
 
@@ -19,12 +19,31 @@ async function load(file: string): Promise<void> {
 }
 
 /**
+ * node:test keeps the function of each `t.after` until the process ends, and with it the stores that it has closed. Every
+ * collection of garbage would then visit the stores of all earlier tests.
+ */
+function releaseHooksAfterUse(prototype: TestContext): void {
+  const after = Reflect.get(prototype, 'after')
+  prototype.after = function (hook, options) {
+    // node:test recognizes a hook with a callback by its second parameter.
+    if (hook === undefined || hook.length > 1) return after.call(this, hook, options)
+    const runOnce = (t: TestContext): unknown => {
+      const run = hook as (t: TestContext) => unknown
+      hook = undefined
+      return run(t)
+    }
+    return after.call(this, runOnce, options)
+  }
+}
+
+/**
  * Each file is loaded within a suite of its own, when the one before has ended. So the hooks at its top level apply to it
  * alone, and it may start a server there.
  *
  * @param files paths from the root.
  */
 export async function runTogether(files: readonly string[]): Promise<void> {
+  before((t) => releaseHooksAfterUse(Object.getPrototypeOf(t) as TestContext))
   let running: string | undefined
   process.on('exit', () => {
     if (running === undefined) return

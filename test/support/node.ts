@@ -23,6 +23,8 @@ export function atEnd(t: TestContext, end: () => Promise<unknown>): void {
   endings.set(t, list)
   t.after(async () => {
     for (const each of list.reverse()) await each()
+    // node:test keeps `t`, and so would keep what these functions have closed.
+    list.length = 0
   })
 }
 
