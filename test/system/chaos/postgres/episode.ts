@@ -27,6 +27,8 @@ export interface PostgresPlan {
   readonly faults: readonly PostgresFault[]
   /** All reads are eventual, to show that the checker detects stale ones. */
   readonly isWeak: boolean
+  /** Scales the calls between two faults, and the least that a long fault lasts. Default 100. */
+  readonly callsPercent?: number
   readonly tell: (line: string) => void
 }
 
@@ -50,7 +52,7 @@ export async function runPostgresEpisode(plan: PostgresPlan): Promise<PostgresEp
 }
 
 async function played(fleet: PostgresFleet, plan: PostgresPlan, dir: string): Promise<PostgresEpisode> {
-  const { seed, isWeak } = plan
+  const { seed, isWeak, callsPercent = 100 } = plan
   const startRevision = await fleet.settle()
   const recorder = new Recorder()
   const clients = Array.from({ length: CLIENTS }, (_, at) => {
@@ -62,7 +64,10 @@ async function played(fleet: PostgresFleet, plan: PostgresPlan, dir: string): Pr
   const watchers = new Watchers(fleet, seed)
   watchers.start()
   const lockers = new Lockers(fleet)
-  const isWell = await runFaults(sceneOf(fleet, recorder, lockers, new Stream(seed, 'faults')), plan)
+  const isWell = await runFaults(
+    sceneOf(fleet, recorder, lockers, new Stream(seed, 'faults'), callsPercent / 100),
+    plan,
+  )
   for (const client of clients) client.stop()
   await Promise.all([...running, lockers.stop()])
   await Promise.all(clients.map((client) => client.close()))
@@ -100,15 +105,15 @@ async function compareWithDatabase(fleet: PostgresFleet, recorder: Recorder): Pr
 
 /** Resolves with whether the fleet has recovered from all of them. */
 async function runFaults(scene: Scene, { faults, tell }: PostgresPlan): Promise<boolean> {
-  const { fleet, random, progress, grant } = scene
+  const { fleet, random, scaled, progress, grant } = scene
   let current = 'the start'
   try {
-    await progress(CALM_CALLS)
+    await progress(scaled(CALM_CALLS))
     for (const fault of shuffled(faults, random)) {
       current = fault.name
       const beganMs = performance.now()
       await fault.run(scene)
-      await Promise.all([progress(CALM_CALLS), grant()])
+      await Promise.all([progress(scaled(CALM_CALLS)), grant()])
       await Promise.all(fleet.founders.map((name) => fleet.status(name)))
       fleet.checkServerLog()
       fleet.checkRestarts()
@@ -122,7 +127,13 @@ async function runFaults(scene: Scene, { faults, tell }: PostgresPlan): Promise<
   }
 }
 
-function sceneOf(fleet: PostgresFleet, recorder: Recorder, lockers: Lockers, random: Stream): Scene {
+function sceneOf(
+  fleet: PostgresFleet,
+  recorder: Recorder,
+  lockers: Lockers,
+  random: Stream,
+  share: number,
+): Scene {
   /** Waits for a condition on the calls that end from now on. */
   const observe = async (what: string, holds: (calls: readonly Operation[]) => boolean): Promise<void> => {
     const from = recorder.operations.length
@@ -134,6 +145,7 @@ function sceneOf(fleet: PostgresFleet, recorder: Recorder, lockers: Lockers, ran
   return {
     fleet,
     random,
+    scaled: (calls) => Math.ceil(calls * share),
     progress(count, names = fleet.founders) {
       const nowMs = recorder.nowMs()
       return observe(`${names.join(', ')} have each acknowledged ${count} calls`, (calls) => {

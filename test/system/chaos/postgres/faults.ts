@@ -8,6 +8,8 @@ import { POOLED, type PostgresFleet } from './fleet.ts'
 export interface Scene {
   readonly fleet: PostgresFleet
   readonly random: Stream
+  /** A number of calls, reduced for a shorter episode. */
+  readonly scaled: (calls: number) => number
   /** Resolves when each of these processes (default: all) has acknowledged that many calls that begin from now on. */
   readonly progress: (calls: number, names?: readonly string[]) => Promise<void>
   /** Resolves when the lock of the lockers has been granted again. */
@@ -41,10 +43,12 @@ export const POSTGRES_FAULTS: readonly PostgresFault[] = [
   {
     // Until the others have compacted the log that it lacks.
     name: 'pause',
-    async run({ fleet, random, progress }) {
-      const node = random.pick(fleet.processes)
+    async run(scene) {
+      const node = scene.random.pick(scene.fleet.processes)
       node.pause()
-      await progress(500, othersThan(node.name, fleet)).finally(() => node.resume())
+      await progressUntilCompacted(scene, 500, othersThan(node.name, scene.fleet)).finally(() =>
+        node.resume(),
+      )
     },
   },
   {
@@ -154,18 +158,34 @@ export const POSTGRES_FAULTS: readonly PostgresFault[] = [
   },
 ]
 
-/** Promotes a standby that lacks a grant of the lock, and that many calls of each of these processes. */
-async function loseCommits(
-  { fleet, progress, grant }: Scene,
-  names: readonly string[],
+/** Like `progress`. A shorter episode goes on sooner if a snapshot has replaced the log to beyond its present end. */
+async function progressUntilCompacted(
+  { fleet, scaled, progress }: Scene,
   calls: number,
+  names: readonly string[],
 ): Promise<void> {
+  const indexOf = async (end: 'min' | 'max'): Promise<number> => {
+    const [row] = await fleet.servers.primary.query<{ idx: string }>(
+      `SELECT ${end}(idx) AS idx FROM concord.log`,
+    )
+    return Number(row!.idx)
+  }
+  const next = (await indexOf('max')) + 1
+  for (let done = 0; done < calls; done += scaled(calls)) {
+    await progress(scaled(calls), names)
+    if ((await indexOf('min')) > next) return
+  }
+}
+
+/** Promotes a standby that lacks a grant of the lock, and up to that many calls of each of these processes. */
+async function loseCommits(scene: Scene, names: readonly string[], calls: number): Promise<void> {
+  const { fleet, grant } = scene
   const { servers } = fleet
   const era = eraOf((await fleet.status(names[0]!)).revision)
   const asynchronousMs = performance.now()
   await servers.primary.configure({ synchronous_standby_names: '' })
   await servers.standby.stopReplication()
-  await Promise.all([progress(calls, names), grant()])
+  await Promise.all([progressUntilCompacted(scene, calls, names), grant()])
   await servers.primary.discard()
   const endedMs = performance.now()
   await servers.standby.promote()

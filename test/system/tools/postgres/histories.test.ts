@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { rounds } from '../../../support/repeats.ts'
 import { runPostgresEpisode } from '../../chaos/postgres/episode.ts'
 import { POSTGRES_FAULTS } from '../../chaos/postgres/faults.ts'
 
@@ -13,6 +14,7 @@ test(
       seed: 1,
       faults: POSTGRES_FAULTS,
       isWeak: false,
+      callsPercent: rounds(20, 100),
       tell: (line: string) => t.diagnostic(line),
     }
     const { problems, facts, dir } = await runPostgresEpisode(plan)
