@@ -18,13 +18,14 @@ import { LONG_TIMEOUT } from '../../support/deadlines.ts'
 import { atEnd, temporary } from '../../support/node.ts'
 import { freePorts } from '../../support/ports.ts'
 import { until } from '../../support/until.ts'
+import { poll } from '../chaos/poll.ts'
 import { type Edit, editFiles, linkPackages, root } from './linked-project.ts'
 import { compileExample } from './nestjs-project.ts'
 
 /** The deadline of the instances' calls. A request that takes this long has waited for it. */
 const DEADLINE_MS = 8000
 /** The pause between requests during the outage, which only saves CPU time. */
-const REQUEST_GAP_MS = 250
+const REQUEST_GAP_MS = 1000
 /** The length of the list. Yoga tags its response with each product. */
 const PRODUCTS = 350
 
@@ -180,7 +181,7 @@ async function startInstance(
     if (child.exitCode !== null) t.diagnostic(`${id} has ended: ${output.slice(-2000)}`)
   })
   const url = `http://127.0.0.1:${port}`
-  await until(`${id} listens`, () => {
+  await poll(`${id} listens`, () => {
     assert.equal(child.exitCode, null)
     return fetch(url, { method: 'HEAD' }).catch(() => undefined)
   })
@@ -191,7 +192,7 @@ async function startInstance(
 async function untilLeaderless(dataDir: string): Promise<void> {
   const db = await connect(dataDir, LONG_TIMEOUT)
   try {
-    await until('the member has no leader', async () => (await db.status()).leader === null)
+    await poll('the member has no leader', async () => (await db.status()).leader === null)
   } finally {
     await db.close()
   }
@@ -220,7 +221,7 @@ async function editDuringOutage(t: TestContext, program: Program): Promise<void>
   const read = async (url: string, page: string): Promise<string> =>
     (await program.list(url, page))[PRODUCTS - 1]!.name
   const untilShared = (page: string, name: string): Promise<unknown> =>
-    until(`both instances serve "${name}" from the cache`, async () => {
+    poll(`both instances serve "${name}" from the cache`, async () => {
       const answer = await read(editor, page)
       return answer.startsWith(name) && answer === (await read(reader, page))
     })
@@ -245,7 +246,7 @@ async function editDuringOutage(t: TestContext, program: Program): Promise<void>
   await others.start()
   // The editor misses until its invalidation is applied. Only from then on is the reader bound by it.
   let previous = ''
-  await until('the editor uses the cache again', async () => {
+  await poll('the editor uses the cache again', async () => {
     const answer = await read(editor, 'busy')
     assert.match(answer, /^third/)
     const isHit = answer === previous
@@ -257,7 +258,7 @@ async function editDuringOutage(t: TestContext, program: Program): Promise<void>
 
   // A deploy replaces the reader. The editor still runs the old release.
   const cached = (url: string): Promise<string> =>
-    until('the page is cached', async () => {
+    poll('the page is cached', async () => {
       const answer = await read(url, 'busy')
       return answer === (await read(url, 'busy')) && answer
     })
@@ -265,7 +266,7 @@ async function editDuringOutage(t: TestContext, program: Program): Promise<void>
   await startInstance(t, dir, main, 'reader', ports[1]!, '2')
   assert.notEqual(await cached(reader), await cached(editor), 'two releases share a response')
   await program.rename(editor, 'fourth')
-  await until('the edit reaches the new release', async () =>
+  await poll('the edit reaches the new release', async () =>
     (await read(reader, 'busy')).startsWith('fourth'),
   )
 }
@@ -316,7 +317,7 @@ test('each build of Nuxt has its own pages, and an edit clears those of all buil
 
   const first = build()
   const [writer, reader, deployed] = [instanceOf(first), instanceOf(first), instanceOf(build())]
-  await until('the instances of one build share a page', () => writer.set('old').then(reader.get))
+  await poll('the instances of one build share a page', () => writer.set('old').then(reader.get))
   assert.equal(await deployed.get(), null)
   await deployed.clear()
   assert.equal(await reader.get(), null)

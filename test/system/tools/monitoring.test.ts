@@ -9,7 +9,7 @@ import { test, type TestContext } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { isDeepStrictEqual } from 'node:util'
 import { temporary } from '../../support/node.ts'
-import { until } from '../../support/until.ts'
+import { poll } from '../chaos/poll.ts'
 import { type MonitoredNode, monitoredCluster } from './monitored-cluster.ts'
 import { blocksOf, scrape } from './minute-blocks.ts'
 import { type Prometheus, startPrometheus } from './prometheus.ts'
@@ -113,14 +113,14 @@ test('three nodes with Prometheus', async (t) => {
     (await readFile(original, 'utf8')).replaceAll('record: concord_', 'record: again_'),
   )
   const prometheus = await startPrometheus(t, config)
-  await until('all targets are up', async () => (await prometheus.query('sum(up)'))[0]?.value === 3)
+  await poll('all targets are up', async () => (await prometheus.query('sum(up)'))[0]?.value === 3)
   const { name: backup } = await nodes[0]!.db.backup.create()
   await nodes[0]!.db.backup.verify({ name: backup })
   const failing = await nodes[0]!.db.schedule('report', '* * * * * *', () => assert.fail('no paper'), {
     ttl: 600,
     onError: () => void failing.close(),
   })
-  await until('all nodes export the failed run', async () => {
+  await poll('all nodes export the failed run', async () => {
     const failed = 'concord_coordination_schedule_last_run_timestamp_seconds{outcome="failed"}'
     return (await prometheus.query(failed)).length === 3
   })
@@ -129,9 +129,9 @@ test('three nodes with Prometheus', async (t) => {
   const sweep = async (): Promise<void> =>
     (await nodes[0]!.db.schedule('sweep', '* * * * * *', () => {})).close()
   await sweep()
-  await until('a time has passed', async () => (await nodes[0]!.db.schedules.list())[1]!.nextMs! < Date.now())
+  await poll('a time has passed', async () => (await nodes[0]!.db.schedules.list())[1]!.nextMs! < Date.now())
   await sweep()
-  await until('all nodes export the missed time', async () => {
+  await poll('all nodes export the missed time', async () => {
     const missed = 'concord_coordination_schedule_last_missed_timestamp_seconds'
     return (await prometheus.query(missed)).length === 3
   })
@@ -151,7 +151,7 @@ test('three nodes with Prometheus', async (t) => {
 
   await t.test('every panel, every recording rule and every alert has data', async () => {
     let missing: readonly Query[] = [...panels, ...rules]
-    await until('every query has data', async () => {
+    await poll('every query has data', async () => {
       missing = await withoutData(prometheus, missing)
       return missing.length === 0
     })
@@ -171,7 +171,7 @@ test('three nodes with Prometheus', async (t) => {
       const samples = await prometheus.query(panels.find((panel) => panel.title === title)!.expr)
       return samples.reduce((sum, { value }) => sum + value, 0)
     }
-    await until('the dashboard shows the status', async () => {
+    await poll('the dashboard shows the status', async () => {
       const { keys, revision, members, commitIndex } = await nodes[0]!.db.status()
       return (
         (await shown('Total Keys')) === keys &&
@@ -189,7 +189,7 @@ test('three nodes with Prometheus', async (t) => {
       assert.equal(recorded.length, 11)
       for (const name of recorded.filter((each) => !each.endsWith('_milliseconds'))) {
         const exported = `sum by (instance) (${name.replace('again_', 'concord_')})`
-        await until(
+        await poll(
           'all nodes have the metric',
           async () => (await prometheus.query(`${name} == on (instance) ${exported}`)).length === 3,
         )
@@ -222,7 +222,7 @@ test('three nodes with Prometheus', async (t) => {
         .replace(':9568', `:${port}`),
     )
     const other = await startPrometheus(inner, file)
-    await until('all targets are up', async () => (await other.query('up == 1')).length === 2)
+    await poll('all targets are up', async () => (await other.query('up == 1')).length === 2)
     // A later scrape that times out marks the series as stale.
     const found = await other.query('last_over_time(concord_build_info[1h])')
     assert.deepEqual(
@@ -235,7 +235,7 @@ test('three nodes with Prometheus', async (t) => {
     assert.deepEqual(await failedCommands(inner, nodes[0]!, backup), [])
     // One of them has demoted a node.
     await nodes[0]!.db.cluster.promote('n3')
-    await until(
+    await poll(
       'there are three voters',
       async () => (await prometheus.query('min(concord_raft_members{role="voter"})'))[0]?.value === 3,
     )
@@ -252,16 +252,16 @@ test('three nodes with Prometheus', async (t) => {
         .filter((name) => names.has(name))
         .sort()
     }
-    await until('no alert is raised', async () => (await raised()).length === 0)
+    await poll('no alert is raised', async () => (await raised()).length === 0)
     const lostAtMs = Date.now()
     nodes[2]!.process.child.kill('SIGKILL')
     const expected = ['ConcordFaultToleranceLost', 'ConcordNodeDown']
     let found: string[] = []
-    await until(`only ${expected.join(' and ')} are raised`, async () => {
+    await poll(`only ${expected.join(' and ')} are raised`, async () => {
       found = await raised()
       return isDeepStrictEqual(found, expected)
     }).catch((error: Error) => assert.fail(`${error.message}; found: ${found.join(', ')}`))
-    const recorded = await until('Prometheus has recorded them', async () => {
+    const recorded = await poll('Prometheus has recorded them', async () => {
       const all = await alertsSince(prometheus, lostAtMs, 'pending|firing')
       return expected.every((name) => all.includes(name)) && all
     })
