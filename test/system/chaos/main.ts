@@ -37,6 +37,7 @@ npm run chaos -- MEASUREMENT    prints one line of JSON: ${Object.keys(MEASUREME
                 deploys: begins with three fixed members of that version, and upgrades them before the deploys
                 aging: tests that version instead of this one
 --short         aging: 16,200 calls
+                combined: four of five bursts have a tenth of the puts
 --store NAME    aging: only shared, cluster or postgres; can be repeated
 --heap          aging: keeps heap snapshots from the ends of the first and the last third
 --instances N   deploys: how many run between two deploys, 3 to 9; default 6
@@ -134,6 +135,7 @@ async function combined(from: string | undefined): Promise<number> {
     seed: number('seed'),
     seconds: number('minutes') * 60,
     burstKeys: number('burst'),
+    isShort: values.short,
     from,
     isOnPostgres: values.postgres,
     tell: teller(),

@@ -21,6 +21,7 @@ export interface Orders {
   readonly isOperator: boolean
   readonly burstKeys: number
   readonly watches: number
+  readonly isShort: boolean
   /** Whether all members have the plugin `coordination`. */
   readonly hasCoordination: boolean
   /** By how much its wall clock is ahead; negative: behind. */
@@ -46,7 +47,7 @@ const START_MS = 120_000
 /** The pid of the process to kill during the next restore. */
 let victim: number | undefined
 
-const { name, entry, token, role, isOperator, burstKeys, watches, hasCoordination, wallOffsetMs } =
+const { name, entry, token, role, isOperator, burstKeys, watches, isShort, hasCoordination, wallOffsetMs } =
   JSON.parse(process.argv[2]!) as Orders
 const say = (report: Report): void => void process.send!(report, () => {})
 const violation = (message: string): void => say({ kind: 'violation', message })
@@ -92,6 +93,7 @@ const workload = new Workload(db, {
   isOperator,
   burstKeys,
   watches,
+  isShort,
   violation,
   observe: hasCoordination ? observe : undefined,
   observeSchedule: reportSchedule,

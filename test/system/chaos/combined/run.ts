@@ -63,7 +63,7 @@ const REQUIRED_OF_FAULTS = ['runnersKilled', 'restoresUnderFault']
  * After a fault, the next one waits until all required counts have advanced, except these. If it waited for backups,
  * it would always fall between two of them.
  */
-const NOT_AWAITED = new Set(['backups', 'restores', 'faults', ...REQUIRED_OF_FAULTS])
+const NOT_AWAITED = new Set(['backups', 'restores', 'faults', 'fullBursts', ...REQUIRED_OF_FAULTS])
 
 export interface CombinedPlan {
   readonly seed: number
@@ -71,6 +71,8 @@ export interface CombinedPlan {
   readonly seconds: number
   /** Number of puts that each application makes at once. */
   readonly burstKeys: number
+  /** Most bursts are smaller. */
+  readonly isShort: boolean
   /** A built checkout of an earlier version. */
   readonly from: string | undefined
   readonly isOnPostgres?: boolean | undefined
@@ -190,6 +192,7 @@ class Fleet {
   readonly #collectorUrl: string
   readonly #burstKeys: number
   readonly #watches: number
+  readonly #isShort: boolean
   readonly #running = new Map<string, ApplicationProcess>()
   readonly #all: ApplicationProcess[] = []
   /** Of the running processes. An application gets a new name at each start. */
@@ -197,17 +200,24 @@ class Fleet {
   readonly #clocks: Stream
   #onLongRun: ((name: string) => void) | undefined
 
-  constructor(dir: string, where: Addresses, collectorUrl: string, { seed, burstKeys, from }: CombinedPlan) {
+  constructor(
+    dir: string,
+    where: Addresses,
+    collectorUrl: string,
+    { seed, burstKeys, isShort, from }: CombinedPlan,
+  ) {
     this.#clocks = new Stream(seed, 'clocks')
     const hasSchedules = from === undefined || existsSync(join(from, 'plugins/coordination/schedules'))
     this.coordination = hasSchedules ? new CoordinationChecker() : undefined
     this.#required = REQUIRED.concat(
       hasSchedules ? REQUIRED_OF_COORDINATION : [],
       from === undefined ? REQUIRED_OF_FAULTS : [],
+      isShort ? ['fullBursts'] : [],
     )
     this.#burstKeys = burstKeys
     // More watches add load, but no kind of message between two versions.
     this.#watches = from === undefined ? WATCHES : rounds(4, WATCHES)
+    this.#isShort = isShort
     this.#dir = dir
     this.#where = where
     this.#collectorUrl = collectorUrl
@@ -263,6 +273,7 @@ class Fleet {
       isOperator: name === 'http',
       burstKeys: this.#burstKeys,
       watches: this.#watches,
+      isShort: this.#isShort,
       hasCoordination: this.coordination !== undefined,
       wallOffsetMs: this.coordination ? Math.round(this.#clocks.between(-SKEW_MS, SKEW_MS)) : 0,
     }

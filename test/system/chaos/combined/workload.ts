@@ -14,6 +14,8 @@ import { CoordinationWorkload, type Environment } from '../../../support/coordin
 
 /** A burst goes to one group of keys, so that several watches each get more changes at once than the node notes for them. */
 const GROUPS = 2
+/** In a short run, the second burst of an application and every fifth after it are full, and the others have a tenth of the keys. */
+const SHORT_BURSTS = { firstFull: 2, period: 5, share: 0.1 }
 const GET_KEYS = 500
 /** In seconds. Keys of an application that was killed expire. */
 const TTL = 90
@@ -48,6 +50,8 @@ export interface WorkloadPlan {
   readonly burstKeys: number
   /** A multiple of 4. */
   readonly watches: number
+  /** See `SHORT_BURSTS`. */
+  readonly isShort: boolean
   readonly violation: (message: string) => void
   /** Reports to the checker of locks, limits and mirrors; undefined if the cluster has none of them. */
   readonly observe: ((observation: Observation) => void) | undefined
@@ -167,11 +171,12 @@ export class Workload {
       await this.#db.put(key, valueOf(key, round), { ttl: TTL })
       keys.push(key)
     }
-    await Promise.all(
-      Array.from({ length: this.#plan.burstKeys }, (_, n) => put(n).catch((error) => this.#failed(error))),
-    )
+    const isFull = !this.#plan.isShort || round % SHORT_BURSTS.period === SHORT_BURSTS.firstFull
+    const length = Math.ceil(this.#plan.burstKeys * (isFull ? 1 : SHORT_BURSTS.share))
+    await Promise.all(Array.from({ length }, (_, n) => put(n).catch((error) => this.#failed(error))))
     this.#acknowledged = { round, beganMs, keys }
     this.#count('puts', keys.length)
+    if (isFull && keys.length > length / 2) this.#count('fullBursts')
   }
 
   /** No acknowledged write of the last burst is lost. */
