@@ -2,7 +2,7 @@
 import { flushCompileCache } from 'node:module'
 import { writeHeapSnapshot } from 'node:v8'
 import type * as Concord from '../../../../runtime/index.ts'
-import { until } from '../../../support/until.ts'
+import { poll } from '../poll.ts'
 import { sendHeartbeats } from '../watchdog.ts'
 import { holdings } from './holdings.ts'
 import type { SessionStoreOf } from './web.ts'
@@ -65,7 +65,7 @@ const methods = {
         .sort()
         .join()
     }
-    await until(
+    await poll(
       `the members are ${expected}`,
       async () => (await found()) === expected,
       2 * PATIENCE.timeoutMs,

@@ -56,7 +56,7 @@ export interface Trend {
 
 /**
  * Compares the lowest value of the last third with the highest of the first. So a figure that rises and falls, as a log does
- * between snapshots, has not grown, and neither has one that a busy moment has raised.
+ * between snapshots, has not grown, and neither has one that a busy moment has raised. The middle third may lack figures.
  */
 export function trendsOf(samples: readonly Sample[]): Trend[] {
   if (samples.length < 3) throw new RangeError(`samples: found ${samples.length}, expected at least 3`)
@@ -64,7 +64,7 @@ export function trendsOf(samples: readonly Sample[]): Trend[] {
   const figures = (Object.keys(TOLERANCES) as Figure[]).filter((figure) => figure in samples[0]!)
   return figures.map((figure) => {
     const values = samples.map((sample) => sample[figure]!)
-    if (!values.every(Number.isFinite))
+    if (![...values.slice(0, third), ...values.slice(-third)].every(Number.isFinite))
       throw new RangeError(`${figure}: found ${values.join()}, expected numbers`)
     const first = Math.max(...values.slice(0, third))
     const last = Math.min(...values.slice(-third))

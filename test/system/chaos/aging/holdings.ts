@@ -23,9 +23,9 @@ syncBuiltinESMExports()
 
 export async function holdings(): Promise<Sample> {
   // Finalizers run after a collection, and free more for the next one.
-  for (let pass = 0; pass < 2; pass++) {
+  for (const flavor of ['regular', 'last-resort'] as const) {
     for (const timer of created) if (timer['_destroyed']) created.delete(timer)
-    gc!({ type: 'major', execution: 'sync', flavor: 'last-resort' })
+    gc!({ type: 'major', execution: 'sync', flavor })
     await sleep(20)
   }
   for (const timer of created) if (timer['_destroyed']) created.delete(timer)

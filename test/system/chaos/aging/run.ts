@@ -106,7 +106,10 @@ async function age(
     const visitCpuMs = await cpuMsOfOne('visit', visits)
     await residents[0]!.ask('backUp')
     const keys = await residents[0]!.ask('keys')
-    const held = sumOf(await Promise.all(residents.map((each) => each.ask('holdings'))))
+    // The collections are a large part of a short round, and only the first and the last third are compared.
+    const isCompared = round >= 0 && Math.floor((3 * round) / rounds) !== 1
+    const held =
+      isCompared || !isShort ? sumOf(await Promise.all(residents.map((each) => each.ask('holdings')))) : {}
     const sample = { ...held, keys, ...(await store.stored()), callCpuMs, visitCpuMs, takeoverCpuMs }
     tell(
       `${round + 1}: ${Object.entries(sample)

@@ -3,7 +3,7 @@ import { rmSync } from 'node:fs'
 import type { Config } from '../../../../runtime/index.ts'
 import { freePorts } from '../../../support/ports.ts'
 import { startPostgres, startProxy } from '../../../support/postgres.ts'
-import { until } from '../../../support/until.ts'
+import { poll } from '../poll.ts'
 import type { ApplicationProcess } from './application-process.ts'
 import { type AgingStore, type Site, cpuMsOf, moveIn } from './site.ts'
 
@@ -92,7 +92,7 @@ async function cluster(site: Site): Promise<AgingStore> {
       await b.ask('awaitVoters', [id, 'b', third])
       a.setPaused(false)
       await visitor.ask('call', VISITOR_CALLS)
-      await until('a has restarted', async () => (await a.ask('restarts')) > restarts)
+      await poll('a has restarted', async () => (await a.ask('restarts')) > restarts)
       await a.ask('write')
       await visitor.kill()
       rmSync(site.dataOf(id), { recursive: true })
@@ -135,7 +135,7 @@ async function postgres(site: Site): Promise<AgingStore> {
   /** The lease of a killed writer, or a reader's pin, stops compaction for 30 s: in a short run, that is several rounds. */
   async function holdsEnded(): Promise<void> {
     const held = `select from concord.snapshots where state <> 'abandoned' and held_until > clock_timestamp()`
-    await until('no snapshot is held', async () => (await server.query(held)).length === 0, 120_000)
+    await poll('no snapshot is held', async () => (await server.query(held)).length === 0, 120_000)
   }
 
   return {
@@ -160,7 +160,7 @@ async function postgres(site: Site): Promise<AgingStore> {
       await standby.promote()
       proxy.retarget((server = standby))
       for (const [at, each] of residents.entries()) {
-        await until(`${each.name} has restarted`, async () => (await each.ask('restarts')) > restarts[at]!)
+        await poll(`${each.name} has restarted`, async () => (await each.ask('restarts')) > restarts[at]!)
         await each.ask('write')
       }
     },

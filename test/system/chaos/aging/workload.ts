@@ -8,6 +8,7 @@ import { connect as connectSocket } from 'node:net'
 import { text } from 'node:stream/consumers'
 import type { ConcordError, Store, connect } from '../../../../runtime/index.ts'
 import { until } from '../../../support/until.ts'
+import { poll } from '../poll.ts'
 import { type SessionStoreOf, WebApplication } from './web.ts'
 
 export const TOKEN = 'sk_concord_the.first.token.of.the.aging.workload'
@@ -90,7 +91,7 @@ export class Workload {
   async keys(): Promise<number> {
     let keys = 0
     await persist('a count', async () => {
-      await until(
+      await poll(
         'the sessions have expired',
         async () => (await this.#db.count({ prefix: 'session/' })) === 0,
       )
