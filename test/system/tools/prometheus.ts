@@ -6,6 +6,8 @@ import { atEnd, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 
 const run = promisify(execFile)
+/** Their heaps are small, so by default Go would collect them all the time. */
+const env = { ...process.env, GOGC: '500' }
 
 /** One series of a result: its labels, and its current value. */
 export interface Sample {
@@ -31,7 +33,7 @@ export async function startPrometheus(t: TestContext, config: string, data?: str
       '--web.listen-address=127.0.0.1:0',
       '--enable-feature=exemplar-storage',
     ],
-    { stdio: ['ignore', 'ignore', 'pipe'] },
+    { env, stdio: ['ignore', 'ignore', 'pipe'] },
   )
   const ended = new Promise((resolve) => child.once('close', resolve))
   atEnd(t, async () => {
@@ -71,7 +73,7 @@ export async function startPrometheus(t: TestContext, config: string, data?: str
 /** Runs `promtool`; rejects with its output when it reports a problem. */
 export async function promtool(args: readonly string[], cwd?: string): Promise<string> {
   try {
-    const { stdout, stderr } = await run('promtool', args, { cwd, maxBuffer: 16 * 1024 * 1024 })
+    const { stdout, stderr } = await run('promtool', args, { cwd, env, maxBuffer: 16 * 1024 * 1024 })
     return stdout + stderr
   } catch (error) {
     const { stdout = '', stderr = '' } = error as { stdout?: string; stderr?: string }
