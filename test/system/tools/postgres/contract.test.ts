@@ -1,5 +1,6 @@
 // The contract of the store on PostgreSQL: consecutive calls go to different processes.
 
+import { variants } from '../../../support/repeats.ts'
 import { argumentTests } from '../../contract/arguments.ts'
 import { errorTests } from '../../contract/errors.ts'
 import { guardTests } from '../../contract/guards.ts'
@@ -15,7 +16,11 @@ import { transactionTests } from '../../contract/transactions.ts'
 import { valueTests } from '../../contract/values.ts'
 import { type Fleet, inTurn, routesToServer, startFleet } from './fleet.ts'
 
-for (const route of routesToServer()) {
+const routes = routesToServer()
+/** For the tests of a call's arguments and options, which the processes interpret and the database does not. */
+const routesForArguments = variants(routes.slice(0, 1), routes.slice(1))
+
+for (const route of routes) {
   let fleet: Fleet
   const surface: Surface = {
     name: `three processes, ${route.name}`,
@@ -43,12 +48,14 @@ for (const route of routesToServer()) {
     mirrorTests(subject)
     lockTests(subject)
     scheduleTests(subject)
-    argumentTests(observed)
     transactionTests(subject)
     valueTests(subject, surface)
-    optionTests(observed, surface)
-    guardTests(subject, surface)
-    selectionTests(subject)
+    if (routesForArguments.includes(route)) {
+      argumentTests(observed)
+      optionTests(observed, surface)
+      guardTests(subject, surface)
+      selectionTests(subject)
+    }
     errorTests(subject, surface)
   }
   onEverySurface({}, declare, [surface])
