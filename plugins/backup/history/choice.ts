@@ -1,6 +1,6 @@
 /** Checks the choice with which an operator ends a fork. */
 import { invalidArgument } from '../../../core/plugin.ts'
-import { type Backup, type Choice, type Evidence, historyOf } from './decide.ts'
+import { type Choice, type Evidence, type Reached, historyOf } from './decide.ts'
 
 /**
  * The choice that gives up all other clusters of the same name.
@@ -14,14 +14,14 @@ export function choiceOf(
   chosen: string,
   over: string | undefined,
 ): Choice | { readonly field: 'cluster' | 'over'; readonly expected: string } {
-  const idsOf = (backups: readonly Backup[]): string[] => [...new Set(backups.map(({ cluster }) => cluster))]
+  const idsOf = (files: readonly Reached[]): string[] => [...new Set(files.map(({ cluster }) => cluster))]
   const named = evidence.backups.filter(({ clusterName }) => typeof clusterName === 'string')
   const found = named.find(({ cluster }) => cluster === (over ?? chosen))
   if (found === undefined) {
     const expected = `the id of a cluster with backups: ${idsOf(named).join(', ') || 'there is none'}`
     return { field: over === undefined ? 'cluster' : 'over', expected }
   }
-  const { own, counted, lineage } = historyOf(evidence, found.clusterName ?? undefined)
+  const { own, counted, lineage, records, choice } = historyOf(evidence, found.clusterName ?? undefined)
   const others = own.filter(({ cluster }) => cluster !== chosen)
   const next = counted.find(
     (other) =>
@@ -34,7 +34,13 @@ export function choiceOf(
       field: 'cluster',
       expected: `${next.cluster}, which has continued it; to give that one up, add --over ${next.cluster}`,
     }
-  return { chosen, givenUp: idsOf(others) }
+  // A cluster that was founded after `next` continues it, so its first backup would undo the choice.
+  const earlier = choice?.chosen === chosen ? choice.givenUp : []
+  const founded = records.filter(
+    ({ cluster, revision }) =>
+      cluster !== chosen && (revision >= (next?.revision ?? Infinity) || earlier.includes(cluster)),
+  )
+  return { chosen, givenUp: idsOf([...others, ...founded]) }
 }
 
 export interface ChoiceRequest {

@@ -286,6 +286,29 @@ test('retention keeps the backup of the chosen cluster while its own continues o
   assert.equal(await outcome(await start('next')), 'open')
 })
 
+test('a choice also gives up a successor of the other side that has no backup yet, but its repetition no new one', async (t) => {
+  const { cluster, start, outcome, lostWith } = await fleetOf(t)
+  await lostWith(['open'])
+  await lostWith(['paid'])
+  const third = await start('third')
+  await third.ready(LONG)
+  const [second, first] = await third.backup.list(LONG)
+  const chooseOn = (db: Concord) =>
+    cluster.settle(db.plugin('backup').choose(first!.cluster!, second!.cluster!))
+  await chooseOn(third)
+  await chooseOn(third)
+  await third.backup.create(LONG)
+  await third.backup.cleanup({ keepCount: 1, ...LONG })
+  cluster.remove('third')
+  const fourth = await start('fourth')
+  assert.equal(await outcome(fourth), 'open')
+  await chooseOn(fourth)
+  await fourth.put('order', 'sent', LONG)
+  await fourth.backup.create(LONG)
+  cluster.remove('fourth')
+  assert.equal(await outcome(await start('fifth')), 'sent')
+})
+
 for (const end of ['a later cluster has a backup', 'its mark is deleted']) {
   test(`retention keeps a former cluster's last backup from after the restore until ${end}`, async (t) => {
     const { place, cluster, start, outcome, retire, files } = await fleetOf(t)
