@@ -3,10 +3,10 @@
 FROM node:24-bookworm-slim AS packages
 WORKDIR /opt/concord
 # For backups in S3, add @aws-sdk/client-s3 and @aws-sdk/lib-storage to the packages. A node names all that it lacks.
-# A package of your own, made by `npm pack` and copied beside this file, is installed instead of the released one.
+# Concord is not released on npm: copy a tarball of `npm pack` beside this file. Of several, the highest version is installed.
 COPY concord.config.yaml concord-kv-*.tgz /tmp/
 RUN npm install --ignore-scripts --no-audit --no-fund --omit=dev \
-    "$(ls /tmp/concord-kv-*.tgz 2>/dev/null || echo concord-kv@0.1)" fastify@5 swagger-ui-dist@5 re2js@2
+    "$(ls /tmp/concord-kv-*.tgz 2>/dev/null | sort -V | tail -n 1 | grep . || echo concord-kv@0.1)" fastify@5 swagger-ui-dist@5 re2js@2
 
 FROM node:24-bookworm-slim
 ENV NODE_ENV=production \

@@ -47,6 +47,8 @@ test('the image', needs('a POSIX shell'), async (t) => {
   const own = join(dir, `concord-kv-${VERSION}.tgz`)
   await writeFile(own, '')
   assert.deepEqual(await installed(), [own, ...needed])
+  await writeFile(join(dir, 'concord-kv-0.0.9.tgz'), '')
+  assert.deepEqual(await installed(), [own, ...needed], 'beside the tarball of an earlier version')
 })
 
 test('the instructions for systemd install what the config needs', async (t) => {
