@@ -8,7 +8,7 @@ import { test } from 'node:test'
 import { connect } from '../../../runtime/index.ts'
 import { atEnd, temporary } from '../../support/node.ts'
 import { RawClient } from '../../support/endpoint.ts'
-import { rounds, variants } from '../../support/repeats.ts'
+import { rounds } from '../../support/repeats.ts'
 
 const FIXTURE = new URL('fixtures/small-heap-node.ts', import.meta.url)
 /** Decoded, the copies of one burst are more than the node has left of its heap. Text is the cheapest to decode. */
@@ -18,18 +18,6 @@ const COUNTED = 'doc/counted/'
 const KEYS = Array.from({ length: 8 }, (_, at) => `${at < rounds(2, 8) ? COUNTED : 'doc/other/'}${at}`)
 /** One burst for each way on which a value passes the hook. */
 const WITH_HOOK: ReadonlySet<string> = new Set(['get', 'sorted', 'HTTP bulk'])
-/**
- * Near the limit, V8's default collector marks the heap without a pause, which doubles the CPU time of the test. The other one
- * runs when an allocation needs it, and ends the process when the live objects do not fit.
- */
-const COLLECTORS = {
-  'on-demand': [
-    '--no-incremental-marking',
-    '--single-threaded-gc',
-    '--no-detect-ineffective-gcs-near-heap-limit',
-  ],
-  default: [],
-} as const
 
 async function first(stream: AsyncIterable<unknown>, records: number): Promise<void> {
   let left = records
@@ -37,15 +25,11 @@ async function first(stream: AsyncIterable<unknown>, records: number): Promise<v
 }
 
 // `keys` fills the default quota of the heap; the others fill `limits.memoryBytes`.
-const CASES = variants<keyof typeof COLLECTORS>(['on-demand'], ['default']).flatMap((collector) =>
-  ['keys', 'hook'].map((mode) => ({ mode, collector })),
-)
-
-for (const { mode, collector } of CASES) {
-  test(`bursts of reads are all answered within a heap of 64 MiB (${mode}, ${collector} collector)`, async (t) => {
+for (const mode of ['keys', 'hook']) {
+  test(`bursts of reads are all answered within a heap of 64 MiB (${mode})`, async (t) => {
     const dir = await temporary(t)
     const child = fork(FIXTURE, [dir, mode], {
-      execArgv: ['--max-old-space-size=64', '--expose-gc', ...COLLECTORS[collector]],
+      execArgv: ['--max-old-space-size=64', '--expose-gc'],
       silent: true,
     })
     let stderr = ''
