@@ -35,12 +35,12 @@ export function choiceOf(
       expected: `${next.cluster}, which has continued it; to give that one up, add --over ${next.cluster}`,
     }
   // A cluster that was founded after `next` continues it, so its first backup would undo the choice.
-  const earlier = choice?.chosen === chosen ? choice.givenUp : []
   const founded = records.filter(
-    ({ cluster, revision }) =>
-      cluster !== chosen && (revision >= (next?.revision ?? Infinity) || earlier.includes(cluster)),
+    (one) => one.cluster !== chosen && one.revision >= (next?.revision ?? Infinity),
   )
-  return { chosen, givenUp: idsOf([...others, ...founded]) }
+  // A repetition keeps the clusters of which no file is left: they may still run.
+  const earlier = choice?.chosen === chosen ? choice.givenUp : []
+  return { chosen, givenUp: [...new Set([...idsOf([...others, ...founded]), ...earlier])] }
 }
 
 export interface ChoiceRequest {

@@ -309,6 +309,24 @@ test('a choice also gives up a successor of the other side that has no backup ye
   assert.equal(await outcome(await start('fifth')), 'sent')
 })
 
+test('a repeated choice still gives up a cluster without a backup whose record is gone', async (t) => {
+  const { place, cluster, start, outcome, lostWith, files } = await fleetOf(t)
+  await lostWith(['open'])
+  await lostWith(['paid'])
+  const third = await start('third')
+  await third.ready(LONG)
+  const [second, first] = await third.backup.list(LONG)
+  const choose = () => cluster.settle(third.plugin('backup').choose(first!.cluster!, second!.cluster!))
+  await choose()
+  // The next cluster does that once it is ready.
+  assert.notDeepEqual(files('founding'), [])
+  for (const name of files('founding')) place.files.delete(name)
+  await choose()
+  await third.backup.create(LONG)
+  cluster.remove('third')
+  assert.equal(await outcome(await start('next')), 'open')
+})
+
 for (const end of ['a later cluster has a backup', 'its mark is deleted']) {
   test(`retention keeps a former cluster's last backup from after the restore until ${end}`, async (t) => {
     const { place, cluster, start, outcome, retire, files } = await fleetOf(t)
