@@ -75,9 +75,6 @@ const BUNDLERS = {
   },
 } as const
 
-/** Those that build app.mjs. Rollup, which takes three times as long, always builds awaited.mjs. */
-const BUNDLERS_OF_APP = variants<keyof typeof BUNDLERS>(['webpack'], ['rollup'])
-
 /** What the application says when webpack, or Rollup, has built it. */
 function built(by: keyof typeof BUNDLERS, name: string, ...more: string[]): string {
   const { args, file } = BUNDLERS[by]
@@ -105,7 +102,8 @@ async function servedByNext(): Promise<unknown[]> {
 describe('without the optional packages', () => {
   const said = `hello 1970-01-01T00:00:00.000Z from-the-config ${MISSING}\n`
 
-  for (const by of BUNDLERS_OF_APP) {
+  // Rollup takes three times as long, and the next test runs it without these packages too.
+  for (const by of variants<keyof typeof BUNDLERS>(['webpack'], ['rollup'])) {
     const options = by === 'webpack' ? ['--mode', 'production', '--no-optimization-minimize'] : []
     test(by, () => assert.equal(built(by, 'without', ...options), said))
   }
@@ -150,7 +148,7 @@ describe('with the optional packages', () => {
     configureStore(project, `plugins: { cache: { maxBytes: ${CACHE_BYTES} } }`)
   })
 
-  for (const by of BUNDLERS_OF_APP) {
+  for (const by of ['webpack', 'rollup'] as const) {
     const options = by === 'webpack' ? ['--mode', 'development'] : []
     test(by, () => assert.equal(built(by, 'with', ...options), said))
   }
