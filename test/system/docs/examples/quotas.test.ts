@@ -5,6 +5,7 @@ import { globSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { fileURLToPath } from 'node:url'
+import { VERSION } from '../../../../core/base/version.ts'
 import { scaffold } from '../../../../runtime/cli/commands/scaffold.ts'
 
 const docs = fileURLToPath(new URL('../../../../docs', import.meta.url))
@@ -26,8 +27,12 @@ test('the rest of that package is what `concord plugin new` writes', () => {
   const written = scaffold('quotas')
   for (const file of ['tsconfig.json', 'tsconfig.build.json']) assert.equal(read(file), written[file])
   const manifest = JSON.parse(read('package.json'))
-  const { description, concord } = manifest
-  assert.deepEqual(manifest, { ...JSON.parse(written['package.json']!), description, concord })
+  // A new plugin asks for the patch that wrote it, and the example for any of this minor version.
+  const { description, concord, peerDependencies } = manifest
+  const expected = JSON.parse(written['package.json']!)
+  assert.deepEqual(expected.peerDependencies, { 'concord-kv': `^${VERSION}` })
+  assert.deepEqual(peerDependencies, { 'concord-kv': `^${VERSION.replace(/^(\d+\.\d+)\.\d+$/, '$1.0')}` })
+  assert.deepEqual(manifest, { ...expected, description, concord, peerDependencies })
 })
 
 test('the tutorial opens with a hook of ten lines', () => {
