@@ -1,4 +1,4 @@
-// A few dozen seeds of the Raft core, and known bugs that must be detected. Long runs: `npm run sim`; all mutants:
+// The first seeds of the Raft core, and known bugs that must be detected. Long runs: `npm run sim`; all mutants:
 // `npm run mutants`.
 
 import assert from 'node:assert/strict'
