@@ -1,6 +1,6 @@
 /** Runs the simulator, or a named test, on a copy of the source with one mutant, in its own directory. */
 import { spawnSync } from 'node:child_process'
-import { cpSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
@@ -50,8 +50,24 @@ export function huntByTest(mutant: Mutant, test: NamedTest): string | undefined 
   })
 }
 
+let scratch: string | undefined
+
+/** The compile cache goes by path and content, so all copies have one path, and only the mutated files are compiled again. */
+function scratchDirectory(): string {
+  if (scratch !== undefined) return scratch
+  const created = mkdtempSync(join(tmpdir(), 'concord-mutant-'))
+  process.once('exit', () => rmSync(created, { recursive: true }))
+  return (scratch = created)
+}
+
+const withCache = (): NodeJS.ProcessEnv => ({
+  ...process.env,
+  NODE_COMPILE_CACHE: join(scratchDirectory(), 'compiled'),
+})
+
 export function inCopy<T>(paths: readonly string[], run: (directory: string) => T): T {
-  const directory = mkdtempSync(join(tmpdir(), 'concord-mutant-'))
+  const directory = join(scratchDirectory(), 'source')
+  mkdirSync(directory)
   try {
     writeFileSync(join(directory, 'package.json'), '{"type":"module"}')
     for (const path of paths) {
@@ -83,7 +99,7 @@ function runTest(directory: string, { file, pattern }: NamedTest): string | unde
   const { stdout, stderr, status, error } = spawnSync(
     process.execPath,
     ['--test-reporter=tap', '--test-force-exit', `--test-name-pattern=${String(pattern)}`, file],
-    { cwd: directory, encoding: 'utf8', timeout: TEST_TIMEOUT_MS, killSignal: 'SIGKILL' },
+    { cwd: directory, env: withCache(), encoding: 'utf8', timeout: TEST_TIMEOUT_MS, killSignal: 'SIGKILL' },
   )
   const results = [...stdout.matchAll(/^ *(ok|not ok) \d+ - (.*)$/gm)].filter(([, , name]) =>
     pattern.test(name!),
@@ -105,7 +121,7 @@ function runSimulator(directory: string, { directed, needs }: Mutant, seed: numb
       ...[main, '--seed', `${seed}`, '--seeds', `${seeds}`, '--no-shrink'],
       ...(directed === undefined ? [] : ['--directed', directed]),
     ],
-    { cwd: directory, encoding: 'utf8', maxBuffer: 1 << 28 },
+    { cwd: directory, env: withCache(), encoding: 'utf8', maxBuffer: 1 << 28 },
   )
   const ran = Number(/^(\d+) seeds/m.exec(stdout)?.[1])
   const invariant = /^VIOLATED (.*)$/m.exec(stdout)?.[1]
