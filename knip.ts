@@ -21,8 +21,8 @@ export default {
     'plugins/console/app/main.tsx',
     'runtime/thread/worker.ts',
     'scripts/*.ts',
-    'test/{sim/raft,system/crash,system/chaos}/main.ts',
-    'test/**/*.test.ts',
+    // Tests start many of these files by their paths, and golden workloads are run by hand on earlier builds.
+    'test/**/*.ts',
     'docs/examples/nestjs/src/*.ts',
     'concord.config.ts',
   ],
@@ -48,6 +48,8 @@ export default {
     'weed',
   ],
   ignoreDependencies: ['swagger-ui-dist', ...ofSets],
+  // A plugin: configs load its default export, and tests its named one.
+  ignoreIssues: { 'test/golden/tickets.ts': ['duplicates'] },
   ignoreExportsUsedInFile: true,
   treatConfigHintsAsErrors: true,
 } satisfies KnipConfig
