@@ -122,6 +122,8 @@ const ON_PLATFORM: Readonly<Record<string, boolean>> = {
   // The timers of Node.js, and the context of traces.
   'test/core/store/fake-timers.test.ts': true,
   'test/plugins/otel/application.test.ts': true,
+  // The benchmarks need Node.js 24, for `await using`. They are not in the package.
+  'test/bench/compare.slow.test.ts': false,
 }
 
 /** All files that are named above. */
