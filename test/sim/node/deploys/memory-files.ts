@@ -37,6 +37,7 @@ export const replacements: Readonly<Record<string, object>> = {
     mkdir: async (): Promise<void> => {},
     mkdtemp: async (prefix: string): Promise<string> => `${prefix}${++directories}-simulated`,
     stat: async (path: string): Promise<object> => ({ size: contentOf(path).length }),
+    statfs: async (): Promise<object> => ({ bsize: 4096, blocks: 2 ** 28, bavail: 2 ** 28 }),
     async rm(dir: string): Promise<void> {
       for (const path of files.keys()) if (path.startsWith(dir)) files.delete(path)
     },
