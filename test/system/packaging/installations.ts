@@ -40,7 +40,7 @@ async function oncePerRun(name: string, fill: (dir: string) => void): Promise<st
 
 const tarballIn = (dir: string): string => join(dir, globSync('*.tgz', { cwd: dir })[0]!)
 
-/** The package as npm publishes it, of the dist/ that is there; the path of its file. */
+/** Packs the existing dist/ with `npm pack`, once per run, and returns the path of the tarball. */
 export async function pack(): Promise<string> {
   const args = ['pack', '--ignore-scripts', '--loglevel=error', '--pack-destination']
   return tarballIn(await oncePerRun('tarball', (dir) => ok('npm', [...args, dir], root)))
