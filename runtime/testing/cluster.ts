@@ -62,6 +62,7 @@ export interface TestStart extends StartAct {
 
 /** What the nodes have in common, apart from their config. */
 interface Layout {
+  readonly segmentBytes?: number | undefined
   readonly discovery?: (DnsFaults & { readonly lagMs: number; readonly expect: number }) | undefined
   readonly voters?: number | undefined
 }
@@ -84,7 +85,7 @@ export interface TestNode {
 /** In simulated time: how long a test waits for a condition, and how often it checks it. */
 const PATIENCE_MS = 60_000
 const POLL_MS = 10
-/** Small, so that a test of a few hundred writes has more than one. */
+/** Replaces `storage.segmentBytes`: simulated files are in memory, and a few hundred writes should fill more than one. */
 const SEGMENT_BYTES = 256 * 1024
 const EXPECT = 3
 const FOUNDED_AT = Date.UTC(2026, 0, 1)
@@ -93,6 +94,7 @@ const FOUNDED_AT = Date.UTC(2026, 0, 1)
 export async function foundCluster(
   options: TestClusterOptions,
   builtins: BuiltinPlugins,
+  segmentBytes?: number,
 ): Promise<TestCluster> {
   const { nodes = 3, seed = 1, config = {}, zones = [], voters } = options
   checkNames('testCluster', options, ['nodes', 'seed', 'config', 'discovery', 'zones', 'voters'])
@@ -105,7 +107,7 @@ export async function foundCluster(
   // Simulated time would run on while the first `db.schedule` imports it, and no seed would replay the run.
   await loadCronParser()
   const founders = Array.from({ length: nodes }, (_, at) => `n${at + 1}`)
-  const cluster = new TestCluster(seed, founders, config, builtins, { discovery, voters })
+  const cluster = new TestCluster(seed, founders, config, builtins, { discovery, voters, segmentBytes })
   if (nodes === 0) return cluster
   const start = (name: string, at: number) => cluster.start(name, { zone: zones[at % zones.length] })
   try {
@@ -443,7 +445,7 @@ export class TestCluster implements AsyncDisposable {
       network: this.#network,
       dns: this.#dns,
       builtAtMs,
-      segmentBytes: SEGMENT_BYTES,
+      segmentBytes: this.#layout.segmentBytes ?? SEGMENT_BYTES,
       diskMs: (work) =>
         work === 'sync' || work === 'write'
           ? 0.3 + chance.exponential(0.5) + (this.#diskDelaysMs.get(name) ?? 0)

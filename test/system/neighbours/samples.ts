@@ -31,6 +31,8 @@ export interface Sample {
   /** Its stream begins with a record that only gives the position. */
   readonly beginsEmpty?: true
   readonly nodes?: number
+  /** For large values, which fill a simulated segment of 256 KiB every few commits. Each new segment delays all writes. */
+  readonly segmentBytes?: number
   readonly plugins?: Config['plugins']
   readonly use?: Config['use']
 }
@@ -363,6 +365,7 @@ export const SAMPLES: Readonly<Record<string, Sample>> = {
 
   cache: { prepare: () => [], call: (db, id) => db.cache(id).getOrSet(id, () => 2), check: caches(2) },
   'cache beyond its budget': {
+    segmentBytes: 2 ** 20, // the minimum of `storage.segmentBytes`
     plugins: { cache: { maxBytes: 65_536 } },
     prepare: () => [],
     call: (db, id) => db.cache('pages').set(id, 'x'.repeat(8000), { ttl, tags: [id] }),

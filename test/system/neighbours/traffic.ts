@@ -1,8 +1,9 @@
 /** Runs the neighbours on a follower of a new simulated cluster, alone or beside the calls of one operation. */
 import assert from 'node:assert/strict'
 import { inspect } from 'node:util'
+import { builtins } from '../../../plugins/index.ts'
 import type { Config, Store } from '../../../runtime/index.ts'
-import { type TestCluster, testCluster } from '../../../runtime/testing/index.ts'
+import { foundCluster, type TestCluster } from '../../../runtime/testing/cluster.ts'
 import { rounds, variants } from '../../support/repeats.ts'
 import { MemoryPlace } from '../rights/fixture.ts'
 import type { TestedOperation } from './operations.ts'
@@ -84,11 +85,11 @@ function configOf({ plugin, plugins, use = [] }: Partial<TestedOperation>): Conf
 
 /** Runs `work` in a new cluster. */
 async function inCluster<T>(
-  nodes: number | undefined,
+  { nodes, segmentBytes }: TestedOperation,
   config: Config,
   work: (db: Store, scene: Scene) => Promise<T>,
 ): Promise<T> {
-  const cluster = await testCluster({ nodes, config })
+  const cluster = await foundCluster({ nodes, config }, builtins, segmentBytes)
   try {
     const leader = await cluster.leader()
     const [own, silent, spare] = cluster.nodes.filter(({ name }) => name !== leader.name)
@@ -117,10 +118,10 @@ async function prepareNeighbours(db: Store, { cluster, silent }: Scene, load: Lo
 const mediansAlone = new Map<string, number>()
 
 /** The median put without an operation, in simulated milliseconds. It is measured once for each size and load. */
-export async function medianAlone({ nodes }: TestedOperation, load: Load): Promise<number> {
-  const key = JSON.stringify([nodes, load])
+export async function medianAlone(operation: TestedOperation, load: Load): Promise<number> {
+  const key = JSON.stringify([operation.nodes, operation.segmentBytes, load])
   if (!mediansAlone.has(key)) {
-    await inCluster(nodes, configOf({}), async (db, scene) => {
+    await inCluster(operation, configOf({}), async (db, scene) => {
       const neighbours = await prepareNeighbours(db, scene, load)
       const medianMs = await runNeighbours(neighbours, PUTS_ALONE)
       assert.deepEqual(neighbours.failures.lines, [])
@@ -135,7 +136,7 @@ export async function runBeside(operation: TestedOperation): Promise<Outcome[]> 
   const loads = loadsOf(operation)
   const outcomes: Outcome[] = []
   for (const group of operation.maxCalls === undefined ? [loads] : loads.map((load) => [load])) {
-    await inCluster(operation.nodes, configOf(operation), async (db, scene) => {
+    await inCluster(operation, configOf(operation), async (db, scene) => {
       const { cluster, silent } = scene
       for (const load of group) {
         // Calls are prepared while all members answer, and have caught up.
