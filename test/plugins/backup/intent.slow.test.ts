@@ -273,21 +273,10 @@ test('the retention of a cluster that was given up keeps the backup that the cho
   assert.ok(files('backup').includes(name))
 })
 
-test('retention keeps the backup of the chosen cluster while its own continues only one that was given up', async (t) => {
-  const { cluster, start, outcome, lostWith } = await fleetOf(t)
-  await lostWith(['open'])
-  await lostWith(['paid'])
-  const third = await start('third')
-  await third.ready(LONG)
-  const [second, first] = await third.backup.list(LONG)
-  await cluster.settle(third.plugin('backup').choose(first!.cluster!, second!.cluster!))
-  await third.backup.cleanup({ keepCount: 1, ...LONG })
-  cluster.remove('third')
-  assert.equal(await outcome(await start('next')), 'open')
-})
-
-test('a choice also gives up a successor of the other side that has no backup yet, but its repetition no new one', async (t) => {
-  const { cluster, start, outcome, lostWith } = await fleetOf(t)
+/** Three clusters that continue each other. The third runs, and has no backup. `chooseOn` chooses the first over the second. */
+async function threeInLine(t: TestContext) {
+  const fleet = await fleetOf(t)
+  const { cluster, start, lostWith } = fleet
   await lostWith(['open'])
   await lostWith(['paid'])
   const third = await start('third')
@@ -295,6 +284,19 @@ test('a choice also gives up a successor of the other side that has no backup ye
   const [second, first] = await third.backup.list(LONG)
   const chooseOn = (db: Concord) =>
     cluster.settle(db.plugin('backup').choose(first!.cluster!, second!.cluster!))
+  return { ...fleet, third, chooseOn }
+}
+
+test('retention keeps the backup of the chosen cluster while its own continues only one that was given up', async (t) => {
+  const { cluster, start, outcome, third, chooseOn } = await threeInLine(t)
+  await chooseOn(third)
+  await third.backup.cleanup({ keepCount: 1, ...LONG })
+  cluster.remove('third')
+  assert.equal(await outcome(await start('next')), 'open')
+})
+
+test('a choice also gives up a successor of the other side that has no backup yet, but its repetition no new one', async (t) => {
+  const { cluster, start, outcome, third, chooseOn } = await threeInLine(t)
   await chooseOn(third)
   await chooseOn(third)
   await third.backup.create(LONG)
@@ -310,18 +312,12 @@ test('a choice also gives up a successor of the other side that has no backup ye
 })
 
 test('a repeated choice still gives up a cluster without a backup whose record is gone', async (t) => {
-  const { place, cluster, start, outcome, lostWith, files } = await fleetOf(t)
-  await lostWith(['open'])
-  await lostWith(['paid'])
-  const third = await start('third')
-  await third.ready(LONG)
-  const [second, first] = await third.backup.list(LONG)
-  const choose = () => cluster.settle(third.plugin('backup').choose(first!.cluster!, second!.cluster!))
-  await choose()
+  const { place, cluster, start, outcome, third, chooseOn, files } = await threeInLine(t)
+  await chooseOn(third)
   // The next cluster does that once it is ready.
   assert.notDeepEqual(files('founding'), [])
   for (const name of files('founding')) place.files.delete(name)
-  await choose()
+  await chooseOn(third)
   await third.backup.create(LONG)
   cluster.remove('third')
   assert.equal(await outcome(await start('next')), 'open')
