@@ -1,7 +1,7 @@
 // Real processes are paused until the cluster has removed them. They rejoin without a restart, and their clients go on.
 
 import assert from 'node:assert/strict'
-import { spawn } from 'node:child_process'
+import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -19,7 +19,10 @@ import { useRealClock } from '../../support/clock.ts'
 const plugins = { autopilot: { removeAfterMs: 3000 }, 'event-stream': true }
 const timeoutMs = 60_000
 
-/** Copies each change of `in/…` to `out/NAME/…`, from one watch. */
+/**
+ * Copies the keys of two changes of `in/…` to `out/NAME`, from one watch. It says on stdout that it watches: the leader has a write
+ * before its caller has the answer, and a write that is in flight during the pause may reject.
+ */
 const APPLICATION = `
   import { open } from '${ENTRY}'
   const db = await open()
@@ -27,7 +30,7 @@ const APPLICATION = `
   await db.ready()
   const watch = db.watch({ prefix: 'in/' })
   const { name } = (await db.status()).node
-  await db.put('out/' + name, [])
+  console.log('watching')
   const seen = []
   for await (const { changes } of watch) {
     seen.push(...changes.map(({ key }) => key))
@@ -42,6 +45,25 @@ const KINDS = {
   'application-thread': { thread: true },
 }
 
+interface Started {
+  readonly name: string
+  readonly child: ChildProcess
+  readonly stderr: () => string
+}
+
+/** Like `until`, and fails with the stderr of a process that has ended meanwhile. */
+function whileRunning(
+  processes: readonly Started[],
+  what: string,
+  condition: () => unknown,
+): Promise<unknown> {
+  return until(what, () => {
+    for (const { name, child, stderr } of processes)
+      assert.equal(child.exitCode ?? child.signalCode, null, `${name} has ended before ${what}:\n${stderr()}`)
+    return condition()
+  })
+}
+
 test(
   'paused processes of each kind rejoin, and watches have each change once',
   needs('signals'),
@@ -50,8 +72,8 @@ test(
     const cluster = await localCluster(t, ['a'], { plugins, timeoutMs, cluster: { voters: 1 } })
     const [a] = (await cluster.startAll()) as [Concord]
     const ports = await freePorts(Object.keys(KINDS).length)
-    const children = await Promise.all(
-      Object.entries(KINDS).map(async ([name, kind], at) => {
+    const processes = await Promise.all(
+      Object.entries(KINDS).map(async ([name, kind], at): Promise<Started> => {
         const cwd = join(cluster.dir, name)
         const members = { ...cluster.members, [name]: `127.0.0.1:${ports[at]}` }
         const section = { name: 'test', members, secret: SECRET, voters: 1 }
@@ -59,19 +81,20 @@ test(
         await mkdir(cwd)
         const text = JSON.stringify({ ...config, plugins, timeoutMs, log: { level: 'silent' } })
         await writeFile(join(cwd, 'concord.config.mjs'), `export default ${text}`)
-        if (name.startsWith('start')) return (await startNode(t, cwd)).child
+        if (name.startsWith('start')) return { name, ...(await startNode(t, cwd)) }
         await writeFile(join(cwd, 'main.mjs'), APPLICATION)
-        const child = spawn(process.execPath, ['main.mjs'], {
-          cwd,
-          env: cleanEnvironment(),
-          stdio: 'inherit',
-        })
+        const child = spawn(process.execPath, ['main.mjs'], { cwd, env: cleanEnvironment() })
         const ended = once(child, 'exit')
         atEnd(t, () => (child.kill('SIGKILL'), ended))
-        await until(`${name} watches`, () => a.get(`out/${name}`))
-        return child
+        let [stdout, stderr] = ['', '']
+        child.stdout.on('data', (chunk) => (stdout += chunk))
+        child.stderr.on('data', (chunk) => (stderr += chunk))
+        const started = { name, child, stderr: () => stderr }
+        await whileRunning([started], `${name} watches`, () => stdout.includes('watching'))
+        return started
       }),
     )
+    const children = processes.map(({ child }) => child)
     const watches = []
     for (const name of ['start', 'start-shared']) {
       const client = await connect(join(cluster.dir, name, 'data'), { timeoutMs })
@@ -90,13 +113,14 @@ test(
     await until('all are removed', async () => (await a.cluster.members()).length === 1)
     await a.put('in/1', 1)
     for (const child of children) child.kill('SIGCONT')
-    await until('all are back', async () => (await a.cluster.members()).length === before.length)
+    const areBack = async (): Promise<boolean> => (await a.cluster.members()).length === 1 + children.length
+    await whileRunning(processes, 'all are back', areBack)
     await a.put('in/2', 2)
 
     const value = ['in/1', 'in/2']
     for (const result of await reading) assert.deepEqual(result, { status: 'fulfilled', value })
     for (const name of Object.keys(KINDS).filter((kind) => kind.startsWith('application'))) {
-      await until(`${name} has seen both`, async () => (await a.get<string[]>(`out/${name}`))!.length > 0)
+      await whileRunning(processes, `${name} has seen both`, () => a.get(`out/${name}`))
       assert.deepEqual(await a.get(`out/${name}`), value)
     }
     const kept = (await a.cluster.members()).filter(({ id }) => before.some((old) => old.id === id))
