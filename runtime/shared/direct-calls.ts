@@ -14,7 +14,7 @@ export class DirectCalls {
   readonly #rejected = (error: unknown): never => {
     this.#ended()
     // `STOPPED` would tell the caller to give up.
-    if (ConcordError.is(error) && error.code === 'STOPPED' && needsNewIncarnation(error))
+    if (ConcordError.is(error) && error.code === 'STOPPED' && needsNewIncarnation(error.cause))
       throw restartingError(error.cause as Error, error)
     throw error
   }
