@@ -10,6 +10,7 @@ import { type Concord, connect } from '../../../runtime/index.ts'
 import { cleanEnvironment, startNode } from '../../support/cli/command.ts'
 import { SECRET, localCluster } from '../../support/local-cluster.ts'
 import { atEnd } from '../../support/node.ts'
+import { outcome } from '../../support/outcome.ts'
 import { freePorts } from '../../support/ports.ts'
 import { until } from '../../support/until.ts'
 import { ENTRY } from '../thread/built.ts'
@@ -30,6 +31,7 @@ const APPLICATION = `
   await db.ready()
   const watch = db.watch({ prefix: 'in/' })
   const { name } = (await db.status()).node
+  await watch.next()
   console.log('watching')
   const seen = []
   for await (const { changes } of watch) {
@@ -101,12 +103,14 @@ test(
       atEnd(t, () => client.close())
       watches.push(client.watch({ prefix: 'in/', after: (await a.status()).revision }))
     }
+    // The first batch has no changes, and shows that the watch is open.
+    for (const watch of watches) assert.deepEqual((await watch.next()).value?.changes, [])
     const keysOf = async (watch: ReturnType<Concord['watch']>): Promise<string[]> => {
       const seen: string[] = []
       for await (const { changes } of watch) if (seen.push(...changes.map(({ key }) => key)) >= 2) break
       return seen
     }
-    const reading = Promise.allSettled(watches.map(keysOf))
+    const reading = outcome(Promise.allSettled(watches.map(keysOf)))
     const before = await a.cluster.members()
 
     for (const child of children) child.kill('SIGSTOP')
@@ -118,7 +122,8 @@ test(
     await a.put('in/2', 2)
 
     const value = ['in/1', 'in/2']
-    for (const result of await reading) assert.deepEqual(result, { status: 'fulfilled', value })
+    await whileRunning(processes, 'the clients have seen both', () => reading.value)
+    for (const result of reading.value!) assert.deepEqual(result, { status: 'fulfilled', value })
     for (const name of Object.keys(KINDS).filter((kind) => kind.startsWith('application'))) {
       await whileRunning(processes, `${name} has seen both`, () => a.get(`out/${name}`))
       assert.deepEqual(await a.get(`out/${name}`), value)
