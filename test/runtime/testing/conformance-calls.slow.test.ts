@@ -7,7 +7,7 @@ import type { Store } from '../../../runtime/index.ts'
 import { type ConformanceWarning, pluginConformance } from '../../../runtime/testing/index.ts'
 import { systemPorts } from '../../../runtime/system/system-ports.ts'
 import { call, declared, pluginOf } from '../../core/host/surfaces.ts'
-import { useRealClock } from '../../support/clock.ts'
+import { settled, useRealClock } from '../../support/clock.ts'
 
 const { clock } = systemPorts
 const writing = (run: (call: OperationCall<{ store: Store }>) => unknown) =>
@@ -27,7 +27,8 @@ const operations = {
 const impatient = declared({
   async run() {
     const fromMs = clock.monotonicMs()
-    await sleep(clock, 20)
+    // The stall begins one pass of the event loop after the calls. A short timer could be due before that.
+    await settled()
     if (clock.monotonicMs() - fromMs > 1400) throw new ConcordError('TIMEOUT', 'too slow')
   },
 })
