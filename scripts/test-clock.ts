@@ -56,6 +56,7 @@ export class TestClock {
     process.platform === 'linux' ? openIfPossible('/proc/thread-self/schedstat', 'r') : undefined
   readonly #text = Buffer.alloc(80)
   readonly #shared = Float64Array.of(realMs(), 0, realWallMs(), 0, 0)
+  readonly #ticks = setInterval(() => this.monotonicMs(), TICK_MS).unref()
   #updatedAtMs = -Infinity
   #updatedNowMs = 0
   #waitedMs = this.#readWaitedMs()
@@ -68,7 +69,14 @@ export class TestClock {
       if (process.env['TEST_PAUSES'] !== undefined) this.#shared[PAUSES_FROM] = realMs()
       this.#write(UPDATED_AT, PAUSES_FROM)
     }
-    setInterval(() => this.monotonicMs(), TICK_MS).unref()
+  }
+
+  /**
+   * For a process that outlives its test, and works only while a test waits for it. Its ticks would make the pauses of all later
+   * tests count in full, such as a collection of garbage.
+   */
+  stopTicking(): void {
+    clearInterval(this.#ticks)
   }
 
   monotonicMs(): number {

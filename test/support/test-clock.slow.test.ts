@@ -9,7 +9,7 @@ import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import { Worker } from 'node:worker_threads'
-import { cleanEnvironment } from './cli/command.ts'
+import { cleanEnvironment, commands } from './cli/command.ts'
 import { useRealClock } from './clock.ts'
 import { memoryNode } from './node.ts'
 import { until } from './until.ts'
@@ -26,6 +26,13 @@ test('a pause counts as 100 ms, on the monotonic clock and on the wall clock', (
   const before = readings()
   pause(400)
   for (const [at, ms] of readings().entries()) assertBetween(15, ms - before[at]!, 150)
+})
+
+test('a pause also counts as 100 ms beside the idle process for commands', async (t) => {
+  assert.equal((await commands(t, import.meta.dirname)(['--version'])).code, 0)
+  const beforeMs = performance.now()
+  pause(1000)
+  assertBetween(15, performance.now() - beforeMs, 500)
 })
 
 test('a pause ends no deadline and no TTL, and the time after it does', async (t) => {

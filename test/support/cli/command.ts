@@ -104,7 +104,7 @@ interface Runner {
   underWay: number
 }
 
-/** Of this process, that is of one file of tests. */
+/** For all test files of this process. */
 let common: Runner | undefined
 
 function runner(): Runner {

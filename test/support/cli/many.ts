@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import { Readable } from 'node:stream'
 import { main } from '../../../runtime/cli/main.ts'
+import { testClock } from '../../../scripts/test-clock.ts'
 
 export interface Request {
   readonly args: readonly string[]
@@ -18,6 +19,7 @@ export interface Response {
 }
 
 process.stdout.setMaxListeners(0)
+testClock?.stopTicking()
 
 async function run({ args, cwd, env, input }: Request): Promise<Response> {
   const home = process.cwd()
