@@ -56,6 +56,8 @@ const ALONE: readonly string[] = [
   'test/runtime/transport/hostile.slow.test.ts',
   'test/system/neighbours/cache-flood.slow.test.ts',
   'test/system/tools/postgres/restart.test.ts',
+  // Its node evicts a client that pauses for 3 s, as this one could while it collects the garbage of earlier files.
+  'test/runtime/server/small-heap.slow.test.ts',
   // It compares Date.now() with performance.now(), which earlier files of a process move apart.
   'test/runtime/adapters/next-built-pages.slow.test.ts',
   // They change which modules are found, or see which are loaded.

@@ -6,11 +6,13 @@ import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { test } from 'node:test'
 import { connect } from '../../../runtime/index.ts'
+import { readEndpointFile } from '../../../runtime/protocol/socket-path.ts'
 import { atEnd, temporary } from '../../support/node.ts'
 import { RawClient } from '../../support/endpoint.ts'
 import { rounds } from '../../support/repeats.ts'
+import { until } from '../../support/until.ts'
 
-const FIXTURE = new URL('fixtures/small-heap-node.ts', import.meta.url)
+const FIXTURE = new URL('fixtures/small-heap-node.js', import.meta.url)
 /** Decoded, the copies of one burst are more than the node has left of its heap. Text is the cheapest to decode. */
 const TEXT = 'x'.repeat(500_000)
 /** A scan holds one decoded value at a time, so `count` needs only some of the keys: those with this prefix. */
@@ -18,6 +20,8 @@ const COUNTED = 'doc/counted/'
 const KEYS = Array.from({ length: 8 }, (_, at) => `${at < rounds(2, 8) ? COUNTED : 'doc/other/'}${at}`)
 /** One burst for each way on which a value passes the hook. */
 const WITH_HOOK: ReadonlySet<string> = new Set(['get', 'sorted', 'HTTP bulk'])
+/** Longer than the node's `timeoutMs`, and shorter than the limit of a test, which would not name the step. */
+const STEP_MS = 150_000
 
 async function first(stream: AsyncIterable<unknown>, records: number): Promise<void> {
   let left = records
@@ -36,10 +40,17 @@ for (const mode of ['keys', 'hook']) {
     child.stderr!.on('data', (chunk: Buffer) => (stderr += chunk.toString()))
     const closed = once(child, 'close')
     atEnd(t, async () => void (child.kill('SIGKILL'), await closed))
-    const died = closed.then(() =>
-      assert.fail(`the node has ended: ${/FATAL.*/.exec(stderr)?.[0] ?? stderr}`),
-    )
-    const [{ url, socketPath }] = await Promise.race([once(child, 'message'), died])
+    /** A watch or a message would wait for a dead node for ever. */
+    const step = async <T>(name: string, work: Promise<T>): Promise<T> => {
+      const died = closed.then(([code, signal]) =>
+        assert.fail(
+          `the node has ended with ${code ?? signal} in ${name}: ${/FATAL.*/.exec(stderr)?.[0] ?? stderr}`,
+        ),
+      )
+      await until(`${name} has ended`, () => Promise.race([work.then(() => true), died]), STEP_MS)
+      return work
+    }
+    const [{ url }] = await step('the start', once(child, 'message'))
     const db = await connect(dir)
     atEnd(t, () => db.close())
     const [written] = await db.putMany(KEYS.map((key, n) => ({ key, value: { n, text: TEXT } })))
@@ -65,15 +76,21 @@ for (const mode of ['keys', 'hook']) {
       assert.equal(response.status, 200)
     }
     const prefix = 'doc/'
-    const heapBytes = async (): Promise<number> => (child.send('heap'), (await once(child, 'message'))[0])
+    const heapBytes = async (): Promise<number> => (
+      child.send('heap'),
+      (await step('a collection', once(child, 'message')))[0]
+    )
     const before = await heapBytes()
     const { revision: last } = await db.delete(mode === 'hook' ? 'filler/0' : 'filler/0/0'.padEnd(1000))
-    for await (const { revision } of db.watch({ prefix: 'filler/0', after: 0 })) {
-      if (revision < last) continue
-      const grown = (await heapBytes()) - before
-      assert.ok(grown < 4e6, `a watch that has read the history keeps ${grown} bytes of the heap`)
-      break
+    const readHistory = async (): Promise<void> => {
+      for await (const { revision } of db.watch({ prefix: 'filler/0', after: 0 })) {
+        if (revision < last) continue
+        const grown = (await heapBytes()) - before
+        assert.ok(grown < 4e6, `a watch that has read the history keeps ${grown} bytes of the heap`)
+        break
+      }
     }
+    await step('the watch of the history', readHistory())
     const bursts: Readonly<Record<string, readonly [count: number, read: () => Promise<unknown>]>> = {
       get: [80, () => db.get(KEYS[0]!)],
       getMany: [10, () => db.getMany(KEYS)],
@@ -91,13 +108,14 @@ for (const mode of ['keys', 'hook']) {
     for (const [name, [count, read]] of Object.entries(bursts)) {
       if (mode === 'hook' && !WITH_HOOK.has(name)) continue
       const burst = Promise.all(Array.from({ length: count }, read)).catch(async (error: unknown) => {
-        // A connection ends before the process does: if the node has died, `died` says why.
-        await db.status().catch(() => died)
+        // A connection ends before the process does: if the node has died, `step` says why.
+        await db.status().catch(() => until(`the node ends after ${String(error)}`, () => closed))
         throw error
       })
-      await assert.doesNotReject(Promise.race([burst, died]), name)
+      await assert.doesNotReject(step(name, burst), name)
     }
 
+    const { path: socketPath } = (await readEndpointFile(dir))!
     for (let clients = 0; clients < 3; clients++) {
       const stuck = new RawClient(t, socketPath)
       await stuck.sendHello()
@@ -105,6 +123,6 @@ for (const mode of ['keys', 'hook']) {
       for (let id = 1; id <= 200; id++) stuck.send({ id, head: { method: 'getMany', keys: KEYS } })
     }
     await db.delete(KEYS[1]!)
-    assert.deepEqual(await Promise.race([db.get(KEYS[0]!), died]), { n: 0, text: TEXT })
+    assert.deepEqual(await step('the last read', db.get(KEYS[0]!)), { n: 0, text: TEXT })
   })
 }
