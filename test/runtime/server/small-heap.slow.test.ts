@@ -13,6 +13,11 @@ import { rounds } from '../../support/repeats.ts'
 import { until } from '../../support/until.ts'
 
 const FIXTURE = new URL('fixtures/small-heap-node.js', import.meta.url)
+/**
+ * As docs/deploy.md advises. On a large machine the young generation would be larger than the old one. Garbage that arises while V8
+ * marks survives that collection, so slow marking could then end the process although its live objects fit.
+ */
+const HEAP = ['--max-old-space-size=64', '--max-semi-space-size=8']
 /** Decoded, the copies of one burst are more than the node has left of its heap. Text is the cheapest to decode. */
 const TEXT = 'x'.repeat(500_000)
 /** A scan holds one decoded value at a time, so `count` needs only some of the keys: those with this prefix. */
@@ -33,7 +38,7 @@ for (const mode of ['keys', 'hook']) {
   test(`bursts of reads are all answered within a heap of 64 MiB (${mode})`, async (t) => {
     const dir = await temporary(t)
     const child = fork(FIXTURE, [dir, mode], {
-      execArgv: ['--max-old-space-size=64', '--expose-gc'],
+      execArgv: [...HEAP, '--expose-gc'],
       silent: true,
     })
     let stderr = ''
