@@ -468,7 +468,17 @@ const foreignNames =
   )
 
 /** The released builds, oldest first. A mark names one of them; RELEASING.md says when to add one. */
-const builds = ['b806cff', '1d2f6fa6', 'a02cb9ec', 'e996b295', 'e3792eb9', '37fcb066', '610fec7c', '426ee756']
+const builds = [
+  'b806cff',
+  '1d2f6fa6',
+  'a02cb9ec',
+  'e996b295',
+  'e3792eb9',
+  '37fcb066',
+  '610fec7c',
+  '426ee756',
+  '24d8b6fd',
+]
 const MARK = new RegExp(`^COMPAT\\((?:wire|data), (?:${builds.join('|')})\\)$`)
 const EARLIER_BUILD = /\b(?:earlier|older)[\s*]+(?:version|build|node|client)s?\b/i
 const HOW_TO_MARK =
