@@ -156,7 +156,10 @@ export interface NodeEvents {
     readonly revision: Revision
     readonly restartedAfter?: Error | undefined
   }
-  /** `leader` is an id as in `Status.leader`. Emitted when the leader or the term changes. */
+  /**
+   * Emitted when the leader or the term changes. `leader` is an id as in `Status.leader`. On PostgreSQL, `isSelf` is
+   * never true, so use `elect` to run work on one node.
+   */
   leader: { readonly leader: string | null; readonly term: number; readonly isSelf: boolean }
   /** The event loop was blocked for this long. */
   stall: { readonly durationMs: number }

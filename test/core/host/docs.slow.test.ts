@@ -5,6 +5,7 @@ import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { after, before, describe, test, type TestContext } from 'node:test'
 import { pathToFileURL } from 'node:url'
+import { pino } from 'pino'
 import { openResolved } from '../../../runtime/open/open.ts'
 import { loadConfig, resolveConfig } from '../../../runtime/config/index.ts'
 import { usedPlugin } from '../../../runtime/config/load/plugin-source.ts'
@@ -12,6 +13,7 @@ import { builtins } from '../../../plugins/index.ts'
 import { type Context, type Operation, definePlugin } from '../../../core/plugin.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { fails } from '../../support/outcome.ts'
+import { until } from '../../support/until.ts'
 import { acmePackage, project, type Project } from './project.ts'
 import { call } from './surfaces.ts'
 
@@ -124,6 +126,45 @@ test('claim.ts refuses a second claim with its reason, as not applied', async (t
     outcome: 'not-applied',
     details: { reason: 'tasks.taken' },
   })
+})
+
+test('journal.ts works in a store that has data, and after changes that it has missed', async (t) => {
+  const use = [await loadPlugin('journal')]
+  const keys: string[] = []
+  const problems: string[] = []
+  function write(line: string): void {
+    const entry = JSON.parse(line) as { plugin?: string; keys?: string[]; err?: { code: string } }
+    if (entry.plugin === 'journal') keys.push(...(entry.keys ?? []))
+    if (entry.err !== undefined) problems.push(entry.err.code)
+  }
+  async function start(plugins: Record<string, boolean>) {
+    const log = { logger: pino({}, { write }) }
+    const config = { storage: { dir: at.path('journal-data') }, log, use, plugins } as never
+    const db = await openResolved(await resolveConfig(config, { builtins }))
+    t.after(() => db.close())
+    return db
+  }
+  // When the journal logs the second key, it has saved the position of the first.
+  async function seesNewKeys(...newKeys: [string, string]): Promise<void> {
+    const db = await start({ journal: true })
+    for (const key of newKeys) await db.put(key, 1)
+    await until('the journal has logged the keys', () => newKeys.every((key) => keys.includes(key)))
+    await db.close()
+  }
+
+  const earlier = await start({})
+  await earlier.put('old', 1)
+  await earlier.cluster.snapshot()
+  await earlier.close()
+  await seesNewKeys('a', 'b')
+  assert.deepEqual(problems, [])
+
+  const without = await start({ coordination: true })
+  await without.put('missed', 1)
+  await without.compactHistory()
+  await without.close()
+  await seesNewKeys('c', 'd')
+  assert.deepEqual(problems, ['COMPACTED'])
 })
 
 describe('the programs on slices', () => {
