@@ -183,6 +183,9 @@ export interface Store extends StoreOperations, Omit<FallbackMethods, keyof Stor
    * everything that it read is unchanged; otherwise it runs again, until the deadline. As data: see `TxnRequest`.
    * An unknown outcome is never rerun.
    *
+   * A read on `tx` rejects if its key may not fit what the function has read before. Let that error pass, and the function runs
+   * again. Await each async helper that uses `tx` at once, or the error can become an unhandled rejection.
+   *
    * Functions that only share reads run side by side. If another one is changing a key that a function has read, that
    * function waits for its turn among those of this node and its clients, and runs a second time. One that waits for anything
    * other than `tx` in its turn delays the others by at most 250 ms, and may then have to run again. Turns do not span nodes:

@@ -23,6 +23,7 @@ import {
   openView,
   openedBytesAt,
   recordAt,
+  revisionAt,
 } from '../machine/index.ts'
 import type { MonitoredStream } from './access-monitor.ts'
 import type { Admission, Admitted } from './admission.ts'
@@ -34,6 +35,7 @@ import { type ReadMemory, memoryIn } from './read-memory.ts'
 import { STEP_MS, answerBytes, needsSteps, readInSteps } from './read-steps.ts'
 import { toEntry } from './results.ts'
 import { type ViewRevision, noteRevision } from './scan/view-revision.ts'
+import type { ComparedRead, KeyRevision } from './txn/read-set.ts'
 
 /**
  * Number of entries that are copied from a view at once: few at first, for readers that need no more, then twice as many
@@ -137,12 +139,43 @@ export async function readMany<R>(
   return readAdmitted(backend, admitRead(backend, operation, keys.map(readAccess), call), keys, call, convert)
 }
 
+/**
+ * Reads the entries of `keys`, and checks the revisions of the `compared` keys at the same moment. The caller must be permitted to
+ * read both. The values of the compared keys are not decoded, and do not count towards the size of the result.
+ *
+ * @throws like `readMany`.
+ */
+export async function readAndCompare(
+  backend: Backend,
+  operation: string,
+  keys: readonly Key[],
+  compared: readonly KeyRevision[],
+  call: Call,
+): Promise<ComparedRead> {
+  const allKeys = compared.map(({ key }) => key).concat(keys)
+  let revision = 0
+  let changed: Key | undefined
+  const compare = (clusterTime: number): void => {
+    const { users } = backend.log.machine
+    revision = backend.log.machine.revision
+    changed = compared.find((one) => {
+      const slot = find(users, one.key)
+      return one.revision !== (slot === -1 || dueAt(users, slot, clusterTime) ? 0 : revisionAt(users, slot))
+    })?.key
+  }
+  const admitting = admitRead(backend, operation, allKeys.map(readAccess), call)
+  const entries = await readAdmitted(backend, admitting, keys, call, entryOf, { allKeys, compare })
+  return { entries, revision, changed }
+}
+
+/** @param comparison has the keys that are read or compared, and a function that is called at the moment of the read. */
 async function readAdmitted<R>(
   backend: Backend,
   admitting: Admitted | Promise<Admitted>,
   keys: readonly Key[],
   call: Call,
   convert: Convert<R>,
+  comparison?: { readonly allKeys: readonly Key[]; compare(clusterTime: number): void },
 ): Promise<(R | undefined)[]> {
   const { log, admission } = backend
   const admitted = await admitting
@@ -151,7 +184,8 @@ async function readAdmitted<R>(
   let bytes = 0
   // Again after each wait for room, during which the values may have been replaced.
   for (let grantedBytes = 0; ; grantedBytes = bytes) {
-    if (call.consistency !== 'eventual') await expireKeys(backend, keys, clusterTime, call)
+    if (call.consistency !== 'eventual')
+      await expireKeys(backend, comparison?.allKeys ?? keys, clusterTime, call)
     if (memory !== undefined) bytes = answerBytes(log.machine.users, keys)
     const room = bytes > grantedBytes ? memory?.wait(bytes, call) : undefined
     if (room === undefined) break
@@ -160,6 +194,7 @@ async function readAdmitted<R>(
   const { users, revision } = log.machine
   const isLarge = needsSteps(users, keys)
   noteRevision(call.options, revision)
+  comparison?.compare(clusterTime)
   let { request } = admission.recheck(admitted)
   if (!isLarge) {
     return keys.map((key) => {

@@ -17,6 +17,7 @@ import {
 import { unlessApplied } from '../../core/store/write/first-result.ts'
 import type {
   ConditionalResult,
+  Entry,
   Key,
   PutResult,
   Transaction,
@@ -98,6 +99,9 @@ interface RemoteOptimist extends OptimisticStore {
   settled(commit: Promise<TxnResult>): Promise<TxnResult>
 }
 
+const entriesIn = ({ results }: TxnResult): (Entry | undefined)[] =>
+  results.map((result) => ('entry' in result ? result.entry : undefined))
+
 /** @param part describes the call to which its reads belong. */
 function optimist(calls: RemoteCalls, call: Call, part: PartOf = {}): RemoteOptimist {
   const { client } = calls
@@ -139,9 +143,18 @@ function optimist(calls: RemoteCalls, call: Call, part: PartOf = {}): RemoteOpti
   return {
     transaction,
     settled,
-    read: async (keys, owner) => {
-      const { results } = await readKeys(keys, owner)
-      return results.map((result) => ('entry' in result ? result.entry : undefined))
+    read: async (keys, earlier, owner) => {
+      // COMPAT(wire, 610fec7c): a node of that build locks only the keys that a request reads, so it gets the earlier ones too.
+      if (client.locksAtCommit) {
+        const found = await readKeys(keys, owner, earlier)
+        if (found.succeeded)
+          return { entries: entriesIn(found), revision: found.revision, changed: undefined }
+      }
+      // A failed comparison does not name the changed key, which a `CONFLICT` reports. So all keys are read, once in a stale run.
+      const all = await readKeys([...earlier.map(({ key }) => key), ...keys], owner)
+      const entries = entriesIn(all)
+      const changed = earlier.find(({ revision }, at) => revision !== (entries[at]?.revision ?? 0))?.key
+      return { entries: entries.slice(earlier.length), revision: all.revision, changed }
     },
     commit: async (request, owner) => {
       const { compares } = checkTxn(request, Infinity)

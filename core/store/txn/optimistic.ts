@@ -17,6 +17,7 @@ import { add } from '../../machine/index.ts'
 import { checkFields } from '../../base/arguments.ts'
 import { NO_DETAILS } from '../call-options.ts'
 import type { KeyLocks, LockOwner } from './key-locks.ts'
+import { type ComparedRead, type KeyRevision, ReadSet } from './read-set.ts'
 import { type RejectionTracker, TrackedPromise } from './tracked-promise.ts'
 import { copyOf } from '../write/copied-values.ts'
 import type {
@@ -36,11 +37,11 @@ export type TxnFunction<R = unknown> = (tx: Transaction) => R | Promise<R>
 /** What optimistic calls need of a store; the implementation knows the call's deadline, signal and token. */
 export interface OptimisticStore {
   /**
-   * Linearizable, all at one moment, in the order of `keys`.
+   * Reads `keys` linearizably, and checks at the same moment whether the `earlier` keys still have their revisions.
    *
    * @param owner of the locks, if the node is to lock the keys for the transaction, too.
    */
-  read(keys: readonly Key[], owner: LockOwner): Promise<readonly (Entry | undefined)[]>
+  read(keys: readonly Key[], earlier: readonly KeyRevision[], owner: LockOwner): Promise<ComparedRead>
   commit(request: TxnRequest, owner: LockOwner): Promise<TxnResult>
   /** Waits for the caller's own function, until the call ends. */
   within<R>(work: PromiseLike<R>): Promise<R>
@@ -94,7 +95,7 @@ export async function writeIfPermitted(
 ): Promise<ConditionalResult> {
   return withLock(store, key, async (owner) => {
     for (;;) {
-      const [entry] = await owner.during(store.read([key], owner))
+      const [entry] = (await owner.during(store.read([key], [], owner))).entries
       const refusal = precondition(entry)
       if (refusal !== undefined) return refusal
       const compare = [{ key, revision: entry === undefined ? 0 : entry.revision }]
@@ -196,18 +197,26 @@ async function runOnce<R>(
     value = await store.within(attempt.run(run))
   } catch (error) {
     attempt.end()
-    if (attempt.isStale && !endsCall(error)) return undefined
+    if (attempt.isInterrupted && !endsCall(error)) return undefined
     throw error
   }
-  return !attempt.isStale && (await attempt.commit()) ? { value } : undefined
+  return !attempt.isInterrupted && (await attempt.commit()) ? { value } : undefined
 }
 
-/** Whether the error ends the call even if the attempt is stale. */
+/** Whether the error ends the call even if the attempt was interrupted. */
 const endsCall = (error: unknown): boolean =>
   error instanceof AbortError || (ConcordError.is(error) && error.code === 'TIMEOUT')
 
-/** Thrown into the transaction function when what it read has changed: it runs again from the start. */
-const RERUN = new Error('the transaction read something that has changed; it runs again')
+/**
+ * Interrupts a run that needs a key which does not fit its snapshot (read-set.ts). Users see this error only if it escapes from
+ * the function as an unhandled rejection, so the message is written for that case.
+ */
+const RERUN = new Error(
+  'Concord interrupted a transaction function in order to run it again, because a key that it had read has changed. ' +
+    'If this error is an unhandled rejection, the function started a promise that uses tx, and did not await it at once. ' +
+    'Await each such promise where you start it, or several together with "await Promise.all([…])". ' +
+    'See "Transactions" in docs/api.md.',
+)
 
 /**
  * One run of a transaction function: what it has read so far, and what it will write. Calls take effect in the order in which
@@ -216,13 +225,16 @@ const RERUN = new Error('the transaction read something that has changed; it run
 class Attempt implements Transaction {
   readonly #store: OptimisticStore
   readonly #owner: LockOwner
-  readonly #read = new Map<Key, Entry | undefined>()
+  readonly #read = new ReadSet()
+  /** The keys of the calls that wait for their turn. The first of those calls reads them all in one request. */
+  readonly #wanted = new Set<Key>()
   /** Values that the transaction has written, for its own later reads. A sum is known once its increment has had its turn. */
   readonly #written = new Map<Key, () => unknown>()
   readonly #writes: TxnOperation[] = []
   /** Errors of calls. The first that the function has not handled rejects the transaction. */
   readonly #failures: { readonly error: unknown; readonly promise?: TrackedPromise<unknown> }[] = []
-  isStale = false
+  /** Whether a call has needed a key that does not fit the snapshot. The function must then run again. */
+  isInterrupted = false
   /** Resolves when all calls so far have ended. */
   #calls: Promise<unknown> = Promise.resolve()
   #stage: 'running' | 'returned' | 'committing' | 'failed' = 'running'
@@ -243,9 +255,10 @@ class Attempt implements Transaction {
   #reader<R>(keys: readonly Key[], resultOf: (values: unknown[]) => R): () => Promise<R> {
     const checked = keys.map(checkKey)
     const values = checked.map((key) => this.#valueOf(key))
+    for (const key of checked) this.#wanted.add(key)
     return async () => {
-      if (!this.isStale) await this.#readAll(checked)
-      if (this.isStale) throw RERUN
+      if (!this.isInterrupted) await this.#readFor(checked)
+      if (!this.#checkSnapshot(checked)) throw RERUN
       // A copy for each read: the function may change it, and read the key again.
       return resultOf(values.map((value) => copyArgument(value())))
     }
@@ -276,10 +289,11 @@ class Attempt implements Transaction {
       let value = this.#valueOf(key)
       this.#written.set(key, () => value())
       this.#writes.push(write)
+      this.#wanted.add(key)
       return async () => {
         try {
-          if (!this.#mustStop) await this.#readAll([key])
-          if (this.#mustStop) throw RERUN
+          if (!this.#mustStop) await this.#readFor([key])
+          if (!this.#checkSnapshot([key]) && this.#mustStop) throw RERUN
           const sum = sumOf(key, value(), by ?? 1)
           value = () => sum
           return sum
@@ -293,13 +307,12 @@ class Attempt implements Transaction {
 
   /** A function that has returned needs no `RERUN`, which would be an unhandled rejection in `keys.forEach(async …)`. */
   get #mustStop(): boolean {
-    return this.isStale && this.#stage !== 'returned'
+    return this.isInterrupted && this.#stage !== 'returned'
   }
 
   /** The transaction goes on without a write only if that was refused for good, and the function can still react. */
   #dropWrite(write: TxnOperation, error: unknown): void {
-    const isRefusal = ConcordError.is(error) && !error.retryable
-    if (isRefusal && this.#stage === 'running') this.#writes.splice(this.#writes.lastIndexOf(write), 1)
+    if (isRefusal(error) && this.#stage === 'running') this.#writes.splice(this.#writes.lastIndexOf(write), 1)
     else this.#failures.push({ error })
   }
 
@@ -318,7 +331,7 @@ class Attempt implements Transaction {
 
   /** Locks the keys that this run has read. Undefined if that needs no wait. */
   lock(): Promise<void> | undefined {
-    const keys = [...this.#read.keys()]
+    const keys = this.#read.revisions.map(({ key }) => key)
     const written = keys.filter((key) => this.#written.has(key))
     const lock = this.#owner.acquire(keys, written)
     return lock && this.#store.untilLocked(lock)
@@ -329,12 +342,14 @@ class Attempt implements Transaction {
     const failure = this.#failures.find(({ promise }) => promise?.isHandled !== true)
     if (failure !== undefined) throw failure.error
     this.#stage = 'committing'
+    // A run that writes nothing has seen one moment of the store, so its result is right even if the run is stale.
     if (this.#writes.length === 0) return true
+    if (this.#read.isStale) return false
     // A later run locks only if it writes a new key. If it waited for a revoked lock, a slow function would never commit.
     const isNew = ({ key }: TxnOperation): boolean => this.#read.has(key) && !this.#owner.written.has(key)
     const lock = !this.#owner.isLocking || this.#writes.some(isNew) ? this.lock() : undefined
     if (lock !== undefined) return lock.then(() => false)
-    const compare = [...this.#read].map(([key, entry]) => ({ key, revision: entry?.revision ?? 0 }))
+    const compare = this.#read.revisions
     const { succeeded } = await this.#owner.during(
       this.#store.commit({ compare, success: this.#writes }, this.#owner),
     )
@@ -364,7 +379,27 @@ class Attempt implements Transaction {
     return true
   }
 
-  /** Reads new keys together with all earlier ones, so that everything is one consistent view. */
+  /** Whether the run may see these keys. If not, it counts as interrupted. */
+  #checkSnapshot(keys: readonly Key[]): boolean {
+    const fits = keys.every((key) => this.#read.isInSnapshot(key))
+    if (!fits) this.isInterrupted = true
+    return fits
+  }
+
+  /** Reads the keys of one call, together with those of all calls that wait behind it. */
+  async #readFor(keys: readonly Key[]): Promise<void> {
+    const wanted = [...this.#wanted]
+    this.#wanted.clear()
+    if (wanted.length > keys.length) {
+      // A refusal such as `FORBIDDEN` may concern only another call's key. So each call then reads its own keys.
+      await this.#readAll(wanted).catch((error: unknown) => {
+        if (!isRefusal(error)) throw error
+      })
+    }
+    await this.#readAll(keys)
+  }
+
+  /** Reads those keys that the run has not read yet, and checks that the earlier ones are unchanged. */
   async #readAll(keys: readonly Key[]): Promise<void> {
     const fresh = [...new Set(keys)].filter((key) => !this.#read.has(key))
     if (fresh.length === 0) return
@@ -373,19 +408,16 @@ class Attempt implements Transaction {
       await lock
       checkTime(this.#store, this.#owner)
     }
-    const earlier = [...this.#read.keys()]
-    const entries = await this.#owner.during(this.#store.read([...earlier, ...fresh], this.#owner))
-    for (const [at, key] of earlier.entries()) {
-      if ((this.#read.get(key)?.revision ?? 0) === (entries[at]?.revision ?? 0)) continue
-      this.isStale = true
-      this.#owner.conflicted(key)
-    }
-    for (const [at, key] of fresh.entries()) this.#read.set(key, entries[earlier.length + at])
+    // The snapshot of a stale run no longer moves, so there is nothing left to check.
+    const earlier = this.#read.isStale ? [] : this.#read.revisions
+    const found = await this.#owner.during(this.#store.read(fresh, earlier, this.#owner))
+    if (found.changed !== undefined) this.#owner.conflicted(found.changed)
+    this.#read.add(fresh, found)
   }
 
   /** The value that `key` has after the calls so far. It can be asked for when those have ended and the key has been read. */
   #valueOf(key: Key): () => unknown {
-    return this.#written.get(key) ?? (() => this.#read.get(key)?.value)
+    return this.#written.get(key) ?? (() => this.#read.valueOf(key))
   }
 
   #checkOpen(kind: 'read' | 'write'): void {
@@ -400,6 +432,9 @@ class Attempt implements Transaction {
     throw error
   }
 }
+
+/** Whether the store has refused a call for good, so that the same call would fail again. */
+const isRefusal = (error: unknown): boolean => ConcordError.is(error) && !error.retryable
 
 function copyFor(key: Key, value: Value): Value {
   try {

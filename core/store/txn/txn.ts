@@ -12,9 +12,8 @@ import { type Call, withGrace } from '../call-options.ts'
 import type { Backend } from '../operation.ts'
 import { memoryIn } from '../read-memory.ts'
 import { answerBytes } from '../read-steps.ts'
-import { admitRead, appliedEntry, entryOf, readAccess, readMany } from '../read.ts'
+import { admitRead, appliedEntry, readAccess, readAndCompare } from '../read.ts'
 import { toTxn } from '../results.ts'
-import { type ViewRevision, notingRevision } from '../scan/view-revision.ts'
 import type { Encode } from '../write/bare-command.ts'
 import { write, writeAccess } from '../write/write.ts'
 import { type CheckedTxn, checkTxn, checkTxnSize, isReadOnly } from './conditions.ts'
@@ -44,6 +43,8 @@ export function optimisticStore(backend: Backend, operation: string, call: Call)
   const { log } = backend
   const fresh = linearizable(call)
   const { order } = call
+  /** The keys that a transaction function has read in any of its runs, for the events of the call. */
+  const seen = operation === 'txn' && call.record !== undefined ? new Set<Key>() : undefined
   const after = <R>(
     waiting: Promise<void> | undefined,
     owner: LockOwner,
@@ -55,9 +56,13 @@ export function optimisticStore(backend: Backend, operation: string, call: Call)
     return waiting.then(step)
   }
   return {
-    read: (keys, owner) => {
-      if (operation === 'txn') recordKeys(call, 'read', keys)
-      return after(order?.waitToRead?.(keys), owner, () => readMany(backend, operation, keys, fresh, entryOf))
+    read: (keys, earlier, owner) => {
+      if (seen !== undefined) {
+        for (const key of keys) seen.add(key)
+        recordKeys(call, 'read', [...seen])
+      }
+      const read = () => readAndCompare(backend, operation, keys, earlier, fresh)
+      return after(order?.waitToRead?.(keys), owner, read)
     },
     commit: (request, owner) =>
       after(order?.waitToCommit(request), owner, () => {
@@ -138,16 +143,12 @@ async function rejectIfAuthorized(
 }
 
 async function readTxn(backend: Backend, operation: string, txn: CheckedTxn, call: Call): Promise<TxnResult> {
-  const keys = [...txn.compares, ...txn.success, ...txn.failure].map(keyOf)
-  if (operation === 'txn') recordKeys(call, 'read', keys)
-  const viewRevision: ViewRevision = { revision: undefined }
-  const noting = { ...call, options: notingRevision(call.options, viewRevision) }
-  const records = await readMany(backend, operation, keys, noting, entryOf)
-  const revision = viewRevision.revision!
-  const succeeded = txn.compares.every((compare, at) => (records[at]?.revision ?? 0) === compare.revision)
-  const from = txn.compares.length + (succeeded ? 0 : txn.success.length)
-  const branch = succeeded ? txn.success : txn.failure
-  return { succeeded, revision, results: branch.map((_, at) => ({ entry: records[from + at] })) }
+  const keys = [...txn.success, ...txn.failure].map(keyOf)
+  if (operation === 'txn') recordKeys(call, 'read', txn.compares.map(keyOf).concat(keys))
+  const { entries, revision, changed } = await readAndCompare(backend, operation, keys, txn.compares, call)
+  const succeeded = changed === undefined
+  const branch = succeeded ? entries.slice(0, txn.success.length) : entries.slice(txn.success.length)
+  return { succeeded, revision, results: branch.map((entry) => ({ entry })) }
 }
 
 /** For the events of a transaction: the keys that it writes, or those that it reads if it writes none. */

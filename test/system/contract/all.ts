@@ -12,6 +12,7 @@ import { optionTests } from './options.ts'
 import { rateLimitTests } from './rate-limits.ts'
 import { refusalTests } from './refusals.ts'
 import { selectionTests } from './selections.ts'
+import { snapshotTests } from './snapshots.ts'
 import { transactionTests } from './transactions.ts'
 import { valueTests } from './values.ts'
 import type { Subject, Surface } from './surfaces.ts'
@@ -26,6 +27,7 @@ export function contractTests(subject: Subject, surface: Surface): void {
   if (surface.api === 'full') cacheTests(subject)
   // Encrypted keys refuse increments, which refusals.ts tests.
   if (surface.api === 'full' && !subject.isEncrypted) transactionTests(subject)
+  if (surface.api === 'full' && !subject.isEncrypted) snapshotTests(subject)
   valueTests(subject, surface)
   optionTests(subject, surface)
   guardTests(subject, surface)

@@ -1,0 +1,64 @@
+/**
+ * Lets one run of a transaction function see the store at a single moment, although it reads its keys one after the other and
+ * the store keeps no old versions for it.
+ *
+ * That moment is the run's snapshot. Each read also checks the revisions of the keys that the run has read before. If none has
+ * changed, the snapshot moves forward to this read. Otherwise the run is stale, and the snapshot stays where it was.
+ *
+ * A stale run can still use a key that was last written at or before its snapshot, because the key had the same value then.
+ * For example, with a snapshot at revision 100, it can use a key of revision 7, but not one of revision 101. It cannot use an
+ * absent key either, because that key may have been deleted after the snapshot.
+ */
+import type { Entry, Key, Revision } from '../../api/types.ts'
+
+/** A key, and the revision that it is expected to have. 0 means that the key is absent. */
+export interface KeyRevision {
+  readonly key: Key
+  readonly revision: Revision
+}
+
+/** The result of reading some keys, and comparing the revisions of others, at one moment. */
+export interface ComparedRead {
+  /** One for each key that was read, in order. Undefined for an absent key. */
+  readonly entries: readonly (Entry | undefined)[]
+  /** The revision of the store at that moment. */
+  readonly revision: Revision
+  /** The first compared key that had another revision than expected, if there was one. */
+  readonly changed: Key | undefined
+}
+
+export class ReadSet {
+  /** Every key that the run has read, in the order of the reads. */
+  readonly revisions: KeyRevision[] = []
+  /** Whether a read has found that an earlier key has changed. The run can then no longer commit. */
+  isStale = false
+  readonly #entries = new Map<Key, Entry | undefined>()
+  /** The keys that may have had another value at the snapshot. Empty unless the run is stale. */
+  readonly #newer = new Set<Key>()
+  #snapshot: Revision = 0
+
+  has(key: Key): boolean {
+    return this.#entries.has(key)
+  }
+
+  valueOf(key: Key): unknown {
+    return this.#entries.get(key)?.value
+  }
+
+  /** Whether the key has been read, and is known to have had the same value at the snapshot. */
+  isInSnapshot(key: Key): boolean {
+    return this.has(key) && !this.#newer.has(key)
+  }
+
+  /** Records a read of `keys`, none of which has been read before. */
+  add(keys: readonly Key[], { entries, revision, changed }: ComparedRead): void {
+    if (changed !== undefined) this.isStale = true
+    if (!this.isStale) this.#snapshot = revision
+    for (const [at, key] of keys.entries()) {
+      const entry = entries[at]
+      this.#entries.set(key, entry)
+      this.revisions.push({ key, revision: entry?.revision ?? 0 })
+      if (this.isStale && (entry === undefined || entry.revision > this.#snapshot)) this.#newer.add(key)
+    }
+  }
+}

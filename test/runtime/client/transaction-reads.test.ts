@@ -1,0 +1,57 @@
+/** How much work the reads of a transaction function cause on the node. */
+import assert from 'node:assert/strict'
+import { type TestContext, test } from 'node:test'
+import { definePlugin } from '../../../core/plugin.ts'
+import type { Config, Store } from '../../../runtime/index.ts'
+import { listening } from '../../support/endpoint.ts'
+
+const keys = Array.from({ length: 20 }, (_, n) => `key ${n}`)
+
+async function countingStore(t: TestContext, kind: string) {
+  const counts = { values: 0, requests: 0 }
+  const counter = definePlugin({
+    name: 'counter',
+    version: '1.0.0',
+    apiVersion: 1,
+    setup({ hooks }) {
+      hooks.read.tap((value) => (counts.values++, value))
+      hooks.authorize.tap(({ operation, access }) => {
+        if (operation === 'txn' && access.length > 0) counts.requests++
+      })
+    },
+  })
+  const { node, client } = await listening(t, {
+    config: { use: [counter], plugins: { counter: true } } as Config,
+  })
+  const db: Store = kind === 'a client' ? await client() : node
+  await node.putMany(keys.map((key) => ({ key, value: key })))
+  counts.values = 0
+  return { node, db, counts }
+}
+
+for (const kind of ['the process', 'a client']) {
+  test(`in ${kind}, a loop of reads decodes each value once`, async (t) => {
+    const { db, counts } = await countingStore(t, kind)
+    await db.txn(async (tx) => {
+      for (const key of keys) assert.equal(await tx.get(key), key)
+    })
+    assert.deepEqual(counts, { values: keys.length, requests: keys.length })
+  })
+
+  test(`in ${kind}, reads that wait together are one request`, async (t) => {
+    const { db, counts } = await countingStore(t, kind)
+    assert.deepEqual(await db.txn((tx) => Promise.all(keys.map((key) => tx.get(key)))), keys)
+    assert.deepEqual(counts, { values: keys.length, requests: 1 })
+  })
+
+  test(`in ${kind}, a stale run decodes no value more than twice`, async (t) => {
+    const { node, db, counts } = await countingStore(t, kind)
+    await db.txn(async (tx) => {
+      for (const key of keys) {
+        assert.equal(await tx.get(key), key)
+        if (key === keys[5]) await node.put(keys[2]!, 'changed')
+      }
+    })
+    assert.ok(counts.values <= 2 * keys.length, `${counts.values} values were decoded`)
+  })
+}
