@@ -1,5 +1,5 @@
 /** How an error appears in the log: with stack frames only if they help to find a mistake in code. */
-import { stdSerializers } from 'pino'
+import { type SerializerFn, stdSerializers } from 'pino'
 import { ConcordError } from '../../core/errors.ts'
 
 const CODE_OF_MISTAKE = /^(?:INTERNAL|PLUGIN_FAILED|PLUGIN_INVALID|INVALID_\w+|\w+_TOO_LARGE)$/
@@ -22,8 +22,11 @@ const isMistake = (error: Error): boolean =>
     : CLASSES_OF_MISTAKE.some((type) => error instanceof type)
 
 /** The field `err` of a line. The `stack` of an expected error has only its message and those of its causes. */
-export function loggedError(error: unknown): object {
-  if (typeof error !== 'object' || error === null) return { message: String(error) }
-  const fields = stdSerializers.err(error as Error)
-  return isExpected(error) ? { ...fields, stack: fields.stack.replaceAll(FRAMES, '') } : fields
+export function loggedError(error: unknown, serialize: SerializerFn = stdSerializers.err): unknown {
+  const fields = serialize(error) as { readonly stack?: unknown } | undefined
+  // pino's own serializer returns anything but an error as it is.
+  if (fields === error && (typeof error !== 'object' || error === null)) return { message: String(error) }
+  return isExpected(error) && typeof fields?.stack === 'string'
+    ? { ...fields, stack: fields.stack.replaceAll(FRAMES, '') }
+    : fields
 }

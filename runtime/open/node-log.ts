@@ -6,7 +6,14 @@
  * not searched: put variable data into fields. Messages and texts in fields are cut at 8192 characters.
  */
 import { isatty } from 'node:tty'
-import { pino, type DestinationStream, type Level, type Logger, type LoggerOptions } from 'pino'
+import {
+  pino,
+  stdSerializers,
+  type DestinationStream,
+  type Level,
+  type Logger,
+  type LoggerOptions,
+} from 'pino'
 import { escapeLine, escapeText } from '../../core/base/control-characters.ts'
 import { discardPromise } from '../../core/base/guards.ts'
 import { boundMessage } from '../../core/base/quote.ts'
@@ -42,13 +49,14 @@ export const isTextOnStderr = (format: LogOptions['format']): boolean =>
 export function createLog(options: LogOptions): NodeLog {
   const { node, level = 'info', format = 'auto', logger, destination, about } = options
   if (logger !== undefined) {
-    return { log: shielded(logger.child({ node }, shaping), about), flush: attempted(() => logger.flush?.()) }
+    const child = logger.child({ node }, { serializers: serializersFor(logger) })
+    return { log: shielded(child, about), flush: attempted(() => logger.flush?.()) }
   }
   const isText = destination === undefined ? isTextOnStderr(format) : format === 'text'
   const background = destination ?? pino.destination({ dest: STDERR, sync: false })
   // Messages and fields may contain text of users and of untrusted peers.
   const hooks = { streamWrite: isText ? textOf : escapeText }
-  const log = pino({ ...shaping, level, base: { node }, hooks }, background)
+  const log = pino({ serializers: serializersFor(), level, base: { node }, hooks }, background)
   return {
     log: shielded(log, about),
     flush: attempted(() => {
@@ -57,45 +65,61 @@ export function createLog(options: LogOptions): NodeLog {
   }
 }
 
-const shaping = {
-  formatters: { log: redact, bindings: redact },
-  serializers: { err: (error: unknown) => redact(loggedError(error)) },
-} satisfies Pick<LoggerOptions, 'formatters' | 'serializers'>
+/** Where a logger of any copy of pino keeps its serializers. */
+const SERIALIZERS = Symbol.for('pino.serializers')
 
-/** pino does not pass the bindings of children through the formatter; all of them inherit this `child`. */
-function shielded(log: Logger, about: LogOptions['about']): Logger {
-  // oxlint-disable-next-line typescript/unbound-method
-  const { child } = log // always called with its `this`
-  log.child = function redacting(this: Logger, bindings: object, options?: object) {
-    return harmless(child.call(this, redact(bindings), options) as unknown as Logger, about)
-  } as unknown as typeof log.child
-  return harmless(log, about)
+/** Serializes the field `err` by the logger's own serializer, which may mask parts of it. */
+function serializersFor(logger?: Logger): NonNullable<LoggerOptions['serializers']> {
+  const own = (logger as { [SERIALIZERS]?: LoggerOptions['serializers'] } | undefined)?.[SERIALIZERS]
+  return { err: (error: unknown) => redactAny(loggedError(error, own?.['err']), DEPTH) }
 }
 
-const LEVELS = ['trace', 'debug', 'info', 'warn', 'error', 'fatal'] as const
+const LEVELS = ['trace', 'debug', 'info', 'warn', 'error', 'fatal']
 
 /**
- * Drops lines that cannot be written: a broken stream, or an error whose getters throw, must not make a node fail.
- * There is no other place to report it.
+ * Returns a logger that redacts all fields and bindings, and then passes them to `log`. So the formatters, serializers and
+ * hooks of the application still run, and never see a secret. `log` itself is not changed, because pino replaces its
+ * methods whenever a level is set.
  */
-function harmless(log: Logger, about: LogOptions['about']): Logger {
-  for (const level of LEVELS) {
-    // oxlint-disable-next-line typescript/unbound-method
-    const write = log[level] // always called with its `this`
-    log[level] = function attempt(this: Logger, ...line: Parameters<Logger['info']>) {
+function shielded(log: Logger, about: LogOptions['about']): Logger {
+  const shield = Object.create(log, {
+    level: {
+      get: () => log.level,
+      set(level: string) {
+        log.level = level
+      },
+    },
+  }) as Record<string, unknown>
+  shield['child'] = (bindings: object, options?: object) =>
+    shielded(log.child(redact(bindings), options), about)
+  shield['setBindings'] = (bindings: object) => log.setBindings(redact(bindings))
+  // The application's logger may have further levels of its own.
+  for (const level of new Set([...LEVELS, ...Object.keys(log.levels?.values ?? {})]) as Set<Level>) {
+    shield[level] = (...line: Parameters<Logger['info']>): void => {
       try {
+        if (!(log.isLevelEnabled?.(level) ?? true)) return
         const fields = about?.()
-        const bounded = line.map((part) =>
-          typeof part === 'string' ? boundMessage(part) : part,
-        ) as typeof line
+        const safe = line.map(safeArgument) as typeof line
         // The application's logger may wrap pino's methods in async functions.
-        discardPromise(write.apply(this, fields === undefined ? bounded : beside(fields, bounded)))
+        discardPromise(log[level](...(fields === undefined ? safe : beside(redact(fields), safe))))
       } catch {
-        // The line is dropped, see above.
+        // A broken stream, or an error whose getters throw, must not make a node fail. There is no other place to report
+        // it, so the line is dropped.
       }
     }
   }
-  return log
+  return shield as unknown as Logger
+}
+
+/** Redacts the first argument of a log call, which has the fields. The others form the message, so they are only cut. */
+function safeArgument(argument: unknown, index: number): unknown {
+  if (typeof argument === 'string') return boundMessage(argument)
+  if (index > 0 || typeof argument !== 'object' || argument === null) return argument
+  // pino logs a summary of an HTTP request or response, but would not recognize a copy of one.
+  if ('setHeader' in argument) return redact(stdSerializers.mapHttpResponse(argument as never))
+  if ('socket' in argument && 'headers' in argument)
+    return redact(stdSerializers.mapHttpRequest(argument as never))
+  return argument instanceof Error ? redactError(argument, DEPTH) : redact(argument)
 }
 
 /** Adds fields to the arguments of a log call: a message, or an error or fields followed by a message. */
@@ -118,7 +142,7 @@ const DEPTH = 8
 const SECRET_NAME =
   /^(?:value|previous|current|expected|body|cookie)$|token|secret|passw|authorization|credential|privatekey/i
 
-/** A redacted copy. Errors are left to pino's serializer, which calls this function again. */
+/** A redacted copy. */
 function redact(fields: object): Record<string, unknown> {
   return redactObject(fields, DEPTH)
 }
@@ -131,11 +155,30 @@ function redactObject(fields: object, depth: number): Record<string, unknown> {
   return copy
 }
 
+/** A redacted copy that is still an error of the same class, because serializers and formatters look for errors. */
+function redactError(error: Error, depth: number): Error {
+  const copy = Object.create(Object.getPrototypeOf(error) as object) as Error
+  // Inherited fields are copied too, because the getters of a class such as DOMException work only on the original.
+  const enumerable = new Set<string | symbol>()
+  for (const name in error) enumerable.add(name)
+  for (const name of new Set(['name', 'message', 'stack', ...Reflect.ownKeys(error), ...enumerable])) {
+    const isSecret = typeof name === 'string' && SECRET_NAME.test(name)
+    const value = isSecret ? REDACTED : redactAny(Reflect.get(error, name), depth - 1)
+    Object.defineProperty(copy, name, {
+      value,
+      enumerable: enumerable.has(name),
+      writable: true,
+      configurable: true,
+    })
+  }
+  return copy
+}
+
 function redactAny(field: unknown, depth: number): unknown {
   if (typeof field === 'string') return boundMessage(field)
-  if (typeof field !== 'object' || field === null || field instanceof Error || field instanceof Date)
-    return field
+  if (typeof field !== 'object' || field === null || field instanceof Date) return field
   if (depth === 0) return REDACTED
+  if (field instanceof Error) return redactError(field, depth)
   if (ArrayBuffer.isView(field) || field instanceof Map || field instanceof Set) return REDACTED
   return Array.isArray(field) ? field.map((item) => redactAny(item, depth - 1)) : redactObject(field, depth)
 }

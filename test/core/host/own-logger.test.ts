@@ -1,0 +1,105 @@
+// The application's pino logger treats Concord's lines like its own, and never sees a secret.
+import assert from 'node:assert/strict'
+import { IncomingMessage } from 'node:http'
+import { Socket } from 'node:net'
+import { join } from 'node:path'
+import { test, type TestContext } from 'node:test'
+import { inspect } from 'node:util'
+import { type Logger, type LoggerOptions, pino } from 'pino'
+import { ConcordError } from '../../../core/errors.ts'
+import { definePlugin } from '../../../core/plugin.ts'
+import { open } from '../../../runtime/index.ts'
+import { atEnd, temporary } from '../../support/node.ts'
+
+const SECRET = 'sk_concord_do_not_print'
+
+/** Opens a store with a logger of these options. `log` is that of a plugin, and `lines` has what that plugin logs. */
+async function logging(t: TestContext, options: LoggerOptions, config: object = { storage: 'memory' }) {
+  const lines: Record<string, unknown>[] = []
+  const write = (text: string): void => {
+    if (text.includes('"plugin":"acme"')) lines.push(JSON.parse(text) as Record<string, unknown>)
+  }
+  const logger = pino(options, { write })
+  let log!: Logger
+  const setup = (ctx: { log: Logger }): void => void (log = ctx.log)
+  const acme = definePlugin({ name: 'acme', version: '1.0.0', apiVersion: 1, setup })
+  const db = await open({ ...config, log: { logger }, use: [acme], plugins: { acme: true } } as never)
+  atEnd(t, () => db.close())
+  lines.length = 0
+  return { logger, log, lines }
+}
+
+for (const shared of [false, true]) {
+  test(`its formatters, serializers, redact paths and mixin apply, with shared: ${shared}`, async (t) => {
+    const options: LoggerOptions = {
+      formatters: { log: (fields) => ({ ...fields, email: 'masked' }), bindings: () => ({ app: 'shop' }) },
+      serializers: { card: () => 'masked', err: (error: Error) => ({ kind: error.name }) },
+      redact: ['phone'],
+      mixin: () => ({ request: 7 }),
+      timestamp: false,
+    }
+    const storage = { dir: join(await temporary(t), 'data') }
+    const { log, lines } = await logging(t, options, { shared, storage })
+    log.child({ card: '4111' }).info({ email: 'a@b.c', phone: '555', err: new TypeError('a@b.c') }, 'paid')
+    const { level: _, node: __, ...line } = lines[0]!
+    assert.deepEqual(line, {
+      app: 'shop',
+      plugin: 'acme',
+      card: 'masked',
+      request: 7,
+      email: 'masked',
+      phone: '[Redacted]',
+      err: { kind: 'TypeError' },
+      msg: 'paid',
+    })
+  })
+}
+
+test('the level follows that of the logger, unless a child has its own', async (t) => {
+  const { logger, log, lines } = await logging(t, { level: 'info' })
+  const [child, verbose] = [log.child({}), log.child({})]
+  verbose.level = 'trace'
+  logger.level = 'silent'
+  for (const each of [log, child]) each.error('no')
+  verbose.trace('own')
+  logger.level = 'debug'
+  for (const each of [log, child]) each.debug(each.level)
+  assert.deepEqual(
+    lines.map(({ msg }) => msg),
+    ['own', 'debug', 'debug'],
+  )
+})
+
+test('no secret reaches a formatter or a line, from fields, errors or bindings', async (t) => {
+  const formatters = { log: (fields: object) => ({ ...fields, seen: inspect(fields, { depth: null }) }) }
+  const { log, lines } = await logging(t, { formatters, customLevels: { audit: 35 } })
+  const error = new ConcordError('FORBIDDEN', 'no', { details: { token: SECRET } })
+  const request = new IncomingMessage(new Socket())
+  request.headers = { authorization: SECRET }
+  request.rawHeaders = ['Authorization', SECRET]
+  const changed = log.child({ password: SECRET, failure: error })
+  changed.level = 'debug'
+  changed.setBindings({ secret: SECRET })
+  const given = [
+    { token: SECRET },
+    error,
+    { err: new Error('outer', { cause: error }) },
+    { nested: { reason: error } },
+    new AggregateError([error]),
+    request,
+  ]
+  for (const each of [log, changed, changed.child({}, { level: 'trace' })]) {
+    for (const fields of given) each.info(fields, 'failed')
+    ;(each as unknown as Logger<'audit'>).audit({ token: SECRET })
+  }
+  assert.equal(lines.length, 3 * (given.length + 1))
+  assert.doesNotMatch(JSON.stringify(lines), new RegExp(SECRET))
+  assert.equal(error.details?.['token'], SECRET)
+})
+
+test('an error keeps its class, its code and its cause', async (t) => {
+  const { log, lines } = await logging(t, {})
+  log.error(new DOMException('too late', { name: 'TimeoutError', cause: new Error('slow') }))
+  const { type, code, message } = lines[0]!['err'] as Record<string, unknown>
+  assert.deepEqual([type, code, message], ['DOMException', 23, 'too late: slow'])
+})
