@@ -45,7 +45,7 @@ const MIN_POOL_BYTES = 32 * MiB
 
 /** A volume, and the store on it. */
 export interface VolumeUse {
-  /** 0 if the file system reports no sizes. */
+  /** 0 until the volume has been measured. */
   totalBytes: number
   freeBytes: number
   /** The part of the volume that only root may use. */

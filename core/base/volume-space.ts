@@ -14,7 +14,10 @@ interface VolumeCounts {
   readonly bavail: number
 }
 
-/** Free and total bytes of a volume, from the result of `fs.statfs`, whose `bsize` is not the unit of its counts everywhere. */
+/**
+ * Free and total bytes of a volume, from the result of `fs.statfs`, whose `bsize` is not the unit of its counts everywhere.
+ * A `totalBytes` of 0 means that the file system reports no sizes, and not that it is full.
+ */
 export function volumeSpace(counts: VolumeCounts): {
   readonly freeBytes: number
   readonly totalBytes: number

@@ -121,7 +121,7 @@ export interface NodeFigures {
     readonly diskBytes: number | null
     /** The newest snapshot; 0 without one. */
     readonly snapshotBytes: number | null
-    /** The volume of `storage.dir`, as measured by this call or an earlier one. */
+    /** The volume of `storage.dir`, as measured by this call or an earlier one. Both are null if it reports no sizes. */
     readonly volumeFreeBytes: number | null
     readonly volumeBytes: number | null
   }
@@ -203,8 +203,8 @@ export function figuresOf(node: NodeState, facts: ReplicationFacts): LogFigures 
       memoryBytes: logBytes,
       diskBytes: disk?.logBytes ?? null,
       snapshotBytes: disk?.snapshotBytes ?? null,
-      volumeFreeBytes: disk?.freeBytes ?? null,
-      volumeBytes: disk?.totalBytes ?? null,
+      volumeFreeBytes: disk?.totalBytes ? disk.freeBytes : null,
+      volumeBytes: disk?.totalBytes || null,
     },
     changes: changeLog ? { oldest: changeLog.range.oldest, bytes: changeLog.sizeBytes } : null,
   }

@@ -100,7 +100,8 @@ export interface LogStore {
   room(): LogRoom
   /**
    * The current size on disk, in bytes, with the sizes of the volume and the newest snapshot as of the last check. A
-   * call starts a new check in the background. Absent in stores without a disk.
+   * call starts a new check in the background. `totalBytes` is 0 if the file system reports no sizes. Absent in stores
+   * without a disk.
    */
   usage?(): {
     readonly logBytes: number

@@ -100,8 +100,14 @@ export const disk = {
   ),
   written: counter('concord_wal_bytes_total', 'Bytes of entries written to the log.'),
   used: gauge('concord_store_disk_bytes', 'Size of the files in the data directory by kind.', 'kind'),
-  free: gauge('concord_disk_free_bytes', 'Free space on the volume of the data directory; 0 without one.'),
-  size: gauge('concord_disk_size_bytes', 'Size of the volume of the data directory; 0 without one.'),
+  free: gauge(
+    'concord_disk_free_bytes',
+    'Free space on the volume of the data directory; 0 without one, or if it reports no sizes.',
+  ),
+  size: gauge(
+    'concord_disk_size_bytes',
+    'Size of the volume of the data directory; 0 without one, or if it reports no sizes.',
+  ),
   isFull: gauge('concord_storage_full', '1 while writes are refused because the volume is full, else 0.'),
   snapshotCreated: gauge(
     'concord_snapshot_created_bytes',

@@ -358,7 +358,9 @@ async function checkDisk(
       checkResult(
         'disk space',
         space,
-        `${megabytes(freeBytes)} free at ${place}`,
+        freeBytes === Infinity
+          ? `the file system of ${place} reports no sizes`
+          : `${megabytes(freeBytes)} free at ${place}`,
         `${megabytes(enough)} or more`,
         'free space on the volume',
       ),
@@ -419,11 +421,12 @@ async function checkSnapshotFits(
 
 const megabytes = (bytes: number): string => `${Math.floor(bytes / 1024 / 1024)} MiB`
 
-/** Free space for the directory, or for its nearest ancestor that exists. */
+/** Free space for the directory, or for its nearest ancestor that exists. Infinity if the file system reports no sizes. */
 async function volumeOf(dir: string): Promise<{ readonly place: string; readonly freeBytes: number }> {
   let place = dir
   while (!(await isDirectory(place, { stat })) && dirname(place) !== place) place = dirname(place)
-  return { place, freeBytes: volumeSpace(await statfs(place)).freeBytes }
+  const { freeBytes, totalBytes } = volumeSpace(await statfs(place))
+  return { place, freeBytes: totalBytes === 0 ? Infinity : freeBytes }
 }
 
 /**

@@ -41,6 +41,11 @@ const HARD_STATE_SHARE = 4
 const MEASURE_MS = { near: 1000, far: 10_000 } as const
 /** With this much free space beside two more snapshots, it does not matter what other files take. */
 const AMPLE_BYTES = 2048 * MiB
+/**
+ * Some file systems report a size of 0, such as ramfs or a tmpfs without a limit. They are planned as if they had this
+ * size, so only a failed write shows that one is full. It is beyond the safe integers, so that no quota results from it.
+ */
+const UNKNOWN_BYTES = 2 ** 60
 const RETRY_FIRST_MS = 50
 const RETRY_LAST_MS = 5000
 
@@ -178,7 +183,9 @@ export class Space {
   async #measure(afterDeletion?: Partial<VolumeUse>): Promise<void> {
     const takenBytes = this.#takenBytes
     this.#writtenBytes = 0
-    const volume = await this.#options.disk.space(this.#options.dir)
+    const reported = await this.#options.disk.space(this.#options.dir)
+    const volume =
+      reported.totalBytes > 0 ? reported : { totalBytes: UNKNOWN_BYTES, freeBytes: UNKNOWN_BYTES }
     const mostBytes = this.#deletions > 0 && afterDeletion === undefined ? this.#use.freeBytes : Infinity
     const freeBytes = Math.min(mostBytes, volume.freeBytes - (this.#takenBytes - takenBytes))
     this.#update({ ...volume, freeBytes, ...afterDeletion })
@@ -316,6 +323,7 @@ export class Space {
   usage(): { readonly snapshotBytes: number; readonly freeBytes: number; readonly totalBytes: number } {
     this.work()
     const { lastSnapshotBytes, freeBytes, totalBytes } = this.#use
+    if (totalBytes === UNKNOWN_BYTES) return { snapshotBytes: lastSnapshotBytes, freeBytes: 0, totalBytes: 0 }
     return { snapshotBytes: lastSnapshotBytes, freeBytes: Math.max(0, freeBytes), totalBytes }
   }
 
