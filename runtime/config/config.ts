@@ -54,13 +54,22 @@ export interface Config extends Omit<CoreOptions, 'log' | 'storage'> {
 export interface ConfigSection extends Omit<CoreOptions, 'cluster' | 'log' | 'storage'> {
   readonly storage?: Config['storage']
   readonly log?: LogConfigOptions | undefined
-  readonly cluster?: Part<ClusterOptions> | undefined
+  readonly cluster?: DeepPart<ClusterOptions> | undefined
   readonly plugins?:
-    | IfAny<{ readonly [N in PluginName]?: boolean | Part<OptionsOf<N>> | undefined }>
+    | IfAny<{ readonly [N in PluginName]?: boolean | DeepPart<OptionsOf<N>> | undefined }>
     | undefined
 }
 
 type Part<T> = { readonly [K in keyof T]?: T[K] | undefined }
+
+/** Objects are merged by key at any depth, so each of their options may be left out. */
+type DeepPart<T> = { readonly [K in keyof T]?: Merged<T[K]> | undefined }
+/** Lists, bytes and functions are not merged. They replace the earlier value, so they must be complete. */
+type Merged<T> = T extends readonly unknown[] | ArrayBufferView | ((...given: never) => unknown)
+  ? T
+  : T extends object
+    ? DeepPart<T>
+    : T
 
 /** An option that is on, off or absent. */
 export type Flag = boolean | undefined
