@@ -19,6 +19,7 @@ import type { BuiltinPlugin, OperationNames } from '../../../core/plugin.ts'
 import { addCommand, packageManagerOf } from '../packages/package-manager.ts'
 import { importByUrl } from './import-by-url.ts'
 import { isPlainObject } from './layers.ts'
+import { realFileAdvice } from './real-file.ts'
 
 /** An available plugin. Its code is not imported yet, unless that was needed to find its name. */
 export interface Candidate {
@@ -146,9 +147,9 @@ function locate(specifier: string, place: string, from: string): string {
       )
     }
     const advice = isPath(specifier)
-      ? ''
-      : ` Install it there: ${addCommand(packageManagerOf(from), [specifier])}`
-    throw new ConcordError('PLUGIN_UNKNOWN', `${place}: cannot find "${specifier}" from ${from}.${advice}`, {
+      ? realFileAdvice(error) || '.'
+      : `. Install it there: ${addCommand(packageManagerOf(from), [specifier])}`
+    throw new ConcordError('PLUGIN_UNKNOWN', `${place}: cannot find "${specifier}" from ${from}${advice}`, {
       cause: error,
       details: { specifier, from },
     })
@@ -183,7 +184,7 @@ function notImported(name: string, source: string, error: unknown): ConcordError
     code === 'ERR_MODULE_NOT_FOUND' ? /Cannot find package '([^']+)'/.exec(message)?.[1] : undefined
   const advice =
     missing === undefined
-      ? ''
+      ? realFileAdvice(error)
       : ` It needs the package "${missing}": ${addCommand(packageManagerOf(process.cwd()), [missing])}`
   return new ConcordError(
     'PLUGIN_FAILED',

@@ -19,6 +19,7 @@ import { importByUrl } from './import-by-url.ts'
 import { isPlainObject, type Tree } from './layers.ts'
 import { listed } from '../options.ts'
 import { describe } from '../validate/problems.ts'
+import { realFileAdvice } from './real-file.ts'
 import { holdsUndecoded, readText, undecodedLine } from './text.ts'
 
 const scripts = ['.ts', '.mts', '.cts', '.mjs', '.js', '.cjs']
@@ -145,12 +146,12 @@ function reasonOf(file: string, text: string, cause: unknown): string {
   }
   if (isSyntax) return `${message}${at}${cureOf(file, text, message)}`
   if (code === 'ERR_MODULE_NOT_FOUND' || code === 'MODULE_NOT_FOUND') {
-    return `imports a module that does not exist: ${message}${at}`
+    return `imports a module that does not exist: ${message}${at}${realFileAdvice(cause)}`
   }
   if (/^(?:module|exports) is not defined in ES module scope/.test(message)) {
     return `is an ES module, which has no "module.exports"${at}. Write: export default defineConfig({ … })`
   }
-  return `failed while it ran: ${message}${at}`
+  return `failed while it ran: ${message}${at}${realFileAdvice(cause)}`
 }
 
 /**
