@@ -10,6 +10,28 @@ const MAX_CRON_LENGTH = 256
 const hasTimeOfDay = (cron: string): boolean =>
   cron.includes(':') && (/[*?]/.test(cron) || !/\d{4}/.test(cron))
 
+/**
+ * Recognizes an expression whose `?` is not in a field for days, and says what was probably meant. The parser reads `?` as `*`
+ * in every field, so it would accept such an expression and run it at other times.
+ *
+ * The usual source is AWS. Its six fields go from the minute to the year, and one of its two fields for days is always `?`.
+ * Our six fields begin with the second, so that `?` lands in the month or in the hour.
+ */
+function misplacedQuestionMark(cron: string): string | undefined {
+  const fields = cron.trim().split(/\s+/)
+  const [minute, hour, day, month, weekday = '', year = ''] = fields
+  const advice = (meant: readonly unknown[]): string =>
+    `You probably mean "${meant.join(' ').replaceAll('?', '*')}"`
+  if (fields.length === 6 && (day === '?' || weekday === '?') && /^(\*|\d{4})/.test(year)) {
+    // AWS counts Sunday as 1, and we count it as 0. A number after `#` or `/` is not a weekday.
+    const ours = weekday.replace(/^L$/, '7').replaceAll(/(?<![#/\d])[1-7]/g, (n) => `${Number(n) - 1}`)
+    const five = [minute, hour, day, month, ours]
+    return `"?" cannot stand for the ${weekday === '?' ? 'month' : 'hour'}. Six fields begin with the second here, but with the minute in AWS. ${advice(year === '*' ? five : [0, ...five, year])}`
+  }
+  if (!fields[fields.length === 5 ? 3 : 4]?.includes('?')) return undefined
+  return `"?" cannot stand for the month. ${advice(fields)}`
+}
+
 /** Makes the error for a bad input. `problem` says what was found and what was expected. */
 export type TimetableRefusal = (field: 'cron' | 'timeZone', problem: string) => Error
 
@@ -36,6 +58,8 @@ export class Timetable {
     if (typeof cron !== 'string' || cron.length > MAX_CRON_LENGTH) throw refusal('cron', found)
     if (hasTimeOfDay(cron))
       throw refusal('cron', `${found}: the minute and the hour are two fields, so 9:30 is "30 9"`)
+    const misplaced = misplacedQuestionMark(cron)
+    if (misplaced !== undefined) throw refusal('cron', `${found}: ${misplaced}`)
     const Parser = await loadCronParser()
     let why = 'no such time exists in the calendar'
     try {

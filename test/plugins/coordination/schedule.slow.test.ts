@@ -357,6 +357,45 @@ test('bad input of a schedule is refused by name', async (t) => {
   assert.deepEqual(await db.schedules.list(), [])
 })
 
+test('an expression with a misplaced "?" is refused, and the error shows one that works', async (t) => {
+  const { db } = (await fleet(t)).leader
+  for (const [given, meant] of [
+    ['0 12 * * ? *', '0 12 * * *'],
+    ['0/15 8-17 1 JAN ? 2099', '0 0/15 8-17 1 JAN * 2099'],
+    ['0 12 ? * 2-6 *', '0 12 * * 1-5'],
+    ['0 12 ? * MON-FRI *', '0 12 * * MON-FRI'],
+    ['0 12 ? * 1,7 *', '0 12 * * 0,6'],
+    ['0 12 ? * 3#2 *', '0 12 * * 2#2'],
+    ['0 12 ? * 6L *', '0 12 * * 5L'],
+    ['0 12 * ? 1', '0 12 * * 1'],
+    ['0 0 12 * ? 1', '0 0 12 * * 1'],
+  ] as const) {
+    await assert.rejects(
+      db.schedule('job', given, () => {}),
+      (error: ConcordError) =>
+        error.code === 'INVALID_ARGUMENT' && error.message.endsWith(`You probably mean "${meant}"`),
+      given,
+    )
+    await Timetable.of(meant, 'UTC', (_, problem) => new Error(problem))
+  }
+  for (const valid of ['0 12 ? * 1', '0 12 * * ?', '0 0 12 ? * 1', '0 0 12 * * ?', '0 0 12 * * ? *'])
+    await Timetable.of(valid, 'UTC', (_, problem) => new Error(problem))
+})
+
+test('a stored schedule with an expression that is now refused is listed, and can be corrected', async (t) => {
+  const { cluster, leader, note } = await fleet(t)
+  const { db } = leader
+  const closing = track((await db.schedule('job', '@yearly', note)).close())
+  await cluster.until(() => closing.isDone)
+  const record = await db.get<object>('schedules/job/state')
+  await db.put('schedules/job/state', { ...record, cron: '0 12 * * ? *' })
+  const stored = async (): Promise<string | undefined> => (await db.schedules.list())[0]?.cron
+  assert.equal(await stored(), '0 12 * * ? *')
+  await db.schedule('job', '0 12 * * *', note)
+  await cluster.advance(1000)
+  assert.equal(await stored(), '0 12 * * *')
+})
+
 test('a timetable follows the changes of daylight saving time as the guide says', async () => {
   const times = async (cron: string, day: string): Promise<string> => {
     const timetable = await Timetable.of(cron, 'Europe/Berlin', () => assert.fail())
