@@ -1,10 +1,11 @@
 /** The provider for metrics; provider.ts is its counterpart for spans. */
 import type { MeterProvider as ApiMeterProvider } from '@opentelemetry/api'
-import type { MeterProvider, PushMetricExporter } from '@opentelemetry/sdk-metrics'
+import type { MeterProvider, PushMetricExporter, ResourceMetrics } from '@opentelemetry/sdk-metrics'
 import { ConcordError, type Context } from '../../core/plugin.ts'
 import { Connections, shutDown } from './connections.ts'
 import { exportOptions, resourceOf } from './endpoint.ts'
 import { loadChosen, metricExporters } from './exporter-choice.ts'
+import { warnOfLosses } from './losses.ts'
 import type { Exporter, OtelConfig } from './options.ts'
 import { loadMetrics, type Api, type MetricPackages } from './packages.ts'
 import type { Variables } from './variables.ts'
@@ -58,7 +59,7 @@ export async function meterProviderFor(
   }
   if (shared === undefined) {
     const connections = new Connections()
-    const provider = await createMeterProvider(config, exporters, connections, variables)
+    const provider = await createMeterProvider(api, config, exporters, connections, variables, { clock, log })
     if (inConfig !== undefined) api.metrics.setGlobalMeterProvider(provider)
     shared = { users: 0, provider, shutDown: () => shutDown(() => provider.shutdown(), connections, clock) }
   }
@@ -73,10 +74,12 @@ export async function meterProviderFor(
 }
 
 async function createMeterProvider(
+  api: Api,
   config: OtelConfig,
   exporters: ReadonlyMap<Exporter, MetricPackages>,
   connections: Connections,
   variables: Variables,
+  ctx: Pick<Context, 'clock' | 'log'>,
 ): Promise<MeterProvider> {
   const { sdk, resources } = exporters.values().next().value!
   const readers = []
@@ -95,10 +98,14 @@ async function createMeterProvider(
       exporter = variables.withoutIgnored(() => new OTLPMetricExporter(options))
       if (name === 'otlp-grpc') connections.track(exporter, 'sockets')
     }
+    warnOfLosses(exporter, 'metrics', countMetrics, api, ctx)
     readers.push(new sdk.PeriodicExportingMetricReader({ exporter, ...readerOptions(variables) }))
   }
   return new sdk.MeterProvider({ resource: resourceOf(resources, config, variables), readers })
 }
+
+const countMetrics = ({ scopeMetrics }: ResourceMetrics): number =>
+  scopeMetrics.flatMap(({ metrics }) => metrics).length
 
 /** The defaults are those of the specification. The SDK refuses a timeout that is longer than the interval. */
 function readerOptions(variables: Variables): object {

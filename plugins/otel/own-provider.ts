@@ -1,8 +1,9 @@
 /** Creates the tracer provider from the config and the variables, with its sampler and exporters. */
 import type { SpanExporter, SpanLimits, TracerProvider } from '@opentelemetry/sdk-trace'
-import { LogThrottle, type Context } from '../../core/plugin.ts'
+import type { Context } from '../../core/plugin.ts'
 import { Connections, shutDown } from './connections.ts'
 import { exportOptions, resourceOf } from './endpoint.ts'
+import { warnOfLosses } from './losses.ts'
 import type { Exporter, OtelConfig } from './options.ts'
 import type { Api, TracePackages } from './packages.ts'
 import { formatsOf, type Formats } from './propagation.ts'
@@ -41,9 +42,8 @@ export async function createProvider(
       exporter === undefined
         ? new sdk.ConsoleSpanExporter()
         : await exporterOf(name, config, exporter as never, connections, variables)
-    spanProcessors.push(
-      new sdk.BatchSpanProcessor({ exporter: withLossWarnings(spans, api, ctx), ...batchOptions(variables) }),
-    )
+    warnOfLosses(spans, 'spans', (batch: readonly unknown[]) => batch.length, api, ctx)
+    spanProcessors.push(new sdk.BatchSpanProcessor({ exporter: spans, ...batchOptions(variables) }))
   }
   const sampling = samplingOf(config, variables)
   const provider = new sdk.TracerProvider({
@@ -101,36 +101,3 @@ async function exporterOf(
   }
   return name === 'otlp' ? exporter : connections.track(exporter, 'sockets')
 }
-
-/**
- * Logs a warning when a receiver does not accept spans: the SDK drops them silently.
- *
- * Wraps an exporter, and logs at most one warning a minute.
- */
-function withLossWarnings(
-  exporter: SpanExporter,
-  { context, ROOT_CONTEXT }: Pick<Api, 'context' | 'ROOT_CONTEXT'>,
-  { clock, log }: Pick<Context, 'clock' | 'log'>,
-): SpanExporter {
-  const throttle = new LogThrottle(clock)
-  return {
-    export: (spans, done) =>
-      exporter.export(spans, (result) => {
-        const code: number = result.code
-        if (code !== SUCCESS) {
-          const lost = throttle.add(spans.length)
-          const reason = result.error?.message
-          const warn = (): void =>
-            log.warn({ lost, reason }, 'spans are lost: the receiver did not accept them')
-          // An export runs in the async context of the call that triggered it, but does not belong to its trace.
-          if (lost > 0) context.with(ROOT_CONTEXT, warn)
-        }
-        done(result)
-      }),
-    shutdown: () => exporter.shutdown(),
-    forceFlush: async () => exporter.forceFlush?.(),
-  }
-}
-
-/** `ExportResultCode.SUCCESS` of `@opentelemetry/core`. */
-const SUCCESS = 0

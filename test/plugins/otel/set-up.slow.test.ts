@@ -99,6 +99,31 @@ test('spans that the receiver refuses are reported once, without the headers', a
   assert.doesNotMatch(JSON.stringify(lines), /CANARY/)
 })
 
+test('metrics that the receiver refuses are reported once, without the headers', async (t) => {
+  let refused = 0
+  const refusing = createHttpServer(({ url, headers }, response) => {
+    if (url === '/v1/metrics') refused++
+    response.writeHead(url === '/v1/metrics' ? 401 : 200).end(JSON.stringify(headers))
+  })
+  await new Promise<void>((resolve) => refusing.listen(0, '127.0.0.1', resolve))
+  t.after(() => refusing.close())
+  process.env['OTEL_METRIC_EXPORT_INTERVAL'] = '200'
+  t.after(() => delete process.env['OTEL_METRIC_EXPORT_INTERVAL'])
+  const endpoint = `http://127.0.0.1:${(refusing.address() as AddressInfo).port}`
+  const otel = { exporter: 'otlp', endpoint, headers: { key: 'CANARY' }, metrics: true } as const
+  const { db, lines } = await tracedNode(t, otel)
+  await db.put('a', 1)
+  await until('three exports are refused', () => refused >= 3)
+  await db.close()
+  assert.deepEqual(
+    lines
+      .filter(({ msg }) => /metrics are lost/.test(String(msg)))
+      .map(({ level, reason }) => [level, reason]),
+    [[40, 'Unauthorized']],
+  )
+  assert.doesNotMatch(JSON.stringify(lines), /CANARY/)
+})
+
 test('the error for an invalid endpoint or header names it', async (t) => {
   for (const [options, message] of [
     [{ endpoint: 'http://' }, /plugins\.otel\.endpoint: found "http:\/\/", expected a URL such as/],
