@@ -101,7 +101,8 @@ const mapping = (words: Readonly<Record<number, string>>): Json => ({
 
 const rangeMapping = (from: number, text: string): Json => ({
   type: 'range',
-  options: { from, to: null, result: { text } },
+  // The range needs an end, because Grafana 10 and 11 treat `to: null` as 0.
+  options: { from, to: Number.MAX_SAFE_INTEGER, result: { text } },
 })
 
 const numberOptions = ({ queries }: Panel): Json => ({

@@ -47,6 +47,12 @@ test('the dashboard is the current output of its script', () => {
   assert.equal(read(file), generate(), `${file} is not current: npm run dashboard`)
 })
 
+test('the range that shows "never" has both ends, because Grafana 10 and 11 treat null as 0', () => {
+  const ranges = [...read(file).matchAll(/"from": (\w+),\s+"to": (\w+)/g)]
+  assert.ok(ranges.length > 0)
+  for (const [range, from, to] of ranges) assert.ok(Number(from) < Number(to), range)
+})
+
 test('the dashboard has the rows, and the panels of the original', () => {
   const titles = dashboard.panels.map(({ title }) => title)
   assert.deepEqual(
