@@ -70,7 +70,7 @@ let files: ReturnType<typeof loadFiles> | undefined
 async function serve(path: string, request: RouteCall['headers']): Promise<RouteAnswer> {
   const { type, text, gzipped, etag } = (await (files ??= loadFiles()))[path]!
   const headers = { ...HEADERS, etag }
-  if (request['if-none-match'] === etag) return answer({ status: 304, headers, raw: { type, body: '' } })
+  if (request['if-none-match'] === etag) return answer({ status: 304, headers })
   const acceptsGzip = /\bgzip\b(?!\s*;\s*q=0(?![.\d]*[1-9]))/.test(String(request['accept-encoding']))
   if (!acceptsGzip) return answer({ headers, raw: { type, body: text } })
   return answer({ headers: { ...headers, 'content-encoding': 'gzip' }, raw: { type, body: gzipped } })

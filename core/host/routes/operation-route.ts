@@ -94,6 +94,7 @@ export function operationRoute(plugin: string, name: string, operation: Operatio
     tag,
     summary: capitalized(summary),
     examples,
+    effect,
     // The operation itself checks the permissions that it declares, however it is called.
     permission: access === 'public' ? 'public' : 'store',
     needs: needsOf(access),

@@ -6,7 +6,7 @@
 import { invalidArgument } from '../../base/arguments.ts'
 import { ConcordError } from '../../errors.ts'
 import type { Access, Permission } from '../../api/hook-events.ts'
-import type { ResultMemory } from '../../api/operations.ts'
+import type { Effect, ResultMemory } from '../../api/operations.ts'
 import type { Store } from '../../api/store.ts'
 import type { JsonSchema } from '../contract.ts'
 
@@ -93,7 +93,10 @@ export interface Route {
   readonly params?: JsonSchema | undefined
   /** Text is converted to numbers and booleans as the schema requires. */
   readonly query?: JsonSchema | undefined
-  /** Request headers that the route evaluates, by lower-case name; others are not validated. */
+  /**
+   * Request headers that the route evaluates, by lower-case name; others are not validated. Unless the method is `GET`, a
+   * request with `if-match` or `if-none-match` gets status 400 if that header is not listed here.
+   */
   readonly headers?: Readonly<Record<string, RouteHeader>> | undefined
   /** Schema of a JSON body; absent: the body is ignored. A body without `required` fields may be omitted. */
   readonly body?: JsonSchema | undefined
@@ -106,6 +109,12 @@ export interface Route {
   readonly hasStream?: true | undefined
   /** Its calls are accepted beyond the server's limit on requests, as for an operation with `passes`. Default: they are not. */
   readonly isUrgent?: true | undefined
+  /**
+   * Whether the route only reads, where its method does not tell, as for `POST /query`. Default: only `GET` routes do.
+   *
+   * @internal
+   */
+  readonly effect?: Effect | undefined
   /**
    * The fields of its operation with `isLocal`. They are refused also in a query or a body that the route would ignore.
    *

@@ -70,7 +70,8 @@ const polledSchema: JsonSchema = {
   required: ['batches', 'revision'],
 }
 
-const shared: Pick<Route, 'description' | 'responses'> = {
+const shared: Pick<Route, 'effect' | 'description' | 'responses'> = {
+  effect: 'read',
   description: [
     'With `Accept: text/event-stream`, the response is a stream of events for an `EventSource`; otherwise, it is a stream of JSON lines, one for each batch. With `wait`, it is a single JSON response in the usual envelope.',
     'An unnamed event is a batch, and its `id` is the revision from which to resume. Named events: `heartbeat`; `bye`, after which the client should reconnect; `compacted` and `refused`, with an error that reconnecting does not fix: the next request gets status 204.',

@@ -20,7 +20,7 @@ export function openapi(offered: readonly OfferedRoute[], version: string): Json
       title: 'Concord HTTP API',
       version,
       description:
-        'A strongly consistent key-value store. Clients should check `code`; `outcome` shows whether a failed request may have been applied.',
+        'A strongly consistent key-value store. Clients should check `code`; `outcome` shows whether a failed request may have been applied. A route that writes answers 400 to `If-Match` or `If-None-Match` unless it lists that header.',
       license: { name: 'MIT', identifier: 'MIT' },
     },
     servers: [{ url: '/' }],

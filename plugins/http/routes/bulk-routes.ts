@@ -137,6 +137,7 @@ export const bulkRoutes: readonly Route[] = [
   {
     ...common,
     path: '/kv/bulk/get',
+    effect: 'read',
     summary: 'Read a consistent snapshot of many keys',
     query: posting({
       consistency: {

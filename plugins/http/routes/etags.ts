@@ -3,7 +3,14 @@
  * only if it is absent, and a GET with `If-None-Match` gets 304 while the key is unchanged. A value as text or as bytes
  * has an ETag of its own, by which caches tell it from the JSON; for a write, all of them stand for the revision.
  */
-import { type ConditionalResult, type Entry, type RouteCall, toJson, abridge } from '../../../core/plugin.ts'
+import {
+  type ConditionalResult,
+  type Entry,
+  type Route,
+  type RouteCall,
+  toJson,
+  abridge,
+} from '../../../core/plugin.ts'
 import { HttpError } from '../problem.ts'
 
 /** The condition of a write; undefined if it has none. */
@@ -12,38 +19,78 @@ export type WriteCondition =
   | { readonly ifAbsent: true }
   | { readonly condition: (value: unknown, entry: Entry) => boolean }
 
+const CONDITION_HEADERS = [
+  ['if-match', 'If-Match'],
+  ['if-none-match', 'If-None-Match'],
+] as const
+
+/** No key has this revision. */
+export const NO_REVISION = Number.MAX_SAFE_INTEGER
+
 const ENTITY_TAG = /^"(\d{1,15})(?:-\w+)?"$/
 
 /** @param form names a representation that is not JSON. */
 export const etagOf = (revision: number, form?: string): string =>
   form === undefined ? `"${revision}"` : `"${revision}-${form}"`
 
-/** @throws HttpError `INVALID_REQUEST` - both headers are given, or a tag has an invalid form. */
-export function writeCondition({ headers }: RouteCall): WriteCondition | undefined {
+/**
+ * Refuses a condition that a writing route would ignore, because the client would believe that its write was conditional.
+ * A route shows that it checks a header by listing it in `headers`.
+ *
+ * @throws HttpError `INVALID_REQUEST`
+ */
+export function refuseUncheckedCondition(route: Route, headers: RouteCall['headers']): void {
+  if (route.effect === undefined ? route.method === 'GET' : route.effect === 'read') return
+  for (const [field, name] of CONDITION_HEADERS) {
+    const found = headerText(headers[field])
+    if (found === undefined || route.headers?.[field] !== undefined) continue
+    const text = `${name}: found ${abridge(found)}, expected no such header, because this route cannot check it. To write several keys under a condition, use "compare" of POST /api/v1/txn`
+    throw new HttpError('INVALID_REQUEST', text)
+  }
+}
+
+/** The condition of a request, as options of `putIf` and `deleteIf`. Throws like `acceptedRevisions`. */
+export function writeCondition(call: RouteCall): WriteCondition | undefined {
+  const accepted = acceptedRevisions(call)
+  if (accepted === undefined) return undefined
+  if (call.headers['if-none-match'] !== undefined) return { ifAbsent: true }
+  if (accepted !== '*' && accepted.length === 1) return { ifRevision: accepted[0]! }
+  return { condition: (_value, { revision }) => accepts(accepted, revision) }
+}
+
+/** The revisions that a key may have for a write to be applied. 0 stands for an absent key, and `*` for any key that exists. */
+export type AcceptedRevisions = readonly number[] | '*'
+
+export const accepts = (accepted: AcceptedRevisions, revision: number): boolean =>
+  accepted === '*' ? revision > 0 : accepted.includes(revision)
+
+/**
+ * Undefined if the request has no condition.
+ *
+ * @throws HttpError `INVALID_REQUEST` - both headers are given, or a tag has an invalid form.
+ */
+export function acceptedRevisions({ headers }: RouteCall): AcceptedRevisions | undefined {
   const match = headerText(headers['if-match'])
   const noneMatch = headerText(headers['if-none-match'])
   if (match !== undefined && noneMatch !== undefined) {
     throw new HttpError('INVALID_REQUEST', 'If-Match and If-None-Match: expected one of them')
   }
   if (noneMatch !== undefined) {
-    if (noneMatch === '*') return { ifAbsent: true }
+    if (noneMatch === '*') return [0]
     throw new HttpError(
       'INVALID_REQUEST',
       'If-None-Match: expected *, which writes only if the key is absent',
     )
   }
-  if (match === undefined) return undefined
-  if (match === '*') return { condition: () => true }
-  const revisions = match.split(',').map((tag) => revisionIn(tag.trim()))
-  if (revisions.length === 1) return { ifRevision: revisions[0]! }
-  return { condition: (_value, { revision }) => revisions.includes(revision) }
+  if (match === undefined || match === '*') return match
+  return match.split(',').map((tag) => revisionIn(tag.trim()))
 }
 
 function revisionIn(tag: string): number {
   const match = ENTITY_TAG.exec(tag)
   // A weak tag, or one of another server, is valid and matches nothing.
   if (match !== null) return Number(match[1])
-  if (/^(W\/)?"[^"]*"$/.test(tag)) return Number.MAX_SAFE_INTEGER
+  if (/^(W\/)?"[^"]*"$/.test(tag)) return NO_REVISION
   throw new HttpError(
     'INVALID_REQUEST',
     'If-Match: expected * or entity tags in double quotes, such as "1041"',
@@ -57,10 +104,19 @@ export function isUnchanged({ headers }: RouteCall, etag: string): boolean {
   return tags === '*' || tags.split(',').some((tag) => tag.trim().replace(/^W\//, '') === etag)
 }
 
-/** @throws HttpError `CONDITION_FAILED` - with the current ETag, and with the current value in its details. */
+/** @throws HttpError `CONDITION_FAILED` */
 export function revisionOrThrow(result: ConditionalResult, key: string, call: RouteCall): number {
   if (result.ok) return result.revision
-  const { reason, current } = result
+  throw conditionError(call, key, result.current, result.reason)
+}
+
+/** The response 412, with the current ETag, and with the current value in its details. */
+export function conditionError(
+  call: RouteCall,
+  key: string,
+  current: Entry | undefined,
+  reason = current === undefined ? 'absent' : 'if-none-match' in call.headers ? 'present' : 'changed',
+): HttpError {
   const found = current === undefined ? 'it is absent' : `it is at revision ${current.revision}`
   const message = `the condition on ${JSON.stringify(key)} does not hold: ${found}${weakTagHint(call)}`
   const details = {
@@ -68,7 +124,7 @@ export function revisionOrThrow(result: ConditionalResult, key: string, call: Ro
     revision: current?.revision ?? 0,
     ...(current !== undefined && { value: toJson(current.value), ttl: current.ttl }),
   }
-  throw new HttpError('CONDITION_FAILED', message, {
+  return new HttpError('CONDITION_FAILED', message, {
     details,
     headers: current === undefined ? {} : { etag: etagOf(current.revision) },
   })

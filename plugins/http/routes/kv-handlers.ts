@@ -8,6 +8,7 @@ import {
   type Revision,
   type RouteCall,
 } from '../../../core/plugin.ts'
+import { touchIf } from './compared-writes.ts'
 import { writeCondition, etagOf, isUnchanged, revisionOrThrow } from './etags.ts'
 import { DOTS } from '../server/not-found.ts'
 import { HttpError } from '../problem.ts'
@@ -49,14 +50,11 @@ export async function remove(call: RouteCall): Promise<unknown> {
     const { deleted, revision } = await call.store.delete(key, options)
     return answer({ headers: { 'concord-revision': String(revision) }, data: { deleted, revision } })
   }
-  if ('ifAbsent' in condition)
-    throw new HttpError('INVALID_REQUEST', 'DELETE does not accept If-None-Match; use If-Match')
-  const revision = revisionOrThrow(
-    await call.store.deleteIf(key, { ...options, ...condition, ...call.memory.options }),
-    key,
-    call,
-  )
-  return answer({ headers: { 'concord-revision': String(revision) }, data: { deleted: true, revision } })
+  const ifAbsent = 'ifAbsent' in condition
+  const compared = ifAbsent ? { ifRevision: 0 } : condition
+  const result = await call.store.deleteIf(key, { ...options, ...compared, ...call.memory.options })
+  const revision = revisionOrThrow(result, key, call)
+  return answer({ headers: { 'concord-revision': String(revision) }, data: { deleted: !ifAbsent, revision } })
 }
 
 export async function get(call: RouteCall): Promise<unknown> {
@@ -80,8 +78,7 @@ export async function get(call: RouteCall): Promise<unknown> {
   const raw = rawBody(() => call.memory.open(value), call.headers['accept'] as string | undefined)
   const etag = etagOf(changed, raw?.form)
   headers['etag'] = etag
-  if (isUnchanged(call, etag))
-    return answer({ status: 304, headers, raw: { type: 'application/json', body: '' } })
+  if (isUnchanged(call, etag)) return answer({ status: 304, headers })
   return answer(raw === undefined ? { headers, json: `{"value":${valueText(value)}}` } : { headers, raw })
 }
 
@@ -100,7 +97,7 @@ const keyNotFound = (headers: Record<string, string>): HttpError =>
 
 export async function touch(call: RouteCall): Promise<unknown> {
   const { ttl: seconds } = call.body as { ttl: number }
-  const { touched, revision } = await call.store.touch(keyOf(call), seconds, writeOptionsOf(call))
+  const { touched, revision } = await touchIf(call, keyOf(call), seconds)
   if (!touched) throw new HttpError('NOT_FOUND', 'Failed to extend TTL: the key is absent, or has expired')
   return writtenAt(revision)
 }

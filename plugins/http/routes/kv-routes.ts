@@ -8,6 +8,7 @@ import {
   anyJson,
   atRevision,
   conditionFailed,
+  conditions,
   idempotencyKey,
   key,
   notFound,
@@ -41,15 +42,6 @@ const withTtl = {
   },
 }
 const valueData = object({ value: anyJson, ttl: ttlOrNull }, ['value'])
-const ifMatch = {
-  'if-match': {
-    description: 'Only if the key has one of these revisions; * matches any.',
-    schema: { type: 'string' },
-  },
-}
-const ifNoneMatch = {
-  'if-none-match': { description: '`*`: only if the key is absent.', schema: { type: 'string' } },
-}
 const unlessMatch = {
   'if-none-match': { description: '304 while the key has this revision.', schema: { type: 'string' } },
 }
@@ -63,7 +55,7 @@ const PUT = {
     'Without `ttl` the key does not expire, even if it had a TTL before. A body of application/octet-stream or text/plain is the value itself.',
   body: putBody,
   bodyTypes: RAW_TYPES,
-  headers: { ...ifMatch, ...ifNoneMatch, ...idempotencyKey },
+  headers: { ...conditions, ...idempotencyKey },
   responses: { 200: written, 412: conditionFailed },
   handle: put,
 } as const
@@ -99,7 +91,7 @@ const DELETE = {
   permission: 'store',
   summary: 'Delete a key',
   description: 'Deleting an absent key changes nothing, and is not an error.',
-  headers: { ...ifMatch, ...idempotencyKey },
+  headers: { ...conditions, ...idempotencyKey },
   responses: {
     200: {
       description: 'The key is absent now.',
@@ -174,8 +166,8 @@ export const kvRoutes: readonly Route[] = [
     params: inPath,
     query: writing(),
     body: object({ ttl }, ['ttl']),
-    headers: idempotencyKey,
-    responses: { 200: written, 404: notFound },
+    headers: { ...conditions, ...idempotencyKey },
+    responses: { 200: written, 404: notFound, 412: conditionFailed },
     examples: [{ summary: 'Two minutes from now', params: fruit, body: { ttl: 120 } }],
     handle: touch,
   },

@@ -1,5 +1,5 @@
 /** Converts the result or the error of a route's function to the bytes of a response. */
-import type { Readable } from 'node:stream'
+import { Readable } from 'node:stream'
 import { isUint8Array } from 'node:util/types'
 import { isAnswer, toJson, type RouteAnswer } from '../../../core/plugin.ts'
 import type { FastifyReply, FastifyRequest } from 'fastify'
@@ -30,6 +30,10 @@ export function sendResult(
   if (result === undefined) return reply.type(JSON_TYPE).send('{"status":"ok"}')
   if (!isAnswer(result)) return reply.type(JSON_TYPE).send(envelope(JSON.stringify(result)))
   reply.code(result.status).headers(result.headers)
+  // A cache copies the headers of a 304 into its stored response, so a type or a length here would replace the real one.
+  // For HEAD, fastify adds `Content-Length: 0` unless the body is a stream.
+  if (result.status === 304)
+    return reply.send(reply.request.method === 'HEAD' ? Readable.from([]) : undefined)
   if (result.raw !== undefined) return sendRaw(reply, result.raw, openStream)
   const json = result.json ?? (result.data === undefined ? undefined : JSON.stringify(result.data))
   reply.type(JSON_TYPE)

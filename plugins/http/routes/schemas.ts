@@ -114,3 +114,12 @@ export const conditionFailed: RouteResponse = {
     'The condition does not hold. If the key exists, `ETag` is its current revision, and `details` has its `revision`, `value` and `ttl`.',
   headers: { etag: { description: 'The current revision of the key.' } },
 }
+
+/** The headers of every route that writes one key. */
+export const conditions = {
+  'if-match': {
+    description: 'Only if the key has one of these revisions; * matches any.',
+    schema: { type: 'string' },
+  },
+  'if-none-match': { description: '`*`: only if the key is absent.', schema: { type: 'string' } },
+}

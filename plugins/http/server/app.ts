@@ -27,6 +27,7 @@ import {
   type RouteConfig,
 } from '../refusals.ts'
 import { RequestSpans } from '../request-events.ts'
+import { refuseUncheckedCondition } from '../routes/etags.ts'
 import { EVENTS, hasReceivedEnd, withErrorEvents } from '../routes/event-source.ts'
 import { isForLeader } from '../routes/leader-redirect.ts'
 import { listRedirect } from '../routes/list-route.ts'
@@ -145,6 +146,7 @@ function addRoute(app: FastifyInstance, owner: AppOwner, route: Route, { openStr
     if (offersEvents && isForEvents(request) && hasReceivedEnd(request)) return reply.code(204).send()
     if (route.hasStream === true) reply.header('connection', 'close')
     if (route.localFields !== undefined) refuseLocalFields(request, route.localFields)
+    refuseUncheckedCondition(route, request.headers)
     const { params, query } = validator.text(request.params, request.query)
     const body = route.hasStream === true ? undefined : bodyOf(route, request)
     if (!isUint8Array(body)) validator.body(body)

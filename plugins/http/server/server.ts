@@ -25,6 +25,7 @@ import { sendNotReady } from '../refusals.ts'
 import { RequestEvents } from '../request-events.ts'
 import { bulkRoutes } from '../routes/bulk-routes.ts'
 import { clusterRoutes } from '../routes/cluster-routes.ts'
+import { withConditionHeaders } from '../routes/compared-writes.ts'
 import { kvRoutes } from '../routes/kv-routes.ts'
 import { isLoopback, LeaderRedirect } from '../routes/leader-redirect.ts'
 import { listRoute } from '../routes/list-route.ts'
@@ -197,7 +198,7 @@ export class Server {
       authorize,
       sendToLeader,
     }
-    const app = (this.#app = await createApp(owner, routes.all))
+    const app = (this.#app = await createApp(owner, routes.all.map(withConditionHeaders)))
     this.#isStarted = true
     await app.ready()
     if (config.listen) await this.#listen()
@@ -260,7 +261,7 @@ export class Server {
   }
 
   #openapi(): Record<string, unknown> {
-    this.#document ??= openapi(this.#ctx.routes.all, '1.0.0')
+    this.#document ??= openapi(this.#ctx.routes.all.map(withConditionHeaders), '1.0.0')
     return this.#document
   }
 
