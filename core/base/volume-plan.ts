@@ -26,7 +26,7 @@ const FREE_SHARE = 4
 const HEADROOM = { bytes: (FREE_SHARE + 1) * 16 * MiB, share: 1 / 3 } as const
 /**
  * What the quota leaves for the log, and the least number of segments in it. With `maxBytes`, a volume of the documented size,
- * 2 × data + 700 MiB, holds that data and a cache of the default size.
+ * 2 × data + 700 MiB, has a quota of at least 274 MiB more than that data.
  */
 const ALLOWANCE = { baseBytes: 8 * MiB, share: 1 / 8, maxBytes: 152 * MiB, segments: 16 } as const
 /** Accepted commands may still take the space of this many segments: the one that they begin, and the next. */

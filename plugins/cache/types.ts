@@ -5,7 +5,7 @@ import type { CallOptions, ConcordError, Consistency, Value } from '../../core/p
 export interface CacheOptions {
   /**
    * The size of all caches together, with tags and bookkeeping, from 65,536. They never take more than three quarters of what
-   * other data leaves of the memory quota. Default: a quarter of the quota, at most 256 MiB.
+   * other data leaves of the memory quota, or of the volume's quota. Default: a quarter of the memory quota, at most 256 MiB.
    */
   readonly maxBytes?: number | undefined
 }

@@ -6,9 +6,14 @@ import { seeded, seeds } from '../../support/seeds.ts'
 
 const MiB = 2 ** 20
 
-test('a volume of the documented size holds its data and a cache of the default size', () => {
-  for (const data of [0, 1, 125, 226, 500, 674, 5000, 100_000])
-    assert.ok(quotaOf((2 * data + 700) * MiB) >= (data + 256 + 16) * MiB, `${data} MiB`)
+test('a volume of the documented size holds its data and 274 MiB more, and a larger one a cache of the default size', () => {
+  for (const data of [0, 1, 125, 226, 500, 674, 5000, 100_000]) {
+    assert.ok(quotaOf((2 * data + 700) * MiB) >= (data + 274) * MiB, `${data} MiB`)
+    assert.ok(
+      (3 / 4) * (quotaOf((2 * data + 840) * MiB) - data * MiB) >= 256 * MiB,
+      `${data} MiB and a cache`,
+    )
+  }
   assert.deepEqual(
     [64, 1024, 2152].map((size) => quotaOf(size * MiB) / MiB),
     [24, 444, 1000],

@@ -135,6 +135,21 @@ suite('the quota of a volume', { skip: !canMount() && 'needs root and tmpfs' }, 
     await overwrite(empty, keys)
   })
 
+  test('keeps a quarter of itself free of the cache, for the writes of the application', async (t) => {
+    const config = { limits: { memoryBytes: 1024 * MiB }, plugins: { cache: true } }
+    const db = await fileNode(t, (await mounted(t, 256)).path, config)
+    const cache = db.cache('pages', { ttl: 3600 })
+    for (let n = 0; n < 110; n++) {
+      const store = () => cache.getOrSet(`${n}`, () => randomBytes(900_000)).then(() => cache.get(`${n}`))
+      await until('the item is stored', store)
+    }
+    const { usedBytes, quotaBytes } = (await db.status()).memory
+    assert.ok(usedBytes > 0.7 * quotaBytes && usedBytes < 0.76 * quotaBytes, `${usedBytes} of ${quotaBytes}`)
+    const items = Array.from({ length: 20 }, (_, n) => [`documents/${n}`, randomBytes(MiB - 100)] as const)
+    for (const [key, bytes] of items)
+      assert.equal(await refusalOf(() => db.put(key, bytes, LONG_TIMEOUT)), undefined)
+  })
+
   test('bounds the cache, which may take more than a quarter of it', async (t) => {
     const db = await fileNode(t, (await mounted(t, 32)).path, { plugins: { cache: true } })
     const cache = db.cache('pages', { ttl: 3600 })
