@@ -35,3 +35,9 @@ export function codesOf<C extends Cause>(
   for (const code of except) codes.delete(code)
   return codes
 }
+
+/**
+ * Marks an error `STOPPED` that a client has received from its node. That node may start again, whereas a store that the
+ * application has closed stays closed. The symbol is registered, because two copies of the package may share a store.
+ */
+export const STOPPED_BY_NODE = Symbol.for('concord.stoppedByNode')

@@ -7,7 +7,7 @@
  */
 import type { Store } from '../../core/api/store.ts'
 import { succeeds } from '../../core/base/succeeds.ts'
-import { codesOf } from '../../core/base/temporary-errors.ts'
+import { STOPPED_BY_NODE, codesOf } from '../../core/base/temporary-errors.ts'
 import { Backoff, sleep, withDeadline } from '../../core/base/time.ts'
 import { AbortError, ConcordError } from '../../core/errors.ts'
 import { limitsOf } from '../../core/base/private/call-limits.ts'
@@ -169,9 +169,12 @@ export function isTemporary(
   previous?: ConcordError,
 ): error is ConcordError {
   if (!ConcordError.is(error)) return false
-  // A second `STOPPED` in a row means that the application has closed the store: a stopping node drops the connection after
-  // the first.
+  // A node answers `STOPPED` for as long as it is closing, and may then start again. If the error has not come from a node, a
+  // second one in a row means that the application has closed its store.
   if (error.code === 'STOPPED')
-    return error.outcome === 'unknown' || (awaitsNode && previous?.code !== 'STOPPED')
+    return (
+      error.outcome === 'unknown' ||
+      (awaitsNode && (STOPPED_BY_NODE in error || previous?.code !== 'STOPPED'))
+    )
   return LOST.has(error.code) || (awaitsNode && UNAVAILABLE.has(error.code) && error.retryable)
 }

@@ -2,6 +2,7 @@
  * The messages that both sides of a connection share: the hello, requests, errors, and entries and operations
  * with their values stored separately. No sockets here.
  */
+import { STOPPED_BY_NODE } from '../../core/base/temporary-errors.ts'
 import { MalformedError } from '../../core/codec/bytes.ts'
 import { AbortError, ConcordError, ERROR_CODES, type ErrorCode, type Outcome } from '../../core/errors.ts'
 import type { OffPlugins } from '../../core/store/call-options.ts'
@@ -327,12 +328,13 @@ export function errorOf(head: unknown, reason: unknown): Error {
   if (abort === true) return new AbortError(reason, outcome)
   const code = isKnownCode(ownCode) ? ownCode : known.code
   const isKnown = isKnownCode(code)
-  return new ConcordError(isKnown ? code : 'INTERNAL', typeof message === 'string' ? message : '', {
+  const error = new ConcordError(isKnown ? code : 'INTERNAL', typeof message === 'string' ? message : '', {
     outcome,
     retryable,
     details: isKnown ? details : { ...details, code },
     cause: typeof cause === 'string' ? new Error(cause) : undefined,
   })
+  return code === 'STOPPED' ? Object.defineProperty(error, STOPPED_BY_NODE, { value: true }) : error
 }
 
 const isKnownCode = (code: unknown): code is ErrorCode =>
