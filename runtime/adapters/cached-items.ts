@@ -1,14 +1,16 @@
 /** The values of keyv or unstorage: keys of the store, or with the option `cache` items of the plugin `cache`. */
 import { invalidArgument } from '../../core/base/arguments.ts'
 import type { Removal, RemovalBacklog } from '../../core/base/removal-backlog.ts'
-import { MAX_TTL_SECONDS } from '../../core/base/time.ts'
+import { MAX_TTL_SECONDS, waitAtMost } from '../../core/base/time.ts'
 import { codesOf } from '../../core/base/temporary-errors.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { copyArgument } from '../../core/codec/copy-argument.ts'
 import type { Value } from '../../core/api/types.ts'
+import { systemPorts } from '../system/system-ports.ts'
 import type { StoreSource } from './arguments.ts'
 import { type Cache, backlogFor } from './cache-backlog.ts'
 import { Collection, mapInWindows } from './collection.ts'
+import { endOfWrites, trackWrite } from './pending-writes.ts'
 import { callRepeatedly } from './repeated-call.ts'
 
 export type Items = Pick<
@@ -37,6 +39,8 @@ const OUTAGES = codesOf(['nodeUnavailable', 'timedOut', 'connectionLost'], { exc
  * are waiting.
  */
 const PUTS_AT_ONCE = 512
+/** How long a read waits for the earlier writes to its item. After that it misses, so that an outage cannot hold it up. */
+const READ_WAIT_MS = 1000
 
 /**
  * Items in a cache. Each item has the prefix as its tag, so that `clear` is one write, and leaves the other users of the
@@ -106,6 +110,8 @@ class CachedItems implements Items {
   /** An unreachable store is a miss. */
   async get(name: string): Promise<unknown> {
     const key = this.#prefix + name
+    const end = endOfWrites(this.#db, key)
+    if (end !== undefined && !(await waitAtMost(systemPorts.clock, READ_WAIT_MS, end))) return undefined
     const isStale = this.#unsent.concerns(key)
     const value = await this.#tryCall(undefined, (cache) => cache.get(key))
     return isStale ? undefined : value
@@ -128,9 +134,8 @@ class CachedItems implements Items {
       tags: this.#tags,
     }
     const key = this.#prefix + name
-    return (
-      (await this.#tryCall({ op: 'delete', keys: [key] }, (cache) => cache.set(key, copy, options))) ?? false
-    )
+    const write = this.#tryCall({ op: 'delete', keys: [key] }, (cache) => cache.set(key, copy, options))
+    return (await trackWrite(this.#db, key, write)) ?? false
   }
 
   async putEach<T, R>(given: readonly T[], put: (item: T) => Promise<R>): Promise<R[]> {
@@ -145,7 +150,8 @@ class CachedItems implements Items {
 
   async delete(name: string): Promise<boolean> {
     const key = this.#prefix + name
-    return this.#call({ op: 'delete', keys: [key] }, undefined, (cache) => cache.delete(key))
+    const write = this.#call({ op: 'delete', keys: [key] }, undefined, (cache) => cache.delete(key))
+    return trackWrite(this.#db, key, write)
   }
 
   deleteMany(names: readonly string[]): Promise<boolean[]> {

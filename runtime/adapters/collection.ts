@@ -6,6 +6,7 @@
  * no name can address the hash of another one, or the other keys that an adapter keeps below `#`.
  */
 import { createHash } from 'node:crypto'
+import type { Store } from '../../core/api/store.ts'
 import type { Entry, Value } from '../../core/api/types.ts'
 import { invalidArgument } from '../../core/base/arguments.ts'
 import { MAX_TTL_SECONDS } from '../../core/base/time.ts'
@@ -13,6 +14,7 @@ import { copyArgument } from '../../core/codec/copy-argument.ts'
 import { MAX_KEY_BYTES } from '../../core/codec/keys.ts'
 import type { StoreSource } from './arguments.ts'
 import { listEntries, listKeys } from './listing.ts'
+import { readAfterWrites, trackWrite } from './pending-writes.ts'
 import { deleteRepeatedly, noteRevision, putRepeatedly } from './repeated-write.ts'
 
 const HASHED = /^#[0-9a-f]{64}$/
@@ -74,9 +76,16 @@ export class Collection<T = unknown> {
     return { key, value: this.#isHashed(key) ? { name, value } : (value as Value) }
   }
 
-  async getEntry(name: string, db = this.#db): Promise<Entry<T> | undefined> {
-    const store = await db
-    const entry = noteRevision(store, await store.getEntry(this.keyOf(name)))
+  /**
+   * Reads the entry after the writes to it that are in progress.
+   *
+   * @param within the store of a write that needs the entry. Such a read does not wait, because it would wait for its own write.
+   */
+  async getEntry(name: string, within?: Store): Promise<Entry<T> | undefined> {
+    const key = this.keyOf(name)
+    const read = (store: Store): Promise<Entry | undefined> => store.getEntry(key)
+    const entry = await (within === undefined ? readAfterWrites(this.#db, key, read) : read(within))
+    noteRevision(within ?? (await this.#db), entry)
     return entry && this.unwrap(entry)
   }
 
@@ -95,7 +104,8 @@ export class Collection<T = unknown> {
 
   /** Seconds left; null without an expiry, undefined for an absent name. */
   async ttl(name: string): Promise<number | null | undefined> {
-    return (await this.#db).ttl(this.keyOf(name))
+    const key = this.keyOf(name)
+    return readAfterWrites(this.#db, key, (store) => store.ttl(key))
   }
 
   /**
@@ -106,12 +116,16 @@ export class Collection<T = unknown> {
     if (typeof ttl === 'number' && ttl <= 0) return this.delete(name).then(() => true)
     const item = this.itemOf(name, copyArgument(value))
     const isEndless = typeof ttl === 'number' && ttl > MAX_TTL_SECONDS
-    await putRepeatedly(await this.#db, { op: 'put', ...item, ttl: isEndless ? undefined : ttl })
+    const write = async (): Promise<void> =>
+      putRepeatedly(await this.#db, { op: 'put', ...item, ttl: isEndless ? undefined : ttl })
+    await trackWrite(this.#db, item.key, write())
     return true
   }
 
   async delete(name: string): Promise<boolean> {
-    return deleteRepeatedly(await this.#db, this.keyOf(name))
+    const key = this.keyOf(name)
+    const write = async (): Promise<boolean> => deleteRepeatedly(await this.#db, key)
+    return trackWrite(this.#db, key, write())
   }
 
   /** All names, with their values. */

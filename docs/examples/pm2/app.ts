@@ -42,12 +42,14 @@ app.use(
 )
 
 // Five attempts an hour, over all workers. A real application also checks a password.
-app.post('/login/:user', async (request, response) => {
+app.post('/login/:user', async (request, response, next) => {
   const { user } = request.params
   const { ok, resetMs } = await db.limit(`login/${user}`, { limit: 5, window: 3600 })
-  if (ok) request.session.user = user
-  else response.set('Retry-After', String(Math.ceil(resetMs / 1000)))
-  response.sendStatus(ok ? 200 : 429)
+  if (!ok) return void response.set('Retry-After', String(Math.ceil(resetMs / 1000))).sendStatus(429)
+  request.session.user = user
+  // Save before you respond or redirect. Otherwise express-session sends the headers while it is still saving, and the
+  // browser's next request may reach another worker before the login is stored.
+  request.session.save((error) => (error ? next(error) : response.sendStatus(200)))
 })
 
 app.get('/', (request, response) => {
