@@ -372,6 +372,15 @@ describe('plugins as packages', () => {
     })
     assert.match(ok(process.execPath, ['examples.test.ts'], app), /pass 3\n/)
   })
+
+  test('the plugin for webhooks builds, tests and packs, and the config of its README compiles', () => {
+    const dir = copyExample('webhooks')
+    const [, config] = /```ts\n([^]*?)```/.exec(readFileSync(join(dir, 'README.md'), 'utf8'))!
+    const app = installPacked(dir)
+    compile(app, { 'concord.config.ts': config! })
+    const printed = ok(process.execPath, [join(installed, manifest.bin.concord), 'config', 'print'], app)
+    assert.match(printed, /orders\//)
+  })
 })
 
 describe('use', () => {
