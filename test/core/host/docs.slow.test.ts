@@ -39,7 +39,7 @@ function blocksOf(markdown: string): Block[] {
   return blocks
 }
 
-// The rest of the tutorial is a package, with tests of its own.
+// The later blocks of the tutorial replace its first one. test/system/packaging/tutorials.ts runs them all.
 const blocks = [...pages.flatMap(blocksOf), blocksOf(read('plugins'))[0]!]
 const modules = blocks.filter(({ language }) => language === 'ts')
 
@@ -114,6 +114,21 @@ describe('the plugin reference', () => {
     assert.equal((await candidate.load()).name, 'acme')
   })
 })
+
+// Step 6 is a package, which the commands of that step compile.
+for (const step of [1, 2, 3, 4, 5]) {
+  test(`the files of step ${step} of the tutorial compile`, (t) => {
+    const own = project()
+    t.after(() => own[Symbol.dispose]())
+    const steps = read('plugins')
+      .split(/^## Step /m)
+      .slice(1, step + 1)
+      .map((text) => blocksOf(text).filter(({ language }) => language === 'ts'))
+    assert.equal(steps.length, step)
+    for (const { file, text } of steps.flat()) own.write(file, text)
+    assert.deepEqual(own.typecheck(steps.at(-1)!.map(({ file }) => file)), [])
+  })
+}
 
 test('claim.ts refuses a second claim with its reason, as not applied', async (t) => {
   const { claim } = (await import(pathToFileURL(at.path('claim.ts')).href)) as { claim: Operation }

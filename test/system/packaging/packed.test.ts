@@ -346,9 +346,9 @@ describe('plugins as packages', () => {
     assert.equal(ok(nodes[1]!.path, ['app.ts'], app), '1\n')
   })
 
-  test('the plugin of the tutorial works as its page says, and its quotas are exact', () => {
+  test('the plugin for quotas works as its README says, and its quotas are exact', () => {
     const app = installPacked(copyExample('quotas'))
-    const page = readFileSync(join(installed, 'docs/plugins.md'), 'utf8')
+    const page = readFileSync(join(installed, 'docs/examples/concord-plugin-quotas/README.md'), 'utf8')
     const block = (heading: string) => page.split(`\`\`\`${heading}\n`)[1]!.split('```')[0]!
     compile(app, {
       'concord.config.ts': block('ts concord.config.ts'),

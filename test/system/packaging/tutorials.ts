@@ -1,6 +1,6 @@
 // Follows README, start.md and plugins.md in one project, as their reader does. A `ts` block is saved, the commands of an `sh`
 // block are run, and a `text` block is their output. A block with a letter belongs to that terminal, whose process keeps running;
-// `^C` there presses Ctrl-C.
+// `^C` there presses Ctrl-C. A later `ts` block of the same name replaces the file.
 
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
@@ -15,6 +15,7 @@ import { environment, root } from './shell.ts'
 const read = (page: string) => readFileSync(join(root, page), 'utf8')
 /** Time for a process to start beside the other stages of the gate. */
 const PATIENCE_MS = 180_000
+const START = 'npx concord-kv start\n'
 
 /** The blocks of a page, from a heading on. */
 function blocksOf(page: string, heading: string) {
@@ -29,7 +30,7 @@ function type(t: TestContext, cwd: string, command: string) {
   const env = { ...environment(), CONCORD_OUTPUT: 'table' }
   const child = spawn('sh', ['-ec', command], { cwd, env, detached: true })
   const closed = once(child, 'close')
-  const terminal = { closed, isClosed: false, stdout: '', stderr: '', shown: '', interrupt }
+  const terminal = { command, closed, isClosed: false, stdout: '', stderr: '', shown: '', interrupt }
   child.stdout.on('data', (chunk: Buffer) => (terminal.stdout += chunk.toString()))
   child.stderr.on('data', (chunk: Buffer) => (terminal.stderr += chunk.toString()))
   child.on('close', () => (terminal.isClosed = true))
@@ -47,24 +48,34 @@ async function outputOf(t: TestContext, cwd: string, command: string): Promise<s
   return terminal.stdout
 }
 
+async function untilReady(node: ReturnType<typeof type>): Promise<void> {
+  await until('the node is ready', () => node.isClosed || /\bready\b/.test(node.stdout), PATIENCE_MS)
+  assert.ok(!node.isClosed, node.stdout + node.stderr)
+}
+
 /** Returns the number of outputs that it has compared. */
 async function follow(t: TestContext, cwd: string, blocks: ReturnType<typeof blocksOf>): Promise<number> {
   const terminals = new Map<string, ReturnType<typeof type>>()
-  const files = new Map<string, string>()
   let printed = ''
   let compared = 0
   for (const { language, name, text } of blocks) {
     const terminal = terminals.get(name)
     if (language === 'ts') {
-      // The only change: deadlines for a slow machine. Several blocks may make up one file.
-      files.set(name, (files.get(name) ?? '') + text.replace('open({', '$& timeoutMs: 60_000,'))
-      writeFileSync(join(cwd, name), files.get(name)!)
+      // The only change: deadlines for a slow machine.
+      writeFileSync(join(cwd, name), text.replaceAll('open({', '$& timeoutMs: 60_000,'))
+    } else if (language === 'sh' && text.startsWith('curl ')) {
+      // Only the tests in test/system/tools may rely on curl being installed.
+      const response = await fetch(/^curl '(.*)'\n$/.exec(text)![1]!)
+      printed = `${(await response.text()).trimEnd()}\n`
     } else if (language === 'sh' && name === '') {
       const commands = text.replace('NAME', () => /\S+\.backup\b/.exec(printed)![0])
       printed = await outputOf(t, cwd, commands)
       cwd = join(cwd, /^cd (.*)$/m.exec(commands)?.[1] ?? '')
-    } else if (language === 'sh') terminals.set(name, type(t, cwd, text))
-    else if (text === '^C\n') await terminal!.interrupt()
+    } else if (language === 'sh') {
+      const started = type(t, cwd, text)
+      terminals.set(name, started)
+      if (text === START) await untilReady(started)
+    } else if (text === '^C\n') await terminal!.interrupt()
     else if (terminal === undefined) {
       assert.equal(printed, text)
       compared++
@@ -76,7 +87,9 @@ async function follow(t: TestContext, cwd: string, blocks: ReturnType<typeof blo
       compared++
     }
   }
-  for (const { stdout, shown } of terminals.values()) assert.equal(stdout, shown)
+  // No page shows what a node prints, because that has process ids and paths.
+  for (const { command, stdout, shown } of terminals.values())
+    if (command !== START) assert.equal(stdout, shown)
   return compared
 }
 
@@ -107,7 +120,12 @@ export function testTutorials(application: () => string): void {
     assert.equal(await follow(t, application(), blocksOf('docs/start.md', 'Put, get and delete')), 9)
   })
 
-  test('the commands of plugins.md make a package, test it, and use it', async (t) => {
-    assert.equal(await follow(t, application(), blocksOf('docs/plugins.md', 'The package')), 1)
+  test('the commands of plugins.md grow a plugin, test it, pack it, and use it', async (t) => {
+    const [port] = await freePorts(1)
+    const blocks = blocksOf('docs/plugins.md', 'Step 1: a hook').map((block) => ({
+      ...block,
+      text: block.text.replace(/\b4000\b/, String(port)),
+    }))
+    assert.equal(await follow(t, application(), blocks), 9)
   })
 }

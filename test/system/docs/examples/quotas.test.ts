@@ -1,5 +1,5 @@
-// docs/plugins.md shows the files of docs/examples/concord-plugin-quotas. The tests in test/system/packaging run that
-// package from its tarball.
+// The README of docs/examples/concord-plugin-quotas shows the files of its package. The tests in test/system/packaging
+// run that package from its tarball.
 import assert from 'node:assert/strict'
 import { globSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -12,8 +12,8 @@ const docs = fileURLToPath(new URL('../../../../docs', import.meta.url))
 const dir = join(docs, 'examples/concord-plugin-quotas')
 const read = (file: string) => readFileSync(join(dir, file), 'utf8')
 
-test('the blocks of the plugin tutorial add up to the files of its package', () => {
-  const page = readFileSync(join(docs, 'plugins.md'), 'utf8')
+test('the blocks of the README for quotas add up to the files of its package', () => {
+  const page = read('README.md')
   const blocks = [...page.matchAll(/^```ts (\S+\/\S+)\n([^]*?)^```$/gm)]
   const shown = [...Map.groupBy(blocks, ([, file]) => file)].map(([file, parts]) => [
     file,
