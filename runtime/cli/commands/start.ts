@@ -71,7 +71,7 @@ export async function start(cli: Cli, act: StartAct): Promise<number> {
     const closed = await Promise.race([node.closed, whenReady(node)])
     allowGrowth()
     if (closed === undefined) {
-      await announce(cli, node, config.plugins).catch((error: unknown) => printNotOpen(error))
+      await announce(cli, node, config).catch((error: unknown) => printNotOpen(error))
     }
     return await exit(cli, note, await node.closed, place)
   } catch (error) {
@@ -142,8 +142,15 @@ function printNotOpen(error: unknown): void {
 
 const NO_HTTP = { url: undefined, docsUrl: undefined }
 
-async function announce(cli: Cli, node: DedicatedNode, plugins: ResolvedConfig['plugins']): Promise<void> {
-  const { node: self, storage, keys } = await node[CONTROL].forPlugins.status()
+/** Also says whether the mode has a section in the config, so that a forgotten or misspelt `--env` is noticed. */
+function modeInWords({ mode = '', modes }: ResolvedConfig): string {
+  if (modes.length === 0) return mode
+  return `${mode}  (${modes.includes(mode) ? 'uses the' : 'the config has no'} section env.${mode})`
+}
+
+async function announce(cli: Cli, node: DedicatedNode, config: ResolvedConfig): Promise<void> {
+  const { plugins, mode } = config
+  const { node: self, storage, keys, plugins: names } = await node[CONTROL].forPlugins.status()
   const socket = node[CONTROL].socketPath
   const { url, docsUrl } = isOn(plugins['http']) ? node.plugin('http') : NO_HTTP
   const consoleUrl = isOn(plugins['console']) ? node.plugin('console')?.url : undefined
@@ -156,6 +163,8 @@ async function announce(cli: Cli, node: DedicatedNode, plugins: ResolvedConfig['
       data: storage.dir,
       socket: socket ?? null,
       http: url ?? null,
+      mode,
+      plugins: names.toSorted(),
       ...(consoleUrl !== undefined && { console: consoleUrl }),
     })
     return
@@ -173,13 +182,14 @@ async function announce(cli: Cli, node: DedicatedNode, plugins: ResolvedConfig['
         ? []
         : [['  http', `${url}${docsUrl === undefined ? '' : '  (in a browser: /api/docs)'}`] as const]),
       ...(consoleUrl === undefined ? [] : [['  console', consoleUrl] as const]),
+      ['  mode', modeInWords(config)],
+      ['  plugins', names.toSorted().join(', ') || 'none'],
     ]),
   )
   if (socket === undefined) return
   const hadTokens = isOn(plugins['auth']) ? await hadTokensIn(node) : undefined
   // As wide as the longest name above.
-  const row = (name: string, text: string): void =>
-    cli.line(`  ${name.padEnd((consoleUrl === undefined ? 'socket' : 'console').length)}  ${text}`)
+  const row = (name: string, text: string): void => cli.line(`  ${name.padEnd('plugins'.length)}  ${text}`)
   if (hadTokens === true) row('token', 'needed: in the variable CONCORD_TOKEN, or by --token-file FILE')
   for (const [at, command] of toTry(hadTokens, flagsFor(cli, storage.dir)).entries())
     row(at === 0 ? 'try' : '', command)

@@ -45,6 +45,8 @@ describe('concord start', () => {
       data,
       socket: join(data, 'endpoint.sock'),
       http: null,
+      mode: 'development',
+      plugins: [],
     })
     const db = await connect(data)
     atEnd(t, () => db.close())
@@ -95,6 +97,29 @@ describe('concord start', () => {
       child.kill('SIGTERM')
       assert.equal((await ended).code, 0)
     }
+  })
+
+  test('prints the mode, and the plugins that are on in it', async (t) => {
+    const config = {
+      storage: 'memory',
+      env: { production: { plugins: { console: true, http: { port: 0 } } } },
+    }
+    const cwd = await temporary(t)
+    await writeFile(join(cwd, 'concord.config.json'), JSON.stringify(config))
+    const printed = async (args: string[], env?: Record<string, string>): Promise<string> =>
+      (await startNode(t, cwd, args, env)).ready
+
+    // The console turns `event-stream` on.
+    const text = await printed([], { NODE_ENV: 'production' })
+    assert.match(text, /^ {2}mode +production {2}\(uses the section env\.production\)$/m)
+    assert.match(text, /^ {2}plugins +console, event-stream, http$/m)
+
+    const other = await printed(['--env', 'staging'], { NODE_ENV: 'production' })
+    assert.match(other, /^ {2}mode +staging {2}\(the config has no section env\.staging\)$/m)
+    assert.match(other, /^ {2}plugins +none$/m)
+
+    const record = JSON.parse(await printed(['--env', 'production', '-o', 'json'])) as Record<string, unknown>
+    assert.deepEqual([record['mode'], record['plugins']], ['production', ['console', 'event-stream', 'http']])
   })
 
   test('prints the URL when HTTP is on', async (t) => {
