@@ -81,7 +81,7 @@ async function attempt(program: Program, argv: readonly string[]): Promise<numbe
  * config, which may be that of another node. An application may have opened a local node with another config, too.
  */
 async function parseWithPlugins(argv: readonly string[], unknown: CommanderError): Promise<number> {
-  const { verbsOfPlugins } = await import('./plugin-verbs.ts')
+  const { throwIfPluginIsOff, verbsOfPlugins } = await import('./plugin-verbs.ts')
   const cli = cliOf(argv)
   const isRemote = cli.endpoints !== undefined
   const verbs: PluginVerb[] = []
@@ -104,6 +104,7 @@ async function parseWithPlugins(argv: readonly string[], unknown: CommanderError
   }
   const word = /'([^']*)'/.exec(last.message)?.[1] ?? ''
   const failed = errors.get(isRemote ? 'node' : 'config')
+  if (failed === undefined && familyOf(program) === undefined) await throwIfPluginIsOff(cli, word)
   const cause = isRemote ? 'the node could not be asked' : 'the config has an error'
   const why = failed && `. Verbs of your own plugins are unknown, because ${cause}: ${failed.message}`
   throw unknownVerb(program, word, why)
@@ -162,7 +163,7 @@ function divided(
  * @throws `USAGE` - no verb has that name: commander would print the help of all.
  */
 async function addVerbsForHelp(program: Program, argv: readonly string[]): Promise<void> {
-  const { verbsOfPlugins } = await import('./plugin-verbs.ts')
+  const { throwIfPluginIsOff, verbsOfPlugins } = await import('./plugin-verbs.ts')
   const words = wordsOf(argv)
   const isThere = (): boolean => program.command.commands.some((verb) => words.includes(verb.name()))
   try {
@@ -181,7 +182,9 @@ async function addVerbsForHelp(program: Program, argv: readonly string[]): Promi
     // Parsing reports an invalid flag.
     if (words.length > 0) throw error
   }
-  if (words.length > 0 && !isThere()) throw unknownVerb(program, words[0]!)
+  if (words.length === 0 || isThere()) return
+  await throwIfPluginIsOff(cliOf(argv), words[0]!)
+  throw unknownVerb(program, words[0]!)
 }
 
 /** Help that names no built-in verb also lists the verbs of plugins. */

@@ -9,6 +9,7 @@ import { ConcordError } from '../../core/errors.ts'
 import type { AnyDefinition } from '../../core/host/definition.ts'
 import { pluginCommands } from '../../core/host/host.ts'
 import { withoutReplaced } from '../../core/host/operations/fallbacks.ts'
+import { kebab } from '../../core/host/operations/operation.ts'
 import { verbName } from '../../core/host/verbs/operation-verb.ts'
 import type { VerbDescription } from '../../core/host/verbs/verb-description.ts'
 import { RUN_COMMAND } from '../../core/store/internal.ts'
@@ -253,6 +254,25 @@ function pluginOffError(error: unknown, { name, plugin }: PluginVerb): unknown {
     `"${name}" belongs to the plugin "${plugin}", which is not on at this node. Write ${on} into its config, and restart the node. If it is on, the node is too old for this verb`,
     { details: { ...error.details, plugin }, cause: error },
   )
+}
+
+/**
+ * Explains an unknown command that belongs to a plugin which the config has in `use`, but leaves off. Such a plugin is not
+ * imported, so its commands are recognized by their first word: the plugin's name, or the first word of an operation.
+ *
+ * @throws `PLUGIN_NOT_ENABLED` - `word` is such a first word.
+ */
+export async function throwIfPluginIsOff(cli: Cli, word: string): Promise<void> {
+  // The caller reports an unknown command if the config cannot be loaded.
+  const config = await contained(() => loadConfig(cli)).catch(() => undefined)
+  if (config === undefined) return
+  const owners = Object.entries(config.offPlugins.operations ?? {})
+    .filter(([name]) => kebab(name).split('.')[0] === word)
+    .map(([, { plugin }]) => plugin)
+  const plugin = [word, ...owners].find((name) => config.use.includes(name) && !config.definitions[name])
+  if (plugin === undefined) return
+  const text = `"${word}" belongs to the plugin "${plugin}", which the config has in \`use\`, but does not turn on in the mode ${config.mode}. Write plugins: { "${plugin}": true } into the config of the node, and restart the node`
+  throw new ConcordError('PLUGIN_NOT_ENABLED', text, { details: { plugin } })
 }
 
 /** Returns the exit code. */
