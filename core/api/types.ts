@@ -335,6 +335,9 @@ export interface MemberState {
   readonly version: string
   /** The newest rules for the log that it supports; absent for members that support at most version 4. */
   readonly maxApplyVersion?: number | undefined
+  // COMPAT(wire, 24d8b6fd): members of that build report none.
+  /** The names of the plugins that are on at this member. Absent if its version does not report them. */
+  readonly plugins?: readonly string[] | undefined
   /** The names of its plugins that tap `write` or `read`. Absent if its version does not report them. */
   readonly valuePlugins?: readonly string[] | undefined
   /** `compactHistory` has deleted the member's history up to this revision; 0: never. Absent if its version lacks that call. */

@@ -106,6 +106,8 @@ export interface NodeStart {
   readonly sliceSettings?: ReadonlyMap<string, string> | undefined
   /** Why the other processes that share this node object to the settings that it requests for a slice; empty if none does. */
   readonly objectionOfStandbys?: ((slice: string) => string) | undefined
+  /** See `MemberState.plugins`. */
+  readonly plugins?: readonly string[] | undefined
   /** See `MemberState.valuePlugins`. */
   readonly valuePlugins?: readonly string[] | undefined
   /** Where clients reach the plugins of this node, by their names; more may come while it runs. */

@@ -275,6 +275,7 @@ class NodeBuilder {
       slices: host.slices,
       sliceSettings: host.sliceSettings,
       objectionOfStandbys: (slice) => succession.objectionTo(slice, this.sessions?.standbys ?? []),
+      plugins: host.names,
       valuePlugins: valuePlugins(host.hooks),
       urls: host.urls,
       reports: host.memberReports,

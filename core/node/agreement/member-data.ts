@@ -22,8 +22,9 @@ export function memberStateOf(value: unknown): MemberState {
     Number.isSafeInteger(stateHash.index) &&
     Number.isFinite(found.wallMs) &&
     areTexts(found.urls ?? {}) &&
-    Array.isArray(found.valuePlugins ?? []) &&
-    areTexts(found.valuePlugins ?? []) &&
+    [found.plugins ?? [], found.valuePlugins ?? []].every(
+      (names) => Array.isArray(names) && areTexts(names),
+    ) &&
     typeof (found.reports ?? {}) === 'object' &&
     (found.memory === undefined || isMemoryLimits(found.memory))
   if (!isState) throw new MalformedError('expected the state of a member', 0)

@@ -28,14 +28,17 @@ export class MemberQueries {
   readonly sliceAgreement: SliceAgreement
   readonly #node: NodeState
   readonly #others: OtherMembers
-  readonly #start: Pick<NodeStart, 'urls' | 'reports' | 'wanted' | 'sliceSettings' | 'valuePlugins'>
+  readonly #start: Pick<
+    NodeStart,
+    'urls' | 'reports' | 'wanted' | 'sliceSettings' | 'plugins' | 'valuePlugins'
+  >
   readonly #objectionOfStandbys: NodeStart['objectionOfStandbys']
 
   constructor(node: NodeState, others: OtherMembers, start: NodeStart) {
-    const { urls, reports, wanted, sliceSettings, valuePlugins } = start
+    const { urls, reports, wanted, sliceSettings, plugins, valuePlugins } = start
     this.#node = node
     this.#others = others
-    this.#start = { urls, reports, wanted, sliceSettings, valuePlugins }
+    this.#start = { urls, reports, wanted, sliceSettings, plugins, valuePlugins }
     this.agreement = new SettingsAgreement(node, others, wanted ?? {})
     this.#objectionOfStandbys = start.objectionOfStandbys
     const asked = { objections: this.#objectionsWithStandbys.bind(this) }
@@ -77,6 +80,7 @@ export class MemberQueries {
       stateHash: hash,
       wallMs,
       urls,
+      plugins: [...(this.#start.plugins ?? [])],
       valuePlugins: [...(this.#start.valuePlugins ?? [])],
       ...(reports.length > 0 && { reports: Object.fromEntries(reports) }),
       memory: this.#node.memory.own,

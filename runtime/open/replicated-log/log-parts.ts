@@ -16,7 +16,7 @@ import type { NodeStorage } from '../node-storage.ts'
 
 export interface LogParts extends Pick<
   NodeStart,
-  'slices' | 'sliceSettings' | 'objectionOfStandbys' | 'valuePlugins' | 'urls' | 'reports'
+  'slices' | 'sliceSettings' | 'objectionOfStandbys' | 'plugins' | 'valuePlugins' | 'urls' | 'reports'
 > {
   readonly id: NodeId
   readonly config: ResolvedConfig

@@ -122,6 +122,7 @@ async function recover(parts: LogParts, snapshots: SharedSnapshots, table: LogTa
     sliceHistory,
     wanted,
     sliceSettings,
+    plugins: parts.plugins,
     valuePlugins,
     urls,
     reports,

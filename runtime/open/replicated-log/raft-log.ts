@@ -78,6 +78,7 @@ export async function openRaftLog(parts: LogParts): Promise<OpenedLog> {
     wanted,
     sliceSettings,
     objectionOfStandbys,
+    plugins: parts.plugins,
     valuePlugins,
     urls,
     reports,

@@ -32,6 +32,7 @@ const state = {
   ...{ role: 'leader', ready: true, version: '1.0.0', maxApplyVersion: 4, compactedRevision: 0 },
   stateHash: { hash: 'ab', index: 9 },
   urls: { http: 'http://n1' },
+  plugins: ['compression', 'http'],
   valuePlugins: ['compression'],
   reports: { autopilot: { zone: 'z' } },
   memory: { quotaBytes: 1, heapQuotaBytes: 1, capacityBytes: 1 },

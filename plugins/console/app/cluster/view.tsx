@@ -161,7 +161,14 @@ function columnsOf({ status, members, isStale, isDisconnected }: ClusterProps): 
     { title: 'Lag (entries)', cell: ({ lag }) => (lag === null ? '–' : count(lag)) },
     { title: 'Memory', kind: 'wide', cell: ({ state }) => memoryCell(status.memory, state?.memory) },
     { title: 'Disk', kind: 'wide', cell: ({ state }) => diskCell(state?.reports?.console?.disk) },
+    { title: 'Plugins', kind: 'wide', cell: ({ state }) => pluginsCell(state) },
   ]
+}
+
+function pluginsCell(state: MemberState | null): string {
+  if (state === null) return '–'
+  if (state.plugins === undefined) return 'not reported by this version'
+  return state.plugins.toSorted().join(', ') || 'none'
 }
 
 /** Shows the quota that is nearer: that of all data, or that of the part on V8's heap. */

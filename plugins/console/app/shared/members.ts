@@ -29,6 +29,8 @@ export interface MemberState {
   readonly term: number
   readonly ready: boolean
   readonly version: string
+  /** Absent for members of builds that do not report their plugins. COMPAT(wire, 24d8b6fd) */
+  readonly plugins?: readonly string[]
   readonly urls?: { readonly http?: string }
   readonly memory?: {
     readonly quotaBytes: number

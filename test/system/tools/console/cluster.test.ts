@@ -5,6 +5,7 @@ import type { AddressInfo } from 'node:net'
 import { test } from 'node:test'
 import express from 'express'
 import type { Locator, Page } from 'playwright-core'
+import { MemberQueries } from '../../../../core/node/agreement/member-queries.ts'
 import { open as openStore } from '../../../../runtime/index.ts'
 import { localCluster, makeLeader } from '../../../support/local-cluster.ts'
 import { atEnd, temporary } from '../../../support/node.ts'
@@ -66,7 +67,7 @@ test('the frame and the Cluster view', MANY_SUBTESTS, async (suite) => {
       await shows(facts(page), /Leader n\d Responding 3 of 3/)
       await shows(
         row(page, 'n2'),
-        /(leader|follower) \S+ 0 \S+ \w+ of \S+ \w+.* of data, \S+ \w+ of \S+ \w+ free$/,
+        /(leader|follower) \S+ 0 \S+ \w+ of \S+ \w+.* of data, \S+ \w+ of \S+ \w+ free auth, console, event-stream, http$/,
       )
       assert.equal(
         await page.getByRole('link', { name: 'n2' }).getAttribute('href'),
@@ -139,6 +140,34 @@ test('the frame and the Cluster view', MANY_SUBTESTS, async (suite) => {
     },
   )
 
+  await suite.test("shows each member's own plugins, as text, or that they are unknown", async (t) => {
+    const cluster = await localCluster(t, ['n1', 'n2', 'n3'], STEADY_LEADER)
+    const [first, , third] = await Promise.all([
+      cluster.start('n1', { plugins: { console: true, http: { port: 0 } } }),
+      cluster.start('n2', { plugins: { prometheus: { port: 0 } } }),
+      cluster.start('n3'),
+    ])
+    await first.ready(LONG_TIMEOUT)
+    const page = await open(t, { url: first.plugin('http').url! })
+    const pluginsOf = (name: string): Locator => row(page, name).locator('[data-title=Plugins]')
+    await shows(pluginsOf('n1'), /^console, event-stream, http$/)
+    await shows(pluginsOf('n2'), /^prometheus$/)
+    await shows(pluginsOf('n3'), /^none$/)
+    await third.close()
+    await shows(pluginsOf('n3'), /^–$/)
+    await checkAppearance(page, 'plugins')
+
+    let plugins: string[] | undefined = ['<b>bold</b>']
+    const state = Object.getOwnPropertyDescriptor(MemberQueries.prototype, 'state')!
+    t.mock.getter(MemberQueries.prototype, 'state', function (this: MemberQueries) {
+      return { ...(state.get!.call(this) as MemberQueries['state']), plugins }
+    })
+    await shows(pluginsOf('n2'), '<b>bold</b>')
+    // Like a member of a build that does not report its plugins.
+    plugins = undefined
+    await shows(pluginsOf('n2'), 'not reported by this version')
+  })
+
   await suite.test('shows the zones, and the step by which the autopilot has replaced a voter', async (t) => {
     const cluster = await localCluster(t, ['n1', 'n2', 'n3'], STEADY_LEADER)
     const [spare] = await freePorts(1)
@@ -178,7 +207,7 @@ test('the frame and the Cluster view', MANY_SUBTESTS, async (suite) => {
       await once(server, 'listening')
       const page = await open(t, { url: `http://127.0.0.1:${(server.address() as AddressInfo).port}/admin` })
       await shows(facts(page), 'Storage PostgreSQL Responding 2 of 2')
-      await shows(row(page, 'worker'), / process /)
+      await shows(row(page, 'worker'), / process .* backup, console, event-stream, http$/)
       assert.equal(await page.getByRole('button', { name: 'Sign out' }).count(), 0)
       await shows(health(page), /^$/)
       await goTo(page, 'Backups')
