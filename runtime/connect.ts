@@ -33,34 +33,48 @@ import type { ClientParts } from './client/open-client.ts'
 import type { Remote, RemoteStore } from './client/remote-store.ts'
 import { outside, systemPorts } from './system/system-ports.ts'
 
-/** What `connect` takes. */
+/** Options of `connect`. */
 export interface ConnectOptions {
-  /** The caller's token, when auth is on; the default for every call. */
+  /**
+   * The access token that the client presents when access control (the plugin `auth`) is on. It is the default for
+   * every call.
+   */
   readonly token?: string | undefined
   /**
-   * How long the node may take to answer the first time, in ms; default 5000. With `lazy`: how long a call without a `timeoutMs`
-   * of its own waits for the first connection.
+   * How long `connect` waits for the node's first answer, in milliseconds. The default is 5000. With `lazy`, it is
+   * instead how long a call waits for the first connection, unless that call has its own `timeoutMs`.
    */
   readonly timeoutMs?: number | undefined
   /**
-   * True: `connect` resolves without a node, and the client keeps dialling. Whenever it has no node, calls wait within their
-   * deadlines, and then reject with `CANNOT_CONNECT`. Default false.
+   * If true, `connect` resolves even if no node is running, and the client keeps trying to connect. Whenever the client
+   * has no connection, each call waits for one until its `timeoutMs` has passed, and then rejects with
+   * `CANNOT_CONNECT`. The default is false.
    */
   readonly lazy?: boolean | undefined
-  /** For `https:`, PEM text: whose certificates are trusted instead of those that Node.js trusts. */
+  /**
+   * The certificate authorities to trust for `https:` URLs, as PEM text. They replace the authorities that Node.js
+   * trusts by default.
+   */
   readonly ca?: string | undefined
   /**
-   * With several endpoints: whether eventual reads of keys go to all of them in turn, over one connection each; default
-   * true. False: they use the same node as all other calls.
+   * If you connect to several nodes, the client sends reads of keys with `consistency: 'eventual'` to each node in
+   * turn, and keeps one connection to each node for that. Set this to false to send those reads to the same node as all
+   * other calls. The default is true.
    */
   readonly spreadReads?: boolean | undefined
-  /** Third-party plugins whose `methods` this client calls. Those of built-in plugins are loaded when they are called. */
+  /**
+   * The third-party plugins whose `methods` you want to call on this client. You need not list built-in plugins,
+   * because the client loads their methods when you call them.
+   */
   readonly use?: readonly ClientPlugin[] | undefined
-  /** A pino logger for what methods of plugins log, such as a lost lock. Default: warnings and errors go to stderr. */
+  /**
+   * A pino logger for the messages that methods of plugins log in this client, for example when a lock is lost. By
+   * default, warnings and errors go to stderr.
+   */
   readonly logger?: Log | undefined
   /**
-   * How long `close()` waits for functions that run under a lock, and then for the calls in progress. In ms, from 0; default
-   * 10,000.
+   * How long `close()` waits in total, first for functions that are running under a lock, and then for calls in
+   * progress. It is in milliseconds, and may be 0. The default is 10,000.
    */
   readonly shutdownMs?: number | undefined
 }

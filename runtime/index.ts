@@ -12,33 +12,41 @@ import type { Concord } from './open/embedded-node.ts'
 import type { Remote } from './client/remote-store.ts'
 
 /**
- * Opens a node in this process. Without an argument it uses the `concord.config.*` that it finds from the working
- * directory, its `env` section for NODE_ENV, and `CONCORD_*`. With one it uses exactly that object.
+ * Starts a node (a running Concord store) in this process. Resolves when the node has recovered its data and set up its
+ * plugins. If `open` rejects, it has applied nothing, and has closed whatever it had started.
  *
- * Resolves when the node has recovered its data and its plugins are set up. It installs no signal handlers and never ends
- * the process: after a fatal error the node stops, and every call rejects with `STOPPED`; with `shared`, a process
- * takes over instead. If PostgreSQL has lost writes, the node starts again behind the same `db`: see the event `restart`.
+ * If you pass a config, `open` uses exactly that object. Otherwise it looks for a file `concord.config.*`, starting in
+ * the working directory. It then also applies that file's `env` section for the current `NODE_ENV`, and the environment
+ * variables `CONCORD_*`.
  *
- * With `shared: true`, any number of processes may open the directory: one runs the node, and another takes over when that one
- * ends. With `thread: true`, the node runs on a worker thread, where a busy application does not delay it. With either
- * option the result is a `Shared`; if the option is in a config file, `open<true>()` gives that type.
+ * Concord installs no signal handlers, and never ends your process. After a fatal error the node stops, and every call
+ * rejects with `STOPPED`. There are two exceptions. With `shared`, one of the processes takes over and runs the node.
+ * And if PostgreSQL has lost writes, the node restarts, emits the event `restart`, and you keep using the same `db`.
  *
- * If it rejects, nothing was applied, and whatever was started has been closed again.
+ * With `shared: true`, any number of processes may open the same data directory. One of them runs the node, and another
+ * takes over when that process ends. With `thread: true`, the node runs on a worker thread, where a busy application
+ * does not delay it. With either option, `open` resolves with a `Shared`. TypeScript cannot see an option in a config
+ * file, so write `open<true>()` to get that type.
  *
- * @param act options of this start only: `acceptLoss`.
- * @throws `CONFIG_NOT_FOUND`, `CONFIG_NOT_LOADED`, `CONFIG_INVALID` - the config is missing or invalid. With
- *   `thread`, an argument must not contain code, such as a plugin or a logger.
- * @throws `PLUGIN_…` - a plugin could not be loaded or set up.
- * @throws `SLICE_MISSING`, `UNSUPPORTED` - the data needs a plugin or a version of Concord that this process lacks.
- *   `UNSUPPORTED` also for `thread` in a bundle.
- * @throws `PLUGIN_NOT_ENABLED` - with `shared`, the node lacks a plugin of this config, and cannot be taken over for it.
- * @throws `INVALID_OPTION` - `act` has an unknown option, or every user can write to the data directory. That is not
- *   refused on Windows, or on a volume without file modes.
- * @throws `DIRECTORY_LOCKED` - another process, or this one, uses the directory: see `shared` and `connect(dir)`. With
- *   `shared`, this or `CANNOT_CONNECT` means that the process which has the directory has not answered for 30 s.
- * @throws `CORRUPTED`, `IDENTITY_MISMATCH`, `DIVERGED` - the files are damaged, belong to another node, or were set aside
- *   because their state differs from that of the cluster. They were not changed.
- * @throws `STORAGE_FAILED`, `STORAGE_FULL` - no permission, no directory, no space, or an error of the disk.
+ * @param act Options that apply only to this one start. The only such option is `acceptLoss`.
+ * @throws `CONFIG_NOT_FOUND`, `CONFIG_NOT_LOADED`, `CONFIG_INVALID` - The config is missing or invalid. With `thread`,
+ *   a config that you pass as an argument must not contain code, such as a plugin or a logger.
+ * @throws `PLUGIN_…` - A plugin could not be loaded or set up.
+ * @throws `SLICE_MISSING`, `UNSUPPORTED` - The stored data needs a plugin or a version of Concord that this process
+ *   lacks. You also get `UNSUPPORTED` if you use `thread` in a bundled application.
+ * @throws `PLUGIN_NOT_ENABLED` - With `shared`, this config turns on a plugin that the running node lacks, and this
+ *   process cannot take the node over to add the plugin.
+ * @throws `INVALID_OPTION` - `act` has an unknown option, or every user of the machine can write to the data directory.
+ *   The directory's permissions are not checked on Windows, or on a volume without file modes.
+ * @throws `DIRECTORY_LOCKED` - This process or another one already uses the data directory. To use one store from
+ *   several processes, set `shared` or call `connect(dir)`. If you have set `shared`, this error or `CANNOT_CONNECT`
+ *   means that the process that holds the directory has not answered for 30 seconds.
+ * @throws `CORRUPTED` - The data files are damaged. They were not changed.
+ * @throws `IDENTITY_MISMATCH` - The data files belong to another node. They were not changed.
+ * @throws `DIVERGED` - The data files were set aside, because their content differs from the cluster's data. They were
+ *   not changed.
+ * @throws `STORAGE_FAILED`, `STORAGE_FULL` - The node cannot use its storage, because a permission or a directory is
+ *   missing, the disk is full, or the disk reported an error.
  *
  * @example
  * ```ts
@@ -74,24 +82,32 @@ async function openByConfig(config: Parameters<typeof configToOpen>[0], act: Sta
 }
 
 /**
- * Connects to the node that runs on a data directory of this machine (`./data`, or a directory with a config that names
- * one), or to nodes with `plugins.http` by one URL or several (`http://127.0.0.1:4000`), which are tried in order. After a
- * connection is lost, the next call connects again, to the next endpoint that responds. With several URLs a read, a write
- * with a `requestId`, and any call that certainly had no effect are retried there within their own deadline, and eventual
- * reads of keys are spread over the nodes that are up to date. A list may also have directories, as absolute paths or
- * starting with `./` or `../`.
+ * Connects to a node that runs in another process, and resolves with a client. The `target` is one of these:
  *
- * With `lazy: true` it resolves without a node, and rejects only for an invalid target, option or config, or a directory
- * that this process may not access. The other errors below then reject its calls, which wait for a node within their deadlines.
+ * - The data directory of a node on this machine, such as `./data`, or a directory with a config file that names the
+ *   data directory.
+ * - The URL of a node that has the plugin `http`, such as `http://127.0.0.1:4000`.
+ * - A list of URLs, which the client tries in order. The list may also contain directories, if their paths are absolute
+ *   or start with `./` or `../`.
  *
- * @throws `CANNOT_CONNECT` - the directory or its data does not exist, no node runs there, it does not respond, or this
- *   process may not access it; the message says which. `retryable` if a node may still be starting.
- * @throws `INVALID_OPTION` - an unknown option, or an invalid value. Nothing was sent.
- * @throws `INVALID_ARGUMENT` - the target is neither a directory nor a URL of http or https, nor a list of those.
- * @throws `UNAUTHORIZED`, `OVERLOADED`, `NOT_READY`, `STOPPED`, `UNSUPPORTED` - by URL: every endpoint was tried, and this is
- *   the error that says most. `NOT_READY`: without a leader the token cannot be checked. `UNSUPPORTED`: the config of the
- *   node lacks auth.
- * @throws the errors of loading a config, if the directory has one and no data.
+ * If the connection is lost, the next call connects again, to the next node that responds. With several URLs, the
+ * client also retries an interrupted call on that node, within the call's own `timeoutMs`, if a retry is safe. It is
+ * safe for a read, for a write with a `requestId`, and for any call that certainly had no effect. The client also
+ * spreads reads of keys with `consistency: 'eventual'` over all nodes that are up to date.
+ *
+ * With `lazy: true`, `connect` resolves even if no node is running yet. It then rejects only if the target, an option
+ * or the config is invalid, or if this process may not access the directory. Each call on the client waits for a node
+ * until its `timeoutMs` has passed, so the other errors below come from those calls instead.
+ *
+ * @throws `CANNOT_CONNECT` - The directory or its data does not exist, no node runs there, the node does not respond,
+ *   or this process may not access it. The message says which. The error's `retryable` is true if a node may still be
+ *   starting.
+ * @throws `INVALID_OPTION` - An option is unknown, or has an invalid value. Nothing was sent.
+ * @throws `INVALID_ARGUMENT` - The target is not a directory, an http or https URL, or a list of these.
+ * @throws `UNAUTHORIZED`, `OVERLOADED`, `NOT_READY`, `STOPPED`, `UNSUPPORTED` - The client tried every URL, and no node
+ *   accepted it. You get the most informative of their errors. `NOT_READY` means that the node has no leader, and so
+ *   cannot check the token. `UNSUPPORTED` means that the store needs the plugin `auth`, but the node's config lacks it.
+ * @throws the errors of loading a config file, if the directory contains a config file and no data.
  *
  * @example
  * ```ts

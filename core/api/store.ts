@@ -3,23 +3,30 @@
  * process (`connect`), or with other defaults (`db.with`). `store/kv.ts` implements it on the replicated
  * log, `runtime/client/remote-store.ts` over a connection.
  *
- * Methods that return promises never throw synchronously; `with`, `plugin`, `on` and `local`, which return none, throw.
- * In addition to the errors named at each method, any call may reject with:
+ * Methods that return promises never throw synchronously. They report every error by rejecting. Only `with`, `plugin`,
+ * `on` and the methods of `local` throw, because they return no promise.
  *
- * - `INVALID_KEY`, `INVALID_VALUE`, `INVALID_TTL`, `INVALID_OPTION`, `VALUE_TOO_LARGE`,
- *   `BATCH_TOO_LARGE`: the call is invalid. Nothing was sent.
- * - `NO_LEADER`, `NOT_READY`, `OVERLOADED`, `STORAGE_FULL`: temporarily impossible. Nothing was applied; may be retried.
- * - `MEMORY_FULL`: the write would exceed the memory quota of `details.member`. Nothing was applied; may be retried after deletes.
- * - `CONFLICT`: other calls were changing `details.key` until the deadline. Nothing was applied; may be retried. This applies to
- *   transaction functions, and to `putIf` and `deleteIf` with `expected` or `condition`. Some methods of plugins use the
- *   code for conflicts of their own.
- * - `GUARD_FAILED`: the `guard` of the write does not hold. Nothing was applied.
- * - `UNAUTHORIZED`, `FORBIDDEN`: with auth, the token is missing or invalid, or lacks a permission.
- * - `PLUGIN_NOT_ENABLED`: the method needs a plugin that is off.
- * - `TIMEOUT`, `LEADERSHIP_LOST`, `CONNECTION_LOST`: check `outcome`. `unknown`: the call may have
- *   taken effect, or may still do so; retry only with the same `requestId`.
- * - `STOPPED`: this node has stopped; `cause` says why.
- * - `AbortError`: the signal aborted; `outcome` as above.
+ * Besides the errors that each method names, any call may reject with one of these:
+ *
+ * - `INVALID_KEY`, `INVALID_VALUE`, `INVALID_TTL`, `INVALID_OPTION`, `VALUE_TOO_LARGE`, `BATCH_TOO_LARGE`: The
+ *   arguments of the call are invalid. Nothing was sent.
+ * - `NO_LEADER`, `NOT_READY`, `OVERLOADED`, `STORAGE_FULL`: The store cannot serve the call at the moment. Nothing was
+ *   applied, so you can retry.
+ * - `MEMORY_FULL`: The write would exceed the memory quota of the cluster member that `details.member` names. Nothing
+ *   was applied. You can retry after you have deleted some data.
+ * - `CONFLICT`: Other calls kept changing the key in `details.key` until your call ran out of time. Nothing was
+ *   applied, so you can retry. This can happen to a transaction function, and to `putIf` and `deleteIf` with the option
+ *   `expected` or `condition`. Some methods of plugins use the same code for conflicts of their own.
+ * - `GUARD_FAILED`: The write had a `guard`, and the guard's key does not exist with the expected `createRevision`.
+ *   Nothing was applied.
+ * - `UNAUTHORIZED`, `FORBIDDEN`: Access control is on, and the token is missing or invalid (`UNAUTHORIZED`), or lacks a
+ *   permission (`FORBIDDEN`).
+ * - `PLUGIN_NOT_ENABLED`: The method needs a plugin that is turned off.
+ * - `TIMEOUT`, `LEADERSHIP_LOST`, `CONNECTION_LOST`: The call ended without a result. Check the error's `outcome`. If
+ *   it is `unknown`, the call may have taken effect, or may still do so. In that case, retry only with the same
+ *   `requestId`, so that the write is not applied twice.
+ * - `STOPPED`: This node has stopped. The error's `cause` says why.
+ * - `AbortError`: The call's `signal` was aborted. Check the error's `outcome`, as you would after a `TIMEOUT`.
  */
 import type { FallbackMethods } from '../base/private/fallback-methods.ts'
 import type {
@@ -62,19 +69,22 @@ import type {
 // oxlint-disable-next-line typescript/no-empty-object-type
 export interface StoreOperations {}
 
-/** Defaults for every call of a store that `with` returns. */
+/** The argument of `db.with`. The store that `with` returns uses these options in every call. */
 export interface StoreDefaults {
-  /** Consistency of reads. */
+  /** How fresh the result of each read must be. */
   readonly consistency?: Consistency | undefined
-  /** How long each call waits, in ms, 1 to 2^31-1. */
+  /** How long each call may take, in milliseconds, from 1 to 2^31-1. */
   readonly timeoutMs?: number | undefined
   /** Aborts every call that has no `signal` of its own. */
   readonly signal?: AbortSignal | undefined
-  /** The caller's token, when auth is on. */
+  /** The access token that each call presents when access control (the plugin `auth`) is on. */
   readonly token?: string | undefined
   /**
-   * A guard of every write, in addition to that of the call and those that the store has already: at most 16 in all. Reads
-   * ignore it; changes of the cluster, such as a restore, are refused.
+   * Applies each write only while the guard's key, such as a lock, still exists. This guard does not replace other
+   * guards. A write must also pass its own `guard`, and the guards from earlier calls of `with`, up to 16 in all.
+   *
+   * Reads ignore the guard. Calls that change the cluster as a whole, such as a restore, are refused on a store with a
+   * guard.
    */
   readonly guard?: Guard | undefined
 }
@@ -82,14 +92,16 @@ export interface StoreDefaults {
 /** The store. Every value that it returns is a copy. Methods of plugins are in `StoreOperations`. */
 export interface Store extends StoreOperations, Omit<FallbackMethods, keyof StoreOperations> {
   /**
-   * Sets `key` to `value`. When the promise resolves, the write is committed, the node that served the call has
-   * applied it, and every later linearizable read sees it. With files and the default `storage.fsync`, a quorum has
-   * fsynced it. Without `ttl` the key does not expire, even if it did before.
+   * Sets `key` to `value`. If you pass no `ttl`, the key does not expire, even if it had a time to live before.
    *
-   * @param key 1 to 1024 bytes of UTF-8.
-   * @param value a JSON value, or Date, Uint8Array, Map, Set, bigint; at most `limits.valueBytes`
-   *   (1 MiB) encoded, and 64 levels deep.
-   * @returns the store's revision of this change.
+   * When the promise resolves, the write is committed, and the node that served the call has applied it. Every later
+   * read sees the write, unless that read uses `consistency: 'eventual'`. If the data is stored in files and
+   * `storage.fsync` has its default, a majority of the voting members has also flushed the write to disk.
+   *
+   * @param key A string of 1 to 1024 bytes in UTF-8.
+   * @param value Any JSON value, or a Date, Uint8Array, Map, Set or bigint. The encoded value may take at most
+   *   `limits.valueBytes` (1 MiB by default), and may be nested at most 64 levels deep.
+   * @returns the `revision` of this write, which is its number among all changes of the store.
    *
    * @example
    * ```ts
@@ -100,7 +112,8 @@ export interface Store extends StoreOperations, Omit<FallbackMethods, keyof Stor
   put(key: Key, value: Value, options?: PutOptions): Promise<PutResult>
 
   /**
-   * The value of `key`, a fresh copy; `undefined` when the key is absent or has expired.
+   * Reads the value of `key`, and resolves with a fresh copy of it. Resolves with `undefined` if the key does not exist
+   * or has expired.
    *
    * @example
    * ```ts
@@ -110,7 +123,10 @@ export interface Store extends StoreOperations, Omit<FallbackMethods, keyof Stor
    */
   get<T = unknown>(key: Key, options?: ReadOptions): Promise<T | undefined>
 
-  /** The key with its revisions and time to live; `undefined` when it is absent or has expired. */
+  /**
+   * Reads the value of `key` together with its revisions and its time to live. Resolves with `undefined` if the key
+   * does not exist or has expired.
+   */
   getEntry<T = unknown>(key: Key, options?: ReadOptions): Promise<Entry<T> | undefined>
 
   /**
@@ -124,17 +140,24 @@ export interface Store extends StoreOperations, Omit<FallbackMethods, keyof Stor
    */
   delete(key: Key, options?: WriteOptions): Promise<DeleteResult>
 
-  /** Sets the time to live of a key, in seconds from now. An absent or expired key is not revived. */
+  /** Makes `key` expire in `ttl` seconds from now. It does not bring back a key that is absent or has expired. */
   touch(key: Key, ttl: number, options?: WriteOptions): Promise<TouchResult>
 
-  /** Seconds left to live; `null` when the key does not expire, `undefined` when it is absent. */
+  /**
+   * Resolves with the number of seconds until `key` expires. Resolves with `null` if the key does not expire, and with
+   * `undefined` if the key does not exist.
+   */
   ttl(key: Key, options?: ReadOptions): Promise<number | null | undefined>
 
   /**
-   * Sets `key` if its condition holds; exactly one of `ifRevision`, `ifAbsent`, `expected`,
-   * `condition`. A condition that does not hold is a result, not an error: look at its `ok`, since the result itself is
-   * always truthy. `expected` and `condition` are evaluated here on a linearizable read, and the write is
-   * committed only if the revision is unchanged.
+   * Sets `key` to `value`, but only if a condition holds. Pass exactly one condition in the options: `ifRevision`,
+   * `ifAbsent`, `expected` or `condition`.
+   *
+   * If the condition does not hold, the call does not reject. It resolves with `{ ok: false, reason }`. Always check
+   * `ok`, because the result is an object and therefore always truthy.
+   *
+   * With `expected` or `condition`, Concord first reads the latest value and checks it. It then commits the write only
+   * if the key has not changed since that read. If the key has changed, Concord checks the new value.
    *
    * @example
    * ```ts
@@ -144,15 +167,22 @@ export interface Store extends StoreOperations, Omit<FallbackMethods, keyof Stor
    */
   putIf<T = unknown>(key: Key, value: Value, options: PutIfOptions<T>): Promise<ConditionalResult<T>>
 
-  /** Removes `key` if its condition holds; see `putIf`. */
+  /**
+   * Removes `key`, but only if a condition holds. Pass exactly one condition in the options: `ifRevision`, `expected`
+   * or `condition`. They work as they do in `putIf`. If the condition does not hold, the call resolves with
+   * `{ ok: false, reason }`, so always check `ok`.
+   */
   deleteIf<T = unknown>(key: Key, options: DeleteIfOptions<T>): Promise<ConditionalResult<T>>
 
   /**
-   * Adds to a number, atomically. An absent key counts as 0. A number stays a safe integer or a
-   * finite float; a bigint is exact. If the value is not a number, the result is `{ ok: false, reason }`.
+   * Atomically adds `by` (default 1) to the number in `key`, and resolves with the sum in `value`. A key that does not
+   * exist counts as 0.
    *
-   * The sum has the type of the current value. For a key that holds a bigint it is a bigint, which the type of the result
-   * reflects only when `by` is a bigint, too.
+   * If the key does not hold a number, nothing changes, and the result is `{ ok: false, reason }`. The same happens if
+   * the sum of two integers would not be a safe integer, or if a sum would not be finite. Sums of bigints are exact.
+   *
+   * The sum has the same type as the stored value. So if the key holds a bigint, you get a bigint even when `by` is a
+   * number. Pass `by` as a bigint in that case, because TypeScript otherwise types the sum as `number`.
    *
    * @example
    * ```ts
@@ -163,36 +193,58 @@ export interface Store extends StoreOperations, Omit<FallbackMethods, keyof Stor
   increment(key: Key, options?: IncrementOptions<number>): Promise<IncrementResult<number>>
   increment(key: Key, options?: IncrementOptions): Promise<IncrementResult>
 
-  /** All or nothing, as one change of the store; one result per item, in order. At most `limits.batch` (500) items. */
+  /**
+   * Sets several keys in one atomic change, so either all items are written or none is. Resolves with one result for
+   * each item, in the same order. A call can have at most `limits.batch` items (500 by default).
+   */
   putMany(items: readonly PutItem[], options?: PutOptions): Promise<PutResult[]>
 
   /**
-   * The values in one consistent view, in the order of `keys`; `undefined` for absent ones. At most 64 MiB of values: beyond
-   * that the call rejects with `BATCH_TOO_LARGE`, before it reads any.
+   * Reads several keys, all at the same moment. Resolves with their values in the order of `keys`, with `undefined` for
+   * each key that does not exist.
+   *
+   * The values may take at most 64 MiB together. If they are larger, the call rejects with `BATCH_TOO_LARGE` before it
+   * reads any of them.
    */
   getMany<T = unknown>(keys: readonly Key[], options?: ReadOptions): Promise<(T | undefined)[]>
 
-  /** All or nothing, as one change; one result per key, in order. */
+  /**
+   * Removes several keys in one atomic change, so either all of them are removed or none is. Resolves with one result
+   * for each key, in the same order.
+   */
   deleteMany(keys: readonly Key[], options?: WriteOptions): Promise<DeleteResult[]>
 
-  /** All or nothing, as one change; one result per item, in order. */
+  /**
+   * Gives several keys a new time to live in one atomic change, so either all items are applied or none is. Resolves
+   * with one result for each item, in the same order.
+   */
   touchMany(items: readonly TouchItem[], options?: WriteOptions): Promise<TouchResult[]>
 
   /**
-   * Runs a transaction. A function reads one consistent view, and its writes are applied atomically if
-   * everything that it read is unchanged; otherwise it runs again, until the deadline. As data: see `TxnRequest`.
-   * An unknown outcome is never rerun.
+   * Runs a transaction, which reads and writes several keys atomically. Pass a function that reads and writes through
+   * its argument `tx`. Where you cannot pass a function, describe the transaction as data, in a `TxnRequest`.
    *
-   * A read on `tx` rejects if its key may not fit what the function has read before. Let that error pass, and the function runs
-   * again. Await each async helper that uses `tx` at once, or the error can become an unhandled rejection.
+   * All reads of the function show the store at the same moment. When the function returns, Concord applies its writes
+   * together, provided that nothing it has read has changed. Otherwise Concord runs the function again, until the
+   * call's `timeoutMs` has passed. If Concord cannot tell whether the writes were applied, it never runs the function
+   * again, and the call rejects.
    *
-   * Functions that only share reads run side by side. If another one is changing a key that a function has read, that
-   * function waits for its turn among those of this node and its clients, and runs a second time. One that waits for anything
-   * other than `tx` in its turn delays the others by at most 250 ms, and may then have to run again. Turns do not span nodes:
-   * with a hot key that callers on three nodes change, a function can run 30 to 60 times. `putIf` and `deleteIf` with `expected`
-   * or `condition` wait in the same queue.
+   * Concord sometimes has to interrupt the function. Suppose that the function has read `stock`, and another caller
+   * then changes both `stock` and `price`. The new price does not fit the old stock, so `tx.get('price')` rejects. Do
+   * not catch that error, and Concord will run the function again. If you call async helpers that use `tx`, await each
+   * one right away, or the error can become an unhandled rejection.
    *
-   * @throws `CONFLICT` - other calls were changing `details.key` until the deadline. Nothing was written; may be retried.
+   * Transactions run side by side as long as they only read the keys that they have in common. If one transaction is
+   * changing a key that a second one has read, the second waits in a queue for its turn, and then runs again. `putIf`
+   * and `deleteIf` with `expected` or `condition` wait in the same queue. If a function awaits something other than
+   * `tx` during its turn, such as a `fetch`, the queue waits for it for at most 250 ms. The slow function may then have
+   * to run again.
+   *
+   * Each node has its own queue, which it shares with its clients, so callers on different nodes do not take turns. If
+   * callers on three nodes keep changing the same key, a function can run 30 to 60 times before it succeeds.
+   *
+   * @throws `CONFLICT` - Other calls kept changing the key in `details.key` until the call ran out of time. Nothing was
+   *   written, so you can retry.
    *
    * @example
    * ```ts
@@ -209,9 +261,14 @@ export interface Store extends StoreOperations, Omit<FallbackMethods, keyof Stor
   txn(request: TxnRequest, options?: WriteOptions): Promise<TxnResult>
 
   /**
-   * All keys in one consistent view, in the order of their bytes. Old versions are kept for all
-   * iterators up to `limits.iteratorBytes`; beyond that the oldest iterator rejects with `SNAPSHOT_TOO_OLD`, and
-   * `details.cursor` is the key to continue `after`, in a later view. `revision` of the iterator is that of its view.
+   * Iterates over all keys, or over the keys with a `prefix`, sorted by their UTF-8 bytes. The iterator shows the store
+   * as it was at one moment, even if keys change while you iterate. The iterator's `revision` tells you which moment
+   * that is.
+   *
+   * To make this possible, the node keeps the old versions of keys that change. These may take up to
+   * `limits.iteratorBytes` for all open iterators together. Beyond that limit, the oldest iterator rejects with
+   * `SNAPSHOT_TOO_OLD`. To continue, call `entries` again, and pass the error's `details.cursor` as `after`. The new
+   * iterator shows the store at a later moment.
    *
    * @example
    * ```ts
@@ -221,18 +278,27 @@ export interface Store extends StoreOperations, Omit<FallbackMethods, keyof Stor
   entries<T = unknown>(options?: EntriesOptions): Entries<T>
 
   /**
-   * The same store with defaults for every call. `undefined` never removes its token or guard, here or in a call. With auth on,
-   * `{ token: undefined }` on a store without a token gives one whose calls reject with `UNAUTHORIZED`, even if the application
-   * is trusted.
+   * Returns a store that works on the same data, and uses the given options as defaults for every call. For example,
+   * `db.with({ token })` makes every call with that token.
    *
-   * @throws `INVALID_OPTION`
+   * Once a store has a token or a guard, you cannot remove it by passing `undefined`, either to `with` or to a single
+   * call.
+   *
+   * If access control is on and the store has no token yet, `with({ token: undefined })` returns a store whose calls
+   * reject with `UNAUTHORIZED`. This holds even if the application's own calls need no token
+   * (`plugins.auth.embedded: 'trusted'`).
+   *
+   * @throws `INVALID_OPTION` - An option is unknown, or has an invalid value.
    */
   with(defaults: StoreDefaults): Store
 
   /**
-   * The status of the node that serves the call, at once and even without a leader. With `consistency: 'leader'` or
-   * `'strong'` the node first applies every acknowledged write, and rejects like a read if it cannot; a default
-   * `consistency` of the store does not apply.
+   * Resolves with the status of the node that serves the call. The node answers at once, even if the cluster has no
+   * leader.
+   *
+   * If you pass `consistency: 'leader'` or `'strong'`, the node first applies every write that has been acknowledged so
+   * far. If it cannot do that, the call rejects as a read would. You have to pass the option to this call, because
+   * `status` ignores the store's default `consistency`.
    */
   status(options?: Omit<ReadOptions, 'minRevision'>): Promise<Status>
 
@@ -241,79 +307,111 @@ export interface Store extends StoreOperations, Omit<FallbackMethods, keyof Stor
 }
 
 /**
- * The members of the cluster, and the operations on them. Any node accepts these; the leader executes them.
+ * Lists and changes the members of the cluster. A member is either a voter, which takes part in electing the leader and
+ * committing writes, or a learner, which only keeps a copy of the data. You can call these methods on any node, which
+ * passes changes on to the leader.
  *
- * With `storage.postgres` the members are the live processes: `members` and `status` read their last heartbeats, which
- * are up to 5 s old, and the calls that change members or the leader reject with `UNSUPPORTED`.
+ * With `storage.postgres`, the members are the processes that are currently running. `members` and `status` then report
+ * each process's last heartbeat, which can be up to 5 seconds old. The methods that change the members or the leader
+ * reject with `UNSUPPORTED`.
  */
 export interface Cluster {
   /**
-   * The members according to this node's own log, which may be behind the leader's. A voter that is removed or replaced is
-   * listed until the change is complete. Sends no request.
+   * Lists the members of the cluster as this node knows them. The node asks no other member, so the list may be behind
+   * the leader's. A voter that is being removed or replaced stays in the list until that change is complete.
    */
   members(options?: CallOptions): Promise<Member[]>
   /**
-   * The current status of every member; a member that does not respond within a second is reported as not
-   * reachable.
+   * Asks every member for its current status. A member that does not respond within a second is reported with
+   * `reachable: false`.
    */
   status(options?: CallOptions): Promise<MemberStatus[]>
   /**
-   * Adds the node at `address`, its `host:port` for peers: one with an empty data directory, the same
-   * `cluster.name` and the same secret, which waits for a cluster and need not know where this one is. It becomes a
-   * learner, and a voter while there are fewer than `cluster.voters`. Resolves with its id when it is a member and
-   * knows it. An empty node that does know where the cluster is joins without this.
+   * Adds a running node to the cluster. Resolves with the new member's id once the node has become a member and has
+   * learned of that.
    *
-   * @throws `CANNOT_CONNECT` - no node responds there, or it has another secret or belongs to another cluster;
-   * `CHANGE_REFUSED` - it is about to found one; `IDENTITY_MISMATCH` - a reachable member has its name. Nothing was changed.
-   * @throws `TIMEOUT` and others, with their `outcome`; a retry is safe.
+   * The new node must have an empty data directory, must have the same `cluster.name` and the same secret as the
+   * cluster, and must be waiting to join a cluster. It does not need to know the cluster's addresses. An empty node
+   * that does know them joins by itself, without this call.
+   *
+   * The node starts as a learner, which receives the data but does not vote. It then becomes a voter if the cluster has
+   * fewer voters than `cluster.voters`.
+   *
+   * @param address The `host:port` at which the new node listens for other members.
+   * @throws `CANNOT_CONNECT` - No node responds at the address, or the node has another secret, or it belongs to
+   *   another cluster. Nothing was changed.
+   * @throws `CHANGE_REFUSED` - The node is about to start a new cluster of its own. Nothing was changed.
+   * @throws `IDENTITY_MISMATCH` - A reachable member already has the node's name. Nothing was changed.
+   * @throws `TIMEOUT` and others - The error's `outcome` says whether the node may have been added. It is safe to
+   *   retry.
    */
   addMember(address: string, options?: CallOptions): Promise<{ readonly member: string }>
   /**
-   * Removes a member, by its name or its full id, permanently: its node stops, and its data directory cannot be
-   * used again. Resolves when the removal is committed.
+   * Permanently removes a member from the cluster. The member's node stops, and its data directory cannot be used
+   * again. Resolves when the removal is committed.
    *
-   * @throws `CHANGE_REFUSED` - too few reachable voters would remain, or another change is in progress;
-   * `INVALID_ARGUMENT` - no member has that name. Nothing was changed.
-   * @throws `TIMEOUT` - with its `outcome`; a retry is safe.
+   * @param member The member's name or its full id.
+   * @throws `CHANGE_REFUSED` - Too few reachable voters would remain, or another change of the members is in progress.
+   *   Nothing was changed.
+   * @throws `INVALID_ARGUMENT` - No member has that name. Nothing was changed.
+   * @throws `TIMEOUT` - The error's `outcome` says whether the member may have been removed. It is safe to retry.
    */
   removeMember(member: string, options?: CallOptions): Promise<void>
-  /** Makes a learner that has caught up a voter, also one that was demoted. Throws the errors of `removeMember`. */
+  /**
+   * Turns a learner (a member that has the data but no vote) into a voter. The learner must have caught up with the
+   * leader. This also works for a member that you have demoted before. Rejects with the same errors as `removeMember`.
+   */
   promote(member: string, options?: CallOptions): Promise<void>
   /**
-   * Makes a voter a learner: it keeps the data and does not vote. It stays a learner until it is promoted, even when fewer
-   * voters than `cluster.voters` are left; so does a learner that was never a voter. Throws the errors of `removeMember`.
+   * Turns a voter into a learner, which keeps the data but does not vote. The member stays a learner until you call
+   * `promote`, even if the cluster has fewer voters than `cluster.voters`. You can also demote a member that is already
+   * a learner, to keep it from becoming a voter automatically. Rejects with the same errors as `removeMember`.
    */
   demote(member: string, options?: CallOptions): Promise<void>
   /**
-   * Transfers leadership to a voter, by its name or its full id, or to the most up-to-date one; resolves with
-   * the id of the new leader. Writes meanwhile wait for the next leader.
+   * Makes another voting member the leader, and resolves with the id of the new leader. Writes that arrive during the
+   * transfer wait for the next leader.
    *
-   * @throws `CHANGE_REFUSED` - the member is not a voter, or did not take over in time; the old leader stays.
+   * @param to The name or the full id of the member that should lead. By default, Concord chooses the voter that is
+   *   most up to date.
+   * @throws `CHANGE_REFUSED` - The member is not a voter, or it did not take over in time. The old leader stays in
+   *   charge.
    */
   transferLeadership(to?: string, options?: CallOptions): Promise<{ readonly leader: string | null }>
   /**
-   * Makes this node leave a cluster whose members a plugin such as `autopilot` manages; through a client, the node that serves
-   * the call. Resolves with the node's id when it has neither vote nor leadership, and gets none until it starts again. It
-   * still serves calls, but is not ready. `close()` does the same by itself. On PostgreSQL it resolves at once.
+   * Makes this node hand its vote and its leadership over to other members, so that it can be stopped. If you call it
+   * through a client, the node that serves the call leaves. The cluster needs a plugin that manages its members, such
+   * as `autopilot`. `close()` takes the same step by itself.
    *
-   * @throws `CHANGE_REFUSED` - the node is a normal member again. `details.reason` is `noSuccessor`, `noQuorum`, `timedOut`
-   * (after `timeoutMs`), or `unmanaged`: this node or its leader has no such plugin.
+   * Resolves with the node's id once the node neither votes nor leads. It will do neither until it is restarted. The
+   * node still serves calls, but it reports that it is not ready. On PostgreSQL, the call resolves at once.
+   *
+   * @throws `CHANGE_REFUSED` - The node could not leave, and is a normal member again. `details.reason` says why. With
+   *   `noSuccessor`, no other member could take the vote. With `noQuorum`, the node reached no leader. With `timedOut`,
+   *   no member took the vote within `timeoutMs`. With `unmanaged`, this node or its leader has no plugin that manages
+   *   the members.
    */
   leave(options?: CallOptions): Promise<{ readonly member: string }>
   /**
-   * Takes a snapshot of this node's state now and compacts its log; joins a snapshot in progress.
+   * Takes a snapshot of this node's data now, and then drops old entries from the node's log. If a snapshot is already
+   * in progress, the call waits for that snapshot instead of starting another.
    *
-   * @throws `TIMEOUT`, `AbortError` - the call has ended, but the snapshot continues; a retry is safe.
-   * @throws `STORAGE_FULL` - there is no space for it now; nothing is lost, and it may be retried.
+   * @throws `TIMEOUT`, `AbortError` - The call has ended, but the snapshot continues. It is safe to retry.
+   * @throws `STORAGE_FULL` - The disk has no space for the snapshot at the moment. Nothing is lost, and you can retry.
    */
   snapshot(options?: CallOptions): Promise<{ readonly index: number; readonly revision: Revision }>
   /**
-   * Removes the slice of a plugin from the replicated state, so that nodes no longer need the plugin.
-   * Its keys are kept. `retired` is false if there was no slice. Any command of the plugin adds the slice again.
+   * Tells the cluster to stop using a plugin, so that you can turn the plugin off. You need this for a plugin with a
+   * slice, which is the plugin's own part of the replicated state. As long as the slice is in use, no node can start
+   * without the plugin.
    *
-   * Every member then takes a snapshot, which removes the plugin's old commands from its log. `pending` names the members
-   * that have not confirmed this before the deadline, and is absent when all have: they need the plugin until they do.
-   * Call again to check; a member that is down has to start once more with the plugin.
+   * The call removes the slice, but keeps the plugin's keys. `retired` is false if there was no slice to remove. If the
+   * plugin sends another command afterwards, the slice is in use again.
+   *
+   * Every member then takes a snapshot, which removes the plugin's old commands from its log. `pending` names the
+   * members that did not confirm their snapshot before the call ran out of time, and is absent if all of them did.
+   * Those members still need the plugin, so call `retire` again until `pending` is absent. A member that is down has to
+   * start once more with the plugin.
    */
   retire(
     plugin: string,
@@ -325,10 +423,21 @@ export interface Cluster {
   }>
 }
 
-/** Synchronous reads of this node's applied state: feature flags inside a render loop. */
+/**
+ * Reads this node's own copy of the data synchronously. Use it where you cannot await, for example to check a feature
+ * flag in a render loop.
+ */
 export interface LocalReads {
-  /** Like `get` with `eventual`, but synchronous. Throws the errors of `get`. */
+  /**
+   * Returns the value of `key` synchronously, or `undefined` if the key does not exist. Like `db.get` with
+   * `consistency: 'eventual'`, it reads this node's own copy, which may be out of date. It throws the errors with which
+   * `db.get` rejects.
+   */
   get<T = unknown>(key: Key): T | undefined
-  /** Like `getEntry` with `eventual`, but synchronous. Throws its errors. */
+  /**
+   * Returns the value of `key` with its revisions and its time to live synchronously, or `undefined` if the key does
+   * not exist. Like `db.getEntry` with `consistency: 'eventual'`, it reads this node's own copy, which may be out of
+   * date. It throws the errors with which `db.getEntry` rejects.
+   */
   getEntry<T = unknown>(key: Key): Entry<T> | undefined
 }

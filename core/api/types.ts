@@ -4,23 +4,29 @@
  * TTLs are in seconds here, fractions allowed; every other duration is in milliseconds and says so.
  */
 
-/** 1 to 1024 bytes of UTF-8, well-formed. Keys sort by their bytes. */
+/** A key is a well-formed Unicode string that takes 1 to 1024 bytes in UTF-8. Keys are sorted by these bytes. */
 export type Key = string
 
 /**
- * Number of a change in the whole store; it never decreases, unless the store loses writes. 0 means "absent" in conditions.
+ * A revision is the number of a change, counted across the whole store. The store's revision never decreases, unless
+ * the store loses writes. In a condition such as `ifRevision`, 0 means that the key must not exist.
  */
 export type Revision = number
 
 /**
- * How fresh a read is. `leader` (default): linearizable while clocks drift within bounds. `strong`:
- * linearizable without any clock. `eventual`: this node's own state, immediately, possibly stale.
+ * Says how fresh the result of a read must be.
+ *
+ * - `leader` (the default): The read sees every write that finished before it began, so it is linearizable. This relies
+ *   on the clocks of the nodes running at nearly the same speed.
+ * - `strong`: The read gives the same guarantee without relying on any clock.
+ * - `eventual`: The node answers at once from its own copy of the data, which may be out of date.
  */
 export type Consistency = 'leader' | 'strong' | 'eventual'
 
 /**
- * Any value that the codec supports: JSON's types, Date, Uint8Array, Map, Set, bigint; `undefined` only within others. Not a
- * promise (an object with a function `then`): await it first.
+ * A value that Concord can store: any JSON value, or a Date, Uint8Array, Map, Set or bigint. `undefined` is allowed
+ * only inside another value, such as an object or an array. You cannot store a promise (any object with a `then`
+ * function), so await it first.
  */
 export type Value = Plain | null | (AnyObject & { readonly then?: Plain | null | undefined | NoFunction })
 
@@ -30,59 +36,71 @@ type Plain = string | number | bigint | boolean
 type AnyObject = { readonly [key: string]: any }
 type NoFunction = AnyObject & { readonly call?: never }
 
-/** Options that most calls of the store take. Plugins add theirs to this interface. */
+/** The options that most methods of the store accept. Plugins can add further options to this interface. */
 export interface CallOptions {
   /**
-   * How long to wait, in ms, 1 to 2^31-1. After that the call rejects with `TIMEOUT`, `NO_LEADER` or `CONFLICT`.
-   * Default: the config's `timeoutMs`, which is 5000; 24 hours for the calls of `db.backup`.
+   * How long the call may take, in milliseconds, from 1 to 2^31-1. After that time it rejects with `TIMEOUT`,
+   * `NO_LEADER` or `CONFLICT`, depending on what it was waiting for. The default is `timeoutMs` in the config, which is
+   * 5000 unless you set it. The methods of `db.backup` have a default of 24 hours.
    */
   readonly timeoutMs?: number | undefined
   /** Aborts the call: it rejects with `AbortError`, whose `cause` is the signal's reason. */
   readonly signal?: AbortSignal | undefined
-  /** The caller's token, when auth is on. */
+  /** The caller's access token, for a store that has access control (the plugin `auth`) turned on. */
   readonly token?: string | undefined
 }
 
-/** Options of the reads of keys. */
+/** The options of the methods that read keys. */
 export interface ReadOptions extends CallOptions {
-  /** Consistency of the read. Default: the config's `reads.consistency`, which is `leader`. */
+  /**
+   * How fresh the result must be. The default is `reads.consistency` in the config, which is `leader` unless you set
+   * it.
+   */
   readonly consistency?: Consistency | undefined
-  /** Wait until this node's state has reached this revision: reads your own writes from anywhere. */
+  /**
+   * Makes the read wait until the node has applied the change with this revision. Pass the `revision` that a write
+   * returned, and the read sees that write on any node.
+   */
   readonly minRevision?: Revision | undefined
 }
 
 /**
- * One life of a key, from its creation until it is deleted or expires. Changes of its value or TTL do not end it. An
- * `Entry` is a guard, too.
+ * A guard makes a write depend on another key, usually a lock. The write is applied only if that key still exists, and
+ * has not been deleted and created again in the meantime. Changing the key's value or its time to live does not affect
+ * the guard. You can pass an `Entry` as a guard, because it has both fields.
  *
- * Guards add up: a write needs its own and that of each `with` from which its store was derived, at most 16.
+ * A write can have up to 16 guards, and all of them must hold. They come from the write's own option `guard`, and from
+ * each call of `db.with({ guard })` that led to the store on which you write.
  *
- * The first guarded write of a cluster checks the version of every member, and so does the first with several guards. It rejects
- * with `UNSUPPORTED` while a member lacks the feature, and with `NOT_READY` while one is down that has not confirmed its
- * version. With `coordination` on at every member, the first check happens when they first run together.
+ * Every member must support guards, so the first guarded write in a cluster checks each member's version of Concord.
+ * The first write with several guards checks again. Such a write rejects with `UNSUPPORTED` if a member lacks the
+ * feature, and with `NOT_READY` if a member is down and has not confirmed its version yet. If every member has the
+ * plugin `coordination`, the first of these checks happens earlier, as soon as all members run together.
  */
 export interface Guard {
-  /** One of the users' keys. The caller needs the permission `read` for it. */
+  /** The key that must exist. It is one of your own keys, not a plugin's. The caller needs the permission `read` for it. */
   readonly key: Key
-  /** Revision of the change that created the key, more than 0. */
+  /** The revision at which the key was created, as in its `Entry`. It must be greater than 0. */
   readonly createRevision: Revision
 }
 
-/** Options of every write, including those without a `requestId`. */
+/** The options that every write accepts, including writes that take no `requestId`, such as a transaction function. */
 export interface GuardedOptions extends CallOptions {
   /**
-   * The write is applied only if, at its place in the log, this key exists with this `createRevision` and its TTL has not
-   * ended. Otherwise it rejects with `GUARD_FAILED`. The retry of an applied write with its `requestId` still gets the
-   * first result.
+   * Applies the write only if the guard's key exists with the guard's `createRevision`, and has not expired. Concord
+   * checks this at the moment when it applies the write. If the check fails, the call rejects with `GUARD_FAILED`. If
+   * you retry a write with its `requestId` after it was applied, you get the first result, even if the guard no longer
+   * holds.
    */
   readonly guard?: Guard | undefined
 }
 
-/** Options of a write that is one command. */
+/** The options of a write that Concord applies in a single step, such as `put` or `delete`. */
 export interface WriteOptions extends GuardedOptions {
   /**
-   * 1 to 128 characters. A retry with the same id is applied only once, for `requests.keepMs` (10 minutes). Another write
-   * with that id rejects with `REQUEST_ID_REUSED`.
+   * A unique string of your choice, of 1 to 128 characters, that makes the write safe to retry. If you repeat the write
+   * with the same id, Concord applies it only once. Concord remembers the id for `requests.keepMs` (10 minutes by
+   * default). A different write with the same id rejects with `REQUEST_ID_REUSED`.
    */
   readonly requestId?: string | undefined
 }
@@ -90,31 +108,31 @@ export interface WriteOptions extends GuardedOptions {
 /** Options of a write that sets a value. */
 export interface PutOptions extends WriteOptions {
   /**
-   * Seconds until the key expires, more than 0. Absent, or null as in an `Entry`: the key does not expire, even if it did
-   * before.
+   * The number of seconds until the key expires, greater than 0. If you leave it out or pass null, the key does not
+   * expire, even if it had a time to live before. So you can pass on the `ttl` of an `Entry` as it is.
    */
   readonly ttl?: number | null | undefined
 }
 
-/** A key, as it was when it was read. */
+/** A key with its value and its metadata, as they were at the time of the read. */
 export interface Entry<T = unknown> {
   /** The key as it was written. */
   readonly key: Key
-  /** A copy: changing it changes nothing in the store. */
+  /** A copy of the value. Changing the copy changes nothing in the store. */
   readonly value: T
-  /** Revision of the last change. */
+  /** The revision at which the key was last changed. */
   readonly revision: Revision
-  /** Revision of the change that created the key. */
+  /** The revision at which the key was created. */
   readonly createRevision: Revision
-  /** Number of changes since the key was created; the first is 1. */
+  /** Counts the changes of this key. It is 1 when the key is created. */
   readonly version: number
-  /** Seconds left to live, more than 0; null when the key does not expire. */
+  /** The number of seconds until the key expires, always greater than 0. It is null if the key does not expire. */
   readonly ttl: number | null
 }
 
 /** The result of a put. */
 export interface PutResult {
-  /** Revision of this change; all changes of a batch or a transaction have the same one. */
+  /** The revision of this write. All writes of one batch or one transaction have the same revision. */
   readonly revision: Revision
 }
 
@@ -122,15 +140,15 @@ export interface PutResult {
 export interface DeleteResult {
   /** Whether the key existed. */
   readonly deleted: boolean
-  /** Revision of the deletion, or that of the store if there was nothing to delete. */
+  /** The revision of the deletion. If the key did not exist, this is the store's current revision. */
   readonly revision: Revision
 }
 
 /** The result of a touch. */
 export interface TouchResult {
-  /** Whether the key existed: an absent or expired one is not revived. */
+  /** Whether the key existed and got the new time to live. A key that is absent or has expired is not brought back. */
   readonly touched: boolean
-  /** Revision of the change, or that of the store if there was nothing to touch. */
+  /** The revision of this change. If the key did not exist, this is the store's current revision. */
   readonly revision: Revision
 }
 
@@ -139,22 +157,31 @@ type Only<T, K extends keyof T = keyof T> = {
   [P in K]: { [Q in P]-?: T[Q] } & { [Q in Exclude<K, P>]?: undefined }
 }[K]
 
-/** The condition of a conditional write. Exactly one. */
+/** The condition under which `putIf` writes. Pass exactly one of these fields. */
 export type Condition<T = unknown> = Only<{
-  /** The key's current revision; 0 means absent. */
+  /** Writes only if the key was last changed at this revision. Pass 0 to write only if the key does not exist. */
   ifRevision: Revision
-  /** Only when the key is absent. */
+  /** Writes only if the key does not exist. */
   ifAbsent: true
-  /** Only when the current value is deeply equal to this one. */
+  /** Writes only if the current value is deeply equal to this value. */
   expected: Value
-  /** Only when this returns true for the current value. Runs in the caller's process, perhaps more than once. */
+  /**
+   * Writes only if this function returns true for the current value. The function runs in your own process, and may run
+   * more than once. It is not called if the key does not exist.
+   */
   condition: (value: T, entry: Entry<T>) => boolean
 }>
 
-/** The condition of a conditional delete. Exactly one, see `Condition`. */
+/** The condition under which `deleteIf` removes a key. Pass exactly one of these fields. */
 export type DeleteCondition<T = unknown> = Only<{
+  /** Deletes only if the key was last changed at this revision. */
   ifRevision: Revision
+  /** Deletes only if the current value is deeply equal to this value. */
   expected: Value
+  /**
+   * Deletes only if this function returns true for the current value. The function runs in your own process, and may
+   * run more than once. It is not called if the key does not exist.
+   */
   condition: (value: T, entry: Entry<T>) => boolean
 }>
 
@@ -163,7 +190,13 @@ export type PutIfOptions<T = unknown> = PutOptions & Condition<T>
 /** Options of `deleteIf`: exactly one condition, and the options of a write. */
 export type DeleteIfOptions<T = unknown> = WriteOptions & DeleteCondition<T>
 
-/** A condition that does not hold is a result, not an error: `absent`, `present` (but should not be), or `changed`. */
+/**
+ * The result of `putIf` or `deleteIf`. If the condition does not hold, the call does not reject. Instead `ok` is false,
+ * and `current` is the key's entry if the key exists.
+ *
+ * The `reason` is `absent` if the key does not exist, and `present` if it exists although it should not. It is
+ * `changed` if the key's revision or value does not meet the condition.
+ */
 export type ConditionalResult<T = unknown> =
   | { readonly ok: true; readonly revision: Revision }
   | {
@@ -174,49 +207,70 @@ export type ConditionalResult<T = unknown> =
 
 /** Options of `increment`. */
 export interface IncrementOptions<By extends number | bigint = number | bigint> extends WriteOptions {
-  /** What to add; default 1. A bigint makes an absent key a bigint. */
+  /**
+   * The amount to add. The default is 1. If the key does not exist and `by` is a bigint, the key is created as a
+   * bigint.
+   */
   readonly by?: By | undefined
-  /** Seconds to live, used only when this call creates the key: the window of a rate limit. Null: no expiry. */
+  /**
+   * The number of seconds until the key expires. It is used only if this call creates the key, so later increments do
+   * not extend it. That suits a counter for a fixed period, such as the window of a rate limit. With null, the key does
+   * not expire.
+   */
   readonly ttl?: number | null | undefined
 }
 
 /**
- * The sum, or the reason why there is none: `current` is not a number, or the sum would not be a safe integer or a
- * finite number. Nothing was changed then.
+ * The result of `increment`. If `ok` is true, `value` is the sum. Otherwise nothing was changed, and `current` is the
+ * stored value. The `reason` is then `not-a-number` if the stored value is not a number, or `overflow` if the sum would
+ * not be a safe integer or a finite number.
  */
 export type IncrementResult<Sum extends number | bigint = number | bigint> =
   | { readonly ok: true; readonly value: Sum; readonly revision: Revision }
   | { readonly ok: false; readonly reason: 'not-a-number' | 'overflow'; readonly current?: unknown }
 
-/** One item of `putMany`. An `Entry` is one, too: its revisions are ignored. */
+/** One key that `putMany` should set. You can also pass an `Entry`, whose revisions are then ignored. */
 export interface PutItem {
-  /** May occur more than once in a call: the last item wins. */
+  /** The key to set. If several items of a call have the same key, the last item wins. */
   readonly key: Key
-  /** See `put`. */
+  /** The value to store. The same types and limits apply as in `put`. */
   readonly value: Value
-  /** Seconds; the call's `ttl` when absent. Null: the key does not expire, whatever the call's `ttl` is. */
+  /**
+   * The number of seconds until the key expires. If you leave it out, the `ttl` in the options of the call applies.
+   * With null, the key does not expire, even if the call has a `ttl`.
+   */
   readonly ttl?: number | null | undefined
 }
 
 /** One item of `touchMany`. */
 export interface TouchItem {
-  /** An absent key is not revived. */
+  /** The key that gets a new time to live. A key that does not exist is not brought back. */
   readonly key: Key
-  /** Seconds from now, more than 0. */
+  /** The number of seconds from now until the key expires, greater than 0. */
   readonly ttl: number
 }
 
-/** A transaction as data: for other processes, and where no function can run. */
+/**
+ * A transaction that is described as data instead of as a function. Use it to send a transaction from another process,
+ * or wherever a function cannot run. Concord checks the revisions in `compare`, and then runs either `success` or
+ * `failure`.
+ */
 export interface TxnRequest {
-  /** All must hold for `success` to run. A revision of 0 means the key is absent. Default: none. */
+  /**
+   * A list of keys, each with the revision at which it must have been last changed. A revision of 0 means that the key
+   * must not exist. By default the list is empty, so `success` runs.
+   */
   readonly compare?: readonly { readonly key: Key; readonly revision: Revision }[] | undefined
-  /** Executed in this order, as one change, when all compares hold. */
+  /** The operations to run if every comparison holds. They run in this order, as one atomic change. */
   readonly success: readonly TxnOperation[]
-  /** Executed when one does not hold. Default: nothing. */
+  /** The operations to run if any comparison fails. By default there are none. */
   readonly failure?: readonly TxnOperation[] | undefined
 }
 
-/** One operation of a transaction as data. A `ttl` is in seconds; a put without one clears an expiry. */
+/**
+ * One operation in the list `success` or `failure` of a `TxnRequest`. A `ttl` is in seconds. After a `put` without a
+ * `ttl`, the key does not expire, even if it had a time to live before.
+ */
 export type TxnOperation =
   | { readonly op: 'get'; readonly key: Key }
   | { readonly op: 'put'; readonly key: Key; readonly value: Value; readonly ttl?: number | null | undefined }
@@ -229,7 +283,10 @@ export type TxnOperation =
       readonly ttl?: number | null | undefined
     }
 
-/** The result of one operation of a transaction: that of the method of the same name, or the entry for a `get`. */
+/**
+ * The result of one operation of a `TxnRequest`. A `get` gives `{ entry }`. Every other operation gives the same result
+ * as the store's method of that name, so a `put` gives a `PutResult`.
+ */
 export type TxnOperationResult =
   | { readonly entry: Entry | undefined }
   | PutResult
@@ -237,40 +294,56 @@ export type TxnOperationResult =
   | TouchResult
   | IncrementResult
 
-/** The result of a transaction as data. */
+/** The result of `db.txn` when you pass it a `TxnRequest`. */
 export interface TxnResult {
-  /** Whether all compares held, so that `success` ran. */
+  /** True if every comparison held, so that `success` ran. False if `failure` ran instead. */
   readonly succeeded: boolean
-  /** Revision of the change, one for the whole transaction; that of the store if nothing was changed. */
+  /**
+   * The revision of the transaction, which all its writes share. If the transaction changed nothing, this is the
+   * store's current revision.
+   */
   readonly revision: Revision
-  /** One per operation of the branch that ran, in order. */
+  /** One result for each operation of the list that ran (`success` or `failure`), in the same order. */
   readonly results: readonly TxnOperationResult[]
 }
 
 /**
- * The argument of a transaction function. Reads see one consistent view; writes are applied when the function
- * returns. Calls take effect in their order, awaited or not. An error of a call that the function leaves unhandled rejects the
- * transaction.
+ * The function that you pass to `db.txn` receives this object, `tx`. All reads on `tx` show the store at the same
+ * moment, and the writes are applied when the function returns. Calls on `tx` take effect in the order in which you
+ * make them, whether you await them or not. If a call fails and your function does not handle the error, the whole
+ * transaction rejects.
  */
 export interface Transaction {
   /**
-   * The value of `key`, including writes of this transaction; `undefined` when it is absent or expired.
-   * Rejects like `store.get`.
+   * Reads the value of `key`, including any changes that this transaction has made so far. Resolves with `undefined` if
+   * the key does not exist or has expired. Rejects with the same errors as `db.get`.
    */
   get<T = unknown>(key: Key): Promise<T | undefined>
-  /** The values in the order of `keys`, from one consistent view. Rejects like `store.getMany`. */
+  /**
+   * Reads several keys, all at the same moment, and resolves with their values in the order of `keys`. Rejects with the
+   * same errors as `db.getMany`.
+   */
   getMany<T = unknown>(keys: readonly Key[]): Promise<(T | undefined)[]>
   /**
-   * Sets `key` when the function returns. `ttl` in seconds. Throws `INVALID_KEY`, `INVALID_VALUE` or
-   * `INVALID_OPTION`, and `INVALID_ARGUMENT` once the function has returned.
+   * Sets `key` to `value`. The write is applied when the transaction function returns. The option `ttl` is the number
+   * of seconds until the key expires.
+   *
+   * @throws `INVALID_KEY`, `INVALID_VALUE`, `INVALID_OPTION` - An argument is invalid.
+   * @throws `INVALID_ARGUMENT` - The transaction function has already returned.
    */
   put(key: Key, value: Value, options?: { readonly ttl?: number | null | undefined }): void
-  /** Removes `key` when the function returns, if it exists then. Throws like `put`. */
+  /**
+   * Removes `key` when the transaction function returns, if the key exists at that time. Throws the same errors as
+   * `tx.put`.
+   */
   delete(key: Key): void
   /**
-   * The sum; rejects with `INVALID_VALUE` when the key does not hold a number. For a key that holds a bigint the sum is one:
-   * pass `by` as a bigint for the right type. A function that catches such a refusal before it returns goes on without the
-   * increment. After any other failure of an increment, the function runs again or the transaction rejects.
+   * Adds `by` (default 1) to the number in `key`, and resolves with the sum. If the key holds a bigint, the sum is a
+   * bigint too. Pass `by` as a bigint in that case, because TypeScript otherwise types the sum as `number`.
+   *
+   * If the key does not hold a number, the call rejects with `INVALID_VALUE`. Your function can catch that error before
+   * it returns, and the transaction then continues without the increment. If an increment fails for any other reason,
+   * catching the error does not help: Concord either runs the function again or rejects the transaction.
    */
   increment(key: Key, options?: Pick<IncrementOptions<number>, 'by' | 'ttl'>): Promise<number>
   increment(key: Key, options?: Pick<IncrementOptions, 'by' | 'ttl'>): Promise<number | bigint>
@@ -278,102 +351,165 @@ export interface Transaction {
 
 /** Options of `entries`. */
 export interface EntriesOptions extends ReadOptions {
-  /** Only keys that start with this; default all. */
+  /** Returns only the keys that start with this string. By default, all keys are returned. */
   readonly prefix?: string | undefined
-  /** Only keys after this one: for example the cursor in `details.cursor` of `SNAPSHOT_TOO_OLD`. */
+  /**
+   * Returns only the keys that sort after this key. Use it to continue an earlier iteration, for example with the
+   * `details.cursor` of a `SNAPSHOT_TOO_OLD` error.
+   */
   readonly after?: Key | undefined
-  /** Whether every `value` is null, so that none is decoded or sent. Default false. */
+  /** If true, the `value` of every entry is null, which saves decoding and sending the values. The default is false. */
   readonly keysOnly?: boolean | undefined
 }
 
-/** The entries of one consistent view, in the order of their keys. */
+/**
+ * The async iterator that `db.entries` returns. It yields the entries in the order of their keys, as they were at one
+ * moment.
+ */
 export interface Entries<T = unknown>
   extends AsyncIterableIterator<Entry<T>, undefined, undefined>, AsyncDisposable {
-  /** Revision of the view; undefined until the first entry, or the end, has been returned. */
+  /**
+   * The revision of the store that the iterator shows. It is undefined until the iterator has returned its first entry,
+   * or has ended without one.
+   */
   readonly revision: Revision | undefined
   /**
    * Reads the remaining entries into an array.
    *
-   * @throws `BATCH_TOO_LARGE` - they take more than 32 MiB; `for await` has no such limit.
+   * @throws `BATCH_TOO_LARGE` - The entries take more than 32 MiB. Use `for await` instead, which has no such limit.
    */
   toArray(): Promise<Entry<T>[]>
 }
 
-/** A member of the cluster, according to the log of the node that serves the call. */
+/** A member of the cluster, as the node that serves the call knows it. */
 export interface Member {
-  /** `name/incarnation`; the incarnation is created with its data directory. */
+  /**
+   * The member's full id, in the form `name/incarnation`. The incarnation is an identifier that is created together
+   * with the data directory, so a node that starts over with an empty directory gets a new id.
+   */
   readonly id: string
-  /** `node.id` of its config. */
+  /** The member's name, which is `node.id` in its config. */
   readonly name: string
-  /** `host:port` at which the other members connect to it; of a `process`, the name of its host. */
+  /**
+   * The `host:port` at which the other members connect to this member. If `role` is `process`, this is only the name of
+   * its host.
+   */
   readonly address: string
-  /** A voter counts towards a quorum; a learner only has the data; a `process` shares a log that a database keeps. */
+  /**
+   * A `voter` counts towards the majority that elects the leader and commits writes. A `learner` keeps a copy of the
+   * data, but does not vote. A `process` is a member of a store on PostgreSQL, where the database keeps the log for all
+   * members.
+   */
   readonly role: 'voter' | 'learner' | 'process'
   /** Whether it is the leader, as far as the node that serves the call knows. */
   readonly leader: boolean
 }
 
-/** What a member reports about itself to another one. */
+/**
+ * What a member reports about itself when `db.cluster.status()` asks it. Several fields are positions (indexes) in the
+ * log, which is the numbered list of commands that every member applies in the same order.
+ */
 export interface MemberState {
-  /** Its current Raft role; `stopped` when its node has ended. */
+  /** The member's current role in the Raft protocol, or `stopped` if its node has stopped. */
   readonly role: Status['role']
-  /** Its current Raft term. */
+  /** The member's current Raft term, a number that grows with each election. */
   readonly term: number
-  /** Its `status().ready`. */
+  /** Whether the member is ready, as its own `db.status()` would report. */
   readonly ready: boolean
-  /** Index of the last entry of the log that it knows to be committed. */
+  /** The index of the last log entry that the member knows to be committed. */
   readonly commitIndex: number
-  /** Index of the last entry that is in its state. */
+  /** The index of the last log entry that the member has applied to its data. */
   readonly appliedIndex: number
-  /** Index of the last entry in its log, committed or not. */
+  /** The index of the last entry in the member's log, whether that entry is committed or not. */
   readonly lastIndex: number
-  /** Index of the last entry in its newest snapshot; 0 without one. */
+  /** The index of the last log entry that the member's newest snapshot includes, or 0 if it has no snapshot. */
   readonly snapshotIndex: number
-  /** Revision of its state: the last change that it has applied. */
+  /** The revision of the last change that the member has applied. */
   readonly revision: Revision
-  /** Its version of Concord. */
+  /** The version of Concord that the member runs. */
   readonly version: string
-  /** The newest rules for the log that it supports; absent for members that support at most version 4. */
+  /**
+   * The rules by which members apply log entries have a version number, and this is the highest one that the member
+   * supports. It is absent if the member supports only version 4 or lower.
+   */
   readonly maxApplyVersion?: number | undefined
   // COMPAT(wire, 24d8b6fd): members of that build report none.
   /** The names of the plugins that are on at this member. Absent if its version does not report them. */
   readonly plugins?: readonly string[] | undefined
-  /** The names of its plugins that tap `write` or `read`. Absent if its version does not report them. */
+  /**
+   * The names of the member's plugins that use the hook `write` or `read`, and so can change values as they are written
+   * or read. It is absent if the member's version of Concord does not report them.
+   */
   readonly valuePlugins?: readonly string[] | undefined
-  /** `compactHistory` has deleted the member's history up to this revision; 0: never. Absent if its version lacks that call. */
+  /**
+   * The revision up to which `db.compactHistory` has deleted the member's history of changes, or 0 if that has never
+   * happened. It is absent if the member's version of Concord lacks that method.
+   */
   readonly compactedRevision?: Revision | undefined
-  /** Equal on every node at the same index. `hash` is empty for a caller that may not read all keys. */
+  /**
+   * A hash of the member's data after it applied the log entry `index`. Members with the same `index` must have the
+   * same `hash`. The hash is an empty string if the caller is not permitted to read all keys.
+   */
   readonly stateHash: { readonly hash: string; readonly index: number }
-  /** Its wall clock when it responded, in ms since 1970: shows how far the clocks of the members differ. */
+  /**
+   * The time on the member's clock when it responded, in milliseconds since 1970. Compare it between members to see how
+   * far their clocks differ.
+   */
   readonly wallMs: number
   /**
-   * URLs at which clients reach its plugins, by their names: `http`. Only of plugins that have reported one.
+   * The URLs at which clients reach the member's plugins, by plugin name. For example, `urls.http` is the URL of its
+   * HTTP API. Only plugins that have reported a URL are listed.
    */
   readonly urls?: Readonly<Record<string, string>> | undefined
-  /** Data that its plugins report to all members, by plugin. Absent if none does. */
+  /**
+   * The data that the member's plugins share with all other members, by plugin name. It is absent if no plugin shares
+   * any.
+   */
   readonly reports?: Readonly<Record<string, object>> | undefined
   // COMPAT(wire, 1d2f6fa6): members of that build report none.
-  /** How much data it can hold. Absent for a member of a version without a quota. */
+  /** How much data the member can hold. It is absent if the member's version of Concord has no memory quota. */
   readonly memory?: MemoryLimits | undefined
 }
 
 /** How much data a node can hold, in bytes. */
 export interface MemoryLimits {
-  /** For keys, values and indexes together: the smaller of `memoryQuotaBytes` and `volumeQuotaBytes`. In a `MemberState`, the former. */
+  /**
+   * The most that keys, values and indexes may take together. It is the smaller of `memoryQuotaBytes` and
+   * `volumeQuotaBytes`. In a `MemberState`, however, it is always the limit that memory sets, even if the disk sets a
+   * lower one.
+   */
   readonly quotaBytes: number
-  /** `limits.memoryBytes`, or what its container or machine can hold. If absent, it is `quotaBytes`. */
+  /**
+   * The limit that memory sets. It is `limits.memoryBytes` if the config has that option, and otherwise what the node's
+   * container or machine can hold. If this field is absent, the limit equals `quotaBytes`.
+   */
   readonly memoryQuotaBytes?: number | undefined
-  /** What the volume of `storage.dir` can hold twice, beside the log. Absent without a data directory. */
+  /**
+   * The limit that the disk sets. The volume of `storage.dir` must have room for the log and for two copies of the
+   * data. This field is absent if the node has no data directory.
+   */
   readonly volumeQuotaBytes?: number | undefined
-  /** For the part of them that is on V8's heap: keys and indexes. Derived from the limit of the heap. */
+  /**
+   * The limit for keys and indexes, which are the part of the data that lives on the JavaScript heap. It is derived
+   * from V8's heap limit.
+   */
   readonly heapQuotaBytes: number
-  /** For a restore, which holds the data twice: what its container or machine can hold, or `quotaBytes` if that is more. */
+  /**
+   * The limit during a restore, when the node holds both the old and the new data. It is what the node's container or
+   * machine can hold, or `quotaBytes` if that is more.
+   */
   readonly capacityBytes: number
 }
 
-/** The memory of the data, and the limits of the smallest member. A write that would exceed a quota is refused. */
+/**
+ * How much memory the data takes, and how much it may take. Every member holds all the data, so each limit is the
+ * lowest among the members. A write that would exceed a quota is refused.
+ */
 export interface MemoryStatus extends MemoryLimits {
-  /** Estimated from the keys, values and indexes of users and plugins, in bytes: the same on every member. */
+  /**
+   * An estimate of the bytes that all keys, values and indexes take, including the data of plugins. It is the same on
+   * every member.
+   */
   readonly usedBytes: number
   /** The part of `usedBytes` that is on V8's heap. */
   readonly heapUsedBytes: number
@@ -381,17 +517,33 @@ export interface MemoryStatus extends MemoryLimits {
   readonly limitedBy: string
 }
 
-/** A member, as seen by the node that serves the call. */
+/** A member of the cluster with its current status, as `db.cluster.status()` reports it. */
 export interface MemberStatus extends Member {
-  /** It has responded within a second. */
+  /** Whether the member responded within a second. */
   readonly reachable: boolean
-  /** Committed entries that it has not applied, as far as any reachable member knows; null: it did not respond. */
+  /**
+   * How many committed log entries the member has not applied yet, measured against the reachable member that is
+   * furthest ahead. It is null if the member did not respond.
+   */
   readonly lag: number | null
-  /** What it reports; null when it did not respond. */
+  /** What the member reported about itself, or null if it did not respond. */
   readonly state: MemberState | null
 }
 
-/** See `Status.readiness`. */
+/**
+ * Says whether a node is ready, and if not, why. A node reports the first state in this list that applies:
+ *
+ * - `stopped`: The node has stopped.
+ * - `leaving`: The node is leaving its cluster.
+ * - `no-leader`: The node knows no leader. On PostgreSQL, it has no contact with the database.
+ * - `catching-up`: The node has not yet applied everything that was committed before it started.
+ * - `lagging`: The node is more than 5 seconds behind in storing committed writes, for example because its disk hangs.
+ * - `awaiting-state`: The node is waiting until a new cluster has been restored from its backup, or until the token in
+ *   `bootstrapToken` has been created.
+ * - `awaiting-vote`: A plugin such as `autopilot` manages the members, and the node is neither a voter nor able to
+ *   become one yet.
+ * - `ready`: The node is ready.
+ */
 export type ReadinessState =
   | 'no-leader'
   | 'catching-up'
@@ -402,96 +554,138 @@ export type ReadinessState =
   | 'leaving'
   | 'stopped'
 
-/** The current status of a node, from its own state, without a request to its peers. */
+/**
+ * The current status of one node, as `db.status()` reports it. The node answers from what it knows itself, without
+ * asking other members. Several fields are positions (indexes) in the log, which is the numbered list of commands that
+ * every member applies in the same order.
+ */
 export interface Status {
-  /** This node: `id` is `name/incarnation`, as in `Member`. */
+  /**
+   * Identifies this node. `name` is `node.id` in its config, `incarnation` is an identifier that was created with its
+   * data directory, and `id` is `name/incarnation`.
+   */
   readonly node: { readonly id: string; readonly name: string; readonly incarnation: string }
-  /** Empty while the node belongs to no cluster. */
+  /** The id of the cluster. It is an empty string while the node belongs to no cluster. */
   readonly clusterId: string
-  /** What keeps the node from being ready, and why. Null if it is ready, leaving or stopped, or only lacks a leader. */
+  /**
+   * Describes what the node is waiting for before it can be ready, and why. It is null if the node is ready, is
+   * leaving, has stopped, or lacks only a leader.
+   */
   readonly waitsFor: string | null
-  /** Its version of Concord. */
+  /** The version of Concord that the node runs. */
   readonly version: string
-  /** Its current Raft role; `stopped` when its node has ended. */
+  /** The node's current role in the Raft protocol, or `stopped` if the node has stopped. */
   readonly role: 'follower' | 'preCandidate' | 'candidate' | 'leader' | 'stopped'
-  /** Its current Raft term. */
+  /** The node's current Raft term, a number that grows with each election. */
   readonly term: number
-  /** The leader's id, as in `Member`; null when none is known. */
+  /** The leader's id, in the form `name/incarnation`, or null if the node knows no leader. */
   readonly leader: string | null
   // COMPAT(wire, e996b295): nodes of that build do not send it.
   /**
-   * The first of these that applies: `stopped`; `leaving` its cluster; `no-leader`, or no contact with PostgreSQL; `catching-up` with
-   * what was committed before it started; `lagging` more than 5 s behind the log, as with a disk that hangs;
-   * `awaiting-state`, that is the backup of a new cluster or the token of `bootstrapToken`;
-   * `awaiting-vote`, until it votes or can take a vote, with a plugin that manages the members; `ready`. Absent from the
-   * status of a node of an earlier version.
+   * Is `ready`, or else names the reason why the node is not ready. `ReadinessState` explains each value. Nodes of
+   * earlier versions do not report this field.
    */
   readonly readiness?: ReadinessState | undefined
-  /** `readiness` is `ready`: the node accepts calls, and `db.local` has everything that was committed before the node started. */
+  /**
+   * True if `readiness` is `ready`. The node then accepts calls, and `db.local` sees everything that was committed
+   * before the node started.
+   */
   readonly ready: boolean
-  /** Index of the last entry of the log that it knows to be committed. */
+  /** The index of the last log entry that the node knows to be committed. */
   readonly commitIndex: number
-  /** Index of the last entry that is in its state. */
+  /** The index of the last log entry that the node has applied to its data. */
   readonly appliedIndex: number
-  /** Index of the last entry in its log, committed or not. */
+  /** The index of the last entry in the node's log, whether that entry is committed or not. */
   readonly lastIndex: number
-  /** Index of the last entry in its newest snapshot; 0 without one. */
+  /** The index of the last log entry that the node's newest snapshot includes, or 0 if it has no snapshot. */
   readonly snapshotIndex: number
-  /** Milliseconds of the cluster's duration clock at the last entry applied. */
+  /**
+   * The time of the last applied log entry, in milliseconds. It comes from the cluster's own clock, which measures when
+   * keys expire and never goes back.
+   */
   readonly clusterTime: number
-  /** Revision of its state: the last change that it has applied. */
+  /** The revision of the last change that the node has applied. */
   readonly revision: Revision
-  /** Number of the users' keys that the caller may read; an expired one counts until it is removed. */
+  /**
+   * The number of keys that the caller is permitted to read, not counting the keys of plugins. An expired key still
+   * counts until Concord has removed it.
+   */
   readonly keys: number
   /** The memory that the data takes, and its quota. */
   readonly memory: MemoryStatus
-  /** The settings that every node uses, whatever its own config says. */
+  /** The settings that apply to the whole cluster. Every node uses these values, even if its own config has other ones. */
   readonly settings: Readonly<Record<string, number>>
   /** The members of the cluster, according to this node's log. */
   readonly members: readonly Member[]
-  /** Equal on every node at the same index. `hash` is empty for a caller that may not read all keys. */
+  /**
+   * A hash of the node's data after it applied the log entry `index`. Nodes with the same `index` must have the same
+   * `hash`. The hash is an empty string if the caller is not permitted to read all keys.
+   */
   readonly stateHash: { readonly hash: string; readonly index: number }
-  /** Descriptions of settings that reduce safety, and of a full volume or memory; empty if there are none. */
+  /** Warnings about settings that reduce safety, and about a full disk or full memory. It is empty if there are none. */
   readonly unsafe: readonly string[]
   /** Names of the plugins that are on, in the order of their setup. */
   readonly plugins: readonly string[]
-  /** Data that plugins report, by plugin: see the page of each. */
+  /** What each plugin reports about itself, by plugin name. Each plugin's page in the manual describes its report. */
   readonly reports: Readonly<Record<string, object>>
-  /** How often the event loop was blocked for longer than 200 ms since the start, and the longest time. */
+  /**
+   * `count` says how often the event loop has been blocked for longer than 200 ms since the node started. `worstMs` is
+   * the longest of these times.
+   */
   readonly stalls: { readonly count: number; readonly worstMs: number }
-  /** By plugin: how often its slice has thrown an error or returned an invalid result since the start. */
+  /**
+   * Counts, by plugin name, how often a plugin's slice has thrown an error or returned an invalid result since the node
+   * started. A slice is the code with which a plugin applies its own commands on every node.
+   */
   readonly sliceFailures: Readonly<Record<string, number>>
-  /** The error that ended this run, or the last one that failed; `at` in milliseconds since 1970 UTC. */
+  /**
+   * The error that stopped this node. If the node has not failed, it is the last error that stopped an earlier run, or
+   * null if there is none. `at` is the time of the error, in milliseconds since 1970 UTC.
+   */
   readonly lastError: { readonly code: string; readonly message: string; readonly at: number } | null
-  /** Where the data is. */
+  /** Says where the node keeps its data. */
   readonly storage: {
     readonly kind: 'file' | 'memory' | 'postgres'
     /** The data directory; null unless `kind` is `file`. */
     readonly dir: string | null
-    /** `always`, `interval` or `never`. With `postgres` it is `always`, and `unsafe` lists what the server does otherwise. */
+    /**
+     * When the node flushes writes to disk: `always`, `interval` or `never`. On PostgreSQL it is reported as `always`.
+     * If the database server is set up less safely, `unsafe` says so.
+     */
     readonly fsync: string
-    /** With `postgres`: the server, database, schema and name of the store, without credentials. */
+    /** On PostgreSQL, this names the server, the database, the schema and the store. It contains no credentials. */
     readonly location?: string | undefined
   }
 }
 
-/** Why a node stopped. `error` is absent after `close()`. */
+/** Says why a node stopped. `db.closed` resolves with this object. */
 export interface Closed {
-  /** `closed`: the application called `close()`. `failed`: the node ended by itself. */
+  /** Is `closed` if the application called `close()`, and `failed` if the node stopped by itself. */
   readonly reason: 'closed' | 'failed'
-  /** The error that ended it. */
+  /** The error that stopped the node. It is absent after `close()`. */
   readonly error?: Error | undefined
-  /** With a plugin such as `autopilot`: why `close()` could not hand the vote over. Absent if the node had none, or has handed it over. */
+  /**
+   * With a plugin such as `autopilot`, `close()` first hands the node's vote over to another member. If that failed,
+   * this field says why. It is absent if the handover succeeded, or if the node had no vote.
+   */
   readonly keptVote?: KeptVote | undefined
   /**
-   * With `autopilot` and `backup`: why the last voter could not make its last backup in the time of `close()`. The writes since
-   * the newest backup are then only on its disk. Absent if that backup was stored, even without its mark, or none was due.
+   * With the plugins `autopilot` and `backup`, the last voting member makes a final backup when it is closed. If it
+   * could not do so before `close()` ran out of time, this error says why. The writes since the newest backup then
+   * exist only on this node's disk.
+   *
+   * The field is absent if no final backup was needed, or if the backup was stored. The backup counts as stored even if
+   * the small file that marks it as final could not be written.
    */
   readonly unsaved?: Error | undefined
 }
 
 /**
- * `noSuccessor`: it was the only voter, and no member that stays could take the vote. `noQuorum`: it reached no leader. `timedOut`:
- * no member took the vote in time. `unmanaged`: the leader has no plugin that manages the members.
+ * Says why a node could not hand its vote over to another member when it was closed.
+ *
+ * - `noSuccessor`: The node was the only voter, and none of the remaining members could take the vote.
+ * - `noQuorum`: The node could not reach a leader.
+ * - `timedOut`: No member took the vote in time.
+ * - `unmanaged`: The leader has no plugin that manages the members, such as `autopilot`.
  */
 export type KeptVote = 'noSuccessor' | 'noQuorum' | 'timedOut' | 'unmanaged'

@@ -56,19 +56,24 @@ import { openRequestValue } from './request-values.ts'
 import { type StreamInput, StreamPosition, beginsAtCall } from '../protocol/stream-position.ts'
 import { mayTrace, traced } from './tracing.ts'
 
-/** The store of a node in another process, with methods to close the connection. */
+/** A client of a node that runs in another process. It has all methods of the store, and those below. */
 export interface Remote extends Store, AsyncDisposable {
   /**
-   * Resolves when the client is connected to a node, which may still lack a leader. No call needs this first: it is for a lazy
-   * client whose program wants to know.
+   * Waits until the client is connected to a node. That node may still lack a leader. You do not have to call this
+   * before other methods. Use it if you connected with `lazy: true` and want to know when the connection is up.
    *
-   * @throws `CANNOT_CONNECT` - not within `timeoutMs` (default 5000). `STOPPED`, `AbortError`, and the other errors of `connect`.
+   * @throws `CANNOT_CONNECT` - The client reached no node within `timeoutMs` (default 5000).
+   * @throws `STOPPED`, `AbortError` - The client has been closed, or the `signal` was aborted.
+   * @throws the other errors of `connect`, such as `UNAUTHORIZED`.
    */
   ready(options?: CallOptions): Promise<void>
   /**
-   * Ends what methods of plugins hold, such as mirrors and locks; a function that runs under a lock gets the
-   * `shutdownMs` of `connect` to end. Then finishes the calls in progress in the rest of that time, and ends the streams. A call
-   * that is still in flight then rejects with `CONNECTION_LOST`. Later calls, and those that find no node, reject with `STOPPED`.
+   * Closes the client. It first ends what you have opened through plugins, such as mirrors and locks. A function that
+   * is running under a lock gets up to `shutdownMs` (an option of `connect`) to finish. Calls in progress get what
+   * remains of that time, and then the client ends its streams.
+   *
+   * A call that still has no answer by then rejects with `CONNECTION_LOST`. Calls that could not reach a node, and all
+   * later calls, reject with `STOPPED`.
    */
   close(): Promise<void>
 }

@@ -10,13 +10,19 @@ import type { Log } from '../../core/host/context-types.ts'
 import type { Term } from '../../core/raft/index.ts'
 import { didYouMean } from '../../core/base/hints.ts'
 
-/** Options of a single start, which a config cannot contain. */
+/** The second argument of `open`. These options apply only to one start of the node, so a config cannot contain them. */
 export interface StartAct {
   /**
-   * The node may vote although its log may have lost acknowledged writes (a loss of power with `storage.fsync` other
-   * than `always`). Recorded durably, so that it is needed only once. Writes that no other member has are lost then.
-   * Also lets the node start although a plugin's slice now fails for a write in its log that it has accepted before; that
-   * write is lost. Default false; has no effect otherwise.
+   * Lets the node carry on in two situations in which that can lose writes. Otherwise the option has no effect. The
+   * default is false.
+   *
+   * The first situation is a power failure while `storage.fsync` was not `always`. The node may then have lost
+   * acknowledged writes, so it normally does not vote until it has caught up with a leader. With this option it votes
+   * anyway, and writes that no other member has are lost. The node records your decision on disk, so you need to pass
+   * the option only once.
+   *
+   * The second situation is that a plugin now fails to apply a write in the node's log that it applied successfully
+   * before. With this option the node starts anyway, and that write is lost.
    */
   readonly acceptLoss?: boolean | undefined
 }

@@ -58,44 +58,68 @@ import { CONTROL, FOR_ANOTHER_CALLER } from '../../core/store/internal.ts'
 
 /** The events of `db.on`. */
 export interface ConcordEvents extends Omit<NodeEvents, 'started'> {
-  /** `status().ready` has become true for the first time. */
+  /** Emitted when the node becomes ready for the first time, that is, when `status().ready` becomes true. */
   ready: { readonly revision: number }
   /**
-   * The node has failed, and starts again behind this `db`. Locks end; calls wait for the next node within their
-   * deadlines, and then reject with `NOT_READY`. `reason` is `history-lost`: PostgreSQL has lost writes, which `error` describes,
-   * and watches end. Or it is `removed`: the cluster has removed this node while it was away, and watches continue.
-   * Or it is `ended`: all instances have stopped in order, a new cluster continues from the last backup, and watches end.
+   * Emitted when the node has failed and is restarting. You keep using the same `db`, but its locks end. Calls wait for
+   * the restarted node, and reject with `NOT_READY` if their `timeoutMs` passes first.
+   *
+   * If `reason` is `history-lost`, PostgreSQL has lost writes, and `error` describes the loss. Watches end.
+   *
+   * If `reason` is `removed`, the cluster removed this node while the node was unreachable. Watches continue.
+   *
+   * If `reason` is `ended`, all instances of the cluster were shut down cleanly, and a new cluster continues from the
+   * last backup. Watches end.
    */
   restart: { readonly reason: string; readonly error: Error }
 }
 
-/** A node in this process, and the store on it. */
+/** A node that runs in this process. It has all methods of the store, and those below. */
 export interface Concord extends Store, AsyncDisposable {
-  /** Synchronous reads of this node's applied state. */
+  /** Reads this node's own copy of the data synchronously. */
   readonly local: LocalReads
   /**
-   * Resolves once `status().ready` is true, and this node has applied what was committed before the call. The replicated options
-   * of plugins are then in effect, if all members respond and have the same.
+   * Waits until the node is ready (`status().ready` is true), and has applied every write that was committed before
+   * this call.
    *
-   * @throws `NOT_READY` - not within `timeoutMs` (default 5000); try again. `STOPPED`, `AbortError`.
+   * Some options of plugins apply to the whole cluster. These are also in effect by then, provided that all members
+   * respond and have the same values in their configs.
+   *
+   * @throws `NOT_READY` - The node did not become ready within `timeoutMs` (default 5000). You can try again.
+   * @throws `STOPPED`, `AbortError` - The node has stopped, or the `signal` was aborted.
    */
   ready(options?: CallOptions): Promise<void>
-  /** What the plugin's `setup` returned. Throws `PLUGIN_NOT_ENABLED`, or `PLUGIN_UNKNOWN` with a suggestion. */
+  /**
+   * Returns the API that a plugin offers on this node, which is the object that the plugin's `setup` returned. Pass the
+   * plugin's name, as in `db.plugin('http')`, or the plugin itself.
+   *
+   * @throws `PLUGIN_NOT_ENABLED` - The plugin is turned off.
+   * @throws `PLUGIN_UNKNOWN` - No plugin has that name. The message suggests a similar name.
+   */
   plugin<R extends PluginName | Plugin>(ref: R): ServiceOf<R>
   /**
-   * `fn` is called synchronously; its errors are logged, also those of an async function. If the node is already ready, a new
-   * listener for `ready` is called in a microtask. Returns a function that removes the listener.
+   * Adds a listener for an event of the node, and returns a function that removes the listener. Concord calls `fn`
+   * synchronously. If `fn` throws, or returns a promise that rejects, Concord logs the error.
+   *
+   * If you add a listener for `ready` when the node is already ready, the listener is still called, in a microtask.
    */
   on<E extends keyof ConcordEvents>(event: E, fn: (event: ConcordEvents[E]) => void): () => void
-  /** Resolves when this node has stopped and does not start again, whatever the reason; never rejects. */
+  /** Resolves when this node has stopped for any reason and will not restart. It never rejects. */
   readonly closed: Promise<Closed>
   /**
-   * Ends what methods of plugins hold, such as mirrors and locks; a function that runs under a lock gets `shutdownMs` to end.
-   * With a plugin such as `autopilot`, then hands its vote over within `leaveMs`, or says why not in `closed`.
-   * Finishes the calls in progress (in the rest of that time), takes a snapshot if that shortens the next start, closes the plugins in reverse order, and marks the log as
-   * cleanly stopped. Later calls reject with `STOPPED`. May be called again. When it resolves, the data directory can be
-   * opened again, unless the disk has not responded for 30 s: then `close` stops waiting, and the directory stays locked
-   * until the disk responds.
+   * Stops the node cleanly. Later calls on the store reject with `STOPPED`, but it is safe to call `close` again. The
+   * node takes these steps:
+   *
+   * 1. It ends what you have opened through plugins, such as mirrors and locks. A function that is running under a lock
+   *    gets up to `shutdownMs` (an option of the config) to finish.
+   * 2. With a plugin such as `autopilot`, it hands its vote over to another member, within that plugin's `leaveMs`. If
+   *    that fails, `db.closed` says why.
+   * 3. It lets the calls in progress finish, in what remains of `shutdownMs`.
+   * 4. It takes a snapshot, if that will make the next start faster.
+   * 5. It closes the plugins in the reverse order of their setup, and records that it stopped cleanly.
+   *
+   * When the promise resolves, you can open the data directory again. The exception is a disk that has not responded
+   * for 30 seconds. In that case `close` stops waiting, and the directory stays locked until the disk responds.
    */
   close(): Promise<void>
 }

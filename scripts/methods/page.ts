@@ -17,10 +17,14 @@ const INTRODUCTION = `# The store's methods
 
 <!-- Generated from docstrings by \`npm run schema\`. -->
 
-\`db\` is what \`open()\`, \`connect()\` or \`db.with()\` returns. [The store's API](api.md) explains the main calls.
-A duration is in seconds, as \`ttl\`, \`window\` and \`blockFor\` are, unless its name has a unit, as \`timeoutMs\` has.
+This page lists every method of the store. \`db\` stands for the store that \`open()\`, \`connect()\` or \`db.with()\` returns.
+[The store's API](api.md) explains the main methods with examples.
 Most methods take a [Key](#key), and [ReadOptions](#readoptions), [WriteOptions](#writeoptions) or [CallOptions](#calloptions).
-Turn a plugin on in the config of the node: \`plugins: { coordination: true }\`. \`db.plugin(name)\` works only on the thread that runs [the node](#the-node).
+
+Durations such as \`ttl\`, \`window\` and \`blockFor\` are in seconds. A duration in another unit has that unit in its name, such as \`timeoutMs\`.
+
+Many methods need a plugin. Turn it on in the config of the node, for example with \`plugins: { coordination: true }\`.
+The methods that begin with \`db.plugin(name)\` work only in the process and on the thread that runs [the node](#the-node).
 `
 
 /** So many signatures have these that the methods do not link to them. */
@@ -61,7 +65,7 @@ export async function methodsPage(read: Read): Promise<string> {
       ...methods.flatMap((method) => methodSection(types, method, needs)),
     ]),
     '## Handles',
-    'The results that have methods of their own. One that extends `AsyncDisposable` can be declared with `await using`.',
+    'Some methods return a handle, which is an object with methods of its own, such as a lock. If a handle extends `AsyncDisposable`, you can declare it with `await using`, which closes it at the end of the block.',
     ...handles.flatMap((type) => [
       ...typeSection(types, type),
       ...handleMethods(type).flatMap((method) => methodSection(types, method)),

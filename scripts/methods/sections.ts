@@ -31,7 +31,7 @@ const INTERFACES = [
     type: 'Concord',
     title: 'The node',
     receiver: 'db',
-    note: '`open` returns it, unless the config has `shared` or `thread`.',
+    note: '`open` returns such a node, unless the config has `shared` or `thread`.',
   },
   {
     type: 'Shared',
@@ -43,14 +43,14 @@ const INTERFACES = [
     type: 'Remote',
     title: 'A client',
     receiver: 'client',
-    note: '`connect` returns it: see [Clients](clients.md).',
+    note: '`connect` returns such a client. See [Clients](clients.md).',
   },
   { type: 'Transaction', title: 'In a transaction', receiver: 'tx' },
   {
     type: 'LocalReads',
     title: 'Local reads',
     receiver: 'db.local',
-    note: 'Only on a node that runs on the calling thread: not with `connect()`, `shared` or `thread`.',
+    note: 'These methods need a node that runs on the calling thread, so they are not available on a store from `connect()`, or with `shared` or `thread`.',
   },
   { type: 'Cluster', title: 'The cluster', receiver: 'db.cluster' },
 ]
@@ -101,7 +101,7 @@ export async function sectionsOf(sources: Sources): Promise<Section[]> {
   const opening = {
     title: 'Opening a store',
     introduction:
-      "`import { open, connect } from 'concord-kv'`. [Config](config.md) has the options of `open`.",
+      "Import both functions with `import { open, connect } from 'concord-kv'`. [Config](config.md) lists the options of `open`.",
     methods: [functionOf(entry, 'open'), functionOf(entry, 'connect')],
   }
   const core = INTERFACES.map(({ type, title, receiver, text, note = '' }) => {
