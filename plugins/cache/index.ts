@@ -17,13 +17,14 @@ export const cache: Plugin<'cache', CacheOptions> = definePlugin({
   options: optionsSchema<CacheOptions>({
     title: 'CacheOptions',
     type: 'object',
-    description: 'Caches that all processes share, within a budget of bytes.',
+    description:
+      'Adds caches that all processes share. When the caches reach their size limit, items are evicted.',
     additionalProperties: false,
     properties: {
       maxBytes: {
         type: 'integer',
         description:
-          'The size of all caches together. Default: a quarter of the memory quota, at most 256 MiB.',
+          'The maximum size of all caches together, in bytes. The default is a quarter of the memory quota, but at most 256 MiB.',
         minimum: 65_536,
         maximum: Number.MAX_SAFE_INTEGER,
       },
@@ -41,7 +42,11 @@ declare module '../../core/base/private/fallback-methods.ts' {
     cache: typeof cache
   }
   interface FallbackMethods {
-    /** The cache of this name, which has 1 to 64 characters. `T` is the type of its values. Makes no call. */
+    /**
+     * Returns the cache with this name, which all processes of the store share. The name may have 1 to 64 characters,
+     * and `T` is the type of the cached values. This method does not contact the store. Only the methods of the
+     * returned cache do.
+     */
     cache<T = unknown>(name: string, defaults?: CacheDefaults): Cache<T>
     caches: CacheOperations
   }

@@ -12,12 +12,16 @@ interface Named {
 
 const name = { type: 'string', minLength: 1, description: 'the name of the cache' } as const
 const key = { type: 'string', description: 'the key of the item' } as const
-const tags = { type: 'array', items: { type: 'string' }, description: 'the tags' } as const
+const tags = {
+  type: 'array',
+  items: { type: 'string' },
+  description: 'tags, which are labels by which items can be invalidated',
+} as const
 const optionalTags = { ...tags, optional: true } as const
 const writeId = {
   type: 'string',
   optional: true,
-  description: 'a delete cancels a delayed set that has the same id',
+  description: 'the id of a set. A delete with the same id cancels that set if it arrives late',
 } as const
 
 /** Returns the `access` function of an operation. That function runs first, so it also checks the name of the cache. */
@@ -69,15 +73,15 @@ export const operations: Operations<Items> = {
       type: 'object',
       required: ['ticket'],
       properties: {
-        value: { description: 'Absent after a miss.' },
+        value: { description: 'The cached value. It is absent after a miss.' },
         ticket: {
           type: 'string',
           description:
-            'For storing a value that is loaded from now on. Empty before `begin` or any other write.',
+            'Pass this to `set` with a value that you load after this read, so that an outdated value is not stored. It is empty until `begin` or another write to a cache has been made.',
         },
         changedAt: {
           type: 'integer',
-          description: 'After a miss: a revision since which the item was not invalidated.',
+          description: 'Present only after a miss. The item has not been invalidated since this revision.',
         },
       },
     },
@@ -92,14 +96,21 @@ export const operations: Operations<Items> = {
     input: {
       name,
       prefix: { type: 'string', default: '', description: 'only keys that start with this' },
-      after: { type: 'string', optional: true, description: '`next` of the previous page' },
+      after: {
+        type: 'string',
+        optional: true,
+        description: 'to get the next page, the `next` of the previous page',
+      },
     },
     result: {
       type: 'object',
       required: ['keys', 'next'],
       properties: {
         keys: { type: 'array', items: { type: 'string' } },
-        next: { type: ['string', 'null'], description: 'Null on the last page.' },
+        next: {
+          type: ['string', 'null'],
+          description: 'Pass this as `after` to get the next page. It is null on the last page.',
+        },
       },
     },
     verb: { name: 'cache keys' },
@@ -124,8 +135,11 @@ export const operations: Operations<Items> = {
             properties: { name: { type: 'string' }, items: { type: 'integer' }, bytes: { type: 'integer' } },
           },
         },
-        bytes: { type: 'integer', description: 'The size of all caches.' },
-        maxBytes: { type: 'integer', description: 'Their budget now.' },
+        bytes: { type: 'integer', description: 'The size of all caches together, in bytes.' },
+        maxBytes: {
+          type: 'integer',
+          description: 'How many bytes all caches together may use at the moment.',
+        },
       },
     },
     verb: { name: 'cache list', text: listText },
@@ -154,12 +168,18 @@ export const operations: Operations<Items> = {
 
   'caches.begin': operation({
     ...write,
-    summary: 'make the first write, after which reads return a ticket',
+    summary: 'initialize the caches, so that reads return a ticket for storing a value',
     input: { name },
     result: {
       type: 'object',
       required: ['ticket'],
-      properties: { ticket: { type: 'string', description: 'Empty while a member lacks the plugin.' } },
+      properties: {
+        ticket: {
+          type: 'string',
+          description:
+            'A ticket to pass to `set`. It is empty while a member of the cluster lacks the plugin.',
+        },
+      },
     },
     verb: false,
     route: { tag, examples: [{ summary: 'After an empty ticket', body: { name: 'pages' } }] },
@@ -173,12 +193,13 @@ export const operations: Operations<Items> = {
       name,
       key,
       value: { type: 'value', description: 'the value' },
-      ttl: { type: 'duration', optional: true, description: 'until the item expires' },
+      ttl: { type: 'duration', optional: true, description: 'how long until the item expires' },
       tags: optionalTags,
       ticket: {
         type: 'string',
         optional: true,
-        description: 'of a read: store only if the item was not invalidated since',
+        description:
+          'the ticket from an earlier read. The value is stored only if the item was not invalidated since that read',
       },
       writeId,
     },
@@ -188,9 +209,12 @@ export const operations: Operations<Items> = {
       properties: {
         stored: {
           type: 'boolean',
-          description: 'False if the value had no room, or its ticket is outdated.',
+          description: 'False if there was no room for the value, or if its ticket is outdated.',
         },
-        isTooLarge: { type: 'boolean', description: 'Present if its size was the reason.' },
+        isTooLarge: {
+          type: 'boolean',
+          description: 'Present if the value was not stored because it is too large.',
+        },
       },
     },
     verb: false,

@@ -4,27 +4,47 @@ import type { CallOptions, ConcordError, Consistency, Value } from '../../core/p
 /** Options in the config under `plugins.cache`. */
 export interface CacheOptions {
   /**
-   * The size of all caches together, with tags and bookkeeping, from 65,536. They never take more than three quarters of what
-   * other data leaves of the memory quota, or of the volume's quota. Default: a quarter of the memory quota, at most 256 MiB.
+   * The maximum size of all caches together, in bytes, including tags and bookkeeping. It must be at least 65,536. The
+   * default is a quarter of the memory quota, but at most 256 MiB.
+   *
+   * The caches shrink as your other data grows. They never take more than three quarters of the room that other data
+   * leaves in the memory quota, or in the volume's quota.
    */
   readonly maxBytes?: number | undefined
 }
 
-/** The second argument of `db.cache`. An invalid one makes each call reject with `INVALID_ARGUMENT`. */
+/**
+ * The settings of a cache, which you pass as the second argument of `db.cache`. If a setting is invalid, each call of
+ * the cache rejects with `INVALID_ARGUMENT`.
+ */
 export interface CacheDefaults {
-  /** The `ttl` of a call that gives none, in seconds. Default: items stay until they are evicted. */
+  /**
+   * The seconds until an item expires, for calls that pass no `ttl` of their own. By default, items stay until they are
+   * evicted.
+   */
   readonly ttl?: number | null | undefined
   /**
-   * Gets the error instead of the caller when the store is unreachable or full. Reads then miss, `keys` gives none, `set` and
-   * `delete` give false, and removals are applied later. Calls wait a second for a silent store, and not at all in a known outage.
-   * Other errors still reject: an abort, a closed store, and the node's refusal of input or rights. Errors of this function are logged. Default: none.
+   * Lets your application carry on without the cache while the store is unreachable or full. If you set this function,
+   * it receives those errors, and the calls resolve instead of rejecting. Reads then miss, `keys` returns an empty
+   * list, and `set` and `delete` return false. Items that a call should have removed are removed later.
+   *
+   * A call waits one second for a store that does not answer. Once the outage is known, calls do not wait at all.
+   *
+   * Calls still reject if they are aborted, if the store is closed, or if the node refuses their input or their
+   * permissions. If this function throws, the error is logged. By default there is no such function.
    */
   readonly onError?: ((error: ConcordError) => unknown) | undefined
-  /** Gets the key of each value that is not cached because of its size. Errors of this function are logged. Default: none. */
+  /**
+   * Called with the key of each value that is too large to be cached. If this function throws, the error is logged. By
+   * default there is no such function.
+   */
   readonly onTooLarge?: ((key: string) => unknown) | undefined
   /**
-   * The sets of a burst wait for their turn, instead of going uncached. One store queues 256 MiB, at most an eighth of the heap's
-   * limit. Later writes of the cache wait behind them, and deadlines begin after that wait. Default false.
+   * Decides what happens when you call `set` for more values at once than the store can take. By default (false), the
+   * excess values are not cached. If true, those calls wait in a queue for their turn.
+   *
+   * The queue of one store holds up to 256 MiB, or an eighth of the heap limit if that is less. Later writes to the
+   * same cache wait behind the queued calls. The timeout of a call starts only when it leaves the queue.
    */
   readonly queuesBursts?: boolean | undefined
 }
@@ -32,81 +52,116 @@ export interface CacheDefaults {
 /** The options of a read of a cache. */
 export interface CacheReadOptions extends CallOptions {
   /**
-   * Further tags to check. The read misses if one was invalidated since the item's load, even if the item was stored without it.
-   * A read with more than 2,048 tags always misses.
+   * Tags to check in addition to the item's own tags. The read misses if one of them was invalidated since the item's
+   * value was loaded, even if the item was stored without that tag. A read with more than 2,048 tags always misses.
    */
   readonly tags?: readonly string[] | undefined
-  /** The consistency of the read. Default `leader`, whatever the default of the store is. */
+  /** The consistency of the read. The default is `leader`, even if the store has a different default. */
   readonly consistency?: Consistency | undefined
 }
 
 /** The options of a new item. */
 export interface CacheItemOptions extends CallOptions {
-  /** Seconds until the item expires, more than 0. With null or `Infinity` it stays until it is evicted. Default: the `ttl` of the cache. */
+  /**
+   * The seconds until the item expires, which must be more than 0. With null or `Infinity`, the item stays until it is
+   * evicted. The default is the `ttl` that you passed to `db.cache`.
+   */
   readonly ttl?: number | null | undefined
-  /** Any number of strings, by which `invalidate` finds the item. An item with more than 2,048 is not cached. */
+  /**
+   * Labels for the item. `cache.invalidate` deletes all items that have a given tag. An item with more than 2,048 tags
+   * is not cached.
+   */
   readonly tags?: readonly string[] | undefined
 }
 
 /** The options of `Cache.set`. */
 export interface CacheSetOptions extends CacheItemOptions {
   /**
-   * The ticket of a `lookup`. Nothing is stored if the key has a newer value, or if the key, one of `tags` or the cache was
-   * invalidated since.
+   * The `ticket` that `cache.lookup` returned before you loaded the value. It keeps an outdated value out of the cache.
+   * Nothing is stored if, since that lookup, the key got a newer value, or the key, one of the `tags` or the whole
+   * cache was invalidated.
    */
   readonly ticket?: string | undefined
 }
 
 /** The result of `Cache.lookup`. */
 export interface CacheLookupResult<T> {
-  /** The cached value; undefined after a miss. */
+  /** The cached value, or undefined after a miss. */
   readonly value: T | undefined
-  /** Identifies this moment, for a `set` of any key. Empty if the store is unreachable: such a `set` stores nothing. */
+  /**
+   * Marks the moment of the lookup. Pass it to `cache.set`, for this or any other key, so that the value is not stored
+   * if it was invalidated since this moment. If the store is unreachable, the ticket is an empty string, and a `set`
+   * with that ticket stores nothing.
+   */
   readonly ticket: string
 }
 
 /**
- * One named cache, which all processes share. Any string is a key. Calls reject with the errors of the store's reads and writes,
- * unless the cache has `onError`. What a failed `delete`, `invalidate`, `clear` or `set` should have removed is removed once the
- * store answers again; until then, reads of this process miss. With auth, calls need `read` or `write` on `cache/NAME`.
+ * A named cache that all processes share. Any string can be a key. With access control on, calls need the permission
+ * `read` or `write` on `cache/NAME`.
+ *
+ * Calls can reject with the same errors as the store's reads and writes, unless you passed `onError` to `db.cache`.
+ *
+ * If a `delete`, `invalidate`, `clear` or `set` fails during an outage, outdated items may be left in the cache.
+ * Concord removes them as soon as the store answers again. Until then, reads of those items in this process miss.
  */
 export interface Cache<V = unknown> {
   /** Resolves with the cached value, or with undefined after a miss. */
   get<T extends V = V>(key: string, options?: CacheReadOptions): Promise<T | undefined>
   /**
-   * Stores a value. Resolves with false if it is too large, has too many tags or no room, is part of a large burst, or the
-   * answer was lost. Without a ticket, the earlier value is gone then, too.
+   * Stores a value in the cache, and resolves with whether it was stored.
+   *
+   * The result is false if the value is too large, has too many tags, or finds no room. It is also false if too many
+   * `set` calls are in progress at once (see `queuesBursts`), or if the store's answer was lost. In all these cases the
+   * key's earlier value is removed, unless you passed a `ticket`.
    */
   set(key: string, value: V & Value, options?: CacheSetOptions): Promise<boolean>
   /**
-   * The cached value, or else the result of `load`, which is stored unless it is undefined or was invalidated meanwhile. Concurrent
-   * calls of one store with the same key, tags and token share a load, and its error. If the store is unreachable, or the token
-   * may only read, `load` answers.
+   * Resolves with the cached value. After a miss, it calls `load`, stores the result in the cache, and resolves with
+   * that result. The result is not stored if it is undefined, or if the item was invalidated while `load` was running.
+   *
+   * Concurrent calls on one store share a single call of `load` if they have the same key, tags and token. If that
+   * `load` fails, they all reject with its error.
+   *
+   * If the store is unreachable, or if the token may only read, you still get the result of `load`.
    */
   getOrSet<T extends V | undefined>(
     key: string,
     load: () => T | PromiseLike<T>,
     options?: CacheItemOptions & CacheReadOptions,
   ): Promise<unknown extends V ? T : V | Extract<T, undefined>>
-  /** The first half of `getOrSet`, for code that stores in a later call. An unreachable store is a miss. */
+  /**
+   * Reads an item, and returns its value together with a `ticket`. Use it instead of `getOrSet` if your code loads and
+   * stores the value in a later step. Pass the ticket to `cache.set`, which then stores nothing if the item was
+   * invalidated in between. If the store is unreachable, the lookup counts as a miss.
+   */
   lookup<T extends V = V>(key: string, options?: CacheReadOptions): Promise<CacheLookupResult<T>>
   /** Deletes an item. Resolves with whether the key had a value. */
   delete(key: string, options?: CallOptions): Promise<boolean>
-  /** Deletes the items that have one of the tags; with more than 10,000 tags, all items. Its time does not depend on the number of items. */
+  /**
+   * Deletes all items that have at least one of these tags. The call takes the same time however many items it deletes.
+   * If you pass more than 10,000 tags, it deletes all items of the cache.
+   */
   invalidate(options: CallOptions & Required<Pick<CacheItemOptions, 'tags'>>): Promise<void>
-  /** Deletes all items. Its time does not depend on their number. */
+  /** Deletes all items of the cache. The call takes the same time however many items there are. */
   clear(options?: CallOptions): Promise<void>
-  /** The keys that have a value, or those with a `prefix`. Transfers no values, and is not a consistent view. */
+  /**
+   * Lists the keys that have a cached value, without transferring the values. With `prefix`, it lists only the keys
+   * that start with it. The list is not a snapshot, so it may or may not reflect changes that are made during the call.
+   */
   keys(options?: CallOptions & Partial<Record<'prefix', string | undefined>>): Promise<string[]>
 }
 
 /** The result of `db.caches.list`. */
 export interface CacheList {
-  /** The caches that have items, and that the caller may read. Invalidated and expired items count until they are removed, within seconds. */
+  /**
+   * The caches that have items and that the caller may read. Invalidated and expired items are still counted until
+   * Concord removes them, which happens within seconds.
+   */
   readonly caches: readonly Readonly<Record<'name', string> & Record<'items' | 'bytes', number>>[]
-  /** The size of all caches. */
+  /** The size of all caches together, in bytes. */
   readonly bytes: number
-  /** The current budget of all caches. */
+  /** How many bytes all caches together may use at the moment. */
   readonly maxBytes: number
 }
 
@@ -117,7 +172,7 @@ type CacheInput<Required extends string, Optional extends string = never> = Call
 
 /** `db.caches`. Applications need only `list`; the others are the steps of `db.cache`. */
 export interface CacheOperations {
-  /** The caches and their sizes. */
+  /** Lists the caches, each with its number of items and its size in bytes. */
   list(options?: CallOptions): Promise<CacheList>
   /** Reads an item. After a miss, `changedAt` is a revision since which the item was not invalidated. */
   get(

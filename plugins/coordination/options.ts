@@ -3,11 +3,17 @@ import { optionsSchema } from '../../core/plugin.ts'
 import type { LimitWhenFull } from './limits/types.ts'
 
 export interface CoordinationOptions {
-  /** Maximum callers that wait for one lock; further ones get `OVERLOADED`. Default 10,000. */
+  /** How many callers may wait for one lock. Further callers get the error `OVERLOADED`. Default 10,000. */
   readonly waitersPerLock?: number | undefined
-  /** The share of the memory quota in which rate limits may create counters, from 0.01 to 1. Default 0.25. */
+  /**
+   * The share of the memory quota that the counters of rate limits may fill, from 0.01 to 1. Beyond it, no new counters
+   * are created. Default 0.25.
+   */
   readonly limitsMemoryShare?: number | undefined
-  /** The answer to a call of a rate limit whose new counter has no room, unless it has `whenFull`. Default `error`. */
+  /**
+   * How a rate limit answers a call that needs a new counter when there is no memory left for one. A call can override
+   * this with its option `whenFull`. Default `error`.
+   */
   readonly limitsWhenFull?: LimitWhenFull | undefined
 }
 
@@ -20,19 +26,20 @@ export interface CoordinationConfig {
 export const options = optionsSchema<CoordinationOptions, CoordinationConfig>({
   title: 'CoordinationOptions',
   type: 'object',
-  description: 'Locks, leader election, schedules, rate limits and service discovery.',
+  description: 'Adds locks, leader election, schedules, rate limits and service discovery.',
   additionalProperties: false,
   properties: {
     waitersPerLock: {
       type: 'integer',
-      description: 'Maximum callers that wait for one lock; further ones are refused.',
+      description: 'How many callers may wait for one lock. Further callers get the error `OVERLOADED`.',
       minimum: 1,
       maximum: 1_000_000,
       default: 10_000,
     },
     limitsMemoryShare: {
       type: 'number',
-      description: 'The share of the memory quota in which rate limits may create counters.',
+      description:
+        'The share of the memory quota that the counters of rate limits may fill. Beyond it, no new counters are created.',
       minimum: 0.01,
       maximum: 1,
       default: 0.25,
@@ -40,7 +47,7 @@ export const options = optionsSchema<CoordinationOptions, CoordinationConfig>({
     limitsWhenFull: {
       type: 'string',
       description:
-        'The answer to a call of a rate limit whose new counter has no room: the error `MEMORY_FULL`, or `ok` true or false without counting.',
+        'How a rate limit answers a call that needs a new counter when there is no memory left for one. `error` rejects the call with `MEMORY_FULL`, `allow` answers `ok: true`, and `refuse` answers `ok: false`. In all three cases the call is not counted.',
       enum: ['error', 'allow', 'refuse'],
       default: 'error',
     },

@@ -10,7 +10,7 @@ const renew = operation({
   summary: 'renew the registration of an instance of a service',
   input: {
     service: { type: 'string', minLength: 1, description: 'the name of the service' },
-    id: { type: 'string', minLength: 1, description: 'identifies the instance' },
+    id: { type: 'string', minLength: 1, description: 'the id of the instance' },
     ttl: { type: 'duration', description: 'seconds that the instance stays listed without a renewal' },
   },
   access: 'store',
@@ -29,6 +29,9 @@ export const registryOperations = { [NAME]: renew }
 
 /** `db.serviceInstances`: a step of `db.register`, which applications need not call. */
 export interface RegistryOperations {
-  /** Sets the TTL of an instance again, in seconds. `touched` is false if it is not listed. */
+  /**
+   * Restarts the TTL of a registered instance of a service. In the result, `touched` is false if the instance is no
+   * longer listed. This is a step of `db.register`, so applications need not call it.
+   */
   readonly renew: MethodOf<typeof renew>
 }

@@ -29,50 +29,62 @@ const MAX_PAUSE_MS = 5000
 export interface RegisterOptions {
   /** Where the instance can be reached, such as a URL or `host:port`; 1 to 2048 characters. */
   readonly address: string
-  /** Any value that `put` accepts, such as a version or a zone. */
+  /** Further information about the instance, such as its version or zone. It can be any value that `db.put` accepts. */
   readonly meta?: unknown
-  /** How long the instance stays listed without a heartbeat, in seconds; 0.1 to 86,400, default 10. */
+  /** How long the instance stays listed after its last heartbeat, in seconds, from 0.1 to 86,400. Default 10. */
   readonly ttl?: number | undefined
-  /** Time limit of the first write, in ms. Default: that of the store. */
+  /** The time limit for the write that first registers the instance, in ms. The default is the store's `timeoutMs`. */
   readonly timeoutMs?: number | undefined
-  /** Aborts the call, and later closes the registration. */
+  /** Aborts the call. If the signal aborts after the call has resolved, it closes the registration. */
   readonly signal?: AbortSignal | undefined
 }
 
 /** A registered instance. Its heartbeats do not keep the process alive. */
 export interface Registration extends AsyncDisposable {
-  /** Random; the key of the instance in `db.services`. */
+  /** The random id of the instance. It is the instance's key in the map that `db.services` returns. */
   readonly id: string
-  /** Revision of the write that last registered it, for `reached` of a list. */
+  /**
+   * The revision of the write that last registered the instance. To wait until a list from `db.services` includes the
+   * instance, pass this to the list's method `reached`.
+   */
   readonly revision: Revision
   /**
-   * Removes the instance; closing the store does the same. Never rejects: a failure is logged, and the instance then
-   * vanishes at the end of its TTL.
+   * Removes the instance from the list of its service. Closing the store does the same.
+   *
+   * The call never rejects. If the removal fails, the error is logged, and the instance disappears when its TTL runs
+   * out.
    */
   close(): Promise<void>
 }
 
-/** An instance of a service. `Meta` is not checked. */
+/** An instance of a service. `Meta` is the type that you expect `meta` to have. Concord does not check it. */
 export interface ServiceInstance<Meta = unknown> {
   /** The `id` of its registration. */
   readonly id: string
-  /** As it was registered. */
+  /** The `address` that was passed to `db.register`. */
   readonly address: string
-  /** As it was registered. */
+  /** The `meta` that was passed to `db.register`. */
   readonly meta: Meta
 }
 
-/** The options of `db.services`: those of a mirror that do not select keys or values. */
+/**
+ * The options of `db.services`. It takes the same options as `db.mirror`, except `prefix`, `stripPrefix` and `schema`.
+ */
 export type ServicesOptions = Omit<MirrorOptions, 'prefix' | 'stripPrefix' | 'schema'>
 
 /** The methods of the store for service discovery. */
 export interface RegistryMethods {
   /**
-   * Lists an instance of a service until it is closed, with a heartbeat at each third of its TTL. If its entry is lost, it
-   * is registered again, with no limit on attempts. Needs the permissions `write` and `delete` on `services/NAME/`.
+   * Registers an instance of a service, so that other processes can find it with `db.services`. The instance stays
+   * listed until you close the registration.
    *
-   * @param service 1 to 512 bytes of UTF-8, without `/`.
-   * @throws `INVALID_ARGUMENT`, `INVALID_OPTION`, `INVALID_TTL`, and the errors of `put`. Nothing is renewed then.
+   * Concord renews the instance's entry in the store each time a third of its TTL has passed. If the entry is lost
+   * anyway, Concord registers the instance again, and keeps trying until that succeeds. The caller needs the
+   * permissions `write` and `delete` on `services/NAME/`.
+   *
+   * @param service the name of the service, 1 to 512 bytes of UTF-8, without `/`.
+   * @throws `INVALID_ARGUMENT`, `INVALID_OPTION`, `INVALID_TTL`, and the errors of `db.put`. If the call rejects,
+   *   nothing is renewed in the background.
    *
    * @example
    * ```ts
@@ -82,9 +94,11 @@ export interface RegistryMethods {
    */
   register(service: string, options: RegisterOptions): Promise<Registration>
   /**
-   * A mirror of the instances of a service, by id. Needs the permission `read` on `services/NAME/`.
+   * Resolves with the instances of a service, as a read-only map from id to instance. The map is a mirror (see
+   * `db.mirror`), so it stays up to date as instances come and go. The caller needs the permission `read` on
+   * `services/NAME/`.
    *
-   * @throws `INVALID_ARGUMENT`, and the errors of `mirror`.
+   * @throws `INVALID_ARGUMENT`, and the errors of `db.mirror`.
    *
    * @example
    * ```ts

@@ -1,127 +1,163 @@
 /** The methods that the plugin adds to every store, on a node in this process and through `connect`. */
 import type { CallOptions, Change, Consistency, Guard, Key, Revision, Value } from '../../core/plugin.ts'
 
-/** One of several selections of a watch. */
+/** One entry of the option `selections`, with which a single watch follows several sets of keys. */
 export interface WatchSelection {
-  /** Unique name that changes of this selection carry; 1 to 64 characters. */
+  /**
+   * The name of this selection, 1 to 64 characters and unique within the watch. Each change lists the names of the
+   * selections that it matches.
+   */
   readonly name: string
-  /** See `WatchOptions.prefix`. */
+  /** Selects the keys that start with this, like `WatchOptions.prefix`. */
   readonly prefix?: string
-  /** See `WatchOptions.key`. */
+  /** Selects only this key, like `WatchOptions.key`. */
   readonly key?: Key
-  /** See `WatchOptions.keys`. */
+  /** Selects only these keys, like `WatchOptions.keys`. */
   readonly keys?: readonly Key[]
-  /** See `WatchOptions.glob`. */
+  /** Selects the keys that match this pattern, in which `*` stands for any characters, like `WatchOptions.glob`. */
   readonly glob?: string
-  /** See `WatchOptions.regex`. */
+  /** Selects the keys that match this regular expression, like `WatchOptions.regex`. */
   readonly regex?: string | RegExp
-  /** See `WatchOptions.pattern`. */
+  /** Another name for `glob`, like `WatchOptions.pattern`. */
   readonly pattern?: string
-  /** See `WatchOptions.types`. */
+  /** Selects only changes of these types, like `WatchOptions.types`. */
   readonly types?: readonly Change['type'][]
 }
 
 /** The options of a watch: which changes it delivers, and where it starts. */
 export interface WatchOptions extends CallOptions {
   /**
-   * Only keys that start with this; default all; at most 2048 characters. The caller needs the permission `read` on
-   * all of them, or on all that start like `glob` before its first `*`.
+   * Watches only the keys that start with this text, which may have up to 2048 characters. By default all keys are
+   * watched. The caller needs the permission `read` on the prefix. If you pass a `glob`, it is enough to have `read` on
+   * the part of the glob before its first `*`.
    */
   readonly prefix?: string | undefined
   /**
-   * Only this key, which need not exist. The caller needs the permission `read` on it alone. `undefined` counts as left
-   * out, as for `prefix`: the watch then selects all keys.
+   * Watches only this key, which need not exist. The caller needs the permission `read` only on this key. Take care
+   * with `key: undefined`. It counts as left out, so the watch then selects all keys, as it does with `prefix:
+   * undefined`.
    */
   readonly key?: Key
-  /** Like `key`, and instead of it, for 1 to 500 keys; the limit applies to all selections of a watch together. */
+  /**
+   * Watches only these keys, which need not exist. Use it instead of `key` for 1 to 500 keys. If the watch has
+   * `selections`, the limit of 500 applies to all of them together.
+   */
   readonly keys?: readonly Key[]
   /**
-   * Only keys that match this as a whole: `user:*:name`. `*` stands for any characters, every other character for
-   * itself. At most 2048 characters.
+   * Watches only the keys that match this pattern from start to end, such as `user:*:name`. `*` stands for any
+   * characters, and every other character stands for itself. The pattern may have up to 2048 characters.
    */
   readonly glob?: string | undefined
   /**
-   * Only keys in which this regular expression matches anywhere. Text has the RE2 syntax, at most 500 characters and 600
-   * compiled steps, and needs the package `re2js` on the node. A `RegExp` is accepted only in the node's own process,
-   * and not with `shared` or `thread`.
+   * Watches only the keys in which this regular expression finds a match, at any position.
+   *
+   * If you pass a string, it must use the RE2 syntax, and the node needs the package `re2js`. The string may have up to
+   * 500 characters, and may compile to at most 600 steps (a measure of its complexity). You can pass a `RegExp` object
+   * only in the node's own process, and not if you use the option `shared` or `thread`.
    */
   readonly regex?: string | RegExp | undefined
-  /** Selects the same keys as `glob`. Prefer that: in queries, `pattern` is a regular expression. At most 2048 characters. */
+  /**
+   * Another name for `glob`, with the same limit of 2048 characters. Prefer `glob`, because in queries `pattern` means
+   * a regular expression instead.
+   */
   readonly pattern?: string | undefined
-  /** Only changes of these types; default all. A copy of the keys needs `expire` as well as `delete`. */
+  /**
+   * Delivers only changes of these types. By default all types are delivered. If you keep a copy of the keys, include
+   * `expire` as well as `delete`, or expired keys will stay in your copy.
+   */
   readonly types?: readonly Change['type'][] | undefined
   /**
-   * 1 to 32 selections in one stream, instead of the options above. Each change lists the selections that it matches.
-   * The caller needs the permission `read` on each. Their regular expressions may have 1200 steps together.
+   * Follows 1 to 32 named sets of keys in one watch. Use it instead of the options above. Each change lists the names
+   * of the selections that it matches. The caller needs the permission `read` for every selection. The regular
+   * expressions of all selections together may compile to at most 1200 steps.
    */
   readonly selections?: readonly WatchSelection[] | undefined
   /**
-   * Leaves out changes whose `requestId` starts with this text. A program that writes to the keys it watches can use
-   * a common prefix for its request ids (`put(key, value, { requestId: 'me/1' })`), and watch `except: 'me/'`.
-   * Choose a new prefix at each start, so that no id is used twice. At most 2048 characters.
+   * Leaves out the changes whose `requestId` starts with this text, which may have up to 2048 characters. This lets a
+   * program skip its own writes. For example, write with `put(key, value, { requestId: 'me/1' })`, and watch with
+   * `except: 'me/'`. Choose a new prefix each time the program starts, so that no request id is used twice.
    */
   readonly except?: string | undefined
-  /** Starts after this revision: the `revision` of the last batch that you processed. Default: starts now. */
+  /**
+   * Starts with the changes after this revision. To resume a watch, pass the `revision` of the last batch that you
+   * processed. By default the watch starts now.
+   */
   readonly after?: Revision | undefined
   // COMPAT(wire, e996b295): nodes of that build ignore it.
   /**
-   * The `mark` of the batch whose revision is `after`. The watch fails with `REVISION_UNKNOWN` if the store has reached that
-   * revision in another history. Nodes of earlier versions do not check it, and nothing is checked if neither history has
-   * kept the last change up to that revision. Default: no such check.
+   * Lets a resumed watch notice that the store has lost writes. Pass the `mark` of the batch whose revision you pass as
+   * `after` (see the option `marks`). If the store has lost that revision and has reached the same number again with
+   * other writes, the watch fails with `REVISION_UNKNOWN`. By default this is not checked.
+   *
+   * Nodes of earlier versions ignore this option. The check is also skipped if the last change up to that revision was
+   * no longer kept when the mark was made, and is not kept now either.
    */
   readonly afterMark?: string | undefined
-  /** Adds a `mark` to each batch from which the watch can be resumed. Default false. */
-  readonly marks?: boolean | undefined
   /**
-   * Starts with a snapshot of the current keys, followed by all later changes, without gaps or repetitions. With
-   * `after`: only if the changes after that revision are no longer kept. If the reader falls behind the kept changes,
-   * the watch continues with another snapshot. Its keys arrive as changes of the type `put`, to which `types` applies.
+   * Adds a `mark` to each batch from which the watch can be resumed. Pass the mark as `afterMark` when you resume.
    * Default false.
    */
+  readonly marks?: boolean | undefined
+  /**
+   * Delivers the current keys first, as a snapshot, and then all later changes without gaps or repetitions. Default
+   * false. The keys of the snapshot arrive as changes of the type `put`, so if you pass `types`, it must include `put`
+   * for you to see them.
+   *
+   * If you also pass `after`, you get a snapshot only if the changes after that revision are no longer kept. Likewise,
+   * if you read so slowly that your next changes are no longer kept, the watch continues with a new snapshot.
+   */
   readonly snapshot?: boolean | undefined
-  /** Adds the value before each change. One that was too large to keep counts as exceeding `maxBatchBytes`. Default false. */
+  /**
+   * Adds the field `previous` to each change, with the value that the key had before. Default false. If that value was
+   * too large for the node to keep, the watch treats the batch as if it exceeded `maxBatchBytes`.
+   */
   readonly previous?: boolean | undefined
   /**
-   * Also delivers an empty batch, with `leaderlessMs`, when no batch was delivered for this many ms; at least 100.
-   * Default: no heartbeats, so you cannot distinguish a node without changes from one that is cut off.
+   * Delivers an empty batch as a heartbeat whenever no batch was delivered for this many ms. It must be at least 100.
+   * The heartbeat's field `leaderlessMs` tells you whether the node is cut off from its cluster. By default there are
+   * no heartbeats, so a node that is cut off looks the same as a node on which nothing changes.
    */
   readonly heartbeatMs?: number | undefined
   /**
-   * Batches whose selected changes are larger than this, in bytes, are not delivered: any selected key may have
-   * changed in them. With `snapshot: true` a snapshot of the current keys follows instead; otherwise the watch ends
-   * with `COMPACTED`. 1024 to 64 MiB; default 32 MiB. Compressed values count as they are stored, and may have
-   * 256 MiB together before compression.
+   * The maximum size of the selected changes in one batch, in bytes, from 1024 bytes to 64 MiB. Default 32 MiB.
+   *
+   * A larger batch is not delivered, so you must assume that any selected key has changed. With `snapshot: true`, you
+   * get a snapshot of the current keys instead. Otherwise the watch ends with `COMPACTED`.
+   *
+   * Compressed values count with their compressed size. Their uncompressed size may be up to 256 MiB for each batch.
    */
   readonly maxBatchBytes?: number | undefined
-  /** Consistency of the first snapshot. Default: that of the store. */
+  /** The consistency with which the first snapshot is read. The default is the store's `consistency`. */
   readonly consistency?: Consistency | undefined
 }
 
 /** One change of one key. `T` is the expected type of the values; it is not checked. */
 export interface WatchedChange<T = unknown> {
-  /** `expire`: the TTL of the key has ended. In a snapshot always `put`. */
+  /** The kind of change. `expire` means that the key's TTL has run out. In a snapshot, the type is always `put`. */
   readonly type: Change['type']
   /** The changed key. */
   readonly key: Key
-  /** The value after the change; absent if the key was deleted or has expired. */
+  /** The value after the change. It is absent if the key was deleted or has expired. */
   readonly value?: T
-  /** The value before the change, if requested; absent if the key did not exist. */
+  /** The value before the change, if the watch has the option `previous`. It is absent if the key did not exist. */
   readonly previous?: T
   // COMPAT(wire, 1d2f6fa6): nodes of that build do not send it.
   /**
-   * Revision of this change; in a snapshot, that of the key's last change. After a `put` or `touch` it is the value for
-   * `ifRevision`. Absent from nodes of earlier versions.
+   * The revision of this change. In a snapshot, it is the revision of the key's last change. After a `put` or `touch`,
+   * you can pass it as `ifRevision` to write only if the key has not changed again. Nodes of earlier versions do not
+   * send it.
    */
   readonly revision: Revision
   // COMPAT(wire, 1d2f6fa6): nodes of that build do not send it.
   /**
-   * Seconds that the key had left to live at the `clusterTime` of its batch: it expires at `clusterTime + ttl * 1000`.
-   * Null: it does not expire. Absent if the key was deleted or has expired, and from nodes of earlier versions.
+   * The seconds that the key had left to live at the `clusterTime` of the batch, so the key expires at `clusterTime +
+   * ttl * 1000`. It is null if the key does not expire. It is absent if the key was deleted or has expired. Nodes of
+   * earlier versions do not send it.
    */
   readonly ttl?: number | null
   /** Revision at which the key was created. */
   readonly createRevision: Revision
-  /** Number of changes since the key was created; the first is 1. */
+  /** How many times the key has been changed since it was created. The write that creates the key has version 1. */
   readonly version: number
   /** The caller that made the change, if a plugin such as auth identified it. */
   readonly actor?: string | undefined
@@ -129,77 +165,107 @@ export interface WatchedChange<T = unknown> {
   readonly requestId?: string | undefined
   /** W3C traceparent of the call that made the change, if a plugin added one. */
   readonly trace?: string | undefined
-  /** Names of the matching selections, in their order; only for a watch with `selections`. */
+  /**
+   * The names of the selections that this change matches, in the order in which you listed them. It is present only if
+   * the watch has the option `selections`.
+   */
   readonly selections?: readonly string[] | undefined
 }
 
 /**
- * All selected changes of one revision. They are never split, and are the same on every node. A snapshot comes in several
- * batches, and each node sends empty ones at its own times.
+ * What a watch delivers at each step: all selected changes of one revision, such as those of one transaction. The
+ * changes of a revision are never split over several batches, and are the same on every node.
+ *
+ * There are two other kinds of batches. A snapshot of the current keys arrives in several batches. Empty batches only
+ * report how far the watch has got, and each node sends them at its own times.
  */
 export interface WatchBatch<T = unknown> {
   /**
-   * Position from which to resume with `after`. It increases from batch to batch, except within a snapshot, whose
-   * parts share one revision.
+   * The revision that the watch has reached. Pass it as `after` to resume the watch later. It increases from batch to
+   * batch, except that all batches of a snapshot have the same revision.
    */
   readonly revision: Revision
   // COMPAT(wire, e996b295): nodes of that build do not send it.
   /**
-   * With the option `marks`: identifies the history up to `revision`. Store both, and pass it as `afterMark`. Opaque text of at
-   * most 100 characters. Absent in a snapshot before its end, and from nodes of earlier versions.
+   * Identifies the store's history up to `revision`, if the watch has the option `marks`. Save it together with
+   * `revision`, and pass it as `afterMark` when you resume. It is an opaque string of at most 100 characters. In a
+   * snapshot, only the last batch has a mark. Nodes of earlier versions do not send it.
    */
   readonly mark?: string | undefined
   /**
-   * When the changes were committed, by the cluster's clock, in ms since the cluster was founded. For a snapshot: when
-   * its keys were read. For any other batch without changes: the current time, as known to the node.
+   * When the changes were committed, by the cluster's clock, which counts the ms since the cluster was created. In a
+   * snapshot, it is the time at which the keys were read. In any other batch without changes, it is the current time as
+   * the node knows it.
    */
   readonly clusterTime: number
   /**
-   * When the changes were committed, by the leader's wall clock, in ms since 1970 UTC; absent in snapshots and in
+   * When the changes were committed, in ms since 1970 UTC by the leader's wall clock. It is absent in snapshots and in
    * batches without changes.
    */
   readonly wallTime?: number | undefined
-  /** The changes in the order in which they were made. Empty: no selected key has changed up to `revision`. */
+  /**
+   * The changes, in the order in which they were made. An empty list means that no selected key has changed up to
+   * `revision`.
+   */
   readonly changes: readonly WatchedChange<T>[]
   /**
-   * Part of a snapshot. Keys that are in no part between `begin` and `end` do not exist. A `begin` before the `end`
-   * restarts the snapshot.
+   * Present if the batch belongs to a snapshot of the current keys. The batches from `begin` to `end` together contain
+   * all selected keys that exist. If another `begin` arrives before the `end`, the snapshot starts over, so discard the
+   * batches that you have collected.
    */
   readonly snapshot?: 'begin' | 'part' | 'end' | undefined
   /**
-   * In an empty batch of a watch with `heartbeatMs`: for how many ms the node has had no leader, and therefore
-   * received no changes; 0 if it has one.
+   * For how many ms the node has been without a leader, and so has received no changes. It is 0 if the node has a
+   * leader. The field is present only in the empty batches of a watch with `heartbeatMs`.
    */
   readonly leaderlessMs?: number | undefined
   /**
-   * Only with `connect`, `shared` or `thread`: for how many ms the watch has been without a node. An empty batch reports it after 2 s,
-   * and then as each heartbeat, with the `revision` and `clusterTime` of the batch before it. 0 in the first batch after
-   * such a report: the watch has a node again.
+   * For how many ms the watch has had no connection to a node. This applies only if you use `connect`, `shared` or
+   * `thread`.
+   *
+   * After 2 seconds without a node, the watch delivers an empty batch with this field, and then another with each
+   * heartbeat. These batches repeat the `revision` and `clusterTime` of the batch before them. When the watch has a
+   * node again, the field is 0 in the next batch.
    */
   readonly disconnectedMs?: number | undefined
-  /** Why the watch has no node, as text for a log; only if `disconnectedMs` is more than 0. */
+  /**
+   * Why the watch has no connection to a node, as text for a log. It is present only if `disconnectedMs` is more than
+   * 0.
+   */
   readonly disconnectReason?: string | undefined
 }
 
-/** An open watch: read it in a loop, or with `next`. Declared with `await using`, it ends with its block. */
+/**
+ * An open watch. Read its batches with `for await`, or by calling `next`. If you declare it with `await using`, it is
+ * closed at the end of the block.
+ */
 export type Watch<T = unknown> = AsyncIterableIterator<WatchBatch<T>, undefined, undefined> & AsyncDisposable
 
 /** `db.watch`. */
 export interface WatchMethod {
   /**
-   * Delivers committed changes in order, each exactly once, from all kinds of writes and expiries, but not those of a
-   * restore. By default it starts with the changes after the call, even if the loop begins later. The first batch has the
-   * revision at which the watch begins, and no changes; later batches may be empty, too. The watch goes on until the
-   * caller leaves the loop, or the loop throws. It can be resumed `after` the last batch, even after a restart and on another node.
+   * Follows the changes of keys, as an async iterator that you read with `for await`. It delivers each committed change
+   * exactly once and in order, in one batch for each revision. That includes all kinds of writes and expiries, but not
+   * the changes made by restoring a backup.
    *
-   * @throws `COMPACTED` - the changes that come next are no longer kept, a backup was restored, or a batch was
-   *   larger than `maxBatchBytes`. Watch with `snapshot: true`, or read the keys again and continue after `details.oldest`.
-   * @throws `REVISION_UNKNOWN` - the store has never had the revision `after`: it is another cluster, or it has lost its data.
-   *   With `details.reason: 'other-history'` it has lost that revision, and has reached it again with other writes.
-   * @throws `OVERLOADED` - the caller has `watchesPerCaller` (10,000) watches on the node; `details.count` has the number.
-   * @throws `SNAPSHOT_TOO_OLD` - the reader was too slow for three snapshots in a row.
-   * @throws `PLUGIN_FAILED` - a `regex` is text, and `re2js` is not installed.
-   * @throws `INVALID_ARGUMENT` - an option is invalid. Like the other errors, it comes from the loop, not from the call.
+   * By default the watch starts with the changes made after this call, even if your loop begins later. The first batch
+   * has no changes, and only tells you the revision at which the watch begins. Later batches may be empty, too.
+   *
+   * The watch continues until you leave the loop or the loop throws. To resume it, pass the `revision` of the last
+   * batch as `after`. That works even after a restart, and on another node. All errors are thrown by the loop, not by
+   * the call itself.
+   *
+   * @throws `COMPACTED` - the next changes are no longer kept, a backup was restored, or a batch was larger than
+   *   `maxBatchBytes`. To recover, watch with `snapshot: true`, or read the keys again and resume after the revision
+   *   `details.oldest`.
+   * @throws `REVISION_UNKNOWN` - the store has never had the revision `after`, because it is another cluster or has
+   *   lost its data. If `details.reason` is `'other-history'`, the store has lost that revision, and has reached the
+   *   same number again with other writes.
+   * @throws `OVERLOADED` - the caller has too many open watches on the node. The limit is `watchesPerCaller`, by
+   *   default 10,000, and `details.count` says how many are open.
+   * @throws `SNAPSHOT_TOO_OLD` - three snapshots in a row were read too slowly to be completed.
+   * @throws `PLUGIN_FAILED` - `regex` is a string, and the package `re2js` is not installed.
+   * @throws `INVALID_ARGUMENT` - an option is invalid.
    *
    * @example
    * ```ts
@@ -213,13 +279,16 @@ export interface WatchMethod {
 
 /** The options of `db.publish`. */
 export interface PublishOptions extends CallOptions {
-  /** The message is published only while this guard holds. Default: that of the store, if it has one. */
+  /**
+   * Publishes the message only if this guard still holds, for example only while you hold a lock. The default is the
+   * guard that was passed to `db.with()`, if any.
+   */
   readonly guard?: Guard | undefined
 }
 
 /** The result of `db.publish`. */
 export interface PublishResult {
-  /** The revision of the message. Each message has one of its own. */
+  /** The revision at which the message was committed. No two messages have the same revision. */
   readonly revision: Revision
 }
 
@@ -227,16 +296,24 @@ export interface PublishResult {
 export interface PublishMethod {
   // COMPAT(wire, e3792eb9)
   /**
-   * Sends a message to the subscribers of a channel, in every process. Resolves when it is committed. After a lost connection or
-   * leader it retries by itself, until its deadline and for at most 5 minutes; the message is still committed only once. The messages of
-   * a store keep the order of their calls. Needs the permission `write` on the channel's name.
-   * It does not reach watches, or the subscribers of `db.plugin('event-stream')`, which has its own `publish`.
+   * Sends a message to the subscribers of a channel, in all processes. The call resolves when the message is committed.
+   * Messages that you publish through one store arrive in the order of your calls. The caller needs the permission
+   * `write` on the channel's name.
    *
-   * @param channel 1 to 900 bytes of UTF-8.
-   * @param message any value that the store can hold, of less than `limits.valueBytes`.
-   * @throws `SLICE_MISSING` - a member has an earlier version, or has the plugin off. `NOT_READY` - before the first message of a
-   *   cluster, a member is down that has not confirmed its version. `OVERLOADED` - 64 MiB of this store's messages are waiting.
-   *   Otherwise like `db.put`.
+   * If the connection or the leader is lost, the call retries by itself until its timeout, but for at most 5 minutes.
+   * The message is still committed only once.
+   *
+   * Only `db.subscribe` receives these messages. They do not reach watches, or the subscribers of
+   * `db.plugin('event-stream')`, which has its own method `publish`.
+   *
+   * @param channel the name of the channel, 1 to 900 bytes of UTF-8.
+   * @param message any value that the store can hold. It must be smaller than `limits.valueBytes` in the config.
+   * @throws `SLICE_MISSING` - a member of the cluster runs an earlier version without messages, or has the plugin
+   *   turned off.
+   * @throws `NOT_READY` - this is the cluster's first message, and a member that has not yet confirmed its version is
+   *   down.
+   * @throws `OVERLOADED` - 64 MiB of this store's messages are already waiting to be sent.
+   * @throws the other errors of `db.put`.
    *
    * @example
    * ```ts
@@ -250,52 +327,83 @@ export interface PublishMethod {
 export interface MessageInfo {
   /** The channel to which it was published. */
   readonly channel: string
-  /** Rises from message to message, and is the same for every subscriber. */
+  /**
+   * The revision at which the message was committed. It increases from message to message, and is the same for every
+   * subscriber.
+   */
   readonly revision: Revision
 }
 
-/** Revisions whose messages a subscriber cannot get any more. There may have been none for it. */
+/**
+ * A range of revisions whose messages a subscriber can no longer get. The range does not necessarily contain any
+ * message for this subscriber.
+ */
 export interface MissedMessages {
-  /** The subscriber has got all messages up to this revision. */
+  /** The start of the gap. The subscriber has received all messages up to this revision. */
   readonly after: Revision
-  /** It goes on after this one. Below `after` if the store has lost writes, and repeats their revisions. */
+  /**
+   * The end of the gap. The subscription continues with the messages after this revision. It is lower than `after` if
+   * the store has lost writes, and so uses their revision numbers again.
+   */
   readonly revision: Revision
 }
 
 /** The options of `db.subscribe`. */
 export interface SubscribeOptions extends CallOptions {
-  /** Starts with the messages after this revision. Default: with those that are committed after the call. */
+  /**
+   * Starts with the messages after this revision. By default, the subscription starts with the messages that are
+   * committed after the call.
+   */
   readonly after?: Revision | undefined
   /**
-   * Called in the place of messages that are no longer kept, or that a restore has removed. The subscription then goes on.
-   * Default: an error is logged.
+   * Called when the subscription has to skip messages, because they are no longer kept or because restoring a backup
+   * has removed them. The subscription then continues. By default an error is logged.
    */
   readonly onMissed?: ((missed: MissedMessages) => unknown) | undefined
-  /** Gets what the other two functions throw, and the error that ends the subscription. Default: they are logged. */
+  /**
+   * Called with each error that the handler or `onMissed` throws, and with the error that ends the subscription. By
+   * default these errors are logged.
+   */
   readonly onError?: ((error: unknown) => unknown) | undefined
-  /** Aborts the call, and later closes the subscription. */
+  /** Aborts the call. If the signal aborts after the call has resolved, it closes the subscription. */
   readonly signal?: AbortSignal | undefined
 }
 
-/** The result of `db.subscribe`. Declared with `await using`, it is closed with its block. */
+/**
+ * An open subscription, as `db.subscribe` returns it. If you declare it with `await using`, it is closed at the end of
+ * the block.
+ */
 export interface MessageSubscription extends AsyncDisposable {
-  /** All messages up to this revision have been handled: pass it as `after` to resume. */
+  /** All messages up to this revision have been handled. Pass it as `after` to resume the subscription later. */
   readonly revision: Revision
-  /** The error that has ended the subscription, such as `UNAUTHORIZED` for a revoked token; undefined if none has. */
+  /**
+   * The error that has ended the subscription, such as `UNAUTHORIZED` for a revoked token. It is undefined if no error
+   * has ended it.
+   */
   readonly error: Error | undefined
-  /** The handler is not called again; a call that is running is not awaited. May be called again. */
+  /**
+   * Ends the subscription, so that the handler is not called again. If the handler is running, `close` does not wait
+   * for it. It is safe to call `close` more than once.
+   */
   close(): Promise<void>
 }
 
 /** `db.subscribe`. */
 export interface SubscribeMethod {
   /**
-   * Calls `handler` for each message of a channel, or of all channels that start with `prefix`. Resolves when the subscription
-   * stands. From then on every message arrives once, in one order for all subscribers, also through restarts, takeovers and
-   * elections. The next call waits for the promise of the handler. Needs the permission `read` on the name, or on the prefix.
-   * `T` is the expected type of the messages; it is not checked.
+   * Calls `handler` for each message that is published to a channel. To subscribe to all channels whose names start
+   * with a prefix, pass `{ prefix }` instead of a name.
    *
-   * @throws `REVISION_UNKNOWN` - the store has never had the revision `after`. Otherwise like `db.get`.
+   * The call resolves once the subscription is active. From then on, every message arrives once, and all subscribers
+   * see the messages in the same order. That also holds when a node restarts, another process takes over the store, or
+   * the cluster elects a new leader. If `handler` returns a promise, the next message waits until the promise has
+   * settled.
+   *
+   * The caller needs the permission `read` on the channel's name, or on the prefix. `T` is the type that you expect the
+   * messages to have. Concord does not check it.
+   *
+   * @throws `REVISION_UNKNOWN` - the store has never had the revision `after`.
+   * @throws the other errors of `db.get`.
    *
    * @example
    * ```ts

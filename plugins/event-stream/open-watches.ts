@@ -21,23 +21,27 @@ export interface OpenWatch {
   readonly position: Revision
 }
 
+/** Statistics about the open watches of one node. */
 export interface WatchStats {
   /** Number of open watches on this node, including those of other processes. */
   readonly watches: number
   /** Number of watches by key prefix, for the 100 prefixes with the most watches. */
   readonly byPrefix: Readonly<Record<string, number>>
   /**
-   * Share of the history that the slowest watch has left, from 1 (it has read everything) to 0: its next changes may
-   * be deleted at any time, or already are. 1 without a watch.
+   * How far the slowest watch is from missing changes, from 1 to 0. At 1, it has read all changes that the node keeps.
+   * At 0, the changes that it needs next may be deleted at any moment, or already have been. It is 1 if there is no
+   * watch.
    */
   readonly historyLeft: number
 }
 
-/** Figures for metrics. */
+/** Numbers about the watches of this node, for use in metrics. */
 export interface WatchFigures {
-  /** Number of changes, and of keys in snapshots, that watches have delivered since the start of the node. */
+  /**
+   * How many changes the watches have delivered since the node started. Each key in a snapshot counts as one change.
+   */
   readonly changes: number
-  /** Number of revisions by which the slowest watch is behind the state of this node; 0 without a watch. */
+  /** How many revisions the slowest watch is behind this node. It is 0 if there is no watch. */
   readonly lagRevisions: number
 }
 

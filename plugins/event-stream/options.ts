@@ -5,20 +5,34 @@ import { optionsSchema } from '../../core/plugin.ts'
 export const MAX_PREFIX_CHARACTERS = 200
 
 export interface EventStreamOptions {
-  /** Maximum size of the kept changes, in bytes; beyond it the oldest are deleted. Default 64 MiB. */
+  /**
+   * How many bytes of past changes the node keeps for resuming watches and for `db.history`. Beyond this size, the
+   * oldest changes are deleted. Default 64 MiB.
+   */
   readonly retainBytes?: number | undefined
-  /** Changes younger than this, in ms, are kept regardless of `retainBytes`. Default 60,000. */
+  /**
+   * The minimum time for which a change is kept, in ms, even if the changes then exceed `retainBytes`. Default 60,000.
+   */
   readonly retainMs?: number | undefined
-  /** Keys whose last changes stay in their history, whatever else is written. Backups contain them. Default: none. */
+  /**
+   * Keeps the last changes of chosen keys in their history, however much else is written to the store. Backups include
+   * these changes. By default no keys are chosen.
+   */
   readonly keep?:
     | {
-        /** The keys that start with one of these: at most 32, of 1 to 200 characters. */
+        /**
+         * Chooses the keys that start with one of these prefixes. You can list up to 32 prefixes, each of 1 to 200
+         * characters.
+         */
         readonly prefixes?: readonly string[] | undefined
         /** How many changes of each key are kept, 1 to 100. Default 20. */
         readonly versions?: number | undefined
       }
     | undefined
-  /** Maximum open watches on this node for one token, or for all callers without a token together. Default 10,000. */
+  /**
+   * How many watches one token may have open on this node. All callers without a token share one such limit. Default
+   * 10,000.
+   */
   readonly watchesPerCaller?: number | undefined
 }
 
@@ -32,12 +46,14 @@ export interface EventStreamConfig {
 export const options = optionsSchema<EventStreamOptions, EventStreamConfig>({
   title: 'EventStreamOptions',
   type: 'object',
-  description: 'Watching keys: committed changes in order, from any revision that is still kept.',
+  description:
+    'Lets you watch keys. A watch delivers committed changes in order, and can start at any revision that the node still keeps.',
   additionalProperties: false,
   properties: {
     retainBytes: {
       type: 'integer',
-      description: 'Maximum size of the kept changes; beyond it the oldest are deleted.',
+      description:
+        'How many bytes of past changes the node keeps for resuming watches and for the history of keys. Beyond this size, the oldest changes are deleted.',
       minimum: 65_536,
       maximum: 1_099_511_627_776,
       default: 67_108_864,
@@ -45,7 +61,8 @@ export const options = optionsSchema<EventStreamOptions, EventStreamConfig>({
     },
     retainMs: {
       type: 'integer',
-      description: 'Changes younger than this are kept regardless of `retainBytes`.',
+      description:
+        'The minimum time for which a change is kept, even if the changes then exceed `retainBytes`.',
       minimum: 0,
       maximum: 86_400_000,
       default: 60_000,
@@ -53,20 +70,22 @@ export const options = optionsSchema<EventStreamOptions, EventStreamConfig>({
     },
     keep: {
       type: 'object',
-      description: 'Keys whose last changes stay in their history, whatever else is written.',
+      description:
+        'Keeps the last changes of chosen keys in their history, however much else is written to the store.',
       additionalProperties: false,
       default: {},
       properties: {
         prefixes: {
           type: 'array',
-          description: 'Keys that start with one of these keep their last changes, also in backups.',
+          description:
+            'The last changes are kept for each key that starts with one of these prefixes. Backups include these changes.',
           items: { type: 'string', minLength: 1, maxLength: MAX_PREFIX_CHARACTERS },
           maxItems: 32,
           default: [],
         },
         versions: {
           type: 'integer',
-          description: 'How many changes of each such key are kept.',
+          description: 'How many changes are kept for each key that `prefixes` selects.',
           minimum: 1,
           maximum: 100,
           default: 20,
@@ -76,7 +95,7 @@ export const options = optionsSchema<EventStreamOptions, EventStreamConfig>({
     watchesPerCaller: {
       type: 'integer',
       description:
-        'Maximum open watches on this node for one token, or for all callers without a token together.',
+        'How many watches one token may have open on this node. All callers without a token share one such limit.',
       minimum: 1,
       maximum: 1_000_000,
       default: 10_000,

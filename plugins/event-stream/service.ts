@@ -15,46 +15,59 @@ import type { WatchFigures, WatchStats } from './open-watches.ts'
 import type { Watching } from './watching.ts'
 
 /**
- * Delivers the same changes as `db.watch` to functions, and publishes events of the application. It has the
- * application's own permissions: with auth on, its calls need a `token`.
+ * Lets you receive the changes of `db.watch` in a callback, and send events of your own to watches. Its calls have the
+ * same permissions as your other calls, so with the plugin `auth` on, they need a `token`.
  */
 export interface EventStream {
-  /** While the plugin is off, `db.plugin('event-stream')` throws `PLUGIN_NOT_ENABLED`. */
+  /**
+   * Always true. If the plugin is off, `db.plugin('event-stream')` throws `PLUGIN_NOT_ENABLED` instead of returning
+   * this object.
+   */
   readonly enabled: true
   /**
-   * Calls a function with each batch except those that only report the position, one at a time: the next batch
-   * follows when the promise that it returned has resolved. If it throws, or its promise rejects, the error is
-   * logged at level `error`, and the next batch follows all the same.
+   * Watches keys like `db.watch`, and calls your function with each batch of changes. Empty batches that only report
+   * the watch's revision are skipped.
+   *
+   * If the function returns a promise, the next batch waits for it. If the function throws or its promise rejects, the
+   * error is logged at level `error`, and the subscription continues with the next batch.
    */
   subscribe(fn: (batch: WatchBatch) => unknown, options?: WatchOptions): Subscription
-  /** Without a function, it is like `db.watch`. */
+  /** If you pass no function, the call is the same as `db.watch`. */
   subscribe(options?: WatchOptions): Watch
   /**
-   * Sends a value to all watchers of this key, on every node, without storing it: a `put` and a `delete` in one
-   * change. Resolves when it is committed. Requires the permissions `read`, `write` and `delete` on the key.
-   * It does not reach the subscribers of `db.subscribe`: use `db.publish` for those.
+   * Sends a value to all watches of this key, on every node, without storing it. The watches see a `put` and a `delete`
+   * of the key in one batch. The call resolves when that batch is committed. The caller needs the permissions `read`,
+   * `write` and `delete` on the key.
    *
-   * @throws `CONFLICT` - the key exists. Otherwise like `db.put`.
+   * The value does not reach the subscribers of `db.subscribe`. Use `db.publish` for those.
+   *
+   * @throws `CONFLICT` - the key exists, so sending the value would delete it.
+   * @throws the other errors of `db.put`.
    */
   publish(key: Key, value: Value, options?: WriteOptions): Promise<PutResult>
-  /** Statistics of this node. */
+  /**
+   * Returns statistics about the watches on this node, such as how many are open and how far the slowest one is behind.
+   */
   stats(): EventStreamStats
-  /** Figures of this node, for metrics. */
+  /**
+   * Returns two numbers for metrics: how many changes the watches on this node have delivered, and how far the slowest
+   * watch is behind.
+   */
   figures(): WatchFigures
 }
 
 /** The result of `stats`. */
 export interface EventStreamStats extends WatchStats {
-  /** Always true, like `enabled` of the service. */
+  /** Always true. */
   readonly enabled: true
   /**
-   * Number of revisions that the slowest watch has not read yet, whether or not it selects their keys; 0 without a
-   * watch. A batch or a transaction is one revision.
+   * How many revisions the slowest watch has not read yet, including revisions that change none of its keys. It is 0 if
+   * there is no watch. A transaction, or a write of many keys such as `putMany`, counts as one revision.
    */
   readonly backlog: number
   /**
-   * Number of changes that have entered the stream on this node since its start, watched or not. `publish` makes two: a
-   * `put` and a `delete`.
+   * How many changes this node has recorded since it started, whether or not anyone watches them. Each call of
+   * `db.plugin('event-stream').publish` counts as two changes, a `put` and a `delete`.
    */
   readonly published: number
 }
@@ -109,22 +122,26 @@ async function publish(store: Store, key: Key, value: Value, options?: WriteOpti
   throw new ConcordError('CONFLICT', text, { retryable: false, details: { key } })
 }
 
-/** The result of `subscribe` with a function. */
+/** An open subscription, as `db.plugin('event-stream').subscribe` returns it when you pass a function. */
 export interface Subscription extends Disposable {
   /**
-   * Revision of the last batch that the function has processed, from which to resume with `after`; undefined before
-   * the first.
+   * The revision of the last batch that has been processed. Pass it as `after` to resume later. It is undefined before
+   * the first batch.
    */
   readonly revision: Revision | undefined
   /**
-   * Resolves when the subscription has ended through `unsubscribe`, its signal, or the closing of the node. Rejects
-   * if the subscription cannot start or continue, with the error that a loop over `db.watch` would throw. If you do
-   * not handle it, it is an unhandled rejection of the application. The exception is `STOPPED` with
-   * `details.reason`, such as `history-lost`, which is logged instead: after `db.on('restart')`, await `db.ready()`
-   * and subscribe again.
+   * Resolves when the subscription has ended because you called `unsubscribe`, its signal aborted, or the node was
+   * closed. If the subscription cannot start or continue, the promise rejects with the error that a loop over
+   * `db.watch` would throw. Handle that rejection, or your process gets an unhandled rejection.
+   *
+   * One error is logged instead of becoming an unhandled rejection: `STOPPED` with a `details.reason`, such as
+   * `history-lost`. The node may restart after such an error. In that case, wait for the event `restart` of `db.on`,
+   * await `db.ready()`, and subscribe again.
    */
   readonly ended: Promise<void>
-  /** Stops further calls of the function; a running call is completed. */
+  /**
+   * Ends the subscription, so that your function is not called again. If the function is running, it finishes normally.
+   */
   unsubscribe(): void
 }
 

@@ -22,7 +22,7 @@ export const watch = operation({
     glob: {
       type: 'string',
       optional: true,
-      description: 'only keys that match this as a whole; * stands for any characters',
+      description: 'only keys that match this pattern from start to end, where * stands for any characters',
     },
     regex: {
       type: 'value',
@@ -30,7 +30,7 @@ export const watch = operation({
       optional: true,
       description: 'only keys in which this regular expression (RE2) matches anywhere',
     },
-    pattern: { type: 'string', optional: true, description: 'in a watch, the same as glob' },
+    pattern: { type: 'string', optional: true, description: 'another name for glob' },
     types: {
       type: 'array',
       items: { type: 'string' },
@@ -60,7 +60,7 @@ export const watch = operation({
         },
       },
       optional: true,
-      description: 'several named selections: [{"name":"flags","prefix":"flags/"}]',
+      description: 'several named sets of keys to follow, such as [{"name":"flags","prefix":"flags/"}]',
     },
     except: {
       type: 'string',
@@ -72,14 +72,20 @@ export const watch = operation({
       type: 'integer',
       minimum: 0,
       optional: true,
-      description: 'start after this revision; default: now',
+      description: 'start after this revision (default: start now)',
     },
     afterMark: {
       type: 'string',
       optional: true,
-      description: 'the mark of that revision: fail if the store has another history',
+      description:
+        'the mark that came with the revision in `after`. The watch fails if the store has lost that revision and reused its number',
     },
-    marks: { type: 'boolean', optional: true, description: 'add a mark to each position' },
+    marks: {
+      type: 'boolean',
+      optional: true,
+      description:
+        'add a mark to each batch, with which a resumed watch can notice that the store has lost writes',
+    },
     snapshot: { type: 'boolean', default: false, description: 'start with a snapshot of the current keys' },
     previous: { type: 'boolean', default: false, description: 'include the values before the changes' },
     heartbeatMs: {
@@ -94,7 +100,8 @@ export const watch = operation({
       minimum: 1024,
       maximum: 67_108_864,
       default: 33_554_432,
-      description: 'replace a batch that is larger than this, in bytes, by a snapshot',
+      description:
+        'the maximum size of a batch, in bytes. A larger batch ends the watch, or is replaced by a snapshot if `snapshot` is set',
     },
   },
   access: (input) => selectionOf(input).access,

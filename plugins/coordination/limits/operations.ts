@@ -44,7 +44,7 @@ export const limitOperations = {
     summary: 'count a call against a rate limit',
     input: {
       key,
-      limit: { type: 'integer', minimum: 1, description: 'units per window' },
+      limit: { type: 'integer', minimum: 1, description: 'how many units are allowed in each window' },
       window: { type: 'duration', description: 'the length of the window' },
       algorithm: {
         type: 'string',
@@ -55,25 +55,28 @@ export const limitOperations = {
       cost: {
         type: 'integer',
         default: 1,
-        description: 'units to take; 0 only reads, below 0 gives units back',
+        description:
+          'how many units the call uses. 0 only checks the limit, and a negative cost gives units back',
       },
       blockFor: {
         type: 'duration',
         minimum: 0,
         optional: true,
-        description: 'if this call is refused, refuse the key for this long',
+        description: 'if this call is refused, also refuse all further calls for this long',
       },
       hold: {
         type: 'duration',
         minimum: 0,
         optional: true,
-        description: 'the caller uses the units within this time, at most a 16th of the window',
+        description:
+          'if you take units in advance, the time within which you will use them (at most 1/16 of the window)',
       },
       whenFull: {
         type: 'string',
         enum: ['error', 'allow', 'refuse'],
         optional: true,
-        description: 'the answer if a new counter has no room in memory; default: as configured',
+        description:
+          'how to answer if there is no memory left for a new counter (default: limitsWhenFull in the config)',
       },
     },
     access,
@@ -92,13 +95,13 @@ export const limitOperations = {
           type: 'boolean',
           description: 'Whether the call is within the limit. If not, nothing was counted.',
         },
-        remaining: { type: 'integer', description: 'Units that are left.' },
+        remaining: { type: 'integer', description: 'How many units are left after this call.' },
         resetMs: {
           type: 'integer',
           description:
-            'Milliseconds until the whole limit is available again; if not `ok`, until this cost would pass.',
+            'If the call was allowed, the milliseconds until the whole limit is available again. If it was refused, the milliseconds until a call with the same cost would be allowed.',
         },
-        used: { type: 'integer', description: 'Units that are counted.' },
+        used: { type: 'integer', description: 'How many units are used.' },
       },
       required: ['ok', 'remaining', 'resetMs', 'used'],
     },
@@ -133,18 +136,22 @@ export const limitOperations = {
     summary: 'change or read a counter that has no limit',
     input: {
       key,
-      by: { type: 'integer', default: 0, description: 'what to add, or with `set` the new count' },
+      by: {
+        type: 'integer',
+        default: 0,
+        description: 'the number to add, or the new count if the mode is `set`',
+      },
       ttl: {
         type: 'duration',
         optional: true,
-        description: 'until the counter ends; without it none is created',
+        description: 'how long until the counter expires. Without it, no counter is created',
       },
       mode: {
         type: 'string',
         enum: ['add', 'set', 'extend'],
         default: 'add',
         description:
-          'whether `ttl` applies only to a new counter, always, or only if it lengthens one that exists',
+          '`add` applies `ttl` only to a new counter. `set` replaces the count and the expiry. `extend` adds to an existing counter, and makes it last at least `ttl`',
       },
     },
     access,
@@ -161,10 +168,14 @@ export const limitOperations = {
       properties: {
         ok: {
           type: 'boolean',
-          description: 'False if a new counter had no room, and the node refuses such calls.',
+          description:
+            'False if there was no memory left for a new counter, and `limitsWhenFull` in the config is `refuse`.',
         },
         count: { type: 'integer', description: 'The count after this call.' },
-        resetMs: { type: 'integer', description: 'Milliseconds until the counter ends; 0 without one.' },
+        resetMs: {
+          type: 'integer',
+          description: 'Milliseconds until the counter expires, or 0 if the key has no counter.',
+        },
         existed: { type: 'boolean', description: 'Whether the key had a counter before this call.' },
       },
       required: ['ok', 'count', 'resetMs', 'existed'],
@@ -217,7 +228,11 @@ export const limitOperations = {
     summary: 'list the counters of rate limits',
     input: {
       prefix: { type: 'string', default: '', description: 'only keys that start with this' },
-      after: { type: 'string', optional: true, description: '`next` of the previous page' },
+      after: {
+        type: 'string',
+        optional: true,
+        description: 'to get the next page, the `next` of the previous page',
+      },
       limit: { type: 'integer', minimum: 1, maximum: 1000, default: 100, description: 'counters per page' },
     },
     access: accessToPrefix('read'),
@@ -230,24 +245,27 @@ export const limitOperations = {
       properties: {
         counters: {
           type: 'array',
-          description: 'Shorter keys first.',
+          description: 'The counters, with shorter keys first.',
           items: {
             type: 'object',
             properties: {
               key: { type: 'string', description: 'What is limited.' },
               algorithm: { type: 'string', description: 'How calls are counted.' },
               window: { type: 'number', description: 'The length of the window, in seconds.' },
-              used: { type: 'integer', description: 'Units that are counted.' },
-              resetMs: { type: 'integer', description: 'Milliseconds until the counter ends.' },
+              used: { type: 'integer', description: 'How many units are used.' },
+              resetMs: { type: 'integer', description: 'Milliseconds until the counter expires.' },
               blockedMs: {
                 type: 'integer',
-                description: 'Milliseconds until its block ends; 0 without one.',
+                description: 'Milliseconds until the block of the counter ends, or 0 if it is not blocked.',
               },
             },
             required: ['key', 'algorithm', 'window', 'used', 'resetMs', 'blockedMs'],
           },
         },
-        next: { type: ['string', 'null'], description: '`after` for the next page; null on the last one.' },
+        next: {
+          type: ['string', 'null'],
+          description: 'Pass this as `after` to get the next page. It is null on the last page.',
+        },
       },
       required: ['counters', 'next'],
     },
@@ -258,7 +276,12 @@ export const limitOperations = {
 
   'limits.resetPrefix': operation({
     summary: 'forget what rate limits have counted for all keys with a prefix',
-    input: { prefix: { type: 'string', description: 'the beginning of the keys; empty for all' } },
+    input: {
+      prefix: {
+        type: 'string',
+        description: 'reset the keys that start with this, or all keys if it is empty',
+      },
+    },
     access: accessToPrefix('write'),
     isStoreOnly: true,
     effect: 'write',
@@ -267,7 +290,7 @@ export const limitOperations = {
     timeoutMs: 600_000,
     result: {
       type: 'object',
-      properties: { count: { type: 'integer', description: 'Keys that had a counter.' } },
+      properties: { count: { type: 'integer', description: 'The number of keys that had a counter.' } },
       required: ['count'],
     },
     verb: {

@@ -2,53 +2,80 @@
 import type { CallOptions, WriteOptions } from '../../../core/plugin.ts'
 
 /**
- * `fixed-window`: the window begins with its first call. `sliding-window`: no period of the window's length has more than the
- * limit. `token-bucket`: bursts up to the limit, which is refilled evenly within one window.
+ * How a rate limit counts calls.
+ *
+ * - `fixed-window`: the first call starts a window. When the window is over, the count starts again from zero.
+ * - `sliding-window`: each call counts for one window after it was made, so no period of that length contains more than
+ *   the limit.
+ * - `token-bucket`: a burst can use the whole limit at once. The used units then come back evenly, at a rate of `limit`
+ *   per window.
  */
 export type LimitAlgorithm = 'fixed-window' | 'sliding-window' | 'token-bucket'
 
 /**
- * The answer to a call that needs a new counter while the counters have no room in memory. `error`: it rejects with
- * `MEMORY_FULL`. `allow`: it is answered like the first call of a window. `refuse`: like a call over the limit. It is never counted.
+ * How a rate limit answers a call that needs a new counter when there is no memory left for one. In all three cases the
+ * call is not counted.
+ *
+ * - `error`: the call rejects with `MEMORY_FULL`.
+ * - `allow`: the call is answered like the first call of a window, with `ok: true`.
+ * - `refuse`: the call is answered like a call over the limit, with `ok: false`.
  */
 export type LimitWhenFull = 'error' | 'allow' | 'refuse'
 
-/** A rate limit, and the cost of one call. Each `algorithm` and `window` of a key has its own counter. */
+/**
+ * Describes a rate limit, and how much of it one call uses. Concord keeps a separate counter for each combination of
+ * key, `algorithm` and `window`.
+ */
 export interface LimitOptions extends WriteOptions {
-  /** Units per window, a whole number from 1. A changed limit applies at once to what is already counted. */
+  /**
+   * How many units are allowed in each window, as a whole number from 1. A call normally uses one unit. If you change
+   * the limit, the count so far is kept and compared with the new limit.
+   */
   readonly limit: number
-  /** Seconds, from 0.001 to 100 years; rounded to milliseconds. */
+  /** The length of the window, in seconds, from 0.001 seconds to 100 years. It is rounded to milliseconds. */
   readonly window: number
-  /** Default `fixed-window`. */
+  /** How calls are counted. Default `fixed-window`. */
   readonly algorithm?: LimitAlgorithm | undefined
   /**
-   * Units that the call takes: a whole number, at most `limit`. Default 1. 0 counts nothing, and tells whether a cost of 1
-   * would pass. A negative cost gives units back.
+   * How many units this call uses, as a whole number up to `limit`. Default 1. A cost of 0 counts nothing, and only
+   * tells you whether a call with a cost of 1 would be allowed. A negative cost gives units back.
    */
   readonly cost?: number | undefined
   /**
-   * Seconds, up to 100 years; default 0, for no block. If this call is refused, its counter refuses all calls for that long, also
-   * beyond the end of the window. Calls during a block do not extend it, and a read (`cost: 0`) begins none. `resetLimit` ends it.
+   * If this call is refused, its counter is blocked for this many seconds, up to 100 years. The default is 0, which
+   * means no block.
+   *
+   * A blocked counter refuses every call, even after the window has ended. Those calls do not extend the block, and a
+   * call with `cost: 0` never starts one. `db.resetLimit` ends a block early.
    */
   readonly blockFor?: number | undefined
-  /** Default: `plugins.coordination.limitsWhenFull` of the node, which is `error` unless it is set. */
+  /**
+   * How to answer if this call needs a new counter and there is no memory left for one. The default is the node's
+   * setting `plugins.coordination.limitsWhenFull`, which in turn defaults to `error`.
+   */
   readonly whenFull?: LimitWhenFull | undefined
   /**
-   * The most units that this process takes with one write, 1 to 1,000,000; default 1. Later calls get them without a round trip,
-   * for up to a second. A reserve admits no more than `limit`, but units that a process has taken and not used still count.
-   * A call with a `requestId` or a guard uses no reserve. With `shared`, upgrade all processes before the first reserve of a
-   * sliding window or a token bucket: afterwards a version without these can neither open the store nor take over.
+   * Saves writes by letting this process take up to this many units in advance, from 1 to 1,000,000. Default 1. For up
+   * to a second, the process then answers later calls from those units, without asking the store.
+   *
+   * This never allows more than `limit`. It may allow less, because reserved units count even if they are never used. A
+   * call with a `requestId` or a `guard` does not use reserved units.
+   *
+   * If your processes use the option `shared`, upgrade all of them before you first use `reserve` with a sliding window
+   * or a token bucket. After that first use, a version of Concord without this feature can neither open the store nor
+   * take it over.
    */
   readonly reserve?: number | undefined
 }
 
 /** The input of `db.limits.take`. */
 export interface LimitTakeOptions extends Omit<LimitOptions, 'reserve'> {
-  /** 1 to 512 bytes of UTF-8. */
+  /** Says what is being limited, such as `login/ada`. It may have 1 to 512 bytes of UTF-8. */
   readonly key: string
   /**
-   * Seconds, at most a 16th of `window`; default 0. The caller uses the units within this time, as `reserve` does, so a sliding
-   * window or a token bucket counts them for that much longer.
+   * For a caller that takes units in advance, the number of seconds within which it will use them. A sliding window or
+   * a token bucket then counts the units for that much longer. It may be at most 1/16 of `window`. Default 0.
+   * `db.limit` sets this itself when you pass `reserve`.
    */
   readonly hold?: number | undefined
 }
@@ -57,70 +84,104 @@ export interface LimitTakeOptions extends Omit<LimitOptions, 'reserve'> {
 export interface LimitAddOptions extends Omit<LimitCountOptions, 'mode' | 'by'> {
   /** A whole number to add. Default 1. */
   readonly by?: number | undefined
-  /** As for `limit`. */
+  /**
+   * Saves writes by letting this process add up to this much to the counter in advance, from 1 to 1,000,000. Default 1.
+   * It works like the option `reserve` of `db.limit`.
+   */
   readonly reserve?: number | undefined
-  /** The count above which the caller refuses. Less is reserved near it. Default: none. */
+  /**
+   * The count above which your own code refuses requests. Concord does not enforce it, but reserves fewer units as the
+   * count comes near it. By default there is none.
+   */
   readonly limit?: number | undefined
 }
 
-/** A counter after a call of `db.limits.add`. With `reserve`, `count` may include units that other processes have not used yet. */
+/**
+ * The state of a counter after a call of `db.limits.add`. If you use `reserve`, `count` may include units that other
+ * processes have reserved but not used yet.
+ */
 export type LimitAddResult = Omit<LimitCountResult, 'existed'>
 
 /** The decision of a rate limit. */
 export interface LimitResult {
   /** Whether the call is within the limit. If not, nothing was counted. */
   readonly ok: boolean
-  /** Units that are left after this call; 0 during a block. */
+  /** How many units are left after this call. It is 0 while the counter is blocked. */
   readonly remaining: number
-  /** Milliseconds, never negative. If `ok`: until the whole limit is available again. Otherwise: until this cost would pass. */
+  /**
+   * If the call was allowed, the milliseconds until the whole limit is available again. If it was refused, the
+   * milliseconds until a call with the same cost would be allowed. It is never negative.
+   */
   readonly resetMs: number
-  /** Units that are counted after this call; above `limit` only after the limit was lowered. */
+  /** How many units are used after this call. It can exceed `limit` only if the limit was lowered. */
   readonly used: number
 }
 
 /**
- * `add`: `ttl` applies only if the call creates the counter. `set`: replaces the count and the end. `extend`: adds to a counter
- * that exists, and makes it last at least `ttl` from now; it creates none.
+ * How `db.limits.count` changes a counter and its expiry.
+ *
+ * - `add`: adds `by` to the count. `ttl` applies only if this call creates the counter.
+ * - `set`: sets the count to `by`, and makes the counter expire `ttl` seconds from now.
+ * - `extend`: adds `by` to an existing counter, and makes the counter last at least `ttl` seconds from now. It never
+ *   creates a counter.
  */
 export type LimitCountMode = 'add' | 'set' | 'extend'
 
 /** The input of `db.limits.count`. */
 export interface LimitCountOptions extends WriteOptions {
-  /** 1 to 512 bytes of UTF-8. Its counter is separate from those that `limit` has for the same key. */
+  /**
+   * Says what is being counted, in 1 to 512 bytes of UTF-8. The counter is separate from the counters that `db.limit`
+   * keeps for the same key.
+   */
   readonly key: string
-  /** A whole number to add, also a negative one; with `set`, the new count. Default 0. */
+  /** The whole number to add, which may be negative. With the mode `set`, it is the new count. Default 0. */
   readonly by?: number | undefined
-  /** Seconds, from 0.001 to 100 years. `set` and `extend` need it. Without it, `add` creates no counter. */
+  /**
+   * The seconds until the counter expires, from 0.001 seconds to 100 years. The modes `set` and `extend` require it. If
+   * you leave it out with the mode `add`, the call changes an existing counter, but does not create one.
+   */
   readonly ttl?: number | undefined
-  /** Default `add`. */
+  /** How the call changes the counter and its expiry. Default `add`. */
   readonly mode?: LimitCountMode | undefined
 }
 
 /** A counter after a call of `db.limits.count`. */
 export interface LimitCountResult {
-  /** False only if a new counter had no room, and `plugins.coordination.limitsWhenFull` is `refuse`. */
+  /**
+   * Normally true. It is false only if there was no memory left for a new counter, and
+   * `plugins.coordination.limitsWhenFull` is `refuse`.
+   */
   readonly ok: boolean
-  /** 0 without a counter. It stops at the bounds of safe integers. */
+  /**
+   * The count after this call, or 0 if the key has no counter. The count never goes beyond the range of JavaScript's
+   * safe integers.
+   */
   readonly count: number
-  /** Milliseconds until the counter ends; 0 without one. */
+  /** The milliseconds until the counter expires, or 0 if the key has no counter. */
   readonly resetMs: number
   /** Whether the key had a counter before this call. */
   readonly existed: boolean
 }
 
-/** One counter in a listing. It has no `limit`: that is an option of each call, and is not stored. */
+/**
+ * One counter in the result of `db.limits.list`. It has no field `limit`, because you pass the limit with each call,
+ * and Concord does not store it.
+ */
 export interface LimitCounter {
-  /** As given to `limit`. */
+  /** The key that was passed to `db.limit` or `db.limits.count`. */
   readonly key: string
-  /** As given to `limit`; `count` for a counter of `limits.count`. */
+  /** The algorithm that was passed to `db.limit`. It is `count` for a counter of `db.limits.count`. */
   readonly algorithm: LimitAlgorithm | 'count'
-  /** In seconds; 0 for a counter of `limits.count`. */
+  /** The length of the window, in seconds. It is 0 for a counter of `db.limits.count`. */
   readonly window: number
-  /** Units that are counted. For a token bucket it may be too high by what a millisecond refills, rounded up. */
+  /**
+   * How many units are used. For a token bucket, the number may be slightly too high: at most by the units that come
+   * back in one millisecond, rounded up.
+   */
   readonly used: number
-  /** Milliseconds until the counter ends, with its block. */
+  /** The milliseconds until the counter expires. A blocked counter does not expire before its block ends. */
   readonly resetMs: number
-  /** Milliseconds until its block ends; 0 without one. */
+  /** The milliseconds until the counter's block ends, or 0 if the counter is not blocked. */
   readonly blockedMs: number
 }
 
@@ -128,31 +189,39 @@ export interface LimitCounter {
 export interface LimitListOptions extends CallOptions {
   /** Only keys that start with this. Default: all. */
   readonly prefix?: string | undefined
-  /** `next` of the previous page. Null is refused: a loop that passed it on would start again after the last page. */
+  /**
+   * To get the next page, pass the `next` of the previous page here. Null is refused, because a loop that passed on the
+   * null of the last page would start again from the beginning.
+   */
   readonly after?: string | undefined
-  /** The most counters in the page, 1 to 1000. Default 100. */
+  /** The maximum number of counters in the page, from 1 to 1000. Default 100. */
   readonly limit?: number | undefined
 }
 
-/** A page of counters. Several pages are not one consistent view. */
+/** One page of counters. Each page is read separately, so counters may change between two pages. */
 export interface LimitPage {
-  /** Shorter keys first. */
+  /** The counters, with shorter keys first. */
   readonly counters: readonly LimitCounter[]
-  /** `after` for the next page; null on the last one. */
+  /** Pass this as `after` to get the next page. It is null on the last page. */
   readonly next: string | null
 }
 
 /** What the plugin `coordination` adds to the store for rate limits. The caller needs `write` for the key `limits/KEY`. */
 export interface LimitMethods {
   /**
-   * Counts a call against a limit that all nodes share: `limit` units in `window` seconds. A call over the limit resolves
-   * with `ok: false`. A failure of the store rejects like a write instead, unless `whenFull` says otherwise. Needs the permission
+   * Counts a call against a rate limit that all processes and nodes share. The limit allows `limit` units in `window`
+   * seconds, and a call normally uses one unit. A call over the limit resolves with `ok: false`.
+   *
+   * If the store cannot count the call, for example during an outage, the call rejects like any other write. If the
+   * reason is a lack of memory, the option `whenFull` can choose an answer instead. The caller needs the permission
    * `write` on `limits/KEY`.
    *
-   * @param key 1 to 512 bytes of UTF-8.
+   * @param key says what is being limited, in 1 to 512 bytes of UTF-8.
    * @throws `INVALID_ARGUMENT` - the key or an option is invalid.
-   * @throws `MEMORY_FULL` - a new counter has no room, and `whenFull` is `error`.
-   * @throws `SLICE_MISSING`, `NOT_READY` - at the store's first call with `blockFor`, a member is too old for it, or is down and has not confirmed its version.
+   * @throws `MEMORY_FULL` - there is no memory left for a new counter, and `whenFull` is `error`.
+   * @throws `SLICE_MISSING`, `NOT_READY` - `blockFor` is used for the first time in this store, and not every member of
+   *   the cluster is known to support it. Either a member runs too old a version, or it is down and has not confirmed
+   *   its version.
    *
    * @example
    * ```ts
@@ -161,34 +230,57 @@ export interface LimitMethods {
    * ```
    */
   limit(key: string, options: LimitOptions): Promise<LimitResult>
-  /** Forgets all counters of a key. Resolves with whether it had one. */
+  /**
+   * Removes all rate-limit counters of a key, which also ends their blocks. Resolves with true if the key had a
+   * counter.
+   */
   resetLimit(key: string, options?: WriteOptions): Promise<boolean>
   /** The operations, which are also HTTP routes and commands. */
   readonly limits: {
-    /** See `limit`. */
+    /**
+     * Counts a call against a rate limit. It works like `db.limit`, but takes the key as a field of its input, and has
+     * no option `reserve`.
+     */
     take(input: LimitTakeOptions): Promise<LimitResult>
-    /** Like `count` with the mode `add`, and with the option `reserve` of `limit`. It runs in the caller's process, and has no route. */
+    /**
+     * Adds to a counter that has no limit, like `db.limits.count` with the mode `add`. It also accepts the option
+     * `reserve`, which saves writes as it does for `db.limit`. Reserves are kept in the caller's process, so this
+     * method has no HTTP route.
+     */
     add(input: LimitAddOptions): Promise<LimitAddResult>
     /**
-     * Changes or reads a counter that has no limit, in one command: for a library that compares counts with its own limits.
+     * Changes or reads a counter that has no limit, in one atomic step. Use it for a rate-limiting library that
+     * compares the count with a limit itself.
      *
-     * @throws `INVALID_ARGUMENT`, and the errors of a write. `MEMORY_FULL` - a new counter has no room, and `mode` is `set` or
-     *   `limitsWhenFull` is `error`. `SLICE_MISSING`, `NOT_READY` - at the store's first call, a member is too old, or is down and has not confirmed its version.
+     * @throws `INVALID_ARGUMENT`, and the errors of a write.
+     * @throws `MEMORY_FULL` - there is no memory left for a new counter, and either `mode` is `set` or
+     *   `plugins.coordination.limitsWhenFull` is `error`.
+     * @throws `SLICE_MISSING`, `NOT_READY` - this method is used for the first time in this store, and not every member
+     *   of the cluster is known to support it. Either a member runs too old a version, or it is down and has not
+     *   confirmed its version.
      */
     count(input: LimitCountOptions): Promise<LimitCountResult>
-    /** See `resetLimit`. */
+    /**
+     * Removes all rate-limit counters of a key, like `db.resetLimit`. In the result, `reset` is true if the key had a
+     * counter.
+     */
     reset(input: { readonly key: string } & WriteOptions): Promise<{ readonly reset: boolean }>
     /**
-     * One page of the counters. Needs `read` for the prefix `limits/PREFIX`.
+     * Lists the counters of rate limits, one page at a time. The caller needs the permission `read` on the prefix
+     * `limits/PREFIX`.
      *
      * @throws `INVALID_ARGUMENT`, and the errors of a read.
      */
     list(input?: LimitListOptions): Promise<LimitPage>
     /**
-     * Forgets the counters of all keys that start with `prefix`; `''` is all. `count` is the number of these keys. Needs `write`
-     * for the prefix `limits/PREFIX`. It works in steps, between which other calls go on, and its default timeout is 10 minutes.
+     * Removes the rate-limit counters of all keys that start with `prefix`. Pass `''` to remove all counters. In the
+     * result, `count` is the number of keys that were reset. The caller needs the permission `write` on the prefix
+     * `limits/PREFIX`.
      *
-     * @throws `INVALID_ARGUMENT`, and the errors of a write. Some keys may have been reset then: call it again.
+     * The call works in steps, and other calls can run between those steps. Its default timeout is 10 minutes.
+     *
+     * @throws `INVALID_ARGUMENT`, and the errors of a write. After an error, only some of the keys may have been reset,
+     *   so call it again.
      */
     resetPrefix(
       input: { readonly prefix: string } & Omit<WriteOptions, 'requestId'>,

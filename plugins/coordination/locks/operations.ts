@@ -49,8 +49,12 @@ const REFUSED = { token: 0, state: 'refused' } as const
 
 export const FIELDS = {
   name: { type: 'string', minLength: 1, description: 'the name of the lock' },
-  id: { type: 'string', minLength: 1, description: 'identifies one acquisition' },
-  fencingToken: { type: 'integer', minimum: 1, description: 'the token of the acquisition' },
+  id: { type: 'string', minLength: 1, description: 'the id of the holder or waiter' },
+  fencingToken: {
+    type: 'integer',
+    minimum: 1,
+    description: 'the fencing token that the caller got when it asked for the lock',
+  },
   ttl: {
     type: 'duration',
     default: DEFAULT_TTL,
@@ -63,7 +67,11 @@ export const FIELDS = {
     default: 1,
     description: 'how many callers may hold the lock at once',
   },
-  value: { type: 'value', optional: true, description: 'describes the caller' },
+  value: {
+    type: 'value',
+    optional: true,
+    description: 'a value that describes the caller in the list of locks',
+  },
 } as const
 
 /** One grant for all steps: a caller that could acquire a lock but not release it would block the others. */
@@ -85,8 +93,16 @@ const enqueue = operation({
     ttl: FIELDS.ttl,
     permits: FIELDS.permits,
     value: FIELDS.value,
-    process: { type: 'value', optional: true, description: 'host, pid and sinceMs of the caller' },
-    isTry: { type: 'boolean', optional: true, description: 'take the lock now, or leave no ticket' },
+    process: {
+      type: 'value',
+      optional: true,
+      description: 'the process of the caller, as an object with host, pid and sinceMs',
+    },
+    isTry: {
+      type: 'boolean',
+      optional: true,
+      description: 'take the lock only if it is free, and do not wait in the queue',
+    },
   },
   access: ({ name }) => accessTo('locks.enqueue', name),
   isStoreOnly: true,
@@ -130,14 +146,21 @@ const enqueue = operation({
   },
 })
 
-/** The new states of tickets, by their keys. */
+/**
+ * The tickets whose state has changed, each with its key and its new state. A ticket is a caller's entry in the queue
+ * of a lock.
+ */
 type Turns = readonly { readonly key: Key; readonly state: TicketState }[]
 
 const wait = operation({
   summary: 'report tickets of locks as they stop waiting, or are lost',
   input: {
     keys: { type: 'array', items: { type: 'string' }, description: 'the keys of the tickets' },
-    fencingTokens: { type: 'array', items: { type: 'integer' }, description: 'their tokens' },
+    fencingTokens: {
+      type: 'array',
+      items: { type: 'integer' },
+      description: 'the fencing tokens of the tickets, in the same order',
+    },
     untilLost: { type: 'boolean', default: false, description: 'report a ticket only when it is lost' },
   },
   access({ keys, fencingTokens, untilLost }) {
@@ -229,7 +252,7 @@ const release = operation({
     fencingToken: {
       ...FIELDS.fencingToken,
       optional: true,
-      description: 'only the acquisition with this token',
+      description: 'release only if the holder or waiter has this fencing token',
     },
   },
   access: ({ name }) => accessTo('locks.release', name),
@@ -287,8 +310,18 @@ const list = operation({
   input: {
     prefix: { type: 'string', default: '', description: 'only names that start with this' },
     name: { ...FIELDS.name, optional: true, description: 'only this lock' },
-    after: { type: 'string', optional: true, description: 'only names after this one' },
-    limit: { type: 'integer', minimum: 1, maximum: 1000, default: 1000, description: 'at most this many' },
+    after: {
+      type: 'string',
+      optional: true,
+      description: 'only names that sort after this one, to get the next page',
+    },
+    limit: {
+      type: 'integer',
+      minimum: 1,
+      maximum: 1000,
+      default: 1000,
+      description: 'the maximum number of locks to list',
+    },
   },
   access: 'store',
   effect: 'read',
@@ -328,17 +361,33 @@ export const lockOperations = {
 
 /** `db.locks`. Applications need only `list`; the others are the steps of `db.lock`. */
 export interface LockOperations {
-  /** The locks and elections whose keys the caller may read, in the order of their names. */
+  /**
+   * Lists locks and elections in the order of their names, each with its holders and waiters. The list contains only
+   * locks and elections whose keys the caller may read.
+   */
   readonly list: MethodOf<typeof list>
   /**
-   * Removes the holder or waiter with this `id`; with `fencingToken`, only if it has that token. The `signal` of a
-   * holder that is connected aborts at once.
+   * Removes the holder or waiter with this `id` from a lock. If you pass `fencingToken`, it is removed only if it has
+   * that token. If a removed holder is connected to the store, the `signal` of its lock aborts at once.
    */
   readonly release: MethodOf<typeof release>
-  /** Joins the queue under a new `id`; a repetition finds the same place. With `isTry` it never stays as a waiter. */
+  /**
+   * Adds a caller with a new `id` to the queue of a lock. This is a step of `db.lock`, so applications need not call
+   * it.
+   *
+   * If you repeat the call with the same `id`, the caller keeps its place. With `isTry`, the caller either gets the
+   * lock at once or is left out of the queue.
+   */
   readonly enqueue: MethodOf<typeof enqueue>
-  /** Reports tickets as they stop waiting (with `untilLost`: as they are lost), and ends after the last. */
+  /**
+   * Reports each of the given tickets when it stops waiting, and ends when all have been reported. A ticket is a
+   * caller's entry in the queue of a lock. With `untilLost`, a ticket is reported only when it is lost. This is a step
+   * of `db.lock`, so applications need not call it.
+   */
   readonly wait: MethodOf<typeof wait>
-  /** Sets the TTL of a ticket again, unless its state is `lost`. */
+  /**
+   * Restarts the TTL of a caller that holds a lock or waits for it. If the caller is no longer in the queue, nothing is
+   * renewed, and the `state` in the result is `lost`. This is a step of `db.lock`, so applications need not call it.
+   */
   readonly renew: MethodOf<typeof renew>
 }

@@ -20,7 +20,7 @@ type RenewBody = {
 
 const VALID_MS = {
   type: 'integer',
-  description: 'How long the lock is safe, counted from the sending of the request.',
+  description: 'For how many milliseconds you can rely on the lock, counted from when you sent the request.',
 }
 
 const ACQUIRED = {
@@ -32,7 +32,8 @@ const ACQUIRED = {
     fencingToken: { type: 'integer' },
     guard: {
       type: 'string',
-      description: 'The query parameter `guard` for writes under this lock; it is URL-encoded already.',
+      description:
+        'Pass this as the query parameter `guard` of a write, so that the write is refused once you no longer hold the lock. It is URL-encoded already.',
     },
     validMs: VALID_MS,
   },
@@ -51,20 +52,21 @@ export function lockRoutes(ctx: RouteContext): Route[] {
         minimum: 0,
         maximum: MAX_WAIT_MS,
         default: 0,
-        description: 'how long to wait for other holders',
+        description: 'how long to wait while others hold the lock, in milliseconds',
       },
       permits: FIELDS.permits,
       value: FIELDS.value,
       id: {
         ...FIELDS.id,
         optional: true,
-        description: 'new for each acquisition; a retry with it finds the lock again',
+        description:
+          'an id of your choice, new each time you acquire the lock. If you retry with the same id, you keep the lock or your place in its queue',
       },
     },
     result: ACQUIRED,
     route: {
       tag: 'Locks',
-      responses: { 409: { description: '`LOCK_HELD`: `waitMs` has passed.' } },
+      responses: { 409: { description: '`LOCK_HELD`: others still held the lock after `waitMs`.' } },
       examples: [{ summary: 'a free lock', body: { name: 'report', ttl: 30 } }],
     },
   })
@@ -73,7 +75,9 @@ export function lockRoutes(ctx: RouteContext): Route[] {
     result: { type: 'object', required: ['validMs'], properties: { validMs: VALID_MS } },
     route: {
       tag: 'Locks',
-      responses: { 409: { description: '`LOCK_LOST`: stop the work.' } },
+      responses: {
+        409: { description: '`LOCK_LOST`: you no longer hold the lock, so stop the work that it protects.' },
+      },
       examples: [
         { summary: 'a lost lock', body: { name: 'report', id: 'old', fencingToken: 1 }, status: 409 },
       ],

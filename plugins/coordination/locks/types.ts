@@ -3,43 +3,72 @@ import type { CallOptions, Guard, Revision, Value } from '../../../core/plugin.t
 
 /** Options of `db.lock`. */
 export interface LockOptions extends CallOptions {
-  /** Seconds for which the lock outlives its last renewal, 0.1 to 86,400. Default 10, which outlasts a Raft election. */
+  /**
+   * How long the lock stays held after its last renewal, in seconds, from 0.1 to 86,400. Concord renews the lock for
+   * you, so this is how long others must wait if your process dies. The default is 10, which is long enough for the
+   * cluster to elect a new leader.
+   */
   readonly ttl?: number | undefined
-  /** How long to wait for other holders, in ms, up to 2^31-1; 0 takes the lock only if it is free. Default: without a limit. */
+  /**
+   * How long to wait while others hold the lock, in ms, up to 2^31-1. With 0, the call takes the lock only if it is
+   * free. By default the call waits without a limit.
+   */
   readonly waitMs?: number | undefined
   /**
-   * How many callers may hold the lock at once, 1 to 10,000. Default 1. Callers may disagree: each enters when fewer than its
-   * own number hold the lock, and none beside a holder with 1.
+   * How many callers may hold the lock at once, from 1 to 10,000. Default 1.
+   *
+   * Callers of one lock may pass different numbers. When it is first in the queue, a caller that passes 3 gets the lock
+   * if fewer than 3 others hold it. A holder that passed 1 never shares the lock with anyone.
    */
   readonly permits?: number | undefined
-  /** Describes the caller in `db.locks.list()`; at most 4 KiB encoded. Plugins that encrypt values do not see it. */
+  /**
+   * A value of your choice that describes the caller in `db.locks.list()`. It may take at most 4 KiB when encoded.
+   * Plugins that encrypt values do not encrypt this one.
+   */
   readonly value?: Value | undefined
-  /** Ends the waiting, with an `AbortError`. Has no effect once the lock is held. */
+  /**
+   * Stops waiting for the lock, so that the call rejects with an `AbortError`. It has no effect once the lock is held.
+   */
   readonly signal?: AbortSignal | undefined
-  /** How long the cluster may take to queue the caller, and to release the lock, in ms. Default: that of the store. */
+  /**
+   * The time limit, in ms, for joining the queue of the lock, and again for releasing the lock. It does not limit the
+   * wait for other holders, which is what `waitMs` does. The default is the store's `timeoutMs`.
+   */
   readonly timeoutMs?: number | undefined
 }
 
-/** One holding of a lock. */
+/** A lock that you hold. Its fields are valid from when you acquire the lock until you release or lose it. */
 export interface HeldLock {
   /** The name of the lock. */
   readonly name: string
-  /** The fencing token: the same during one holding, and higher for each later one. */
+  /**
+   * The fencing token, a number that stays the same while you hold the lock and is higher for each later holder.
+   * Another system can use it to refuse requests from an earlier holder.
+   */
   readonly token: Revision
-  /** For the option `guard` of writes: they are refused with `GUARD_FAILED` once this holding has ended. */
+  /**
+   * Pass this as the option `guard` of a write. The write is then refused with `GUARD_FAILED` if you no longer hold the
+   * lock.
+   */
   readonly guard: Guard
   /**
-   * Aborts with `LOCK_LOST` when no renewal was confirmed for 90 % of the TTL, when a renewal is refused, when the
-   * holder's key is removed, when the node starts again, and when the store closes.
+   * Aborts with `LOCK_LOST` when you can no longer rely on the lock. That happens when no renewal was confirmed for 90
+   * % of the TTL, when a renewal is refused, or when the holder's key is removed from the store. It also happens when
+   * the node restarts or the store closes.
    */
   readonly signal: AbortSignal
 }
 
-/** A lock that is renewed until it is released. Declared with `await using`, it is released with its block. */
+/**
+ * A lock that Concord renews until you release it. If you declare it with `await using`, it is released at the end of
+ * the block.
+ */
 export interface Lock extends HeldLock, AsyncDisposable {
   /**
-   * Passes the lock on. Never rejects: a release that fails is repeated in the background until the TTL has ended.
-   * Resolves at once if the lock is lost.
+   * Releases the lock, so that the next waiter can take it. If the lock is already lost, the call resolves at once.
+   *
+   * The call never rejects. If the release fails, Concord repeats it in the background until the lock's TTL has run
+   * out.
    */
   release(): Promise<void>
 }
@@ -47,17 +76,24 @@ export interface Lock extends HeldLock, AsyncDisposable {
 /** `db.lock`. */
 export interface LockMethod {
   /**
-   * Waits for the lock `name` (1 to 512 bytes) in the order of arrival, runs the function while the lock is renewed, and
-   * releases it. Resolves or rejects as the function does. Locks are not reentrant. Needs the permissions `read`, `write`
-   * and `delete` on `locks/NAME/`.
+   * Waits for the lock `name`, runs your function while holding the lock, and then releases the lock. The call resolves
+   * with the result of the function, or rejects with its error. Concord renews the lock for as long as the function
+   * runs.
    *
-   * @throws `LOCK_HELD` - `waitMs` has passed.
-   * @throws `LOCK_LOST` - the function has returned, but the lock was lost before; an error of the function takes
-   *   precedence. Also if the lock was lost three times in a row before the function could start.
-   * @throws `OVERLOADED` - `plugins.coordination.waitersPerLock` (10,000) callers wait already.
+   * Callers get the lock in the order in which they asked for it. Locks are not reentrant, so a function that asks for
+   * its own lock again waits for itself. The caller needs the permissions `read`, `write` and `delete` on
+   * `locks/NAME/`.
+   *
+   * @param name the name of the lock, 1 to 512 bytes of UTF-8.
+   * @throws `LOCK_HELD` - others still held the lock after `waitMs`.
+   * @throws `LOCK_LOST` - the lock was lost before the function returned. If the function throws, you get its error
+   *   instead. You also get `LOCK_LOST` if the lock was lost three times in a row before the function could start.
+   * @throws `OVERLOADED` - too many callers are waiting for this lock. The limit is
+   *   `plugins.coordination.waitersPerLock`, by default 10,000.
    * @throws `INVALID_ARGUMENT`, `INVALID_TTL`, `INVALID_OPTION`, `VALUE_TOO_LARGE` - the name or an option is invalid.
-   * @throws `NO_LEADER`, `TIMEOUT` and the other errors of a write: the function was not called. `waitMs` limits the wait for
-   *   other holders; `timeoutMs` limits that for the cluster.
+   * @throws `NO_LEADER`, `TIMEOUT` and the other errors of a write, if the store could not be reached or used. The
+   *   function was not called then. `timeoutMs` limits the wait for the cluster, whereas `waitMs` limits the wait for
+   *   other holders.
    *
    * @example
    * ```ts
@@ -68,7 +104,8 @@ export interface LockMethod {
    */
   <R>(name: string, options: LockOptions | undefined, run: (lock: HeldLock) => R): Promise<Awaited<R>>
   /**
-   * Without options, it waits for the lock without a time limit, and runs the function under a TTL of 10 s.
+   * If you leave out the options, the call waits for the lock without a time limit, and the lock has a TTL of 10
+   * seconds.
    *
    * @example
    * ```ts
@@ -77,7 +114,8 @@ export interface LockMethod {
    */
   <R>(name: string, run: (lock: HeldLock) => R): Promise<Awaited<R>>
   /**
-   * Without a function, it resolves with the lock once that is held. The caller releases it; it does not keep the process alive.
+   * If you pass no function, the call resolves with the lock as soon as you hold it. You must then release the lock
+   * yourself. Holding the lock does not keep the process alive.
    *
    * @example
    * ```ts
@@ -94,22 +132,37 @@ export interface LockProcess {
   readonly host: string
   /** Its process id on that host. */
   readonly pid: number
-  /** When it joined the queue, in ms since 1970 by its own clock. After a wait, the holding began later. */
+  /**
+   * When the process asked for the lock, in ms since 1970 by its own clock. If the process had to wait, it got the lock
+   * later than this.
+   */
   readonly sinceMs: number
 }
 
 /** A caller that holds a lock or waits for it. */
 export interface LockCaller<T = unknown> {
-  /** The last part of its key, `locks/NAME/ID`. */
+  /**
+   * The id of the caller. It is the last part of the key `locks/NAME/ID`, which Concord stores for each holder and
+   * waiter.
+   */
   readonly id: string
-  /** Its fencing token, which is also its place in the queue. */
+  /**
+   * The caller's fencing token, a number that is higher for each later caller. It therefore also gives the order of the
+   * queue.
+   */
   readonly token: Revision
-  /** Seconds until it is removed unless it renews; null if its key was written without a TTL. */
+  /**
+   * The seconds until the caller is removed, unless it renews its key before then. It is null if the key was written
+   * without a TTL.
+   */
   readonly ttl: number | null
-  /** Its option `value`. */
+  /** The `value` that the caller passed in its options. */
   readonly value?: T | undefined
   // COMPAT(wire, a02cb9ec): callers and nodes of that build do not send it.
-  /** Absent for a caller of `POST /locks/acquire`, and if the caller or its node has a version that lacks it. */
+  /**
+   * The process that asked for the lock. The field is absent if the caller used `POST /locks/acquire`, or if the caller
+   * or its node runs an earlier version of Concord that does not send it.
+   */
   readonly process?: LockProcess | undefined
 }
 
@@ -117,11 +170,11 @@ export interface LockCaller<T = unknown> {
 export interface LockInfo {
   /** The name of the lock. */
   readonly name: string
-  /** How many callers may hold it at once, according to its newest holder. */
+  /** How many callers may hold the lock at once. This is the option `permits` of the newest holder. */
   readonly permits: number
-  /** At least one, oldest first. */
+  /** The callers that hold the lock, oldest first. There is always at least one. */
   readonly holders: readonly LockCaller[]
-  /** The first 100 waiters, in their order. */
+  /** The first 100 callers that are waiting, in the order of the queue. */
   readonly waiters: readonly LockCaller[]
   /** The number of all waiters. */
   readonly waiting: number
@@ -129,14 +182,21 @@ export interface LockInfo {
 
 /** Options of `db.elect`. */
 export interface ElectOptions extends Pick<LockOptions, 'ttl' | 'timeoutMs' | 'token'> {
-  /** What `db.leader` returns while this candidate leads, such as its address; at most 4 KiB encoded. */
+  /**
+   * A value that describes this candidate, such as its address. `db.leader` returns it while this candidate leads. It
+   * may take at most 4 KiB when encoded.
+   */
   readonly value?: Value | undefined
   /**
-   * Called each time this candidate is elected. Its leadership lasts until `signal` aborts, even if the function returns
-   * earlier. If the function throws, the candidate resigns, and stands again.
+   * Called each time this candidate is elected. The candidate leads until `leadership.signal` aborts, even if the
+   * function returns earlier. If the function throws, the candidate gives up the leadership and joins the election
+   * again.
    */
   readonly onLeader?: ((leadership: HeldLock) => unknown) | undefined
-  /** Gets the errors of `onLeader`, and the first of a series of failures to stand. Default: they are logged. */
+  /**
+   * Called with each error that `onLeader` throws. It is also called when an attempt to join the election fails, but
+   * only once for several failures in a row. By default these errors are logged.
+   */
   readonly onError?: ((error: unknown) => void) | undefined
   /** Ends the candidacy, like `close`. */
   readonly signal?: AbortSignal | undefined
@@ -144,30 +204,35 @@ export interface ElectOptions extends Pick<LockOptions, 'ttl' | 'timeoutMs' | 't
 
 /** A candidate of an election. It keeps the process alive until it is closed. */
 export interface Candidacy extends AsyncDisposable {
-  /** Whether this candidate leads, by its own clock. */
+  /** Whether this candidate is the leader. The process judges this by its own clock, without asking the store. */
   readonly isLeader: boolean
   /**
-   * Withdraws. A leader's signal aborts first; the next candidate is elected when `onLeader` has settled, or after the
-   * TTL. Never rejects.
+   * Withdraws the candidate from the election. The call never rejects.
+   *
+   * If this candidate is the leader, the signal that `onLeader` received aborts first. The next candidate is elected
+   * when the promise of `onLeader` has settled, or at the latest after the TTL.
    */
   close(): Promise<void>
 }
 
 /** The elected candidate. `T` is the expected type of its value; it is not checked. */
 export interface Leader<T = unknown> {
-  /** Its option `value`. */
+  /** The `value` that the candidate passed to `db.elect`. */
   readonly value: T
-  /** Its fencing token: higher for each later leader. */
+  /** The leader's fencing token, a number that is higher for each later leader. */
   readonly token: Revision
 }
 
 /** Options of `db.observeLeader`. */
 export interface ObserveLeaderOptions<T = unknown> extends CallOptions {
-  /** Called at the start, and then whenever `leader` or `isStale` changes. What it throws is logged. */
+  /**
+   * Called once at the start, and then whenever `leader` or `isStale` changes. If the function throws, the error is
+   * logged.
+   */
   readonly onChange?:
     | ((state: { readonly leader: Leader<T> | undefined; readonly isStale: boolean }) => unknown)
     | undefined
-  /** Gets the error that has ended the observer, such as `UNAUTHORIZED`. Default: it is logged. */
+  /** Called with the error that has ended the observer, such as `UNAUTHORIZED`. By default the error is logged. */
   readonly onError?: ((error: unknown) => void) | undefined
   /** Ends the observer, like `close`. */
   readonly signal?: AbortSignal | undefined
@@ -175,9 +240,12 @@ export interface ObserveLeaderOptions<T = unknown> extends CallOptions {
 
 /** A live view of an election. */
 export interface LeaderObserver<T = unknown> extends AsyncDisposable {
-  /** Undefined while no process is a candidate. */
+  /** The current leader. It is undefined while no process is a candidate. */
   readonly leader: Leader<T> | undefined
-  /** `leader` may be out of date: the node is unreachable, the cluster has no Raft leader, or the observer has ended. */
+  /**
+   * True if `leader` may be out of date. That is the case while the node is unreachable, while Concord's own cluster
+   * has no leader, and after the observer has ended.
+   */
   readonly isStale: boolean
   /** Stops observing. */
   close(): Promise<void>
@@ -186,10 +254,16 @@ export interface LeaderObserver<T = unknown> extends AsyncDisposable {
 /** The methods of elections. An election is the lock of the same name, held for as long as possible. */
 export interface ElectionMethods {
   /**
-   * Stands for the election `name` until the candidacy is closed, and again after each loss or outage. Resolves once the
-   * candidate is queued, or the first attempt has failed for a reason that may pass.
+   * Makes this process a candidate in the election `name`, in which one candidate at a time is the leader. The process
+   * remains a candidate until you close the candidacy. After it has lost the leadership, or after an outage, it joins
+   * the election again by itself.
    *
-   * @throws `INVALID_ARGUMENT`, `INVALID_OPTION`, `INVALID_TTL`, `UNAUTHORIZED`, `FORBIDDEN`, `AbortError`.
+   * The call resolves once the candidate has joined the queue of candidates, without waiting for it to be elected. It
+   * also resolves if the first attempt fails for a temporary reason, and Concord then keeps trying in the background.
+   *
+   * @throws `INVALID_ARGUMENT`, `INVALID_OPTION`, `INVALID_TTL` - the name or an option is invalid.
+   * @throws `UNAUTHORIZED`, `FORBIDDEN` - the token is not valid, or lacks a permission.
+   * @throws `AbortError` - the `signal` has aborted.
    *
    * @example
    * ```ts
@@ -204,9 +278,15 @@ export interface ElectionMethods {
    */
   elect(name: string, options?: ElectOptions): Promise<Candidacy>
   /**
-   * The elected candidate; undefined if there is none. Rejects like a read, with `NO_LEADER` if the cluster has no quorum.
+   * Resolves with the current leader of the election `name`, or with undefined if there is no candidate.
+   *
+   * The call can fail like any read. For example, it rejects with `NO_LEADER` if a majority of Concord's own cluster is
+   * unreachable.
    */
   leader<T = unknown>(name: string, options?: CallOptions): Promise<Leader<T> | undefined>
-  /** Follows an election. Resolves when the current leader is known, and rejects like `leader` before that. */
+  /**
+   * Follows the election `name`, and returns an observer whose field `leader` stays up to date. The call resolves once
+   * the current leader is known. Until then, it can reject with the same errors as `db.leader`.
+   */
   observeLeader<T = unknown>(name: string, options?: ObserveLeaderOptions<T>): Promise<LeaderObserver<T>>
 }

@@ -16,7 +16,8 @@ interface Flags {
 
 export const lockVerb: PluginCommand = {
   name: 'lock',
-  summary: 'Run a command while holding a lock. Exits with its code; 75: the lock is held, 76: it was lost.',
+  summary:
+    "Run a command while holding a lock. Exits with the command's exit code, with 75 if others hold the lock, or with 76 if the lock was lost.",
   arguments: [{ name: 'NAME', summary: 'the name of the lock' }],
   options: {
     ttl: {
@@ -25,7 +26,7 @@ export const lockVerb: PluginCommand = {
     },
     wait: { type: 'duration', summary: 'how long to wait for other holders (default: without a limit)' },
     try: { type: 'boolean', summary: 'do not wait for other holders' },
-    permits: { type: 'number', summary: 'how many may hold the lock at once (default 1)' },
+    permits: { type: 'number', summary: 'how many callers may hold the lock at once (default 1)' },
   },
   permission: 'store',
   takesCommand: true,

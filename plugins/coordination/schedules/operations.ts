@@ -79,8 +79,18 @@ const list = operation({
   summary: 'list schedules, with their last and next run',
   input: {
     prefix: { type: 'string', default: '', description: 'only names that start with this' },
-    after: { type: 'string', optional: true, description: 'only names after this one' },
-    limit: { type: 'integer', minimum: 1, maximum: 1000, default: 1000, description: 'at most this many' },
+    after: {
+      type: 'string',
+      optional: true,
+      description: 'only names that sort after this one, to get the next page',
+    },
+    limit: {
+      type: 'integer',
+      minimum: 1,
+      maximum: 1000,
+      default: 1000,
+      description: 'the maximum number of schedules to list',
+    },
   },
   access: 'store',
   effect: 'read',
@@ -162,7 +172,11 @@ const run = operation({
   summary: 'run the job of a schedule now, in one of its processes',
   input: {
     name: NAME,
-    wait: { type: 'boolean', default: false, description: 'answer when the run has ended, with its outcome' },
+    wait: {
+      type: 'boolean',
+      default: false,
+      description: 'wait until the run has ended, and report its outcome',
+    },
   },
   access: accessTo('schedules.run', 'read', 'write'),
   isStoreOnly: true,
@@ -227,14 +241,21 @@ const pausing = (verb: 'pause' | 'resume', summary: string) =>
   })
 
 const pause = pausing('pause', 'skip the planned times of a schedule until it is resumed')
-const resume = pausing('resume', 'end the pause of a schedule')
+const resume = pausing('resume', 'resume a paused schedule')
 
 const renew = operation({
   summary: 'renew the run of a schedule',
   input: {
     name: NAME,
-    createRevision: { type: 'integer', minimum: 1, description: 'that of the guard of the run' },
-    ttl: { type: 'duration', description: 'seconds until the run is lost without another renewal' },
+    createRevision: {
+      type: 'integer',
+      minimum: 1,
+      description: 'the `createRevision` in the guard of the run',
+    },
+    ttl: {
+      type: 'duration',
+      description: 'seconds after which the run counts as lost, unless it is renewed again',
+    },
   },
   access: accessTo('schedules.renew', 'read', 'write'),
   isStoreOnly: true,
@@ -260,35 +281,66 @@ export const scheduleOperations = {
 
 /** `db.schedules`. */
 export interface ScheduleOperations {
-  /** The schedules whose keys the caller may read, in the order of their names. */
+  /**
+   * Lists schedules in the order of their names, each with its last and next run. The list contains only schedules
+   * whose keys the caller may read.
+   */
   readonly list: MethodOf<typeof list>
   /**
-   * Removes the record of a schedule; a process that still runs it creates a new one at its next planned time. Rejects with
-   * `CONFLICT` during a run. Needs the permissions `read` and `delete` on `schedules/NAME/`.
+   * Removes what the store has recorded about a schedule. This does not stop the schedule: a process that still has it
+   * open creates a new record at the next planned time. The caller needs the permissions `read` and `delete` on
+   * `schedules/NAME/`.
+   *
+   * @throws `CONFLICT` - a run is in progress.
    */
   readonly remove: MethodOf<typeof remove>
   /**
-   * Requests a run, also during a pause. It starts in one of the schedule's processes once no other run is in progress, with
-   * the guard and the retries of a planned run. Requests that have not started are merged, and replace the retry of an earlier one. Resolves with its `plannedMs` at once;
-   * with `wait`, when its last attempt has ended, and with that `run`. A request waits until a process has the schedule open.
-   * The wait outlasts a takeover, and lasts up to 24 days unless this call has a `timeoutMs`; that of the store does not apply.
-   * Needs `read` and `write` on `schedules/NAME/`.
+   * Asks for an extra run of a schedule's job now, even if the schedule is paused. The run starts in one of the
+   * processes that have the schedule open, as soon as no other run is in progress. If no process has the schedule open,
+   * the request waits for one. Like a planned run, the run gets a `guard`, and is retried according to `retries`.
    *
-   * @throws `INVALID_ARGUMENT` - no such schedule. With `wait`: `TIMEOUT`, `STOPPED`, or the error of a store that
-   *   could not be read for a minute; the run still takes place.
+   * By default the call resolves at once with `plannedMs`, the time that identifies the run. With `wait: true`, it
+   * resolves when the last attempt has ended, and `run` describes that attempt. The wait continues even if another
+   * process takes over the store. It lasts up to 24 days, unless you pass `timeoutMs` to this call. The store's default
+   * `timeoutMs` does not limit it.
+   *
+   * Several requests that have not started yet are merged into one run. A new request also replaces a waiting retry of
+   * an earlier request. The caller needs the permissions `read` and `write` on `schedules/NAME/`.
+   *
+   * @throws `INVALID_ARGUMENT` - there is no schedule with this name.
+   * @throws `TIMEOUT`, `STOPPED` - with `wait`, the time ran out or the store was closed. If the store could not be
+   *   read for a minute, the call rejects with the error of that read. In all these cases, the run still takes place.
+   * @throws `CONFLICT` - with `wait`, the request has disappeared from the store, for example because a backup was
+   *   restored. The job may have run.
    */
   readonly run: MethodOf<typeof run>
-  /** The same as `run` with `wait: true`, which calls it. It runs in the caller's process, and has no route. */
+  /**
+   * Asks for an extra run of a schedule's job, and waits until the run has ended. It is the same as `db.schedules.run`
+   * with `wait: true`, which calls this method. The waiting happens in the caller's process, so this method has no HTTP
+   * route.
+   */
   runAndWait(input: CallOptions & { readonly name: string }): Promise<{ plannedMs: number; run: RunInfo }>
   /**
-   * Skips planned times until `resume`, and holds back those that wait, and retries. A run in progress goes on. `changed` is false
-   * if it was paused already. Needs `read` and `write` on `schedules/NAME/`.
+   * Pauses a schedule in all processes until you call `db.schedules.resume`. Planned times that fall into the pause are
+   * skipped. Runs and retries that were already waiting are held back until the pause ends. A run that is in progress
+   * continues.
    *
-   * @throws `INVALID_ARGUMENT` - no such schedule.
+   * In the result, `changed` is false if the schedule was paused already. The caller needs the permissions `read` and
+   * `write` on `schedules/NAME/`.
+   *
+   * @throws `INVALID_ARGUMENT` - there is no schedule with this name.
    */
   readonly pause: MethodOf<typeof pause>
-  /** Ends a pause. Its result, permissions and errors are those of `pause`. */
+  /**
+   * Resumes a paused schedule. In the result, `changed` is false if the schedule was not paused. The caller needs the
+   * permissions `read` and `write` on `schedules/NAME/`.
+   *
+   * @throws `INVALID_ARGUMENT` - there is no schedule with this name.
+   */
   readonly resume: MethodOf<typeof resume>
-  /** A step of `db.schedule`, which applications need not call. `renewed` is false if the run has ended. */
+  /**
+   * Restarts the TTL of a run that is in progress, so that the run does not count as lost. In the result, `renewed` is
+   * false if the run has ended. This is a step of `db.schedule`, so applications need not call it.
+   */
   readonly renew: MethodOf<typeof renew>
 }

@@ -3,96 +3,139 @@ import type { CallOptions, Guard } from '../../../core/plugin.ts'
 
 /** Options of `db.schedule`. */
 export interface ScheduleOptions extends CallOptions {
-  /** The IANA time zone of the cron expression, such as `Europe/Berlin`; abbreviations such as `BST` are refused. Default `UTC`. */
+  /**
+   * The IANA time zone in which the cron expression is read, such as `Europe/Berlin`. Default `UTC`. Abbreviations such
+   * as `BST` are refused, because they can mean several zones.
+   */
   readonly timeZone?: string | undefined
-  /** If planned times have passed while no process was up, run the latest of them at once. Default false. The others count as `missed`. */
+  /**
+   * Whether to make up for a run that was due while no process was running the schedule. If true, the job runs at once
+   * for the latest planned time that has passed. Any earlier ones are counted as `missed`. Default false.
+   */
   readonly catchUp?: boolean | undefined
   /**
-   * How many planned times may wait while a run is in progress or the store is unavailable, and as many retries; 1 to
-   * 1000. Beyond that the oldest are skipped. Default 100.
+   * How many runs may queue up when they come due while another run is in progress, or while the store is unavailable.
+   * It ranges from 1 to 1000, and the default is 100. If more come due, the oldest are skipped. The same limit applies
+   * separately to waiting retries.
    */
   readonly backlog?: number | undefined
   /**
-   * Seconds after its last renewal at which a run counts as lost, and the next may start; 0.1 to 86,400. Default 10. It does not
-   * limit how long a job takes.
+   * How long Concord waits for a sign of life from the process that runs the job, in seconds, from 0.1 to 86,400. After
+   * that, the run counts as lost and the next run may start. Default 10. The process renews its run automatically, so
+   * this does not limit how long a job may take.
    */
   readonly ttl?: number | undefined
-  /** How often a run that has failed, is lost or was interrupted starts again, in any process; 0 to 100. Default 0. */
+  /**
+   * How many times a run is retried after it has failed, was lost or was interrupted, from 0 to 100. Default 0. A retry
+   * may run in any process that has the schedule open.
+   */
   readonly retries?: number | undefined
-  /** The pause before the first retry, in ms; 0 to 3,600,000. It doubles for each further one, up to five minutes. Default 1000. */
+  /**
+   * The pause before the first retry, in ms, from 0 to 3,600,000. Default 1000. The pause doubles with each further
+   * retry, up to five minutes. If you set more than five minutes, every pause has the length that you set.
+   */
   readonly retryDelayMs?: number | undefined
   /**
-   * Gets the errors of the job, the loss of a run, and the first of a series of failures to use the store. Default: they are
-   * logged.
+   * Called when the job throws, and when a run is lost. It is also called when a call to the store fails, but only once
+   * for several failures in a row. By default these errors are logged.
    */
   readonly onError?: ((error: unknown) => void) | undefined
   /** Ends the schedule in this process, like `close`. */
   readonly signal?: AbortSignal | undefined
-  /** Time limit of each call to the store, in ms. Default: that of the store. */
+  /**
+   * The time limit of each call that the schedule makes to the store, in ms. The default is the store's `timeoutMs`.
+   */
   readonly timeoutMs?: number | undefined
 }
 
-/** What the job of a schedule is called with. */
+/** The argument that the job of a schedule receives for each run. */
 export interface ScheduledRun {
-  /** The planned time that this run is for, or the time of `db.schedules.run`. It is in the past if the run had to wait. */
+  /**
+   * The time for which this run was planned. It is in the past if the run had to wait. For a run that
+   * `db.schedules.run` requested, it is the time of that request.
+   */
   readonly plannedAt: Date
-  /** 1 for the first run of this planned time, 2 for its first retry. */
+  /** The number of the attempt. It is 1 for the first run of a planned time, 2 for the first retry, and so on. */
   readonly attempt: number
-  /** The run was requested by `db.schedules.run`. */
+  /** True if the run was requested by `db.schedules.run`. */
   readonly isManual: boolean
-  /** Aborts with `LOCK_LOST` when the run could not be renewed, and with `STOPPED` when the schedule or the store closes. */
+  /**
+   * Tells the job to stop. It aborts with `LOCK_LOST` if this process could not renew its claim to the run, so that
+   * another process may start the next run. It aborts with `STOPPED` when the schedule or the store closes.
+   */
   readonly signal: AbortSignal
-  /** For the option `guard` of writes: they are refused with `GUARD_FAILED` once this run has ended or is lost. */
+  /**
+   * Pass this as the option `guard` of a write. The write is then refused with `GUARD_FAILED` if this run has ended or
+   * is lost.
+   */
   readonly guard: Guard
 }
 
-/** Options of `close` of a schedule. */
+/** The options of `schedule.close`. */
 export interface CloseScheduleOptions {
-  /** False lets a running job finish: its signal aborts only after `timeoutMs`, and a call by the job itself does not wait. Default true: it aborts at once. */
+  /**
+   * Whether to abort the `signal` of a running job at once. Default true. With false, the job may finish, and its
+   * signal aborts only after `timeoutMs`. If the job itself calls `close` with false, that call resolves without
+   * waiting for the job.
+   */
   readonly interrupt?: boolean | undefined
-  /** How long to wait for a running job, in ms; 0 to 86,400,000. Default 300,000, or the TTL if the job itself calls `close`. */
+  /**
+   * How long to wait for a running job to end, in ms, from 0 to 86,400,000. The default is 300,000 (five minutes). If
+   * the job itself calls `close`, the default is the schedule's `ttl` instead.
+   */
   readonly timeoutMs?: number | undefined
 }
 
-/** A schedule in this process. It keeps the process alive until it is closed, or has no further planned time. */
+/**
+ * A schedule that is open in this process. It keeps the process alive until you close it, or until it has no planned
+ * time left.
+ */
 export interface Schedule extends AsyncDisposable {
   /** The name of the schedule. */
   readonly name: string
-  /** The next planned time by this process's clock; undefined if there is none, or the schedule is closed. */
+  /** The next planned time, by this process's clock. It is undefined if there is none, or if the schedule is closed. */
   readonly nextAt: Date | undefined
   /**
-   * Starts no further run in this process. Resolves when its current run has ended, or after `timeoutMs`. Other processes go on.
+   * Closes the schedule in this process, so that no further run starts here. Other processes keep running the schedule.
+   * If this process is running the job, the call resolves when the job has ended, or at the latest after `timeoutMs`.
    *
-   * @throws `INVALID_OPTION`
+   * @throws `INVALID_OPTION` - an option is invalid.
    */
   close(options?: CloseScheduleOptions): Promise<void>
 }
 
 /**
- * `ok`: the job has returned. `failed`: it has thrown. `interrupted`: its schedule or store was closed, and its signal had aborted
- * before it ended. `lost`: its process has died, or could not renew the run.
+ * How a run of a schedule has ended, or `running` if it has not ended yet.
+ *
+ * - `ok`: the job returned.
+ * - `failed`: the job threw an error.
+ * - `interrupted`: the schedule or the store was closed, and the job's signal aborted before the job ended.
+ * - `lost`: the process died, or could not renew its claim to the run.
  */
 export type RunOutcome = 'running' | 'ok' | 'failed' | 'interrupted' | 'lost'
 
 /** A run of a schedule. Times are in ms since 1970 UTC, by the clock of the process that ran it. */
 export interface RunInfo {
-  /** The planned time that it is for. */
+  /** The time for which the run was planned. */
   readonly plannedMs: number
-  /** The number of the attempt, from 2 on; absent for the first. */
+  /** The number of the attempt, which is 2 for the first retry. The field is absent for the first attempt. */
   readonly attempt?: number | undefined
   /** True if it was requested by `db.schedules.run`; otherwise absent. */
   readonly isManual?: true | undefined
   /** When it started. */
   readonly startedMs: number
-  /** When the job returned or threw; absent while it runs, and if its process has died. */
+  /** When the job returned or threw. The field is absent while the job runs, and if its process has died. */
   readonly endedMs?: number | undefined
   /** The host name of its process. */
   readonly host: string
   /** The id of its process. */
   readonly pid: number
-  /** How it has ended. */
+  /** How the run has ended, or `running`. */
   readonly outcome: RunOutcome
-  /** The message of what the job has thrown, or else of what has interrupted it, cut to 200 characters. */
+  /**
+   * The message of the error that the job threw, cut to 200 characters. If the job was interrupted and threw nothing,
+   * the message says what interrupted it.
+   */
   readonly error?: string | undefined
 }
 
@@ -100,25 +143,36 @@ export interface RunInfo {
 export interface ScheduleInfo {
   /** The name of the schedule. */
   readonly name: string
-  /** The cron expression of the process that started the schedule last, or of another once no process has that one. */
+  /**
+   * The cron expression. If processes pass different expressions, this is the expression of the process that started
+   * the schedule last. Once no process uses that expression any more, the expression of another process replaces it.
+   */
   readonly cron: string
   /** The time zone of that expression. */
   readonly timeZone: string
-  /** The next planned time; null if there is none. It stays in the past once no process runs the schedule. */
+  /**
+   * The next planned time, or null if there is none. If no process runs the schedule any more, this time is not
+   * updated, and so ends up in the past.
+   */
   readonly nextMs: number | null
-  /** The run that started last; null before the first. */
+  /** The run that started last, or null if there has been no run yet. */
   readonly last: RunInfo | null
-  /** When the last run with the outcome `ok` ended; null before the first. */
+  /** When the last run with the outcome `ok` ended, or null if no run has succeeded yet. */
   readonly lastOkMs: number | null
-  /** The latest planned time that has passed while no process had the schedule; null if there was none. */
+  /**
+   * The latest planned time that was missed because no process had the schedule open. It is null if none was missed.
+   */
   readonly lastMissedMs: number | null
-  /** See `db.schedules.pause`. */
+  /** Whether the schedule has been paused with `db.schedules.pause`. */
   readonly isPaused: boolean
-  /** The number of planned times, retries and requests that wait for their run. */
+  /** How many runs are waiting to start. This includes retries, and runs that `db.schedules.run` requested. */
   readonly waiting: number
   /**
-   * Runs by outcome since the record was created; each attempt counts. `skipped`: planned times and retries that were dropped from a
-   * full backlog, and planned times of a pause. `missed`: planned times without a process, at most 1000 for one gap.
+   * How many runs have ended with each outcome since the schedule was first stored. Each retry counts as a run.
+   *
+   * `skipped` counts the planned times that fell into a pause, and the runs and retries that were dropped because more
+   * than `backlog` were waiting. `missed` counts the planned times that passed while no process had the schedule open.
+   * Each period without a process adds at most 1000 to `missed`.
    */
   readonly counts: Readonly<Record<Exclude<RunOutcome, 'running'> | 'skipped' | 'missed', number>>
 }
@@ -126,22 +180,33 @@ export interface ScheduleInfo {
 /** `db.schedule`. */
 export interface ScheduleMethods {
   /**
-   * Runs `job` once for each planned time, in one of the processes that have called this with the same `name`. Runs do not
-   * overlap, unless a job goes on after its run was lost: use its `signal` and `guard`. A run that does not end `ok` is
-   * repeated only with `retries`. If one process calls it several times with a
-   * name, the newest open schedule's job runs. Resolves once the schedule is recorded, or the first attempt
-   * has failed for a reason that may pass. Needs the permissions `read`, `write` and `delete` on `schedules/NAME/`.
+   * Runs `job` at the times that a cron expression plans. Several processes can call this with the same `name`, and for
+   * each planned time only one of them runs the job. If a run fails, is interrupted or is lost, it is repeated only if
+   * you set `retries`. Errors of the job go to `onError`.
    *
-   * An expression with only past times logs a warning. The schedule closes after its last planned run and retry, and when the
-   * `signal` or `guard` of its store ends. If a process is cut off just as it takes a planned time, it runs that time
-   * once it is back, unless eight more runs were lost meanwhile: then the time counts as lost.
+   * The call resolves once the schedule is recorded in the store. It also resolves if the first attempt fails for a
+   * temporary reason, and Concord then keeps trying in the background. The caller needs the permissions `read`, `write`
+   * and `delete` on `schedules/NAME/`.
    *
-   * @param name 1 to 512 bytes of UTF-8.
-   * @param cron five fields, or six with seconds first, such as `0 3 * * *`; or `@hourly`, `@daily` and the like.
-   *   Times are in UTC unless `timeZone` is set.
-   * @throws `INVALID_ARGUMENT` - `name`, `cron` or `job` is invalid, or a key of the schedule holds a value of the application.
-   * @throws `INVALID_OPTION`, `INVALID_TTL` - an option is invalid, such as an unknown `timeZone`. Errors of the job go to
-   *   `onError`.
+   * Runs do not overlap, with one exception. If a process dies or cannot reach the store for `ttl` seconds, its run
+   * counts as lost, and the next run may start although the old job may still be working. To be safe, stop the job when
+   * its `signal` aborts, and pass its `guard` to your writes.
+   *
+   * The schedule closes by itself when no planned run or retry is left. If all planned times are already in the past,
+   * Concord logs a warning. If you call this on a store from `db.with()`, the schedule also closes when the `signal` of
+   * that store aborts, or its `guard` no longer holds.
+   *
+   * If one process opens several schedules with the same name, it runs the job of the newest one that is still open.
+   *
+   * A process may lose its connection just as it claims a run, before the job has started. It then runs the job once it
+   * is connected again. If eight more runs were lost in the meantime, that run counts as lost instead.
+   *
+   * @param name the name of the schedule, 1 to 512 bytes of UTF-8.
+   * @param cron a cron expression with five fields, such as `0 3 * * *`, or with six fields, of which the first is the
+   *   seconds. You can also write `@hourly`, `@daily` and the like. Times are in UTC unless you set `timeZone`.
+   * @throws `INVALID_ARGUMENT` - `name`, `cron` or `job` is invalid, or your application has stored a value of its own
+   *   in a key that the schedule needs below `schedules/NAME/`.
+   * @throws `INVALID_OPTION`, `INVALID_TTL` - an option is invalid, such as an unknown `timeZone`.
    *
    * @example
    * ```ts

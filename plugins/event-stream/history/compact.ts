@@ -17,7 +17,7 @@ export const compactHistory = operation({
       type: 'integer',
       minimum: 0,
       optional: true,
-      description: 'the last revision whose changes are deleted; default: the current one',
+      description: 'delete the changes up to and including this revision (default: the current revision)',
     },
   },
   access: [{ permission: 'admin' }],

@@ -26,7 +26,7 @@ const result: JsonSchema = {
   properties: {
     changes: {
       type: 'array',
-      description: 'Newest first, one for each revision.',
+      description: 'The changes of the key, newest first. Each revision has at most one.',
       items: {
         type: 'object',
         required: ['type', 'revision', 'time', 'version'],
@@ -36,7 +36,10 @@ const result: JsonSchema = {
           time: { type: 'number', description: 'Milliseconds since 1970 UTC.' },
           version: { type: 'integer' },
           value: { description: 'Absent if the key was deleted or has expired.' },
-          ttl: { type: ['number', 'null'], description: 'Seconds that the key had left at that time.' },
+          ttl: {
+            type: ['number', 'null'],
+            description: 'The seconds that the key had left to live at the time of the change.',
+          },
           actor: { type: 'string' },
           requestId: { type: 'string' },
           trace: { type: 'string' },
@@ -44,21 +47,29 @@ const result: JsonSchema = {
       },
     },
     current: { ...revisionSchema, description: 'The revision of the key now; 0 if it is absent.' },
-    next: { type: ['integer', 'null'], description: '`before` for the next page; null on the last.' },
+    next: {
+      type: ['integer', 'null'],
+      description: 'Pass this as `before` to get the next page. It is null on the last page.',
+    },
     oldest: { ...revisionSchema, description: 'The changes after this revision are kept.' },
     earliest: {
       type: 'object',
-      description: 'On the last page: the value that the key had where retention ends.',
+      description:
+        'The value that the key had before the oldest change that is still kept. It is present only on the last page.',
       properties: { revision: revisionSchema, value: {} },
     },
-    beforeGap: { ...revisionSchema, description: 'On the last page: `before` for the changes beyond a gap.' },
+    beforeGap: {
+      ...revisionSchema,
+      description:
+        'Present on the last page if the history has a gap. Pass it as `before` to read the older changes.',
+    },
   },
 }
 
 export const history = operation({
   summary: 'list the kept changes of a key, newest first',
   input: {
-    key: { type: 'string', description: 'the key; it need not exist any more' },
+    key: { type: 'string', description: 'the key, which need not exist any more' },
     limit: {
       type: 'integer',
       minimum: 1,

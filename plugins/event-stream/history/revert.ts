@@ -28,15 +28,23 @@ const EXIT_CONFLICT = 6
 export const revert = operation({
   summary: 'write an earlier value of a key again',
   input: {
-    key: { type: 'string', description: 'the key; it need not exist any more' },
-    revision: { type: 'integer', minimum: 1, description: 'the revision of the value, from its history' },
+    key: { type: 'string', description: 'the key, which need not exist any more' },
+    revision: {
+      type: 'integer',
+      minimum: 1,
+      description: 'the revision whose value to bring back, from the history of the key',
+    },
     ifRevision: {
       type: 'integer',
       minimum: 0,
       optional: true,
-      description: 'only if the key has this revision; 0: only if it is absent',
+      description: 'write only if the key has this revision. With 0, write only if the key does not exist',
     },
-    ttl: { type: 'duration', optional: true, description: 'time to live; default: as at that revision' },
+    ttl: {
+      type: 'duration',
+      optional: true,
+      description: 'how long until the key expires (default: the TTL that it had at that revision)',
+    },
   },
   access: ({ key }) => [
     { permission: 'read', key },
@@ -51,10 +59,13 @@ export const revert = operation({
     type: 'object',
     required: ['ok'],
     properties: {
-      ok: { type: 'boolean', description: 'False: the condition does not hold, and nothing was written.' },
+      ok: {
+        type: 'boolean',
+        description: 'False if the key did not have the expected revision. Nothing was written then.',
+      },
       revision: { type: 'integer', description: 'The revision of the new change.' },
       reason: { type: 'string', enum: ['absent', 'present', 'changed'] },
-      current: { type: 'object', description: 'The entry of the key, if the condition does not hold.' },
+      current: { type: 'object', description: 'The current entry of the key, if `ok` is false.' },
     },
   },
   route: {

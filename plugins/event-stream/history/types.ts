@@ -16,27 +16,42 @@ export interface HistoryOptions extends CallOptions {
   readonly key: Key
   /** Maximum number of changes in the page, 1 to 1000. Default 20. */
   readonly limit?: number | undefined
-  /** Only changes before this revision: `next` of the previous page. Default: from the newest change on. */
+  /**
+   * Lists only the changes before this revision. To get the next page, pass the `next` of the previous page. By default
+   * the page starts with the newest change.
+   */
   readonly before?: Revision | undefined
-  /** How fresh the newest change is. Default: as for `db.get`. */
+  /**
+   * The consistency of the read, which decides how up to date the newest change is. The default is the same as for
+   * `db.get`.
+   */
   readonly consistency?: Consistency | undefined
 }
 
-/** How one revision left a key. Of several changes in one transaction, this is the last. */
+/**
+ * One change in the history of a key. If a transaction changed the key several times, only the last of those changes is
+ * listed.
+ */
 export interface HistoryChange<T = unknown> {
-  /** `touch` has changed only the TTL; `expire`: the TTL has ended. */
+  /** The kind of change. `touch` means that only the TTL was changed, and `expire` means that the TTL ran out. */
   readonly type: Change['type']
-  /** Revision of the change; pass it to `db.revert`. */
+  /** The revision of the change. Pass it to `db.revert` to bring this value back. */
   readonly revision: Revision
   /** When the change was committed, by the leader's wall clock, in ms since 1970 UTC. */
   readonly time: number
-  /** Number of changes since the key was created; the first is 1. */
+  /** How many times the key has been changed since it was created. The write that creates the key has version 1. */
   readonly version: number
-  /** The value after the change; absent if the key was deleted or has expired. */
+  /** The value after the change. It is absent if the key was deleted or has expired. */
   readonly value?: T
-  /** Seconds that the key had left to live at that time; null: it had no TTL. Absent together with `value`. */
+  /**
+   * The seconds that the key had left to live at the time of the change, or null if it had no TTL. It is absent if the
+   * key was deleted or has expired.
+   */
   readonly ttl?: number | null
-  /** The caller, if a plugin identified it: `token:ID` with auth. Absent for `expire`. */
+  /**
+   * Who made the change, if a plugin identified the caller. With the plugin `auth`, it has the form `token:ID`. It is
+   * absent for `expire`.
+   */
   readonly actor?: string
   /** The request id of the call, if it had one. */
   readonly requestId?: string
@@ -46,28 +61,41 @@ export interface HistoryChange<T = unknown> {
 
 /** One page of the history of a key. */
 export interface History<T = unknown> {
-  /** Newest first. */
+  /** The changes, newest first. */
   readonly changes: readonly HistoryChange<T>[]
-  /** The revision of the key at the time of the call, 0 if it is absent: pass it as `ifRevision` to `db.revert`. */
+  /**
+   * The revision of the key at the time of the call, or 0 if the key does not exist. Pass it as `ifRevision` to
+   * `db.revert`, so that you do not overwrite a newer change.
+   */
   readonly current: Revision
   /**
-   * `before` for the next page; null: the history ends here, or has a gap. A page ends early at 4 MiB of values, and when 128 MiB
-   * of the change log have been searched, so even an empty page may have a next one.
+   * Pass this as `before` to get the next page. It is null if the history ends here, or has a gap here (see
+   * `beforeGap`).
+   *
+   * A page may have fewer changes than `limit`. It ends when it holds 4 MiB of values, or when the node has searched
+   * 128 MiB of its log of changes. So even an empty page may be followed by another.
    */
   readonly next: Revision | null
   /**
-   * Where retention ends: this node keeps the changes after this revision. 0: it keeps all that were ever made. On the last
-   * page it may be the revision of a restore of the key, or where its versions of `keep` end.
+   * Says how far back the history reaches. This node keeps the changes after this revision, so 0 means that it keeps
+   * all changes that were ever made.
+   *
+   * On the last page, it can instead be the revision at which the key was restored from a backup. For a key that the
+   * config option `keep` covers, it can be the revision at which the key's kept versions end.
    */
   readonly oldest: Revision
   /**
-   * On the last page: the value that the key had where retention ends, if it existed then. The time, actor and TTL of
-   * that change are gone, but `db.revert` accepts its revision. Absent after `changes` if a `read` tap refuses the value.
+   * The value that the key had before the oldest change that is still kept. It is present only on the last page, and
+   * only if the key existed then. Its time, actor and TTL are no longer known, but you can pass its revision to
+   * `db.revert`.
+   *
+   * If a plugin's `read` hook refuses this value, and the page lists changes, the field is left out so that you still
+   * get those changes.
    */
   readonly earliest?: { readonly revision: Revision; readonly value: T }
   /**
-   * On the last page: changes may be missing here, as after a restore, but the history goes on beyond that gap. Pass this as
-   * `before` to read on.
+   * Present on the last page if the history has a gap here, for example because a backup was restored. Changes may be
+   * missing in the gap, but older changes are still kept. Pass this as `before` to read them.
    */
   readonly beforeGap?: Revision
 }
@@ -76,16 +104,20 @@ export interface History<T = unknown> {
 export interface RevertOptions extends WriteOptions {
   /** The key, which need not exist any more. The caller needs the permissions `read` and `write` on it. */
   readonly key: Key
-  /** The revision whose value is written: that of a `put` or `touch` in the history of the key, or of `earliest`. */
+  /**
+   * The revision whose value you want to bring back. Take it from a `put` or `touch` in the result of `db.history`, or
+   * from that result's field `earliest`.
+   */
   readonly revision: Revision
   /**
-   * Writes only if the key has this revision, or is absent for 0: pass `current` of the history that you have seen.
-   * Default: the revision that the key has when the call begins.
+   * Writes only if the key still has this revision. With 0, it writes only if the key does not exist. Pass the field
+   * `current` of the history that you have read. The default is the revision that the key has when the call begins.
    */
   readonly ifRevision?: Revision | undefined
   /**
-   * Seconds to live, more than 0. Default: the `ttl` of that change, counted from now; none for `earliest`, unless that is still
-   * the current value.
+   * The seconds until the key expires, which must be more than 0. By default the key gets the `ttl` that it had at that
+   * revision, counted from now. The TTL of the history's `earliest` value is not known, so that value is written
+   * without a TTL, unless it is still the current value.
    */
   readonly ttl?: number | undefined
 }
@@ -93,10 +125,11 @@ export interface RevertOptions extends WriteOptions {
 /** `db.history`. */
 export interface HistoryMethod {
   /**
-   * The changes of a key that this node still keeps, newest first, a page at a time. `T` is the expected type of the
-   * values; it is not checked.
+   * Lists the past changes of a key, newest first and one page at a time. The list reaches back as far as this node
+   * still keeps changes. `T` is the type that you expect the values to have. Concord does not check it.
    *
-   * @throws `OVERLOADED` - 4096 calls of `history` and `revert` are in progress on the node. Otherwise like `db.get`.
+   * @throws `OVERLOADED` - 4096 calls of `db.history` and `db.revert` are already in progress on the node.
+   * @throws the other errors of `db.get`.
    *
    * @example
    * ```ts
@@ -110,12 +143,13 @@ export interface HistoryMethod {
 /** `db.revert`. */
 export interface RevertMethod {
   /**
-   * Writes an earlier value of a key again, as a new change. Resolves like `db.putIf`: with `ok: false`, and without a
-   * write, if the key does not have the expected revision.
+   * Writes an earlier value of a key again, as a new change. The result is the same as for `db.putIf`. If the key does
+   * not have the revision that `ifRevision` expects, nothing is written, and the call resolves with `ok: false`.
    *
-   * @throws `COMPACTED` - the node has dropped that revision's value. `INVALID_ARGUMENT` - the revision did not change
-   *   the key, or removed it. `NOT_READY` - the node is still fetching that revision from another member.
-   *   Otherwise like `db.history` and `db.putIf`.
+   * @throws `COMPACTED` - the node no longer keeps the value of that revision.
+   * @throws `INVALID_ARGUMENT` - that revision did not change the key, or it removed the key.
+   * @throws `NOT_READY` - the node is still fetching that revision from another member of the cluster.
+   * @throws the other errors of `db.history` and `db.putIf`.
    *
    * @example
    * ```ts
@@ -130,8 +164,8 @@ export interface RevertMethod {
 /** The argument of `db.compactHistory`. */
 export interface CompactOptions extends CallOptions {
   /**
-   * The last revision whose changes are deleted, with the values that they replaced. Default: the current one. A field that
-   * is `undefined` is refused.
+   * Deletes the changes up to and including this revision, together with the values that they replaced. If you leave
+   * the field out, the current revision is used. An explicit `revision: undefined` is refused.
    */
   readonly revision?: Revision
 }
@@ -139,12 +173,17 @@ export interface CompactOptions extends CallOptions {
 /** `db.compactHistory`. */
 export interface CompactHistoryMethod {
   /**
-   * Deletes the history of all keys up to a revision, with the versions of `keep`, on every member. Resolves when every member that answers has done so.
-   * Current values stay, and watches that are up to date continue. Needs the permission `admin`. Safe to repeat.
+   * Deletes the history of all keys up to a revision, on every member of the cluster. That includes the versions that
+   * the config option `keep` preserves. Current values stay, and watches that are up to date continue.
    *
-   * @throws `INVALID_ARGUMENT` - the store has not reached the revision; nothing is deleted. `UNSUPPORTED` - the member that
-   *   the error names runs a version without this call. `TIMEOUT` - a member answers, but has not deleted its history within
-   *   30 s; the outcome is unknown. Otherwise like `db.put`.
+   * The call resolves when every member that answers has deleted its history. It is safe to repeat the call. The caller
+   * needs the permission `admin`.
+   *
+   * @throws `INVALID_ARGUMENT` - the store has not reached that revision yet. Nothing is deleted.
+   * @throws `UNSUPPORTED` - a member runs a version of Concord that lacks this call. The error names the member.
+   * @throws `TIMEOUT` - a member answers, but has not deleted its history within 30 seconds. It is unknown whether the
+   *   history was deleted.
+   * @throws the other errors of `db.put`.
    */
   (options?: CompactOptions): Promise<CompactedHistory>
 }

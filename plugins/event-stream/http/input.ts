@@ -14,7 +14,7 @@ const MAX_WAIT_MS = 300_000
 export const wait = {
   type: 'string',
   description:
-    'Long poll: responds when there are changes, or without any after this time: `500ms`, `30s`, at most `5m`.',
+    'Makes the request a long poll. The response comes as soon as there are changes, or without changes when this time has passed. Write it like `500ms` or `30s`. The maximum is `5m`.',
 } as const
 
 /** Query parameters that replace headers. */
@@ -22,7 +22,7 @@ export const FOR_EVENT_SOURCE = {
   ticket: {
     type: 'string',
     description:
-      'A ticket from `POST /api/v1/watch/tickets`, instead of a token: for browsers, whose `EventSource` cannot set headers.',
+      'A ticket from `POST /api/v1/watch/tickets`. Browsers send it instead of a token, because an `EventSource` cannot set headers.',
   },
   lastEventId: {
     type: 'string',

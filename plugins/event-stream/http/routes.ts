@@ -32,7 +32,11 @@ export function watchRoutes(owner: WatchOwner): readonly Route[] {
 
 const ONLY_FOR_EVENTS = {
   ...FOR_EVENT_SOURCE,
-  marks: { type: 'boolean', description: 'Add a mark to each event id, as in a watch.' },
+  marks: {
+    type: 'boolean',
+    description:
+      'Adds a mark to each event id, with which a resumed stream can notice that the store has lost writes.',
+  },
 } as const
 
 function subscribeRoute(owner: WatchOwner): Route {
@@ -42,7 +46,7 @@ function subscribeRoute(owner: WatchOwner): Route {
     ...derived,
     replacesFallback: true,
     description:
-      'With `Accept: text/event-stream`, the response is a stream of events for an `EventSource`, as that of `GET /api/v1/watch`. Otherwise it is a stream of JSON lines, which does not take `ticket`, `lastEventId` or `marks`.',
+      'With `Accept: text/event-stream`, the response is a stream of events for an `EventSource`, as it is for `GET /api/v1/watch`. Without that header, the response is a stream of JSON lines, and the parameters `ticket`, `lastEventId` and `marks` are refused.',
     query: { ...derived.query, properties: { ...properties, ...ONLY_FOR_EVENTS } },
     responses: { 200: { ...derived.responses[200]!, streams: [EVENTS] } },
     handle(call) {
@@ -65,7 +69,10 @@ const polledSchema: JsonSchema = {
       description: 'The batches, in the same format as the lines of the stream.',
     },
     revision: { type: 'integer', minimum: 0, description: 'Pass this as `after` in the next call.' },
-    mark: { type: 'string', description: 'With `marks`: pass this as `afterMark` in the next call.' },
+    mark: {
+      type: 'string',
+      description: 'Present if you set `marks`. Pass it as `afterMark` in the next call.',
+    },
   },
   required: ['batches', 'revision'],
 }
@@ -73,8 +80,8 @@ const polledSchema: JsonSchema = {
 const shared: Pick<Route, 'effect' | 'description' | 'responses'> = {
   effect: 'read',
   description: [
-    'With `Accept: text/event-stream`, the response is a stream of events for an `EventSource`; otherwise, it is a stream of JSON lines, one for each batch. With `wait`, it is a single JSON response in the usual envelope.',
-    'An unnamed event is a batch, and its `id` is the revision from which to resume. Named events: `heartbeat`; `bye`, after which the client should reconnect; `compacted` and `refused`, with an error that reconnecting does not fix: the next request gets status 204.',
+    'With `Accept: text/event-stream`, the response is a stream of events for an `EventSource`. Otherwise it is a stream of JSON lines, one for each batch of changes. If you pass `wait`, you get a single JSON response instead, in the same format as from other routes.',
+    'Each unnamed event is a batch of changes, and its `id` is the revision from which to resume. There are also four named events. `heartbeat` shows that the stream is alive, and `bye` tells the client to reconnect. `compacted` and `refused` carry an error that reconnecting does not fix, so the next request gets status 204, which stops an `EventSource`.',
   ].join('\n\n'),
   responses: {
     200: {
@@ -82,9 +89,13 @@ const shared: Pick<Route, 'effect' | 'description' | 'responses'> = {
       schema: polledSchema,
       streams: [EVENTS, LINES],
     },
-    409: { description: 'The store has never had the revision from which to watch, or has another history.' },
+    409: {
+      description:
+        'The store has never had the revision from which to watch, or has lost that revision and reused its number.',
+    },
     410: {
-      description: 'The changes after that revision are no longer kept: watch with `snapshot`.',
+      description:
+        'The changes after that revision are no longer kept. Watch with `snapshot` to start from the current keys.',
     },
   },
 }
@@ -96,10 +107,10 @@ const ticketRoute = ({ tickets }: WatchOwner): Route => ({
   permission: 'token',
   summary: 'Create a ticket with which a browser opens a watch or a subscription',
   description:
-    'For `GET /api/v1/watch?ticket=…` and `GET /api/v1/subscribe?ticket=…`: an `EventSource` cannot send a token. The ticket must open its first stream within 30 s, and can then reopen that stream within three days of its last use, while the token is valid.',
+    'An `EventSource` cannot send a token, so a browser passes a ticket instead, as in `GET /api/v1/watch?ticket=…` or `GET /api/v1/subscribe?ticket=…`. The ticket must be used to open a stream within 30 seconds. After that, it can reopen the same stream for up to three days after its last use, as long as the token is valid.',
   responses: {
     200: {
-      description: 'The ticket. `expiresIn`: seconds within which it must open its first stream.',
+      description: 'The ticket. It must be used to open a stream within `expiresIn` seconds.',
       schema: {
         type: 'object',
         properties: { ticket: { type: 'string' }, expiresIn: { type: 'number' } },

@@ -33,12 +33,12 @@ const MAX_BATCH_BYTES = 64 * 1024 * 1024
 
 const ONE = {
   channel: { type: 'string', optional: true, description: 'the name of the channel' },
-  prefix: { type: 'string', optional: true, description: 'all channels that start with this' },
+  prefix: { type: 'string', optional: true, description: 'read all channels whose names start with this' },
   after: {
     type: 'integer',
     minimum: 0,
     optional: true,
-    description: 'start after this revision; default: now',
+    description: 'start after this revision (default: start now)',
   },
 } as const
 
@@ -47,7 +47,7 @@ const HEARTBEAT = {
   minimum: 100,
   maximum: 2_147_483_647,
   optional: true,
-  description: 'send an empty record after this many milliseconds without one',
+  description: 'send an empty record as a heartbeat when nothing was sent for this many milliseconds',
 } as const
 
 interface StreamOptions {

@@ -5,11 +5,13 @@ import type { CallOptions, Consistency, Key, Revision } from '../../../core/plug
 export interface SchemaIssue {
   /** The validator's own text. */
   readonly message: string
-  /** Where in the value it applies. */
+  /** The path to the part of the value that has the problem. */
   readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined
 }
 
-/** What a schema returns: its output, or issues. */
+/**
+ * The result of validating a value with a schema. It has either the validated `value`, or the `issues` that were found.
+ */
 export type SchemaResult<T> =
   | { readonly value: T; readonly issues?: undefined }
   | { readonly issues: readonly SchemaIssue[] }
@@ -26,48 +28,72 @@ export interface StandardSchema<T = unknown> {
 
 /** The options of `db.mirror`. */
 export interface MirrorOptions<T = unknown> extends CallOptions {
-  /** The mirror has the keys that start with this; `''` for all. The caller needs the permission `read` on them. */
+  /**
+   * The mirror holds the keys that start with this. Pass `''` for all keys. The caller needs the permission `read` on
+   * the prefix.
+   */
   readonly prefix: string
-  /** Removes the prefix from the keys of the mirror and its events: `get('dark')` for `flags/dark`. Default false. */
+  /**
+   * Removes the prefix from the keys in the mirror and in its events. For example, with the prefix `flags/` you read
+   * `flags/dark` as `get('dark')`. Default false.
+   */
   readonly stripPrefix?: boolean | undefined
-  /** Validates each value; the mirror holds the output. A key whose value is refused keeps its last valid one, if any. */
+  /**
+   * A schema that validates each value, such as one from zod. The mirror holds the schema's output. If the schema
+   * refuses a value, the key keeps its last valid value in the mirror, if it had one.
+   */
   readonly schema?: StandardSchema<T> | undefined
   /**
-   * Whether keys disappear at the end of their TTL by the clock of this process, also without a node. False: only when the
-   * cluster reports the expiry, so they all stay during an outage. Default true.
+   * Whether the mirror itself removes a key when the key's TTL runs out, by the clock of this process. Default true, so
+   * keys expire even while the node is unreachable. With false, a key is removed only when the cluster reports its
+   * expiry, so all keys stay during an outage.
    */
   readonly localExpiry?: boolean | undefined
-  /** How often an idle node confirms that the mirror is current, in ms; 100 to 60,000, default 1000. */
+  /**
+   * How often the node confirms that the mirror is up to date while nothing changes, in ms, from 100 to 60,000. Default
+   * 1000.
+   */
   readonly heartbeatMs?: number | undefined
-  /** The most keys, 1 to 8,000,000; default 100,000. With more, the mirror fails with `BATCH_TOO_LARGE`. */
+  /**
+   * The maximum number of keys in the mirror, from 1 to 8,000,000. Default 100,000. If there are more, the mirror fails
+   * with `BATCH_TOO_LARGE`.
+   */
   readonly maxKeys?: number | undefined
-  /** Like `maxKeys`, for the estimated memory of keys and values, in bytes; default 64 MiB. */
+  /**
+   * The maximum estimated memory for the mirror's keys and values, in bytes. Default 64 MiB. If they need more, the
+   * mirror fails with `BATCH_TOO_LARGE`.
+   */
   readonly maxBytes?: number | undefined
   /**
-   * Consistency of the first read of the keys; default: that of the store. With `eventual` a mirror also opens on a node without a leader.
+   * The consistency with which the keys are first loaded. The default is the store's `consistency`. With `eventual`,
+   * you can open a mirror even on a node that has no leader.
    */
   readonly consistency?: Consistency | undefined
-  /** Time limit for loading the keys, in ms. Default: that of the store for the first answer, and 60,000 for all keys. */
+  /**
+   * The time limit for loading the keys, in ms. By default, the node must begin to answer within the store's
+   * `timeoutMs`, and all keys must be loaded within 60 seconds.
+   */
   readonly timeoutMs?: number | undefined
-  /** Aborts the loading, and later closes the mirror. */
+  /** Aborts the loading. If the signal aborts after the keys are loaded, it closes the mirror. */
   readonly signal?: AbortSignal | undefined
 }
 
 /** A key whose value in the mirror has changed. */
 export interface MirrorChange<T = unknown> {
-  /** As the mirror has it. */
+  /** The key. With `stripPrefix`, it does not include the prefix. */
   readonly key: Key
-  /** Undefined: the key was deleted, or has expired. */
+  /** The new value. It is undefined if the key was deleted or has expired. */
   readonly value: T | undefined
-  /** Undefined: the key is new. */
+  /** The value before the change. It is undefined if the key is new. */
   readonly previous: T | undefined
 }
 
 /** The events of `Mirror.on`. */
 export interface MirrorEvents<T = unknown> {
   /**
-   * Values have changed, and are readable. One event has all changes of a transaction, or all that a reload has found.
-   * A write that leaves the value equal, such as `touch`, causes none.
+   * Values have changed, and the mirror already holds the new ones. All changes of a transaction arrive in one event.
+   * If the mirror had to load its keys again, one event has all the differences that it found. A write that leaves the
+   * value the same, such as `touch`, causes no event.
    */
   change: { readonly revision: Revision; readonly changes: readonly MirrorChange<T>[] }
   /** The schema has refused a value. Without a listener this is logged. */
@@ -76,54 +102,80 @@ export interface MirrorEvents<T = unknown> {
   stale: { readonly staleMs: number }
   /** `isStale` has become false. */
   fresh: { readonly revision: Revision }
-  /** The mirror gets no more changes: see `Mirror.error`. Without a listener this is logged. */
+  /**
+   * The mirror has ended with this error, and gets no more changes (see `Mirror.error`). Without a listener, the error
+   * is logged.
+   */
   error: Error
 }
 
 /**
- * A live, read-only copy of the keys with a prefix. Reads are synchronous and never throw, and their order is unspecified.
- * Objects and arrays in values are frozen; dates, maps, sets and bytes cannot be, and must not be changed. An open mirror
- * keeps the process alive.
+ * A read-only map that holds a copy of the keys with a prefix, and that Concord keeps up to date. Reads are synchronous
+ * and never throw. The order of the keys is unspecified. An open mirror keeps the process alive.
+ *
+ * Do not change the values. Objects and arrays in them are frozen, but dates, maps, sets and byte arrays cannot be
+ * frozen.
  */
 export interface Mirror<T = unknown> extends ReadonlyMap<Key, T>, AsyncDisposable {
-  /** The revision of the store whose keys the mirror shows. */
+  /** The mirror shows the keys as they were at this revision of the store. */
   readonly revision: Revision
-  /** How long ago the mirror was known to be current, in ms. Up to `heartbeatMs` while all is well. */
+  /** How many ms ago the mirror was last known to be up to date. In normal operation this is at most `heartbeatMs`. */
   readonly staleMs: number
-  /** Whether `staleMs` has reached three heartbeats, or the mirror has ended. */
+  /**
+   * Whether the mirror may be out of date. It is true if `staleMs` has reached three times `heartbeatMs`, or if the
+   * mirror has ended.
+   */
   readonly isStale: boolean
   /** The keys whose current values the schema refuses, including those found while loading. */
   readonly invalid: ReadonlyMap<Key, readonly SchemaIssue[]>
   /**
-   * Why the mirror has ended, unless it was closed: `UNAUTHORIZED` or `FORBIDDEN` if the node refuses its token,
-   * `BATCH_TOO_LARGE` beyond its limits, `CANNOT_CONNECT` for another cluster. It keeps its content.
+   * The error that has ended the mirror. It is undefined while the mirror runs, and if you closed it. An ended mirror
+   * keeps its content.
+   *
+   * The code is `UNAUTHORIZED` or `FORBIDDEN` if the node refuses the token, and `BATCH_TOO_LARGE` if the keys exceed
+   * `maxKeys` or `maxBytes`. It is `CANNOT_CONNECT` if the node now belongs to another cluster.
    */
   readonly error: Error | undefined
   /**
-   * Resolves when the mirror shows at least this revision, such as that of your own write. For a write outside of the
-   * prefix that takes up to `heartbeatMs`.
+   * Waits until the mirror has reached a revision. For example, pass the revision of your own write to be sure that the
+   * mirror shows that write. If the write was to a key outside the mirror's prefix, the wait can take up to
+   * `heartbeatMs`.
    *
-   * @throws `TIMEOUT` - not within `timeoutMs` (default 5000). `STOPPED` - the mirror is closed. `OVERLOADED` - 65,536
-   *   calls are waiting. `INVALID_ARGUMENT`, `INVALID_OPTION`, `AbortError`, and the `error` of the mirror.
+   * @throws `TIMEOUT` - the revision was not reached within `timeoutMs` (default 5000).
+   * @throws `STOPPED` - the mirror is closed.
+   * @throws `OVERLOADED` - 65,536 calls are already waiting.
+   * @throws `INVALID_ARGUMENT`, `INVALID_OPTION` - the revision or an option is invalid.
+   * @throws `AbortError` - the `signal` has aborted.
+   * @throws the mirror's `error`, if one has ended the mirror.
    */
   reached(revision: Revision, options?: Pick<CallOptions, 'timeoutMs' | 'signal'>): Promise<void>
-  /** `fn` is called synchronously; its errors are logged. Returns a function that removes it. */
+  /**
+   * Adds a listener for an event of the mirror, and returns a function that removes the listener. The listener is
+   * called synchronously. If it throws, the error is logged.
+   */
   on<E extends keyof MirrorEvents>(event: E, fn: (event: MirrorEvents<T>[E]) => unknown): () => void
-  /** Stops all updates and events; the content stays readable. Closing the store does the same. Never rejects. */
+  /**
+   * Stops all updates and events of the mirror. You can still read its content. Closing the store also closes the
+   * mirror. The call never rejects.
+   */
   close(): Promise<void>
 }
 
 /** `db.mirror`. */
 export interface MirrorMethod {
   /**
-   * Loads the keys with a prefix into this process, and keeps them current through outages, restarts and restores. `T` is
-   * the output of `schema`; without one it is not checked. Resolves when the keys are loaded. A later failure ends the
-   * mirror: see its `error`.
+   * Loads the keys with a prefix into a map in this process, which you can read synchronously. Concord keeps the map up
+   * to date, and catches up after outages, restarts and restores of a backup.
+   *
+   * The call resolves when the keys are loaded. If the mirror later fails for good, it stops updating, and its field
+   * `error` says why. `T` is the output type of `schema`. Without a schema, Concord does not check the type of the
+   * values.
    *
    * @throws `INVALID_OPTION` - `prefix` is missing, or an option is invalid.
-   * @throws `BATCH_TOO_LARGE` - the keys exceed `maxKeys` (100,000) or `maxBytes` (64 MiB).
-   * @throws `TIMEOUT`, `NO_LEADER` - the keys were not loaded in time: see `timeoutMs` and `consistency`.
-   * @throws `OVERLOADED` - as for `watch`; a mirror counts as one watch.
+   * @throws `BATCH_TOO_LARGE` - the keys exceed `maxKeys` (default 100,000) or `maxBytes` (default 64 MiB).
+   * @throws `TIMEOUT`, `NO_LEADER` - the keys were not loaded in time. See the options `timeoutMs` and `consistency`.
+   * @throws `OVERLOADED` - the caller has too many open watches on the node (see `db.watch`). Each mirror counts as one
+   *   watch.
    *
    * @example
    * ```ts
