@@ -37,7 +37,7 @@ export function codesOf<C extends Cause>(
 }
 
 /**
- * Marks an error `STOPPED` that a client has received from its node. That node may start again, whereas a store that the
- * application has closed stays closed. The symbol is registered, because two copies of the package may share a store.
+ * The errors `STOPPED` that a client has received from its node. That node may start again, whereas a store that the
+ * application has closed stays closed.
  */
-export const STOPPED_BY_NODE = Symbol.for('concord.stoppedByNode')
+export const stoppedByNode = new WeakSet<Error>()

@@ -1,9 +1,9 @@
 /**
  * Keeps a read from overtaking a write that its library has not awaited.
  *
- * express-session sends the headers of a response while it is still saving the session, and cache-manager with `nonBlocking`
- * awaits no write. With Redis that is safe, because one connection runs its commands in order. Concord answers a read at once,
- * but applies a write only after it has reached the disk, so the read would return the value from before the write.
+ * express-session sends the headers of a response while it is still saving the session, and cache-manager in its non-blocking
+ * mode awaits no write. With Redis that is safe, because one connection runs its commands in order. Concord answers a read at
+ * once, but applies a write only after it has reached the disk, so the read would return the value from before the write.
  *
  * Therefore the adapters record their writes here, and a read first waits for the earlier writes to its key. All adapters
  * that were given the same `db` share this record.

@@ -7,7 +7,7 @@
  */
 import type { Store } from '../../core/api/store.ts'
 import { succeeds } from '../../core/base/succeeds.ts'
-import { STOPPED_BY_NODE, codesOf } from '../../core/base/temporary-errors.ts'
+import { codesOf, stoppedByNode } from '../../core/base/temporary-errors.ts'
 import { Backoff, sleep, withDeadline } from '../../core/base/time.ts'
 import { AbortError, ConcordError } from '../../core/errors.ts'
 import { limitsOf } from '../../core/base/private/call-limits.ts'
@@ -174,7 +174,7 @@ export function isTemporary(
   if (error.code === 'STOPPED')
     return (
       error.outcome === 'unknown' ||
-      (awaitsNode && (STOPPED_BY_NODE in error || previous?.code !== 'STOPPED'))
+      (awaitsNode && (stoppedByNode.has(error) || previous?.code !== 'STOPPED'))
     )
   return LOST.has(error.code) || (awaitsNode && UNAVAILABLE.has(error.code) && error.retryable)
 }

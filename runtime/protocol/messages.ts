@@ -2,7 +2,7 @@
  * The messages that both sides of a connection share: the hello, requests, errors, and entries and operations
  * with their values stored separately. No sockets here.
  */
-import { STOPPED_BY_NODE } from '../../core/base/temporary-errors.ts'
+import { stoppedByNode } from '../../core/base/temporary-errors.ts'
 import { MalformedError } from '../../core/codec/bytes.ts'
 import { AbortError, ConcordError, ERROR_CODES, type ErrorCode, type Outcome } from '../../core/errors.ts'
 import type { OffPlugins } from '../../core/store/call-options.ts'
@@ -334,7 +334,8 @@ export function errorOf(head: unknown, reason: unknown): Error {
     details: isKnown ? details : { ...details, code },
     cause: typeof cause === 'string' ? new Error(cause) : undefined,
   })
-  return code === 'STOPPED' ? Object.defineProperty(error, STOPPED_BY_NODE, { value: true }) : error
+  if (code === 'STOPPED') stoppedByNode.add(error)
+  return error
 }
 
 const isKnownCode = (code: unknown): code is ErrorCode =>
