@@ -49,7 +49,10 @@ export const isTextOnStderr = (format: LogOptions['format']): boolean =>
 export function createLog(options: LogOptions): NodeLog {
   const { node, level = 'info', format = 'auto', logger, destination, about } = options
   if (logger !== undefined) {
-    const child = logger.child({ node }, { serializers: serializersFor(logger) })
+    const child = logger.child(
+      { node },
+      { serializers: serializersFor(logger), formatters: formattersFor(logger) },
+    )
     return { log: shielded(child, about), flush: attempted(() => logger.flush?.()) }
   }
   const isText = destination === undefined ? isTextOnStderr(format) : format === 'text'
@@ -65,8 +68,15 @@ export function createLog(options: LogOptions): NodeLog {
   }
 }
 
-/** Where a logger of any copy of pino keeps its serializers. */
+/** Where a logger of any copy of pino keeps its serializers and its formatters. */
 const SERIALIZERS = Symbol.for('pino.serializers')
+const FORMATTERS = Symbol.for('pino.formatters')
+
+/** Redacts each line once more before the logger's own formatter gets it, because a mixin or a hook may have added fields. */
+function formattersFor(logger: Logger): { log(fields: object): object } {
+  const own = (logger as { [FORMATTERS]?: LoggerOptions['formatters'] })[FORMATTERS]
+  return { log: own?.log === undefined ? redact : (fields) => own.log!(redact(fields)) }
+}
 
 /** Serializes the field `err` by the logger's own serializer, which may mask parts of it. */
 function serializersFor(logger?: Logger): NonNullable<LoggerOptions['serializers']> {

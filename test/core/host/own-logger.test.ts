@@ -97,6 +97,20 @@ test('no secret reaches a formatter or a line, from fields, errors or bindings',
   assert.equal(error.details?.['token'], SECRET)
 })
 
+test('secrets that a mixin or a hook adds are redacted before the formatter runs', async (t) => {
+  const { log, lines } = await logging(t, {
+    mixin: () => ({ user: { name: 'Ada', password: SECRET } }),
+    hooks: {
+      logMethod(_line, write) {
+        write.call(this, { token: SECRET })
+      },
+    },
+    formatters: { log: (fields) => ({ seen: JSON.stringify(fields) }) },
+  })
+  log.info('paid')
+  assert.equal(lines[0]!['seen'], '{"user":{"name":"Ada","password":"[redacted]"},"token":"[redacted]"}')
+})
+
 test('an error keeps its class, its code and its cause', async (t) => {
   const { log, lines } = await logging(t, {})
   log.error(new DOMException('too late', { name: 'TimeoutError', cause: new Error('slow') }))
