@@ -18,7 +18,11 @@ const hasTimeOfDay = (cron: string): boolean =>
  * Our six fields begin with the second, so that `?` lands in the month or in the hour.
  */
 function misplacedQuestionMark(cron: string): string | undefined {
-  const fields = cron.trim().split(/\s+/)
+  // AWS writes its expressions as `cron(…)`.
+  const fields = cron
+    .replace(/cron\((.*)\)/, '$1')
+    .trim()
+    .split(/\s+/)
   const [minute, hour, day, month, weekday = '', year = ''] = fields
   const advice = (meant: readonly unknown[]): string =>
     `You probably mean "${meant.join(' ').replaceAll('?', '*')}"`

@@ -361,6 +361,7 @@ test('an expression with a misplaced "?" is refused, and the error shows one tha
   const { db } = (await fleet(t)).leader
   for (const [given, meant] of [
     ['0 12 * * ? *', '0 12 * * *'],
+    ['cron(0 12 * * ? *)', '0 12 * * *'],
     ['0/15 8-17 1 JAN ? 2099', '0 0/15 8-17 1 JAN * 2099'],
     ['0 12 ? * 2-6 *', '0 12 * * 1-5'],
     ['0 12 ? * MON-FRI *', '0 12 * * MON-FRI'],
