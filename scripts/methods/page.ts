@@ -171,7 +171,7 @@ function typeSection(types: Types, type: Declaration): string[] {
   // Signatures already show the type of a value, `T`.
   const docstring = [
     summary,
-    ...parameters.filter((one) => !/^T\b/.test(one)).map((one) => `\`${one}\`.`),
+    ...parameters.filter((one) => !/^T\b/.test(one)).map((one) => `It has the type parameter \`${one}\`.`),
   ].join(' ')
   if (node.type === 'TSInterfaceDeclaration') {
     const bases = node.extends.map((base) => {
@@ -206,7 +206,11 @@ function alternatives(source: Source, type: TSType): string {
 
 function fieldList(types: Types, fields: readonly Member[], indent = ''): string {
   const items = fields.map(({ name, source, nodes: [node] }) => {
-    const docstring = source.docstring(node!).replaceAll(/\n+(?:- )?/g, ' ')
+    // Wrapped lines are joined. Further paragraphs and lists are indented, so that they stay inside the field's item.
+    const docstring = source
+      .docstring(node!)
+      .replaceAll(/(?<!\n)\n(?!\n|- ) */g, ' ')
+      .replaceAll(/\n(?=.)/g, `\n${indent}  `)
     const item = (text: string): string =>
       `${indent}- \`${text}\`${types.linksOf({ source, text })}${docstring === '' ? '' : `: ${docstring}`}`
     const type = node!.type === 'TSPropertySignature' ? node!.typeAnnotation?.typeAnnotation : undefined
