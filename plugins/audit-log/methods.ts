@@ -2,109 +2,143 @@
 import type { CallOptions } from '../../core/plugin.ts'
 import type { Problem } from './chain/verify.ts'
 
-/** One entry of the log. Fields that do not apply are absent. */
+/** One entry of the audit log, which usually records one call. Fields that do not apply to the call are absent. */
 export interface AuditEntry {
-  /** Version of the line format. */
+  /** The version of the format in which the entry was written. */
   readonly v: number
-  /** Sequence number of the entry; the first has 1. */
+  /** The sequence number of the entry. The first entry of a log has the number 1. */
   readonly seq: number
   /** Hash of the previous entry. */
   readonly prev: string
   /** Hash of this entry. */
   readonly hash: string
-  /** Id of the key that signed the entry. */
+  /** Identifies the signing key (the plugin's option `key`) with which the entry was signed. */
   readonly key_id?: string
   /** When the call ended, in UTC (ISO 8601). */
   readonly timestamp: string
-  /** A UUID. */
+  /** A UUID that identifies this entry. */
   readonly event_id: string
   /**
-   * Name of the operation, such as `put`, `cluster.removeMember` or `tokens.create`; `audit.…` for entries that the log
-   * writes about itself.
+   * The name of the operation, such as `put`, `cluster.removeMember` or `tokens.create`. Entries that the log writes
+   * about itself have names that start with `audit.`.
    */
   readonly operation: string
-  /** How the call ended. A conditional write whose condition does not hold is `ok`. */
+  /** Whether the call succeeded. A conditional write counts as `ok` even if its condition did not hold. */
   readonly result: 'ok' | 'error'
   /** Error code of a failed call. */
   readonly code?: string
-  /** Whether a failed call may have been applied: `unknown` if so. */
+  /**
+   * For a failed call, this is `unknown` if the call may have been applied all the same, and `not-applied` if it was
+   * not.
+   */
   readonly outcome?: 'not-applied' | 'unknown'
-  /** The caller, as `token:ID`. */
+  /** The token that made the call, written as `token:ID`. */
   readonly user?: string
-  /** Only in manual entries: the user for whom the application acted. */
+  /** The `user` that the application passed to `db.audit.log`, if the option `plainKeys` is set. */
   readonly on_behalf_of?: string
-  /** Pseudonym of that user. */
+  /** A pseudonym (a hash made with a secret) that replaces `on_behalf_of` if `plainKeys` is not set. */
   readonly on_behalf_of_hash?: string
-  /** Origin of the call: the application in this process, a client in another one, or a plugin such as the HTTP API. */
+  /**
+   * Where the call came from: the `application` in the node's process, a `client` in another process, or a `plugin`
+   * such as the HTTP API.
+   */
   readonly via?: 'application' | 'client' | 'plugin'
-  /** The plugin operation that made this call for its caller. It has its own entry. */
+  /**
+   * If a plugin made this call as one step of a larger operation, this is the name of that operation. The operation
+   * also has an entry of its own.
+   */
   readonly within?: string
-  /** What the call refers to, other than keys: a member, the id of a token, the name of a role. */
+  /**
+   * What the call acted on, if that is not a key. Examples are a cluster member, the id of a token, or the name of a
+   * role.
+   */
   readonly target?: string
   /** The node on which the call was made. */
   readonly node: string
-  /** The key, if `plainKeys` is set. */
+  /** The key that the call named, if the option `plainKeys` is set. */
   readonly key?: string
-  /** Pseudonym of the key. */
+  /** A pseudonym that replaces `key` if `plainKeys` is not set. */
   readonly key_hash?: string
-  /** The keys of a call on several keys, if `plainKeys` is set. */
+  /** The keys of a call that named several keys, if `plainKeys` is set. */
   readonly keys?: readonly string[]
-  /** Pseudonyms of these keys. */
+  /** The pseudonyms that replace `keys` if `plainKeys` is not set. */
   readonly key_hashes?: readonly string[]
-  /** Revision of the change, or of the data that was read. Absent if nothing was changed. */
+  /**
+   * The revision of the change that the call made, or of the data that it read. It is absent if a write changed
+   * nothing.
+   */
   readonly revision?: number
-  /** The write set a time to live: its keys may have expired since, which has no entry. */
+  /** Present if the write set a TTL. Its keys may have expired since then, and the log does not record expiry. */
   readonly has_ttl?: true
-  /** The TTL that the call set, in seconds. Absent if it set several different ones. */
+  /** The TTL that the call set, in seconds. It is absent if the call gave different TTLs to different keys. */
   readonly ttl_seconds?: number
-  /** The plugin `compression` has compressed a value of the write. */
+  /** Present if the plugin `compression` compressed a value that the call wrote. */
   readonly compressed?: true
-  /** Trace id of the W3C trace context. */
+  /** The id of the trace that the call belongs to, from its W3C trace context. */
   readonly trace_id?: string
-  /** Span id of the W3C trace context. */
+  /** The span id from the call's W3C trace context. */
   readonly span_id?: string
-  /** Additional data: that of a manual entry, or the fraction of reads that is logged. */
+  /**
+   * The `metadata` that the application passed to `db.audit.log`. In the entry of a read, it says which fraction of
+   * reads is being logged.
+   */
   readonly metadata?: Readonly<Record<string, unknown>>
 }
 
-/** Selects entries. A filter that is omitted matches all entries. */
+/**
+ * Selects entries of the audit log. An entry must match all the fields that you give, so an empty filter matches every
+ * entry.
+ */
 export interface AuditFilter {
-  /** Name of the operation, as in the entry. */
+  /** Matches the entries of this operation, such as `put` or `tokens.create`. */
   readonly operation?: string | undefined
-  /** Earliest time: a `Date`, or ISO 8601. Text without an offset is in UTC, and a date alone means the start of that day. */
+  /**
+   * Matches entries from this time on. Pass a `Date` or an ISO 8601 string. A string without an offset is read as UTC,
+   * and a date without a time means the start of that day.
+   */
   readonly from?: Date | string | undefined
-  /** Latest time, in the same format. */
+  /** Matches entries up to this time, which has the same format as `from`. */
   readonly to?: Date | string | undefined
-  /** The caller, or the user for whom the application acted. */
+  /** Matches the calls of a token, given as `token:ID`, or the entries that the application wrote with this `user`. */
   readonly user?: string | undefined
-  /** How the call ended. */
+  /** Matches only successful calls (`ok`), or only failed calls (`error`). */
   readonly result?: 'ok' | 'error' | undefined
-  /** A key that the entry contains, in plain text or as a pseudonym. */
+  /** Matches entries that name this key, whether the log has it in plain text or as a pseudonym. */
   readonly key?: string | undefined
 }
 
-/** The entries that a search finds. */
+/** The entries that `db.audit.query` finds, which you read with `for await`. */
 export interface AuditEntries extends AsyncIterable<AuditEntry> {
-  /** Reads the remaining entries into an array. @throws `BATCH_TOO_LARGE` - they take more than 32 MiB. */
+  /**
+   * Reads the remaining entries into an array.
+   *
+   * @throws `BATCH_TOO_LARGE` - the entries take more than 32 MiB.
+   */
   toArray(): Promise<AuditEntry[]>
 }
 
-/** Result of a verification of the log. */
+/** The result of `db.audit.verify`, which says whether the audit log has been tampered with. */
 export interface AuditReport {
-  /** `incomplete`: the last entry was being written when the process ended; all others are intact. */
+  /**
+   * `intact` means that no entry is changed or missing. `incomplete` means that the process ended while it was writing
+   * the last entry, and that all other entries are intact. `altered` means that the check found problems, which are
+   * listed in `problems`.
+   */
   readonly result: 'intact' | 'incomplete' | 'altered'
   /** Number of entries that were read. */
   readonly entries: number
-  /** Time of the oldest entry; null if the log is empty. */
+  /** The time of the oldest entry, or null if the log is empty. */
   readonly from: string | null
-  /** Time of the newest entry; null if the log is empty. */
+  /** The time of the newest entry, or null if the log is empty. */
   readonly to: string | null
   /**
-   * Time of the incomplete entry, or of the previous one if its time was not written; null if no entry is incomplete.
+   * The time of the incomplete last entry, or null if no entry is incomplete. If the entry breaks off before its
+   * timestamp, this is the time of the entry before it.
    */
   readonly incompleteAt: string | null
   /**
-   * Sequence number and hash of the newest entry. Keep them elsewhere to find out later whether entries were cut off.
+   * The sequence number and hash of the newest entry. Save them somewhere else, and pass them to a later `verify` as
+   * `head`. That check then notices if someone has cut entries off the end of the log.
    */
   readonly head: { readonly seq: number; readonly hash: string }
   /** The problems that were found, at most 100. */
@@ -115,7 +149,7 @@ export interface AuditReport {
 export interface AuditStats {
   /** Directory of the log. */
   readonly dir: string
-  /** Current file; null if there is none yet. */
+  /** The file to which entries are being written, or null if there is none yet. */
   readonly file: string | null
   /** Size of the current file in bytes. */
   readonly fileBytes: number
@@ -123,40 +157,57 @@ export interface AuditStats {
   readonly files: number
   /** Size of all files in bytes. */
   readonly bytes: number
-  /** Number of entries lost since the node started. */
+  /** The number of entries that could not be written since the node started, for example because the disk was full. */
   readonly lost: number
-  /** Why the log cannot be written, or a warning that it is running out of space; otherwise null. */
+  /** Says why the log cannot be written, or warns that it is running out of space. It is null if all is well. */
   readonly trouble: string | null
 }
 
-/** An entry that the application writes itself. Each text has at most 1024 characters. */
+/**
+ * An entry that your application adds to the audit log with `db.audit.log`. Each string can have at most 1024
+ * characters.
+ */
 export interface ManualEntry {
   /** What was done, such as `login`. */
   readonly operation: string
-  /** The key that it refers to. */
+  /** The key that the action concerned. */
   readonly key?: string | undefined
   /** The user for whom the application acted. */
   readonly user?: string | undefined
-  /** How it ended. Default `ok`. */
+  /** Whether the action succeeded. Default `ok`. */
   readonly result?: 'ok' | 'error' | undefined
   /**
-   * Additional data, at most 16,384 characters as JSON. It is written unchanged: leave out stored values and secrets.
+   * Any further data, up to 16,384 characters when written as JSON. It goes into the log unchanged, so keep stored
+   * values and secrets out of it.
    */
   readonly metadata?: unknown
 }
 
 /**
- * The audit log of the node that is called, as `db.audit`; each node has its own. If `auth` is enabled, all methods
- * except `log` and `heartbeat` need the permission `admin`, and reject with `UNAUTHORIZED` or `FORBIDDEN` without it.
+ * The methods of `db.audit`. Each node has its own audit log, and these methods work on the log of the node that you
+ * call.
+ *
+ * If the plugin `auth` is on, all methods except `log` and `heartbeat` need the permission `admin`. Without that
+ * permission, they reject with `UNAUTHORIZED` or `FORBIDDEN`.
  */
 export interface AuditMethods {
-  /** Writes an entry. @throws `INVALID_ARGUMENT` - a field is invalid or too long. */
+  /**
+   * Adds an entry of your own to the audit log, for example to record that a user has logged in.
+   *
+   * @throws `INVALID_ARGUMENT` - a field is invalid or too long.
+   */
   log(entry: ManualEntry & CallOptions): Promise<void>
-  /** Searches entries, newest first; the default `limit` is 100. @throws `INVALID_ARGUMENT` - a filter is invalid. */
+  /**
+   * Searches this node's audit log, and returns the matching entries, newest first. You get at most `limit` entries
+   * (default 100).
+   *
+   * @throws `INVALID_ARGUMENT` - a filter is invalid.
+   */
   query(filter?: AuditFilter & { readonly limit?: number | undefined } & CallOptions): AuditEntries
   /**
-   * Exports entries as lines of a file, oldest first and including line ends: `jsonl` (default) as they were written,
-   * or `csv` for spreadsheets.
+   * Streams the matching entries, oldest first, as lines that you can write to a file. Each line includes its line
+   * ending. The format `jsonl` (the default) gives the entries exactly as they were written, and `csv` is for
+   * spreadsheets.
    *
    * @throws `INVALID_ARGUMENT` - a filter is invalid.
    */
@@ -164,38 +215,54 @@ export interface AuditMethods {
     filter?: AuditFilter & { readonly format?: 'jsonl' | 'csv' | undefined } & CallOptions,
   ): AsyncIterable<string>
   /**
-   * Verifies the whole log, and reports entries that were altered, removed, moved or added.
+   * Checks this node's whole audit log, and reports any entries that were altered, removed, moved or added.
    *
-   * @param options `head`: the `head` of an earlier report as `SEQ:HASH`, with which the log is compared, too.
-   * @throws `INVALID_ARGUMENT` - `head` has another form.
+   * To also detect that entries were cut off the end, pass the `head` of an earlier report as the option `head`, in the
+   * form `SEQ:HASH`. The log must then still agree with that entry.
+   *
+   * @throws `INVALID_ARGUMENT` - `head` does not have the form `SEQ:HASH`.
    */
   verify(options?: { readonly head?: string | undefined } & CallOptions): Promise<AuditReport>
-  /** Returns the size and the state of the log. */
+  /** Returns the size of this node's audit log, and says whether there is trouble writing it. */
   stats(options?: CallOptions): Promise<AuditStats>
-  /** Starts a new file, and returns its name. @throws `NOT_READY` - the log cannot be written. */
+  /**
+   * Starts a new file for the audit log, and returns the name of that file.
+   *
+   * @throws `NOT_READY` - the log cannot be written.
+   */
   rotate(options?: CallOptions): Promise<{ readonly file: string | null }>
   /**
-   * Removes the files whose retention period has expired, and those beyond the option `maxBytes`, and returns their names.
+   * Removes the log files that are older than the plugin's option `retentionDays`. If the log is larger than the option
+   * `maxBytes`, it also removes the oldest files. It returns the names of the removed files.
    *
    * @throws `NOT_READY` - the log cannot be written.
    */
   cleanup(options?: CallOptions): Promise<{ readonly removed: readonly string[] }>
   /**
-   * Removes the oldest files until the others take at most `maxBytes`, and returns their names. Each gets an entry
-   * `audit.removed`. It also works on a full volume.
+   * Frees disk space by removing the oldest log files, until the remaining files take at most `maxBytes`. It returns
+   * the names of the removed files, and records each removal in the log as `audit.removed`. It works even if the disk
+   * is full.
    *
-   * @throws `INVALID_ARGUMENT` - `maxBytes` is not a whole number from 0.
-   * @throws `NOT_READY` - the log cannot be written; files may have been removed.
+   * @throws `INVALID_ARGUMENT` - `maxBytes` is negative, or is not a whole number.
+   * @throws `NOT_READY` - the log cannot be written. Some files may already have been removed.
    */
   prune(
     options: { readonly maxBytes: number } & CallOptions,
   ): Promise<{ readonly removed: readonly string[] }>
   /**
-   * A step of the adapter for Socket.IO, which applications need not call. Extends the TTL of a key whose value is
-   * `{ concordHeartbeat: SECONDS }` to those seconds, and is logged like a read. For any other key, and for one with a longer TTL
-   * or none, `renewed` is false and nothing changes. Needs `read` and `write` on the key.
+   * Renews the TTL of a heartbeat key without filling the audit log, which treats this call like a read. The Socket.IO
+   * adapter uses this method, and applications do not need to call it.
+   *
+   * A heartbeat key has a value such as `{ concordHeartbeat: 30 }`, and the call then sets the key's TTL to 30 seconds.
+   * If the key has any other kind of value, a longer TTL or no TTL, nothing changes and `renewed` is false. The caller
+   * needs the permissions `read` and `write` on the key.
    */
   heartbeat(options: { readonly key: string } & CallOptions): Promise<{ readonly renewed: boolean }>
-  /** Accepts the log in its current state after entries were removed. Until then, no new anchor is stored. */
+  /**
+   * Tells the node to accept its audit log as it is now, after the node has found that entries were removed.
+   *
+   * With the option `anchorMs`, the node regularly saves the hash of its newest entry in the store, as an "anchor". If
+   * the anchored entry disappears from the log, the node saves no more anchors until you call this method.
+   */
   accept(options?: CallOptions): Promise<void>
 }

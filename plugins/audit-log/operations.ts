@@ -28,7 +28,7 @@ export const filter = {
   user: {
     type: 'string',
     optional: true,
-    description: 'the caller, such as token:ID, or the user for whom it acted',
+    description: 'the caller (token:ID), or the user that the application named in an entry of its own',
   },
   result: {
     type: 'string',
@@ -41,7 +41,7 @@ export const filter = {
 
 export const operations = {
   'audit.log': operation({
-    summary: 'write an entry',
+    summary: 'add an entry of your own to the audit log',
     input: {
       operation: { type: 'string', minLength: 1, description: 'what was done' },
       key: { type: 'string', optional: true, description: 'the key that it refers to' },
@@ -50,7 +50,7 @@ export const operations = {
       metadata: {
         type: 'value',
         optional: true,
-        description: 'additional data, without stored values and secrets',
+        description: 'additional data; it is logged unchanged, so keep stored values and secrets out of it',
       },
     },
     access: [],
@@ -110,7 +110,7 @@ export const operations = {
       head: {
         type: 'string',
         optional: true,
-        description: 'SEQ:HASH of an entry, from the head that an earlier verify returned',
+        description: 'the head (SEQ:HASH) that an earlier verify returned, to detect entries cut off the end',
       },
     },
     access: admin,
@@ -121,7 +121,7 @@ export const operations = {
   }),
 
   'audit.stats': operation({
-    summary: 'size and state of the audit log',
+    summary: 'show the size and state of the audit log',
     access: admin,
     effect: 'read',
     route: { path: '/audit/stats', tag },
@@ -129,7 +129,7 @@ export const operations = {
   }),
 
   'audit.rotate': operation({
-    summary: 'start a new file',
+    summary: 'start a new log file',
     access: admin,
     effect: 'cluster',
     route: { path: '/audit/rotate', tag },
@@ -146,7 +146,13 @@ export const operations = {
 
   'audit.prune': operation({
     summary: 'remove the oldest files to free space',
-    input: { maxBytes: { type: 'integer', minimum: 0, description: 'size of the files to keep, in bytes' } },
+    input: {
+      maxBytes: {
+        type: 'integer',
+        minimum: 0,
+        description: 'maximum total size of the files to keep, in bytes',
+      },
+    },
     access: admin,
     effect: 'cluster',
     verb: false,
@@ -157,7 +163,7 @@ export const operations = {
   'audit.heartbeat': heartbeat,
 
   'audit.accept': operation({
-    summary: 'accept the log in its current state, after entries were removed',
+    summary: 'accept that entries were removed from the log, so that the node saves anchors again',
     access: admin,
     effect: 'cluster',
     verb: { confirm: 'Accept that entries are missing?' },

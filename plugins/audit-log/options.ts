@@ -2,43 +2,72 @@
 import { optionsSchema } from '../../core/plugin.ts'
 
 export interface AuditOptions {
-  /** Directory of the log. Default `audit` in the data directory of the node. */
+  /** The directory in which the audit log is stored. Default: `audit` in the node's data directory. */
   readonly dir?: string | undefined
-  /** Size at which a new file is started. Default 100 MiB. */
+  /** The node starts a new log file when the current one reaches this size. Default 100 MiB. */
   readonly rotateBytes?: number | undefined
   /** Number of days for which entries are kept. Default 90. */
   readonly retentionDays?: number | undefined
-  /** Maximum size of all files. Beyond it the oldest are removed, even within `retentionDays`. At least 64 KiB. Default: no maximum. */
+  /**
+   * The maximum size of all log files together. When the log grows beyond it, the oldest files are removed, even if
+   * they are younger than `retentionDays`. At least 64 KiB. Default: no maximum.
+   */
   readonly maxBytes?: number | undefined
   /**
-   * Fraction of the reads, successful renewals and admitted limits that is logged: 0.01 is one in a hundred. Refused reads and downloads of backups are always logged.
-   * Default 0.
+   * The fraction of reads that is logged, such as 0.01 for one in a hundred. Successful renewals (of a lock, for
+   * example) and calls that a rate limit allows count as reads. Refused reads and downloads of backups are always
+   * logged. Default 0.
    */
   readonly reads?: number | undefined
-  /** Logs each message of `publish`, with its channel as the key. Refused ones are always logged. Default false. */
+  /**
+   * If true, each message sent with `db.publish` gets an entry, with the message's channel as its key. Refused messages
+   * are always logged. Default false.
+   */
   readonly messages?: boolean | undefined
-  /** Logs successful calls on the items of caches like other reads and writes. `clear` and refusals are always logged. Default false. */
+  /**
+   * If true, successful reads and writes of cache items are logged like other reads and writes. Clearing a cache and
+   * refused calls are always logged. Default false.
+   */
   readonly cacheItems?: boolean | undefined
-  /** Logs each call that a rate limit admits, instead of counting it as a read. Resets and refusals are always logged. Default false. */
+  /**
+   * If true, each call that a rate limit allows gets an entry. Otherwise such calls count as reads, and the option
+   * `reads` decides how many are logged. Refused calls and resets of a limit are always logged. Default false.
+   */
   readonly limits?: boolean | undefined
-  /** Writes keys, and the users of manual entries, in plain text instead of as pseudonyms. Default false. */
+  /**
+   * If true, the log shows keys in plain text. By default, it replaces them with pseudonyms (hashes made with a
+   * secret). The same applies to the `user` that you pass to `db.audit.log`. Default false.
+   */
   readonly plainKeys?: boolean | undefined
-  /** The key that signs the entries. Default: none, and plain hashes, which an attacker can recompute. */
+  /**
+   * A secret with which the node signs each entry. Without it, entries have only plain hashes, so an attacker who edits
+   * the log can recompute them. Default: none.
+   */
   readonly key?: string | undefined
-  /** Previous keys, only to verify older entries. */
+  /** Signing keys that you used earlier. Concord uses them only to verify older entries. */
   readonly oldKeys?: readonly string[] | undefined
   /**
-   * When entries are on disk. `answers`: before a call that may write is answered. `interval`: within a second; they
-   * are written to the file within milliseconds. `never`: when the operating system writes them. Default `interval`.
+   * Decides when entries are flushed to disk. With `answers`, a call that may write is not answered until its entry is
+   * on disk. With `interval`, entries are on disk within a second. With `never`, the operating system decides when. The
+   * default is `interval`, which hands the entries to the operating system within milliseconds.
    */
   readonly sync?: 'answers' | 'interval' | 'never' | undefined
-  /** Refuses writes while the log cannot be written. Default false. */
+  /** If true, the node refuses writes to the store while it cannot write the audit log. Default false. */
   readonly failClosed?: boolean | undefined
-  /** Maximum size of the entries that wait for the disk. Further entries are dropped and counted. Default 16 MiB. */
+  /**
+   * The maximum size of the entries that can wait in memory for the disk. When that queue is full, further entries are
+   * dropped, and counted as lost. Default 16 MiB.
+   */
   readonly queueBytes?: number | undefined
-  /** Time after which a disk that does not respond is treated as failed. Default 5000. */
+  /**
+   * If the disk does not respond for this long, the node treats the audit log as unwritable. In milliseconds. Default
+   * 5000.
+   */
   readonly deadlineMs?: number | undefined
-  /** Interval at which the hash of the newest entry is stored in the key-value store; 0: never. Default 0. */
+  /**
+   * How often the node saves the hash of its newest entry in the store, so that it can detect if someone cuts entries
+   * off the end of the log. 0 turns this off. In milliseconds. Default 0.
+   */
   readonly anchorMs?: number | undefined
 }
 
@@ -72,13 +101,14 @@ export const options = optionsSchema<AuditOptions, AuditConfig>({
     dir: {
       type: 'string',
       minLength: 1,
-      description: 'Directory of the log. Default `audit` in the data directory of the node.',
+      description:
+        "The directory in which the audit log is stored. Default: `audit` in the node's data directory.",
       'x-path': true,
       'x-env': 'CONCORD_AUDIT_LOG_DIR',
     },
     rotateBytes: {
       type: 'integer',
-      description: 'Size at which a new file is started.',
+      description: 'The node starts a new log file when the current one reaches this size.',
       minimum: 4096,
       maximum: 1_099_511_627_776,
       default: 104_857_600,
@@ -94,7 +124,7 @@ export const options = optionsSchema<AuditOptions, AuditConfig>({
     maxBytes: {
       type: 'integer',
       description:
-        'Maximum size of all files. Beyond it the oldest are removed, even within `retentionDays`.',
+        'The maximum size of all log files together. When the log grows beyond it, the oldest files are removed, even if they are younger than `retentionDays`.',
       minimum: 65_536,
       maximum: 1_125_899_906_842_624,
       'x-unit': 'bytes',
@@ -102,7 +132,7 @@ export const options = optionsSchema<AuditOptions, AuditConfig>({
     reads: {
       type: 'number',
       description:
-        'Fraction of the reads, successful renewals and admitted limits that is logged: 0.01 is one in a hundred. Refused reads and downloads of backups are always logged.',
+        'The fraction of reads that is logged, such as 0.01 for one in a hundred. Successful renewals (of a lock, for example) and calls that a rate limit allows count as reads. Refused reads and downloads of backups are always logged.',
       minimum: 0,
       maximum: 1,
       default: 0,
@@ -110,36 +140,37 @@ export const options = optionsSchema<AuditOptions, AuditConfig>({
     messages: {
       type: 'boolean',
       description:
-        'Logs each message of `publish`, with its channel as the key. Refused ones are always logged.',
+        "If true, each message sent with `db.publish` gets an entry, with the message's channel as its key. Refused messages are always logged.",
       default: false,
     },
     cacheItems: {
       type: 'boolean',
       description:
-        'Logs successful calls on the items of caches like other reads and writes. `clear` and refusals are always logged.',
+        'If true, successful reads and writes of cache items are logged like other reads and writes. Clearing a cache and refused calls are always logged.',
       default: false,
     },
     limits: {
       type: 'boolean',
       description:
-        'Logs each call that a rate limit admits, instead of counting it as a read. Resets and refusals are always logged.',
+        'If true, each call that a rate limit allows gets an entry. Otherwise such calls count as reads, and the option `reads` decides how many are logged. Refused calls and resets of a limit are always logged.',
       default: false,
     },
     plainKeys: {
       type: 'boolean',
-      description: 'Writes keys, and the users of manual entries, in plain text instead of as pseudonyms.',
+      description:
+        'If true, the log shows keys in plain text. By default, it replaces them with pseudonyms (hashes made with a secret). The same applies to the `user` that you pass to `db.audit.log`.',
       default: false,
     },
     key: {
       ...secret,
       description:
-        'The key that signs the entries. Without it, they have plain hashes, which an attacker can recompute.',
+        'A secret with which the node signs each entry. Without it, entries have only plain hashes, so an attacker who edits the log can recompute them.',
       'x-env': 'CONCORD_AUDIT_LOG_KEY',
     },
     oldKeys: {
       type: 'array',
       items: secret,
-      description: 'Previous keys, only to verify older entries.',
+      description: 'Signing keys that you used earlier. Concord uses them only to verify older entries.',
       default: [],
       'x-secret': true,
     },
@@ -147,19 +178,19 @@ export const options = optionsSchema<AuditOptions, AuditConfig>({
       type: 'string',
       enum: ['answers', 'interval', 'never'],
       description:
-        'When entries are on disk: before a call that may write is answered (`answers`), within a second (`interval`), or when the operating system writes them (`never`).',
+        'Decides when entries are flushed to disk. With `answers`, a call that may write is not answered until its entry is on disk. With `interval`, entries are on disk within a second. With `never`, the operating system decides when.',
       default: 'interval',
     },
     failClosed: {
       type: 'boolean',
-      description: 'Refuses writes while the log cannot be written.',
+      description: 'If true, the node refuses writes to the store while it cannot write the audit log.',
       default: false,
       'x-env': 'CONCORD_AUDIT_LOG_FAIL_CLOSED',
     },
     queueBytes: {
       type: 'integer',
       description:
-        'Maximum size of the entries that wait for the disk. Further entries are dropped and counted.',
+        'The maximum size of the entries that can wait in memory for the disk. When that queue is full, further entries are dropped, and counted as lost.',
       minimum: 65_536,
       maximum: 1_073_741_824,
       default: 16_777_216,
@@ -167,7 +198,7 @@ export const options = optionsSchema<AuditOptions, AuditConfig>({
     },
     deadlineMs: {
       type: 'integer',
-      description: 'Time after which a disk that does not respond is treated as failed.',
+      description: 'If the disk does not respond for this long, the node treats the audit log as unwritable.',
       minimum: 100,
       maximum: 600_000,
       default: 5000,
@@ -176,7 +207,7 @@ export const options = optionsSchema<AuditOptions, AuditConfig>({
     anchorMs: {
       type: 'integer',
       description:
-        'Interval at which the hash of the newest entry is stored in the key-value store; 0: never.',
+        'How often the node saves the hash of its newest entry in the store, so that it can detect if someone cuts entries off the end of the log. 0 turns this off.',
       minimum: 0,
       maximum: 86_400_000,
       default: 0,

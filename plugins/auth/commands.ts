@@ -72,11 +72,14 @@ export const commands: readonly PluginCommand<AuthService>[] = [
   },
   {
     name: 'role delete',
-    summary: 'delete a role; tokens lose its permissions',
+    summary: 'delete a role; tokens that have it lose its permissions',
     permission: 'store',
     arguments: [{ name: 'name', summary: 'name of the role' }],
     options: {
-      force: { type: 'boolean', summary: 'even when no token with the admin permission would remain' },
+      force: {
+        type: 'boolean',
+        summary: 'make the change even if no permanent token with the admin permission would remain',
+      },
     },
     confirm: 'Delete the role?',
     run: deleteRole,

@@ -26,37 +26,49 @@ import { checkNewToken, checkOptions } from './service-input.ts'
 export type { Grant, Role } from './policy.ts'
 export type { AuthMethods, Forced, OfRole, OfToken, Question, RoleMethods, TokenMethods } from './methods.ts'
 
-/** The input of `createToken`. */
+/** Describes the token that `db.tokens.create` or `createToken` creates. */
 export interface NewToken {
-  /** Name for people and logs: lower-case letters, digits, dots, dashes, underscores; at most 63 characters. */
+  /**
+   * A name by which people recognize the token, for example in logs. It can have up to 63 lower-case letters, digits,
+   * dots, dashes and underscores.
+   */
   readonly name: string
-  /** Names of existing roles. Default none. */
+  /** The names of the roles that the token gets. The roles must exist. Default: none. */
   readonly roles?: readonly string[] | undefined
-  /** Grants in addition to those of the roles. Default none. */
+  /**
+   * Permissions on key prefixes that the token gets directly, in addition to the permissions of its roles. Default:
+   * none.
+   */
   readonly grants?: readonly Grant[] | undefined
-  /** Seconds until the token expires, by the cluster's clock. Default: it does not expire. */
+  /**
+   * The number of seconds until the token expires, measured by the cluster's clock. By default, the token never
+   * expires.
+   */
   readonly ttl?: number | undefined
 }
 
-/** A token without its secret. */
+/** Describes a token, without revealing its secret. */
 export interface TokenInfo {
-  /** Permanent id; not secret. */
+  /** The id of the token, which never changes and is not secret. */
   readonly id: string
   /** The name given when the token was created. */
   readonly name: string
-  /** Names of its roles. */
+  /** The names of the token's roles. */
   readonly roles: readonly string[]
-  /** The token's own grants, in addition to those of its roles. */
+  /** The permissions that were given to the token directly, in addition to the permissions of its roles. */
   readonly grants: readonly Grant[]
   /** Creation time in milliseconds since 1970, by the wall clock of the node that created the token. */
   readonly createdAt: number
-  /** `token:ID` of the creator, or the kind of caller if it had no token. */
+  /**
+   * Who created the token. This is `token:ID` if another token created it. Otherwise it describes the caller, such as
+   * `the application` or `bootstrap`.
+   */
   readonly createdBy: string
-  /** Seconds until the token expires; null: it does not expire. */
+  /** The number of seconds until the token expires, or null if it never expires. */
   readonly expiresIn: number | null
   /**
-   * Last use in milliseconds since 1970, by the wall clock of the node that served it, accurate to a minute; null:
-   * not used in the last 90 days.
+   * When the token was last used, in milliseconds since 1970. The time is accurate to a minute, and comes from the wall
+   * clock of the node that served the call. It is null if the token has not been used in the last 90 days.
    */
   readonly usedAt: number | null
 }
@@ -66,17 +78,18 @@ export interface Decision {
   /** Whether the caller has the permission. */
   readonly allowed: boolean
   /**
-   * What gives the permission: `role editor`, or `grant` for one of the token's own; `trusted` for the application,
-   * if the config exempts it from tokens; null: nothing does.
+   * Says where the permission comes from. A value such as `role editor` names one of the token's roles, and `grant`
+   * means that the token was given the permission directly. `trusted` means that the caller is the application itself,
+   * and that the config lets it call without a token. It is null if the caller lacks the permission.
    */
   readonly by: string | null
-  /** The prefix of the grant that gives the permission; null: no grant does. */
+  /** The key prefix of the grant that gives the permission, or null if no grant gives it. */
   readonly prefix: string | null
 }
 
-/** A key of this plugin's space, as stored in a backup. */
+/** One of the records in which the plugin `auth` keeps its tokens and roles, as read from a backup. */
 export interface SavedKey {
-  /** The key within the space. */
+  /** The key of the record, relative to the plugin's own key space. */
   readonly key: string
   /** The stored value. */
   readonly value: unknown
@@ -84,75 +97,136 @@ export interface SavedKey {
 
 /** A token that stops working because of a restore. */
 export interface EndingToken {
-  /** Permanent id; not secret. */
+  /** The id of the token, which never changes and is not secret. */
   readonly id: string
   /** The name given when the token was created. */
   readonly name: string
 }
 
 /**
- * The service behind `db.plugin('auth')`, for the application's own code: it needs no token. Each call rejects like a
- * write or a read of the store, with `INVALID_ARGUMENT` if a token or a role does not exist, and with
- * `CHANGE_REFUSED` where stated.
+ * The service behind `db.plugin('auth')`, with which the application's own code manages tokens and roles without
+ * needing a token itself.
+ *
+ * Its calls can fail like any read or write of the store. They also reject with `INVALID_ARGUMENT` if a token or role
+ * does not exist, and with `CHANGE_REFUSED` where a method says so.
  */
 export interface AuthService {
-  /** Creates a token. Only this result contains the token's text. */
+  /**
+   * Creates an access token. The field `token` of the result is the secret string that clients must send. Save it,
+   * because you cannot get it again.
+   *
+   * @param by who is recorded as the creator, in `createdBy`. Default `the application`.
+   */
   createToken(token: NewToken, by?: string): Promise<TokenInfo & { readonly token: string }>
-  /** All tokens, without their secrets. */
+  /** Returns all tokens, without their secrets. */
   listTokens(): Promise<TokenInfo[]>
   /**
-   * Once the promise has resolved, no call of the token is applied any more; every node with contact to a leader
-   * refuses the token within a second. Here and in the calls below, `id` may also be the token itself.
+   * Revokes a token. Once the promise has resolved, no further write with that token is applied. Within a second, every
+   * node that is in contact with a leader refuses the token for all calls. `revoked` is false if there is no such
+   * token.
    *
-   * @throws `INVALID_ARGUMENT` - `id` is the name of a token, not an id. `CHANGE_REFUSED` - no other token with the
-   *   permission `admin` that does not expire would be left; `force` overrides this.
+   * `id` is the token's id, or its secret string.
+   *
+   * @throws `CHANGE_REFUSED` - the change would leave no permanent (non-expiring) token with the permission `admin`.
+   *   Nothing was changed. Pass `force: true` to make the change anyway.
+   * @throws `INVALID_ARGUMENT` - you passed the token's name instead of its id. Nothing was changed.
    */
   revokeToken(id: string, options?: { readonly force?: boolean }): Promise<{ readonly revoked: boolean }>
-  /** Creates a new secret for the same id. The old secret remains valid for `overlap` seconds; default 0. */
+  /**
+   * Gives a token a new secret, and keeps its id and permissions. The field `token` of the result is the new string
+   * that clients must send. Save it, because you cannot get it again.
+   *
+   * The old secret stays valid for `overlap` seconds, which gives clients time to switch. With the default of 0, it
+   * stops working at once.
+   *
+   * `id` is the token's id, or its secret string.
+   */
   rotateToken(
     id: string,
     options?: { readonly overlap?: number },
   ): Promise<TokenInfo & { readonly token: string }>
-  /** Assigns a role to the token, in addition to its other roles. Takes effect at once. */
+  /**
+   * Assigns a role to a token, which keeps its other roles. The change takes effect at once. `id` is the token's id, or
+   * its secret string.
+   */
   grantRole(id: string, role: string): Promise<void>
-  /** Removes a role from the token. @throws `CHANGE_REFUSED` - as for `revokeToken`. */
+  /**
+   * Removes a role from a token. `id` is the token's id, or its secret string.
+   *
+   * @throws `CHANGE_REFUSED` - the change would leave no permanent (non-expiring) token with the permission `admin`.
+   *   Nothing was changed. Pass `force: true` to make the change anyway.
+   */
   revokeRole(id: string, role: string, options?: { readonly force?: boolean }): Promise<void>
-  /** Replaces the token's own grants. @throws `CHANGE_REFUSED` - as for `revokeToken`. */
+  /**
+   * Replaces the grants that were given to a token directly. A grant is a set of permissions on a key prefix. The token
+   * keeps its roles, and the permissions that they give it.
+   *
+   * `id` is the token's id, or its secret string.
+   *
+   * @throws `CHANGE_REFUSED` - the change would leave no permanent (non-expiring) token with the permission `admin`.
+   *   Nothing was changed. Pass `force: true` to make the change anyway.
+   */
   setGrants(id: string, grants: readonly Grant[], options?: { readonly force?: boolean }): Promise<void>
-  /** @throws `CHANGE_REFUSED` - the role already exists. */
+  /**
+   * Creates a role, which is a named set of permissions that you can assign to tokens.
+   *
+   * @throws `CHANGE_REFUSED` - a role with this name already exists. Nothing was changed.
+   */
   createRole(name: string, grants: readonly Grant[]): Promise<Role>
   /**
-   * Tokens with this role lose its grants.
+   * Deletes a role. The tokens that have the role lose the permissions that it gave them. `deleted` is false if the
+   * role did not exist.
    *
-   * @throws `CHANGE_REFUSED` - the role is predefined; or as for `revokeToken`.
+   * @throws `CHANGE_REFUSED` - the role is one of the predefined roles, which cannot be deleted.
+   * @throws `CHANGE_REFUSED` - the change would leave no permanent (non-expiring) token with the permission `admin`.
+   *   Nothing was changed. Pass `force: true` to make the change anyway.
    */
   deleteRole(name: string, options?: { readonly force?: boolean }): Promise<{ readonly deleted: boolean }>
-  /** All roles, including the predefined ones. */
+  /** Returns all roles, including the predefined ones. */
   listRoles(): Promise<Role[]>
   /**
-   * Creates the first token, with the role `admin`.
+   * Creates the cluster's first token, which has the role `admin`. This succeeds only once in the life of a cluster.
    *
-   * @throws `CHANGE_REFUSED` - this cluster has already had its first token.
+   * @throws `CHANGE_REFUSED` - the cluster has already created this token, through this method or the option
+   *   `bootstrapToken`.
    */
   bootstrap(): Promise<TokenInfo & { readonly token: string }>
-  /** Whether this cluster has ever had a token. Until then every call that needs one is refused. */
+  /**
+   * Returns true if a token has ever been created in this cluster, even if it has since been revoked. Until the first
+   * token exists, every call that needs a token is refused.
+   */
   hadTokens(): Promise<boolean>
-  /** The config has a `bootstrapToken`, which is still being created. The node is not ready meanwhile. */
+  /**
+   * Returns true while the node is still creating the token that the option `bootstrapToken` specifies. During that
+   * time, the node does not report itself as ready.
+   */
   awaitsFirstToken(): boolean
-  /** The id of the token with this text, from this node's state, without waiting; undefined: no such token exists. */
+  /**
+   * Takes the secret string of a token, and returns the token's id, or undefined if there is no such token. It answers
+   * at once from this node's copy of the data, which may lag behind the leader.
+   */
   idOf(token: string): string | undefined
   /**
-   * For plugins that restore backups: which tokens would stop working if these keys replaced all keys of auth.
-   * Changes nothing.
+   * Returns the tokens that would stop working if the tokens and roles of a backup replaced the current ones. It
+   * changes nothing. This method is meant for plugins that restore backups.
    *
-   * @throws `CHANGE_REFUSED` - no token with the permission `admin` that does not expire would be left.
+   * @param saved all records of the plugin `auth` that the backup contains.
+   * @throws `CHANGE_REFUSED` - the restore would leave no permanent (non-expiring) token with the permission `admin`.
    */
   judgeRestore(saved: Iterable<SavedKey>): Promise<EndingToken[]>
-  /** Checks a permission in this node's state. @param token the token's text, or its id. */
+  /**
+   * Checks whether a token has a permission on `key`, or on the cluster itself if you pass no key. The check uses this
+   * node's copy of the tokens and roles.
+   *
+   * @param token the token's secret string, or its id.
+   */
   can(token: string, permission: Permission, key?: string): Promise<Decision>
   /**
-   * The prefixes on which the token with this text has a permission, from this node's state, without waiting. `''` stands
-   * for all keys. They may overlap. Empty if no such token exists.
+   * Returns the key prefixes on which a token has a permission. The prefixes may overlap, and `''` stands for all keys.
+   * The array is empty if there is no such token.
+   *
+   * Pass the token's secret string, not its id. The method answers at once from this node's copy of the data, which may
+   * lag behind the leader.
    */
   prefixesOf(token: string, permission: Permission): string[]
 }

@@ -14,95 +14,123 @@ import type { Grant, Role } from './policy.ts'
 
 /** `db.tokens`. */
 export interface TokenMethods {
-  /** All tokens, without their secrets. */
+  /** Returns all tokens, without their secrets. */
   list(options?: CallOptions): Promise<TokenInfo[]>
   /**
-   * Creates a token. `token` in the result is its text, which is returned only this once; `createdBy` names the token
-   * of the caller.
+   * Creates an access token. The field `token` of the result is the secret string that clients must send. Save it,
+   * because you cannot get it again. `createdBy` records which token made this call.
    *
-   * @throws `INVALID_ARGUMENT` - also if a role does not exist. Nothing was changed.
+   * @throws `INVALID_ARGUMENT` - a field is invalid, or one of the roles does not exist. Nothing was changed.
    */
   create(token: NewToken & GuardedOptions): Promise<TokenInfo & { readonly token: string }>
   /**
-   * Revokes a token. Once the promise has resolved, no call of the token is applied any more; every node with contact
-   * to a leader refuses the token within a second. `revoked` is false for an unknown token.
+   * Revokes a token. Once the promise has resolved, no further write with that token is applied. Within a second, every
+   * node that is in contact with a leader refuses the token for all calls. `revoked` is false if there is no such
+   * token.
    *
-   * @throws `CHANGE_REFUSED` - no other token with the permission `admin` that does not expire would be left; `force`
-   *   overrides this. `INVALID_ARGUMENT` - `id` is the name of a token, not an id. Nothing was changed.
+   * @throws `CHANGE_REFUSED` - the change would leave no permanent (non-expiring) token with the permission `admin`.
+   *   Nothing was changed. Pass `force: true` to make the change anyway.
+   * @throws `INVALID_ARGUMENT` - you passed the token's name instead of its id. Nothing was changed.
    */
   revoke(input: OfToken & Forced & GuardedOptions): Promise<{ readonly revoked: boolean }>
   /**
-   * Creates a new secret for the same id: `token` in the result, which is returned only this once. The old secret
-   * remains valid for `overlap` seconds; with the default 0 it becomes invalid at once.
+   * Gives a token a new secret, and keeps its id and permissions. The field `token` of the result is the new string
+   * that clients must send. Save it, because you cannot get it again.
+   *
+   * The old secret stays valid for `overlap` seconds, which gives clients time to switch. With the default of 0, it
+   * stops working at once.
    */
   rotate(
     input: OfToken & { readonly overlap?: number | undefined } & GuardedOptions,
   ): Promise<TokenInfo & { readonly token: string }>
   /**
-   * Replaces the token's own grants; those of its roles are unchanged.
+   * Replaces the grants that were given to a token directly. A grant is a set of permissions on a key prefix. The token
+   * keeps its roles, and the permissions that they give it.
    *
-   * @throws `CHANGE_REFUSED` - as for `revoke`.
+   * @throws `CHANGE_REFUSED` - the change would leave no permanent (non-expiring) token with the permission `admin`.
+   *   Nothing was changed. Pass `force: true` to make the change anyway.
    */
   grant(input: OfToken & { readonly grants: readonly Grant[] } & Forced & GuardedOptions): Promise<void>
 }
 
 /** `db.roles`. */
 export interface RoleMethods {
-  /** All roles, the predefined ones first. */
+  /** Returns all roles, beginning with the predefined ones: `admin`, `editor`, `viewer` and `none`. */
   list(options?: CallOptions): Promise<Role[]>
-  /** Creates a role. @throws `CHANGE_REFUSED` - the role already exists. Nothing was changed. */
+  /**
+   * Creates a role, which is a named set of permissions that you can assign to tokens.
+   *
+   * @throws `CHANGE_REFUSED` - a role with this name already exists. Nothing was changed.
+   */
   create(role: Role & GuardedOptions): Promise<Role>
   /**
-   * Deletes a role; tokens with this role lose its grants. `deleted` is false if the role did not exist.
+   * Deletes a role. The tokens that have the role lose the permissions that it gave them. `deleted` is false if the
+   * role did not exist.
    *
-   * @throws `CHANGE_REFUSED` - the role is predefined, or as for `tokens.revoke`. Nothing was changed.
+   * @throws `CHANGE_REFUSED` - the role is one of the predefined roles, which cannot be deleted.
+   * @throws `CHANGE_REFUSED` - the change would leave no permanent (non-expiring) token with the permission `admin`.
+   *   Nothing was changed. Pass `force: true` to make the change anyway.
    */
   delete(input: OfRole & Forced & GuardedOptions): Promise<{ readonly deleted: boolean }>
   /**
-   * Assigns a role to a token, in addition to its other roles. Takes effect at once.
+   * Assigns a role to a token, which keeps its other roles. The change takes effect at once.
    *
    * @throws `INVALID_ARGUMENT` - the role does not exist.
    */
   grant(input: OfRole & OfToken & GuardedOptions): Promise<void>
-  /** Removes a role from a token. @throws `CHANGE_REFUSED` - as for `tokens.revoke`. Nothing was changed. */
+  /**
+   * Removes a role from a token.
+   *
+   * @throws `CHANGE_REFUSED` - the change would leave no permanent (non-expiring) token with the permission `admin`.
+   *   Nothing was changed. Pass `force: true` to make the change anyway.
+   */
   revoke(input: OfRole & OfToken & Forced & GuardedOptions): Promise<void>
 }
 
-/** Selects a token. */
+/** Says which token a call applies to. */
 export interface OfToken {
-  /** The token's id, as in `tokens.list`, or the token itself while it is valid; not its name. */
+  /**
+   * The id of the token, as `db.tokens.list` returns it. You can also pass the token's secret string, as long as it is
+   * valid. The token's name is not accepted.
+   */
   readonly id: string
 }
 
-/** Selects a role. */
+/** Says which role a call applies to. */
 export interface OfRole {
   /** The role's name. */
   readonly role: string
 }
 
-/** For calls that may remove the last `admin` token. */
+/** The option that overrides the protection against locking yourself out. */
 export interface Forced {
-  /** Makes the change even if no permanent `admin` token is left. Default false: `CHANGE_REFUSED`. */
+  /**
+   * If true, the change is made even if it leaves no permanent (non-expiring) token with the permission `admin`. By
+   * default, such a change is refused with `CHANGE_REFUSED`.
+   */
   readonly force?: boolean | undefined
 }
 
-/** The input of `canI`. */
+/** Says which permission `db.canI` checks, and on what. */
 export interface Question {
   /** The permission to check. */
   readonly permission: Permission
-  /** The key on which to check it. Default: the cluster. */
+  /**
+   * The key on which to check the permission. Without a key, the check is for calls on the cluster itself, such as
+   * reading its status or changing its members.
+   */
   readonly key?: string | undefined
 }
 
 /** The methods that auth adds to a store. */
 export interface AuthMethods {
-  /** Tokens, each with roles and grants. */
+  /** Creates, lists, changes and revokes access tokens. */
   readonly tokens: TokenMethods
-  /** Named lists of grants. */
+  /** Manages roles, which are named sets of permissions that you can assign to tokens. */
   readonly roles: RoleMethods
   /**
-   * Whether the token of the call has a permission, and which role or grant gives it. Every valid token may call
-   * this.
+   * Checks whether the token that makes this call has a permission. If it does, the result also says which role or
+   * grant gives it the permission. Any valid token may call this method.
    */
   canI(question: Question & CallOptions): Promise<Decision>
 }

@@ -26,7 +26,7 @@ export const grants = {
 export const force = {
   type: 'boolean',
   default: false,
-  description: 'even when no token with the admin permission would remain',
+  description: 'make the change even if no permanent token with the admin permission would remain',
 } as const satisfies Field
 
 /** The object of a call in events and in the audit log: the role, if there is one, and the id, never a secret. */

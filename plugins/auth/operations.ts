@@ -27,10 +27,14 @@ export const operations = {
   ...roleOperations,
 
   canI: operation({
-    summary: 'check whether this token has a permission, and what gives it',
+    summary: 'check whether your token has a permission, and which role or grant gives it',
     input: {
       permission: { type: 'string', enum: PERMISSIONS, description: PERMISSIONS.join(', ') },
-      key: { type: 'string', optional: true, description: 'the key to check; without it: the cluster' },
+      key: {
+        type: 'string',
+        optional: true,
+        description: 'the key to check; without a key, the permission on the cluster itself is checked',
+      },
     },
     access: [], // any valid token
     effect: 'read',

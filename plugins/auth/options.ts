@@ -2,13 +2,26 @@
 import { optionsSchema } from '../../core/plugin.ts'
 
 export interface AuthOptions {
-  /** Whether calls of the application itself need a token (`token`) or not (`trusted`). Default `token`. */
+  /**
+   * Decides whether the application that has opened the node needs a token for its own calls. With `token`, it needs
+   * one like any other caller. With `trusted`, it needs none. Default `token`.
+   */
   readonly embedded?: 'token' | 'trusted' | undefined
-  /** After this many ms without contact to a leader, or to PostgreSQL, the node refuses all tokens, except for its status and members. Default 1000. */
+  /**
+   * How long a node keeps accepting tokens after it has lost contact with the leader, or with PostgreSQL. After that,
+   * the node cannot tell whether a token has been revoked, so it refuses calls with `NOT_READY`. It still answers
+   * requests for its status and its list of members. In milliseconds. Default 1000.
+   */
   readonly staleMs?: number | undefined
-  /** Accepts tokens however long the node has had no leader, even tokens revoked in the meantime. Default false. */
+  /**
+   * If true, a node keeps accepting tokens however long it has been without a leader, instead of stopping after
+   * `staleMs`. The risk is that it accepts tokens that were revoked in the meantime. Default false.
+   */
   readonly staleReads?: boolean | undefined
-  /** The first token of the cluster, with the role `admin`. Ignored once the cluster has had a bootstrap token. */
+  /**
+   * A token of your choice that the node creates as the first token of the cluster, with the role `admin`. A cluster
+   * creates such a token only once, and ignores this option afterwards.
+   */
   readonly bootstrapToken?: string | undefined
 }
 
@@ -28,14 +41,15 @@ export const options = optionsSchema<AuthOptions, AuthConfig>({
     embedded: {
       type: 'string',
       enum: ['token', 'trusted'],
-      description: 'Whether calls of the application itself need a token (`token`) or not (`trusted`).',
+      description:
+        'Decides whether the application that has opened the node needs a token for its own calls. With `token`, it needs one like any other caller. With `trusted`, it needs none.',
       default: 'token',
       'x-env': 'CONCORD_AUTH_EMBEDDED',
     },
     staleMs: {
       type: 'integer',
       description:
-        'After this time without contact to a leader, or to PostgreSQL, the node refuses all tokens, except for its status and members.',
+        'How long a node keeps accepting tokens after it has lost contact with the leader, or with PostgreSQL. After that, the node cannot tell whether a token has been revoked, so it refuses calls with `NOT_READY`. It still answers requests for its status and its list of members.',
       minimum: 100,
       maximum: 3_600_000,
       default: 1000,
@@ -45,14 +59,14 @@ export const options = optionsSchema<AuthOptions, AuthConfig>({
     staleReads: {
       type: 'boolean',
       description:
-        'Accepts tokens however long the node has had no leader, even tokens revoked in the meantime.',
+        'If true, a node keeps accepting tokens however long it has been without a leader, instead of stopping after `staleMs`. The risk is that it accepts tokens that were revoked in the meantime.',
       default: false,
       'x-env': 'CONCORD_AUTH_STALE_READS',
     },
     bootstrapToken: {
       type: 'string',
       description:
-        'The first token of the cluster, with the role `admin`. Ignored once the cluster has had a bootstrap token.',
+        'A token of your choice that the node creates as the first token of the cluster, with the role `admin`. A cluster creates such a token only once, and ignores this option afterwards.',
       minLength: 43,
       pattern: '^sk_concord_[A-Za-z0-9._~-]{32,}$',
       'x-expected': '"sk_concord_" and at least 32 letters, digits, dots, dashes, underscores',

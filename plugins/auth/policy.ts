@@ -4,19 +4,19 @@
  */
 import { ConcordError, type Access, numberHint, type Permission, abridge, quote } from '../../core/plugin.ts'
 
-/** Permissions on every key that begins with `prefix`; `''` stands for all keys and the cluster. */
+/** Gives permissions on every key that starts with a prefix, such as `{ prefix: 'app/', permissions: ['read'] }`. */
 export interface Grant {
-  /** The prefix of the keys; '' means all keys. */
+  /** The prefix of the keys. The empty prefix `''` covers all keys, and also the cluster itself. */
   readonly prefix: string
   /** The permissions on these keys. */
   readonly permissions: readonly Permission[]
 }
 
-/** A named list of grants. */
+/** A named set of permissions that you can assign to tokens. */
 export interface Role {
-  /** The name by which tokens refer to it. */
+  /** The name by which tokens refer to the role. */
   readonly name: string
-  /** The grants of the role. */
+  /** The permissions that the role gives, each on a key prefix. */
   readonly grants: readonly Grant[]
 }
 

@@ -72,7 +72,7 @@ export const roleOperations = {
   }),
 
   'roles.delete': operation({
-    summary: 'delete a role; tokens lose its permissions',
+    summary: 'delete a role; tokens that have it lose its permissions',
     input: { role, force },
     access: admin,
     effect: 'write',

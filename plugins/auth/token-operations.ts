@@ -118,7 +118,7 @@ export const tokenOperations = {
         type: 'duration',
         minimum: 0,
         default: 0,
-        description: 'keep the old secret valid for this time; default: it becomes invalid now',
+        description: 'keep the old secret valid for this long; by default it stops working at once',
       },
     },
     access: admin,

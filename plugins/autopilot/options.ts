@@ -4,28 +4,42 @@ import type { Timing } from './policy.ts'
 
 export interface AutopilotOptions {
   /**
-   * A learner gets a vote once it has been ready for this long without a break, in ms: 0 to 3,600,000. Default 10,000. The successor
-   * of a leaving or silent voter does not wait, nor does a third voter beside two.
+   * How long a learner (a member without a vote) must be ready without interruption before it becomes a voter. A
+   * learner does not have to wait if it replaces a voter that is leaving or has stopped answering, or if the cluster
+   * has two voters and needs a third. In milliseconds, from 0 to 3,600,000. Default 10,000.
    */
   readonly promoteAfterMs?: number | undefined
-  /** A voter that is silent for this long loses its vote to a learner, in ms: 100 to 3,600,000. Default 3000. */
+  /**
+   * If a voter does not answer for this long, its vote is given to a learner (a member without a vote). In
+   * milliseconds, from 100 to 3,600,000. Default 3000.
+   */
   readonly failoverMs?: number | undefined
-  /** A learner that is silent for this long, for `failoverMs` and for 3 s is removed, in ms: 1000 to 30 days. Default 60,000. */
+  /**
+   * If a learner (a member without a vote) does not answer for this long, it is removed from the cluster. The wait is
+   * never shorter than `failoverMs` or 3 seconds, and it drops to that minimum if the cluster has more than 32 members.
+   * A learner that announced its shutdown is removed after just `failoverMs`, unless an operator had demoted it. In
+   * milliseconds, from 1000 to 30 days. Default 60,000.
+   */
   readonly removeAfterMs?: number | undefined
-  /** How long `close()` waits for the vote and the leadership to move, in ms: 100 to 600,000. Default 20,000. */
+  /**
+   * How long `db.close()` waits for other members to take over this node's vote and, if it is the leader, its
+   * leadership. Keep it shorter than the time that your platform gives a process to shut down before killing it. In
+   * milliseconds, from 100 to 600,000. Default 20,000.
+   */
   readonly leaveMs?: number | undefined
 }
 
 export const options = optionsSchema<AutopilotOptions, Timing>({
   title: 'AutopilotOptions',
   type: 'object',
-  description: 'Keeps the votes of a cluster on members that run. Does nothing without a `cluster` section.',
+  description:
+    'Manages the members of a cluster automatically, so that the voters are always members that are running. It does nothing if the config has no `cluster` section.',
   additionalProperties: false,
   properties: {
     promoteAfterMs: {
       type: 'integer',
       description:
-        'A learner gets a vote once it has been ready for this long without a break. The successor of a leaving or silent voter does not wait, nor does a third voter beside two.',
+        'How long a learner (a member without a vote) must be ready without interruption before it becomes a voter. A learner does not have to wait if it replaces a voter that is leaving or has stopped answering, or if the cluster has two voters and needs a third.',
       minimum: 0,
       maximum: 3_600_000,
       default: 10_000,
@@ -34,7 +48,8 @@ export const options = optionsSchema<AutopilotOptions, Timing>({
     },
     failoverMs: {
       type: 'integer',
-      description: 'A voter that is silent for this long loses its vote to a learner.',
+      description:
+        'If a voter does not answer for this long, its vote is given to a learner (a member without a vote).',
       minimum: 100,
       maximum: 3_600_000,
       default: 3000,
@@ -44,7 +59,7 @@ export const options = optionsSchema<AutopilotOptions, Timing>({
     removeAfterMs: {
       type: 'integer',
       description:
-        'A learner that is silent for this long, and at least 3 s, is removed. After `failoverMs` already if it has left in order, or the cluster has more than 32 members.',
+        'If a learner (a member without a vote) does not answer for this long, it is removed from the cluster. The wait is never shorter than `failoverMs` or 3 seconds, and it drops to that minimum if the cluster has more than 32 members. A learner that announced its shutdown is removed after just `failoverMs`, unless an operator had demoted it.',
       minimum: 1000,
       maximum: 2_592_000_000,
       default: 60_000,
@@ -54,7 +69,7 @@ export const options = optionsSchema<AutopilotOptions, Timing>({
     leaveMs: {
       type: 'integer',
       description:
-        "How long `close()` waits for the vote and the leadership to move. Keep it below the platform's grace period.",
+        "How long `db.close()` waits for other members to take over this node's vote and, if it is the leader, its leadership. Keep it shorter than the time that your platform gives a process to shut down before killing it.",
       minimum: 100,
       maximum: 600_000,
       default: 20_000,

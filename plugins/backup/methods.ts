@@ -1,104 +1,126 @@
 /** Types of the operations of `db.backup`. */
 import type { CallOptions } from '../../core/plugin.ts'
 
-/** A backup in the result of `list`. */
+/** Describes one backup, as `db.backup.create` and `db.backup.list` return it. */
 export interface BackupInfo {
-  /** File name; pass it to `verify` and `restore`. */
+  /** The file name of the backup, which you pass to `verify` and `restore`. */
   readonly name: string
   /** Size of the file in bytes. */
   readonly sizeBytes: number
   /** When the backup was started, as an ISO 8601 date. */
   readonly createdAt: string
-  /** Revision of the store in the backup; null if the header cannot be read. */
+  /** The revision that the store had when the backup was made. It is null if the file's header cannot be read. */
   readonly revision: number | null
-  /** Number of users' keys in the backup. */
+  /** The number of your own keys in the backup. The keys of plugins are not counted. */
   readonly keys: number | null
   /** Name of the node that created the backup. */
   readonly node: string | null
-  /** Id of that node's cluster, as `clusterId` in `db.status()`; null if the header cannot be read, or has none. */
+  /**
+   * The id of the cluster that created the backup, which `db.status()` shows as `clusterId`. It is null if the file's
+   * header cannot be read, or contains no id.
+   */
   readonly cluster: string | null
-  /** Version of Concord on that node. */
+  /** The version of Concord that created the backup. */
   readonly version: string | null
-  /** True if a restore needs the encryption key. */
+  /** True if the backup is encrypted, so that you need its encryption key to restore it. */
   readonly isEncrypted: boolean
-  /** Why the backup cannot be used; null if neither its header and trailer nor a verification on this node show a problem. */
+  /**
+   * Says why the backup cannot be used, or is null if no problem is known. A listing checks only the beginning and the
+   * end of the file, and adds what earlier verifications on this node have found. To check the whole file, call
+   * `verify`.
+   */
   readonly problem: string | null
 }
 
-/** The result of `verify`. */
+/** The result of `db.backup.verify`. */
 export interface BackupReport {
   /** Name of the backup. */
   readonly name: string
   /** True if the whole file is readable and unchanged. */
   readonly isValid: boolean
-  /** The error; null if there is none. */
+  /** Says what is wrong with the backup, or is null if the backup is valid. */
   readonly problem: string | null
-  /** Number of users' keys that were read. */
+  /** The number of your own keys that were read from the backup. The keys of plugins are not counted. */
   readonly keys: number
 }
 
-/** The input of `restore`. */
+/** Says which backup `db.backup.restore` restores, and how. */
 export interface RestoreRequest {
-  /** Name of a backup, as in the result of `list`. */
+  /** The name of the backup, as `db.backup.list` returns it. */
   readonly name: string
   /**
-   * Restores only keys that start with this prefix. Default: all keys, including those of plugins; tokens and roles
-   * only with `withAuth`.
+   * Restores only the keys that start with this prefix. By default, all keys are restored, including the data of
+   * plugins. Tokens and roles are the exception, and are restored only if you set `withAuth`.
    */
   readonly prefix?: string | undefined
   /**
-   * Also replaces tokens and roles. Refused together with `prefix`, and if the backup has no permanent token with the
+   * If true, the backup's tokens and roles replace the current ones. You cannot combine this option with `prefix`. So
+   * that you are not locked out, the restore is refused if the backup has no permanent (non-expiring) token with the
    * permission `admin`. Default false.
    */
   readonly withAuth?: boolean | undefined
-  /** Keys keep the TTL that they had left when the backup was created. Default: the time since then is subtracted. */
+  /**
+   * If true, each key gets the TTL that it had left when the backup was made. By default, the age of the backup is
+   * subtracted. For example, if a key had 3 hours left and the backup is 2 hours old, the key is restored with 1 hour
+   * by default, and with 3 hours if you set this option.
+   */
   readonly keepTtl?: boolean | undefined
-  /** Changes nothing, and reports what would change. Default false. */
+  /** If true, the call changes nothing, and only reports what would change. Default false. */
   readonly dryRun?: boolean | undefined
 }
 
-/** The result of `restore`. */
+/** The result of `db.backup.restore`. */
 export interface RestoreReport {
   /** Name of the backup. */
   readonly name: string
-  /** True if nothing was changed. */
+  /** True if this was a dry run, which changed nothing. */
   readonly dryRun: boolean
-  /** Number of users' keys in the store that come from the backup. */
+  /** The number of your own keys that were restored from the backup. The keys of plugins are not counted. */
   readonly restored: number
-  /** Number of keys that existed before the restore; in a dry run, the number of keys that would be deleted. */
+  /**
+   * The number of keys that the restore replaced or deleted, which is all keys that existed before it (under `prefix`,
+   * if you gave one). A dry run counts only the keys that would be gone afterwards.
+   */
   readonly removed: number
-  /** Number of keys left out because they have expired since the backup. */
+  /** The number of keys that were not restored, because their TTL has run out since the backup was made. */
   readonly expired: number
-  /** In a dry run: number of keys that would be added. */
+  /** The number of keys that the restore would add. Only a dry run reports it. */
   readonly added?: number | undefined
-  /** In a dry run: number of keys whose value would change. */
+  /** The number of keys whose value the restore would change. Only a dry run reports it. */
   readonly changed?: number | undefined
-  /** With `withAuth`: tokens that stop working, because the backup lacks them or has another secret for them. */
+  /**
+   * The tokens that stop working, because the backup does not contain them or has a different secret for them. Present
+   * only if you set `withAuth`.
+   */
   readonly endedTokens?: readonly { readonly id: string; readonly name: string }[] | undefined
   /**
-   * Data of plugins in the backup that is not in force after the restore; absent if there is none, and with `prefix`.
+   * Lists the plugins whose data is in the backup but does not take effect after the restore, each with a message that
+   * explains why. Absent if there are none, or if you restored only a `prefix`.
    */
   readonly leftOut?: readonly { readonly plugin: string; readonly message: string }[] | undefined
-  /** Reasons to doubt the backup, such as that it is not encrypted although a key is configured; absent if there is none. */
+  /**
+   * Reasons not to trust the backup, for example that it is unencrypted although your config has an encryption key.
+   * Absent if there are none.
+   */
   readonly warnings?: readonly string[] | undefined
-  /** Revision of all restored keys; null in a dry run. */
+  /** The new revision that all restored keys have. It is null in a dry run. */
   readonly revision: number | null
 }
 
-/** Another directory for one call. */
+/** Lets one call of `db.backup` use a different directory than the config specifies. */
 interface AtPath {
   /**
-   * A directory on this machine, relative to the working directory, instead of the destination in the config; `create`
-   * makes it. Only on a node that `open` runs without `shared`: any other store rejects with
-   * `INVALID_ARGUMENT`.
+   * A directory on this machine to use instead of the backup destination in the config. A relative path starts at the
+   * working directory. `db.backup.create` creates the directory if it is missing. The option works only on a node that
+   * you started with `open()`, without `shared`. Any other store rejects it with `INVALID_ARGUMENT`.
    */
   readonly path?: string | undefined
 }
 
 export interface BackupMethods {
   /**
-   * Creates a backup: a consistent snapshot of all keys of users and plugins, while writes continue. The keys that
-   * the plugins `audit-log` and `backup` keep for themselves are left out.
+   * Creates a backup, which is a consistent snapshot of all your keys and of the data of plugins. Writes can continue
+   * while it is made. The backup leaves out the internal records of the plugins `audit-log` and `backup`.
    *
    * @example
    * ```ts
@@ -108,21 +130,26 @@ export interface BackupMethods {
    * ```
    */
   create(options?: AtPath & CallOptions): Promise<BackupInfo>
-  /** All backups, the newest first. */
+  /** Returns all backups, beginning with the newest. */
   list(options?: AtPath & CallOptions): Promise<readonly BackupInfo[]>
-  /** Reads a whole backup and checks it. */
+  /** Reads a backup from beginning to end, and reports whether it is intact. */
   verify(options: { readonly name: string } & AtPath & CallOptions): Promise<BackupReport>
   /**
-   * Replaces the current keys with those of a backup, on all members at one revision. Changes nothing until the whole
-   * file has been read and verified.
+   * Replaces the current keys with the keys of a backup. The replacement is one atomic change, which all members of the
+   * cluster apply at the same revision. Nothing is changed until the whole file has been read and verified.
    */
   restore(options: RestoreRequest & AtPath & CallOptions): Promise<RestoreReport>
-  /** The bytes of a backup file, to store it elsewhere. */
+  /** Streams the bytes of a backup file, so that you can store a copy elsewhere. */
   download(options: { readonly name: string }): AsyncIterable<Uint8Array>
   /**
-   * Uploads a backup file in parts. `at` is the offset of `bytes` in the file; send the next part when this call has
-   * resolved. After the last part the backup is listed, if the file is valid. Over HTTP an upload is a single
-   * request. With `isTemporary` in the first part, the file serves one `restore`, and is not kept.
+   * Uploads a backup file, one part per call. Pass the part as `bytes`, and its offset in the file as `at`. Wait for
+   * each call to resolve before you send the next part, and set `isLast` on the last one. If the complete file is
+   * valid, it then appears in the list of backups.
+   *
+   * If you need the file for only one `restore`, set `isTemporary` on the first part, and the node does not keep the
+   * file.
+   *
+   * The HTTP API does not use parts, and takes the whole file in a single request.
    */
   upload(options: {
     readonly name: string
@@ -130,15 +157,22 @@ export interface BackupMethods {
     readonly bytes: Uint8Array
     readonly isLast?: boolean | undefined
     /**
-     * In the first part: the file is neither listed nor stored with the backups. This node deletes it after one `restore`
-     * of its name, or after a minute without one. Default false.
+     * Set this on the first part if you need the file for only one `restore`. The file is then neither listed nor
+     * stored with the backups. This node deletes it after you have restored it, or after a minute if you do not.
+     * Default false.
      */
     readonly isTemporary?: boolean | undefined
   }): Promise<{ readonly name: string }>
   /**
-   * Deletes old backups that this cluster has created, by the given rules or those of the config. Only backups that pass
-   * verification count for the rules, and the newest of them is always kept. With `cluster`, the id of another cluster
-   * as in the result of `list`, it deletes old backups of that one instead.
+   * Deletes old backups that this cluster has created, and returns their names. It keeps the newest `keepCount`
+   * backups, and every backup that is younger than `keepDays` days. If you pass neither option, the values in the
+   * config apply. If you pass only one, the config's value for the other is not used.
+   *
+   * Only backups that pass verification are counted, so damaged files cannot push out good ones. The newest verified
+   * backup is always kept.
+   *
+   * To delete the old backups of another cluster instead, pass that cluster's id as `cluster`. You can find the id in
+   * the result of `db.backup.list`.
    */
   cleanup(
     options?: {

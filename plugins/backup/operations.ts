@@ -9,7 +9,11 @@ const admin = [{ permission: 'admin' }] as const
 const tag = 'Backups'
 /** The duration grows with the number of keys and of backups, so the limit is a day. */
 const timeoutMs = 86_400_000
-const name = { type: 'string', minLength: 1, description: 'name of a backup, as in the list' } as const
+const name = {
+  type: 'string',
+  minLength: 1,
+  description: 'name of a backup, as shown in the list of backups',
+} as const
 /** Another process must not choose which files the node reads and writes. */
 const path = { type: 'string', minLength: 1, optional: true, isLocal: true } as const
 export const retention = {
@@ -24,7 +28,7 @@ export const retention = {
     type: 'string',
     minLength: 1,
     optional: true,
-    description: 'id of another cluster, as in the list: delete its old backups instead',
+    description: 'delete the old backups of the cluster with this id, instead of those of this cluster',
   },
 } as const
 
@@ -35,7 +39,7 @@ export const restoreInput = {
   keepTtl: {
     type: 'boolean',
     default: false,
-    description: 'keys keep the TTL that they had left when the backup was created',
+    description: 'do not subtract the age of the backup from the TTLs of its keys',
   },
   dryRun: { type: 'boolean', default: false, description: 'change nothing, and report what would change' },
 } as const
@@ -97,7 +101,7 @@ export const operations = {
       ),
   }),
   'backup.cleanup': operation({
-    summary: 'delete old backups, by the rules for retention',
+    summary: 'delete old backups according to the retention rules',
     timeoutMs,
     input: { ...retention, path },
     access: admin,

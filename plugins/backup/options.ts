@@ -4,58 +4,87 @@ import type { BackupPlace } from './targets/place.ts'
 
 export interface S3Options {
   readonly bucket: string
-  /** Folder in the bucket, such as `concord/`; slashes at its ends are optional. Default none. */
+  /**
+   * The folder in the bucket in which backups are stored, such as `concord/`. Leading and trailing slashes are
+   * optional. Default: none.
+   */
   readonly prefix?: string | undefined
-  /** Endpoint of another S3-compatible service, with or without `https://`. Default Amazon S3. */
+  /** The address of an S3-compatible service to use instead of Amazon S3, with or without `https://`. */
   readonly endpoint?: string | undefined
   /**
-   * Region of the first request; the one that the service names for the bucket replaces it. Default: the region that the
-   * AWS SDK finds, else `us-east-1`.
+   * The region to which the first request is sent. If the service answers that the bucket is in another region, Concord
+   * uses that region from then on. Default: the region that the AWS SDK finds, or `us-east-1` if it finds none.
    */
   readonly region?: string | undefined
-  /** True addresses the bucket as `HOST/BUCKET`, false as `BUCKET.HOST`. Default: true with `endpoint`, else false. */
+  /**
+   * If true, the bucket is addressed as `HOST/BUCKET`. If false, it is addressed as `BUCKET.HOST`. The default is true
+   * if you set `endpoint`, and false otherwise.
+   */
   readonly forcePathStyle?: boolean | undefined
   /**
-   * Options for the SDK's `S3Client`, such as `credentials` or `requestHandler`; never printed. With `region`, `endpoint`
-   * or `forcePathStyle` in it, the start fails with `CONFIG_INVALID`. Default none.
+   * Options that are passed to the `S3Client` of the AWS SDK, such as `credentials` or `requestHandler`. They are never
+   * printed. Do not put `region`, `endpoint` or `forcePathStyle` here, or the node fails to start with
+   * `CONFIG_INVALID`. Set those directly under `s3`. Default: none.
    */
   readonly client?: object | undefined
   /**
-   * Fields of the SDK's `PutObjectCommand` for every upload, such as `ServerSideEncryption`; never printed. Reads also get
-   * the key of SSE-C, and all requests `ExpectedBucketOwner` and `RequestPayer`. With a field that Concord sets, such as
-   * `Bucket`, `Key` or `Body`, the start fails with `CONFIG_INVALID`. Default none.
+   * Fields that are added to the AWS SDK's `PutObjectCommand` for every upload, such as `ServerSideEncryption`. They
+   * are never printed. An SSE-C key is also sent with reads, and `ExpectedBucketOwner` and `RequestPayer` are sent with
+   * all requests. If you include a field that Concord sets itself, such as `Bucket`, `Key` or `Body`, the node fails to
+   * start with `CONFIG_INVALID`. Default: none.
    */
   readonly upload?: object | undefined
-  /** Time limit in ms for a request, and again for each MiB that it transfers; 100 to 3,600,000. Default 30,000. */
+  /**
+   * The time limit for a request to S3, in milliseconds. A request gets the same time again for each MiB that it
+   * transfers. Default 30,000. It can be 100 to 3,600,000.
+   */
   readonly timeoutMs?: number | undefined
 }
 
 export interface BackupOptions {
-  /** Directory for the backups. Default `backups` in the node's data directory. */
+  /** The directory in which backups are stored. Default: `backups` in the node's data directory. */
   readonly dir?: string | undefined
   /** Stores backups in an S3 bucket instead of a directory. */
   readonly s3?: S3Options | undefined
-  /** Returns your own storage for backups; only in a config that is code. Called once, when the node starts. */
+  /**
+   * A function that returns your own storage for backups, to use instead of a directory or S3. It is called once, when
+   * the node starts. You can set it only in a config written in JavaScript or TypeScript.
+   */
   readonly place?: (() => BackupPlace | Promise<BackupPlace>) | undefined
-  /** Cron expression for scheduled backups, such as `0 3 * * *`. Default: backups only on request. */
+  /**
+   * A cron expression that says when to make backups, such as `0 3 * * *` for every day at 03:00. Without it, no
+   * backups are scheduled.
+   */
   readonly schedule?: string | undefined
   /** Time zone of `schedule`, such as `Europe/Berlin`. Default UTC. */
   readonly timeZone?: string | undefined
-  /** Also makes a backup after each change, at most once in this many ms, and less often for a large store; three of them are kept. 100 to 300,000. Default: off. */
+  /**
+   * Makes an extra backup whenever keys have changed, but at most once in this many milliseconds. A large store is
+   * backed up less often, to limit the load on the node. Only the newest three of these extra backups are kept.
+   * Default: off. It can be 100 to 300,000.
+   */
   readonly afterChangeMs?: number | undefined
   /**
-   * What a new cluster with `autopilot` begins with: the newest backup, for which it waits, or nothing. `drill` restores it too, and never changes the backup destination. Default `restore`.
+   * Decides which data a new cluster starts with when the plugin `autopilot` forms it. With `restore` (the default),
+   * the cluster waits until it has restored the newest backup. With `empty`, it starts without data. `drill` is for
+   * rehearsing a restore: the cluster restores the newest backup, but never writes or deletes anything in the backup
+   * destination.
    */
   readonly atFounding?: 'restore' | 'empty' | 'drill' | undefined
-  /** Number of newest backups to keep. Default 10. */
+  /** How many of the newest backups are kept when old backups are deleted. Default 10. */
   readonly keepCount?: number | undefined
-  /** Also keeps all backups that are younger than this many days. Default 30. */
+  /**
+   * Backups that are younger than this many days are kept too, even if that makes more than `keepCount`. Default 30.
+   */
   readonly keepDays?: number | undefined
-  /** Key with which backups are encrypted; at least 16 characters. Default: no encryption. */
+  /**
+   * The secret with which backups are encrypted (AES-256-GCM). It must have at least 16 characters. By default, backups
+   * are not encrypted.
+   */
   readonly key?: string | undefined
-  /** File that contains the key, instead of `key`. */
+  /** A file that contains the encryption key, as an alternative to `key`. Whitespace around the key is ignored. */
   readonly keyFile?: string | undefined
-  /** Previous keys, only to read older backups. */
+  /** Encryption keys that you used earlier. Concord uses them only to read older backups. */
   readonly oldKeys?: readonly string[] | undefined
   /** Compression level of zstd, from 1 (fastest) to 19 (smallest). Default 3. */
   readonly level?: number | undefined
@@ -90,7 +119,8 @@ export const options = optionsSchema<BackupOptions, BackupConfig>({
   properties: {
     dir: {
       ...text,
-      description: 'Directory for the backups. Default `backups` in the data directory of the node.',
+      description:
+        "The directory in which backups are stored. Default: `backups` in the node's data directory.",
       'x-path': true,
       'x-env': 'CONCORD_BACKUP_DIR',
     },
@@ -107,49 +137,54 @@ export const options = optionsSchema<BackupOptions, BackupConfig>({
         },
         prefix: {
           type: 'string',
-          description: 'Folder in the bucket, such as `concord/`; slashes at its ends are optional.',
+          description:
+            'The folder in the bucket in which backups are stored, such as `concord/`. Leading and trailing slashes are optional.',
         },
         endpoint: {
           ...text,
-          description: 'Endpoint of another S3-compatible service. Default Amazon S3.',
+          description:
+            'The address of an S3-compatible service to use instead of Amazon S3, with or without `https://`.',
           'x-env': 'CONCORD_BACKUP_S3_ENDPOINT',
         },
         region: {
           ...text,
           description:
-            'Region of the first request; the one that the service names for the bucket replaces it. Default: the region that the AWS SDK finds, else `us-east-1`.',
+            'The region to which the first request is sent. If the service answers that the bucket is in another region, Concord uses that region from then on. Default: the region that the AWS SDK finds, or `us-east-1` if it finds none.',
         },
         forcePathStyle: {
           type: 'boolean',
           description:
-            'True addresses the bucket as `HOST/BUCKET`, false as `BUCKET.HOST`. Default: true with `endpoint`, else false.',
+            'If true, the bucket is addressed as `HOST/BUCKET`. If false, it is addressed as `BUCKET.HOST`. The default is true if you set `endpoint`, and false otherwise.',
         },
         client: {
           type: 'object',
           description:
-            'Options for the `S3Client` of the AWS SDK, such as `credentials` or `requestHandler`.',
+            'Options that are passed to the `S3Client` of the AWS SDK, such as `credentials` or `requestHandler`.',
           'x-secret': true,
         },
         upload: {
           type: 'object',
-          description: 'Fields of `PutObjectCommand` for every upload, such as `ServerSideEncryption`.',
+          description:
+            "Fields that are added to the AWS SDK's `PutObjectCommand` for every upload, such as `ServerSideEncryption`.",
           'x-secret': true,
         },
         timeoutMs: {
           type: 'integer',
-          description: 'Time limit for a request, and again for each MiB that it transfers. Default 30,000.',
+          description:
+            'The time limit for a request to S3, in milliseconds. A request gets the same time again for each MiB that it transfers. Default 30,000.',
           minimum: 100,
           maximum: 3_600_000,
         },
       },
     },
     place: {
-      description: 'A function that returns your own storage for backups; only in a config that is code.',
+      description:
+        'A function that returns your own storage for backups, to use instead of a directory or S3. It is called once, when the node starts. You can set it only in a config written in JavaScript or TypeScript.',
     },
     schedule: {
       ...text,
       description:
-        'Cron expression for scheduled backups, such as `0 3 * * *`. Default: backups only on request.',
+        'A cron expression that says when to make backups, such as `0 3 * * *` for every day at 03:00. Without it, no backups are scheduled.',
       'x-env': 'CONCORD_BACKUP_SCHEDULE',
     },
     timeZone: {
@@ -160,7 +195,7 @@ export const options = optionsSchema<BackupOptions, BackupConfig>({
     afterChangeMs: {
       type: 'integer',
       description:
-        'Also makes a backup after each change, at most once in this many ms, and less often for a large store; three of them are kept. Default: off.',
+        'Makes an extra backup whenever keys have changed, but at most once in this many milliseconds. A large store is backed up less often, to limit the load on the node. Only the newest three of these extra backups are kept. Default: off.',
       minimum: 100,
       maximum: 300_000,
     },
@@ -168,38 +203,40 @@ export const options = optionsSchema<BackupOptions, BackupConfig>({
       type: 'string',
       enum: ['restore', 'empty', 'drill'],
       description:
-        'What a new cluster with `autopilot` begins with: the newest backup, for which it waits, or nothing. `drill` restores it too, and never changes the backup destination. Default `restore`.',
+        'Decides which data a new cluster starts with when the plugin `autopilot` forms it. With `restore` (the default), the cluster waits until it has restored the newest backup. With `empty`, it starts without data. `drill` is for rehearsing a restore: the cluster restores the newest backup, but never writes or deletes anything in the backup destination.',
       'x-env': 'CONCORD_BACKUP_AT_FOUNDING',
     },
     keepCount: {
       type: 'integer',
-      description: 'Number of newest backups to keep.',
+      description: 'How many of the newest backups are kept when old backups are deleted.',
       minimum: 1,
       maximum: 100_000,
       default: DEFAULT_RETENTION.keepCount,
     },
     keepDays: {
       type: 'number',
-      description: 'Also keeps all backups that are younger than this many days.',
+      description:
+        'Backups that are younger than this many days are kept too, even if that makes more than `keepCount`.',
       minimum: 0,
       maximum: 36_500,
       default: DEFAULT_RETENTION.keepDays,
     },
     key: {
       ...secret,
-      description: 'Key with which backups are encrypted (AES-256-GCM).',
+      description: 'The secret with which backups are encrypted (AES-256-GCM).',
       'x-env': 'CONCORD_BACKUP_KEY',
     },
     keyFile: {
       ...text,
-      description: 'File that contains the key, instead of `key`. Surrounding whitespace is ignored.',
+      description:
+        'A file that contains the encryption key, as an alternative to `key`. Whitespace around the key is ignored.',
       'x-path': true,
       'x-env': 'CONCORD_BACKUP_KEY_FILE',
     },
     oldKeys: {
       type: 'array',
       items: secret,
-      description: 'Previous keys, only to read older backups.',
+      description: 'Encryption keys that you used earlier. Concord uses them only to read older backups.',
       default: [],
       'x-secret': true,
     },

@@ -48,13 +48,14 @@ declare module '../../core/plugin.ts' {
   }
   interface CallOptions {
     /**
-     * True compresses the written values whatever their size, false never. Default: values from the plugin's
-     * `threshold` on. Needs the plugin `compression`.
+     * If true, the values that the call writes are compressed whatever their size. If false, they are not compressed.
+     * By default, a value is compressed if it reaches the size `plugins.compression.threshold`. Needs the plugin
+     * `compression`.
      */
     readonly compress?: boolean | undefined
   }
   interface StoreDefaults {
-    /** Default of `compress` for every call. */
+    /** The value of the option `compress` for calls that do not pass it themselves. */
     readonly compress?: boolean | undefined
   }
 }

@@ -3,13 +3,17 @@ import { ConcordError, invalidArgument, optionsSchema, type Compression } from '
 import { ALGORITHMS, hasZstd, type Method } from './algorithms.ts'
 
 export interface CompressionOptions {
-  /** Default `zstd`, or `gzip` if the runtime does not support zstd. */
+  /**
+   * The algorithm with which values are compressed. The default is `zstd`, or `gzip` if the runtime does not support
+   * zstd.
+   */
   readonly algorithm?: Compression | undefined
   /**
-   * Compression level: zlib and gzip 0 to 9, default 6; brotli 0 to 11, default 4; zstd 1 to 22, default 3.
+   * The compression level. Higher levels are slower, and usually compress better. zstd accepts 1 to 22 (default 3),
+   * gzip and zlib accept 0 to 9 (default 6), and brotli accepts 0 to 11 (default 4).
    */
   readonly level?: number | undefined
-  /** Values are compressed from this encoded size on, in bytes. Default 1024. */
+  /** A value is compressed only if it has at least this many bytes once it is encoded for storage. Default 1024. */
   readonly threshold?: number | undefined
 }
 
@@ -20,9 +24,9 @@ export interface GivenOptions {
   readonly threshold: number
 }
 
-/** The options with all defaults filled in. */
+/** The options of the plugin `compression`, with all defaults filled in. */
 export interface CompressionConfig extends Method {
-  /** Bytes. */
+  /** A value is compressed only if it has at least this many bytes once it is encoded for storage. */
   readonly threshold: number
 }
 
@@ -51,18 +55,20 @@ export const options = optionsSchema<CompressionOptions, GivenOptions>({
     algorithm: {
       type: 'string',
       enum: ['zstd', 'gzip', 'zlib', 'brotli'],
-      description: 'Default `zstd`, or `gzip` if the runtime does not support zstd.',
+      description:
+        'The algorithm with which values are compressed. The default is `zstd`, or `gzip` if the runtime does not support zstd.',
       'x-env': 'CONCORD_COMPRESSION_ALGORITHM',
     },
     level: {
       type: 'integer',
       description:
-        'Compression level: zlib and gzip 0 to 9, default 6; brotli 0 to 11, default 4; zstd 1 to 22, default 3.',
+        'The compression level. Higher levels are slower, and usually compress better. zstd accepts 1 to 22 (default 3), gzip and zlib accept 0 to 9 (default 6), and brotli accepts 0 to 11 (default 4).',
       'x-env': 'CONCORD_COMPRESSION_LEVEL',
     },
     threshold: {
       type: 'integer',
-      description: 'Values are compressed from this encoded size on.',
+      description:
+        'A value is compressed only if it has at least this many bytes once it is encoded for storage.',
       minimum: 0,
       maximum: MAX_VALUE_BYTES,
       default: 1024,

@@ -11,23 +11,29 @@ import { compressInThread, compressSync, isQuick, type Method } from './algorith
 import { type CompressionConfig, methodOf } from './options.ts'
 import type { ThreadLimiter } from './threads.ts'
 
-/** Options of `compress` and `stats`; the default is the config. */
+/** Says how `compress` and `stats` compress a value. Options that you leave out are taken from the plugin's config. */
 export interface MethodOptions {
-  /** Without `level`, an algorithm other than the config's uses its own default level. */
+  /**
+   * The compression algorithm. If you choose a different algorithm than the config does and give no `level`, the
+   * algorithm's own default level is used instead of the level in the config.
+   */
   readonly algorithm?: Compression | undefined
-  /** Compression level; the range depends on the algorithm. */
+  /** The compression level: 1 to 22 for zstd, 0 to 9 for gzip and zlib, or 0 to 11 for brotli. */
   readonly level?: number | undefined
 }
 
-/** Options of `shouldCompress`. */
+/** Overrides, for one call, the size from which values are compressed. */
 export interface ThresholdOptions {
-  /** Minimum encoded size in bytes. Default: the config's. */
+  /**
+   * A value is compressed only if it has at least this many bytes once it is encoded for storage. Default: the
+   * `threshold` in the plugin's config.
+   */
   readonly threshold?: number | undefined
 }
 
 /** Options of `compress`. */
 export interface CompressOptions extends MethodOptions, ThresholdOptions {
-  /** Compresses values of any size. Default false. */
+  /** If true, the value is compressed even if it is smaller than the threshold. Default false. */
   readonly force?: boolean | undefined
 }
 
@@ -47,40 +53,52 @@ export class CompressedValue {
   }
 }
 
-/** The benefit of compressing a value. */
+/** Says how much space you would save by compressing a value. */
 export interface CompressionStats {
-  /** Encoded size in bytes. */
+  /** The size of the value in bytes, encoded for storage but not compressed. */
   readonly originalSize: number
-  /** Size in bytes as it would be stored: the original size if compression does not make it smaller. */
+  /**
+   * The size in bytes that would be stored. If compression does not make the value smaller, this equals `originalSize`.
+   */
   readonly compressedSize: number
-  /** The compressed size in percent of the original one: 25 means a quarter. */
+  /** The compressed size as a percentage of the original size. For example, 25 means a quarter of the original. */
   readonly compressionRatio: number
-  /** Saved bytes. */
+  /** The number of bytes that compression saves. */
   readonly savingsBytes: number
-  /** Saved bytes in percent of the original size. */
+  /** The saved bytes as a percentage of the original size. */
   readonly savingsPercent: number
 }
 
 /** `db.plugin('compression')`. You do not need it to read values of the store, which are decompressed automatically. */
 export interface CompressionService {
   /**
-   * Returns the compressed value; or the value itself if it is smaller than the threshold, a number, bigint, boolean
-   * or null, or would not become smaller.
+   * Compresses a value for your own use, and returns a `CompressedValue` that you can pass to `decompress`.
    *
-   * @throws `INVALID_VALUE`, `VALUE_TOO_LARGE` (above 16 MiB) as for a write; `INVALID_OPTION`.
+   * You get the original value back if it is smaller than the threshold, or if compression would not make it smaller.
+   * Numbers, bigints, booleans and null are never compressed.
+   *
+   * @throws `INVALID_VALUE` - the store could not hold this value either, for example because it is a function.
+   * @throws `VALUE_TOO_LARGE` - the value takes more than 16 MiB.
+   * @throws `INVALID_OPTION` - an option is invalid.
    */
   compress<T>(value: T, options?: CompressOptions): Promise<T | CompressedValue>
   /**
-   * Returns the original of a compressed value, and other values unchanged.
+   * Turns a result of `compress` back into the original value. A value that is not compressed is returned unchanged.
    *
-   * @throws `INVALID_VALUE` - its data is damaged.
+   * @throws `INVALID_VALUE` - the compressed data is damaged.
    */
   decompress<T = unknown>(value: unknown): T
-  /** Whether the value is large enough for a write to compress it. Throws the errors with which `compress` rejects. */
+  /**
+   * Returns true if the value is large enough that a write would compress it. For an invalid value or option, it throws
+   * the same errors as `compress`.
+   */
   shouldCompress(value: unknown, options?: ThresholdOptions): boolean
-  /** Compresses a value of any size, and returns how much smaller it becomes. Rejects like `compress`. */
+  /**
+   * Compresses a value as a trial, even if it is below the threshold, and reports how much smaller it becomes. It can
+   * reject with the same errors as `compress`.
+   */
   stats(value: unknown, options?: MethodOptions): Promise<CompressionStats>
-  /** The options of this node. */
+  /** Returns the compression options of this node, with all defaults filled in. */
   config(): CompressionConfig
 }
 

@@ -26,7 +26,7 @@ export const listNames = operation({
       type: 'string',
       minLength: 1,
       optional: true,
-      description: 'list the keys of all folders that contain this text, ignoring case',
+      description: 'search all folders for keys that contain this text, ignoring case',
     },
     after: { type: 'string', optional: true, description: '`next` of the previous result' },
     limit: {
@@ -41,7 +41,7 @@ export const listNames = operation({
       minimum: 1,
       maximum: MAX_EXAMINED,
       default: MAX_EXAMINED,
-      description: 'a search returns after this many keys',
+      description: 'a search returns once it has examined this many keys',
     },
   },
   access: 'store',

@@ -24,7 +24,8 @@ export const rightsRoute = (rightsOf: RightsOf): Route => ({
   summary: 'The prefixes that this token may read, write and delete',
   responses: {
     200: {
-      description: 'The prefixes by permission. The empty one stands for all keys.',
+      description:
+        'For each permission, the key prefixes on which the token has it. The empty prefix stands for all keys.',
       schema: {
         type: 'object',
         properties: { read: prefixes, write: prefixes, delete: prefixes },

@@ -84,7 +84,9 @@ const common = {
   // Links to a page often get parameters from other sites.
   query: { type: 'object', properties: {}, additionalProperties: true },
 } as const
-const unchanged = { 304: { description: 'The copy that `If-None-Match` names is current.' } }
+const unchanged = {
+  304: { description: 'The file has not changed since the version that `If-None-Match` names.' },
+}
 
 export const pageRoutes: readonly Route[] = [
   {

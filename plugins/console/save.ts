@@ -15,7 +15,8 @@ export const saveRoute: Route = {
   tag: 'Console',
   permission: 'store',
   summary: 'Save the edit of a key',
-  description: 'Bytes that replace a `Buffer` of Node.js are stored as one.',
+  description:
+    'If the old value has a Node.js `Buffer`, the bytes that replace it are stored as a `Buffer` too.',
   body: {
     type: 'object',
     properties: {
@@ -28,7 +29,8 @@ export const saveRoute: Route = {
       },
       ttl: {
         anyOf: [{ type: ['number', 'null'] }, { const: 'keep' }],
-        description: 'Seconds; null: none; `keep`: the key expires when it would have.',
+        description:
+          'The TTL in seconds. Pass null for no TTL, or `keep` to leave the time of expiry as it is.',
       },
     },
     required: ['key', 'value', 'ifRevision', 'ttl'],
@@ -37,7 +39,7 @@ export const saveRoute: Route = {
   responses: {
     200: {
       description:
-        'The new revision and TTL; only `ok: false` if the key has changed, and nothing was written.',
+        'The new revision and TTL. If the key has changed in the meantime, nothing is written, and the result is just `ok: false`.',
       schema: {
         type: 'object',
         properties: {

@@ -3,7 +3,10 @@ import type { RightsOf } from './rights.ts'
 
 /** The service behind `db.plugin('console')`. */
 export interface ConsoleService {
-  /** URL of the page, such as `http://127.0.0.1:4000/console`; undefined with `plugins.http.listen: false`. */
+  /**
+   * The URL of the web console, such as `http://127.0.0.1:4000/console`. It is undefined if the config sets
+   * `plugins.http.listen` to false.
+   */
   readonly url: string | undefined
 }
 

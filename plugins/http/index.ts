@@ -12,21 +12,26 @@ import { Server } from './server/server.ts'
 
 /** The service behind `db.plugin('http')`. */
 export interface HttpService {
-  /** URL of the API, such as `http://127.0.0.1:4000`; undefined with `listen: false`. */
+  /** The URL of the API, such as `http://127.0.0.1:4000`. It is undefined if the config has `listen: false`. */
   readonly url: string | undefined
-  /** URL of the documentation page; undefined if it is off, or if `swagger-ui-dist` is not installed. */
+  /**
+   * The URL of the page that documents the API. It is undefined if that page is turned off, or if the package
+   * `swagger-ui-dist` is not installed.
+   */
   readonly docsUrl: string | undefined
   /**
-   * Handles one request in the application's own server: `createServer(http.handler)`, `app.use(http.handler)`. The
-   * paths stay the same: `/api/v1/…`, `/livez`.
+   * A request handler with which you can serve Concord's HTTP API from your own server. If `http` is
+   * `db.plugin('http')`, use it as `createServer(http.handler)` or `app.use(http.handler)`. The routes keep their usual
+   * paths, such as `/api/v1/…` and `/livez`.
    */
   readonly handler: (request: IncomingMessage, response: ServerResponse) => void
   /**
-   * For the `upgrade` event of such a server, so that clients can use `connect`: `server.on('upgrade',
-   * http.upgrade)`.
+   * A listener for the `upgrade` event of your own HTTP server. If you serve the API through `handler`, add this
+   * listener too, so that clients can reach the node with `connect()`. If `http` is `db.plugin('http')`, write
+   * `server.on('upgrade', http.upgrade)`.
    */
   readonly upgrade: (request: IncomingMessage, socket: Duplex, head: Buffer) => void
-  /** The OpenAPI document. */
+  /** Returns the OpenAPI document that describes this node's HTTP API. */
   openapi(): Record<string, unknown>
 }
 

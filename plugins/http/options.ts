@@ -2,44 +2,72 @@
 import { optionsSchema } from '../../core/plugin.ts'
 
 export interface HttpOptions {
-  /** TCP port; 0 selects any free port. Default 4000. */
+  /** The TCP port of the HTTP API. With 0, any free port is chosen. Default 4000. */
   readonly port?: number | undefined
-  /** Address to listen on. Default 127.0.0.1. Any address except loopback requires the plugin `auth`, or `insecure`. */
+  /**
+   * The address to listen on. For any address other than loopback, you must turn on the plugin `auth` or set
+   * `insecure`. Default 127.0.0.1.
+   */
   readonly host?: string | undefined
   /**
-   * URL at which clients reach the API of this node, such as `https://n1.example.com:4000`, or `https://example.com/n1`
-   * behind a proxy. Other nodes use it in redirects to the leader (307). Default: the address on which the node listens, if peers can derive it.
+   * The URL at which clients can reach the API of this node. When this node is the leader, other nodes use the URL to
+   * redirect clients to it (307). By default, they derive the URL from the address on which this node listens, if they
+   * can. Examples are `https://n1.example.com:4000`, or `https://example.com/n1` behind a proxy.
    */
   readonly advertise?: string | undefined
-  /** False opens no port: the application mounts `handler` in its own server. Default true. */
+  /**
+   * If false, the plugin opens no port. You then serve the API from your own server, with `db.plugin('http').handler`.
+   * Default true.
+   */
   readonly listen?: boolean | undefined
-  /** Allows `host` to be reachable from other machines without authentication. Default false. */
+  /**
+   * If true, the API may listen on an address that other machines can reach, even though the plugin `auth` is off.
+   * Anyone who can connect can then read and change your data. Default false.
+   */
   readonly insecure?: boolean | undefined
-  /** PEM files, read again when they change. With `ca`, only clients with a certificate signed by it are accepted. */
+  /**
+   * Serves the API over HTTPS, with a certificate and key from PEM files. The files are read again when they change. If
+   * you set `ca`, only clients with a certificate signed by that authority are accepted.
+   */
   readonly tls?: { readonly cert: string; readonly key: string; readonly ca?: string | undefined } | undefined
-  /** Origins whose pages may use the API, such as `https://console.example.com`. Default none. */
+  /**
+   * The origins whose web pages may call the API from a browser (CORS), such as `https://console.example.com`. Default:
+   * none.
+   */
   readonly corsOrigins?: readonly string[] | undefined
   /**
-   * Names that the `Host` of a request may have, such as `localhost`; IP addresses are always accepted. Protects a node
-   * without auth against DNS rebinding. Default: any name.
+   * The host names that the API accepts in the `Host` header of a request, such as `localhost`. IP addresses are always
+   * accepted. This protects a node without `auth` against DNS rebinding. By default, any name is accepted.
    */
   readonly allowedHosts?: readonly string[] | undefined
-  /** Maximum requests per window for one valid token, or one address without a token; 0 means no limit. Default 0. */
+  /**
+   * The maximum number of requests that one client may make in each `rateWindowMs`. A client is identified by its token
+   * or, if it has no valid token, by its IP address. 0 means no limit. Default 0.
+   */
   readonly rateLimit?: number | undefined
-  /** Length of the window of `rateLimit`, in ms. Default 1000. */
+  /** The length of the period in which requests are counted for `rateLimit`. In milliseconds. Default 1000. */
   readonly rateWindowMs?: number | undefined
-  /** Maximum size of a request body, in bytes. Default 16 MiB. */
+  /**
+   * The maximum size of a request body. Leave some room, because a value of 1 MiB can take more than 1 MiB when it is
+   * written as JSON. In bytes. Default 16 MiB.
+   */
   readonly bodyBytes?: number | undefined
-  /** Maximum number of open connections; the first request on a further one is refused with 503. Default 1024. */
+  /**
+   * The maximum number of open connections. If a client opens a connection beyond that, its first request is refused
+   * with 503. Default 1024.
+   */
   readonly connections?: number | undefined
   /**
-   * Time in ms after which an idle connection is closed. It must be longer than the idle timeout of a load balancer in
-   * front of the node. Default 75000.
+   * How long a connection may be idle before the node closes it. If there is a load balancer in front of the node, this
+   * time must be longer than the load balancer's idle timeout. In milliseconds. Default 75,000.
    */
   readonly keepAliveMs?: number | undefined
-  /** Maximum number of requests in progress; further ones are refused with 503. Default 4096. */
+  /**
+   * The maximum number of requests that can be in progress at once. Further requests are refused with 503. Default
+   * 4096.
+   */
   readonly requests?: number | undefined
-  /** Maximum number of streaming responses that one client can read at once. Default 16. */
+  /** The maximum number of streaming responses, such as watches, that one client can have open at once. Default 16. */
   readonly streams?: number | undefined
   /** Serves the documentation page of the API at `/api/docs`. Default true. */
   readonly docs?: boolean | undefined
@@ -75,7 +103,7 @@ export const options = optionsSchema<HttpOptions, HttpConfig>({
   properties: {
     port: {
       type: 'integer',
-      description: 'TCP port; 0 selects any free port.',
+      description: 'The TCP port of the HTTP API. With 0, any free port is chosen.',
       minimum: 0,
       maximum: 65_535,
       default: 4000,
@@ -84,7 +112,7 @@ export const options = optionsSchema<HttpOptions, HttpConfig>({
     host: {
       type: 'string',
       description:
-        'Address to listen on. Any address except loopback requires the plugin `auth`, or `insecure`.',
+        'The address to listen on. For any address other than loopback, you must turn on the plugin `auth` or set `insecure`.',
       minLength: 1,
       default: '127.0.0.1',
       'x-env': 'CONCORD_HTTP_HOST',
@@ -92,41 +120,47 @@ export const options = optionsSchema<HttpOptions, HttpConfig>({
     advertise: {
       type: 'string',
       description:
-        'URL at which clients reach the API of this node. Default: the address on which it listens, if peers can derive it.',
+        'The URL at which clients can reach the API of this node. When this node is the leader, other nodes use the URL to redirect clients to it (307). By default, they derive the URL from the address on which this node listens, if they can.',
       pattern: '^https?://[^/\\s?#]+(/[^/\\s?#]+)*$',
       'x-expected': 'a URL such as "https://n1.example.com:4000" or "https://example.com/n1"',
       'x-env': 'CONCORD_HTTP_ADVERTISE',
     },
     listen: {
       type: 'boolean',
-      description: 'False opens no port: the application mounts the handler in its own server.',
+      description:
+        "If false, the plugin opens no port. You then serve the API from your own server, with `db.plugin('http').handler`.",
       default: true,
       'x-env': 'CONCORD_HTTP_LISTEN',
     },
     insecure: {
       type: 'boolean',
-      description: 'Allows `host` to be reachable from other machines without authentication.',
+      description:
+        'If true, the API may listen on an address that other machines can reach, even though the plugin `auth` is off. Anyone who can connect can then read and change your data.',
       default: false,
       'x-env': 'CONCORD_HTTP_INSECURE',
     },
     tls: {
       type: 'object',
       description:
-        'PEM files, read again when they change. With `ca`, only clients with a certificate signed by it are accepted.',
+        'Serves the API over HTTPS, with a certificate and key from PEM files. The files are read again when they change. If you set `ca`, only clients with a certificate signed by that authority are accepted.',
       additionalProperties: false,
       required: ['cert', 'key'],
       properties: {
         cert: file(
-          'Certificate of this node, followed by intermediate certificates.',
+          "A PEM file with this node's certificate, followed by any intermediate certificates.",
           'CONCORD_HTTP_TLS_CERT',
         ),
-        key: file('Private key of the certificate.', 'CONCORD_HTTP_TLS_KEY'),
-        ca: file('Authority that must have signed the certificates of clients.', 'CONCORD_HTTP_TLS_CA'),
+        key: file('A PEM file with the private key of the certificate.', 'CONCORD_HTTP_TLS_KEY'),
+        ca: file(
+          'A PEM file with a certificate authority. If you set it, clients must present a certificate signed by that authority.',
+          'CONCORD_HTTP_TLS_CA',
+        ),
       },
     },
     corsOrigins: {
       type: 'array',
-      description: 'Origins whose pages may use the API.',
+      description:
+        'The origins whose web pages may call the API from a browser (CORS), such as `https://console.example.com`.',
       items: {
         type: 'string',
         pattern: '^(\\*|https?://[^/*\\s]+)$',
@@ -136,7 +170,8 @@ export const options = optionsSchema<HttpOptions, HttpConfig>({
     },
     allowedHosts: {
       type: 'array',
-      description: 'Names that the `Host` of a request may have, besides IP addresses. Default: any name.',
+      description:
+        'The host names that the API accepts in the `Host` header of a request, such as `localhost`. IP addresses are always accepted. This protects a node without `auth` against DNS rebinding. By default, any name is accepted.',
       items: {
         type: 'string',
         pattern: '^[A-Za-z0-9_.-]+$',
@@ -146,14 +181,14 @@ export const options = optionsSchema<HttpOptions, HttpConfig>({
     rateLimit: {
       type: 'integer',
       description:
-        'Maximum requests per window for one valid token, or one address without a token; 0 means no limit.',
+        'The maximum number of requests that one client may make in each `rateWindowMs`. A client is identified by its token or, if it has no valid token, by its IP address. 0 means no limit.',
       minimum: 0,
       default: 0,
       'x-env': 'CONCORD_HTTP_RATE_LIMIT',
     },
     rateWindowMs: {
       type: 'integer',
-      description: 'Length of the window of `rateLimit`.',
+      description: 'The length of the period in which requests are counted for `rateLimit`.',
       minimum: 10,
       maximum: 3_600_000,
       default: 1000,
@@ -162,7 +197,8 @@ export const options = optionsSchema<HttpOptions, HttpConfig>({
     },
     bodyBytes: {
       type: 'integer',
-      description: 'Maximum size of a request body. A value of 1 MiB may be larger as JSON.',
+      description:
+        'The maximum size of a request body. Leave some room, because a value of 1 MiB can take more than 1 MiB when it is written as JSON.',
       minimum: 1024,
       maximum: 64 * 1024 * 1024,
       default: 16 * 1024 * 1024,
@@ -172,7 +208,7 @@ export const options = optionsSchema<HttpOptions, HttpConfig>({
     connections: {
       type: 'integer',
       description:
-        'Maximum number of open connections; the first request on a further one is refused with 503.',
+        'The maximum number of open connections. If a client opens a connection beyond that, its first request is refused with 503.',
       minimum: 1,
       default: 1024,
       'x-env': 'CONCORD_HTTP_CONNECTIONS',
@@ -180,7 +216,7 @@ export const options = optionsSchema<HttpOptions, HttpConfig>({
     keepAliveMs: {
       type: 'integer',
       description:
-        'Time after which an idle connection is closed. It must be longer than the idle timeout of a load balancer in front of the node.',
+        "How long a connection may be idle before the node closes it. If there is a load balancer in front of the node, this time must be longer than the load balancer's idle timeout.",
       minimum: 1000,
       maximum: 3_600_000,
       default: 75_000,
@@ -189,14 +225,16 @@ export const options = optionsSchema<HttpOptions, HttpConfig>({
     },
     requests: {
       type: 'integer',
-      description: 'Maximum number of requests in progress; further ones are refused with 503.',
+      description:
+        'The maximum number of requests that can be in progress at once. Further requests are refused with 503.',
       minimum: 1,
       default: 4096,
       'x-env': 'CONCORD_HTTP_REQUESTS',
     },
     streams: {
       type: 'integer',
-      description: 'Maximum number of streaming responses that one client can read at once.',
+      description:
+        'The maximum number of streaming responses, such as watches, that one client can have open at once.',
       minimum: 1,
       default: 16,
       'x-env': 'CONCORD_HTTP_STREAMS',

@@ -3,14 +3,19 @@
  * installed.
  */
 
-/** Attributes of a span: text, numbers, booleans, and lists of one of these types. */
+/**
+ * The attributes of a span, by name. A value is a string, a number, a boolean, or an array of strings or of numbers.
+ */
 export type SpanAttributes = Readonly<
   Record<string, string | number | boolean | readonly string[] | readonly number[] | undefined>
 >
 
-/** A manually started span. It is a span of `@opentelemetry/api`, with all of its methods. */
+/**
+ * A span that you started with `startSpan`. At run time it is a `Span` of `@opentelemetry/api`, and has all the methods
+ * of one.
+ */
 export interface StartedSpan {
-  /** The ids of the span: 32 and 16 lower-case hexadecimal digits. */
+  /** Returns the trace id and the span id, which have 32 and 16 lower-case hexadecimal digits respectively. */
   spanContext(): { readonly traceId: string; readonly spanId: string }
 }
 
@@ -19,30 +24,34 @@ export interface StartedSpan {
  * function.
  */
 export interface OtelService {
-  /** Whether there is a tracer provider. */
+  /** Returns true if an OpenTelemetry tracer provider is registered. Without one, no spans are recorded. */
   enabled(): boolean
   /**
-   * Runs `work` within a new span, which ends when `work` returns or its promise settles. Records an error, and
-   * throws it again.
+   * Runs `work` inside a new span, and returns its result. The span ends when `work` returns or, if it returns a
+   * promise, when that promise settles. If `work` fails, the error is recorded on the span and then thrown to you.
    */
   withSpan<R>(name: string, work: () => R): R
   withSpan<R>(name: string, attributes: SpanAttributes, work: () => R): R
-  /** Starts a child of the current span, without making it the current one. End it with `endSpan`. */
+  /**
+   * Starts a span as a child of the current span. The new span does not become the current span. End it with `endSpan`.
+   */
   startSpan(name: string, attributes?: SpanAttributes): StartedSpan
   /** Ends a span that `startSpan` returned. */
   endSpan(span: StartedSpan): void
-  /** Sets an attribute of the current span. The next five methods also apply to the current span. */
+  /** Sets an attribute of the current span. */
   setAttribute(name: string, value: NonNullable<SpanAttributes[string]>): void
-  /** Sets several attributes. */
+  /** Sets several attributes of the current span. */
   setAttributes(attributes: SpanAttributes): void
-  /** Adds an event with the current time. */
+  /** Adds an event to the current span, with the current time as its timestamp. */
   addEvent(name: string, attributes?: SpanAttributes): void
-  /** Records an error with its stack, and sets the status `error`. */
+  /** Records an error and its stack trace on the current span, and sets the span's status to `error`. */
   recordException(error: unknown): void
-  /** Sets the status. `message` is kept only for `error`. */
+  /** Sets the status of the current span. `message` is kept only if the status is `error`. */
   setStatus(status: 'ok' | 'error' | 'unset', message?: string): void
-  /** Trace id of the current span, 32 lower-case hexadecimal digits; undefined outside of a span. */
+  /**
+   * Returns the trace id of the current span as 32 lower-case hexadecimal digits, or undefined if no span is active.
+   */
   currentTraceId(): string | undefined
-  /** Id of the current span, 16 lower-case hexadecimal digits; undefined outside of a span. */
+  /** Returns the id of the current span as 16 lower-case hexadecimal digits, or undefined if no span is active. */
   currentSpanId(): string | undefined
 }

@@ -6,28 +6,45 @@ export type Exporter = 'none' | 'stdout' | 'otlp' | 'otlp-grpc' | 'zipkin'
 
 export interface OtelOptions {
   /**
-   * How spans are exported; `otlp` is OTLP over HTTP. `none` registers nothing and uses the tracer provider of the
-   * application, which takes precedence over this option if it is registered before `open()`.
-   * Default: `OTEL_TRACES_EXPORTER`, else `otlp` if a variable names an endpoint, else `none`.
+   * Decides how spans are exported. `otlp` means OTLP over HTTP. With `none`, Concord sets up no exporter, and uses
+   * your application's tracer provider. If your application registers a provider before `open()`, Concord uses it
+   * whatever this option says. The default comes from `OTEL_TRACES_EXPORTER`. If that is not set, it is `otlp` when an
+   * `OTEL_*` variable names an OTLP endpoint, and `none` otherwise.
    */
   readonly exporter?: Exporter | undefined
-  /** URL of the receiver. Default: `OTEL_EXPORTER_OTLP_ENDPOINT`, else the exporter's default URL on this machine. */
+  /**
+   * The URL to which spans are sent. The default comes from `OTEL_EXPORTER_OTLP_ENDPOINT`. If that is not set, the
+   * exporter uses its usual URL on this machine.
+   */
   readonly endpoint?: string | undefined
   /** Headers sent with each export, such as the API key of a vendor. */
   readonly headers?: { readonly [name: string]: string } | undefined
   /**
-   * The share of traces to record, from 0 to 1, among those that begin on this node; a trace that a caller began is recorded if the
-   * caller records it. If the application has a tracer provider, its sampler then decides about the selected traces.
-   * Default: `OTEL_TRACES_SAMPLER`, else 1.
+   * The fraction of traces to record, such as 0.01 for one in a hundred. It applies only to traces that begin on this
+   * node. A trace that a caller began is recorded if the caller records it. If your application has its own tracer
+   * provider, that provider's sampler can still drop the selected traces. The default comes from `OTEL_TRACES_SAMPLER`,
+   * or is 1 if that is not set.
    */
   readonly sampleRatio?: number | undefined
-  /** Maximum number of these traces per second, after a burst of the same number. Default 100. */
+  /**
+   * Limits how many of the traces that begin on this node are recorded per second. After a quiet period, a burst of
+   * this many traces can be recorded at once. Default 100.
+   */
   readonly tracesPerSecond?: number | undefined
-  /** Service name in the exported data. Default: `OTEL_SERVICE_NAME`, else `concord`. */
+  /**
+   * The service name in the exported data. The default comes from `OTEL_SERVICE_NAME`, or is `concord` if that is not
+   * set.
+   */
   readonly serviceName?: string | undefined
-  /** Also records the durations of calls, requests and log operations as metrics. Default: `OTEL_METRICS_EXPORTER`, else false. */
+  /**
+   * If true, the plugin also records OpenTelemetry metrics, such as the durations of store calls, of HTTP requests and
+   * of writes to the store's log. By default, metrics are on only if `OTEL_METRICS_EXPORTER` names an exporter.
+   */
   readonly metrics?: boolean | undefined
-  /** Whether spans contain the keys of calls: not at all, as SHA-256, or in plain text. Default `none`. */
+  /**
+   * Decides whether a span shows the keys that its call named. `none` leaves them out, `hash` shows their SHA-256
+   * hashes, and `plain` shows them as they are. Default `none`.
+   */
   readonly keys?: 'none' | 'hash' | 'plain' | undefined
 }
 
@@ -51,14 +68,14 @@ export const options = optionsSchema<OtelOptions, OtelConfig>({
     exporter: {
       enum: ['none', 'stdout', 'otlp', 'otlp-grpc', 'zipkin'],
       description:
-        'How spans are exported; `otlp` is OTLP over HTTP. `none` uses the tracer provider of the application, which takes precedence over this option if it is registered before `open()`. Default: `OTEL_TRACES_EXPORTER`, else `otlp` if a variable names an endpoint, else `none`.',
+        "Decides how spans are exported. `otlp` means OTLP over HTTP. With `none`, Concord sets up no exporter, and uses your application's tracer provider. If your application registers a provider before `open()`, Concord uses it whatever this option says. The default comes from `OTEL_TRACES_EXPORTER`. If that is not set, it is `otlp` when an `OTEL_*` variable names an OTLP endpoint, and `none` otherwise.",
     },
     endpoint: {
       type: 'string',
       pattern: '^https?://',
       'x-expected': 'a URL such as "http://collector:4318"',
       description:
-        'URL of the receiver. Default: `OTEL_EXPORTER_OTLP_ENDPOINT`, else the default URL of the exporter on this machine.',
+        'The URL to which spans are sent. The default comes from `OTEL_EXPORTER_OTLP_ENDPOINT`. If that is not set, the exporter uses its usual URL on this machine.',
     },
     headers: {
       type: 'object',
@@ -71,28 +88,31 @@ export const options = optionsSchema<OtelOptions, OtelConfig>({
       minimum: 0,
       maximum: 1,
       description:
-        'The share of traces to record among those that begin on this node. If the application has a tracer provider, its sampler then decides about the selected traces. Default: `OTEL_TRACES_SAMPLER`, else 1.',
+        "The fraction of traces to record, such as 0.01 for one in a hundred. It applies only to traces that begin on this node. A trace that a caller began is recorded if the caller records it. If your application has its own tracer provider, that provider's sampler can still drop the selected traces. The default comes from `OTEL_TRACES_SAMPLER`, or is 1 if that is not set.",
     },
     tracesPerSecond: {
       type: 'integer',
       minimum: 1,
       maximum: 1_000_000,
-      description: 'Maximum number of these traces per second, after a burst of the same number.',
+      description:
+        'Limits how many of the traces that begin on this node are recorded per second. After a quiet period, a burst of this many traces can be recorded at once.',
       default: 100,
     },
     serviceName: {
       type: 'string',
       minLength: 1,
-      description: 'Service name in the exported data. Default: `OTEL_SERVICE_NAME`, else `concord`.',
+      description:
+        'The service name in the exported data. The default comes from `OTEL_SERVICE_NAME`, or is `concord` if that is not set.',
     },
     metrics: {
       type: 'boolean',
       description:
-        'Also records the durations of calls, requests and log operations as metrics. Default: `OTEL_METRICS_EXPORTER`, else false.',
+        "If true, the plugin also records OpenTelemetry metrics, such as the durations of store calls, of HTTP requests and of writes to the store's log. By default, metrics are on only if `OTEL_METRICS_EXPORTER` names an exporter.",
     },
     keys: {
       enum: ['none', 'hash', 'plain'],
-      description: 'Whether spans contain the keys of calls: not at all, as SHA-256, or in plain text.',
+      description:
+        'Decides whether a span shows the keys that its call named. `none` leaves them out, `hash` shows their SHA-256 hashes, and `plain` shows them as they are.',
       default: 'none',
     },
   },

@@ -10,13 +10,17 @@ import { MetricsServer } from './server.ts'
 
 /** The service behind `db.plugin('prometheus')`. */
 export interface PrometheusService {
-  /** URL of the metrics, such as `http://127.0.0.1:9568/metrics`; undefined with `listen: false`. */
+  /**
+   * The URL of the metrics, such as `http://127.0.0.1:9568/metrics`. It is undefined if the config has `listen: false`.
+   */
   readonly url: string | undefined
   /**
-   * The metrics in Prometheus' text format 0.0.4, to append to those of the application. With `process: false` in the
-   * config it contains no metrics that the application exports itself.
+   * Returns the metrics in the Prometheus text format 0.0.4, so that you can append them to your application's own
+   * metrics. If your application already exports `process_*` and `nodejs_*`, set `plugins.prometheus.process` to false,
+   * so that they do not appear twice.
    *
-   * @throws `NOT_READY` - the node is not ready yet. `INVALID_ARGUMENT` - `names` is unknown.
+   * @throws `NOT_READY` - the node is not ready yet.
+   * @throws `INVALID_ARGUMENT` - `names` is not `current`, `seed` or `both`.
    */
   text(options?: { readonly names?: Names | undefined }): Promise<string>
 }
@@ -43,7 +47,8 @@ export const prometheus = definePlugin({
       tag: 'Health',
       permission: 'public',
       summary: 'Metrics for Prometheus',
-      description: 'The text format 0.0.4, or OpenMetrics if `Accept` lists it.',
+      description:
+        'Returns the metrics in the Prometheus text format 0.0.4, or in the OpenMetrics format if the `Accept` header lists it.',
       query: {
         type: 'object',
         additionalProperties: false,

@@ -1,7 +1,10 @@
 /** Options in the config under `plugins.prometheus`. */
 import { optionsSchema } from '../../core/plugin.ts'
 
-/** Which metric names a page has: the current ones, those of the Elixir library that Concord descends from, or both. */
+/**
+ * Says under which names the Prometheus metrics are exported. `current` uses Concord's own names, `seed` uses the names
+ * of the Elixir library that Concord descends from, and `both` exports both sets.
+ */
 export type Names = 'both' | 'current' | 'seed'
 
 export const NAMES = ['both', 'current', 'seed'] as const satisfies readonly Names[]
@@ -11,15 +14,24 @@ export const wrongNames = (found: unknown): string =>
   `names: found ${JSON.stringify(found)}, expected one of ${NAMES.join(', ')}`
 
 export interface PrometheusOptions {
-  /** TCP port of `/metrics`; 0 selects any free port. Default 9568. */
+  /** The TCP port on which `/metrics` is served. With 0, any free port is chosen. Default 9568. */
   readonly port?: number | undefined
   /** Address to listen on. Default 127.0.0.1. */
   readonly host?: string | undefined
-  /** False opens no port: read the metrics through the HTTP API, or `db.plugin('prometheus').text()`. Default true. */
+  /**
+   * If false, the plugin opens no port of its own. You can still read the metrics through the HTTP API, or with
+   * `db.plugin('prometheus').text()`. Default true.
+   */
   readonly listen?: boolean | undefined
-  /** Which metric names to use: `current`, `seed` (those of the original Elixir library), or `both`. Default `both`. */
+  /**
+   * Decides under which names the metrics are exported. `current` uses Concord's own names, `seed` uses the names of
+   * the Elixir library that Concord descends from, and `both` exports both sets. Default `both`.
+   */
   readonly names?: Names | undefined
-  /** Includes the metrics `process_*` and `nodejs_*`. Default true. */
+  /**
+   * If true, the metrics include `process_*` and `nodejs_*`. Set it to false if you combine Concord's metrics with your
+   * application's, so that these do not appear twice. Default true.
+   */
   readonly process?: boolean | undefined
 }
 
@@ -39,7 +51,7 @@ export const options = optionsSchema<PrometheusOptions, PrometheusConfig>({
   properties: {
     port: {
       type: 'integer',
-      description: 'TCP port of `/metrics`; 0 selects any free port.',
+      description: 'The TCP port on which `/metrics` is served. With 0, any free port is chosen.',
       minimum: 0,
       maximum: 65_535,
       default: 9568,
@@ -54,21 +66,22 @@ export const options = optionsSchema<PrometheusOptions, PrometheusConfig>({
     },
     listen: {
       type: 'boolean',
-      description: 'False opens no port: read the metrics through the HTTP API or the service of the plugin.',
+      description:
+        "If false, the plugin opens no port of its own. You can still read the metrics through the HTTP API, or with `db.plugin('prometheus').text()`.",
       default: true,
       'x-env': 'CONCORD_PROMETHEUS_LISTEN',
     },
     names: {
       enum: NAMES,
       description:
-        'Which metric names to use: `current`, `seed` (those of the original Elixir library), or `both`.',
+        "Decides under which names the metrics are exported. `current` uses Concord's own names, `seed` uses the names of the Elixir library that Concord descends from, and `both` exports both sets.",
       default: 'both',
       'x-env': 'CONCORD_PROMETHEUS_NAMES',
     },
     process: {
       type: 'boolean',
       description:
-        'Includes the metrics `process_*` and `nodejs_*`. Set it to false if you merge the page with metrics of the application.',
+        "If true, the metrics include `process_*` and `nodejs_*`. Set it to false if you combine Concord's metrics with your application's, so that these do not appear twice.",
       default: true,
       'x-env': 'CONCORD_PROMETHEUS_PROCESS',
     },

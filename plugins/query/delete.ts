@@ -30,30 +30,33 @@ export interface DeletionInput extends SelectionInput {
   readonly limit?: number | undefined
 }
 
-/** The result of a deletion or a dry run. */
+/** The result of `db.deleteWhere`, which says what was deleted or, in a dry run, what would be deleted. */
 export interface Deletion {
   /**
-   * Number of keys that this call has deleted; 0 for a dry run. Keys that were changed or deleted in the meantime are
-   * not counted.
+   * The number of keys that this call deleted, which is 0 in a dry run. A matching key is not counted if someone else
+   * changed or deleted it during the call.
    */
   readonly deleted: number
   /**
-   * Number of keys that match the selection, after the `offset`. If it equals `limit`, there may be more: repeat the
-   * call to delete them.
+   * The number of keys that matched the selection, without the keys that `offset` skipped. If it equals `limit`, more
+   * keys may match, and you can repeat the call to delete them.
    */
   readonly matches: number
-  /** The first and the last match in key order; null if there is none. */
+  /** The first matching key in key order, or null if no key matched. */
   readonly first: Key | null
+  /** The last matching key in key order, or null if no key matched. */
   readonly last: Key | null
   /**
-   * Number of matches below each next segment, such as `users/` and `users-archive/` for the prefix `users`: the
-   * first 20 at most, so the numbers may not add up to `matches`. A segment ends with `/`, `:` or `.`; keys without a
-   * further segment are counted for the prefix itself.
+   * Groups the matches by the next part of their key, so that you can see whether a prefix matches more than you meant.
+   * For example, the prefix `users` might give the groups `users/` and `users-archive/`, each with its number of keys.
+   * A part ends with `/`, `:` or `.`. Keys that have no further part are counted under the prefix itself. Only the
+   * first 20 groups are listed, so the numbers may add up to less than `matches`.
    */
   readonly segments: readonly { readonly prefix: string; readonly keys: number }[]
   /**
-   * True if a dry run has not checked the rules of plugins, so that they may still refuse the deletion: the node had no
-   * memory for a copy of its state, or another dry run held one. Otherwise absent.
+   * True if a dry run could not check whether a plugin's rules would refuse the deletion, so the real call may still be
+   * refused. The check needs a copy of the node's state. It is skipped if the node has no memory for that copy, or if
+   * another dry run is holding one. Otherwise this field is absent.
    */
   readonly hasSkippedRules?: true
 }

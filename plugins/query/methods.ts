@@ -19,63 +19,80 @@ import type { Page } from './page.ts'
 import type { Explanation } from './search.ts'
 import type { Selection } from './selection.ts'
 
-/** Options of reads, in addition to their input. */
+/** The options that a query accepts in addition to the fields that select its keys. */
 export interface QueryOptions extends CallOptions {
-  /** Consistency of the read. Default: that of the store. */
+  /** How up to date the data that the query reads must be. Default: the store's default for reads. */
   readonly consistency?: Consistency | undefined
 }
 
-/** The input of `query`. */
+/** Describes a query: which keys it selects, how it sorts the matches, and which of the matches it returns. */
 export interface Query<T = unknown> extends Selection<T> {
   /**
-   * Default `ascending`, by key. Every other order keeps its matches in memory: at most 32 MiB, otherwise
-   * `BATCH_TOO_LARGE`.
+   * How the matches are sorted. The default, `ascending`, sorts by key and can stream any number of matches. For any
+   * other order, the node has to collect the matches in memory, and the query fails with `BATCH_TOO_LARGE` if they take
+   * more than 32 MiB.
    */
   readonly order?: Order | undefined
-  /** Maximum number of matches, from 0. Default: no limit. */
+  /** The maximum number of matches to return, which may be 0. Default: no limit. */
   readonly limit?: number | undefined
-  /** Number of matches to skip, in the order and counted from `after`. They are still read. Default 0. */
+  /**
+   * The number of matches to skip before the first one is returned. If you also pass `after`, counting starts at that
+   * position. The node still has to read the skipped matches. Default 0.
+   */
   readonly offset?: number | undefined
   /**
-   * Continues after this position: `next` of a page with the same order. In key order, ascending or descending, it is a key,
-   * which need not exist.
+   * Returns only the matches that come after this position. Pass the `next` of the previous page, and keep the same
+   * `order`. If the query is sorted by key (ascending or descending), you can also pass any key, even one that does not
+   * exist.
    */
   readonly after?: Key | undefined
-  /** False returns entries with the value undefined, without reading the values. Default true. */
+  /**
+   * Set this to false if you need only the keys. The values are then not read, and each entry's `value` is undefined.
+   * Default true.
+   */
   readonly values?: boolean | undefined
 }
 
-/** The input of `deleteWhere`. */
+/** Says which keys `deleteWhere` deletes. */
 export interface DeleteSelection<T = unknown> extends Selection<T> {
   /**
-   * Confirms that the selection may contain all keys. Without it, a selection is refused if its only conditions are
-   * `where` and a `glob` or `regex` that matches every key, and if its `pattern` matches every key or looks like a glob.
-   * `all: true` itself is refused if the keys are selected only by `prefix`, `suffix`, `contains` or `range`.
+   * Confirms that you accept a selection that may match every key in the store. To prevent accidents, such a selection
+   * is refused without `all: true`. That applies if the selection is empty, or has nothing but a `where`, or a `glob`
+   * or `regex` that matches every key. It also applies if `pattern` matches every key or looks like a glob. Do not pass
+   * `all: true` if you select keys only by `prefix`, `suffix`, `contains` or `range`, because that combination is
+   * refused.
    */
   readonly all?: boolean
-  /** Only reports what would be deleted. Default false. */
+  /** If true, the call deletes nothing, and only reports what it would delete. Default false. */
   readonly dryRun?: boolean
-  /** Maximum number of keys to delete, the first in key order. Default: no limit. */
+  /**
+   * The maximum number of keys to delete. If more keys match, the first ones in key order are deleted. Default: no
+   * limit.
+   */
   readonly limit?: number
-  /** Number of matches to skip, in key order. Default 0. */
+  /** The number of matching keys to skip, in key order, before deleting begins. Default 0. */
   readonly offset?: number
 }
 
+/** Marks a query that asks for keys only. The entries that it returns have the `value` undefined. */
 interface WithoutValues {
   readonly values: false
 }
 
-/** The entries that a query finds. Declared with `await using`, the query ends with its block. */
+/**
+ * The entries that a query finds, which you read with `for await`. If you declare it with `await using`, the query is
+ * stopped at the end of the block.
+ */
 export interface Found<T = unknown> extends AsyncIterableIterator<Entry<T>>, AsyncDisposable {
   /**
-   * Revision of the store that the entries are from: pass it as `after` to `watch`. Undefined until the first entry, or
-   * the end, has been returned.
+   * The revision of the store at which the query read its entries. To receive every later change, pass it to `db.watch`
+   * as `after`. It is undefined until you have received the first entry, or the query has ended without one.
    */
   readonly revision: Revision | undefined
   /**
    * Reads the remaining entries into an array.
    *
-   * @throws `BATCH_TOO_LARGE` - they take more than 32 MiB; `for await` has no such limit.
+   * @throws `BATCH_TOO_LARGE` - the entries take more than 32 MiB. Read them with `for await`, which has no such limit.
    */
   toArray(): Promise<Entry<T>[]>
 }
@@ -83,8 +100,10 @@ export interface Found<T = unknown> extends AsyncIterableIterator<Entry<T>>, Asy
 /** The methods that query adds to a store. */
 export interface QueryMethods {
   /**
-   * Streams any number of matching entries from a consistent snapshot, in key order by default. An invalid call
-   * rejects at the first entry.
+   * Finds the entries whose keys and values match your conditions, and streams them, however many there are. All
+   * entries come from one consistent snapshot of the store. They are sorted by key unless you pass `order`.
+   *
+   * If the query is invalid, this method does not throw. You get the error when you ask for the first entry.
    *
    * @example
    * ```ts
@@ -95,23 +114,34 @@ export interface QueryMethods {
   query<T = unknown>(query: Query<T> & WithoutValues & QueryOptions): Found<undefined>
   query<T = unknown>(query?: Query<T> & QueryOptions): Found<T>
   /**
-   * Returns one page of the matches, for a list on a screen: at most `limit` entries (default 100) and about 512 KiB,
-   * and whether there are more. Pass `next` as `after` to get the next page.
+   * Returns one page of the entries that match a query, for example to show a list on a screen. A page has at most
+   * `limit` entries (default 100), and ends earlier if it reaches about 512 KiB.
+   *
+   * If `more` is true in the result, further matches follow. To get the next page, repeat the call with the result's
+   * `next` as the option `after`.
    */
   queryPage<T = unknown>(query: Query<T> & WithoutValues & QueryOptions): Promise<Page<undefined>>
   queryPage<T = unknown>(query?: Query<T> & QueryOptions): Promise<Page<T>>
-  /** The number of keys that match the selection; without a selection, of all keys that the caller may read. */
+  /** Counts the keys that match the selection. Without a selection, it counts all keys that the caller may read. */
   count<T = unknown>(selection?: Selection<T> & QueryOptions): Promise<number>
-  /** Runs a query, and returns how it was executed instead of its entries. */
+  /**
+   * Runs a query and reports how it was executed, such as which index it used and how many keys it read. It does not
+   * return the entries.
+   */
   explain<T = unknown>(query?: Query<T> & QueryOptions): Promise<Explanation>
   /**
-   * Deletes the keys that match the selection in a linearizable read and have not changed since. They are deleted in
-   * atomic steps of at most `limits.batch` keys; `timeoutMs` applies to all steps together.
+   * Deletes the keys that match the selection. The call first finds the keys with a linearizable read, which sees every
+   * completed write. If someone changes a key after that read, the key is not deleted.
    *
-   * Also needs the permission `delete` on the prefix, or on the start of `glob` before its first `*`.
+   * The keys are deleted in batches of at most `limits.batch` keys (an option in the config). Each batch is atomic, but
+   * the call as a whole is not. `timeoutMs` is the time limit for all batches together.
    *
-   * @throws `INVALID_ARGUMENT` - the selection may contain all keys, and `all` is not set. Nothing was deleted.
-   * @throws `TIMEOUT` and other errors with the outcome `unknown` - some keys may be deleted. Repeat the call to
+   * With access control on, the caller needs the permission `delete` on the `prefix`, in addition to `read`. For a
+   * `glob`, the part before its first `*` counts as the prefix.
+   *
+   * @throws `INVALID_ARGUMENT` - the selection may match every key, and you did not confirm that with `all: true`.
+   *   Nothing was deleted.
+   * @throws `TIMEOUT` and other errors with the outcome `unknown` - some keys may have been deleted. Repeat the call to
    *   delete the others.
    */
   deleteWhere<T = unknown>(selection: DeleteSelection<T> & QueryOptions & GuardedOptions): Promise<Deletion>

@@ -38,7 +38,7 @@ const selection = {
     description: 'the whole key matches this; * stands for any characters',
   },
   regex: { ...regex, description: 'this regular expression (RE2) matches anywhere in the key' },
-  pattern: { ...regex, description: 'in a query, the same as regex' },
+  pattern: { ...regex, description: 'another name for regex' },
   range: {
     type: 'array',
     items: { type: 'string' },
@@ -122,7 +122,8 @@ export const operations = {
     route: {
       responses: {
         200: {
-          description: 'An entry a line; a last line with `error`, if the query fails after its first entry.',
+          description:
+            'Each line is one entry. If the query fails after its first entry, the last line has an `error` instead.',
           headers: {
             'concord-revision': { description: 'The revision of the store that the entries are from.' },
           },

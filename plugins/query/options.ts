@@ -7,7 +7,10 @@ export interface QueryConfig {
 }
 
 export interface QueryPluginOptions {
-  /** Indexes; the first node that finds one missing creates it. Removing one from the config does not delete it: drop it. */
+  /**
+   * The indexes that should exist on fields of the stored values. The first node that finds one of them missing creates
+   * it. Removing an index from this list does not delete it, so call `db.indexes.drop` as well.
+   */
   readonly indexes?: readonly NewIndex[] | undefined
 }
 
@@ -22,7 +25,7 @@ export const options = optionsSchema<QueryPluginOptions, QueryConfig>({
     indexes: {
       type: 'array',
       description:
-        'Indexes of fields of the values, created if they are missing. Removing one from the config does not delete it: drop it.',
+        'The indexes that should exist on fields of the stored values. The first node that finds one of them missing creates it. Removing an index from this list does not delete it, so call `db.indexes.drop` as well.',
       default: [],
       items: {
         type: 'object',
@@ -30,20 +33,24 @@ export const options = optionsSchema<QueryPluginOptions, QueryConfig>({
         required: ['name'],
         properties: {
           name: { type: 'string', minLength: 1, maxLength: 100, description: 'Unique name of the index.' },
-          prefix: { type: 'string', description: 'Only keys that start with this.' },
+          prefix: { type: 'string', description: 'Indexes only the keys that start with this prefix.' },
           path: {
             ...path,
-            description: 'The indexed field of the values: address.city, or a list of names.',
+            description:
+              'The field of the values to index, such as `address.city`. It can also be a list of property names.',
           },
           paths: {
             type: 'array',
             minItems: 1,
             maxItems: 8,
             items: path,
-            description: 'Several indexed fields, instead of path.',
+            description: 'Several fields to index together, instead of `path`.',
           },
           unique: { type: 'boolean', description: 'No two keys may have the same value in this index.' },
-          multi: { type: 'boolean', description: 'The field is a list, and each of its items is indexed.' },
+          multi: {
+            type: 'boolean',
+            description: 'Set this to true if the field is an array. Each of its items is then indexed.',
+          },
         },
       },
     },

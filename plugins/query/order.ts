@@ -11,8 +11,12 @@ import {
 import { compareValues, fieldAt, namesIn, type Path, type ValueType, typeOf } from './values.ts'
 
 /**
- * `descending` means by key. For an order by a field of the values, missing fields come first, followed by the
- * values grouped by type; text is sorted by its UTF-8 bytes, and equal values by their keys.
+ * Says how a query sorts its matches. `'ascending'` and `'descending'` sort by key. `{ by: 'age' }` sorts by a field of
+ * the values, in ascending order unless you set `direction`.
+ *
+ * When you sort by a field in ascending order, the entries that lack the field come first. The other entries follow,
+ * grouped by the type of the field. Strings are sorted by their UTF-8 bytes, and entries with equal fields are sorted
+ * by key.
  */
 export type Order =
   | 'ascending'

@@ -4,14 +4,21 @@ import { positionOf, readOrder } from './order.ts'
 import { sizeOfEntry } from './ordered.ts'
 import { query, type Call, type QueryInput } from './search.ts'
 
-/** A page of the matches of a query, in its order. */
+/** One page of the entries that match a query, as `db.queryPage` returns it. */
 export interface Page<T = unknown> {
+  /** The entries on this page, in the order that the query asked for. */
   readonly entries: readonly Entry<T>[]
   /** Whether more matches follow. */
   readonly more: boolean
-  /** If more matches follow: pass this as `after`, with the same `order`, to get the next page. */
+  /**
+   * The position at which the next page starts, present only if more matches follow. To get that page, pass this value
+   * as `after`, and keep the same `order`.
+   */
   readonly next?: string
-  /** Revision of the store at which the page was read: pass it as `after` to `watch`. */
+  /**
+   * The revision of the store at which the page was read. To receive every later change, pass it to `db.watch` as
+   * `after`.
+   */
   readonly revision: Revision
 }
 

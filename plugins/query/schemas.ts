@@ -50,7 +50,10 @@ export const pageSchema: JsonSchema = {
   ...object(aboutPage),
   properties: {
     ...aboutPage,
-    next: { ...text, description: 'If there are more: the position to pass as `after` for the next page.' },
+    next: {
+      ...text,
+      description: 'Present if more matches follow. Pass it as `after` to get the next page.',
+    },
   },
 }
 

@@ -29,19 +29,23 @@ export interface QueryInput extends SelectionInput {
   readonly values?: boolean | undefined
 }
 
-/** How a query was executed. */
+/** The result of `db.explain`, which describes how a query was executed. */
 export interface Explanation {
-  /** The index that returned the candidates; null: none, keys were read in key order. */
+  /**
+   * The name of the index that the query used. It is null if the query used none, and went through the keys in key
+   * order.
+   */
   readonly index: string | null
-  /** All keys that were read start with this; '' means all keys. */
+  /** The query read only keys that start with this prefix. `''` means that no prefix narrowed the search. */
   readonly prefix: string
-  /** Number of keys that were read, among those that the caller may read. */
+  /** The number of keys that the query examined. Keys that the caller may not read are not counted. */
   readonly keys: number
   /** Number of keys that match the selection. */
   readonly matches: number
   /**
-   * Number of keys for which a comparison found a value of another type, which is never equal, less or greater. Null
-   * is not counted.
+   * The number of keys whose field had a different type than the value in your condition, such as the string `'18'`
+   * compared with the number 18. Values of different types are never equal, less or greater, so this can explain
+   * missing matches. Fields that are null are not counted.
    */
   readonly otherTypes: number
   /** Revision of the snapshot that was read. */

@@ -15,31 +15,45 @@ import {
 import { readFilter, type Filter, type Matcher, type Observations } from './where.ts'
 
 /**
- * Selects keys. A key matches if all given fields apply; without any, all keys match. Each text has at most 2048
- * characters.
+ * Selects keys by their names and their values. A key matches if it satisfies all the fields that you give, so an empty
+ * selection matches every key. Each string can have at most 2048 characters.
  */
 export interface Selection<T = unknown> {
-  /** The key starts with this. End it with the separator: `users` also matches `users-archive/`. */
+  /**
+   * Matches keys that start with this text. Include the separator at the end, as in `users/`, because `users` alone
+   * also matches `users-archive/`.
+   */
   readonly prefix?: string
-  /** The key ends with this. */
+  /** Matches keys that end with this text. */
   readonly suffix?: string
-  /** The key contains this. */
+  /** Matches keys that contain this text. */
   readonly contains?: string
-  /** The whole key matches this: `user:*:name`. `*` stands for any characters, including `/`; every other character for itself. */
+  /**
+   * Matches the whole key against a pattern such as `user:*:name`. A `*` stands for any run of characters, including
+   * `/`. No other character has a special meaning.
+   */
   readonly glob?: string
   /**
-   * This regular expression matches anywhere in the key. Text has the RE2 syntax, at most 500 characters and 600 compiled
-   * steps, runs in linear time and needs the package `re2js`. A `RegExp` is accepted only in the node's own process,
-   * not with `shared` or `thread`, and runs unchanged. `^.{1,255}$` has 513 steps.
+   * Matches keys in which this regular expression is found, at any position. If you pass a string, it must use the RE2
+   * syntax, which runs in linear time, and the package `re2js` must be installed. The string can have at most 500
+   * characters and compile to at most 600 steps (`^.{1,255}$`, for example, takes 513). If you pass a `RegExp` object,
+   * it runs as it is. That works only in the node's own process, and not with the options `shared` or `thread`.
    */
   readonly regex?: string | RegExp
-  /** Selects the same keys as `regex`. Prefer that: in a watch, `pattern` is a glob. */
+  /**
+   * Another name for `regex`. Prefer `regex`, because the option `pattern` of `db.watch` is a glob, and the two are
+   * easy to confuse.
+   */
   readonly pattern?: string | RegExp
-  /** The first and the last key, both included, in the order of their UTF-8 bytes. These keys need not exist. */
+  /**
+   * Matches the keys from `from` to `to`, including both. Keys are compared by their UTF-8 bytes. The two keys do not
+   * have to exist.
+   */
   readonly range?: readonly [from: string, to: string]
   /**
-   * A condition on the value: as data, or as a function that returns true or false. A function is accepted only in the
-   * node's own process, and not with `shared` or `thread`.
+   * Matches keys whose value satisfies this condition. Pass an object such as `{ path: 'age', gte: 18 }`, or a function
+   * that returns true or false. A function works only in the node's own process, and not with the options `shared` or
+   * `thread`.
    */
   readonly where?: Filter | ((value: T, entry: Entry<T>) => boolean)
 }

@@ -15,32 +15,46 @@ import type { DeleteSelection } from './methods.ts'
 import { MAX_KEPT_BYTES, sizeOfEntry } from './ordered.ts'
 import type { Selection } from './selection.ts'
 
-/** Options of the service's calls. */
+/** The options that the methods of `db.plugin('query')` accept in addition to their selection. */
 export interface ListOptions extends CallOptions {
-  /** Consistency of the read. Default: that of the store. */
+  /** How up to date the data that the call reads must be. Default: the store's default for reads. */
   readonly consistency?: Consistency | undefined
 }
 
-/** Selects a part of the matches. */
+/**
+ * Narrows a result to some of the matches. For example, `{ offset: 20, limit: 10 }` selects the 21st to the 30th match.
+ */
 export interface Part {
-  /** Maximum number of matches, from 0. Default: no limit. */
+  /** The maximum number of matches to return, which may be 0. Default: no limit. */
   readonly limit?: number
-  /** Number of matches to skip, from 0. Default 0. */
+  /** The number of matches to skip first. Default 0. */
   readonly offset?: number
 }
 
 /**
- * The service behind `db.plugin('query')`. It has the application's own permissions. Each call rejects like those of
- * the store, and with `BATCH_TOO_LARGE` if its list would be larger than 32 MiB.
+ * The service behind `db.plugin('query')`. Its calls run with the application's own permissions, and can reject with
+ * the same errors as the store's query methods. A call that returns an array also rejects with `BATCH_TOO_LARGE` if the
+ * array would take more than 32 MiB.
  */
 export interface QueryService {
-  /** The matching keys, in key order. */
+  /**
+   * Returns the keys that match the selection, as an array in key order.
+   *
+   * @throws `BATCH_TOO_LARGE` - the array would take more than 32 MiB. `db.query` has no such limit.
+   */
   keys<T = unknown>(selection?: Selection<T> & Part & ListOptions): Promise<Key[]>
-  /** The matching entries, in key order. */
+  /**
+   * Returns the entries that match the selection, as an array in key order.
+   *
+   * @throws `BATCH_TOO_LARGE` - the array would take more than 32 MiB. `db.query` has no such limit.
+   */
   where<T = unknown>(selection?: Selection<T> & Part & ListOptions): Promise<Entry<T>[]>
-  /** The number of matching keys; with `limit` or `offset`, the number of keys in that part. */
+  /**
+   * Counts the keys that match the selection. If you pass `limit` or `offset`, it counts only the matches that remain
+   * after those options are applied. For example, 25 matches with `offset: 20` give 5.
+   */
   count<T = unknown>(selection?: Selection<T> & Part & ListOptions): Promise<number>
-  /** Like `db.deleteWhere`; resolves with the number of deleted keys. */
+  /** Deletes the matching keys as `db.deleteWhere` does, but resolves with just the number of deleted keys. */
   deleteWhere<T = unknown>(selection: DeleteSelection<T> & ListOptions): Promise<number>
 }
 

@@ -5,7 +5,10 @@
 import { isDate, isMap, isSet, isUint8Array } from 'node:util/types'
 import { compareKeys, deepEqualValues, invalidArgument } from '../../core/plugin.ts'
 
-/** The path to a field of a value: names separated by dots, or a list of names; `[]` is the value itself. */
+/**
+ * Names a field inside a value. Write the property names with dots, as in `'address.city'`, or as an array, as in
+ * `['address', 'city']`. The empty array stands for the whole value.
+ */
 export type Path = string | readonly string[]
 
 /** More than a value has levels. */

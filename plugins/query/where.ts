@@ -14,36 +14,44 @@ import {
   typeOf,
 } from './values.ts'
 
-/** A condition on one field of a value. All given operators must apply; at least one is required. */
+/**
+ * A condition on one field of a value, such as `{ path: 'age', gte: 18, lt: 65 }`. Give at least one operator. If you
+ * give several, the field must satisfy all of them.
+ */
 export interface Comparison {
-  /** The path of the field. */
+  /** The field to compare, such as `'address.city'`. */
   readonly path: Path
-  /** The field exists and equals this value of any type. */
+  /** Matches if the field exists and equals this value, which can be of any type. */
   readonly eq?: unknown
-  /** The field exists and does not equal this value. */
+  /** Matches if the field exists and does not equal this value. */
   readonly ne?: unknown
-  /** The field is less than this number, bigint, text, date or bytes, and of the same type. */
+  /** Matches if the field is less than this value, and has the same type. */
   readonly lt?: Ordered
-  /** Less than or equal. */
+  /** Matches if the field is less than or equal to this value, and has the same type. */
   readonly lte?: Ordered
-  /** Greater than. */
+  /** Matches if the field is greater than this value, and has the same type. */
   readonly gt?: Ordered
-  /** Greater than or equal. */
+  /** Matches if the field is greater than or equal to this value, and has the same type. */
   readonly gte?: Ordered
-  /** The field equals one of these values; an empty list matches nothing. */
+  /** Matches if the field equals one of these values. An empty array matches nothing. */
   readonly in?: readonly unknown[]
-  /** The field is text that starts with this. */
+  /** Matches if the field is a string that starts with this text. */
   readonly startsWith?: string
-  /** The field is a list that contains this item. */
+  /** Matches if the field is an array that contains this item. */
   readonly has?: unknown
-  /** True: the field exists, even if it is null. False: it is missing. */
+  /** With true, matches if the field exists, even if it is null. With false, matches if the field is missing. */
   readonly exists?: boolean
 }
 
-/** Types that can be sorted; text by its UTF-8 bytes. */
+/** The types that `lt`, `lte`, `gt` and `gte` can compare. Strings are compared by their UTF-8 bytes. */
 export type Ordered = number | bigint | string | Date | Uint8Array
 
-/** Conditions as data. An empty `or` matches nothing; an empty `and` is refused. */
+/**
+ * A condition on a value, written as a plain object. It is either a comparison of one field, or a combination of other
+ * conditions with `and`, `or` or `not`.
+ *
+ * An empty `or` matches nothing. An empty `and` is refused, because it would match every value.
+ */
 export type Filter =
   | Comparison
   | { readonly and: readonly Filter[] }

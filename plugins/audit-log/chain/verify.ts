@@ -50,14 +50,22 @@ async function checkFiles(
   return check.report(rest)
 }
 
-/** One problem found in the log. */
+/**
+ * One problem that `db.audit.verify` found in the audit log. Its `kind` is one of these:
+ *
+ * - `altered`: The entry differs from what the node wrote.
+ * - `missing`: The entries with the numbers from `seq` to `to` are gone.
+ * - `moved`: The entry is at the wrong position in the log.
+ * - `inserted`: The node did not write this entry.
+ * - `unsigned`: The entry has no signature, although the node was already signing its entries.
+ * - `old-key`: The entry was signed with a key that had already been replaced.
+ * - `unknown-key`: The entry cannot be checked, because you did not supply the key that signed it.
+ * - `unknown-version`: A newer version of Concord wrote the entry.
+ *
+ * The other fields say where the problem is.
+ */
 export interface Problem {
-  /**
-   * `altered`: the entry differs from what was written. `missing`: entries `seq` to `to` are gone. `moved`: the entry
-   * is at the wrong position. `inserted`: the node did not write it. `unsigned`: it has no signature, although entries
-   * were already being signed. `old-key`: its key had already been replaced. `unknown-key`: its key was not given, so
-   * it cannot be checked. `unknown-version`: a newer version of Concord wrote it.
-   */
+  /** What is wrong with the entry. The description of `Problem` explains each value. */
   readonly kind:
     | 'altered'
     | 'missing'
@@ -67,13 +75,13 @@ export interface Problem {
     | 'old-key'
     | 'unknown-key'
     | 'unknown-version'
-  /** Name of the file. */
+  /** The name of the log file that has the problem. */
   readonly file: string
-  /** Line number in the file, from 1. For `missing`: the line where the entry was expected. */
+  /** The line number in that file, counted from 1. For `missing`, it is the line where the entry was expected. */
   readonly line: number
-  /** Sequence number of the entry; null if it has none. */
+  /** The sequence number of the entry, or null if it has none. */
   readonly seq: number | null
-  /** Only for `missing`: sequence number of the last missing entry. */
+  /** The sequence number of the last missing entry. Present only for the kind `missing`. */
   readonly to?: number
 }
 

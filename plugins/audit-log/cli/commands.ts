@@ -78,10 +78,13 @@ export const commands: readonly PluginCommand<AuditLog>[] = [
   {
     name: 'audit verify',
     summary:
-      'check that no entry was altered, removed or added; exit code 8: last entry incomplete, 9: altered',
+      'check the log for tampering; exits with 9 if it was altered, or with 8 if its last entry is incomplete',
     permission: 'store',
     options: {
-      head: { type: 'string', summary: 'SEQ:HASH of an entry, from the head that an earlier verify printed' },
+      head: {
+        type: 'string',
+        summary: 'the head (SEQ:HASH) that an earlier verify printed, to detect entries cut off the end',
+      },
       'key-file': {
         type: 'string',
         summary: 'file with signing keys, one per line, in addition to those in the config',
@@ -97,10 +100,12 @@ export const commands: readonly PluginCommand<AuditLog>[] = [
   },
   {
     name: 'audit prune',
-    summary: 'remove the oldest files to free space, also of a stopped node',
+    summary: 'remove the oldest log files to free space; also works while the node is stopped',
     permission: 'store',
-    arguments: [{ name: 'max-bytes', summary: 'size of the files to keep, in bytes' }],
-    options: { dir: { type: 'string', summary: 'directory of a log on this machine whose node is stopped' } },
+    arguments: [{ name: 'max-bytes', summary: 'maximum total size of the files to keep, in bytes' }],
+    options: {
+      dir: { type: 'string', summary: 'directory of a log on this machine; its node must be stopped' },
+    },
     confirm: 'Remove the oldest files of the audit log, down to the given number of bytes?',
     run: (call) => {
       checkNoLocalOptions(call, 'dir')

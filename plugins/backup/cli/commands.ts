@@ -98,7 +98,7 @@ export const commands: readonly PluginCommand<BackupService>[] = [
   },
   {
     name: 'backup cleanup',
-    summary: 'delete old backups, by the rules for retention',
+    summary: 'delete old backups according to the retention rules',
     permission: 'store',
     options: {
       'keep-count': { type: 'number', summary: retention.keepCount.description },
@@ -114,13 +114,13 @@ export const commands: readonly PluginCommand<BackupService>[] = [
   },
   {
     name: 'backup choose',
-    summary: 'end a fork of the history: say which cluster continues',
+    summary: 'choose which cluster continues when the backups hold conflicting histories',
     arguments: [{ name: 'cluster', summary: 'id of the cluster that continues' }],
     options: {
       over: {
         type: 'string',
         summary:
-          'id of a cluster to give up; needed if it has continued the chosen one, or if the chosen one has no backup',
+          'id of a cluster to give up; required if that cluster descends from the chosen one, or if the chosen one has no backup',
       },
       force: flag('accept the id of a cluster that neither a backup nor the node knows'),
       path,

@@ -117,7 +117,7 @@ export const fileCommands: readonly PluginCommand[] = [
     name: 'backup download',
     summary: 'download a backup to a local file',
     arguments: [
-      { name: 'name', summary: 'name of a backup, as in the list' },
+      { name: 'name', summary: 'name of a backup, as shown in the list of backups' },
       { name: 'file', summary: 'path of a new file' },
     ],
     run: rejectAtNode,

@@ -91,14 +91,18 @@ function notEmpty(items: readonly unknown[], what: string): void {
   if (items.length === 0) throw new HttpError('INVALID_REQUEST', `${what} list cannot be empty`)
 }
 
-const keys = { type: 'array', items: key, description: 'At most `limits.batch` (500).' } as const
+const keys = {
+  type: 'array',
+  items: key,
+  description: 'The list can have at most `limits.batch` items (500 by default).',
+} as const
 const operations = (properties: Record<string, unknown>, required: readonly string[]) =>
   object(
     {
       operations: {
         type: 'array',
         items: object(properties, required),
-        description: 'At most `limits.batch` (500).',
+        description: 'The list can have at most `limits.batch` items (500 by default).',
       },
     },
     ['operations'],
@@ -142,7 +146,8 @@ export const bulkRoutes: readonly Route[] = [
     query: posting({
       consistency: {
         enum: ['leader', 'strong'],
-        description: 'Both are linearizable; `strong` does not rely on clocks.',
+        description:
+          'Both `leader` and `strong` are linearizable, so the read sees every completed write. `strong` guarantees that without relying on clocks.',
       },
     }),
     body: object({ keys, with_ttl: { type: 'boolean' } }, ['keys']),
@@ -185,7 +190,7 @@ export const bulkRoutes: readonly Route[] = [
     headers: idempotencyKey,
     responses: {
       200: {
-        description: 'All are absent now.',
+        description: 'None of the keys exists any more.',
         schema: {
           type: 'array',
           items: object({ key, status: okText, deleted: { type: 'boolean' } }, ['key', 'status', 'deleted']),

@@ -8,7 +8,8 @@ const callQuery = object(timeout)
 const consistency = {
   type: 'string',
   enum: ['leader', 'strong', 'eventual'],
-  description: '`leader`, `strong`: the node first applies every acknowledged write. Default `eventual`.',
+  description:
+    'With `leader` or `strong`, the node catches up with every acknowledged write before it responds. The default is `eventual`, which does not wait.',
 } as const
 
 async function status(call: RouteCall): Promise<unknown> {
@@ -92,7 +93,7 @@ export const clusterRoutes: readonly Route[] = [
     query: object({ ...timeout, consistency }),
     responses: {
       200: {
-        description: 'The current state; by default without contacting other nodes.',
+        description: 'The current state. By default, the node responds without contacting other nodes.',
         schema: { type: 'object' },
       },
     },
@@ -136,7 +137,11 @@ export const clusterRoutes: readonly Route[] = [
     summary: 'Add the node at an address',
     body: object(
       {
-        address: { type: 'string', minLength: 1, description: 'Address of the node for peers, `host:port`.' },
+        address: {
+          type: 'string',
+          minLength: 1,
+          description: 'The address at which other members reach the node, as `host:port`.',
+        },
       },
       ['address'],
     ),

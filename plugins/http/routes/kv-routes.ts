@@ -28,10 +28,15 @@ const TTLS = 'TTL Operations'
 
 const putBody = object({ value: anyJson, ttl: ttlOrNone }, ['value'])
 const putQuery = {
-  ttl: { ...ttl, description: 'The same as in the body, for bodies that are not JSON.' },
+  ttl: {
+    ...ttl,
+    description:
+      'Seconds until the key expires. Use this parameter if the body is not JSON, and so cannot contain a `ttl`.',
+  },
   compress: {
     type: 'boolean',
-    description: 'Compresses the value whatever its size, or never. Needs the plugin `compression`.',
+    description:
+      'If true, the value is compressed whatever its size. If false, it is not compressed. Needs the plugin `compression`.',
   },
 }
 const withTtl = {
@@ -43,7 +48,10 @@ const withTtl = {
 }
 const valueData = object({ value: anyJson, ttl: ttlOrNull }, ['value'])
 const unlessMatch = {
-  'if-none-match': { description: '304 while the key has this revision.', schema: { type: 'string' } },
+  'if-none-match': {
+    description: 'If the key still has this revision, the response is 304.',
+    schema: { type: 'string' },
+  },
 }
 
 const PUT = {
@@ -73,7 +81,10 @@ const GET = {
       description: 'The value.',
       schema: valueData,
       headers: {
-        etag: { description: 'Revision of the last change, and the form of the value if it is not JSON.' },
+        etag: {
+          description:
+            'The revision at which the key last changed. If the response is not JSON, the tag also names its format.',
+        },
         ...atRevision,
         'concord-mod-revision': { description: 'The revision of the last change of the key.' },
       },

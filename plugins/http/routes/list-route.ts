@@ -97,7 +97,11 @@ export const listRedirect = ({
   method === 'GET' && /^\/\?(.*&)?cursor=/.test(url) ? `${API_BASE}/kv${url.slice(1)}` : undefined
 
 const query = reading({
-  key: { ...key, description: 'Reads only this key, like `GET /kv/{key}`: for keys with slashes.' },
+  key: {
+    ...key,
+    description:
+      'Reads just this key, as `GET /kv/{key}` does. This is useful for keys that contain slashes.',
+  },
   prefix: { type: 'string', description: 'Only keys that begin with this.' },
   limit: {
     type: 'integer',
@@ -105,7 +109,10 @@ const query = reading({
     maximum: LIMIT_MAX,
     description: `Maximum number of keys on a page. Default ${LIMIT_MAX}.`,
   },
-  cursor: { type: 'string', description: '`next_cursor` of the previous page.' },
+  cursor: {
+    type: 'string',
+    description: 'To get the next page, pass the `next_cursor` of the previous page.',
+  },
   keys_only: { type: 'boolean', default: false, description: 'Returns an array of keys, without values.' },
   with_ttl: { type: 'boolean', default: false, description: 'Returns each key with `value` and `ttl`.' },
 })
@@ -117,14 +124,19 @@ export const listRoute: Route = {
   permission: 'store',
   summary: 'List keys, or read one whose key is in the query',
   description:
-    'Keys are in the order of their bytes. `page`, next to `data`, has the revision of this page, and shows whether there are more.',
+    'Keys are sorted by their bytes. Besides `data`, the response has a field `page`, which gives the revision at which the page was read and says whether more keys follow.',
   query,
   headers: {
-    'if-none-match': { description: 'With `key`: as for GET /kv/{key}.', schema: { type: 'string' } },
+    'if-none-match': {
+      description:
+        'Applies only if you pass `key`. If that key still has this revision, the response is 304.',
+      schema: { type: 'string' },
+    },
   },
   responses: {
     200: {
-      description: 'Keys with values; an array of keys with `keys_only`; one value with `key`.',
+      description:
+        'The keys and their values. If you pass `keys_only`, it is an array of keys. If you pass `key`, it is the value of that key.',
       schema: {
         description: 'By key.',
         anyOf: [
@@ -137,9 +149,11 @@ export const listRoute: Route = {
         ...atRevision,
       },
     },
-    304: { description: 'With `key`: unchanged.', raw: '' },
-    404: { description: 'With `key`: it is absent, or has expired.' },
-    406: { description: 'With `key`: the value cannot be returned as the accepted type.' },
+    304: { description: 'The key that you passed as `key` has not changed.', raw: '' },
+    404: { description: 'The key that you passed as `key` is absent, or has expired.' },
+    406: {
+      description: 'You passed `key`, and its value cannot be returned in the type that `Accept` asks for.',
+    },
   },
   examples: [
     { summary: 'The first ten', query: { limit: 10 } },

@@ -101,11 +101,12 @@ const errorOf = (refusal: (Error & { readonly code?: unknown }) | undefined): ob
 const UNAVAILABLE = { code: 'CLUSTER_UNAVAILABLE', message: 'Cluster not available' }
 
 const probeQuery = object({
-  verbose: { type: 'boolean', description: 'One line for each check.' },
+  verbose: { type: 'boolean', description: 'If true, the response has one line for each check.' },
   exclude: {
     type: ['string', 'array'],
     items: { type: 'string' },
-    description: 'Checks to skip: separated by commas, `leader,applied`, or as repeated parameters.',
+    description:
+      'The checks to skip. Separate them with commas, as in `leader,applied`, or repeat the parameter.',
   },
 })
 

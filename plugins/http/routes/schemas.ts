@@ -33,7 +33,7 @@ export const ttlOrNull = {
 export const revision = {
   type: 'integer',
   minimum: 0,
-  description: 'Number of a change in the whole store; never decreases.',
+  description: 'A number that counts the changes of the whole store, and never decreases.',
 } as const
 
 export const timeoutMs = {
@@ -47,7 +47,7 @@ const forward = {
   type: 'string',
   enum: ['never'],
   description:
-    '`never`: a follower does not forward the request, but responds with 307 and the URL of the leader in `Location`; with 503 if that URL is not known.',
+    'With `never`, a follower does not forward the request to the leader. It responds with 307, and puts the URL of the leader in `Location`. If it does not know that URL, it responds with 503.',
 } as const
 
 const readQuery = {
@@ -55,7 +55,7 @@ const readQuery = {
     type: 'string',
     enum: ['leader', 'strong', 'eventual'],
     description:
-      '`leader`: linearizable while clock drift stays within bounds. `strong`: linearizable without relying on clocks. `eventual`: the state of the node that responds.',
+      'A `leader` read is linearizable (it sees every completed write) as long as clock drift stays within bounds. A `strong` read is linearizable without relying on clocks. An `eventual` read returns what the responding node has, which may be out of date.',
   },
   timeout_ms: timeoutMs,
   forward,
@@ -66,7 +66,7 @@ const readQuery = {
 const guard = {
   type: 'string',
   description:
-    '`CREATE_REVISION:KEY`: the write is applied only while this key exists with this `createRevision`; otherwise 409 `GUARD_FAILED`.',
+    'Makes the write depend on a key, given as `CREATE_REVISION:KEY`. The write is applied only if that key still exists with that `createRevision`. Otherwise the response is 409 `GUARD_FAILED`.',
 } as const
 
 const writeQuery = { timeout_ms: timeoutMs, forward, guard } as const
@@ -90,7 +90,7 @@ export const posting = (more: Record<string, unknown>): JsonSchema =>
 export const idempotencyKey: Record<string, RouteHeader> = {
   'idempotency-key': {
     description:
-      'Retries with the same key are applied only once; the same key with a different request is 422.',
+      'A string that identifies this request. If you retry with the same string, the request is applied only once. If you use it for a different request, the response is 422.',
     schema: { type: 'string', minLength: 1, maxLength: 128 },
   },
 }
@@ -100,7 +100,8 @@ export const atRevision: RouteResponse['headers'] = {
 }
 
 export const written: RouteResponse = {
-  description: 'Durable on a quorum, and visible to every later linearizable read.',
+  description:
+    'The write is durable on a quorum (a majority of the voters), and every later linearizable read sees it.',
   schema: object({ revision }, ['revision']),
   headers: {
     etag: { description: 'The revision of the key.' },
@@ -118,8 +119,12 @@ export const conditionFailed: RouteResponse = {
 /** The headers of every route that writes one key. */
 export const conditions = {
   'if-match': {
-    description: 'Only if the key has one of these revisions; * matches any.',
+    description:
+      'The request is applied only if the key has one of these revisions. `*` matches any revision.',
     schema: { type: 'string' },
   },
-  'if-none-match': { description: '`*`: only if the key is absent.', schema: { type: 'string' } },
+  'if-none-match': {
+    description: 'With `*`, the request is applied only if the key is absent.',
+    schema: { type: 'string' },
+  },
 }

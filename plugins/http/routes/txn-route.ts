@@ -66,7 +66,7 @@ export const txnRoute: Route = {
   permission: 'store',
   summary: 'Compare and change many keys at once',
   description:
-    'If all conditions in `compare` hold, the operations of `success` are applied, otherwise those of `failure`, as one change of the store. A revision of 0 means that the key is absent.',
+    'If all conditions in `compare` hold, the operations in `success` are applied. Otherwise the operations in `failure` are applied. Either way, they form one atomic change. A revision of 0 means that the key is absent.',
   query: writing(),
   headers: idempotencyKey,
   body: object(

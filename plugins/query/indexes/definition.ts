@@ -2,23 +2,31 @@
 import { describe, invalidArgument, type IndexDefinition } from '../../../core/plugin.ts'
 import { isSamePath, namesIn, type Path } from '../values.ts'
 
-/** An index to create, in the config or with `db.indexes.create`. */
+/** Defines an index. Pass it to `db.indexes.create`, or list it under `plugins.query.indexes` in the config. */
 export interface NewIndex {
-  /** Unique name; 1 to 100 characters. */
+  /** The name of the index, 1 to 100 characters long. No two indexes can have the same name. */
   readonly name: string
-  /** Indexes only keys that start with this; default all. A query uses the index if its own `prefix` starts with this one. */
+  /**
+   * Indexes only the keys that start with this prefix. Default: all keys. A query can use the index only if the query's
+   * `prefix` starts with this one. For example, an index on `users/` serves a query on `users/eu/`.
+   */
   readonly prefix?: string | undefined
-  /** The indexed field of the values. */
+  /** The field of the values to index, such as `'address.city'`. */
   readonly path?: Path | undefined
-  /** 1 to 8 indexed fields, instead of `path`: queries can use the first, the first two, and so on. */
+  /**
+   * 1 to 8 fields to index together, instead of `path`. Their order matters. An index on `['country', 'city']` serves
+   * queries on the country, or on both fields, but not on the city alone.
+   */
   readonly paths?: readonly Path[] | undefined
   /**
-   * No two keys may have the same value in this index. Missing fields, null, arrays and objects are not checked.
-   * One command can exchange the values of two keys. Default false.
+   * If true, a write is refused if it would give two keys the same value in this index. A field is not checked if it is
+   * missing, null, an array or an object. Two keys can swap their values if you change both in one atomic write.
+   * Default false.
    */
   readonly unique?: boolean | undefined
   /**
-   * The field is a list, and each of its items is indexed: see the operator `has`. Only with one path. Default false.
+   * Set this to true if the field is an array. Each of its items is then indexed, so that the operator `has` can use
+   * the index. Such an index can have only one path. Default false.
    */
   readonly multi?: boolean | undefined
 }

@@ -4,38 +4,49 @@ import type { NewIndex } from './definition.ts'
 
 /** An index and its state. */
 export interface IndexInfo {
+  /** The name that the index was given when it was created. */
   readonly name: string
-  /** Only keys that start with this are indexed. */
+  /** The index covers only the keys that start with this prefix. */
   readonly prefix: string
-  /** The indexed fields; each path is a list of names. */
+  /** The indexed fields. Each field is given as a list of property names, such as `['address', 'city']`. */
   readonly paths: readonly (readonly string[])[]
+  /** True if no two keys may have the same value in this index. */
   readonly unique: boolean
+  /** True if the indexed field is an array, whose items are indexed one by one. */
   readonly multi: boolean
-  /** False while a unique index checks the keys that existed before it: until then it refuses no writes. */
+  /**
+   * False while a new unique index is still checking the existing keys for duplicates. Until that check has finished,
+   * the index does not refuse any writes.
+   */
   readonly isReady: boolean
 }
 
 /** `db.indexes`. */
 export interface IndexMethods {
   /**
-   * Creates an index of a field of the values, which queries then use automatically. Existing keys are indexed while
-   * writes continue. Resolves when this node can use the index; `created` is false if an identical index existed. If
-   * the call times out (`timeoutMs`, default 5000), the nodes complete the index nevertheless; repeat the call to
-   * wait for it.
+   * Creates an index on a field of the stored values, so that queries on that field need not read every key. Queries
+   * use the index automatically. The existing keys are indexed while writes continue.
    *
-   * @throws `NOT_UNIQUE` - the index is unique, and two keys have the same value; `details` names them (`key`,
-   *   `other`) if the caller may read both. It was not created. `INVALID_ARGUMENT` - another index with this name exists, and stays; or a field is
-   *   invalid. `SLICE_MISSING` - a member of the cluster does not support indexes, or has query off.
-   *   `UNSUPPORTED` - the plugin `details.plugin` transforms the field in a value that exists. It was not created.
+   * The call resolves when this node can use the index. `created` is false if an identical index already existed. If
+   * the call times out (`timeoutMs`, default 5000), the nodes still finish building the index, and you can repeat the
+   * call to wait for it.
+   *
+   * @throws `NOT_UNIQUE` - you asked for a unique index, but two existing keys have the same value. The index was not
+   *   created. If the caller may read both keys, `details.key` and `details.other` name them.
+   * @throws `INVALID_ARGUMENT` - a field of the definition is invalid, or a different index already has this name. The
+   *   existing index is kept.
+   * @throws `SLICE_MISSING` - a member of the cluster does not support indexes, or has the plugin `query` turned off.
+   * @throws `UNSUPPORTED` - a plugin transforms the field before storing it, and has done so in an existing value.
+   *   `details.plugin` names that plugin. The index was not created.
    */
   create(index: NewIndex & GuardedOptions): Promise<{ readonly created: boolean }>
-  /** All indexes known to this node. */
+  /** Returns all indexes that this node knows of. */
   list(options?: CallOptions): Promise<readonly IndexInfo[]>
   /** Drops an index. `dropped` is false if no index has this name. */
   drop(index: { readonly name: string } & WriteOptions): Promise<{ readonly dropped: boolean }>
   /**
-   * Makes every node rebuild its index; a unique index remains in force meanwhile. `rebuilt` is false if no index has
-   * this name.
+   * Makes every node rebuild its copy of the index. During the rebuild, a unique index keeps refusing duplicates.
+   * `rebuilt` is false if no index has this name.
    */
   rebuild(index: { readonly name: string } & WriteOptions): Promise<{ readonly rebuilt: boolean }>
 }
