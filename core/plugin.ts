@@ -14,8 +14,9 @@ import type { OptionsOfSchema } from './host/schema-types.ts'
 import type { NoOptions, JsonSchema, OptionsSchema, Plugin, PluginDefinition } from './host/contract.ts'
 
 /**
- * Combines a JSON Schema with the TypeScript types of the options: `Written` in a config, `Full` in `setup`. Without type
- * arguments they follow from the schema.
+ * Wraps the JSON Schema of a plugin's options, and gives the options their TypeScript types. `Written`
+ * describes the options as a user writes them in a config. `Full` describes them as `setup` gets them, with
+ * the defaults filled in. If you pass no type arguments, both types are inferred from the schema.
  */
 export function optionsSchema<
   Written extends object = never,

@@ -14,13 +14,16 @@ export type Permission = 'read' | 'write' | 'delete' | 'admin'
 export interface Access {
   /** The permission that is needed. */
   readonly permission: Permission
-  /** This key; without it and without `prefix`: the cluster, or the node. */
+  /**
+   * The key for which the permission is needed. If both `key` and `prefix` are absent, the permission is
+   * needed for the cluster or the node.
+   */
   readonly key?: Key | undefined
-  /** Every key that starts with this; `''` is all of them. */
+  /** The permission is needed for every key that starts with this prefix. `''` means all keys. */
   readonly prefix?: string | undefined
 }
 
-/** A call, before anything is proposed or read. */
+/** Describes a call to a hook function, before the call has written or read anything. */
 export interface CallRequest {
   /** The name of the call: `put`, `getMany`, `txn`, `entries`, `removeMember` … */
   readonly operation: string
@@ -29,29 +32,39 @@ export interface CallRequest {
   /** The options of the caller, including call options that other plugins declare. */
   readonly options: CallOptions
   /**
-   * True if the call only reports what it would change: an operation of a plugin whose input sets `dryRun`, or the writes
-   * that a dry run checks. Also true when the store calls a tap only to detect whether it transforms a value (docs/values.md).
+   * True if the call will change nothing. That is the case for a plugin's operation whose input sets
+   * `dryRun`, and for the writes that a dry run checks. It is also true when the store calls a hook function
+   * only to find out whether the function transforms a value (see docs/values.md).
    */
   readonly isDryRun?: boolean | undefined
-  /** The caller. Set by the plugin that authenticates it; stored with the command in the log. */
+  /**
+   * Names the caller. The plugin that authenticates the caller sets this field, and Concord stores it in the
+   * log with the write.
+   */
   actor: string | undefined
-  /** The credential of the caller: the id of a token, never its secret. */
+  /** Identifies the caller's credential, for example by the id of a token. It never holds the secret. */
   credential: string | undefined
   /**
-   * The key of a plugin's own space on which the decision was based. If it has changed by the time at which the call takes
-   * effect (when a write is applied, after the barrier of a linearizable read), the call is authorized again.
+   * Names the key in a plugin's own space on which an `authorize` function based its decision, such as the
+   * record of a token. If that key has changed by the time the call takes effect, Concord authorizes the call
+   * again. A write takes effect when it is applied, and a linearizable read when the node has confirmed that
+   * its state is current.
    */
   decidedBy: { readonly plugin: string; readonly key: Key } | undefined
-  /** For `entries` and operations that scan keys: whether the caller may see a key; undefined: all requested keys. */
+  /**
+   * Limits which keys the caller sees in `entries` and in operations that scan keys. The function returns
+   * whether the caller may see a key. If it is undefined, the caller sees all the keys that it asked for.
+   */
   visible: ((key: Key) => boolean) | undefined
   /**
-   * For `status` and `members`: the prefixes of the keys that the caller may read, if it may not read all. The result then
-   * counts only these keys, and has no hash of the state.
+   * Lists the prefixes of the keys that the caller may read, if it may not read all keys. It applies to the
+   * calls `status` and `members`. Their result then counts only these keys, and leaves out the hash of the
+   * state.
    */
   visiblePrefixes?: readonly string[] | undefined
   /**
-   * True if this is no new call, but another check for one that was admitted: open streams are checked about three times a
-   * second. A tap that counts or logs calls should skip it; a tap that decides must decide as for a new call.
+   * True if Concord is checking a call again that it has already admitted. It checks each open stream about
+   * three times a second. Decide as you would for a new call, but do not count or log these repeated checks.
    */
   readonly isRecheck?: boolean | undefined
   /** Who uses the store: the application, a plugin, or a client of the node's socket. */
@@ -60,7 +73,10 @@ export interface CallRequest {
 
 /** A call whose write is about to be appended to the log. */
 export interface TracedCall {
-  /** As in `call.started`; undefined while the events of calls have no listeners. */
+  /**
+   * The field `call` of this call's event `call.started`. Undefined while nobody listens to the events of
+   * calls.
+   */
   readonly call: number | undefined
   /** The name of the call: `put`, `txn` … */
   readonly operation: string
@@ -72,7 +88,7 @@ export interface TracedCall {
 
 export type Caller = 'application' | 'plugin' | 'client'
 
-/** One write of a call. There is one for each operation, in both branches of a transaction. */
+/** One write of a call. A transaction has one `Write` for each of its operations, in both of its branches. */
 export type Write =
   | { readonly op: 'put'; readonly key: Key; readonly value: unknown; readonly ttlMs?: number | undefined }
   | { readonly op: 'delete'; readonly key: Key }
@@ -86,7 +102,10 @@ export type Write =
 
 /** A call that writes, with all its writes. */
 export interface WriteRequest extends CallRequest {
-  /** Frozen, in the order of the call; a rewrite can change only values and times to live. */
+  /**
+   * The writes, in the order of the call. The list is frozen. A `write` hook can return a copy, in which it
+   * may change only values and times to live.
+   */
   readonly writes: readonly Write[]
 }
 
@@ -138,13 +157,16 @@ export interface AppliedBatch {
   readonly term: number
   /** Revision of the store after the entry. */
   readonly revision: Revision
-  /** The cluster's duration clock, as stamped in the entry; in ms. */
+  /** The cluster's clock for measuring durations, in ms, as it was recorded in the log entry. */
   readonly clusterTime: number
   /** The leader's wall clock when the entry was appended, in ms since 1970 UTC. */
   readonly wallTime: number
   /** True while a restarted node replays its log: the plugin may have seen the same batch before the restart. */
   readonly replay: boolean
-  /** Frozen, in the order of their revisions; empty when the entry changed no key of the users. */
+  /**
+   * The changes in the order of their revisions. The list is frozen, and is empty if the entry changed none
+   * of the application's keys.
+   */
   readonly changes: readonly Change[]
 }
 

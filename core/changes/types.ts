@@ -6,13 +6,13 @@ import type { Change } from '../api/hook-events.ts'
 import type { Key, Revision } from '../api/types.ts'
 
 /**
- * A change in the change log. If more than 64 MiB were replaced or removed at once, `previous` may be omitted: reading it
- * throws `COMPACTED`, and its sizes are 0.
+ * A change in the change log. If more than 64 MiB of values were replaced or removed at once, the log may
+ * omit `previous`. Reading `previous` then throws `COMPACTED`, and the fields for its size are 0.
  */
 export interface LoggedChange extends Change {
   /** Like `valueBytes`, but before compression: about the memory that reading `value` takes. */
   readonly uncompressedValueBytes: number
-  /** The same for `previous`. */
+  /** Like `previousBytes`, but before compression. */
   readonly uncompressedPreviousBytes: number
 }
 
@@ -24,7 +24,7 @@ export interface ChangeBatch {
   readonly clusterTime: number
   /** The leader's wall clock when the entry was appended, in ms since 1970 UTC. */
   readonly wallTime: number
-  /** Frozen, at least one, in the order in which they were made. */
+  /** The changes, in the order in which they were made. The list is frozen, and never empty. */
   readonly changes: readonly LoggedChange[]
 }
 
@@ -33,8 +33,8 @@ export interface ChangeRetention {
   /** The oldest changes are dropped when the log is larger than this, in bytes; at least 4096. */
   readonly retainBytes: number
   /**
-   * Changes that are younger than this, in ms, are kept even then; default 0. With `storage: 'memory'`, and on a full
-   * volume, they are dropped nevertheless.
+   * Keeps changes that are younger than this many ms, even if the log is larger than `retainBytes`. Default
+   * 0. They are still dropped with `storage: 'memory'`, or when the disk is full.
    */
   readonly retainMs?: number | undefined
 }
@@ -43,16 +43,23 @@ export interface ChangeRetention {
 export interface ChangeSelection {
   /** Reading starts with the first change after this revision. */
   readonly after: Revision
-  /** Only batches in which a key starts with this; default all. These batches still contain all their changes. */
+  /**
+   * Selects only the batches in which some key starts with this prefix. A selected batch still contains all
+   * its changes. By default all batches are selected.
+   */
   readonly prefix?: string | undefined
   /**
-   * Whether the reader needs any key that starts with this prefix, which a restore has replaced: it then ends there with
-   * `COMPACTED`. Must not throw. Default: whether a key can start with both prefixes.
+   * Decides whether a restore ends this reader. When a restore has replaced the keys under a prefix, the
+   * function gets that prefix, and returns true if the reader needs any key under it. The reader then ends at
+   * the restore with `COMPACTED`. The function must not throw.
+   *
+   * By default, the reader ends if a key could start with both the restored prefix and the option `prefix`.
    */
   readonly needsPrefix?: ((restored: string) => boolean) | undefined
   /**
-   * A reader from which this one takes over. If the history was compacted after that reader was opened, this one may still
-   * read the compacted changes for as long as that one could.
+   * An earlier reader whose work this reader continues. If the history was compacted after the earlier reader
+   * was opened, the new reader may still read the compacted changes, for as long as the earlier reader could
+   * have.
    */
   readonly continues?: ChangeReading | undefined
   /** Aborts the reading: `next` rejects with `AbortError`. */
@@ -73,26 +80,39 @@ export interface ChangeSearch {
 export interface FoundChanges {
   /** Newest first, with only the changes of the key. */
   readonly batches: readonly ChangeBatch[]
-  /** The revisions after this one have been searched: pass it as `through` to continue. */
+  /** The search has covered the revisions after this one. To continue it, pass this revision as `through`. */
   readonly after: Revision
   /** Size of the searched block, in bytes. */
   readonly searchedBytes: number
-  /** A restore has replaced or removed the key at this revision, before all of `batches`. The log lacks that change. */
+  /**
+   * The revision at which a restore replaced or removed the key, earlier than all of `batches`. The log does
+   * not contain that change.
+   */
   readonly restoredAt?: Revision
-  /** Nothing was searched, and the search cannot continue: the node lacks the changes up to `after`, but may still get them. */
+  /**
+   * True if nothing was searched and the search cannot continue. The node lacks the changes up to `after`,
+   * but may still receive them.
+   */
   readonly isMissing?: true
 }
 
 /**
- * The last batch up to a revision. Two histories may have the same revisions and terms, as when a node starts on an older copy
- * of its data, but their batches have different times.
+ * Describes the last batch up to a revision. Its times let you tell two histories apart. They can have the
+ * same revisions and terms, for example after a node has started on an older copy of its data, but their
+ * batches have different times.
  */
 export interface LastBatch {
-  /** Revision of the batch. If `isKept` is false: there is no batch after this revision, and the log lacks the earlier ones. */
+  /**
+   * The revision of the batch. If `isKept` is false, the log lacks the batches up to this revision, and no
+   * batch follows it up to the revision that you asked for.
+   */
   readonly revision: Revision
-  /** As in `ChangeBatch`; 0 for a restore. If `isKept` is false: no batch up to `revision` has a later time. */
+  /**
+   * The batch's `clusterTime`, or 0 for a restore. If `isKept` is false, it is an upper bound, so no batch up
+   * to `revision` has a later time.
+   */
   readonly clusterTime: number
-  /** As in `ChangeBatch`; 0 for a restore, and if `isKept` is false. */
+  /** The batch's `wallTime`. It is 0 for a restore, and if `isKept` is false. */
   readonly wallTime: number
   /** Whether the log has the batch. */
   readonly isKept: boolean
@@ -105,46 +125,59 @@ export interface ChangeReading extends BufferedIterator<ChangeBatch> {
 }
 
 /**
- * The committed changes of the users' keys, by revision: the same on every node, for every kind of write, and after a
- * restart. A revision at which only a plugin's keys or a setting changed has no batch.
+ * The log of all committed changes of the application's keys, by revision. It covers every kind of write, is
+ * the same on every node, and survives a restart. If a revision changed only a plugin's keys or a setting,
+ * the log has no batch for it.
  */
 export interface ChangeLog {
   /**
-   * The batches after the revision `after`, each once and in order, followed by new ones as they are committed,
-   * without an end. A batch is read when the reader asks for it: a slow reader neither misses one nor slows down
-   * writers. If `after` is above `range.newest`, the first batch comes once the store has passed that revision.
+   * Reads the batches after the revision `after`, each once and in order. It then continues endlessly with
+   * new batches as they are committed. A batch is read only when you ask for it, so a slow reader neither
+   * misses a batch nor slows down writers. If `after` is above `range.newest`, the first batch arrives once
+   * the store has passed that revision.
    *
-   * Throws `NOT_READY` before the node runs, and `INVALID_ARGUMENT` when `after` is not a revision, and `REVISION_UNKNOWN`
-   * when it was lost in a failover of the database. Once reading has begun, `next` rejects and the iteration ends with:
+   * The method itself throws `NOT_READY` before the node runs, `INVALID_ARGUMENT` if `after` is not a
+   * revision, and `REVISION_UNKNOWN` if that revision was lost in a failover of the database. Once reading
+   * has begun, the following errors make `next` reject and end the iteration.
    *
-   * @throws `COMPACTED` - the changes after the reader's position have been dropped, or a restore has replaced keys that it
-   * needs (`details.restored` is true); `details.oldest` is the lowest `after` that can be read from. No earlier change was
-   * skipped. `STOPPED` - the node has stopped. `AbortError` - by `signal`.
+   * @throws `COMPACTED` - the changes after the reader's position have been dropped, or a restore has
+   *   replaced keys that the reader needs (`details.restored` is true). No earlier change was skipped.
+   *   `details.oldest` is the lowest `after` from which you can still read. `STOPPED` - the node has stopped.
+   *   `AbortError` - `signal` has aborted.
    */
   read(selection: ChangeSelection): ChangeReading
   /**
-   * Searches backwards: the changes of a key in the block that has the revision `through`, up to that revision. A block
-   * has about 128 KiB, or the changes of one log entry. Yields to the event loop at least once, and every 2 ms. Waits
-   * for changes that the node has missed and can still fetch, until none has arrived for 2 s.
-   * Undefined: the node's change log has dropped the revision.
+   * Takes one step in a backward search for the changes of a key. It searches the block of the log that
+   * contains the revision `through`, up to that revision. A block holds about 128 KiB, or the changes of one
+   * log entry. The result is undefined if this node's change log has dropped the revision.
+   *
+   * If the node has missed changes and can still fetch them, the search waits for them, and gives up when
+   * none has arrived for 2 s. It yields to the event loop at least once, and then every 2 ms.
    *
    * @throws `INVALID_ARGUMENT` - `through` is not a revision. `NOT_READY`, `STOPPED`, `AbortError`.
    */
   search(search: ChangeSearch): Promise<FoundChanges | undefined>
   /**
-   * The last batch of any key up to the revision `through`, which this node must have reached. Waits like `search` if the node has
-   * missed that revision. Reads no block if the batch is the newest one.
+   * Finds the last batch up to the revision `through`, whichever keys it changed. This node must have reached
+   * that revision. If the node has missed the revision, the call waits like `search`. If the batch is the
+   * newest one, no block of the log has to be read.
    *
    * @throws `INVALID_ARGUMENT` - `through` is not a revision. `NOT_READY`, `STOPPED`.
    */
   lastBatch(through: Revision): Promise<LastBatch>
   /**
-   * `oldest`: the lowest `after` that can be read from; it may rise without a write while the node fetches changes
-   * that it has missed from other members. `newest`: the revision of the store, as applied on this node.
-   * `compacted`: `compactHistory` has deleted the changes up to this revision; 0: none.
-   * `clusterTime`: that of the last entry applied on this node, whether it changed a key or not; in ms.
-   * `clusterTimeNow`: this node's estimate of the current cluster time, which also advances between entries; in ms.
-   * `recorded`: the number of changes that this node has recorded since its start, those already dropped included.
+   * Says which part of the history this node's log covers:
+   * - `oldest` is the lowest `after` from which you can read. It may rise without a write, while the node
+   *   fetches missed changes from other members.
+   * - `newest` is the revision of the store on this node.
+   * - `compacted` is the revision up to which `compactHistory` has deleted the changes, or 0 if it has
+   *   deleted none.
+   * - `clusterTime` is the cluster time of the last entry that this node applied, whether or not that entry
+   *   changed a key, in ms.
+   * - `clusterTimeNow` is this node's estimate of the current cluster time in ms, which also advances between
+   *   entries.
+   * - `recorded` counts the changes that this node has recorded since it started, including those that it has
+   *   dropped.
    */
   readonly range: {
     readonly oldest: Revision
@@ -155,8 +188,9 @@ export interface ChangeLog {
     readonly recorded: number
   }
   /**
-   * How far the changes after a revision are from being dropped: 1 while no later changes follow, 0 when the next
-   * change may cause them to be dropped, or they have been dropped.
+   * Returns how far the changes after a revision are from being dropped, as a number from 0 to 1. It is 1
+   * while no later changes follow. It is 0 if the next change may cause them to be dropped, or if they have
+   * been dropped already.
    */
   left(after: Revision): number
 }

@@ -9,9 +9,15 @@ import { READS_ONLY_RECORDS } from '../base/private/only-records.ts'
 
 /** One kind of the records that a plugin keeps among the users' keys. */
 export interface RecordKind {
-  /** Its keys are this prefix, a name, a slash and an id. The prefix must not overlap with that of another kind. */
+  /**
+   * The prefix of the records' keys, which have the form `prefix + 'NAME/ID'`. It must not overlap with the
+   * prefix of another kind of record.
+   */
   readonly prefix: string
-  /** Whether the value has exactly the form of the record with this id. It gets any object, and must not throw. */
+  /**
+   * Returns whether the value has exactly the form of the record with this id. It may be called with any
+   * object, and must not throw.
+   */
   readonly matches: (value: Readonly<Record<string, unknown>>, id: string) => boolean
 }
 

@@ -36,20 +36,24 @@ import { type CompressTap, type PackingCompressor, wrapCompress } from './compre
 import { type PrefixedTap, ReadTaps } from './read-taps.ts'
 import type { CallOptions } from '../api/types.ts'
 
-/** The position of a tap among the others. */
+/** Sets where a hook function runs among the other functions of the same hook. */
 export interface TapOptions {
   /**
-   * Whole number, default 0. Taps run from low to high, so a high stage is closer to the store; `read`
-   * taps run in reverse order. Within a stage the order of the plugins decides.
+   * A whole number that orders the functions of a hook, 0 by default. They run from the lowest stage to the
+   * highest, so a high stage is closer to the store. Within a stage, they run in the order of the plugins.
+   * `read` functions run in reverse, so that the last change of a value is undone first.
    */
   readonly stage?: number | undefined
 }
 
-/** The options of a `read` tap. */
+/** The options of a function for the hook `read`. */
 export interface ReadTapOptions extends TapOptions {
   /**
-   * The tap is called only for keys that start with this, or with one of these; default: for all keys. Values of keys that no
-   * tap concerns are not decoded on their way to a client, and their changes are shared between watches.
+   * Calls the function only for keys that start with this prefix, or with one of these prefixes. By default
+   * it is called for all keys.
+   *
+   * A prefix keeps the other keys fast. If no `read` function applies to a key, its value is not decoded on
+   * the way to a client, and watches share its changes.
    */
   readonly prefix?: string | readonly string[] | undefined
 }
@@ -57,55 +61,74 @@ export interface ReadTapOptions extends TapOptions {
 /** A hook, for one plugin. */
 export interface HookHandle<F, O extends TapOptions = TapOptions> {
   /**
-   * Only during `setup`. Throws `PLUGIN_INVALID` when it is called later, when `fn` is not a function, or when
-   * an option is unknown or invalid.
+   * Adds a function to the hook. Throws `PLUGIN_INVALID` if you call it after `setup`, if `fn` is not a
+   * function, or if an option is unknown or invalid.
    */
   tap(fn: F, options?: O): void
 }
 
-/** Synchronous. An error that it throws refuses the call; it returns nothing. */
+/**
+ * A function for the hook `authorize`. It must be synchronous, returns nothing, and throws to refuse the
+ * call.
+ */
 export type AuthorizeTap = (request: CallRequest) => void
-/** The result of a `write` tap; only `writes` is used. */
+/** What a `write` function returns in order to change a call's writes. Only the field `writes` is used. */
 export type Rewritten = { readonly writes: readonly Write[] }
-/** May be asynchronous. An error or a rejection refuses the call before anything is proposed. */
+/**
+ * A function for the hook `write`, which may be asynchronous. If it throws or rejects, the call is refused
+ * before anything is written.
+ */
 export type WriteTap = (request: WriteRequest) => Rewritten | void | Promise<Rewritten | void>
-/** Synchronous. Returns another value, or undefined to keep the value; an error refuses the read. */
+/**
+ * A function for the hook `read`. It must be synchronous. It returns another value, or undefined to keep the
+ * value, and throws to refuse the read.
+ */
 export type ReadTap = (value: unknown, request: ReadRequest) => unknown
 /**
- * Synchronous. Returns a W3C traceparent, or undefined for none. An error is counted and reported, without other
- * effects.
+ * A function for the hook `trace`. It must be synchronous, and returns a W3C traceparent, or undefined for
+ * none. If it throws, the error is only counted and reported.
  */
 export type TraceTap = (call: TracedCall) => string | undefined
-/** Synchronous. An error is counted and reported, without other effects. */
+/**
+ * A function for the hook `applied`. It must be synchronous. If it throws, the error is only counted and
+ * reported.
+ */
 export type AppliedTap = (batch: AppliedBatch) => void
 
-/** The hooks for one plugin. All taps but `write` are synchronous. */
+/** The hooks to which a plugin can add functions. Only functions for `write` may be asynchronous. */
 export interface PluginHooks {
-  /** Throw to refuse the call; return nothing. Runs before the other hooks, on every call that needs a permission. */
+  /**
+   * Runs for every call that needs a permission, before the other hooks. Throw to refuse the call, and
+   * otherwise return nothing.
+   */
   readonly authorize: HookHandle<AuthorizeTap>
   /**
-   * Throw to refuse the call, return `{ writes }` with other values or TTLs to rewrite, return nothing to
-   * keep them. Keys, operations and order of `writes` cannot change, because they are authorized already.
+   * Runs for every call that writes. Return nothing to keep the writes, return `{ writes }` to change their
+   * values or TTLs, or throw to refuse the call. You cannot change the keys, the operations or their order,
+   * because those are what the caller was authorized to do.
    */
   readonly write: HookHandle<WriteTap>
   /**
-   * For each value that a caller gets, or that is compared for it. Return another value to rewrite it, undefined to keep it,
-   * throw to refuse.
+   * Runs for each value that a caller gets, and for each value that is compared on the caller's behalf.
+   * Return another value to replace it, return undefined to keep it, or throw to refuse the read.
    */
   readonly read: HookHandle<ReadTap, ReadTapOptions>
   /**
-   * For telemetry, once for each write: returns the trace that is stored with the write in the log, so that its changes and
-   * the events of its entry have it on all nodes. The first tap that returns one decides. Unlike `authorize`, it adds no
-   * other cost to a write.
+   * Runs once for each write, and returns the trace to store with the write in the log. The write's changes
+   * and the events of its log entry then carry that trace on all nodes. The first function that returns a
+   * trace decides. Unlike `authorize`, this hook adds no other cost to a write.
    */
   readonly trace: HookHandle<TraceTap>
   /**
-   * For each call that writes, perhaps more than once: selects how its values are compressed, after the `write` taps and
-   * before the log. The first tap that returns a compressor decides. Unlike `write`, it costs a call with small values only
-   * a comparison of sizes.
+   * Chooses how the values of a call are compressed. It runs for each call that writes, possibly more than
+   * once, after the `write` functions and before the values enter the log. The first function that returns a
+   * compressor decides. Unlike `write`, this hook costs a call with small values only a comparison of sizes.
    */
   readonly compress: HookHandle<CompressTap>
-  /** After a log entry has been applied here, in log order, each exactly once per run. */
+  /**
+   * Runs after this node has applied a log entry. It gets the entries in the order of the log, and each entry
+   * exactly once until the node restarts.
+   */
   readonly applied: HookHandle<AppliedTap>
 }
 

@@ -32,17 +32,20 @@ import type { WholeState } from './restore/whole-state-types.ts'
 
 export type * from './metrics/types.ts'
 
-/** A possible value of `operation` in the events of calls. */
+/**
+ * Describes one of the node's operations. Its `name` can appear as `operation` in events such as
+ * `call.finished`.
+ */
 export interface KnownOperation {
-  /** As in `db.…`: `put`, `cluster.members`, `tokens.create`. */
+  /** The name of the method on `db`, such as `put`, `cluster.members` or `tokens.create`. */
   readonly name: string
-  /** The plugin that adds it; undefined: an operation of the store. */
+  /** The plugin that adds the operation. Undefined for the store's own operations. */
   readonly plugin: string | undefined
   /** Whether it is a read of the store, which accepts `consistency`. */
   readonly hasConsistency: boolean
   /** Present if the plugin's declaration of the operation sets it. */
   readonly isAdminChange?: true | undefined
-  /** Present if the declaration has `isRenewed`. */
+  /** Present if the operation only renews a lease, which it declares with `isRenewed`. */
   readonly isRenewal?: true | undefined
 }
 
@@ -51,11 +54,18 @@ export type Log = Logger
 
 /** The options of a command for a slice. */
 export interface ProposeOptions extends WriteOptions {
-  /** The command stores no more than it deletes, so it is accepted at the memory quota, too. Default false. */
+  /**
+   * Declares that the command stores no more than it deletes. A store that has reached its memory quota then
+   * still accepts the command. Default false.
+   */
   readonly freesMemory?: boolean | undefined
   /**
-   * The version of the slice that the command needs, from its `baseVersion` (the default) to its `version`. The first such
-   * command asks every member, and rejects with `SLICE_MISSING` if one has older code, or `NOT_READY` if one does not answer.
+   * The version of the slice that this command needs. It can range from the slice's `baseVersion`, which is
+   * the default, to the slice's `version`.
+   *
+   * Before the first command of a version is accepted, Concord asks every member whether it supports that
+   * version. The command rejects with `SLICE_MISSING` if a member has older code, and with `NOT_READY` if a
+   * member does not answer.
    */
   readonly version?: number | undefined
 }
@@ -69,8 +79,9 @@ export interface PluginSpace {
   /** Like `store.delete`, but calls no hooks. */
   delete(key: Key, options?: WriteOptions): Promise<DeleteResult>
   /**
-   * Applies the puts and deletes of `success` atomically if the keys in `compare` have the given revisions (0: absent).
-   * `succeeded` says whether they had. Calls no hooks.
+   * Applies the puts and deletes in `success` atomically, provided that each key in `compare` has the given
+   * revision. The revision 0 means that the key must be absent. `succeeded` in the result says whether the
+   * comparison held. Calls no hooks.
    */
   txn(
     request: Pick<TxnRequest, 'compare' | 'success'>,
@@ -79,24 +90,34 @@ export interface PluginSpace {
   /** Like `store.getEntry`, but calls no hooks. */
   getEntry<T = unknown>(key: Key, options?: ReadOptions): Promise<Entry<T> | undefined>
   /**
-   * In key order, page by page. As fresh as `get`, and with its errors, but not a consistent view: it may include later writes,
-   * also those of its own loop. A scan of `ctx.space` is `eventual` by default until all `onReady` functions have run, and while
-   * the node closes. Unknown options are logged.
+   * Reads the plugin's keys in key order, page by page. It is as fresh as `get`, and rejects with the same
+   * errors. It does not read from one snapshot, so it may include later writes, even writes that your own
+   * loop makes. An unknown option is logged.
+   *
+   * While plugins start or close, a scan of `ctx.space` has the consistency `eventual` by default. That holds
+   * until all `onReady` functions have run, and again once the node is closing.
    */
   scan<T = unknown>(
     options?: ScanOptions & ReadOptions,
   ): AsyncIterable<{ readonly key: Key; readonly value: T }>
-  /** Synchronous reads of this node's applied state, for synchronous hooks. It may be behind the leader. */
+  /**
+   * Reads this node's copy of the keys synchronously, for hook functions that cannot await. The copy may be
+   * behind the leader.
+   */
   readonly local: {
     get<T = unknown>(key: Key): T | undefined
     /** Revision of the key's last change; 0 when it is absent. */
     revision(key: Key): Revision
     /**
-     * Revision of the last change of any key in the store. While it is unchanged, so are all keys of the space, except that
-     * keys with a time to live may expire. For caches of local reads.
+     * Returns the revision of the last change of any key in the store. Use it to cache local reads: as long
+     * as this revision stays the same, the plugin's keys stay the same too, except that keys with a time to
+     * live may expire.
      */
     storeRevision(): Revision
-    /** The memory of the plugin's keys as the quota counts it, beside the use and the quotas of the whole store. */
+    /**
+     * Returns how much memory the plugin's keys use, as the quota counts it. `store` has the usage and the
+     * quotas of the whole store.
+     */
     memory(): Pick<MemoryStatus, 'usedBytes' | 'heapUsedBytes'> & { readonly store: MemoryStatus }
     scan<T = unknown>(options?: ScanOptions): Iterable<{ readonly key: Key; readonly value: T }>
   }
@@ -107,8 +128,9 @@ export interface Authorization {
   /** The caller, for example `token:ID`; undefined without auth. */
   readonly actor: string | undefined
   /**
-   * Returns the records of `source` for as long as the same check would succeed. Within a second after that, even while no
-   * record arrives, `source` is closed and the reader gets the error of the check.
+   * Wraps a stream so that it ends when the caller loses its permissions. The result passes on the records of
+   * `source` for as long as the same check would succeed. Within a second after the check begins to fail,
+   * `source` is closed and the reader gets the error of the check. That also happens while no records arrive.
    */
   readonly whileAuthorized: <T>(source: AsyncIterable<T>) => AsyncIterable<T>
 }
@@ -118,44 +140,64 @@ export interface NodeOfPlugins {
   /** `node.id` of the config. */
   readonly id: string
   /**
-   * Where the store's data is. With `postgres` the store outlives this node, whose `id` may never be used again, and may have
-   * a hundred other nodes. Absent on the command line.
+   * Says where the store keeps its data. With `postgres`, the store outlives this node and may have a hundred
+   * other nodes, and this node's `id` may never be used again. The field is absent in the process of the
+   * command line.
    */
   readonly storage?: 'file' | 'memory' | 'postgres' | undefined
   /**
-   * The real path of its data directory, which is locked before `setup` runs; undefined unless `storage` is `file`, and in
-   * `testCluster`. A plugin may create a directory with its name in it.
+   * The real path of the node's data directory, which is locked before `setup` runs. A plugin may create a
+   * subdirectory there that has the plugin's name. Undefined unless `storage` is `file`, and always undefined
+   * in `testCluster`.
    */
   readonly dataDir: string | undefined
   /**
-   * Call this before you create or delete files in `dataDir`. Rejects with `STORAGE_FAILED`, and stops the node, if the
-   * directory was deleted, moved or replaced: the path may then lead to that of another node. Absent on the command line.
+   * Checks that `dataDir` is still this node's directory. Call it before you create or delete files there. If
+   * the directory was deleted, moved or replaced, the path may now lead to another node's files. The function
+   * then rejects with `STORAGE_FAILED` and stops the node. It is absent in the process of the command line.
    */
   readonly verifyDataDir?: (() => Promise<void>) | undefined
-  /** New with each empty data directory, each start in memory, and each rejoin. Absent on the command line. */
+  /**
+   * An id that changes whenever the node starts without its earlier data: with an empty data directory, at
+   * each start in memory, and each time it rejoins its cluster. The field is absent in the process of the
+   * command line.
+   */
   readonly incarnation?: string | undefined
-  /** True in `testCluster`: time is simulated, and work in other threads would make runs differ. */
+  /**
+   * True in `testCluster`. Time is simulated there, so avoid work in other threads, which would make test
+   * runs differ.
+   */
   readonly isSimulated?: boolean | undefined
   /**
-   * How often the node has started again behind the same `db`, by reason, such as `history-lost`. `setup` runs at each start. Absent or
-   * empty if the node cannot start again.
+   * Counts how often Concord has restarted the node while the application kept the same `db`. The keys are
+   * the reasons, such as `history-lost`. `setup` runs again at each restart. The field is absent or empty if
+   * the node cannot restart in this way.
    */
   readonly restarts?: Readonly<Record<string, number>> | undefined
 }
 
 /** A directory that only one plugin of one node writes: see `Context.lockDirectory`. */
 export interface LockedDirectory {
-  /** Its real path. Use this one: a deployment may remove or change symbolic links. */
+  /**
+   * The real path of the directory. Use this path for your files, because a deployment may remove or change
+   * symbolic links.
+   */
   readonly path: string
-  /** `${dev}:${ino}` of the directory, as `fs.stat` reports them with `bigint: true`: for checks in other threads. */
+  /**
+   * Identifies the directory as `${dev}:${ino}`, with the numbers that `fs.stat` reports with `bigint: true`.
+   * Another thread can use it to check that `path` still leads to the same directory.
+   */
   readonly id: string
   /**
-   * False once the directory was deleted, moved or replaced, or another process has locked it: write no more to `path`
-   * before you have released it and locked it again. Call it regularly: it also creates deleted lock files again. Rejects
-   * with the error of the file system.
+   * Checks that you still hold the lock. It resolves with false once the directory was deleted, moved or
+   * replaced, or another process has locked it. In that case, do not write to `path` until you have released
+   * the lock and locked the directory again.
+   *
+   * Call it regularly, because it also recreates lock files that someone has deleted. It rejects if the file
+   * system reports an error.
    */
   readonly isHeld: () => Promise<boolean>
-  /** Releases the lock before the plugin closes. May be called again. */
+  /** Releases the lock early, before the plugin closes. Calling it again does no harm. */
   readonly release: () => Promise<void>
 }
 
@@ -167,46 +209,61 @@ export interface Context<Command = never, Result = never, Settings = unknown> {
   readonly node: NodeOfPlugins
   /** A pino logger that adds the name of the plugin. Values, tokens and secrets are redacted by field name. */
   readonly log: Log
-  /** Tap only during `setup`. */
+  /**
+   * The hooks with which a plugin can inspect, change or refuse calls. Add a function with
+   * `ctx.hooks.NAME.tap(fn)`, which works only during `setup`.
+   */
   readonly hooks: PluginHooks
   /** Listens to an event of this node. Only during `setup`. */
   on<E extends keyof NodeEvents>(event: E, fn: (event: NodeEvents[E]) => void): void
-  /** Every call rejects with `NOT_READY` before the node runs: use it from `onReady` on. */
+  /**
+   * The store, for the plugin's own work. You can use it from `onReady` on. Before that, every call rejects
+   * with `NOT_READY`.
+   */
   readonly store: Store
   /**
-   * The store with the rights of the application, usable from `onReady` on: for services whose methods call the store on
-   * behalf of the application. With auth on, pass the token by `applicationStore.with({ token })`.
+   * The store, with only the permissions of the application. Use it in methods of your service that call the
+   * store on the application's behalf. If access control is on, pass the token with
+   * `applicationStore.with({ token })`. You can use it from `onReady` on.
    */
   readonly applicationStore: Store
   /** The plugin's own replicated keys. Usable from `onReady` on, like the store. */
   readonly space: PluginSpace
   /**
-   * Only during `setup`: requests the change log that this plugin reads by `changes`. The node retains as much as the
-   * largest request. Without a request it keeps no change log.
+   * Asks the node to keep a log of past changes, which this plugin can then read through `ctx.changes`. Call
+   * it during `setup`. If several plugins ask, the node retains as much as the largest request. If no plugin
+   * asks, it keeps no change log.
    *
    * @throws `PLUGIN_INVALID` - `retainBytes` or `retainMs` is out of its bounds.
    */
   keepChanges(retention: ChangeRetention): void
   /**
-   * The change log, with earlier changes. Usable from `onReady` on, if the plugin has called `keepChanges`; otherwise all
-   * of its methods throw `PLUGIN_INVALID`.
+   * Reads past changes from the change log. You can use it from `onReady` on. The plugin must have called
+   * `keepChanges`, or all methods throw `PLUGIN_INVALID`.
    */
   readonly changes: ChangeLog
   /** Reads and restores the whole replicated state as bytes, for backups. Usable from `onReady` on. */
   readonly state: WholeState
-  /** The commands of the plugin's own slice. */
+  /**
+   * Gives access to the plugin's slice, which is the code that every node runs to update the plugin's
+   * replicated state.
+   */
   readonly slice: {
     /**
-     * The slice's settings in this node's applied state, which may differ from those of its config. Undefined until the
-     * members have agreed on some. Usable from `onReady` on.
+     * The slice's settings that are in effect on this node. They may differ from what this node's config asks
+     * for, for example during a rolling deploy. Undefined until the members have first agreed on settings.
+     * You can use it from `onReady` on.
      */
     readonly settings: Settings | undefined
     /** The indexes of the slice on this node. Usable from `onReady` on. */
     readonly indexes: PluginIndexes
     /**
-     * Proposes a command to this plugin's slice; resolves with what `apply` returned, once a quorum has
-     * it on disk and this node has applied it. Rejects with the errors of a write. The command is the plugin's own, and has
-     * no actor: an operation proposes for its caller with `call.propose`.
+     * Sends a command to this plugin's slice, and resolves with what `apply` returned. It resolves once a
+     * majority of the voting members has the command on disk and this node has applied it. It rejects with
+     * the same errors as a write.
+     *
+     * The command is sent as the plugin itself, so it has no actor. In an operation, use `call.propose` to
+     * send a command on behalf of the caller.
      */
     propose(command: Command, options?: ProposeOptions): Promise<Result>
   }
@@ -218,11 +275,12 @@ export interface Context<Command = never, Result = never, Settings = unknown> {
    */
   authorize(operation: string, access: readonly Access[], token: string | undefined): Promise<Authorization>
   /**
-   * For methods of the service that do the same as an operation of the plugin: runs `work`, and reports it as a call of
-   * that operation by the application, so that it appears in metrics and in the audit log. Not for use within operations,
-   * verbs and routes, which are reported anyway.
+   * Runs `work`, and reports it as if the application had called the named operation, so that it appears in
+   * metrics and in the audit log. Use it in a method of your service that does the same as one of your
+   * operations. Do not use it inside operations, commands or routes, which are reported anyway.
    *
-   * @param call the caller, if the application names one, and the input fields that the operation declares as `target`.
+   * @param call `actor` is the caller, if the application names one. `input` has the fields that the
+   *   operation lists in `target`.
    */
   asOperation<R>(
     operation: string,
@@ -233,59 +291,80 @@ export interface Context<Command = never, Result = never, Settings = unknown> {
     work: () => Promise<R>,
   ): Promise<R>
   /**
-   * How long ago this node's state was last known to be current, in ms. On a follower: when it heard from its leader and
-   * had applied all that was committed; on the leader: when a quorum responded. Infinity: never since the node started.
+   * Returns how long ago this node's state was last known to be current, in ms. For a follower, that was when
+   * it last heard from its leader and had applied everything that was committed. For the leader, it was when
+   * a majority last responded. The result is `Infinity` if this has not happened since the node started.
    *
-   * With `withoutStalls`, time in which the event loop was blocked does not count: a process that could not listen has not lost
-   * contact. Its state may still be old.
+   * With `withoutStalls`, time in which the event loop was blocked does not count, because a process that
+   * could not listen has not lost contact. The node's state may still be old.
    */
   contactMs(options?: { readonly withoutStalls?: boolean | undefined }): number
   /**
-   * The current figures of this node: cheap enough for each scrape, without a request to other nodes. Throws `NOT_READY`
-   * before the node runs.
+   * Returns the current statistics of this node. It asks no other node, and is cheap enough to call for each
+   * scrape of metrics. It throws `NOT_READY` before the node runs.
    */
   figures(): NodeFigures
-  /** Sees and changes the members of the cluster. Undefined unless the plugin has `managesMembers`, and the config a `cluster` section. */
+  /**
+   * Lets the plugin see and change the members of the cluster. Undefined unless the plugin declares
+   * `managesMembers` and the config has a `cluster` section.
+   */
   readonly membership: MembershipControl | undefined
   /** Serves the protocol of the node's own socket on connections that the plugin has accepted. */
   readonly endpoint: EndpointPort
   /**
-   * Only during `setup`: delays the result of each call that may write until the promise of `fn` has settled. `fn` is
-   * called after the event `call.finished`. If it fails, that is reported, and the caller gets the result anyway.
+   * Makes every call that may write wait for your function before its caller gets the result. Concord calls
+   * `fn` after the event `call.finished`, and waits until its promise has settled. If `fn` fails, the failure
+   * is reported, and the caller still gets the result. Call `holdAnswers` only during `setup`.
    */
   holdAnswers(fn: () => Promise<void> | undefined): void
   /**
-   * Creates a directory if necessary, and locks it against other nodes and plugins until the `onClose` functions of this
-   * plugin have run, or the process ends. Call it before the first write to a directory that the plugin writes alone. The
-   * lock consists of the files `.concord.lock` and `.concord.pid`. In `testCluster` nothing is locked.
+   * Locks a directory against other nodes and plugins, and creates it if necessary. Call this before you
+   * first write to a directory that only your plugin may write. The lock lasts until this plugin's `onClose`
+   * functions have run, or until the process ends.
+   *
+   * The lock consists of the files `.concord.lock` and `.concord.pid`. In `testCluster` nothing is locked.
    *
    * @param dir an absolute path.
-   * @throws `DIRECTORY_LOCKED` - names the holder; `open` rejects with it if `setup` does. `STORAGE_FAILED` - the node has
-   *   lost its data directory. `INVALID_ARGUMENT`, `STOPPED`, or the error of the file system.
+   * @throws `DIRECTORY_LOCKED` - someone else holds the lock, and the error names the holder. If `setup`
+   *   rejects with this error, `open` does too. `STORAGE_FAILED` - the node has lost its data directory. Also
+   *   `INVALID_ARGUMENT`, `STOPPED`, or an error of the file system.
    */
   lockDirectory(dir: string): Promise<LockedDirectory>
   /**
-   * Only during `setup`: reports what reduces safety in `status().unsafe`. A text is also logged. A function is called for each
-   * status, and returns undefined while all is well; if it throws, that is reported, and the line is left out.
+   * Adds a warning to `unsafe` in `db.status()`, for anything that makes the store less safe. Call it only
+   * during `setup`.
+   *
+   * If you pass a text, it is also logged. If you pass a function, it is called for each status, and returns
+   * undefined while all is well. If the function throws, the failure is reported and the warning is left out.
    */
   unsafe(text: string | (() => string | undefined)): void
   /**
-   * Only during `setup`: adds data of this plugin to `reports` in `db.status()`. `fn` returns plain data and must not
-   * throw. If its field `trouble` has a text, `concord doctor` shows that as a warning.
+   * Adds data of this plugin to `reports` in `db.status()`. Call it only during `setup`. `fn` must return
+   * plain data, and must not throw. If the data has a text in the field `trouble`, `concord doctor` shows
+   * that text as a warning.
    */
   reports(fn: (reader: StatusReader) => object): void
   /**
-   * Only during `setup`: adds data of this plugin to `state.reports` of this member, in `cluster.status()` of every node.
-   * Every caller that may read any key sees it. `fn` is called from `onReady` on, whenever a member asks, and returns an
-   * object of at most 8,192 characters as JSON. If it throws or returns more, that is reported, and the data is left out.
+   * Publishes data of this plugin to the whole cluster. On every node, `cluster.status()` then shows the data
+   * in `state.reports` of this member. Any caller who may read at least one key can see it. Call
+   * `reportsToMembers` only during `setup`.
+   *
+   * From `onReady` on, `fn` is called whenever a member asks. It must return an object whose JSON has at most
+   * 8,192 characters. If it throws or returns more, the failure is reported and the data is left out.
    */
   reportsToMembers(fn: () => object): void
-  /** Publishes the URL of this plugin on this node: `cluster.status()` of any node has it in `state.urls`. */
+  /**
+   * Publishes the URL at which this plugin can be reached on this node. On every node, `cluster.status()`
+   * then shows the URL in `state.urls`.
+   */
   reachedAt(url: string): void
-  /** Adds HTTP routes of this plugin. `all` has those of all plugins, and is complete from `onReady` on. */
+  /**
+   * Lets the plugin add HTTP routes. `all` lists the routes of all plugins, and is complete from `onReady`
+   * on.
+   */
   readonly routes: {
     /**
-     * Only during `setup`.
+     * Adds a route, which is served while the plugin `http` is on. Call it only during `setup`.
      *
      * @throws `PLUGIN_INVALID` - the route has no permission, or another plugin has the same route.
      */
@@ -296,15 +375,19 @@ export interface Context<Command = never, Result = never, Settings = unknown> {
   readonly metrics: PluginMetrics
   /** Listens to events of this node, and emits them. */
   readonly telemetry: PluginTelemetry
-  /** All operations of this node, each name once: those of the store, then those of the plugins that are on. */
+  /**
+   * Lists each operation of this node once. The store's own operations come first, followed by the operations
+   * of the plugins that are on.
+   */
   readonly operations: readonly KnownOperation[]
   /** Use this clock instead of the system's: tests run plugins with a simulated one. */
   readonly clock: Clock
   /** Aborts when this plugin is closed, just before its `onClose` functions run. */
   readonly signal: AbortSignal
   /**
-   * The service of another plugin, which must be named in `requires` or `after`. Throws
-   * `PLUGIN_NOT_ENABLED` if it is off, or returns undefined if `optional`.
+   * Returns the service of another plugin, which is what that plugin's `setup` returned. Your plugin must
+   * list the other plugin in `requires` or `after`. If the other plugin is off, this throws
+   * `PLUGIN_NOT_ENABLED`, or returns undefined if you pass `{ optional: true }`.
    */
   plugin<R extends PluginName | Plugin>(ref: R): ServiceOf<R>
   plugin<R extends PluginName | Plugin>(
@@ -312,29 +395,44 @@ export interface Context<Command = never, Result = never, Settings = unknown> {
     options: { readonly optional: true },
   ): ServiceOf<R> | undefined
   /**
-   * Runs once the node has recovered and its store can be called; one plugin after another. `open` waits for it, and a
-   * cluster may have no leader yet: do not await a write or a linearizable read here.
+   * Registers a function that runs when the node has loaded its data and the store can be called. The
+   * functions of the plugins run one after another, and `open` waits for them.
+   *
+   * Do not await a write or a linearizable read in `fn`, because a cluster may have no leader yet.
    */
   onReady(fn: () => void | Promise<void>): void
-  /** Runs first when the node closes: accept no more work, and finish the work in progress. Last plugin first. */
+  /**
+   * Registers a function that runs when the node begins to close. Stop accepting work there, and finish the
+   * work in progress. The plugin that was set up last is drained first.
+   */
   onDrain(fn: () => void | Promise<void>): void
-  /** Runs last: release all resources. Latest function first, last plugin first. */
+  /**
+   * Registers a function that runs at the end of closing. Release all resources there. The plugin that was
+   * set up last closes first, and within a plugin the function that was added last runs first.
+   */
   onClose(fn: () => void | Promise<void>): void
 }
 
 /** Serves other processes in the protocol of the node's own socket. */
 export interface EndpointPort {
-  /** The error for a client that connects now; undefined if it would be accepted. */
+  /**
+   * The error with which a client would be refused if it connected now. Undefined if the client would be
+   * accepted.
+   */
   readonly refusal: ConcordError | undefined
   /**
-   * Takes over a connection, whatever protocol it had before. Every call is authorized by its token, as on the node's own
-   * socket; calls that are permitted only on that socket are refused. `finish` completes the calls in progress, then closes.
+   * Takes over a connection, whatever protocol it spoke before, and serves Concord's clients on it. Each call
+   * is authorized by its token, as on the node's own socket. Calls that are allowed only on the node's own
+   * socket are refused. The returned `finish` lets the calls in progress complete, and then closes the
+   * connection.
    */
   accept(socket: Socket): { finish(): Promise<void> }
   /**
-   * For a server with another protocol: counts one response against the node's read budget. Close it when the response ends.
+   * Counts one response against the node's memory budget for reads. Use it in a server that speaks another
+   * protocol, such as HTTP. Close the returned object when the response ends.
    *
-   * @param client identifies the client. While the budget is used up, different clients get room in turn.
+   * @param client identifies the client. While the budget is used up, different clients take turns to get
+   *   room.
    */
   memoryFor(client: string): ResponseMemory
 }

@@ -21,7 +21,10 @@ import type { Slice } from './state/slice.ts'
 // oxlint-disable-next-line typescript/no-empty-object-type
 export interface PluginRegistry {}
 
-/** A plugin's definition, frozen. Only the host uses its other fields than name and version. */
+/**
+ * A plugin, as `definePlugin` returns it. The object is frozen. Its fields other than `name` and `version`
+ * are only for Concord's own use.
+ */
 export interface Plugin<out N extends string = string, out O = unknown, out S = unknown, out Ops = unknown> {
   /** Its name in the config, in `db.plugin` and on the command line. */
   readonly name: N
@@ -72,7 +75,7 @@ type FirstWord<Name> = Name extends `${infer First}.${string}` ? First : Name
 /** The operations of a plugin with this service, by name. */
 export type Operations<Service = never> = { readonly [name: string]: Operation<never, unknown, Service> }
 
-/** What a function in `methods` gets before the caller's arguments. */
+/** The first argument of each function in a plugin's `methods`. The caller's own arguments follow it. */
 export interface MethodContext {
   /** The store that the method was called on, with its defaults and its token. */
   readonly store: Store
@@ -80,26 +83,36 @@ export interface MethodContext {
   readonly clock: Clock
   /** Random numbers and ids; seeded in `testCluster`. */
   readonly entropy: Entropy
-  /** The log of the node. In a client: the `logger` given to `connect`, else warnings and errors on stderr. */
+  /**
+   * The node's logger. In a client, it is the `logger` that was passed to `connect`, or else a logger that
+   * writes warnings and errors to stderr.
+   */
   readonly log: Log
   /**
-   * Aborts with `STOPPED` when `close()` is called, or the node stops. One object for all stores of a node or client. `close()` waits
-   * up to `shutdownMs` for a call in progress that has not called `onClose`, so a method that waits has to end by this signal.
+   * Aborts with `STOPPED` when `close()` is called or the node stops. All stores of one node or client share
+   * the same signal.
+   *
+   * A method that waits for something must end when this signal aborts. Otherwise it delays `close()`, which
+   * waits up to `shutdownMs` for each call in progress that has not called `onClose`.
    */
   readonly signal: AbortSignal
   /**
-   * Runs `fn` in `close()`, after `signal` has aborted and while the store still takes calls. All such functions run at
-   * once, and `close()` waits at most 2 s for them; their errors are logged. They do not run when the node fails.
-   * Returns a function that removes `fn`.
+   * Registers a function that runs during `close()`, after `signal` has aborted and while the store still
+   * accepts calls. Returns a function that removes `fn` again.
    *
-   * @param finish for work of the application that has to end first: `close()` calls it, and runs `fn` when the promise that it
-   *   returns has settled, at the latest after `shutdownMs`.
+   * All registered functions run at the same time. `close()` waits at most 2 s for them, and logs their
+   * errors. They do not run when the node fails.
+   *
+   * @param finish use it if work of the application has to end before `fn` runs. `close()` calls `finish`
+   *   first, and runs `fn` when the promise of `finish` has settled, or after `shutdownMs` at the latest.
    */
   readonly onClose: (fn: () => unknown, finish?: () => unknown) => () => void
   /**
-   * Calls `fn` with the reason when the node has failed and starts again behind this store. What the method has written or read
-   * may be undone, and its streams end; `signal` does not abort. Never called in a client of `connect`. Returns a function
-   * that removes `fn`.
+   * Registers a function that is called when the node has failed and Concord restarts it while the
+   * application keeps the same store. `fn` gets the failure. Returns a function that removes `fn` again.
+   *
+   * After such a restart, whatever the method has written or read may have been undone, and its streams end.
+   * `signal` does not abort. In a client from `connect`, `fn` is never called.
    */
   readonly onRestart: (fn: (cause: Error) => void) => () => void
 }
@@ -108,10 +121,11 @@ export interface MethodContext {
 export type ClientMethods = { readonly [name: string]: (ctx: MethodContext, ...given: never[]) => unknown }
 
 /**
- * A function in `methods` as the store has it: `interface StoreOperations { hold: ClientMethodOf<typeof hold> }`.
+ * The type of the store's method for a function in `methods`, which is that function without its first
+ * parameter. Use it as in `interface StoreOperations { hold: ClientMethodOf<typeof hold> }`.
  *
- * TypeScript drops the type parameters of a function in such a type. For a generic `async` method, pass them on:
- * `hold<T>(...given: Parameters<ClientMethodOf<typeof hold<T>>>): ReturnType<typeof hold<T>>`.
+ * TypeScript drops a function's type parameters in such a type. For a generic `async` method, pass them on
+ * yourself: `hold<T>(...given: Parameters<ClientMethodOf<typeof hold<T>>>): ReturnType<typeof hold<T>>`.
  */
 export type ClientMethodOf<F> = F extends (ctx: MethodContext, ...given: infer Given) => infer Result
   ? (...given: Given) => Promise<Awaited<Result>>
@@ -137,7 +151,10 @@ export type NoOptions = { readonly [option: string]: never }
 /** A JSON Schema (2020-12) of type `object`, as plain data. */
 export type JsonSchema = { readonly [keyword: string]: unknown }
 
-/** `Written` is the type of the options in a config, `Full` that in `setup`: validated, with defaults filled in. */
+/**
+ * The schema of a plugin's options, with their types. `Written` describes the options as a user writes them
+ * in a config. `Full` describes them as `setup` gets them, validated and with the defaults filled in.
+ */
 export interface OptionsSchema<Written extends object, Full = Written> {
   /** The schema as it was declared. */
   readonly json: JsonSchema
@@ -145,10 +162,10 @@ export interface OptionsSchema<Written extends object, Full = Written> {
   readonly '~types'?: (written: Written) => Full
 }
 
-/** The operations that a plugin adds to the store, known without its code: name -> what the method returns. */
+/** Lists a plugin's operations without loading its code. It maps each name to what the method returns. */
 export type OperationNames = { readonly [operation: string]: 'promise' | 'stream' }
 
-/** The built-in plugins: name -> how to load the module that exports the definition. */
+/** Maps the name of each built-in plugin to a function that loads the module with its definition. */
 export type BuiltinPlugins = { readonly [name: string]: BuiltinPlugin }
 
 /** Loads the module of a built-in plugin. */
@@ -164,15 +181,18 @@ export interface BuiltinPlugin {
         /** Imports the module. */
         readonly load: () => Promise<{ readonly methods: ClientMethods }>
         /**
-         * Fallback methods that return a handle at once, with the names of its functions: `db.cache(name, defaults).get(key)` calls
+         * Lists the methods that return a handle at once instead of a promise, each with the names of the
+         * handle's functions. They must be fallback methods, which give way to another plugin's method of the
+         * same name. For example, `db.cache(name, defaults).get(key)` calls
          * `cache(ctx, name, defaults, 'get', key)`. Default: none.
          */
         readonly handles?: { readonly [method: string]: readonly string[] } | undefined
       }
     | undefined
   /**
-   * Operation -> the method that gets its calls with `wait: true`, also from its route and verb: only the caller's process can wait
-   * beyond the life of a node. Default: none.
+   * Maps the name of an operation to the method that handles its calls with `wait: true`, including calls
+   * from its route and its command. A method runs in the caller's process, so it can keep waiting when a node
+   * stops, which an operation cannot. Default: none.
    */
   readonly waits?: { readonly [operation: string]: string } | undefined
   /** The `callOptions` of its definition, for nodes on which the plugin is off. Default: none. */
@@ -182,11 +202,17 @@ export interface BuiltinPlugin {
    * not mention the plugin refuses all calls, which would bypass the tokens. Default: false.
    */
   readonly holdsTokens?: boolean | undefined
-  /** Applications may have used the name before the plugin existed: a plugin in `use` replaces it. Default: false. */
+  /**
+   * Lets a plugin of the same name in `use` replace this one. Applications may have used the name before the
+   * built-in plugin existed. Default false.
+   */
   readonly isReplaceable?: boolean | undefined
 }
 
-/** The argument of `definePlugin`. TypeScript infers from top to bottom: write `slice`, then `setup`, then the rest. */
+/**
+ * Describes a plugin to `definePlugin`. Write `slice` first, then `setup`, and then the other fields, because
+ * TypeScript infers the types from top to bottom.
+ */
 export interface PluginDefinition<
   N extends string,
   Written extends object,
@@ -197,7 +223,10 @@ export interface PluginDefinition<
   Settings = unknown,
   Ops = unknown,
 > {
-  /** Lower case letters, digits and dashes, at most 40; the name in config, `db.plugin` and the CLI. */
+  /**
+   * The plugin's name in the config, in `db.plugin` and on the command line. It has at most 40 lower-case
+   * letters, digits and dashes.
+   */
   readonly name: N
   /** Semantic version of the plugin itself. */
   readonly version: string
@@ -206,8 +235,9 @@ export interface PluginDefinition<
   /** Schema of the plugin's options in the config. Default: it has no options. */
   readonly options?: OptionsSchema<Written, Full> | undefined
   /**
-   * The packages that the application has to install for these options. `open`, `concord start`, `doctor` and `config validate`
-   * name the missing ones of all plugins in one install command. Import them in `setup`, not at the top of the module.
+   * Returns the packages that the application has to install in order to use these options. `open`,
+   * `concord start`, `concord doctor` and `concord config validate` then show one install command for the
+   * missing packages of all plugins. Import the packages in `setup`, not at the top of your module.
    */
   packages?(options: NoInfer<Full>): readonly NeededPackage[]
   /** Plugins that must be on, and are set up before this one. */
@@ -217,58 +247,77 @@ export interface PluginDefinition<
   /** Plugins that are set up before this one if they are on. */
   readonly after?: readonly string[] | undefined
   /**
-   * Options that this plugin adds to calls of the store (`db.put(key, value, { dryRun: true })`). It gets
-   * them in `request.options` of the hooks and has to validate them; augment `CallOptions` for their types.
-   * While the plugin is off they are refused with `INVALID_OPTION`.
+   * Names the options that this plugin adds to calls of the store, as in
+   * `db.put(key, value, { dryRun: true })`. Your hook functions get them in `request.options`, and have to
+   * validate them. Add their types to the interface `CallOptions`.
+   *
+   * While the plugin is off, a call with one of these options rejects with `INVALID_OPTION`.
    */
   readonly callOptions?: readonly string[] | undefined
   /**
-   * Every member must run the plugin, as when it encrypts values. It becomes active when all members have it. From then on a node
-   * without it does not start (`SLICE_MISSING`), until `cluster.retire(name)`. While it is not active, its `write` taps can refuse
-   * writes, but not change them. Default: false. See docs/values.md.
+   * Declares that every member of the cluster must run the plugin, for example because it encrypts values.
+   * Default false. See docs/values.md.
+   *
+   * The plugin becomes active once all members have it. Until then, its `write` hook can refuse writes, but
+   * cannot change them. From then on, a node without the plugin refuses to start with `SLICE_MISSING`, until
+   * you call `cluster.retire(name)`.
    */
   readonly everyMember?: boolean | undefined
   /**
-   * The plugin decides which members of a cluster vote, through `ctx.membership`. The leader then promotes no learner by itself, a
-   * node is ready only when it can take a vote, and `close()` hands the vote over, within the plugin's option `leaveMs` if it has
-   * one, and else 20,000 ms. At most one plugin that is on may set it. Default: false.
+   * Declares that the plugin decides which members of the cluster vote, through `ctx.membership`. At most one
+   * of the plugins that are on may set it. Default false. It has these effects:
+   * - The leader no longer promotes a learner (a member without a vote) by itself.
+   * - A node is ready only when it is able to become a voter.
+   * - `close()` hands the node's vote over to another member. The time limit for that is the plugin's option
+   *   `leaveMs`, or 20,000 ms if the plugin has no such option.
    */
   readonly managesMembers?: boolean | undefined
   /**
-   * The plugin's space holds data that can be rebuilt, such as a cache. It is in no backup, and a restore of all keys
-   * empties it. It cannot be combined with `slice.change`. Default: false.
+   * Declares that the plugin's own keys hold data that can be rebuilt, such as a cache. Backups then leave
+   * these keys out, and a restore of all keys deletes them. You cannot combine it with `slice.change`.
+   * Default false.
    */
   readonly isTransient?: boolean | undefined
   /**
-   * The plugin's records in the users' key space, from any writer. `write` and `read` taps do not see these records, and a store
-   * at its memory quota still accepts them, up to a 32nd of the quota. Default: nothing.
+   * Describes the records that the plugin keeps among the application's keys. A key that matches counts as a
+   * record no matter who writes it. The hooks `write` and `read` skip these records. A store that has reached
+   * its memory quota still accepts them, up to a 32nd of the quota. Default: none.
    */
   readonly records?: readonly RecordKind[] | undefined
-  /** The plugin's part of the replicated state. */
+  /** The code that every node runs to update the plugin's replicated state. */
   readonly slice?: Slice<Command, Result, Settings, NoInfer<Full>> | undefined
-  /** Taps the hooks and returns the service. Must not use the store yet. */
+  /**
+   * Runs when the node starts. Add your hook functions here, and return the plugin's service, which the
+   * application gets from `db.plugin(name)`. Do not use the store yet: wait for `ctx.onReady`.
+   */
   setup(ctx: Context<Command, Result, Settings>, options: Full): S | Promise<S>
   /**
-   * The operations that the plugin adds to the store, by name: `hello`, or `tickets.list` for `db.tickets.list`. Each is declared once, by
-   * `operation`, and is then a method of every store, an HTTP route and a verb of the command line.
+   * The operations that the plugin adds to the store, by name. For example, `hello` becomes `db.hello`, and
+   * `tickets.list` becomes `db.tickets.list`. Declare each one with `operation`. Concord then offers it as a
+   * method of every store, as an HTTP route and as a subcommand of `concord`.
    *
-   * As a function it gets an `operation` that knows the types of the service and of the slice. `definePlugin` calls it once.
+   * You can also give a function that returns the operations. `definePlugin` calls it once, with a version of
+   * `operation` that knows the types of your service and your slice.
    */
   readonly operations?:
     | Operations<NoInfer<Awaited<S>>>
     | ((operation: NoInfer<DeclareOperation<Awaited<S>, Command, Result>>) => Ops & Operations)
     | undefined
   /**
-   * Methods of every store that run in the caller's process, so they may take callbacks and return live objects. On the
-   * store each returns a promise. Their arguments arrive unchecked. Keep them in a module of their own that imports little:
-   * clients pass them to `connect` in `use`.
+   * Adds methods to every store that run in the caller's process, not on the node. They can therefore take
+   * callbacks and return live objects. On the store, each method returns a promise. Concord does not check
+   * their arguments.
+   *
+   * Keep the methods in a module of their own that imports little, because clients have to load them and pass
+   * them to `connect` in `use`.
    */
   readonly methods?: ClientMethods | undefined
-  /** Verbs of the `concord` command, under the plugin's name. */
+  /** Adds subcommands to the `concord` command line. The name of each one begins with the plugin's name. */
   readonly commands?: readonly PluginCommand<NoInfer<Awaited<S>>>[] | undefined
   /**
-   * Checks for `concord doctor`, which must leave nothing changed. They run on the node, for callers with the permission
-   * `admin`, or in the process of the command line if no node runs. An error that they throw is shown as a failed check.
+   * Adds checks to `concord doctor`. They must leave nothing changed. If a node is running, they run on that
+   * node, and the caller needs the permission `admin`. Otherwise they run in the process of the command line.
+   * If the function throws, the error is shown as a failed check.
    */
   checks?(call: ChecksCall<NoInfer<Full>, NoInfer<Awaited<S>>>): Promise<readonly CheckResult[]>
 }

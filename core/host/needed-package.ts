@@ -7,9 +7,15 @@ export interface NeededPackage {
   readonly name: string
   /** The versions that work: `^5.5.0` or `>=10`, with one to three numbers. Default: all. */
   readonly version?: string | undefined
-  /** What needs it, in the words of the config: `plugins.http.rateLimit`. Default: `plugin "<name>"`. */
+  /**
+   * Names the feature that needs the package as it appears in the config, such as `plugins.http.rateLimit`.
+   * Default: `plugin "<name>"`.
+   */
   readonly for?: string | undefined
-  /** The plugin starts without it, and only the feature that `for` names is missing. Default false. */
+  /**
+   * True if the plugin can start without the package, and then lacks only the feature in `for`. Default
+   * false.
+   */
   readonly optional?: boolean | undefined
 }
 

@@ -7,8 +7,9 @@ import { optionsCheck, type OptionsShape } from '../../core/base/options.ts'
 import { MAX_TTL_SECONDS } from '../../core/base/time.ts'
 
 /**
- * A store of any kind, or the promise of `open()` or `connect()`, which a CommonJS module cannot await. An adapter never
- * closes it. If the promise rejects, every call of the adapter fails with that error.
+ * The store that an adapter uses. You can also pass the promise from `open()` or `connect()`, which helps in
+ * a CommonJS module because that cannot await at its top level. If the promise rejects, every call of the
+ * adapter fails with that error. An adapter never closes the store.
  */
 export type StoreSource = Store | PromiseLike<Store>
 

@@ -13,19 +13,27 @@ import { deleteRepeatedly, noteRevision, putRepeatedly } from './repeated-write.
 
 /** Options of `secondaryStorage`. */
 export interface SecondaryStorageOptions {
-  /** The beginning of its keys: at most 256 bytes, ending in `/` or `:`. Default `better-auth/`. */
+  /**
+   * The prefix of the adapter's keys. It must end in `/` or `:`, and have at most 256 bytes. Default
+   * `better-auth/`.
+   */
   readonly prefix?: string | undefined
 }
 
 /** What better-auth takes as `secondaryStorage`. A key is any string. The functions need no `this`. */
 export interface SecondaryStorage {
-  /** The value, or null if the key is absent or has expired. A counter is given as its digits. */
+  /**
+   * Resolves with the value, or with null if the key is absent or has expired. A counter is returned as a
+   * string of digits.
+   */
   readonly get: (key: string) => Promise<string | null>
   /** Like `get`, and deletes the key. Of all callers in all processes, only one gets the value. */
   readonly getAndDelete: (key: string) => Promise<string | null>
   /** Adds 1 atomically, and resolves with the sum. `ttl`, in seconds, applies only if the call creates the counter. */
   readonly increment: (key: string, ttl: number) => Promise<number>
-  /** `ttl` in seconds; without it the key does not expire. A `ttl` of 0 or less deletes the key. */
+  /**
+   * Stores the value for `ttl` seconds, or for ever if you omit `ttl`. A `ttl` of 0 or less deletes the key.
+   */
   readonly set: (key: string, value: string, ttl?: number) => Promise<void>
   /** Deletes the key. Also resolves if the key does not exist. */
   readonly delete: (key: string) => Promise<void>
@@ -41,9 +49,12 @@ const textOf = (value: unknown): string | null =>
   typeof value === 'number' ? String(value) : ((value as string | undefined) ?? null)
 
 /**
- * The secondary storage for better-auth: `betterAuth({ secondaryStorage: secondaryStorage(db), … })`. Sessions and
- * verification values are keys below the prefix. With the plugin `coordination`, the library's rate limiter counts with
- * `db.limit`, so that its counters cannot take the memory that sessions need. Errors of the store reach the library as they are.
+ * Creates a secondary storage for better-auth, which you use as in
+ * `betterAuth({ secondaryStorage: secondaryStorage(db), … })`. It stores sessions and verification values as
+ * keys under the prefix. Errors of the store reach the library unchanged.
+ *
+ * If the plugin `coordination` is on, the library's rate limiter counts with `db.limit`. Its counters then
+ * cannot use up the memory that sessions need.
  *
  * @throws `INVALID_ARGUMENT`, `INVALID_OPTION` - names the argument or option.
  */

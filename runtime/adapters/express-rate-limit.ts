@@ -9,20 +9,24 @@ import { countRepeatedly } from './repeated-call.ts'
 /** Options of `rateLimitStore`. */
 export interface RateLimitStoreOptions {
   /**
-   * The beginning of its keys for `db.limit`: at most 256 bytes, ending in `/` or `:`. Default `express/`. Limiters with the
-   * same prefix and the same `windowMs` share their counts, in all processes.
+   * The prefix of the keys that the adapter passes to `db.limit`. It must end in `/` or `:`, and have at most
+   * 256 bytes. Default `express/`. Limiters with the same prefix and the same `windowMs` share their counts,
+   * across all processes.
    */
   readonly prefix?: string | undefined
   /**
-   * The most requests that a process counts with one write, 1 to 1,000,000; default 1. See `reserve` of `db.limit`: a busy
-   * client may then be refused early, by up to `reserve - 1` requests for each process.
+   * Saves writes by letting a process count up to this many requests in advance with one write. It can be 1
+   * to 1,000,000, and is 1 by default.
+   *
+   * The price is that a busy client may be refused early, by up to `reserve - 1` requests for each process.
+   * See the option `reserve` of `db.limit`.
    */
   readonly reserve?: number | undefined
 }
 
 /** The hits of a client in its current window. */
 export interface ClientHits {
-  /** Includes refused requests. */
+  /** The number of requests in the window, including refused requests. */
   totalHits: number
   /** The end of the window, by this process's clock. */
   resetTime: Date
@@ -102,9 +106,11 @@ class ConcordRateLimitStore {
 }
 
 /**
- * A store for express-rate-limit: `rateLimit({ store: rateLimitStore(db), … })`. Needs the plugin `coordination`. Each request
- * is one write, except with `reserve`. A failure of the store is an error, never the status 429: the library's option passOnStoreError decides
- * whether the request passes.
+ * Creates a store for express-rate-limit, which you use as in `rateLimit({ store: rateLimitStore(db), … })`.
+ * It needs the plugin `coordination`. Each request costs one write, unless you set `reserve`.
+ *
+ * If Concord fails, the library gets an error, and the client never gets the status 429 for it. The library's
+ * option passOnStoreError decides whether the request then passes.
  *
  * @throws `INVALID_ARGUMENT`, `INVALID_OPTION` - names the argument or option.
  */

@@ -7,21 +7,24 @@ import { type Count, Counters, REFUSED } from './counters.ts'
 /** Options of `rateLimitStore`. */
 export interface RateLimitStoreOptions {
   /**
-   * The beginning of its counters' keys: at most 256 bytes, ending in `/` or `:`. Default `fastify/`. Applications with the same
-   * prefix share their counts, in all processes.
+   * The prefix of the counters' keys. It must end in `/` or `:`, and have at most 256 bytes. Default
+   * `fastify/`. Applications with the same prefix share their counts, across all processes.
    */
   readonly prefix?: string | undefined
   /**
-   * The most requests that a process counts with one write, 1 to 1,000,000; default 1. See `reserve` of `db.limit`: a busy
-   * client may then be refused early, by up to `reserve - 1` requests for each process. If refunds outnumber requests, each
-   * process may admit up to `reserve - 1` too many.
+   * Saves writes by letting a process count up to this many requests in advance with one write. It can be 1
+   * to 1,000,000, and is 1 by default.
+   *
+   * The price is that a busy client may be refused early, by up to `reserve - 1` requests for each process.
+   * If there are more refunds than requests, each process may also admit up to `reserve - 1` requests too
+   * many. See the option `reserve` of `db.limit`.
    */
   readonly reserve?: number | undefined
 }
 
 /** The requests of a client in its current window. */
 export interface ClientHits {
-  /** Includes refused requests. */
+  /** The number of requests in the window, including refused requests. */
   current: number
   /** Milliseconds until the window ends. */
   ttl: number
@@ -34,11 +37,14 @@ export type HitsCallback = (error: Error | null, hits?: ClientHits) => void
 export interface RateLimitStore {
   /** Counts a request. `timeWindow` is in milliseconds. */
   incr(client: string, callback: HitsCallback, timeWindow: number, max: number): void
-  /** Counts nothing: for `{ increment: false }`. */
+  /** Reads the client's count without adding to it. The library calls it for `{ increment: false }`. */
   read(client: string, callback: HitsCallback): void
-  /** Takes a request off the count, but not below 0: for `{ refund: true }`. The window stays. */
+  /**
+   * Takes one request off the count, but not below 0, and leaves the window as it is. The library calls it
+   * for `{ refund: true }`.
+   */
   decr(client: string, callback: HitsCallback): void
-  /** The store of a limiter with options of its own. */
+  /** Returns the store for a limiter that has options of its own. */
   child(settings: object): RateLimitStore
 }
 
@@ -75,9 +81,14 @@ function extensionMs(settings: Settings, timeWindow: number, excess: number): nu
 }
 
 /**
- * A store for @fastify/rate-limit: `app.register(rateLimit, { store: rateLimitStore(db), … })`. Needs the plugin `coordination`.
- * Each request is one write, except with `reserve`; a refused one is two with `continueExceeding` or `exponentialBackoff`. A failure of the store
- * is an error, never the status 429: the library's option skipOnError decides whether the request passes.
+ * Creates a store for @fastify/rate-limit, which you use as in
+ * `app.register(rateLimit, { store: rateLimitStore(db), … })`. It needs the plugin `coordination`.
+ *
+ * Each request costs one write, unless you set `reserve`. With `continueExceeding` or `exponentialBackoff`, a
+ * refused request costs two writes.
+ *
+ * If Concord fails, the library gets an error, and the client never gets the status 429 for it. The library's
+ * option skipOnError decides whether the request then passes.
  *
  * @returns a class, which the library instantiates.
  * @throws `INVALID_ARGUMENT`, `INVALID_OPTION` - names the argument or option.

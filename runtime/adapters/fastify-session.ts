@@ -9,14 +9,23 @@ export type { SessionStoreOptions }
 
 /** A store of @fastify/session. Errors of the store reach the callbacks. */
 export interface FastifySessionStore {
-  /** Passes the JSON form of the session; `undefined` if it is absent or has expired. */
+  /**
+   * Passes the JSON form of the session to the callback, or `undefined` if the session is absent or has
+   * expired.
+   */
   get<Session>(id: string, callback: Callback<Session>): void
-  /** Stores the JSON form of the session until its cookie ends. Does nothing if the session has left the store. */
+  /**
+   * Stores the JSON form of the session until its cookie expires. Does nothing if the session was destroyed
+   * or has expired since it was loaded.
+   */
   set(id: string, session: object, callback: Callback): void
   /**
-   * Like `set`, but only over a stored session of this generation; a session without one has its id as generation. Otherwise
-   * the error has the code `ENOENT`. The library calls it since version 11.2. Saves of one session wait for each other, and
-   * the deadline of each begins with its turn. While 4,096 wait, further ones fail with `OVERLOADED`.
+   * Works like `set`, but saves only if the stored session has the given `generation`. Otherwise the callback
+   * gets an error with the code `ENOENT`. A session that has no generation uses its id as one. The library
+   * calls this method since version 11.2.
+   *
+   * Saves of the same session wait for each other, and the timeout of each save starts when its turn comes.
+   * While 4,096 saves are waiting, further saves fail with `OVERLOADED`.
    */
   compareAndSet(id: string, generation: string, session: object, callback: Callback): void
   /** Deletes the session. */
@@ -57,8 +66,11 @@ function cookieOptionsOf(session: SessionLike): CookieOptions | undefined {
 }
 
 /**
- * A store for @fastify/session: `app.register(session, { store: sessionStore(db), … })`. The library saves the session on
- * every request, which is one write each, unless it is given `rolling: false` or the store has `touchAfter`.
+ * Creates a store for @fastify/session, which you use as in
+ * `app.register(session, { store: sessionStore(db), … })`.
+ *
+ * The library saves the session on every request, which costs one write each time. To avoid that, give the
+ * library `rolling: false`, or give this store `touchAfter`.
  *
  * @throws `INVALID_ARGUMENT`, `INVALID_OPTION` - names the argument or option.
  */

@@ -9,11 +9,13 @@ import { keyPart, mapInWindows } from './collection.ts'
 
 /** Options of `keyvStore` and `keyv5Store`. */
 export interface KeyvStoreOptions {
-  /** The beginning of its keys: at most 256 bytes, ending in `/` or `:`. Default `keyv/`. */
+  /**
+   * The prefix of the adapter's keys. It must end in `/` or `:`, and have at most 256 bytes. Default `keyv/`.
+   */
   readonly prefix?: string | undefined
   /**
-   * The name of a cache of the plugin `cache`, which then holds the items, and evicts them to stay within its budget. Default: none,
-   * the items are keys of the store.
+   * Stores the items in the cache of this name, which needs the plugin `cache`. The cache evicts items to
+   * stay within its budget. By default the items are ordinary keys of the store.
    */
   readonly cache?: string | undefined
 }
@@ -149,7 +151,8 @@ class Keyv5Adapter extends KeyvAdapter {
 }
 
 /**
- * A storage adapter for keyv 6: `new Keyv(keyvStore(db))`. keyv 5 throws an error that names `keyv5Store`.
+ * Creates a storage adapter for keyv 6, which you use as in `new Keyv(keyvStore(db))`. If you pass it to keyv
+ * 5, you get an error that tells you to use `keyv5Store`.
  *
  * @throws `INVALID_ARGUMENT`, `INVALID_OPTION` - names the argument or option.
  */

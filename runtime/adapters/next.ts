@@ -15,7 +15,10 @@ import { SharedCache } from './next/shared-cache.ts'
 
 /** Options of `cacheHandler`. */
 export interface CacheHandlerOptions {
-  /** The name for `db.cache()`. Applications that share a store need different names. Default `next`. */
+  /**
+   * The name of the cache to use, as in `db.cache(name)`. Applications that share a store need different
+   * names. Default `next`.
+   */
   readonly cache?: string | undefined
 }
 
@@ -35,7 +38,10 @@ export interface CachedResult {
   expire: number
 }
 
-/** The profile of a revalidation. Without one, values expire at once. */
+/**
+ * Says how long values are still served after their tag was revalidated. Without a profile, they expire at
+ * once.
+ */
 export interface RevalidationProfile {
   /** Seconds for which values are still served as stale. Default: for ever. */
   readonly expire?: number | undefined
@@ -45,36 +51,55 @@ export interface RevalidationProfile {
 export interface RequestCacheHandler {
   /** The value and the time of its `set` in ms since 1970, or `null` for a miss. */
   get(key: string, context: object): Promise<{ value: unknown; lastModified: number } | null>
-  /** Stores the value. Revalidations since the request's first `get` apply to it. */
+  /**
+   * Stores the value. If one of its tags was revalidated since the request's first `get`, that revalidation
+   * also applies to this value.
+   */
   set(key: string, value: object | null, context: object): Promise<void>
-  /** The same as `updateTags` of the class. */
+  /** Revalidates the tags, in the same way as the static method `updateTags`. */
   revalidateTag(tags: string | readonly string[], profile?: RevalidationProfile): Promise<void>
   /** Does nothing: each `get` asks the store. */
   resetRequestCache(): void
 }
 
-/** A class for the setting "cacheHandler", whose static methods serve the setting "cacheHandlers". Only Next.js calls it. */
+/**
+ * The class that you give to Next.js in the setting "cacheHandler". Its static methods also serve the setting
+ * "cacheHandlers". Only Next.js calls it.
+ */
 export interface NextCacheHandler {
   /** Creates the handler of one request. */
   new (context: object): RequestCacheHandler
-  /** The result, or `undefined` if there is none, or one of its tags or of `softTags` has expired. */
+  /**
+   * Resolves with the cached result. It resolves with `undefined` if there is none, or if one of the result's
+   * tags or one of `softTags` has expired.
+   */
   get(key: string, softTags: readonly string[]): Promise<CachedResult | undefined>
-  /** Stores the result, unless it fails. Revalidations since its function was called apply to it. */
+  /**
+   * Stores the result, unless the cached function fails. If one of the result's tags was revalidated since
+   * that function was called, the revalidation also applies to this result.
+   */
   set(key: string, result: Promise<CachedResult>): Promise<void>
   /** Does nothing: the store checks the tags in each `get`. */
   refreshTags(): Promise<void>
   /** Resolves to `Infinity`, which tells Next.js that `get` checks the soft tags. */
   getExpiration(): Promise<number>
-  /** Revalidates the tags for all instances and builds. If that fails, it warns, and is repeated in the background. */
+  /**
+   * Revalidates the tags for all instances and builds of the application. If that fails, the adapter emits a
+   * warning and tries again in the background.
+   */
   updateTags(tags: readonly string[], profile?: RevalidationProfile): Promise<void>
 }
 
 /**
- * The default export for the file that "cacheHandler" and "cacheHandlers" name in the config of Next.js. The store needs the
- * plugin `cache`. A read or write that fails counts as a miss, and causes a process warning, at most one a minute.
- * In an outage, a built page is served for 60 seconds after this process last found it fresh, unless the process revalidates it.
+ * Creates a cache handler for Next.js. Make it the default export of the file that "cacheHandler" and
+ * "cacheHandlers" name in the config of Next.js. The store needs the plugin `cache`.
  *
- * @param store opens the store. It is called at the first request, again after it has failed, and never by `next build`.
+ * A read or write that fails counts as a cache miss. It also causes a process warning, at most once a minute.
+ * While the store is unavailable, a page from the build is still served for 60 seconds after this process
+ * last found it fresh, unless this process revalidates the page.
+ *
+ * @param store a function that opens the store. It is called at the first request, and called again if it has
+ *   failed. `next build` never calls it.
  * @throws `INVALID_ARGUMENT`, `INVALID_OPTION` - names the argument or option.
  */
 export function cacheHandler(store: () => StoreSource, options: CacheHandlerOptions = {}): NextCacheHandler {

@@ -10,11 +10,14 @@ import { type StoreSource, checkOptions, checkPrefix, checkStore } from './argum
 
 /** Options of `flagProvider`. */
 export interface FlagProviderOptions {
-  /** The beginning of the flags' keys: at most 256 bytes, ending in `/` or `:`. Default `flags/`. */
+  /**
+   * The prefix of the flags' keys. It must end in `/` or `:`, and have at most 256 bytes. Default `flags/`.
+   */
   readonly prefix?: string | undefined
   /**
-   * How long initialization waits for the flags, in ms, 1 to 2^31-1. Default 5000. After that it rejects with `TIMEOUT`; the
-   * provider keeps trying, and reports when it is ready.
+   * How long initialization waits for the flags, in ms. It can be 1 to 2^31-1, and is 5000 by default. After
+   * that time, initialization rejects with `TIMEOUT`. The provider still keeps trying, and reports when it is
+   * ready.
    */
   readonly timeoutMs?: number | undefined
 }
@@ -290,11 +293,18 @@ function metadataOf({ flagMetadata }: VariantFlag): FlagMetadata {
 }
 
 /**
- * A provider for @openfeature/server-sdk: `await OpenFeature.setProviderAndWait(flagProvider(db))`. Needs the plugin
- * `event-stream`. The flag `dark` is the key `flags/dark`, which holds its value or
- * `{ variants, defaultVariant, disabled, flagMetadata }`. `defaultVariant: null` gives the caller's default, with the reason `DEFAULT`.
- * Evaluations read this process's memory and ignore the evaluation context; objects are frozen. After any error of the store,
- * such as a refused token, the provider keeps its last flags with the reason `STALE`, and tries again until it is closed.
+ * Creates a provider for @openfeature/server-sdk, which you use as in
+ * `await OpenFeature.setProviderAndWait(flagProvider(db))`. It needs the plugin `event-stream`.
+ *
+ * Each flag is one key. For example, the flag `dark` is the key `flags/dark`. The key holds either the flag's
+ * value or an object `{ variants, defaultVariant, disabled, flagMetadata }`. With `defaultVariant: null`, the
+ * caller gets its own default value, with the reason `DEFAULT`.
+ *
+ * An evaluation reads from this process's memory, and ignores the evaluation context. Objects that it returns
+ * are frozen.
+ *
+ * After any error of the store, such as a refused token, the provider keeps serving its last flags with the
+ * reason `STALE`. It tries again until it is closed.
  *
  * @throws `INVALID_ARGUMENT`, `INVALID_OPTION` - names the argument or option.
  */

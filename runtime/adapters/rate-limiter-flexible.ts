@@ -6,11 +6,17 @@ import { type Count, Counters } from './counters.ts'
 
 /** Options of `rateLimiter`. All except `prefix` and `reserve` are the library's own, and it checks them. */
 export interface RateLimiterOptions {
-  /** The beginning of its counters' keys, before `keyPrefix`: at most 256 bytes, ending in `/` or `:`. Default `flexible/`. */
+  /**
+   * The prefix of the counters' keys, which comes before `keyPrefix`. It must end in `/` or `:`, and have at
+   * most 256 bytes. Default `flexible/`.
+   */
   readonly prefix?: string | undefined
   /**
-   * The most points that a process counts with one write, 1 to 1,000,000; default 1. See `reserve` of `db.limit`: a busy
-   * client may then be refused early, by up to `reserve - 1` points for each process.
+   * Saves writes by letting a process count up to this many points in advance with one write. It can be 1 to
+   * 1,000,000, and is 1 by default.
+   *
+   * The price is that a busy client may be refused early, by up to `reserve - 1` points for each process. See
+   * the option `reserve` of `db.limit`.
    */
   readonly reserve?: number | undefined
   /** Points that a key may consume within `duration`. */
@@ -21,15 +27,24 @@ export interface RateLimiterOptions {
   readonly keyPrefix?: string | undefined
   /** Seconds for which a key is refused once it has consumed more than `points`. Default 0, for no block. */
   readonly blockDuration?: number | undefined
-  /** The consumed points at which `blockDuration` begins. Default: one more than `points`. */
+  /**
+   * The block of `blockDuration` begins when a key has consumed this many points. Default: one more than
+   * `points`.
+   */
   readonly blockOnConsumed?: number | undefined
   /** Whether `consume` delays calls to spread them over `duration`. Default false. */
   readonly execEvenly?: boolean | undefined
   /** The shortest delay of `execEvenly`. Default: `duration` divided by `points`. */
   readonly execEvenlyMinDelayMs?: number | undefined
-  /** The consumed points from which this process refuses a key without asking the store. Default 0, for never. */
+  /**
+   * Once a key has consumed this many points, this process refuses it without asking the store. The default
+   * of 0 turns that off.
+   */
   readonly inMemoryBlockOnConsumed?: number | undefined
-  /** Seconds for which it does so. Default: until the key's points are forgotten. */
+  /**
+   * For how many seconds this process refuses a key that has reached `inMemoryBlockOnConsumed`. By default it
+   * does so until the key's points are forgotten.
+   */
   readonly inMemoryBlockDuration?: number | undefined
   /** A limiter of the library, such as RateLimiterMemory, that answers when the store fails. */
   readonly insuranceLimiter?: { consume(key: string): Promise<unknown> } | undefined
@@ -37,7 +52,10 @@ export interface RateLimiterOptions {
 
 /** The module `rate-limiter-flexible`, as far as it is needed here. */
 export interface RateLimiterLibrary<Limiter> {
-  /** The module does not export the base class of its stores, so it is taken from this one. */
+  /**
+   * The adapter finds the base class of the library's stores through this class, because the module does not
+   * export it.
+   */
   readonly RateLimiterRedis: new (options: never) => Limiter
   /** The library tells a refusal from a failure by this class. */
   readonly RateLimiterRes: new (
@@ -78,9 +96,12 @@ type BaseClass = new (options: RateLimiterOptions) => {
 }
 
 /**
- * A limiter with all methods of the library's limiters: `rateLimiter(flexible, db, { points: 5, duration: 60 })`. Needs the plugin
- * `coordination`. Points are whole numbers. `consume` rejects with a `RateLimiterRes` over the limit, and with an `Error` if
- * the store fails and there is no `insuranceLimiter`.
+ * Creates a limiter for rate-limiter-flexible, as in
+ * `rateLimiter(flexible, db, { points: 5, duration: 60 })`. It has all the methods of the library's own
+ * limiters, and needs the plugin `coordination`. Points must be whole numbers.
+ *
+ * When a key is over its limit, `consume` rejects with a `RateLimiterRes`. When the store fails and there is
+ * no `insuranceLimiter`, it rejects with an `Error`.
  *
  * @param library the module `rate-limiter-flexible`, whose unions and wrappers accept only instances of its own classes.
  * @throws `INVALID_ARGUMENT`, `INVALID_OPTION` - names the argument or option. The library throws for bad values of its options.

@@ -15,16 +15,19 @@ export type { SocketIoEmitter }
 /** Options of `createAdapter`. */
 export interface SocketIoAdapterOptions {
   /**
-   * The beginning of the adapter's channels and keys: at most 256 bytes, ending in `/` or `:`. Default `socket.io/`. Servers with
-   * the same prefix form one cluster.
+   * The prefix of the adapter's channels and keys. It must end in `/` or `:`, and have at most 256 bytes.
+   * Default `socket.io/`. Socket.IO servers with the same prefix form one cluster.
    */
   readonly prefix?: string | undefined
   /**
-   * How often a server announces itself, in ms, 100 to 600,000. Default 5000. For three times as long after a server was killed, the
-   * others still wait for its answers.
+   * How often a server tells the others that it is alive, in ms. It can be 100 to 600,000, and is 5000 by
+   * default. If a server is killed, the others keep waiting for its answers for three such intervals.
    */
   readonly heartbeatInterval?: number | undefined
-  /** Gets each failure, such as that of an event that could not be sent to the other servers. Default: a warning of the process. */
+  /**
+   * Is called with each failure, for example when an event could not be sent to the other servers. By
+   * default, a failure causes a process warning.
+   */
   readonly onError?: ((error: Error) => unknown) | undefined
 }
 
@@ -42,7 +45,9 @@ const DEFAULT_RECOVERY_MS = 120_000
 const QUIET_MS = 10_000
 
 /**
- * An adapter for Socket.IO 4.8. Needs the plugin `event-stream`, and with auth `read,write,delete` on the prefix.
+ * Creates an adapter for Socket.IO 4.8, which connects the Socket.IO servers of several processes. It needs
+ * the plugin `event-stream`. If access control is on, it needs the permissions `read`, `write` and `delete`
+ * on the prefix.
  *
  * @throws `INVALID_ARGUMENT` or `INVALID_OPTION`. `PLUGIN_FAILED` - the package `socket.io-adapter` is missing or too old.
  *
@@ -79,9 +84,12 @@ export function createAdapter(db: StoreSource, options: SocketIoAdapterOptions =
 }
 
 /**
- * Sends to the clients of all servers from a process without a server, with the methods of `@socket.io/redis-emitter`. It
- * needs no package of Socket.IO, and with `auth` on it needs the permission `write` on the prefix. `db.close()` waits for
- * its events. In an outage it retries them for two minutes. Failures go to `onError`.
+ * Creates an emitter, with which a process that has no Socket.IO server can send events to the clients of all
+ * servers. It has the methods of `@socket.io/redis-emitter`, and needs no Socket.IO package. With `auth` on,
+ * it needs the permission `write` on the prefix.
+ *
+ * `db.close()` waits until the emitter's events have been sent. While the store is unavailable, the emitter
+ * retries its events for two minutes. It reports failures to `onError`.
  *
  * @throws `INVALID_ARGUMENT` or `INVALID_OPTION`.
  *

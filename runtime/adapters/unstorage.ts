@@ -10,26 +10,41 @@ import { checkCache, itemsOf } from './cached-items.ts'
 
 /** Options of `storageDriver`. */
 export interface StorageDriverOptions {
-  /** The beginning of its keys: at most 256 bytes, ending in `/` or `:`. Default `unstorage/`. */
+  /**
+   * The prefix of the driver's keys. It must end in `/` or `:`, and have at most 256 bytes. Default
+   * `unstorage/`.
+   */
   readonly prefix?: string | undefined
   /**
-   * The name of a cache of the plugin `cache`, which then holds the items, and evicts them to stay within its budget. Default: none,
-   * the items are keys of the store.
+   * Stores the items in the cache of this name, which needs the plugin `cache`. The cache evicts items to
+   * stay within its budget. By default the items are ordinary keys of the store.
    */
   readonly cache?: string | undefined
   /** Seconds that an item lives if the call has no `ttl`. Default 0: it does not expire. */
   readonly ttl?: number | undefined
 }
 
-/** Options of the default export. All of them are JSON. Exactly one of `connect` and `open` is required. */
+/**
+ * Options of the default export, which you write in the config of Nitro or Nuxt. All of them must be JSON
+ * data. Set exactly one of `connect` and `open`.
+ */
 export interface MountOptions extends StorageDriverOptions {
-  /** The target of `connect()`: a data directory, a URL, or a list of them. The client is lazy, so it may start before its node. */
+  /**
+   * Connects to a running node. Give what you would pass to `connect()`: a data directory, a URL, or a list
+   * of them. The client connects lazily, so the application may start before the node.
+   */
   readonly connect?: string | readonly string[] | undefined
-  /** The config of `open()`, or `true` for the config file and `CONCORD_*` of the running process. */
+  /**
+   * Opens a node in this process. Give the config for `open()`, or `true` to use the config file and the
+   * `CONCORD_*` variables of the running process.
+   */
   readonly open?: Config | true | undefined
-  /** The name of the environment variable that holds the token. Nitro would copy a token itself into the build's output. */
+  /**
+   * The name of the environment variable that holds the token. You cannot give the token itself, because
+   * Nitro would copy it into the build's output.
+   */
   readonly tokenEnv?: string | undefined
-  /** With `connect` to `https:`, PEM text: the certificates to trust. */
+  /** The certificates to trust when `connect` is an `https:` URL, as PEM text. */
   readonly ca?: string | undefined
   /** The deadline of each call in ms. Default: that of the store. */
   readonly timeoutMs?: number | undefined
@@ -48,7 +63,9 @@ type ItemOptions = { readonly ttl?: number | undefined } | undefined
 
 type StorageValue = null | string | number | boolean | object
 
-/** A driver of unstorage. Keys are without the prefix. Errors of the store are rejections. */
+/**
+ * A driver for unstorage. Its methods take and return keys without the prefix, and reject if the store fails.
+ */
 export interface StorageDriver {
   /** `concord`. */
   readonly name: string
@@ -68,7 +85,10 @@ export interface StorageDriver {
   setItemRaw(key: string, value: unknown, options?: ItemOptions): Promise<void>
   /** Deletes an item. */
   removeItem(key: string): Promise<void>
-  /** `ttl`: the seconds left, for an item that expires, except with `cache`. Null if the item is absent. */
+  /**
+   * Resolves with null if the item is absent. For an item that expires, `ttl` in the result has the seconds
+   * that remain. With the option `cache`, the result never has a `ttl`.
+   */
   getMeta(key: string): Promise<{ ttl?: number } | null>
   /** The keys that begin with `base`. */
   getKeys(base?: string): Promise<string[]>
@@ -89,9 +109,11 @@ export function storageDriver(db: StoreSource, options: StorageDriverOptions = {
 }
 
 /**
- * The driver for a config of Nitro or Nuxt: `{ driver: 'concord-kv/adapters/unstorage', connect: '/var/lib/my-app' }`.
- * Its first call opens the store, because a build also creates the driver. If that fails, the call rejects with the error of
- * `open()` or `connect()`, and the next call tries again.
+ * Creates the driver for a config of Nitro or Nuxt, such as
+ * `{ driver: 'concord-kv/adapters/unstorage', connect: '/var/lib/my-app' }`.
+ *
+ * The driver opens the store only at its first call, because a build also creates the driver. If opening
+ * fails, that call rejects with the error of `open()` or `connect()`, and the next call tries again.
  *
  * @throws `INVALID_OPTION` - names the option.
  */

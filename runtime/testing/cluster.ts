@@ -23,18 +23,27 @@ import { ProcessEnd } from './process-end.ts'
 
 /** The options of `testCluster`. */
 export interface TestClusterOptions {
-  /** How many nodes found the cluster; they are `n1`, `n2` and so on. Default 3; 1 to 15, with `discovery` also 0. */
+  /**
+   * How many nodes the cluster starts with. They are named `n1`, `n2` and so on. It can be 1 to 15, or 0 with
+   * `discovery`. Default 3.
+   */
   readonly nodes?: number | undefined
   /** Seed of all random numbers: network, disks, election timeouts, ids. Default 1; a safe integer. */
   readonly seed?: number | undefined
-  /** Config of all nodes, except for id, directory and cluster: `use`, `plugins`, `limits`. */
+  /**
+   * The config that all nodes share, such as `use`, `plugins` and `limits`. It cannot set a node's id, its
+   * directory or the section `cluster`.
+   */
   readonly config?: Omit<Config, 'node' | 'cluster' | 'env'> | undefined
   /**
-   * The nodes find each other through a DNS name that lists those that run, and found the cluster that way. Default false:
-   * each node knows only the founders, as `cluster.members`.
+   * Makes the nodes find each other through a simulated DNS name that lists the running nodes, and form the
+   * cluster that way. By default (false), each node knows only the initial nodes, through `cluster.members`.
    */
   readonly discovery?: boolean | TestDiscovery | undefined
-  /** `node.zone` of `n1`, `n2` and so on, repeated if there are more nodes. Default none. */
+  /**
+   * Sets `node.zone` of `n1`, `n2` and so on. If there are more nodes than zones, the list starts over.
+   * Default: none.
+   */
   readonly zones?: readonly string[] | undefined
   /** `cluster.voters` of all nodes. Default not set. */
   readonly voters?: number | undefined
@@ -56,7 +65,10 @@ export interface TestDiscovery {
 export interface TestStart extends StartAct {
   /** Its `node.zone`, also for later starts. Default none. */
   readonly zone?: string | undefined
-  /** For a new node with `discovery`: the name of a removed node whose address it gets. Default: a new address. */
+  /**
+   * Gives a new node the address of the removed node that has this name. It needs `discovery`. By default a
+   * new node gets a new address.
+   */
   readonly addressOf?: string | undefined
 }
 
@@ -74,8 +86,9 @@ export interface TestNode {
   /** Whether a node runs here; it may be paused. */
   readonly isUp: boolean
   /**
-   * The node, as `open()` returns it. Time passes while a call is in progress. If the process is killed, its calls
-   * reject with `STOPPED` and an unknown outcome. A restart creates a new object.
+   * The node, as `open()` returns it. Simulated time passes by itself while one of its calls is in progress.
+   * If the node's process is killed, its calls reject with `STOPPED` and an unknown outcome. After a restart,
+   * `db` is a new object.
    */
   readonly db: Concord
   /** Reads a metric that a plugin has declared with `ctx.metrics`. Throws `STOPPED` if the node is down. */
@@ -211,7 +224,7 @@ export class TestCluster implements AsyncDisposable {
     return [...this.#computers.keys()].map((name) => this.node(name))
   }
 
-  /** Throws `INVALID_ARGUMENT` if there is no node of that name. */
+  /** Returns the node of this name. Throws `INVALID_ARGUMENT` if there is none. */
   node(name: string): TestNode {
     this.#computer(name)
     const isUp = () => this.#running.has(name)
@@ -255,12 +268,18 @@ export class TestCluster implements AsyncDisposable {
     }
   }
 
-  /** Lets time pass until `work` has settled: for promises that do not come from a node's store. */
+  /**
+   * Lets simulated time pass until `work` has settled. Use it for a promise that does not come from a node's
+   * store.
+   */
   settle<T>(work: T | PromiseLike<T>): Promise<T> {
     return this.#waiting.for(Promise.resolve(work))
   }
 
-  /** The leader, as soon as a majority of the voters agrees on it. Rejects like `until`. */
+  /**
+   * Lets time pass until a majority of the voters agrees on a leader, and resolves with that node. Rejects
+   * like `until`.
+   */
   async leader(): Promise<TestNode> {
     let name: string | undefined
     await this.until(async () => {
@@ -315,8 +334,8 @@ export class TestCluster implements AsyncDisposable {
   }
 
   /**
-   * Ends the process at once, as SIGKILL does. With `power`, cuts the power of its computer, which may lose any part of what
-   * was not fsynced. Has no effect on a node that is down.
+   * Ends the node's process at once, as SIGKILL does. With `power: true`, it also cuts the power of the
+   * node's computer, so any data that was not fsynced may be lost. It has no effect on a node that is down.
    *
    * @throws `INVALID_ARGUMENT` - there is no node of that name.
    */
@@ -339,8 +358,9 @@ export class TestCluster implements AsyncDisposable {
   }
 
   /**
-   * Takes the machine away for good, with its disk, as a deploy does. A process that still runs is killed: `stop` it first
-   * for an orderly end. Nothing answers at its address afterwards. The cluster's membership is not changed.
+   * Takes the node's machine and its disk away for good, as a deploy does. Nothing answers at its address
+   * afterwards, but the node stays on the cluster's list of members. If the node is still running, it is
+   * killed, so call `stop` first for an orderly end.
    *
    * @throws `INVALID_ARGUMENT` - there is no node of that name.
    */
@@ -389,8 +409,8 @@ export class TestCluster implements AsyncDisposable {
   // ------------------------------------------------------------------------------------ the network
 
   /**
-   * Blocks all traffic between nodes of different groups, until the next `partition` or `heal`. Nodes that are in no group
-   * form another one.
+   * Splits the network, so that nodes in different groups cannot reach each other. All nodes that you do not
+   * list form one more group. The split lasts until the next call of `partition` or `heal`.
    *
    * @throws `INVALID_ARGUMENT` - there is no node with one of the names.
    */

@@ -10,8 +10,9 @@ import type { Finding } from './conformance/findings.ts'
 import { foundCluster, type TestCluster, type TestClusterOptions } from './cluster.ts'
 
 /**
- * Founds a cluster over a simulated network, disks and clocks, and resolves when it has a leader and every node
- * has caught up. Nothing in it waits for real time, and the same seed gives the same run.
+ * Starts a cluster inside this process, with a simulated network, simulated disks and simulated clocks. It
+ * resolves when the cluster has a leader and every node has caught up. Nothing in the cluster waits for real
+ * time, and the same seed gives the same run.
  *
  * @throws `CONFIG_INVALID`, `PLUGIN_…` - as `open`.
  * @throws `INVALID_OPTION` - an option is unknown or invalid.
@@ -20,10 +21,15 @@ export const testCluster = (options: TestClusterOptions = {}): Promise<TestClust
   foundCluster(options, builtins)
 
 /**
- * Checks whether a plugin follows the rules of the plugin API, and returns the violations; an empty list if there are none.
- * It opens and closes nodes with the plugin in this process: alone, beside all built-in plugins (in a temporary directory,
- * with a client and a free port on loopback), and as a simulated cluster. Run nothing else in the process meanwhile: every
- * resource that exists afterwards and did not before counts as left behind. Takes a second or two, and longer with `next`.
+ * Checks whether a plugin follows the rules of the plugin API. It resolves with the list of violations, which
+ * is empty if there are none. It takes a second or two, and longer with the option `next`.
+ *
+ * The check opens and closes nodes in this process. It runs the plugin alone, beside all built-in plugins,
+ * and in a simulated cluster. The run beside the built-in plugins uses a temporary directory, a client, and a
+ * free port on the loopback interface.
+ *
+ * Run nothing else in the process meanwhile. Any resource that exists afterwards and did not exist before is
+ * blamed on the plugin.
  *
  * @throws `CONFIG_INVALID` - `options` or `config` is invalid.
  * @throws `INVALID_OPTION` - there is no option of that name.

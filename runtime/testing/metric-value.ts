@@ -4,8 +4,8 @@ import { didYouMean } from '../../core/base/hints.ts'
 import type { DeclaredMetric, MetricLabels } from '../../core/plugin.ts'
 
 /**
- * The value of one series of a plugin's metric; of a histogram, the number of its values. Undefined if the metric has no
- * series with exactly these labels.
+ * Returns the current value of a plugin's metric for the given labels. For a histogram, it returns how many
+ * values were recorded. The result is undefined if the metric has no series with exactly these labels.
  *
  * @param name as in Prometheus: `concord_quotas_refusals_total`.
  * @throws `INVALID_ARGUMENT` - no plugin has declared a metric of that name.

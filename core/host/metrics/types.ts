@@ -1,8 +1,8 @@
 /** `ctx.metrics` as types: the metrics that a plugin declares, and what an exporter reads of them. */
 
 /**
- * The values of a metric's labels. They are exported as text: cut off after 256 characters, and with control characters
- * other than the line feed written as `\u001b`.
+ * The values of a metric's labels. They are exported as text, and cut off after 256 characters. Control
+ * characters other than the line feed are written as escapes, such as `\u001b`.
  */
 export type MetricLabels<Label extends string> = { readonly [Name in Label]: string | number | boolean }
 
@@ -11,22 +11,32 @@ export type LabelArguments<Label extends string> = [Label] extends [never]
   ? []
   : [labels: MetricLabels<Label>]
 
-/** The declaration of a metric. `name`, `unit` and labels consist of lower case words and digits, joined by `_`. */
+/**
+ * Declares a metric. Its `name`, its `unit` and the names of its labels consist of lower-case words and
+ * digits, joined by `_`.
+ */
 export interface MetricOptions<Label extends string = never> {
   /**
-   * At most 64 characters. Exported as `concord_<plugin>_<name>_<unit>` to Prometheus, with `_total` for a counter, and as
-   * `concord.<plugin>.<name>` to OpenTelemetry. A name that ends with its unit or `_total` does not get it twice.
+   * The name of the metric, at most 64 characters. Prometheus gets it as `concord_<plugin>_<name>_<unit>`,
+   * followed by `_total` for a counter. OpenTelemetry gets it as `concord.<plugin>.<name>`. If the name
+   * already ends with its unit or with `_total`, that ending is not added again.
    */
   readonly name: string
   /** What is measured: one line of at most 512 characters. */
   readonly help: string
   /** A base unit in the plural, such as `seconds` or `bytes`. Default: none. */
   readonly unit?: string | undefined
-  /** At most 8 names; not `le`, `quantile` or `overflow`. Default: none. */
+  /**
+   * The names of the metric's labels, at most 8. You cannot use `le`, `quantile` or `overflow`. Default:
+   * none.
+   */
   readonly labels?: readonly Label[] | undefined
   /**
-   * The maximum number of combinations of label values, 1 to 10,000. Further ones are logged once; counters and histograms
-   * add them up in one series with the label `overflow="true"`, and gauges omit them. Default 1000.
+   * Limits how many series the metric can have. A series is one combination of label values. The limit can be
+   * 1 to 10,000, and is 1000 by default.
+   *
+   * When further combinations appear, Concord logs that once. A counter or histogram adds them all up in one
+   * series with the label `overflow="true"`. A gauge leaves them out.
    */
   readonly maxSeries?: number | undefined
 }
@@ -34,21 +44,27 @@ export interface MetricOptions<Label extends string = never> {
 /** The declaration of a gauge whose values are read when an exporter asks for them. */
 export interface CollectedGaugeOptions<Label extends string = never> extends MetricOptions<Label> {
   /**
-   * Calls `set` for each series that exists now. Synchronous, and called only from the end of all `onReady` functions until
-   * the plugin closes. If it throws, that is reported as a failure of the plugin, and the gauge has no series this time.
+   * Reports the current values when an exporter asks for them. It must call `set` synchronously for each
+   * series that exists now. Concord calls it only after all `onReady` functions have run, and until the
+   * plugin closes.
+   *
+   * If it throws, the error is reported in the event `plugin.failed`, and the gauge has no series that time.
    */
   readonly collect: (set: (value: number, ...labels: LabelArguments<NoInfer<Label>>) => void) => void
 }
 
 /** The declaration of a histogram. */
 export interface HistogramOptions<Label extends string = never> extends MetricOptions<Label> {
-  /** 1 to 32 inclusive upper bounds, finite and increasing. Default: 0.0005 to 10, which suits seconds. */
+  /**
+   * The inclusive upper bounds of the buckets, as 1 to 32 finite numbers in increasing order. The default
+   * buckets range from 0.0005 to 10, which suits durations in seconds.
+   */
   readonly buckets?: readonly number[] | undefined
 }
 
 /** A total that only grows while the node runs. */
 export interface Counter<Label extends string = never> {
-  /** @param amount finite, and 0 or more. */
+  /** Adds to the counter. The amount must be finite, and 0 or more. */
   add(amount: number, ...labels: LabelArguments<Label>): void
   /** Forgets a series, which then no longer counts towards `maxSeries`. */
   remove(...labels: LabelArguments<Label>): void
@@ -56,9 +72,9 @@ export interface Counter<Label extends string = never> {
 
 /** A value that goes up and down. */
 export interface Gauge<Label extends string = never> {
-  /** @param value finite. */
+  /** Sets the gauge. The value must be finite. */
   set(value: number, ...labels: LabelArguments<Label>): void
-  /** @param amount finite; may be negative. A new series starts at 0. */
+  /** Adds to the gauge. The amount must be finite, and may be negative. A new series starts at 0. */
   add(amount: number, ...labels: LabelArguments<Label>): void
   /** Forgets a series, which then no longer counts towards `maxSeries`. */
   remove(...labels: LabelArguments<Label>): void
@@ -66,16 +82,18 @@ export interface Gauge<Label extends string = never> {
 
 /** The distribution of durations or sizes. */
 export interface Histogram<Label extends string = never> {
-  /** @param value finite, and 0 or more. */
+  /** Records one value, which must be finite, and 0 or more. */
   record(value: number, ...labels: LabelArguments<Label>): void
   /** Forgets a series, which then no longer counts towards `maxSeries`. */
   remove(...labels: LabelArguments<Label>): void
 }
 
 /**
- * The metrics of a plugin on this node. Declare them during `setup`, at most 100; an invalid declaration throws
- * `PLUGIN_INVALID`. Recording never throws: an invalid value is dropped, and reported as a failure of the plugin. Without an
- * exporter, recording returns at once and `collect` is never called.
+ * Declares the metrics of a plugin on this node. You can declare at most 100 metrics, and only during
+ * `setup`. An invalid declaration throws `PLUGIN_INVALID`.
+ *
+ * Recording a value never throws. An invalid value is dropped, and reported in the event `plugin.failed`. If
+ * no exporter is on, recording returns at once and `collect` is never called.
  */
 export interface PluginMetrics {
   /** Declares a counter. */
@@ -87,10 +105,12 @@ export interface PluginMetrics {
   /** Declares a histogram. */
   histogram<const Label extends string = never>(options: HistogramOptions<Label>): Histogram<Label>
   /**
-   * For exporters, only during `setup`: turns on the recording of the metrics of all plugins. Returns their list, which is
-   * complete from `onReady` on.
+   * Turns on the recording of all plugins' metrics, and returns the list of those metrics. It is meant for
+   * exporters, which must call it during `setup`. The list is complete from `onReady` on.
    *
-   * @param onRecord gets what is added to counters and recorded in histograms. Values from `setup`, at most 10,000, follow when all plugins are set up.
+   * @param onRecord is called with each amount that is added to a counter, and each value that is recorded in
+   *   a histogram. Up to 10,000 values that plugins record during `setup` are delivered once all plugins are
+   *   set up.
    */
   subscribe(onRecord?: MetricListener): readonly DeclaredMetric[]
 }
@@ -106,7 +126,10 @@ export interface MetricDescriptor {
   readonly type: 'counter' | 'gauge' | 'histogram'
   /** As declared, without the suffixes for the unit and `_total`. */
   readonly name: string
-  /** By the conventions of OpenMetrics, and unique on this node: `concord_quotas_refusals_total`. */
+  /**
+   * The exported name, such as `concord_quotas_refusals_total`. It follows the conventions of OpenMetrics,
+   * and is unique on this node.
+   */
   readonly fullName: string
   /** As declared. */
   readonly help: string
@@ -122,16 +145,25 @@ export interface MetricDescriptor {
 
 /** A metric of any plugin, for exporters. */
 export interface DeclaredMetric extends MetricDescriptor {
-  /** Its series now. Never throws. The values in them continue to change. */
+  /**
+   * Returns the metric's current series, and never throws. The series are live objects, so their values keep
+   * changing.
+   */
   read(): readonly MetricSeries[]
 }
 
 /** The state of one combination of label values. */
 export interface MetricSeries {
-  /** All labels of the metric; or only `overflow: 'true'`. */
+  /**
+   * The values of all the metric's labels. The series for combinations beyond `maxSeries` has only
+   * `overflow: 'true'`.
+   */
   readonly labels: Readonly<Record<string, string>>
-  /** Of a histogram: the sum of its values. */
+  /** The current value. For a histogram, it is the sum of all recorded values. */
   readonly value: number
-  /** Of a histogram: the number of values in each bucket, not cumulative, then of those above the last bound. Otherwise empty. */
+  /**
+   * For a histogram, the number of values in each bucket. The counts are not cumulative, and an extra last
+   * item counts the values above the highest bound. For other metrics the list is empty.
+   */
   readonly counts: readonly number[]
 }

@@ -13,17 +13,19 @@ import type { Store } from '../../api/store.ts'
 import type { CallOptions, Consistency, Guard, Key, Revision } from '../../api/types.ts'
 
 /**
- * One field of an operation's input: the part of JSON Schema from which a type, a flag of the command line and a
- * parameter of a query follow. A field without `optional` and without `default` is required.
+ * Describes one field of an operation's input, in a subset of JSON Schema. Concord derives the field's
+ * TypeScript type, its flag on the command line and its HTTP query parameter from this description. A field
+ * is required unless it has `optional` or `default`.
  */
 export type Field = {
-  /** One line, for `--help`, the API document and errors. */
+  /** Describes the field in one line, for `--help`, the OpenAPI document and error messages. */
   readonly description?: string | undefined
   /** The field may be omitted. */
   readonly optional?: true | undefined
   /**
-   * Only the application in the node's own process may give the field, such as the path of a file. Calls of clients and
-   * plugins that have it reject with `INVALID_ARGUMENT`, and the route and the verb lack it. Needs `optional`.
+   * Lets only the application in the node's own process pass the field. Use it for a field such as the path
+   * of a file. If a client or a plugin passes the field, the call rejects with `INVALID_ARGUMENT`. The
+   * operation's HTTP route and its command leave the field out. The field must also have `optional`.
    */
   readonly isLocal?: true | undefined
 } & (
@@ -39,27 +41,39 @@ export type Field = {
       readonly maximum?: number | undefined
       readonly default?: number | undefined
     }
-  /** Seconds, more than 0, or from `minimum: 0` on; on the command line `500ms`, `30s`, `5m`, `2h` or `7d`, too. */
+  /**
+   * A number of seconds, which must be more than 0 unless the field has `minimum: 0`. On the command line,
+   * users can also write `500ms`, `30s`, `5m`, `2h` or `7d`.
+   */
   | { readonly type: 'duration'; readonly minimum?: 0 | undefined; readonly default?: number | undefined }
   | { readonly type: 'boolean'; readonly default?: boolean | undefined }
-  /** On the command line: several arguments, or one flag with comma-separated items. */
+  /**
+   * A list. On the command line, users pass it as several arguments, or as one flag with commas between the
+   * items.
+   */
   | {
       readonly type: 'array'
       readonly items:
         | { readonly type: 'string' | 'number' | 'integer' }
         /**
-         * An object, which is checked like the input itself; `fields` cannot have `default` or `isLocal`. On the command
-         * line: JSON.
+         * Each item is an object, which is checked in the same way as the input itself. Its `fields` cannot
+         * have `default` or `isLocal`. On the command line, users write it as JSON.
          */
         | { readonly type: 'object'; readonly fields: Fields }
     }
-  /** Any value that the store can hold; `run` checks it. `schema` describes it in the API document. */
+  /**
+   * Any value that the store can hold. Your `run` has to check the value, because `schema` only describes it
+   * in the OpenAPI document.
+   */
   | { readonly type: 'value'; readonly schema?: JsonSchema | undefined }
 )
 
 /** The input of an operation. */
 export interface Fields {
-  /** By name in camel case, which is the same in every interface. */
+  /**
+   * Describes the field of this name. Write names in camel case, such as `dryRun`. The method and the HTTP
+   * route use the same name, and the flag on the command line is `--dry-run`.
+   */
   readonly [name: string]: Field
 }
 
@@ -98,94 +112,147 @@ export type Written<F> = Shape<F, Marked<F, 'optional'> | Marked<F, 'default'>>
 /** The input type for `run`: defaults are filled in. */
 export type Full<F> = Shape<F, Marked<F, 'optional'>>
 
-/** One call of an operation, as `run` gets it. `Command` and `Result` are those of the plugin's slice. */
+/**
+ * The first argument of an operation's `run`, which connects your code to the caller. `Command` and `Result`
+ * are what `apply` takes and returns in the plugin's slice (the plugin's code that every node runs to update
+ * its replicated state).
+ */
 export interface OperationCall<Service = unknown, Command = unknown, Result = unknown> {
   /** What the plugin's `setup` returned. */
   readonly service: Service
-  /** The store with the rights of the caller: with the token, deadline, signal and consistency of this call. */
+  /**
+   * The store, with the caller's permissions. Its calls use the token, deadline, signal and consistency of
+   * this call.
+   */
   readonly store: Store
   /**
-   * The plugin's own keys, like `ctx.space`, with the deadline, signal and consistency of this call. Only an operation with the
-   * effect `read` takes over a caller's `eventual`. Writes carry the caller's actor and rights, like the commands of `propose`.
+   * Reads and writes the plugin's own keys, as `ctx.space` does, but with the deadline, signal and
+   * consistency of this call. Writes carry the caller's identity, and Concord checks the caller's permissions
+   * for them as it does for `propose`.
+   *
+   * If the caller asks for the consistency `eventual`, only an operation with the effect `read` uses it.
+   * Other operations read with `leader` instead, so that they do not base a write on old data.
    */
   readonly space: PluginSpace
   /**
-   * Proposes a command to the plugin's slice for the caller, and resolves with what `apply` returned. The command has the
-   * `actor`, `requestId`, `guard`, deadline and signal of this call, unless `options` replace them. It is applied only if the caller
-   * still has the permissions in `access` at its place in the log; with `access: 'store'` a valid token is enough, and with
-   * `'public'` nothing is checked.
+   * Sends a command to the plugin's slice on behalf of the caller, and resolves with what the slice's `apply`
+   * returned. The command carries the `actor`, `requestId`, `guard`, deadline and signal of this call, unless
+   * `options` replace them.
+   *
+   * A token can be revoked while `run` is working. So the command is applied only if, at that moment, the
+   * caller still has the permissions that the operation lists in `access`. With `access: 'store'` a valid
+   * token is enough, and with `'public'` nothing is checked.
    *
    * @throws `UNAUTHORIZED`, `FORBIDDEN` - the caller has lost its permissions; the command was not applied.
    *   `PLUGIN_INVALID` - the plugin has no slice. Also the errors of a write.
    */
   propose<R extends Result = Result>(command: Command, options?: ProposeOptions): Promise<R>
   /**
-   * Whether the caller may read this key, or all keys with this prefix, by this node's current state. For results and errors
-   * that depend on keys which were not read through `store` or `scan`.
+   * Returns whether the caller may read this key, or all keys with this prefix, according to this node's
+   * current state. Ask before a result or an error message reveals anything about a key that you did not read
+   * through `call.store` or `call.scan`.
    */
   mayRead(keys: { readonly key: Key } | { readonly prefix: string }): boolean
   /**
-   * A stored value as `store.get` would return it to the caller: after the `read` taps of plugins, which may decrypt it, for
-   * example. For values from `ctx.changes`.
+   * Converts a stored value into what `store.get` would return to the caller. It passes the value through the
+   * `read` hooks of all plugins, which may decrypt it, for example. Use it for values from `ctx.changes`,
+   * which come as they are stored.
    *
    * @throws `UNAUTHORIZED`, `FORBIDDEN` - the operation declares no permissions, and the caller may not read the key.
    */
   afterReadHooks(stored: { readonly key: Key; readonly revision: Revision; readonly value: unknown }): unknown
   /**
-   * What to write so that the key has a stored value again: like `afterReadHooks`, but without what taps mask. Never give it to the
-   * caller. Without `value` it takes the current one, and resolves to undefined if that has another revision.
+   * Converts a stored value into the value that you must write in order to store it again, for example to
+   * undo a change. It works like `afterReadHooks`, except that the `read` hooks do not mask anything. Never
+   * give the result to the caller, who may not be allowed to see the masked parts.
    *
-   * @throws `UNSUPPORTED` - the mask of the plugin `details.plugin` cannot be left out. The errors of `afterReadHooks`.
+   * If you omit `value`, it uses the key's current value. It then resolves with undefined if the key's
+   * revision is not `revision`.
+   *
+   * @throws `UNSUPPORTED` - the plugin `details.plugin` masks the value, and its mask cannot be left out.
+   *   Also the errors of `afterReadHooks`.
    */
   beforeWriteHooks(stored: {
     readonly key: Key
     readonly revision: Revision
     readonly value?: unknown
   }): Promise<unknown>
-  /** The caller's token: for services that authorize by it, never for a log. */
+  /** The caller's token, for services that check permissions themselves. Never log it. */
   readonly token: string | undefined
-  /** The caller, if a plugin identified it. */
+  /**
+   * Names the caller, if a plugin such as `auth` has identified it. It is undefined if the operation's
+   * `access` is `'store'` or `'public'`.
+   */
   readonly actor: string | undefined
-  /** If the operation accepts one: to be passed to its single write. */
+  /**
+   * The caller's request id, if the operation declares `requestId: true`. Pass it to the operation's only
+   * write.
+   */
   readonly requestId: string | undefined
-  /** The guard of the call or of its store. Only a write checks it, so a guarded call must not be answered by a read alone. */
+  /**
+   * The guard that the caller passed with this call or set on its store. A guard is a condition that must
+   * still hold when a write is applied. Only a write checks the guard, so do not answer a guarded call from a
+   * read alone.
+   */
   readonly guard: Guard | undefined
   /**
-   * The write that an earlier attempt with this `requestId` and input has made: its `revision`, and the `answer` of the slice.
-   * Undefined if there is none, or the call has no `requestId`. Call it first in a `run` that reads, checks or invents
-   * something before it writes: from then on the write is identified by the input, so a retry may compute another one.
+   * Looks up whether an earlier attempt with the same `requestId` and input has already made its write. If
+   * so, it resolves with the `revision` of that write and the `answer` of the slice. It resolves with
+   * undefined if there was no such write, or if the call has no `requestId`.
+   *
+   * Call it first in a `run` that reads, checks or generates something before it writes. From then on Concord
+   * recognizes a retry by the call's input and not by its write, so it does no harm if the retry computes a
+   * different write.
    *
    * @throws the errors of a linearizable read.
    */
   firstResult(): Promise<FirstResult | undefined>
   /**
-   * Revision of the store on this node when the method was called: a stream starts later, with its first `next`. A restarted
-   * member is at an older revision until it has applied its log again; a `resumable` stream without `after` and `snapshot`
-   * then waits for that, and gets the revision at the end of that log.
+   * The revision of the store on this node at the moment when the caller called the method. This matters for
+   * a stream, whose `run` starts only when the caller asks for the first record.
+   *
+   * A member that has just restarted is at an older revision until it has applied its log again. A
+   * `resumable` stream that was called without `after` and `snapshot` waits for that, and `calledAt` is then
+   * the revision at the end of that log.
    */
   readonly calledAt: Revision
   /**
-   * Aborts when the caller aborts or disconnects, at the deadline, and when a closing node stops waiting for the call: after
-   * `shutdownMs`, or 1 s for a read. For a stream also when its
-   * caller has lost its permissions.
+   * Aborts when the work of this call is no longer wanted. Pass it to slow work such as `fetch`. It aborts in
+   * these cases:
+   * - The caller aborts the call or disconnects.
+   * - The deadline passed 100 ms ago. The delay lets a call of the store report its own, more precise error
+   *   first.
+   * - The node is closing and stops waiting for the call. It waits for `shutdownMs`, or for 1 s if the call
+   *   is a read.
+   * - The call is a stream, and its caller has lost its permissions.
    */
   readonly signal: AbortSignal
   /**
-   * Scans a consistent view of the keys, in the order of their bytes, without blocking the event loop. `pick` gets each
-   * record that the caller may read; its result is kept unless it is undefined. For operations that read many keys and
-   * return few. Rejects with the errors of `store.entries`.
+   * Reads a range of keys in short steps, so that the event loop is not blocked. Use it in an operation that
+   * reads many keys and returns few. The keys come from one consistent snapshot, in the order of their bytes.
+   *
+   * It calls `pick` for each record that the caller may read, and yields the results in pages. Return
+   * undefined from `pick` to skip a record. The scan rejects with the same errors as `store.entries`.
    */
   scan<T>(range: KeyRange, pick: (record: ScannedRecord) => T | undefined): Scan<T>
-  /** For results that may be large: counts them against the read budget of the node, and waits for room in it. */
+  /**
+   * Counts a result against the node's memory budget for reads (`limits.readBytes`), and waits for room in
+   * that budget. Use it if your result can be large, so that many calls at once cannot exhaust the memory.
+   */
   readonly memory: ResultMemory
   /**
-   * For long computations: `await call.pause()` from time to time yields to the event loop once this call has occupied it
-   * for 5 ms. Returns undefined before that.
+   * Lets other work run during a long computation, if you `await call.pause()` regularly. Once this call has
+   * occupied the event loop for 5 ms, it returns a promise that yields to the event loop. Before that it
+   * returns undefined.
    */
   pause(): Promise<void> | undefined
   /**
-   * Says that the next write through `store`, `space` or `propose` is the last one of this call, unless a conflict makes `run`
-   * repeat it. Once it is proposed, only the calls that overlap this one still wait for it. Has no effect without `touches`.
+   * Tells Concord that the next write through `store`, `space` or `propose` is the last write of this call.
+   * `run` may still repeat that write after a conflict.
+   *
+   * The caller's later writes normally wait until `run` has finished. After this call, they can follow as
+   * soon as the last write has been sent to the log. Only the calls that overlap this one (see `touches`)
+   * keep waiting. It has no effect unless the operation declares `touches`.
    */
   readonly nextWriteIsLast: () => void
 }
@@ -193,8 +260,12 @@ export interface OperationCall<Service = unknown, Command = unknown, Result = un
 type Order = 'exclusive' | 'pipelined' | 'grouped'
 
 /**
- * The permissions that a caller needs; a function returns those for an input. `store`: only those that `call.store`
- * checks.
+ * Says what a caller's token must allow:
+ * - `'public'`: anyone may call the operation, even without a token.
+ * - `'store'`: the operation needs no permission of its own, but each read and write through `call.store` is
+ *   checked.
+ * - A list: the caller needs every permission in the list.
+ * - A function: it takes the input, and returns such a list.
  */
 export type OperationAccess<Input> =
   | 'public'
@@ -202,163 +273,251 @@ export type OperationAccess<Input> =
   | readonly Access[]
   | ((input: Input) => readonly Access[])
 
-/** Changes to the verb that is derived from the declaration. */
+/** Customizes the subcommand of `concord` that Concord creates for an operation. */
 export interface OperationVerb extends Pick<PluginCommand, 'confirm' | 'text' | 'exitCode'> {
-  /** The words after `concord`. Default: the operation's name, `tokens.create` as `tokens create`. */
+  /**
+   * The words that users type after `concord`. By default, the operation `tokens.create` becomes
+   * `tokens create`.
+   */
   readonly name?: string | undefined
   /** One line of `--help`. Default: the operation's summary. */
   readonly summary?: string | undefined
   /**
-   * Fields that are positional arguments, in order. Default: the required ones. The others are flags. For a field that has
-   * a special form on the command line, declare an argument with the name of the field.
+   * Lists the input fields that are positional arguments, in their order. By default these are the required
+   * fields. All other fields become flags.
+   *
+   * A field that has the name of a global flag, such as `data`, must be an argument. If a field has a special
+   * form on the command line (see `input`), list an object with the field's name instead of the name alone.
    */
   readonly arguments?: readonly (string | CommandArgument)[] | undefined
   /**
-   * Converts the fields that have a special form on the command line, such as `read:app/` for a grant. The others are parsed
-   * as declared. Runs on the node, and may throw a `ConcordError`.
+   * Converts what the user typed into input fields, for fields that have a special form on the command line,
+   * such as `read:app/` for a grant. All other fields are parsed according to their declared types. The
+   * function runs on the node, and may throw a `ConcordError`.
    */
   readonly input?: ((typed: Pick<CommandCall, 'arguments' | 'options'>) => object) | undefined
   /**
-   * Selects what the command prints of the result, or of each record of a stream. Default: all of it. Throw a
-   * `ConcordError` to make the command fail, for example when there was nothing to remove.
+   * Selects what the command prints. The function gets the result, or each record of a stream, and returns
+   * the part to print. By default everything is printed. Throw a `ConcordError` to make the command fail, for
+   * example when there was nothing to remove.
    */
   readonly show?: ((result: never, input: never) => unknown) | undefined
 }
 
-/** Changes to the route that is derived from the declaration. */
+/** Customizes the HTTP route that Concord creates for an operation. */
 export interface OperationRoute {
-  /** Default: `GET` for an operation that reads and has no `array` or `value` in its input, else `POST`. */
+  /**
+   * The HTTP method. The default is `GET` for an operation that only reads and has no input field of the type
+   * `array` or `value`. For all other operations it is `POST`.
+   */
   readonly method?: 'GET' | 'PUT' | 'POST' | 'PATCH' | 'DELETE' | undefined
-  /** Below `/api/v1`. Default: the operation's name. May contain fields: `/tokens/:id`. */
+  /**
+   * The path below `/api/v1`. It may contain input fields, as in `/tokens/:id`. By default it follows from
+   * the operation's name.
+   */
   readonly path?: string | undefined
-  /** Fields that are query parameters although the method has a body. Default: none. */
+  /** Lists input fields that callers pass in the query, even though the method has a body. Default: none. */
   readonly query?: readonly string[] | undefined
   /** The heading in the API document. Default: the plugin's name. */
   readonly tag?: string | undefined
-  /** Responses by status, in addition to those of every route. The one for 200 may describe the result further. */
+  /**
+   * Describes responses by their status, in addition to the responses that every route has. The entry for 200
+   * may describe the result in more detail.
+   */
   readonly responses?: Readonly<Record<number, RouteResponse>> | undefined
-  /** Calls that the tests of the plugin make. */
+  /** Example requests for the route, which the tests of the plugin make. */
   readonly examples?: readonly RouteExample[] | undefined
 }
 
-/** The argument of `operation`. */
+/**
+ * Describes an operation: its input, the permissions that it needs, and how its calls are treated. Pass it to
+ * `operation`.
+ */
 export interface OperationDeclaration<F extends Fields, Input> {
   /** One line, for `--help` and the API document. */
   readonly summary: string
-  /** Default: there is no input. */
+  /** The fields that a caller can pass. By default the operation has no input. */
   readonly input?: F | undefined
-  /** The permissions that auth checks, in every interface. */
+  /**
+   * The permissions that a caller needs when access control is on. They apply alike to the method, the HTTP
+   * route and the command.
+   */
   readonly access: OperationAccess<Input>
   /**
-   * `run` changes nothing except through `call.store`, `call.space` and `call.propose`. The permissions are then confirmed by its
-   * first write or linearizable read, or else before its caller is answered, so a token adds no round trip. `run` may start for
-   * a token that was just revoked. Not for a stream. Default: a call with a token first waits for a `strong` read.
+   * Declares that `run` changes nothing except through `call.store`, `call.space` and `call.propose`, which
+   * saves a round trip through the cluster. A stream cannot use this option.
+   *
+   * By default, a call with a token first waits for a `strong` read, to make sure that the token was not just
+   * revoked. With this option, Concord confirms the permissions along with the operation's first write or
+   * linearizable read, or else before it answers the caller. So `run` may start for a token that was just
+   * revoked, but its writes are refused and the caller gets no result.
    */
   readonly isStoreOnly?: true | undefined
   /**
-   * Whether a call may change something: keys (`write`), or the cluster. Determines the outcome after a lost response, and
-   * whether a client with several endpoints may retry at another one.
+   * Says what a call may change: nothing (`read`), keys (`write`), or the cluster (`cluster`).
+   *
+   * Concord needs to know this when a response gets lost. It decides the `outcome` of the caller's error, and
+   * whether a client with several endpoints may try the call again at another endpoint.
    */
   readonly effect: Effect
   /**
-   * The operation changes replicated data without a `write` or `delete` permission, as changes of tokens and indexes do.
-   * A policy that refuses writes, such as `failClosed` of the audit log, refuses it too. Default false.
+   * Declares that the operation changes replicated data, although it needs neither the permission `write` nor
+   * `delete`. Changes of tokens and indexes are examples. A policy that refuses writes, such as `failClosed`
+   * of the audit log, then refuses this operation too. Default false.
    */
   readonly isAdminChange?: true | undefined
   /**
-   * For an operation that is added to a published plugin. If another plugin on the node has an operation or a method of this
-   * name, this one is left out; if it has the verb or the route, only that is. Default: the node does not start.
+   * Lets you add an operation to a published plugin without breaking applications in which another plugin
+   * already uses the name. If another plugin on the node has an operation or a method of this name, your
+   * operation is left out. If only the name of the command or the route is taken, only your command or route
+   * is left out.
+   *
+   * By default, such a conflict keeps the node from starting.
    */
   readonly isFallback?: true | undefined
   /**
-   * Which calls it passes, of those that wait in its client or for the node's limit on requests. `all` is for a call that keeps
-   * something, like the renewal of a lock. `reads` is for one that frees something, like the release of a lock: it stays
-   * behind the earlier writes of its client. Only for operations with a small input that do not wait for other callers.
-   * Default: none.
+   * Lets a call overtake other calls that are waiting in its client, or waiting for the node's limit on
+   * requests. By default a call overtakes none.
+   * - `all`: the call overtakes all waiting calls. Use it for a call that keeps something alive, such as the
+   *   renewal of a lock.
+   * - `reads`: the call overtakes waiting reads, but stays behind the earlier writes of its client. Use it
+   *   for a call that frees something, such as the release of a lock.
+   *
+   * Use this option only if the operation has a small input and never waits for other callers.
    */
   readonly passes?: 'all' | 'reads' | undefined
   /**
-   * All that a call with the effect `write` reads or writes. Two calls overlap if one writes what the other touches. `run` starts
-   * when the caller's earlier writes that overlap it are applied. Its writes follow all earlier ones, and later ones wait for its
-   * end, or for the write after `call.nextWriteIsLast()`. After about 1 s only those that overlap it still wait. Refused together
-   * with `timeoutMs`, `stream` and `passes: 'all'`, which are not ordered. No write waits for a call whose input has `dryRun: true`.
+   * Lists every key that a call reads or writes, so that calls on different keys need not wait for each
+   * other. It applies to operations with the effect `write`. Two calls *overlap* if one of them writes a key
+   * that the other reads or writes.
    *
-   * Default: everything, so calls run one after the other, and the caller's later writes wait for them. An operation without
-   * `order` and `passes` then loses its order once it has delayed a write for 1 s.
+   * With `touches`, `run` starts as soon as the caller's earlier writes that overlap it have been applied.
+   * The writes of `run` still follow all earlier writes. The caller's later writes wait until `run` has
+   * finished, or until it has sent the write after `call.nextWriteIsLast()`. After about 1 s, only the writes
+   * that overlap the call keep waiting.
+   *
+   * Without `touches`, Concord assumes that a call touches everything. Calls then run one after the other,
+   * and the caller's later writes wait for them. If the operation has neither `order` nor `passes`, its calls
+   * lose their order once they have delayed a write for 1 s.
+   *
+   * Later writes do not wait for the end of a call in two cases:
+   * - `run` returns the promise of its only write, as in `run: ({ store }) => store.put(key, value)`. This
+   *   does not apply to an operation that has the `order` `exclusive` or `grouped` and no `touches`.
+   * - The input has `dryRun: true`. No write waits for such a call.
+   *
+   * You cannot combine `touches` with `timeoutMs`, `stream` or `passes: 'all'`, because such operations are
+   * not ordered among writes.
    */
   readonly touches?: ((input: Input) => readonly Touched[]) | undefined
   /**
-   * Changes how a call with the effect `write` is ordered; a function chooses by the input. Calls keep their order in a backlog.
-   * - `exclusive`: `run` starts when the earlier writes that overlap it are applied. Once it has run for about 1 s, no write waits for it.
-   * - `pipelined`: later writes wait only for those that `run` begins before its first `await`, so concurrent calls are batched,
-   *   also on one key. Its reads may miss earlier writes.
-   * - `grouped`: like `exclusive`, but consecutive calls of this operation run together. For a plugin that
-   *   queues and batches them itself. It cannot have `touches`.
+   * Changes how a call with the effect `write` is ordered among the caller's other writes. A function can
+   * choose the order by the input. `touches` explains when two calls overlap.
+   * - `exclusive`: `run` starts when the earlier writes that overlap it have been applied. Once it has run
+   *   for about 1 s, no write waits for it any longer.
+   * - `pipelined`: later writes wait only for the writes that `run` starts before its first `await`.
+   *   Concurrent calls are therefore sent in batches, even if they use the same key. A read in `run` may miss
+   *   earlier writes.
+   * - `grouped`: works like `exclusive`, except that consecutive calls of this operation run at the same
+   *   time. Use it if your plugin queues and batches the calls itself. You cannot combine it with `touches`.
    *
-   * Default: `pipelined` with `passes`; otherwise see `touches`.
+   * The default is `pipelined` if the operation has `passes`. Otherwise calls are ordered as `touches`
+   * describes.
+   *
+   * If an operation has `order` or `touches`, its calls keep their order even when many of them pile up. A
+   * call that has to wait too long times out rather than losing its place.
    */
   readonly order?: Order | ((input: Input) => Exclude<Order, 'grouped'> | undefined) | undefined
   /**
-   * The string fields of the input that identify the object of a call: the id of a token, the name of a role. They appear in
-   * telemetry and in the audit log, so they must contain neither a value nor a secret. The `id` of the result, if there is
-   * one, is added: it names what the call has created. A function makes the text itself, from an input that is not validated
-   * yet; it must not throw. Default: none.
+   * Lists the string fields of the input that say what a call is about, such as the id of a token or the name
+   * of a role. They appear in telemetry and in the audit log, so they must contain neither a stored value nor
+   * a secret. If the result has an `id`, Concord adds it, because it names what the call has created.
+   * Default: none.
+   *
+   * Instead of a list, you can give a function that returns the text. The function gets the input before it
+   * has been validated, and must not throw.
    */
   readonly target?:
     | readonly (keyof F & string)[]
     | ((input: Readonly<Record<string, unknown>>) => string)
     | undefined
   /**
-   * Whether this call is one of several that make up one action, and not the last of them. `call.finished` reports that, and
-   * the audit log has no entry for the call unless it fails. Default: never.
+   * Returns true if this call is one of several calls that make up one action, and is not the last of them.
+   * The audit log then has no entry for the call unless it fails. The event `call.finished` reports the mark.
+   * By default no call is such a part.
    */
   readonly isPart?: ((input: Input) => boolean) | undefined
   /**
-   * Whether this call only counts a request against a rate limit. `call.finished` reports that, and the audit log treats the call
-   * as a read unless it fails or is refused. Its writes of keys are still logged. Default: never.
+   * Returns true if this call only counts a request against a rate limit. The audit log then treats the call
+   * as a read, unless it fails or is refused. Any keys that the call writes are still logged. The event
+   * `call.finished` reports the mark. By default no call is such a count.
    */
   readonly isCount?: ((input: Input) => boolean) | undefined
   /**
-   * Whether this result refuses the caller, as that of a rate limit can; it must not throw. `call.finished` reports that, and the
-   * audit log has entries for only 20 such calls a second. Default: never.
+   * Returns true if this result means that the caller was refused, as the result of a rate limit can. The
+   * audit log records at most 20 such calls a second, and the event `call.finished` reports the mark. The
+   * function must not throw. By default no result is a refusal.
    */
   readonly isRefusal?: ((result: never) => boolean) | undefined
   /**
-   * Declares that the operation only renews a lease, and returns whether this result has kept it; it must not throw. The audit log
-   * treats such a call, and the changes that the operation makes, as reads: by default they have no entry.
+   * Declares that the operation does nothing but renew a lease. The function gets the result, and returns
+   * true if the lease was kept. It must not throw.
+   *
+   * The audit log treats a call that kept its lease as a read, and does the same for the changes that the
+   * operation makes. So by default they get no entry.
    */
   readonly isRenewed?: ((result: never) => boolean) | undefined
   /**
-   * Callers may pass a `requestId`, and `run` passes `call.requestId` to its single write, so that a retry of the same call
-   * changes nothing. Default: the option is refused.
+   * Lets callers pass a `requestId`, so that a retry of the same call changes nothing. `run` must then make
+   * only one write, and pass `call.requestId` to it. By default, a call with a `requestId` is refused.
    */
   readonly requestId?: true | undefined
   /**
-   * With the effect `write`, callers may pass a `guard`, which every write through `call.store`, `call.space` and `call.propose`
-   * carries. Set `false` if `run` makes its change in another way: a call with a guard is then refused.
+   * Set this to `false` if `run` makes its change without going through `call`. Concord cannot enforce a
+   * caller's guard on such a change, so it then refuses calls that have a guard.
+   *
+   * By default, callers of an operation with the effect `write` may pass a `guard`. Every write through
+   * `call.store`, `call.space` and `call.propose` is then applied only if the guard still holds.
    */
   readonly guard?: false | undefined
-  /** Timeout in ms of calls for which neither the call nor its store sets one. Default: `timeoutMs` of the config. */
+  /**
+   * Sets the operation's default timeout, in ms. It applies if neither the call nor the caller's store sets a
+   * timeout. Without this field, `timeoutMs` of the config applies.
+   *
+   * Declare it if `run` takes more than a second, or waits for other callers. The operation is then not
+   * ordered among writes: no write waits for it, and it may miss earlier writes.
+   *
+   * Thousands of waiting calls block the reads of their client. So if many callers in one process wait for
+   * the same thing, let them share one call.
+   */
   readonly timeoutMs?: number | undefined
   /**
-   * Refuses input with a field that is undefined, at any depth, before anything is sent. Default: an undefined field counts
-   * as omitted. For input that selects records: a condition that gets lost would select more. `except` names fields that may be
-   * undefined, because they select nothing.
+   * Refuses an input in which any field, at any depth, is undefined. The call is refused before anything is
+   * sent. `except` lists fields that may still be undefined, because they select nothing.
+   *
+   * Use it if the input selects records. By default an undefined field counts as omitted, so a condition that
+   * is undefined by mistake would select more records than the caller meant.
    */
   readonly strict?: true | { readonly except: readonly string[] } | undefined
   /**
-   * An endless stream, which only its reader ends. Clients resume it after the loss of a connection or a node, and the
-   * command line can run a command for each record. Its input has two optional integers: `after`, the revision after which it
-   * continues, and `heartbeatMs`, the time without a record after which it sends one with `leaderlessMs`: for how long the
-   * node has had no leader, in ms. Each record has a `revision`. The parts of a snapshot have `snapshot: 'begin'`, `'part'` or
-   * `'end'`; the stream can be resumed only after the `'end'`.
+   * Declares an endless stream, such as a watch, which only its reader ends. Clients resume the stream after
+   * they have lost a connection or a node, and the command line can run a command for each record. The
+   * operation must follow these rules:
+   * - Each record has a `revision`.
+   * - The input has an optional integer `after`. The stream continues after that revision.
+   * - The input has an optional integer `heartbeatMs`. When the stream has had no record for that long, it
+   *   sends a record with the field `leaderlessMs`, which says for how many ms the node has had no leader.
+   * - If the stream sends a snapshot, the records of the snapshot have `snapshot: 'begin'`, `'part'` or
+   *   `'end'`. The stream can be resumed only after the `'end'`.
    */
   readonly resumable?: true | undefined
-  /** Schema of the result, or of each record of a stream, for the API document. Default: anything, or nothing. */
+  /**
+   * The JSON Schema of the result, or of each record of a stream, for the OpenAPI document. Without it, the
+   * document allows any result, or none.
+   */
   readonly result?: JsonSchema | undefined
-  /** False: the operation has no verb. */
+  /** Customizes the operation's subcommand of `concord`. With `false`, the operation has no subcommand. */
   readonly verb?: OperationVerb | false | undefined
-  /** False: the operation has no route. */
+  /** Customizes the operation's HTTP route. With `false`, the operation has no route. */
   readonly route?: OperationRoute | false | undefined
 }
 
@@ -367,7 +526,7 @@ export interface Operation<Input = never, Result = unknown, in Service = never> 
   Fields,
   never
 > {
-  /** It returns a stream of records. */
+  /** True if the operation returns a stream of records instead of one result. */
   readonly stream?: boolean | undefined
   /** Carries out a call, on the node that received it. */
   readonly run: (call: OperationCall<Service>, input: never) => unknown
@@ -385,7 +544,10 @@ export interface OperationOptions extends CallOptions {
   readonly guard?: Guard | undefined
 }
 
-/** The method of a declared operation: `interface StoreOperations { hello: MethodOf<typeof hello> }`. */
+/**
+ * The type of the method that an operation adds to the store. Use it to declare that method, as in
+ * `interface StoreOperations { hello: MethodOf<typeof hello> }`.
+ */
 export type MethodOf<O> =
   O extends Operation<infer Input, infer Result, never>
     ? {} extends Input
@@ -393,7 +555,10 @@ export type MethodOf<O> =
       : (input: Input & OperationOptions) => Result
     : never
 
-/** `operation` for one plugin, as a function in its `operations` gets it: `run` needs no annotations. */
+/**
+ * The function `operation` that you get if your plugin's `operations` is a function. It knows the types of
+ * the plugin's service and slice, so `run` needs no type annotations.
+ */
 export interface DeclareOperation<Service, Command, Result> {
   <const F extends Fields = {}, R = unknown>(
     declared: OperationDeclaration<F, Full<F>> & {
@@ -413,8 +578,11 @@ export interface DeclareOperation<Service, Command, Result> {
 }
 
 /**
- * Declares an operation whose result is a stream: `run` is an async generator, or returns another async iterable. If it
- * returns a promise, it can refuse the call before the stream begins, and HTTP can still send an error status.
+ * Declares an operation whose result is a stream of records. Write `run` as an async generator, or return any
+ * other async iterable.
+ *
+ * `run` may also return a promise of the iterable. It can then refuse the call before the stream begins,
+ * while HTTP can still send an error status.
  */
 export function operation<
   const F extends Fields = {},
@@ -432,8 +600,9 @@ export function operation<
   },
 ): Operation<Written<F>, AsyncIterableIterator<R> & AsyncDisposable, S>
 /**
- * Declares an operation once for the store on nodes and in clients, for HTTP and for the command line. Call it without type
- * arguments.
+ * Declares an operation, which is a function that runs on a node. From this one declaration Concord creates a
+ * method of the store (on nodes and in clients), an HTTP route and a subcommand of `concord`. Call it without
+ * type arguments.
  */
 export function operation<
   const F extends Fields = {},

@@ -2,24 +2,30 @@
 import type { RestoreDone } from '../../machine/index.ts'
 import type { Revision } from '../../api/types.ts'
 
-/** The keys of users and plugins, together. */
+/**
+ * Reads and restores the store's whole state, which consists of the keys of the application and of all
+ * plugins.
+ */
 export interface WholeState {
   /**
-   * A consistent view of all keys, at least as recent as the call, while writes continue. Does not contain request ids, nor
-   * members, votes and secrets of the cluster, which are not part of this state.
+   * Opens a consistent snapshot of all keys, which is at least as recent as this call. Writes continue while
+   * you read it. The snapshot does not contain request ids, or the cluster's members, votes and secrets.
    *
-   * @throws `TIMEOUT`, `NO_LEADER` - no leader could confirm the view within 10 s.
+   * @throws `TIMEOUT`, `NO_LEADER` - no leader could confirm within 10 s that the snapshot is current.
    */
   read(options?: ReadStateOptions): Promise<StateReading>
   /**
-   * A hash of what `read` would contain, as this node has applied it. It changes with any of those keys, their revisions and
-   * their TTLs. Reads no key, and contacts no other member. Undefined while a new cluster waits for its first state.
+   * Returns a hash of what `read` would contain, according to this node's state. The hash changes whenever
+   * one of those keys, its revision or its TTL changes. The call is cheap, because it reads no key and
+   * contacts no other member. It returns undefined while a new cluster is waiting for its first state.
    */
   hash(options?: Pick<ReadStateOptions, 'leaveOut'>): string | undefined
   /**
-   * Replaces existing keys by a state from `read`, on every member at the same revision. First all of `state` is committed
-   * as temporary values of this plugin's space: until then, and if the restore is refused, no key changes. Then every
-   * member makes a copy of its keys and changes that; meanwhile writes and linearizable reads wait.
+   * Replaces existing keys with a state that `read` has produced. All members switch at the same revision.
+   *
+   * The restore has two steps. First, all the bytes of `state` are committed as temporary values in this
+   * plugin's space. No key changes during that step, or if the restore is refused. Then every member copies
+   * its keys and changes the copy. Writes and linearizable reads wait during the second step.
    *
    * @throws `UNSUPPORTED` - a member runs a version without restores, or a plugin that is too old for its data in `state`.
    *   `NOT_READY` - a member has not responded for 10 s. `CORRUPTED` - the bytes are not a state. `VALUE_TOO_LARGE`, `NOT_UNIQUE`,
@@ -29,37 +35,53 @@ export interface WholeState {
    */
   restore(state: AsyncIterable<Uint8Array>, options: RestoreOptions): Promise<RestoreResult>
   /**
-   * Checks whether this node accepts the state, and whether the result fits into memory. Changes nothing, and
-   * contacts no other member. `leftOut` is that of a restore, as far as this node knows.
+   * Checks whether this node would accept the state, and whether the result would fit into memory. It changes
+   * nothing, and contacts no other member. `leftOut` in the result lists what a restore would leave out, as
+   * far as this node knows.
    *
    * @throws `UNSUPPORTED` - a plugin here is too old for its data in `state`. `INVALID_ARGUMENT` - `revision` is out of bounds.
    *   `MEMORY_FULL` - the result exceeds the quota of a member, or a member cannot hold the old and the new data at once.
    */
   check(state: AsyncIterable<Uint8Array>, options: CheckOptions): Promise<Pick<RestoreResult, 'leftOut'>>
   /**
-   * Deletes the changes up to a revision from the change log of every member, with the values that they replaced. Resolves
-   * when every member that answers has done so; the others do when they catch up. Safe to repeat.
+   * Deletes all changes up to a revision from the change log of every member, together with the values that
+   * those changes replaced. It resolves when every member that answers has done so. The other members do it
+   * when they catch up. It is safe to repeat the call.
    *
    * @throws `INVALID_ARGUMENT` - the store has not reached `revision`. `UNSUPPORTED` - the member that the error names runs a
    *   version without this call. `TIMEOUT` - no result within 30 s. `UNAUTHORIZED`, `FORBIDDEN` - `token` was revoked meanwhile.
    */
   compactHistory(options?: CompactHistoryOptions): Promise<CompactedHistory>
   /**
-   * Only during `setup`: carries the state over the loss of all members. A cluster that this node founds then serves no call
-   * until `keeper.restore` has succeeded. Returns false, and does nothing, unless a plugin manages the members of a cluster.
+   * Registers a *keeper*, which saves the state outside the cluster so that it survives the loss of all
+   * members. If this node then founds a new cluster, that cluster serves no call until `keeper.restore` has
+   * succeeded. Call `keepWith` only during `setup`.
    *
-   * @throws `PLUGIN_INVALID` - another plugin has done so.
+   * It needs a plugin that manages the members of the cluster, such as `autopilot`. Otherwise it does nothing
+   * and returns false.
+   *
+   * @throws `PLUGIN_INVALID` - another plugin has already registered a keeper.
    */
   keepWith(keeper: StateKeeper): boolean
-  /** `shutdownMs` + `leaveMs` + `pluginTimeoutMs`: the most that `StateKeeper.save` gets, in ms. Only valid if `keepWith` returned true. */
+  /**
+   * The longest time that `StateKeeper.save` can get, in ms. It is the sum of `shutdownMs`, `leaveMs` and
+   * `pluginTimeoutMs`. The value is valid only if `keepWith` returned true.
+   */
   readonly closeMs: number
-  /** What the keeper passed to `FoundingCall.restore` when this cluster was founded; undefined if it restored nothing. */
+  /**
+   * The `origin` that the keeper passed to `FoundingCall.restore` when this cluster was founded. Undefined if
+   * the keeper restored nothing.
+   */
   readonly origin: object | undefined
   /** When this cluster was founded or recovered, in ms since 1970 UTC; undefined unless a plugin manages its members. */
   readonly foundedMs: number | undefined
   /**
-   * How this cluster got its first state. `empty`: the keeper found none. `requested`: none was looked for, as after `recover`.
-   * Undefined until this node knows, and unless a plugin manages the members.
+   * Says how this cluster got its first state:
+   * - `restored`: the keeper restored a saved state.
+   * - `empty`: the keeper found no saved state.
+   * - `requested`: no saved state was looked for, as after `recover`.
+   *
+   * It is undefined until this node knows the answer, and if no plugin manages the members.
    */
   readonly beganAs?: 'restored' | 'empty' | 'requested' | undefined
   /** `cluster.name` of the config; undefined without a `cluster` section. */
@@ -69,46 +91,82 @@ export interface WholeState {
 /** Keeps the state in a place that outlives all members; see `ctx.state.keepWith`. */
 export interface StateKeeper {
   /**
-   * Called on the leader of a new cluster, where the store and the plugins' spaces wait meanwhile. If it resolves without a
-   * restore, the cluster starts empty. If it rejects, `status().waitsFor` has the message, and it is called again within 15 s.
+   * Restores the saved state into a new cluster. It is called on that cluster's leader, and calls of the
+   * store and of the plugins' spaces wait until it has finished. If it resolves without having called
+   * `call.restore`, the cluster starts empty.
+   *
+   * If it rejects, `status().waitsFor` shows the message, and it is called again within 15 s.
    */
   restore(call: FoundingCall): Promise<void>
   /**
-   * Called when the last voter closes, after its last write: `ctx.state.read` still works. Has what `close()` has left of
-   * `shutdownMs` + `leaveMs` + `pluginTimeoutMs`, and at least the last of these. Within that time it is called again if it
-   * rejects, or beside a call that is silent for half of the rest; so is `EndKeeper.mark`. The signal ends the calls that remain.
+   * Saves the state when the last voting member closes. It is called after the last write, while
+   * `ctx.state.read` still works.
+   *
+   * Its time limit is whatever `close()` has left of the sum of `shutdownMs`, `leaveMs` and
+   * `pluginTimeoutMs`, but at least `pluginTimeoutMs`. Within that limit, it is called again if it rejects.
+   * If a call has not settled after half of the remaining time, another call starts beside it.
+   * `EndKeeper.mark` is repeated in the same way. `signal` aborts the calls that are still running at the
+   * end.
    */
   save(signal: AbortSignal): Promise<void>
-  /** Default: none, so instances that return with their disks after a stop of all wait for the last voter. */
+  /**
+   * Records when the cluster has ended, so that the other nodes can go on without the last voter. Without it,
+   * nodes that come back with their disks after all nodes were stopped wait for the last voter.
+   */
   readonly end?: EndKeeper | undefined
-  /** True if the config asks for an empty start: only `restore` is called, and any other keeper replaces this one. Default false. */
+  /**
+   * Set it to true if the config asks for an empty start. Concord then calls only `restore`, and any other
+   * plugin's keeper replaces this one. Default false.
+   */
   readonly startsEmpty?: boolean | undefined
 }
 
 /**
- * Records that a saved state is the end of its cluster, and decides who goes on: for one end, `resume` and `claim` must not both
- * resolve with true. If one of the methods rejects, `status().waitsFor` has the message, and it is called again within 15 s.
+ * Records that a cluster has ended with a saved state, and decides who continues from there. Either the last
+ * voter returns and *resumes* the cluster, or other nodes *claim* the saved state for a new cluster. For the
+ * same end, `resume` and `claim` must never both resolve with true.
+ *
+ * If one of the methods rejects, `status().waitsFor` shows the message, and the method is called again within
+ * 15 s.
  */
 export interface EndKeeper {
-  /** Called on the only voter after `save` has succeeded, or without `save` if the cluster still awaited its first state. */
+  /**
+   * Records that the cluster has ended. It is called on the last voter after `save` has succeeded. If the
+   * cluster was still waiting for its first state, it is called without `save`.
+   */
   mark(call: EndCall): Promise<void>
   /**
-   * Called first whenever a node starts on its data, and while it stays without a leader. After its start the node takes part in
-   * no election before an answer, unless it reaches a member that has kept running. Default: all data is current.
+   * Decides whether the data on a node's disk is still current. It is the first method to be called when a
+   * node starts with existing data, and it is called again while the node has no leader.
+   *
+   * A node that has just started takes part in no election until it has an answer, unless it reaches a member
+   * that has kept running. Without this method, all data counts as current.
    */
   judge?(call: DiskCall): Promise<DiskVerdict>
-  /** Called when the last voter returns, before it accepts a write. True: the end is taken back. False: a claim has won. */
+  /**
+   * Asks whether the last voter may continue its cluster. It is called when that node returns, before the
+   * node accepts a write. Resolve with true after you have taken back the record of the end. Resolve with
+   * false if a claim has already won.
+   */
   resume(call: DiskCall): Promise<boolean>
   /**
-   * Called on a node that has been without a leader for 5 s. True: a claim has won, and the node starts again as an empty
-   * instance. False: none has yet; without `mayClaim`, leave a saved state to the last voter. Rejects if no end is marked in `term` or later.
-   * The node deletes its former data once `formerClusters` of `ctx.state.origin` lists `clusterId`.
+   * Asks whether the saved state goes to a new cluster. It is called on a node that has had no leader for 5
+   * s.
+   * - Resolve with true if a claim has won. The node then starts again without data.
+   * - Resolve with false if no claim has won yet. If `mayClaim` is false, make no new claim to a saved state,
+   *   but leave that state to the last voter.
+   * - Reject if no end has been recorded in `term` or later.
+   *
+   * The node deletes its former data once `formerClusters` in `ctx.state.origin` lists `clusterId`.
    */
   claim(call: DiskCall & { readonly mayClaim: boolean }): Promise<boolean>
   /**
-   * Called on empty instances before they found a cluster by DNS: from now on, `resume` of the newest end resolves with false.
-   * If that end was taken back already, resolves with a text that identifies it, and the founding waits 35 s for DNS to list
-   * that cluster. If it rejects, the founding goes on.
+   * Keeps the last voter from resuming a cluster that is about to be replaced. It is called on nodes without
+   * data, before they found a cluster through DNS. From then on, `resume` must resolve with false for the
+   * newest end.
+   *
+   * If that end was already taken back, resolve with a text that identifies it. The nodes then wait 35 s for
+   * DNS to list the resumed cluster. If the method rejects, the nodes found their cluster anyway.
    */
   beforeFounding(signal: AbortSignal): Promise<string | undefined>
 }
@@ -124,17 +182,20 @@ export interface EndCall {
 }
 
 /**
- * What the saved states show of a node's data. `behind`: its own cluster has later writes, so it votes, but does not campaign.
- * `ended`: as if a claim had won. `outdated`: it does neither, and `status().waitsFor` has the reason.
+ * Says how the data on a node's disk compares with the saved states:
+ * - `current`: the node takes part in elections as usual.
+ * - `behind`: the node's own cluster has later writes. The node votes, but does not try to become the leader.
+ * - `ended`: the cluster has ended, and the node acts as if a claim had won.
+ * - `outdated`: the node neither votes nor tries to become the leader. `status().waitsFor` shows the reason.
  */
 export type DiskVerdict =
   | {
       /** See `DiskVerdict`. */
       readonly data: 'current' | 'behind' | 'ended'
       /**
-       * The saved state of this cluster name with the highest revision. A cluster below that revision skips revisions before
-       * it accepts a write. It skips as far as a restore would with this `revision`, and with `createdMs` as `skipsSinceMs`.
-       * Default: none.
+       * Describes the saved state with the highest revision among all states of this cluster name. If the
+       * cluster is below that revision, it skips revisions before it accepts a write. It skips as far as a
+       * restore would with this `revision`, and with `createdMs` as its `skipsSinceMs`. Default: none.
        */
       readonly highest?:
         | {
@@ -154,7 +215,10 @@ export type DiskVerdict =
 
 /** The argument of the methods of an `EndKeeper` that decide on a node's data. */
 export interface DiskCall extends EndCall {
-  /** Cluster time of the last entry in this node's log, in ms. A `StateReading` with a higher one has later entries. */
+  /**
+   * The cluster time of the last entry in this node's log, in ms. A `StateReading` with a higher
+   * `clusterTime` includes later entries.
+   */
   readonly clusterTime: number
   /** Wall clock time of that entry, in ms since 1970 UTC. */
   readonly wallTime: number
@@ -165,13 +229,15 @@ export interface FoundingCall {
   /** Aborts when this node closes, or no longer leads. */
   readonly signal: AbortSignal
   /**
-   * Like `ctx.state.restore`; pass `revision`. Takes effect at most once, whichever leaders call it. The state may exceed
-   * the quota, as long as the members have the memory for it.
+   * Restores a state into the new cluster, like `ctx.state.restore`. Always pass the option `revision`. The
+   * restore takes effect at most once, even if several leaders call it. The state may exceed the memory
+   * quota, as long as the members have enough memory for it. A `state` without bytes only skips revisions,
+   * and needs no `origin`.
    *
-   * @param origin a small value that says where the state is from, for `ctx.state.origin` on every member. Clients
-   *   follow this cluster from those whose ids (at most 100) are in its `formerClusters`. Of two clusters that continue the same
-   *   one, they follow that with the higher `restoredMs`, in ms since 1970 UTC. Default: none, as for a `state` without
-   *   bytes, which only skips revisions.
+   * @param origin a small value that says where the state came from. Every member gets it as
+   *   `ctx.state.origin`. In its field `formerClusters`, list the ids of up to 100 clusters whose clients
+   *   should move to this one. If two clusters continue the same cluster, clients choose the one with the
+   *   higher `restoredMs`, in ms since 1970 UTC. Default: none.
    */
   restore(state: AsyncIterable<Uint8Array>, options: RestoreOptions, origin?: object): Promise<RestoreResult>
 }
@@ -190,7 +256,7 @@ export interface CompactedHistory {
   readonly unreached: readonly string[]
 }
 
-/** Data of a plugin that a backup has, and that a restore does not bring back into force. */
+/** Describes a plugin's data that is in the backup, but that the restore does not put back into effect. */
 export interface LeftOut {
   /** Name of the plugin. */
   readonly plugin: string
@@ -200,7 +266,10 @@ export interface LeftOut {
 
 /** The result of `ctx.state.restore`. */
 export interface RestoreResult extends RestoreDone {
-  /** Of the plugins in `spaces`; empty if all their data was restored. */
+  /**
+   * Lists what was left out of the data of the plugins in `spaces`. It is empty if all their data was
+   * restored.
+   */
   readonly leftOut: readonly LeftOut[]
 }
 
@@ -209,8 +278,8 @@ export interface ReadStateOptions {
   /** Plugins whose keys are left out, besides those with `isTransient`. Default: none. */
   readonly leaveOut?: readonly string[] | undefined
   /**
-   * Bound of the old versions that are kept while the state is read; beyond it the iteration throws
-   * `SNAPSHOT_TOO_OLD`. Default 256 MiB.
+   * Limits the memory for old values, which Concord has to keep when keys change while you read the snapshot.
+   * Beyond this many bytes, the iteration throws `SNAPSHOT_TOO_OLD`. Default 256 MiB.
    */
   readonly limitBytes?: number | undefined
   /** Ends the reading with `AbortError`. */
@@ -226,8 +295,9 @@ export interface StateReading extends AsyncIterable<Uint8Array> {
   /** Revision of the store in this view. */
   readonly revision: Revision
   /**
-   * On PostgreSQL, revisions jump after a crash or failover: by up to 1000 for each ms since this time, in ms since 1970
-   * UTC. Pass it to `restore`. Undefined with other storage.
+   * On PostgreSQL, revisions jump ahead after a crash or failover, by up to 1000 for each ms that has passed
+   * since this time. The time is in ms since 1970 UTC. Pass it to `restore`. It is undefined with other kinds
+   * of storage.
    */
   readonly skipsSinceMs?: number | undefined
   /** Cluster time of the view, in ms. */
@@ -240,7 +310,7 @@ export interface StateReading extends AsyncIterable<Uint8Array> {
   readonly hash: string
   /** Number of keys of the users. */
   readonly keys: number
-  /** The plugins whose keys are included: by name, the id that `restore` needs. */
+  /** The plugins whose keys are included. It maps each plugin's name to the id that `restore` needs. */
   readonly spaces: Readonly<Record<string, number>>
   /** How much of the view was read, from 0 to 1. */
   readonly share: number
@@ -254,30 +324,45 @@ export interface CheckOptions {
   readonly prefix?: string | undefined
   /** Plugins whose keys are replaced, as `StateReading.spaces` has them. Default: none. */
   readonly spaces?: Readonly<Record<string, number>> | undefined
-  /** `StateReading.cluster`. Default: unknown, and most likely this cluster. */
+  /**
+   * The id of the cluster that the state came from, as in `StateReading.cluster`. Without it, the origin is
+   * unknown, and most likely this cluster.
+   */
   readonly cluster?: string | undefined
   /**
-   * `StateReading.revision`. For a state of another cluster, the restored keys get a revision that is higher by more than
-   * 1,000,000,000, so that fencing tokens of that cluster stay lower than new ones. At most 2^52 - 1,000,000,000. Default:
-   * the revisions of this cluster continue.
+   * The revision of the saved state, as in `StateReading.revision`. It can be at most 2^52 - 1,000,000,000.
+   * Without it, the revisions of this cluster simply continue.
+   *
+   * If the state comes from another cluster, the restored keys get a revision that is more than 1,000,000,000
+   * above this one. That keeps the fencing tokens of the other cluster lower than new ones.
    */
   readonly revision?: Revision | undefined
-  /** `StateReading.skipsSinceMs`: the new revision also exceeds those that the other store may have skipped. Default: none. */
+  /**
+   * Pass `StateReading.skipsSinceMs` here. The new revision is then also higher than any revision to which
+   * the other store may have jumped. Default: none.
+   */
   readonly skipsSinceMs?: number | undefined
 }
 
 /** The options of `ctx.state.restore`. */
 export interface RestoreOptions extends CheckOptions {
   /**
-   * `StateReading.applyVersion`: members with a lower one could not read the values. Default: the first with
-   * restores.
+   * Pass `StateReading.applyVersion` here, because members with a lower version could not read the values.
+   * The default is the first version that supports restores.
    */
   readonly applyVersion?: number | undefined
-  /** The prefix of the users' keys that are replaced. `''` replaces all, and empties transient spaces. Undefined replaces none. */
+  /**
+   * The restore replaces the application's keys that start with this prefix. `''` replaces all of them, and
+   * also deletes the keys of plugins with `isTransient`. With undefined, none of the application's keys are
+   * replaced.
+   */
   readonly prefix: string | undefined
   /** `StateReading.clusterTime`, in ms. */
   readonly clusterTime: number
-  /** Time that has passed since then, in ms: it is subtracted from times to live, and expired keys are left out. */
+  /**
+   * How many ms have passed since the state was read. This time is subtracted from each time to live, and
+   * keys that have expired by now are left out.
+   */
   readonly elapsedMs: number
   /**
    * Restores into a copy of this node's state, which is then discarded: the result and the errors are those of a restore,
@@ -289,8 +374,8 @@ export interface RestoreOptions extends CheckOptions {
   /** The caller's token, if it has one: it must permit `admin` when the restore takes effect. */
   readonly token?: string | undefined
   /**
-   * Time limit in ms of the last step, and of each part of `state` while the cluster cannot accept it. Default
-   * 600,000.
+   * A time limit in ms, 600,000 by default. It applies to the last step, in which the keys are replaced. It
+   * also limits how long each part of `state` may wait while the cluster cannot accept it.
    */
   readonly timeoutMs?: number | undefined
   /** Ends the call with `AbortError`; after the last step has begun it may still take effect. */

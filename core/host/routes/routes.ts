@@ -18,13 +18,19 @@ export const CONNECT_PATH = `${API_BASE}/connect`
 export const CONNECT_PROTOCOL = 'concord-endpoint'
 
 /**
- * Who may call a route. `public`: every client. `store`: the store authorizes each of its calls, key by key;
- * for routes that do nothing else. `token`: callers with a known token. Any other: callers with this
- * permission on the cluster.
+ * Says who may call a route:
+ * - `public`: anyone.
+ * - `store`: anyone, but each read and write through `call.store` is checked against the caller's token. Use
+ *   it for a route that does nothing else.
+ * - `token`: any caller with a valid token.
+ * - A permission such as `admin`: callers who have that permission for the whole cluster.
  */
 export type RoutePermission = 'public' | 'store' | 'token' | Permission
 
-/** The permissions that a caller needs in addition to those that the store checks; undefined: none are checked. */
+/**
+ * Converts a route's `permission` into the list of permissions to check before the route runs. The store
+ * still checks its own calls. Returns undefined for `public` and `store`, which need no such check.
+ */
 export function accessFor(permission: RoutePermission): readonly Access[] | undefined {
   if (permission === 'public' || permission === 'store') return undefined
   return permission === 'token' ? [] : [{ permission }]
@@ -32,7 +38,7 @@ export function accessFor(permission: RoutePermission): readonly Access[] | unde
 
 /** A call that shows what a route does. */
 export interface RouteExample {
-  /** A few words. */
+  /** Describes the example in a few words. */
   readonly summary: string
   /** Parameters of the path by name, unencoded: they are percent-encoded for the call. */
   readonly params?: Readonly<Record<string, string>> | undefined
@@ -48,15 +54,24 @@ export interface RouteExample {
 
 /** The response of a route for one status. */
 export interface RouteResponse {
-  /** When, and what it means. */
+  /** Explains when the route sends this response, and what it means. */
   readonly description: string
-  /** Schema of `data` in the envelope; with `raw`, of the whole body. */
+  /**
+   * The schema of the field `data` in Concord's usual JSON response, `{ status, data }`. If `raw` is set, it
+   * is the schema of the whole body.
+   */
   readonly schema?: JsonSchema | undefined
-  /** The media type of a body that is not the envelope. */
+  /**
+   * The media type of the body, if the route sends its own body instead of Concord's usual
+   * `{ status, data }`.
+   */
   readonly raw?: string | undefined
   /**
-   * Media types of the endless stream that the route sends when `Accept` names one of them. A client that accepts
-   * `text/event-stream` gets errors as events, because a browser's `EventSource` gives up at any status but 200.
+   * Lists the media types in which the route can send an endless stream. It sends the stream when the header
+   * `Accept` names one of them.
+   *
+   * A client that accepts `text/event-stream` gets errors as events, because a browser's `EventSource` gives
+   * up at any status other than 200.
    */
   readonly streams?: readonly string[] | undefined
   /** The response headers that the route sets, by name. */
@@ -73,13 +88,13 @@ export interface RouteHeader {
 
 /** The route of a plugin for one method and path. */
 export interface Route {
-  /** `GET` routes serve `HEAD`, too. */
+  /** The HTTP method. A `GET` route also serves `HEAD`. */
   readonly method: 'GET' | 'PUT' | 'POST' | 'PATCH' | 'DELETE'
-  /** Below `/api/v1`, parameters with a colon: `/backups/:id`. */
+  /** The path below `/api/v1`. Write parameters with a colon, as in `/backups/:id`. */
   readonly path: string
   /** The path is at the root, not below `/api/v1`. */
   readonly atRoot?: boolean | undefined
-  /** A few words. */
+  /** Describes the route in a few words. */
   readonly summary: string
   /** Further explanations, in sentences. */
   readonly description?: string | undefined
@@ -87,27 +102,52 @@ export interface Route {
   readonly tag: string
   /** Who may call it. */
   readonly permission: RoutePermission
-  /** The permission that the store checks for every call of a `store` route. Only for the API document. */
+  /**
+   * Documents which permission the store checks in every call of a route that has `permission: 'store'`. It
+   * only appears in the OpenAPI document, and enforces nothing.
+   */
   readonly needs?: RoutePermission | undefined
-  /** Schemas of type object, JSON Schema 2020-12. Other fields are refused; absent: there are no parameters. */
+  /**
+   * The schema of the parameters in the path. Without it, the route has no such parameters.
+   *
+   * `params` and `query` are JSON Schemas (2020-12) of the type `object`, and a parameter that they do not
+   * list is refused. The schemas of a route check the formats `date`, `date-time`, `email`, `hostname`,
+   * `ipv4`, `ipv6`, `uri`, `uuid`, `int32` and `int64`.
+   */
   readonly params?: JsonSchema | undefined
-  /** Text is converted to numbers and booleans as the schema requires. */
+  /**
+   * The schema of the query parameters. Their text is converted to numbers and booleans as the schema
+   * requires.
+   */
   readonly query?: JsonSchema | undefined
   /**
-   * Request headers that the route evaluates, by lower-case name; others are not validated. Unless the method is `GET`, a
-   * request with `if-match` or `if-none-match` gets status 400 if that header is not listed here.
+   * Describes the request headers that the route evaluates, by their lower-case names. Other headers are not
+   * validated.
+   *
+   * A request with `if-match` or `if-none-match` gets the status 400 if that header is not listed here,
+   * unless the method is `GET`.
    */
   readonly headers?: Readonly<Record<string, RouteHeader>> | undefined
-  /** Schema of a JSON body; absent: the body is ignored. A body without `required` fields may be omitted. */
+  /**
+   * The schema of a JSON body. Without it, the body is ignored. If the schema has no `required` fields, a
+   * caller may omit the body.
+   */
   readonly body?: JsonSchema | undefined
-  /** Other media types that the body may have; it is then passed unparsed, as `bytes`. */
+  /**
+   * Lists media types other than JSON that the body may have. The handler gets such a body unparsed, in
+   * `call.bytes`.
+   */
   readonly bodyTypes?: readonly string[] | undefined
   /**
-   * The body, of any media type, is passed as `stream`. The server's limits on its size and duration do not apply: the
-   * handler has to set its own. Not together with `body` and `bodyTypes`.
+   * Passes the body to the handler as `call.stream`, whatever its media type. Use it for uploads. The
+   * server's limits on the size and duration of a body do not apply, so the handler has to enforce its own.
+   * You cannot combine this with `body` or `bodyTypes`.
    */
   readonly hasStream?: true | undefined
-  /** Its calls are accepted beyond the server's limit on requests, as for an operation with `passes`. Default: they are not. */
+  /**
+   * Makes the server accept calls of this route even when it has reached its limit on requests, as it does
+   * for an operation with `passes`. By default the limit applies.
+   */
   readonly isUrgent?: true | undefined
   /**
    * Whether the route only reads, where its method does not tell, as for `POST /query`. Default: only `GET` routes do.
@@ -128,88 +168,109 @@ export interface Route {
    */
   readonly replacesFallback?: true | undefined
   /**
-   * The plugin's operation that `handle` carries out without a call of the store, such as `tickets.list`: the events of
-   * calls, and so metrics and the audit log, report each call of the route under this name. The `target` of the operation is
-   * taken from the path. Default: only the store calls of `handle` have events.
+   * Names one of the plugin's operations, such as `tickets.list`, under which each call of this route is
+   * reported. The calls then appear in telemetry events, in metrics and in the audit log. The operation's
+   * `target` is taken from the parameters of the path.
+   *
+   * Set it if `handle` does the work of that operation without calling the store. By default, only the calls
+   * that `handle` makes to the store are reported.
    */
   readonly operation?: string | undefined
-  /** The responses of the route itself; those of every route (401, 403, 503 …) are added. */
+  /**
+   * Describes the route's own responses, by status. Concord adds the responses that every route has, such as
+   * 401, 403 and 503.
+   */
   readonly responses: Readonly<Record<number, RouteResponse>>
-  /** Each is executed by the tests of the plugin that offers the route. */
+  /** Example requests for the route. The tests of the plugin that offers the route make each of them. */
   readonly examples?: readonly RouteExample[] | undefined
   /**
-   * Handles a call. The result becomes `data` in the envelope; an `answer(…)` sets status, headers and body itself;
-   * undefined gives an envelope without data. The code of an error determines the status.
+   * Handles a request. What it returns becomes `data` in the JSON response `{ status, data }`. If it returns
+   * undefined, the response has no `data`. To set the status, the headers or the body yourself, return
+   * `answer(…)`. If it throws, the code of the error determines the status.
    */
   readonly handle: (call: RouteCall) => unknown
 }
 
-/** A call that has passed the validation. */
+/** A request to a route, as `handle` gets it after it has been validated. */
 export interface RouteCall {
-  /** From the path, decoded. */
+  /** The parameters of the path, decoded. */
   readonly params: Readonly<Record<string, string>>
-  /** From the query, as its schema says. */
+  /** The parameters of the query, converted to the types in the route's schema. */
   readonly query: Readonly<Record<string, string | number | boolean | undefined>>
-  /** By lower-case name. */
+  /** The request headers, by their lower-case names. */
   readonly headers: Readonly<Record<string, string | string[] | undefined>>
-  /** Parsed JSON; undefined when there is none. Values of the store in it are still in their JSON forms. */
+  /**
+   * The parsed JSON body, or undefined if there is none. Values that JSON cannot express, such as dates, are
+   * still in their JSON forms.
+   */
   readonly body: unknown
-  /** A body of one of the route's `bodyTypes`. */
+  /** The unparsed body, if its media type is one of the route's `bodyTypes`. */
   readonly bytes: Uint8Array | undefined
   /**
-   * The body, for a route with `hasStream`: the client can send only as fast as it is read here. Read it to its end, or
-   * throw; the connection is closed if a part of it is left. Throws when the client has disconnected, or has sent nothing
-   * for 30 s.
+   * The body, if the route has `hasStream`. The client can send only as fast as you read. Either read the
+   * stream to its end or throw, because the connection is closed if a part of the body is left unread. The
+   * stream throws if the client disconnects, or sends nothing for 30 s.
    */
   readonly stream?: AsyncIterable<Uint8Array> | undefined
   /** Media type of the body, without its parameters; `''` without a body. */
   readonly contentType: string
-  /** The caller's token: for calls of the store and of services, never for a log. */
+  /** The caller's token, for calls of the store and of services. Never log it. */
   readonly token: string | undefined
   /** The caller, if the route itself requires a permission. */
   readonly actor: string | undefined
   /** The store with the rights of the caller, and with the deadline and the consistency that were requested. */
   readonly store: Store
   /**
-   * Counts what the response holds against the node's read budget, until it is sent. Add `memory.options` to reads whose values
-   * only go to `toJson`.
+   * Counts the memory of the response against the node's budget for reads, until the response has been sent.
+   * If you only pass the values of a read on to `toJson`, add `memory.options` to the options of that read.
    */
   readonly memory: ResultMemory
   /** Aborts when the client disconnects, or the node closes. */
   readonly signal: AbortSignal
   /**
-   * For endless responses: like `signal`, but also aborts when the HTTP server stops accepting connections, because a closing
-   * server waits for all responses.
+   * The signal to use for an endless response. It aborts like `signal`, and also when the HTTP server stops
+   * accepting connections. A closing server waits for all responses, so an endless one has to end then.
    */
   readonly streamSignal: AbortSignal
-  /** For work that ends by itself, such as a write: like `signal`, but a closing node first gives it up to 2 s to finish. */
+  /**
+   * The signal to use for work that ends by itself, such as a write. It aborts like `signal`, except that a
+   * closing node first gives the work up to 2 s to finish.
+   */
   readonly resultSignal: AbortSignal
-  /** The first media type in `Accept` that is one of these; undefined: none is named there. */
+  /**
+   * Returns the first media type in the request's header `Accept` that is among `types`, or undefined if
+   * there is none.
+   */
   accepts(types: readonly string[]): string | undefined
 }
 
 const ANSWER = Symbol('answer')
 
-/** A response that sets more than data. */
+/**
+ * A response for which the handler sets the status, the headers or the body itself. Create it with `answer`.
+ */
 export interface RouteAnswer {
-  /** Distinguishes it from data. */
+  /** Marks the object as a response, so that it is not mistaken for data. */
   readonly [ANSWER]: true
   /** The HTTP status. */
   readonly status: number
-  /** By lower-case name. */
+  /** The response headers, by their lower-case names. */
   readonly headers: Readonly<Record<string, string>>
-  /** `data` of the envelope. */
+  /** The field `data` of the JSON response `{ status, data }`. */
   readonly data?: unknown
   /**
-   * `data` as JSON text, which keeps its order of fields. Several parts are joined, or sent one after another if they are
-   * large.
+   * Gives `data` as JSON text instead of as a value, which preserves the order of its fields. If you pass the
+   * text in several parts, they are joined, or sent one after another if they are large.
    */
   readonly json?: string | Iterable<string> | undefined
-  /** Fields of the envelope besides `data`. */
+  /** Further fields to put next to `data` in the JSON response. */
   readonly beside?: Readonly<Record<string, unknown>> | undefined
   /**
-   * The whole body instead of an envelope; `type` is its media type. An iterable is streamed. `reader` identifies the client
-   * for the limit on its streams, if that is not its token or its address.
+   * Sends your own body instead of the usual JSON response. `type` is its media type. If `body` is an async
+   * iterable, it is streamed.
+   *
+   * The server limits how many streams one client may have open, and normally recognizes a client by its
+   * token or its address. Set `reader` to identify the client in another way.
    */
   readonly raw?:
     | {
@@ -223,7 +284,10 @@ export interface RouteAnswer {
 /** The argument of `answer`. */
 export interface AnswerParts extends Partial<Omit<RouteAnswer, typeof ANSWER>> {}
 
-/** Status 200 and no headers by default. */
+/**
+ * Creates a response with its own status, headers or body, which a route's `handle` can return. By default
+ * the status is 200 and there are no headers.
+ */
 export function answer(parts: AnswerParts): RouteAnswer {
   return { status: 200, headers: {}, ...parts, [ANSWER]: true }
 }

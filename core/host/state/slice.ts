@@ -2,67 +2,85 @@
 import type { Key, Revision, Value } from '../../api/types.ts'
 import type { IndexRange } from '../../api/operations.ts'
 
-/** A slice's own replicated keys. Values are copies: changing one changes nothing until it is `put`. */
+/**
+ * A slice's own replicated keys. The values that you read are copies, so a change to a value is stored only
+ * when you `put` it.
+ */
 export interface SliceSpace {
-  /** Undefined when the key is absent. */
+  /** Returns the value of the key, or undefined if the key is absent. */
   get<T = unknown>(key: Key): T | undefined
   /**
-   * Milliseconds of cluster time until the key expires, more than 0; null if it does not expire, undefined if it is absent.
-   * Throws `PLUGIN_INVALID` unless the slice has `applyVersion: 6`.
+   * Returns how many milliseconds of cluster time remain until the key expires, which is always more than 0.
+   * Returns null if the key does not expire, and undefined if it is absent. Throws `PLUGIN_INVALID` unless
+   * the slice declares `applyVersion: 6`.
    */
   ttlMs(key: Key): number | null | undefined
   /**
-   * With `ttlMs` (more than 0, at most 100 years) the key is absent from `meta.clusterTime + ttlMs` on, and is then removed
-   * without a call of the slice. Without it the key does not expire, even if it did before. `ttlMs` needs
-   * `applyVersion: 6` in the slice (`PLUGIN_INVALID`).
+   * Stores a value under the key. Without `ttlMs` the key does not expire, even if it had a time to live
+   * before.
    *
-   * Throws `INVALID_KEY`, `INVALID_VALUE`, `INVALID_TTL` or `VALUE_TOO_LARGE`, the same on every node.
+   * With `ttlMs`, the key is absent from the time `meta.clusterTime + ttlMs` on. Concord then removes it
+   * without calling the slice. `ttlMs` must be more than 0 and at most 100 years. The slice must declare
+   * `applyVersion: 6` to use it, or `put` throws `PLUGIN_INVALID`.
+   *
+   * Invalid arguments throw `INVALID_KEY`, `INVALID_VALUE`, `INVALID_TTL` or `VALUE_TOO_LARGE`, in the same
+   * way on every node.
    */
   put(key: Key, value: Value, options?: { readonly ttlMs?: number | undefined }): void
-  /** Returns whether the key existed. */
+  /** Deletes the key, and returns whether it existed. */
   delete(key: Key): boolean
-  /** In key order. */
+  /** Iterates over the slice's keys and values, in key order. */
   scan<T = unknown>(options?: ScanOptions): Iterable<{ readonly key: Key; readonly value: T }>
-  /** The users' keys as they were before the current command, read-only. */
+  /** Reads the application's keys, as they were before the current command. A slice cannot write them. */
   readonly users: {
     get<T = unknown>(key: Key): T | undefined
     scan<T = unknown>(options?: UsersScanOptions): Iterable<{ readonly key: Key; readonly value: T }>
   }
 }
 
-/** The users' keys that a scan of a slice returns. */
+/** Selects which of the application's keys `space.users.scan` returns. */
 export interface UsersScanOptions extends ScanOptions {
   /**
-   * Also keys whose TTL has ended, but that have not been removed yet. Set it to initialize what `change` maintains:
-   * `change` will still get their `expire`. Default false.
+   * Also returns keys whose TTL has ended but which have not been removed yet. Set it when you count existing
+   * keys for a total that `change` keeps up to date, because `change` will still be called when these keys
+   * are removed. Default false.
    */
   readonly overdue?: boolean | undefined
 }
 
 /** A change of a user's key that is about to be applied. Values are copies, made on access. */
 export interface SliceChange {
-  /** `touch` only changes when the key expires; `expire` cannot be refused. */
+  /**
+   * The kind of change. A `touch` changes only the time at which the key expires. An `expire` cannot be
+   * refused.
+   */
   readonly type: 'put' | 'touch' | 'delete' | 'expire'
   /** The key that changes. */
   readonly key: Key
-  /** Undefined when the key was absent. */
+  /** The value before the change, or undefined if the key was absent. */
   readonly previous: unknown
-  /** Undefined when the key is removed. */
+  /** The value after the change, or undefined if the key is being removed. */
   readonly value: unknown
 }
 
-/** An index of the users' keys by fields of their values, which the machine maintains for a slice. */
+/**
+ * Describes an index that finds the application's keys by fields of their values. Concord keeps the index up
+ * to date for the slice.
+ */
 export interface IndexDefinition {
   /** Only keys that start with this. */
   readonly prefix: string
-  /** The indexed fields: each path is a list of names; `[]` is the value itself. Values without the field sort first. */
+  /**
+   * The fields to index. Each path is a list of names, such as `['address', 'city']`, and `[]` means the
+   * value itself. Values that lack the field sort first.
+   */
   readonly paths: readonly (readonly string[])[]
   /**
-   * A write that would give two keys the same field values is refused with `NOT_UNIQUE`. Null does not count, nor do arrays, sets,
-   * maps and objects.
+   * If true, a write that would give two keys the same values in the indexed fields is refused with
+   * `NOT_UNIQUE`. The rule does not apply to null, arrays, sets, maps and objects.
    */
   readonly unique: boolean
-  /** An array is indexed by each of its items. Only with one path. */
+  /** If true, an array is indexed by each of its items. The index must then have only one path. */
   readonly multi: boolean
 }
 
@@ -76,17 +94,23 @@ export interface SliceIndex extends IndexDefinition {
 
 /** The indexes of a slice, while it applies a command. */
 export interface SliceIndexes {
-  /** All of the slice. */
+  /** Returns all indexes of the slice. */
   list(): readonly SliceIndex[]
-  /** Creates an index, or replaces the one of that name. `name`: any well-formed text. Throws `INVALID_ARGUMENT`. */
+  /**
+   * Creates an index, or replaces the index that has this name. The name can be any well-formed text. Throws
+   * `INVALID_ARGUMENT` for an invalid argument.
+   */
   create(name: string, definition: IndexDefinition): void
-  /** Returns whether it existed. */
+  /** Removes the index, and returns whether it existed. */
   drop(name: string): boolean
   /** Makes every node rebuild the index. A unique one stays enforced. Returns whether it existed. */
   rebuild(name: string): boolean
   /**
-   * Adds up to `keys` of the existing keys to a new unique index; call it in commands until it is `ready`. `refused`: these two
-   * keys have the same field values, and the index was dropped. Undefined if no index has that name.
+   * Takes one step in building a new unique index, by adding existing keys to it. `keys` is the most keys to
+   * add. Call it in one command after another until the result has the state `ready`.
+   *
+   * The state `refused` means that the two keys in the result have the same field values, and that the index
+   * was dropped. The result is undefined if no index has this name.
    */
   build(name: string, keys: number): IndexStep | undefined
 }
@@ -96,35 +120,43 @@ export type IndexStep =
   | { readonly state: 'building' | 'ready' }
   | { readonly state: 'refused'; readonly keys: readonly [Key, Key] }
 
-/** The indexes of a plugin's slice on this node, for its operations: `call.scan({ index })` reads by them. */
+/**
+ * The indexes of the plugin's slice on this node. An operation reads through one of them with
+ * `call.scan({ index })`.
+ */
 export interface PluginIndexes {
-  /** All of the slice. */
+  /** Returns all indexes of the slice. */
   list(): readonly SliceIndex[]
   /**
-   * About how many keys a look-up would find. Undefined if the index does not exist, or is not built on this node
-   * yet. The number includes keys that a caller may not read: see `call.mayRead`.
+   * Estimates how many keys a look-up in the index would find. Returns undefined if the index does not exist,
+   * or has not been built on this node yet. The number includes keys that a caller may not read, so ask
+   * `call.mayRead` before you reveal it.
    *
-   * @param prefix where the look-up has a value for every path of the index, counts only keys that start with this.
+   * @param prefix counts only keys that start with this prefix. It applies only if the look-up gives a value
+   *   for every path of the index.
    */
   count(range: Pick<IndexRange, 'name' | 'members'>, prefix?: string): number | undefined
   /** Number of the users' keys that start with this. */
   countKeys(prefix: string): number
   /**
-   * To be called before an index over the keys with this prefix is created. Estimates it by the size of the keys alone.
+   * Checks that an index over the keys with this prefix would fit into memory. Call it before you create the
+   * index. The estimate uses only the size of the keys.
    *
    * @throws `MEMORY_FULL` - it would exceed the memory quota of a member.
    */
   checkFits(prefix: string): void
   /**
-   * To be called before an index is created: passes this node's values below its prefix through the `read` taps, in the
-   * background. For an index that exists, only those that have changed since the last call.
+   * Checks that no plugin transforms the fields that you want to index, for example by encrypting them. Call
+   * it before you create the index. It passes this node's values under the index's prefix through the `read`
+   * hooks, in the background. If the index already exists, it checks only the values that have changed since
+   * the last call.
    *
    * @throws `UNSUPPORTED` - the plugin `details.plugin` transforms an indexed field. `call.scan` does not use such an index.
    */
   checkValues(name: string, definition: IndexDefinition): Promise<void>
   /**
-   * Builds the index on this node, in the background; resolves when it is complete. Each node builds its own, and only by
-   * this call; until then `call.scan` reads all keys.
+   * Builds the index on this node in the background, and resolves when it is complete. Each node builds its
+   * own copy, and does so only when you call this method there. Until then, `call.scan` reads all keys.
    */
   build(name: string): Promise<void>
 }
@@ -139,74 +171,100 @@ export interface ScanOptions {
   readonly limit?: number | undefined
 }
 
-/** All context that a command may depend on; the same on every node. */
+/** Everything that a slice may know about the circumstances of a command. It is the same on every node. */
 export interface ApplyMeta {
   /** Index of the entry in the log. */
   readonly index: number
   /** Revision of the store before this command. */
   readonly revision: Revision
-  /** The cluster's duration clock, as stamped in the entry; in ms. */
+  /** The cluster's clock for measuring durations, in ms, as it was recorded in the log entry. */
   readonly clusterTime: number
   /** The leader's wall clock when the entry was appended, in ms since 1970 UTC. */
   readonly wallTime: number
   /** The caller that proposed it, if a plugin identified it. */
   readonly actor: string | undefined
   /**
-   * Version of the slice in which the command was proposed; for `change` the active one. It may be older than
-   * this code.
+   * The version of the slice with which the command was proposed. In `change`, it is the version that is
+   * active in the cluster. It may be lower than the `version` of your code.
    */
   readonly version: number
 }
 
-/** `ApplyMeta`, and in a slice that has `settings` those that are in effect, frozen. */
+/**
+ * The argument `meta` of a slice's functions. If the slice has `settings`, `meta.settings` holds the settings
+ * that are in effect, frozen.
+ */
 export type SliceMeta<Settings> = unknown extends Settings
   ? ApplyMeta
   : ApplyMeta & { readonly settings: Settings }
 
 /**
- * A plugin's part of the replicated state: named, versioned commands over its own space.
+ * The code that every node runs to update a plugin's replicated state. That state is in the plugin's *space*,
+ * a set of keys apart from the application's keys. The plugin changes it by sending *commands*, which are
+ * values that describe what to do.
  *
- * `apply` runs on every node, for every command, in log order, and again after a restart. It must be
- * pure and synchronous: no clock, no randomness, no I/O, no state of its own. It refuses a command by
- * its result. If it throws, its writes are undone, and the call rejects with `PLUGIN_FAILED`; the failure is
- * logged, and counted in `Status.sliceFailures`.
+ * Every node calls `apply` for every command, in the order of the log, and calls it again after a restart.
+ * All these runs must have the same effect. So `apply` must be synchronous, and must not use the clock,
+ * random numbers, I/O or any state outside its space.
  *
- * `Settings` is the result of `settings`, and `Options` its argument.
+ * To refuse a command, return a result that says so. If `apply` throws, its writes are undone and the call
+ * rejects with `PLUGIN_FAILED`. The failure is logged, and counted in `Status.sliceFailures`.
+ *
+ * `Settings` is what the function `settings` returns, and `Options` is what it takes.
  */
 export interface Slice<Command, Result, Settings = unknown, Options = Settings> {
   /**
-   * Whole number from 1, raised when the commands or the state change. The code must support its own
-   * version and all earlier ones, because logs and snapshots may be older than the program.
+   * The version of the slice, a whole number from 1. Increase it whenever you change the commands or the form
+   * of the state. Your code must still handle all lower versions, because logs and snapshots can be older
+   * than the code.
    */
   readonly version: number
   /**
-   * From 1 to `version`, which is the default: the version in which the slice becomes active, and that of its commands. Only
-   * a command that is proposed with a higher `version` raises it. Until then, members with the older code can take part, and
-   * an upgrade can be rolled back. `settings` and `applyVersion` must be those of this version.
+   * Lets you release a new `version` without requiring it of all members at once. The slice becomes active in
+   * `baseVersion`, and commands use that version by default. The active version rises only when you propose a
+   * command with a higher `version` in its options. Until then, members with the older code keep working, and
+   * you can roll the upgrade back.
+   *
+   * It can range from 1 to `version`, which is the default. `settings` and `applyVersion` must be the same as
+   * they were in `baseVersion`.
    */
   readonly baseVersion?: number | undefined
   /**
-   * The apply version that the plugin needs: 6 for TTLs in `space`, and for guards. The cluster is raised to it before the slice
-   * becomes active, and versions of Concord that lack it refuse the plugin. To add or change it, raise `version`.
+   * The version of Concord's own rules for applying the log that the plugin needs. Declare 6 if you use TTLs
+   * in `space`, or guards. Concord raises the cluster to this version before the slice becomes active. A
+   * release of Concord that lacks the version refuses the plugin.
+   *
+   * If you add or change this field, also increase the slice's `version`.
    */
   readonly applyVersion?: number | undefined
   /**
-   * Selects the options that the slice needs, as JSON data of at most 256 KiB; never a secret. They enter the log when all
-   * members have the same, and are then `meta.settings`, with sorted keys. That also activates the slice. Until then, the
+   * Returns the part of the plugin's options that the slice needs. A slice cannot use the options directly,
+   * because they may differ between nodes. The result must be JSON data of at most 256 KiB, and must never
+   * contain a secret.
+   *
+   * Once all members ask for the same settings, Concord writes them to the log, which also activates the
+   * slice. The slice then gets them as `meta.settings`, with sorted keys. Until the members agree, the
    * earlier settings stay in effect on every member.
    *
-   * To add this function or to change the shape of its result, raise `version`. While `meta.version` is lower,
-   * `meta.settings` may be those of that lower version, or undefined if it had none.
+   * Increase the slice's `version` when you add this function or change the shape of its result. While
+   * `meta.version` is still lower, `meta.settings` may have the earlier shape, or be undefined if the lower
+   * version had no settings.
    */
   settings?(options: Options): Settings
   /**
-   * Called when settings take effect: the first ones, changed ones, those of a new `version`, and after a restore has replaced
-   * the slice's keys. For state that is derived from them. Must be as pure as `apply`. If it throws, the earlier settings stay.
+   * Updates any state that the slice derives from its settings. Concord calls it whenever settings take
+   * effect: the first settings, changed settings, or the settings of a new `version`. It is also called after
+   * a restore has replaced the slice's keys.
+   *
+   * It must follow the same rules as `apply`. If it throws, the earlier settings stay in effect.
    */
   configure?(space: SliceSpace & { readonly indexes: SliceIndexes }, meta: SliceMeta<Settings>): void
   /**
-   * Returns the result of the call that proposed the command: a value that the store can hold, or undefined. A promise or any
-   * other result is a failure, like an error that it throws. `space` can be used until it returns.
+   * Carries out one command, on every node. What it returns becomes the result of the call that proposed the
+   * command. Do not use `space` after you have returned.
+   *
+   * The result must be a value that the store can hold, or undefined. Any other result, such as a promise,
+   * counts as a failure, just as if `apply` had thrown.
    */
   apply(
     space: SliceSpace & { readonly indexes: SliceIndexes },
@@ -214,30 +272,41 @@ export interface Slice<Command, Result, Settings = unknown, Options = Settings> 
     meta: SliceMeta<Settings>,
   ): Result
   /**
-   * Only changes of users' keys that start with this, or with one of these, are passed to `change`; others cost nothing.
-   * Default: all.
+   * Limits `change` to the application's keys that start with this prefix, or with one of these prefixes.
+   * Changes of other keys then cost nothing. By default, `change` is called for all keys.
    */
   readonly prefix?: string | readonly string[] | undefined
   /**
-   * `change` and `check` get stored values, which another plugin may have encrypted. True: they are right with those, for example
-   * because they only count bytes. Default false: a write below `prefix` whose value a plugin transforms is refused with
-   * `UNSUPPORTED`. Changing it needs no new `version`.
+   * Declares that `change` and `check` also work correctly with values that another plugin has transformed,
+   * for example because they only count bytes. Both functions get values as they are stored, so a value may
+   * be encrypted.
+   *
+   * By default (false), a write under `prefix` is refused with `UNSUPPORTED` if a plugin transforms its
+   * value. You can change this field without increasing `version`.
    */
   readonly storedValues?: boolean | undefined
   /**
-   * Called for every change of the users' keys before it is applied, in order and for all kinds of writes: for derived state,
-   * and for rules. Returns the reason why the whole command is refused (the caller gets it as `RULE_BROKEN`), or undefined.
-   * What it writes to `space` is part of the command, and is discarded if the command is refused. Must be as pure as `apply`.
-   * If it throws, the command is refused with `PLUGIN_FAILED`; a key that expires is removed nevertheless.
+   * Lets the slice enforce a rule on the application's keys, or keep derived state such as a count. Concord
+   * calls it before each change of a key is applied, in order and for every kind of write. It must follow the
+   * same rules as `apply`.
    *
-   * If it was added or changed in a later `version`, it must check `meta.version`: while that is lower, members with the older
-   * code decide without it.
+   * Return undefined to accept the change. Return a reason to refuse the whole write, including the rest of
+   * its batch or transaction. The caller gets your reason in the error `RULE_BROKEN`. Whatever you write to
+   * `space` is part of the same write, and is discarded if that write is refused.
+   *
+   * If `change` throws, the write is refused with `PLUGIN_FAILED`. A key that expires is still removed.
+   *
+   * If a later `version` adds or changes this function, keep the old behaviour while `meta.version` is lower.
+   * Otherwise members that still run the older code would decide differently.
    */
   change?(space: Omit<SliceSpace, 'scan'>, change: SliceChange, meta: SliceMeta<Settings>): string | undefined
   /**
-   * For rules about the result of a whole batch or transaction. Called for each change of a command, except expiries, after
-   * `change` has accepted all of them: `space` has what `change` wrote for the last one. Returns and fails like `change`,
-   * which the slice must have.
+   * Enforces a rule about the combined result of a batch or transaction. After `change` has accepted all the
+   * changes, Concord passes each of them, except expiries, to `check`. By then `space` holds everything that
+   * `change` wrote for them.
+   *
+   * `check` accepts, refuses and fails in the same way as `change`. A slice with `check` must also have
+   * `change`.
    */
   check?(
     space: Pick<SliceSpace, 'get' | 'users'>,

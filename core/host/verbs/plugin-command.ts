@@ -7,23 +7,26 @@ import type { RoutePermission } from '../routes/routes.ts'
 import type { Store } from '../../api/store.ts'
 import type { Clock } from '../../ports.ts'
 
-/** A positional argument of a verb. */
+/** A positional argument of a subcommand of `concord`. */
 export interface CommandArgument {
   /** Its name in the call and in `--help`. */
   readonly name: string
   /** One line of `--help`. */
   readonly summary: string
-  /** Default true. Optional ones come last. */
+  /** Whether the user must give the argument. Default true. Optional arguments must come last. */
   readonly required?: boolean | undefined
   /** Takes all remaining words, as an array of strings. Only for the last argument. */
   readonly variadic?: boolean | undefined
 }
 
-/** An option of a verb, `--name`. */
+/** An option of a subcommand of `concord`, which users write as `--name`. */
 export interface CommandOption {
   /**
-   * A boolean takes no value; an invalid `number` is refused before `run`. A `duration` is written as `500ms`, `30s`,
-   * `5m`, `2h` or `7d`, or as a number of seconds, more than 0; the call has the seconds.
+   * The type of the option's value. A `boolean` option takes no value. An invalid `number` is refused before
+   * `run` is called.
+   *
+   * Users write a `duration` as `500ms`, `30s`, `5m`, `2h` or `7d`, or as a number of seconds. It must be
+   * more than 0, and `run` gets it in seconds.
    */
   readonly type: 'string' | 'number' | 'duration' | 'boolean'
   /** One line of `--help`. */
@@ -34,94 +37,116 @@ export interface CommandOption {
   readonly short?: string | undefined
 }
 
-/** One call of a verb, as `run` gets it. */
+/** One call of a plugin's subcommand, as its `run` gets it. */
 export interface CommandCall<Service = unknown> {
   /** What `setup` returned on the node that runs this. */
   readonly service: Service
   /** The store, with the rights of the user. */
   readonly store: Store
-  /** The user's token: for services that authorize by it, never for a log. */
+  /** The user's token, for services that check permissions themselves. Never log it. */
   readonly token: string | undefined
   /** The caller, if a plugin identified it. */
   readonly actor: string | undefined
-  /** The call came over the node's own socket, which only the user who runs the node can open, not over a network. */
+  /**
+   * True if the call came over the node's own socket and not over a network. Only the user who runs the node
+   * can open that socket.
+   */
   readonly isLocal: boolean
-  /** For `public` verbs that need permissions for some of their actions. Throws the errors of `Context.authorize`. */
+  /**
+   * Checks that the user has these permissions, and rejects with the same errors as `Context.authorize`. Use
+   * it in a `public` command that needs permissions for only some of its actions.
+   */
   authorize(access: readonly Access[]): Promise<Authorization>
-  /** By their names; those that were not given are undefined. */
+  /** The positional arguments, by their names. An argument that the user did not give is undefined. */
   readonly arguments: Readonly<Record<string, string | readonly string[] | undefined>>
-  /** By their long names, without the dashes. */
+  /** The options, by their long names without the leading dashes. */
   readonly options: Readonly<Record<string, string | number | boolean | undefined>>
   /** Aborts when the user interrupts the command, or the connection is lost. */
   readonly signal: AbortSignal
 }
 
 /**
- * A verb of the `concord` command. All but `run` is data, so that help and parsing need neither a
- * node nor `setup`; `run` is called on the node that the command is connected to.
+ * Describes a subcommand that a plugin adds to `concord`. The command line connects to a node, and `run` is
+ * called on that node. Everything needed for `--help` and for parsing is plain data, so both work without a
+ * node and without `setup`.
  */
 export interface PluginCommand<Service = unknown> {
   /** The words after `concord`. The first is the plugin's name: `acme tickets`. */
   readonly name: string
   /** One line of `--help`. */
   readonly summary: string
-  /** In their order. */
+  /** The positional arguments, in their order. */
   readonly arguments?: readonly CommandArgument[] | undefined
-  /** By long name, without the dashes. */
+  /** The options, by their long names without the leading dashes. */
   readonly options?: { readonly [name: string]: CommandOption } | undefined
   /**
-   * The permission that the user needs when auth is on: one for the cluster; `token`: any valid token; `store`: only
-   * those that `call.store` checks; `public`: none, the verb may check by itself. Default `admin`.
+   * Says who may use the command when access control is on. The default is `admin`.
+   * - A permission such as `admin`: users who have that permission for the whole cluster.
+   * - `token`: any user with a valid token.
+   * - `store`: anyone, but each read and write through `call.store` is checked.
+   * - `public`: anyone. The command can check permissions itself with `call.authorize`.
    */
   readonly permission?: RoutePermission | undefined
   /**
-   * A confirmation question for a destructive verb; asked on a terminal, or answered by `--yes`. Not asked with
-   * `--dry-run`. If the config cannot be loaded, `--yes` also needs `--data` or `--endpoint`.
+   * A question that the user must confirm before a destructive command runs. It is asked on a terminal,
+   * unless the user passes `--yes` or `--dry-run`. If the config cannot be loaded, `--yes` works only
+   * together with `--data` or `--endpoint`.
    */
   readonly confirm?: string | undefined
   /**
-   * Returns what to print: a value that the store could hold; an array of records becomes a table. The
-   * records of an async iterable are printed as they arrive, for as long as the user has the `permission`; reports of
-   * `progress` continue to the end.
+   * Carries out the command on the node, and returns what to print. The result must be a value that the store
+   * could hold. An array of records is printed as a table.
+   *
+   * If you return an async iterable, its records are printed as they arrive, for as long as the user has the
+   * `permission`. If the command declares `progress`, its stream continues to the end even if the user loses
+   * the permission.
    */
   run(call: CommandCall<Service>): unknown
   /**
-   * For a verb that reads the plugin's own files: on the node's machine it is called instead of `run`, in the process of the command
-   * line, whether or not the node runs. `run` is for `--endpoint`. What it returns is printed in the same way.
+   * Runs the command in the process of the command line, so that it can read the plugin's own files whether
+   * or not the node is running. On the node's machine it is called instead of `run`. If the user passes
+   * `--endpoint`, `run` is called as usual. Its result is printed like the result of `run`.
    */
   runHere?(call: LocalCommandCall): unknown
   /**
-   * For a verb that reads or writes files of the user: called instead of `run`, in the process of the command line, wherever
-   * the node is. What it returns is printed in the same way.
+   * Runs the command in the process of the command line, so that it can read or write the user's files. It is
+   * called instead of `run`, wherever the node is. Its result is printed like the result of `run`.
    */
   runAtClient?(call: ClientCommandCall): unknown
   /**
-   * For a verb that needs a running node only for some of its arguments: called instead of `run`, `runHere` and
-   * `runAtClient`, in the process of the command line, which connects only if the verb asks for it. The verb also asks
-   * the question of `confirm` by itself. What it returns is printed in the same way.
+   * Runs the command in the process of the command line, without connecting to a node first. Use it if the
+   * command needs a running node for only some of its arguments, and call `call.connect()` in those cases.
+   *
+   * It is called instead of `run`, `runHere` and `runAtClient`. The question in `confirm` is asked only when
+   * you call `call.confirm()`. Its result is printed like the result of `run`.
    */
   runStandalone?(call: StandaloneCommandCall<Service>): unknown
   /**
-   * The verb requires a command after `--`, which `runStandalone` starts with `call.runCommand`. The exit code of the
-   * verb is that of the command. Default: `--` only ends the options.
+   * Requires the user to name a program after `--`, which your `runStandalone` starts with `call.runCommand`.
+   * `concord` then exits with that program's exit code. By default, `--` only ends the options.
    */
   readonly takesCommand?: true | undefined
-  /** Text is printed unchanged, also from a stream: without quotes and added line ends. */
+  /**
+   * Prints text exactly as you return it, without quotes or added line ends. That also applies to text from a
+   * stream.
+   */
   readonly isText?: true | undefined
   /**
-   * Formats the result, or each record of a stream, for people. Programs get JSON. Default: the fields of the result.
+   * Formats the result, or each record of a stream, for people to read. Programs still get JSON. By default
+   * the fields of the result are printed.
    */
   text?(result: never): string
   /**
-   * For long work whose stream reports progress: returns the line that a terminal shows for a record, or undefined for the
-   * last one, which is the result. A call whose reader leaves before the result is reported as aborted.
+   * Shows the progress of long work. The command returns a stream, and this function turns each record into
+   * the line that a terminal shows. It must return undefined for the last record, which is the result. If the
+   * user leaves before the result arrives, the call is reported as aborted.
    */
   progress?(record: never): string | undefined
   /** The exit code of the command for this result. Default 0. */
   exitCode?(result: unknown): number
 }
 
-/** One call of a verb that runs in the process of the command line. */
+/** One call of a subcommand, as `runAtClient` gets it in the process of the command line. */
 export interface ClientCommandCall extends Pick<CommandCall, 'arguments' | 'options' | 'signal'> {
   /** The store of the node, with the operations of its plugins, over the connection of the command. */
   readonly store: Store
@@ -129,7 +154,10 @@ export interface ClientCommandCall extends Pick<CommandCall, 'arguments' | 'opti
   readonly timeoutMs?: number | undefined
 }
 
-/** One call of `runStandalone`. What it connects to or starts is closed after its result has been printed. */
+/**
+ * One call of a subcommand, as `runStandalone` gets it. Any connection or node that you open through it is
+ * closed after the result has been printed.
+ */
 export interface StandaloneCommandCall<Service = unknown> extends Pick<
   CommandCall,
   'arguments' | 'options' | 'signal'
@@ -138,34 +166,53 @@ export interface StandaloneCommandCall<Service = unknown> extends Pick<
   readonly clock: Clock
   /** Prints a message on stderr, unless `--quiet` is given. */
   hint(text: string): void
-  /** Names the store, and asks the verb's `confirm` question. Rejects unless the user agrees, or has given `--yes`. */
+  /**
+   * Tells the user which store is affected, and asks the command's `confirm` question. Rejects unless the
+   * user agrees or has passed `--yes`.
+   */
   confirm(options?: {
-    /** What the verb changes, such as `the backups in /mnt/a`. Default: the store that the flags or the config select. */
+    /**
+     * Says what the command changes, such as `the backups in /mnt/a`. By default that is the store which the
+     * flags or the config select.
+     */
     readonly target?: string | undefined
-    /** Only names the target, as when a flag of the verb has answered the question. Default false. */
+    /**
+     * Only names the target and asks nothing, for example because one of the command's own flags has already
+     * answered the question. Default false.
+     */
     readonly isForced?: boolean | undefined
   }): Promise<void>
-  /** The plugin's options and the node, by the config on this machine. */
+  /**
+   * Reads the config on this machine, and resolves with the plugin's options and a description of the node.
+   */
   local(): Promise<Pick<LocalCommandCall, 'config' | 'node'>>
   /** Connects to the node, once. Rejects with `CANNOT_CONNECT`. */
   connect(): Promise<ConnectedNode>
-  /** True if no node runs on the data directory; false if the node responds. Otherwise rejects like `connect`. */
+  /**
+   * Resolves with true if no node is running on the data directory, and with false if the node responds. In
+   * any other case it rejects like `connect`.
+   */
   isStopped(): Promise<boolean>
   /**
-   * Takes the lock of `Context.lockDirectory` on an existing directory until the verb ends, so that it can change the
-   * plugin's files. Rejects with `DIRECTORY_LOCKED` while a node holds that lock.
+   * Locks an existing directory until the command ends, so that the command can change the plugin's files
+   * there. It is the same lock as in `Context.lockDirectory`, so this rejects with `DIRECTORY_LOCKED` while a
+   * node holds it.
    */
   lockDirectory(dir: string): Promise<Pick<LockedDirectory, 'id'>>
   /**
-   * Runs the stopped node in this process, with its config and this plugin, and without its HTTP and metrics ports.
-   * Creates the data directory if there is none; with `isDryRun` a temporary one instead. Rejects for a member of a
-   * cluster.
+   * Starts the stopped node inside this process, with its config and this plugin, but without its HTTP and
+   * metrics ports. If there is no data directory, it creates one, or a temporary one with `isDryRun`. It
+   * rejects if the node is a member of a cluster.
    */
   start(options?: { readonly isDryRun?: boolean | undefined }): Promise<StartedNode<Service>>
   /**
-   * For a verb with `takesCommand`: runs the command without a shell, in a process group of its own, and forwards SIGINT,
-   * SIGTERM and SIGHUP to the group. Processes that are left in the group when the command exits are stopped. Then it
-   * resolves with the exit code, 128 plus its number for a signal. Rejects if the command cannot be started.
+   * Runs the program that the user named after `--`, in a command with `takesCommand`. It resolves with the
+   * program's exit code, or with 128 plus the number of the signal that ended the program. It rejects if the
+   * program cannot be started.
+   *
+   * The program runs without a shell, in a process group of its own. SIGINT, SIGTERM and SIGHUP are forwarded
+   * to that group. When the program exits, any processes left in the group are stopped before the promise
+   * resolves.
    */
   runCommand(options?: {
     /** Added to the command's environment. */
@@ -181,7 +228,7 @@ export interface StandaloneCommandCall<Service = unknown> extends Pick<
 export interface ConnectedNode {
   /** Its store, with the rights of the user. */
   readonly store: Store
-  /** Calls the verb's `run` on the node. A stream there is a stream here. */
+  /** Calls the command's `run` on the node. If `run` returns a stream, you get a stream here. */
   run(given: Pick<CommandCall, 'arguments' | 'options'>): Promise<unknown>
 }
 
@@ -189,11 +236,11 @@ export interface ConnectedNode {
 export interface StartedNode<Service = unknown> {
   /** What the plugin's `setup` returned. */
   readonly service: Service
-  /** Its store, with all rights: the user can write the node's files anyway. */
+  /** The node's store, with all permissions, because the user can write the node's files anyway. */
   readonly store: Store
 }
 
-/** One call of a verb that works on files. */
+/** One call of a subcommand, as `runHere` gets it. */
 export interface LocalCommandCall extends Pick<CommandCall, 'arguments' | 'options' | 'signal'> {
   /** The plugin's options, as the config has them; undefined if the plugin is off or no config was found. */
   readonly config: unknown

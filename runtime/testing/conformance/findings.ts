@@ -4,20 +4,33 @@
  */
 
 /**
- * The rules for every plugin.
- *
- * `definition`: `definePlugin` accepts it. `options`: the schema compiles, describes every option, refuses unknown ones,
- * and accepts its own defaults. `verbs`: they begin with the plugin's name and have summaries. `routes`: they are complete,
- * and their schemas compile. `lifecycle`: setup, ready, drain and close end in time and do not fail. `window`: no tap
- * throws, returns a promise or is slow. `exercise`: the test's use of the plugin works. `left-behind`: no timers, handles,
- * listeners or globals remain after the close. `again`: the plugin can be opened again in the same process. `shared`: two
- * nodes in one process share no state. `slice-total`: `apply` and `change` have a result for every input. `slice-deterministic`: the
- * same commands give the same state and the same results. `slice-snapshot`: they also do so on a state from a snapshot.
- * `slice-stored-values`: a slice with `storedValues` reads no field of a value. `values`: every `get` gives the same value,
- * and `read` undoes the wrapping of `write`. `every-member`: a plugin that transforms values declares `everyMember`. `beside`:
- * every built-in plugin works beside it. `client`: what works in the node's process works through a client. `cluster`: three
- * nodes agree, also after a restart. `release`: while a release changes the settings, or is rolled back, no process reads another
- * value than was written, or gets less than its config says.
+ * Names a rule that `pluginConformance` checks:
+ * - `definition`: `definePlugin` accepts the definition.
+ * - `options`: the schema of the options compiles, describes every option, refuses unknown options, and
+ *   accepts its own defaults.
+ * - `verbs`: each subcommand begins with the plugin's name, and has a summary.
+ * - `routes`: each HTTP route is complete, and its schemas compile.
+ * - `lifecycle`: `setup` and the functions for `onReady`, `onDrain` and `onClose` finish in time, and do not
+ *   fail.
+ * - `window`: no hook function that observes the node throws, returns a promise or is slow.
+ * - `exercise`: the test's function `exercise` succeeds.
+ * - `left-behind`: no timers, handles, listeners or globals remain after the plugin has closed.
+ * - `again`: the plugin can be opened again in the same process.
+ * - `shared`: two nodes in one process share none of the plugin's state.
+ * - `slice-total`: the slice's `apply` and `change` return a result for every input.
+ * - `slice-deterministic`: the same commands always give the same state and the same results.
+ * - `slice-snapshot`: the commands also give the same state and results when the state was loaded from a
+ *   snapshot.
+ * - `slice-stored-values`: a slice with `storedValues` reads no field of a value.
+ * - `values`: every `get` of a key returns the same value, and the `read` hook undoes any wrapping by the
+ *   `write` hook.
+ * - `every-member`: a plugin that transforms values declares `everyMember`.
+ * - `beside`: every built-in plugin works beside the plugin.
+ * - `client`: whatever works in the node's process also works through a client.
+ * - `cluster`: three nodes agree with each other, also after a restart.
+ * - `release`: while a release that changes the settings is rolled out or back, every process reads the
+ *   values that were written. No process does less than its own config says, such as storing a value
+ *   unencrypted.
  */
 export type ConformanceRule =
   | 'definition'
@@ -60,8 +73,11 @@ export interface Skipped {
 /** A call of the plugin that breaks one of the promises of all calls. It does not count as a violation. */
 export interface ConformanceWarning {
   /**
-   * `stall`: a blocked event loop only delays a call. `close`: `close()` finishes it. `order`: its writes keep their place among
-   * those of its caller. `full-store`: it works at the memory quota.
+   * Names the promise that the call breaks:
+   * - `stall`: a blocked event loop only delays a call, and does not make it fail.
+   * - `close`: `close()` lets earlier calls finish.
+   * - `order`: a call's writes keep their place among the other writes of its caller.
+   * - `full-store`: the call still works when the store has reached its memory quota.
    */
   readonly promise: 'stall' | 'close' | 'order' | 'full-store'
   /** What was found, and what to do. */

@@ -24,44 +24,60 @@ export interface ConformanceOptions<O, S> {
   /** The plugin's options, as in a config. Default `true`: on, with its defaults. */
   readonly options?: O | undefined
   /**
-   * Further config of the nodes: `use` and `plugins` for plugins that this one requires, `pluginTimeoutMs`.
-   * A built-in plugin that is `false` here is not run beside this one.
+   * Further config for the nodes, such as `pluginTimeoutMs`, or `use` and `plugins` for the plugins that
+   * yours requires. If you set a built-in plugin to `false` here, it is not run beside yours.
    */
   readonly config?: Omit<Config, 'node' | 'cluster' | 'env' | 'storage'> | undefined
   /**
-   * Uses the plugin once, as an application would. Called on each of three nodes, one of which runs while another node is
-   * open. An error is a finding. `node.metric` reads the plugin's metrics. Default: only a write and a read of the store.
+   * Uses the plugin once, as an application would. Make it write the keys that your plugin acts on. If it
+   * throws, that counts as a violation. `node.metric` reads the plugin's metrics. By default, the test only
+   * writes and reads a key.
    *
-   * Its first 100 puts, commands and calls of the plugin's operations are repeated beside the built-in plugins and in a
-   * cluster, without their options. So let it put keys that the plugin concerns. The first 1,000 writes and commands of
-   * a node are also replayed on the slice, with extreme values at the keys of up to 16 of them.
+   * The function is called on each of three nodes. One of these nodes runs while another node is open.
+   *
+   * The test also repeats what the function does. It repeats the first 100 puts, slice commands and calls of
+   * the plugin's operations, without their options, beside the built-in plugins and in a cluster. It replays
+   * the first 1,000 writes and commands of a node on the plugin's slice, and tries extreme values at the keys
+   * of up to 16 of them.
    */
   readonly exercise?:
     | ((service: S, db: Concord, node: { readonly metric: MetricValue }) => unknown)
     | undefined
-  /** Commands for the slice, in a meaningful order; those that `exercise` proposes are checked as well. */
+  /**
+   * Commands with which to test the plugin's slice, in an order that makes sense. The commands that
+   * `exercise` proposes are checked as well.
+   */
   readonly commands?: readonly unknown[] | undefined
   /**
-   * The next release, in which the plugin has other settings: its `options` (default: the same), and the `plugin` if its code differs.
-   * It is rolled out and rolled back in a cluster, under `shared` and on PostgreSQL, while each process repeats the last put of up to
-   * 8 keys of `exercise`. So let that put keys which the change concerns. Takes some seconds. Default: no release is tried.
+   * Describes your next release, in which the plugin has other settings, so that the test can roll it out and
+   * roll it back. Give the release's `options`, which are unchanged by default, and its `plugin` if the code
+   * differs. Without `next`, no release is tested.
+   *
+   * The rollout takes some seconds, and is tried in a cluster, with `shared`, and on PostgreSQL. Meanwhile
+   * each process repeats the last put of up to 8 keys that `exercise` wrote. So make `exercise` write keys
+   * that the change affects.
    */
   readonly next?:
     | { readonly options?: O | undefined; readonly plugin?: Plugin<string, O, S> | undefined }
     | undefined
   /**
-   * Like `storage.postgres`, for the release on PostgreSQL: an empty store, which the test leaves behind. Default: that check is
-   * skipped.
+   * The PostgreSQL database on which to test the release in `next`, written like `storage.postgres` in a
+   * config. Its store must be empty, and the test does not remove the store afterwards. Without this option,
+   * the check on PostgreSQL is skipped.
    */
   readonly postgres?: PostgresConfigOptions | undefined
   /**
-   * Called for each check that cannot be made, as beside a built-in plugin whose packages are not installed. Default: one
-   * warning of the process lists them.
+   * Is called for each check that has to be skipped, for example because the packages of a built-in plugin
+   * are not installed. By default, one process warning lists the skipped checks.
    */
   readonly onSkipped?: ((skipped: Skipped) => void) | undefined
   /**
-   * Called for each call of `exercise` that, when it is repeated, fails after a stall, before `close()` or at the memory quota,
-   * or whose writes lose their order. Calls with callbacks are not repeated. Default: a warning of the process for each.
+   * Is called for each call that breaks a promise which Concord makes for all calls. By default, each such
+   * call causes a process warning.
+   *
+   * The test repeats the calls that `exercise` made, except for calls with callbacks. It warns if a repeated
+   * call fails after the event loop was blocked, fails because `close()` follows it, or fails at the memory
+   * quota. It also warns if the call's writes lose their order.
    */
   readonly onWarning?: ((warning: ConformanceWarning) => void) | undefined
 }
