@@ -171,7 +171,8 @@ function editorSchema(plugins: ReadonlyMap<string, Schema>): Json {
     isReplaced = (name: string) => builtins[name]?.isReplaceable === true,
   ) => ({
     type: 'object',
-    description: 'Which plugins are on (true, or their options) and off (false), by name.',
+    description:
+      'Turns plugins on or off by name. Give true or an object with options to turn a plugin on, and false to turn it off.',
     properties: Object.fromEntries(
       [...plugins.keys()].map((name) => [
         name,
@@ -200,12 +201,13 @@ function editorSchema(plugins: ReadonlyMap<string, Schema>): Json {
       use: {
         type: 'array',
         description:
-          'Packages of plugins that are not built in, or paths relative to this file that start with "./".',
+          'Loads plugins that are not built in. Each item is the name of a package, or a path that starts with "./" and is relative to this file.',
         items: { type: 'string' },
       },
       env: {
         type: 'object',
-        description: 'Merged over the rest of the config when the mode (--env, or NODE_ENV) has this name.',
+        description:
+          'Options for particular modes, such as production. The section that is named like the current mode (--env, or NODE_ENV) overrides the rest of the config.',
         additionalProperties: { $ref: '#/$defs/section' },
       },
     },
@@ -260,10 +262,10 @@ function table(options: readonly Option[]): string {
   const rows = options.map(({ path, schema, variable, default: standard, secret }) => {
     const shown = standard === undefined ? '' : `\`${JSON.stringify(standard)}\``
     const variables = variable === undefined ? '' : `\`${variable}\``
-    const text = `${schema.description ?? ''}${secret ? ' Never printed.' : ''}${schema['x-path'] ? ' Relative to the config file.' : ''}`
+    const text = `${schema.description ?? ''}${secret ? ' Concord never prints this value.' : ''}${schema['x-path'] ? ' A relative path in a config file starts at the directory of that file.' : ''}`
     return `| \`${path}\` | ${cell(typeWords(schema))} | ${shown} | ${cell(bounds(schema))} | ${variables} | ${cell(text)} |`
   })
-  return `| option | type | default | bounds | variable | |\n|---|---|---|---|---|---|\n${rows.join('\n')}\n`
+  return `| option | type | default | bounds | variable | description |\n|---|---|---|---|---|---|\n${rows.join('\n')}\n`
 }
 
 function typeWords(schema: Schema): string {

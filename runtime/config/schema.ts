@@ -1,5 +1,5 @@
 /**
- * Every option of core, once: type, bounds, unit, default, environment variable and one sentence.
+ * Every option of core, once: type, bounds, unit, default, environment variable and description.
  *
  * The option types, the editor's schema, the reference page and `concord config explain` are made from
  * this object; `npm run schema` writes the files. The options of a plugin are in the plugin's own schema.
@@ -29,7 +29,7 @@ const node = {
     id: {
       type: 'string',
       description:
-        'Name of this node, unique in its cluster; required with several members or `expect`. It is stored in the data directory: a directory with another name is refused. With `storage.postgres` the default is the host name and the process id. With the plugin `autopilot` and without `members`, it is the name in the data directory, or else the host name.',
+        'The name of this node, which must be unique in its cluster. You must set it if `cluster.members` lists several nodes, or if you use `cluster.expect`. The name is stored in the data directory, and a node refuses to open a directory that has another name. Two setups have a different default. With `storage.postgres`, the default is made from the host name and the process id. With the plugin `autopilot` and without `cluster.members`, you need not set a name: the node uses the name in its data directory, or the host name if the directory is new.',
       default: 'n1',
       pattern: '^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$',
       'x-expected': 'a letter or digit, then up to 62 letters, digits, dots, dashes and underscores',
@@ -38,7 +38,7 @@ const node = {
     zone: {
       type: 'string',
       description:
-        'What fails together with this node, such as an availability zone or a machine. The plugin `autopilot` spreads the votes over the zones.',
+        'Names the place where this node runs, such as an availability zone or a machine. Give the same zone to nodes that are likely to fail together. The plugin `autopilot` spreads the voting members of the cluster over the zones.',
       pattern: '^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$',
       'x-expected': 'a letter or digit, then up to 62 letters, digits, dots, dashes and underscores',
       'x-env': 'CONCORD_NODE_ZONE',
@@ -54,34 +54,37 @@ const postgresTls = {
     ca: {
       type: 'string',
       description:
-        "PEM file of the authorities that may sign the server's certificate. Absent: those that Node.js trusts.",
+        'A PEM file with the certificate authorities that may sign the certificate of the PostgreSQL server. By default, Concord trusts the same authorities as Node.js.',
       minLength: 1,
       'x-path': true,
       'x-env': 'CONCORD_STORAGE_POSTGRES_TLS_CA',
     },
     cert: {
       type: 'string',
-      description: 'PEM file of a client certificate, with `key`.',
+      description:
+        'A PEM file with the client certificate that Concord presents to PostgreSQL. Set `key` as well.',
       minLength: 1,
       'x-path': true,
       'x-env': 'CONCORD_STORAGE_POSTGRES_TLS_CERT',
     },
     key: {
       type: 'string',
-      description: 'PEM file of the private key of `cert`.',
+      description: 'A PEM file with the private key for the client certificate in `cert`.',
       minLength: 1,
       'x-path': true,
       'x-env': 'CONCORD_STORAGE_POSTGRES_TLS_KEY',
     },
     servername: {
       type: 'string',
-      description: "The name that the server's certificate must have. Absent: the host of `url`.",
+      description:
+        'The host name for which the certificate of the PostgreSQL server must be valid. The default is the host in `storage.postgres.url`.',
       minLength: 1,
       'x-env': 'CONCORD_STORAGE_POSTGRES_TLS_SERVERNAME',
     },
     verify: {
       type: 'boolean',
-      description: '`false` accepts any certificate: the connection is encrypted, but not authenticated.',
+      description:
+        'Whether Concord verifies the certificate of the PostgreSQL server. With `false`, any certificate is accepted. The connection is then still encrypted, but Concord cannot tell whether it is talking to the right server.',
       default: true,
       'x-env': 'CONCORD_STORAGE_POSTGRES_TLS_VERIFY',
     },
@@ -92,21 +95,21 @@ const postgres = {
   title: 'PostgresOptions',
   type: 'object',
   description:
-    'Keeps the log and the snapshots in PostgreSQL instead of a directory: see docs/postgres.md. Needs the package `pg`. Not with `dir`, `cluster` or `shared`.',
+    'Keeps the data (the log of writes and the snapshots) in PostgreSQL instead of a directory. This needs the package `pg`, and cannot be combined with `storage.dir`, `cluster` or `shared`. See docs/postgres.md.',
   additionalProperties: false,
   required: ['url'],
   properties: {
     url: {
       type: 'string',
       description:
-        'The primary server, or a pooler in front of it: `postgres://user:password@host:5432/database`. Keeps the log and the snapshots there instead of in `dir`.',
+        'The URL of the primary PostgreSQL server, or of a connection pooler in front of it, such as `postgres://user:password@host:5432/database`. If you set it, Concord keeps its data (the log of writes and the snapshots) in that database instead of in `storage.dir`.',
       'x-secret': true,
       'x-env': 'CONCORD_STORAGE_POSTGRES_URL',
     },
     password: {
       type: 'string',
       description:
-        'Replaces the password of `url`. In code also a function, which may be async and is called for each new connection.',
+        'The password for PostgreSQL. It overrides a password in `url`. If your config is code, you can also give a function that returns the password. The function may be async, and is called for each new connection.',
       minLength: 1,
       'x-secret': true,
       'x-env': 'CONCORD_STORAGE_POSTGRES_PASSWORD',
@@ -114,21 +117,23 @@ const postgres = {
     passwordFile: {
       type: 'string',
       description:
-        'A file with the password, which is read for each new connection; line ends after it are ignored. Not with `password`.',
+        'A file that contains the password for PostgreSQL. Concord reads the file again for each new connection, and ignores line breaks at its end. You cannot set both this option and `password`.',
       minLength: 1,
       'x-path': true,
       'x-env': 'CONCORD_STORAGE_POSTGRES_PASSWORD_FILE',
     },
     schema: {
       type: 'string',
-      description: 'The schema of the tables, at most 63 bytes. It is created if it does not exist.',
+      description:
+        'The PostgreSQL schema in which Concord keeps its tables. The schema is created if it does not exist. Its name can have at most 63 bytes.',
       default: 'concord',
       minLength: 1,
       'x-env': 'CONCORD_STORAGE_POSTGRES_SCHEMA',
     },
     name: {
       type: 'string',
-      description: 'Name of the store. Stores with different names share the tables, and no data.',
+      description:
+        "The name of this store in the database. Several stores can use the same tables, and stores with different names do not see each other's data.",
       default: 'default',
       pattern: '^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$',
       'x-expected': 'a letter or digit, then up to 62 letters, digits, dots, dashes and underscores',
@@ -136,14 +141,14 @@ const postgres = {
     },
     tls: {
       description:
-        "`true`, or its options: TLS, with the server's certificate verified. `false`: no TLS. Absent: as `sslmode` in `url` says.",
+        'Whether the connection to PostgreSQL uses TLS. `true` turns TLS on and verifies the certificate of the server. An object with TLS options also turns it on, and `false` turns it off. If you leave this option out, the parameter `sslmode` in `url` decides.',
       'x-env': 'CONCORD_STORAGE_POSTGRES_TLS',
       anyOf: [{ type: 'boolean' }, postgresTls],
     },
     pollMs: {
       type: 'integer',
       description:
-        'How often an idle process asks for the writes of others; half as often while it receives notifications. Through a transaction pooler, watches and local reads lag by up to this time.',
+        'How often an idle process asks PostgreSQL whether other processes have written something. If the process also receives notifications from PostgreSQL, it asks only half as often. Notifications do not pass through a pooler in transaction mode, so with such a pooler, watches and reads of the local copy of the data can lag by up to this time.',
       default: 250,
       minimum: 10,
       maximum: 10_000,
@@ -152,7 +157,8 @@ const postgres = {
     },
     timeoutMs: {
       type: 'integer',
-      description: 'A connection on which the server does not respond for this long is replaced.',
+      description:
+        'How long Concord waits for PostgreSQL to respond on a connection. After this time it drops the connection and opens a new one.',
       default: 10_000,
       minimum: 100,
       maximum: 600_000,
@@ -163,7 +169,7 @@ const postgres = {
       type: 'string',
       enum: ['reload', 'stop'],
       description:
-        'What a process does when the database has lost writes that it has applied, as after an asynchronous failover. `reload`: loads what the database has, and serves again. `stop`: stops with `DIVERGED`.',
+        'What a process does when it finds that PostgreSQL has lost writes which the process has already applied. This can happen after a failover to an asynchronous replica. With `reload`, the process loads the data that the database has now, and continues to serve. With `stop`, it stops with the error `DIVERGED`.',
       default: 'reload',
       'x-env': 'CONCORD_STORAGE_POSTGRES_ON_LOST_HISTORY',
     },
@@ -178,7 +184,7 @@ const storage = {
     dir: {
       type: 'string',
       description:
-        'Directory of the log and the snapshots. Only one process can use it at a time, unless `shared` is set.',
+        'The directory in which the node keeps its data (the log of writes and the snapshots). Only one process can use the directory at a time, unless you set `shared`.',
       default: './data',
       minLength: 1,
       'x-path': true,
@@ -188,13 +194,14 @@ const storage = {
       type: 'string',
       enum: ['always', 'interval', 'never'],
       description:
-        'When a write is durable. `always`: before its promise resolves. `interval` and `never`: it survives a crash of the process, but the power loss of a machine can take writes that were acknowledged.',
+        'When writes are flushed to the disk. With `always`, a write is flushed before its promise resolves. With `interval`, writes are flushed at least every `intervalMs`. With `never`, flushing is left to the operating system. With `interval` and `never`, a write still survives a crash of the process, but writes that were already acknowledged can be lost if a machine loses power.',
       default: 'always',
       'x-env': 'CONCORD_STORAGE_FSYNC',
     },
     intervalMs: {
       type: 'integer',
-      description: 'Longest time between two fsyncs with `fsync: interval`.',
+      description:
+        'The longest time between two flushes to the disk. It applies only if `storage.fsync` is `interval`.',
       default: 100,
       minimum: 1,
       maximum: 60_000,
@@ -204,7 +211,7 @@ const storage = {
     segmentBytes: {
       type: 'integer',
       description:
-        'Size of one log file. The next one is written ahead, so that its disk space is allocated before it is needed.',
+        'The size of each file of the log in which the node records writes. The node creates the next file in advance, so that the disk space is allocated before it is needed.',
       default: 64 * MiB,
       minimum: MiB,
       maximum: 1024 * MiB,
@@ -219,27 +226,28 @@ const tls = {
   title: 'PeerTlsOptions',
   type: 'object',
   description:
-    'Mutual TLS between peers, instead of `secret`. PEM files, which are read again when they change.',
+    'Protects the connections between the members with mutual TLS, as an alternative to `cluster.secret`. All three options name PEM files, which the node reads again when they change.',
   additionalProperties: false,
   required: ['ca', 'cert', 'key'],
   properties: {
     ca: {
       type: 'string',
-      description: 'Certificate of the authority that signed the certificates of all members.',
+      description:
+        'A PEM file with the certificate of the authority that signed the certificates of all members.',
       minLength: 1,
       'x-path': true,
       'x-env': 'CONCORD_CLUSTER_TLS_CA',
     },
     cert: {
       type: 'string',
-      description: 'Certificate of this node.',
+      description: 'A PEM file with the certificate that this node presents to the other members.',
       minLength: 1,
       'x-path': true,
       'x-env': 'CONCORD_CLUSTER_TLS_CERT',
     },
     key: {
       type: 'string',
-      description: 'File with the private key of this node.',
+      description: 'A PEM file with the private key of this node.',
       minLength: 1,
       'x-path': true,
       'x-env': 'CONCORD_CLUSTER_TLS_KEY',
@@ -256,14 +264,14 @@ const discovery = {
     dns: {
       type: 'array',
       description:
-        'Fully qualified names to look up: `_peers._tcp.concord.default.svc.cluster.local` for SRV records, `concord.example.org:4100` for addresses.',
+        'The DNS names that this node looks up to find other nodes. Each name must be fully qualified. A name such as `_peers._tcp.concord.default.svc.cluster.local` is looked up as SRV records. A name with a port, such as `concord.example.org:4100`, is looked up as IP addresses.',
       items: { type: 'string', minLength: 1 },
       'x-env': 'CONCORD_CLUSTER_DISCOVERY_DNS',
     },
     multicast: {
       type: 'boolean',
       description:
-        'Announce this node on the local network (239.255.41.0, UDP port 4100), and listen for others.',
+        'Finds other nodes on the local network by multicast. The node announces itself to the group 239.255.41.0 on UDP port 4100, and listens for the announcements of other nodes.',
       default: false,
       'x-env': 'CONCORD_CLUSTER_DISCOVERY_MULTICAST',
     },
@@ -274,13 +282,13 @@ const cluster = {
   title: 'ClusterOptions',
   type: 'object',
   description:
-    'The cluster this node founds or belongs to. Absent: a single node, and no port for peers is opened. Founded by `members`, or by the first `expect` nodes that `discovery` finds; afterwards both are only hints for finding other members.',
+    'Makes this node part of a cluster. Without this section, the node runs alone and opens no port for other nodes. There are two ways to create a new cluster: list its first nodes in `members`, or set `expect` to their number and let them find each other through `discovery`. Once the cluster exists, these options are only hints for finding the other members.',
   additionalProperties: false,
   required: ['name'],
   properties: {
     name: {
       type: 'string',
-      description: 'Name of the cluster, the same on all members.',
+      description: 'The name of the cluster. It must be the same on all members.',
       pattern: '^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$',
       'x-expected': 'a letter or digit, then up to 62 letters, digits, dots, dashes and underscores',
       'x-env': 'CONCORD_CLUSTER_NAME',
@@ -289,7 +297,7 @@ const cluster = {
       title: 'FoundersOptions',
       type: 'object',
       description:
-        'The founders, all of them: node id to the address at which the other members reach it. In the variable: `n1=10.0.0.1:4100,n2=10.0.0.2:4100`.',
+        'Lists all the nodes that create the cluster together. The object maps the `node.id` of each node to the address at which the other members reach that node. In the environment variable, write `n1=10.0.0.1:4100,n2=10.0.0.2:4100`.',
       minProperties: 1,
       additionalProperties: address,
       'x-env': 'CONCORD_CLUSTER_MEMBERS',
@@ -297,7 +305,7 @@ const cluster = {
     expect: {
       type: 'integer',
       description:
-        'Instead of `members`: the cluster is founded when this many nodes have found each other by `discovery`, but not while there are twice as many. With the plugin `autopilot` the default is 3, and with `discovery.dns` any larger number founds one cluster too.',
+        'The number of nodes that create the cluster together. Use it instead of `members` if the nodes find each other through `discovery`. With `expect: 3`, the cluster is created when three new nodes have found each other. It is not created while there are twice as many (six or more), because they could form two clusters. With the plugin `autopilot`, the default is 3. If you use both `autopilot` and `discovery.dns`, there is no upper limit: any larger number of nodes also creates a single cluster.',
       minimum: 1,
       maximum: 15,
       'x-env': 'CONCORD_CLUSTER_EXPECT',
@@ -306,7 +314,7 @@ const cluster = {
     voters: {
       type: 'integer',
       description:
-        'Number of voters that the leader maintains by promoting nodes that join. Absent: the number of founders in `members` or `expect`. Further nodes stay learners: they have the data and do not vote.',
+        'How many members of the cluster should have a vote. While there are fewer voters, the leader gives a vote to nodes that join. Any further nodes remain learners, which have a copy of the data but do not vote. The default is the number of nodes in `members`, or the value of `expect`.',
       minimum: 1,
       maximum: 15,
       'x-env': 'CONCORD_CLUSTER_VOTERS',
@@ -314,7 +322,7 @@ const cluster = {
     replaceAfterMs: {
       type: 'integer',
       description:
-        'How long the leader must have heard nothing from a member before an empty node with its name and another address may replace it. From the same address it may do so at once. With the plugin `autopilot` the default is 1000.',
+        'How long a member must have been silent before a new node may take its place. This concerns a node that starts without data, and has the same `node.id` as the member but a different address. A node with the same id and the same address may replace the member at once. The silence is measured by the leader. With the plugin `autopilot`, the default is 1000.',
       default: 60_000,
       minimum: 1000,
       maximum: 86_400_000,
@@ -324,7 +332,7 @@ const cluster = {
     secret: {
       type: ['string', 'array'],
       description:
-        'Shared by all members; they authenticate and encrypt with it. At least 16 characters. To rotate it, give a list of up to four (in the variable: as JSON): two nodes connect if they have one in common.',
+        'A secret of at least 16 characters that all members share. They use it to authenticate each other and to encrypt their connections. To rotate the secret, give a list of up to four secrets. Two nodes can connect if they have at least one secret in common. In the environment variable, write a list as JSON.',
       minLength: 16,
       items: { type: 'string', minLength: 16, 'x-secret': true },
       minItems: 1,
@@ -336,19 +344,20 @@ const cluster = {
     listen: {
       ...address,
       description:
-        'Address on which this node listens for peers. Its own entry in `members` replaces the default if that is a loopback address, and `advertise` is absent. With the plugin `autopilot` and either `secret` or `tls`, and without `members`, the default is all interfaces, with the port in `discovery.dns`.',
+        'The address on which this node listens for the other members. Two setups have a different default. If `members` lists this node with a loopback address and `advertise` is not set, the node listens on that address. If you use the plugin `autopilot` without `members`, and have set `secret` or `tls`, the node listens on all interfaces. It then takes the port from `discovery.dns`, or else from `advertise`, or else uses 4100.',
       default: DEFAULT_LISTEN,
       'x-env': 'CONCORD_CLUSTER_LISTEN',
     },
     advertise: {
       ...address,
       description:
-        'Address at which the other members reach this node. Absent: its own entry in `members`, or `listen`. With the plugin `autopilot`, a node that listens on all interfaces takes the address of its machine; of several, the one that DNS lists.',
+        'The address at which the other members reach this node. The default is the address that `members` lists for this node, or else `listen`. With the plugin `autopilot`, a node that listens on all interfaces uses the IP address of its machine. If the machine has several addresses, the node uses the address that it finds in the DNS records for `discovery.dns`.',
       'x-env': 'CONCORD_CLUSTER_ADVERTISE',
     },
     insecure: {
       type: 'boolean',
-      description: 'Listen for peers beyond loopback with neither `secret` nor `tls`.',
+      description:
+        'Allows the node to listen for other members on an address other than loopback even though neither `secret` nor `tls` is set. The connections between the members are then neither authenticated nor encrypted.',
       default: false,
       'x-env': 'CONCORD_CLUSTER_INSECURE',
     },
@@ -364,7 +373,7 @@ const reads = {
       type: 'string',
       enum: ['leader', 'strong', 'eventual'],
       description:
-        "Consistency of a read when the call does not set it. `leader`: linearizable while clocks drift within bounds. `strong`: linearizable without any clock. `eventual`: this node's own state.",
+        'The consistency of a read that does not pass its own `consistency`. With `leader` and `strong`, reads are linearizable: they see every write that was acknowledged before the read began. `leader` relies on the clocks of the machines running at nearly the same speed, and `strong` does not rely on clocks at all. With `eventual`, the node answers from its own copy of the data, which may be out of date.',
       default: 'leader',
       'x-env': 'CONCORD_READS_CONSISTENCY',
     },
@@ -378,7 +387,8 @@ const limits = {
   properties: {
     valueBytes: {
       type: 'integer',
-      description: 'Largest value, encoded, before compression.',
+      description:
+        'The largest value that can be stored. The size is measured after the value has been encoded, and before any compression.',
       default: MiB,
       minimum: 1024,
       maximum: 16 * MiB,
@@ -388,7 +398,7 @@ const limits = {
     batch: {
       type: 'integer',
       description:
-        'Most items in one `putMany`, `getMany`, `deleteMany` or `touchMany`, and operations in one transaction.',
+        'The maximum number of items in one call of `putMany`, `getMany`, `deleteMany` or `touchMany`. It is also the maximum number of operations in one transaction.',
       default: 500,
       minimum: 1,
       maximum: 10_000,
@@ -396,7 +406,8 @@ const limits = {
     },
     entryBytes: {
       type: 'integer',
-      description: 'Largest entry of the log, unless one command alone is larger.',
+      description:
+        'The largest size of one entry in the replicated log. The node combines concurrent writes into entries of up to this size. A single write that is larger gets an entry of its own, which may exceed this size.',
       default: MiB,
       minimum: 1024,
       maximum: 16 * MiB,
@@ -406,7 +417,7 @@ const limits = {
     iteratorBytes: {
       type: 'integer',
       description:
-        'Old versions kept for the readers of `entries()`. Past it the oldest reader gets `SNAPSHOT_TOO_OLD` with a cursor.',
+        'How much memory the node may use to keep old values for running `entries()` iterators. An iterator sees the data as it was at its start, so values that are changed meanwhile have to be kept. Above this limit, the oldest iterator fails with `SNAPSHOT_TOO_OLD`. You can continue after the key in `details.cursor` of that error.',
       default: 64 * MiB,
       minimum: MiB,
       maximum: 4096 * MiB,
@@ -416,7 +427,7 @@ const limits = {
     queueBytes: {
       type: 'integer',
       description:
-        'Commands that wait to be written, and, counted apart, writes that a plugin holds. Past it new ones are refused with `OVERLOADED`.',
+        'The maximum total size of the writes that are waiting to be written to the log. When this queue is full, new writes are refused with `OVERLOADED`. Writes that are waiting for a plugin are counted separately, against a limit of the same size.',
       default: 64 * MiB,
       minimum: MiB,
       maximum: 4096 * MiB,
@@ -426,7 +437,7 @@ const limits = {
     readBytes: {
       type: 'integer',
       description:
-        'Memory that all reads hold at one time: unsent answers, pages, sorted matches, batches of watches. Beyond it, reads wait, and get `OVERLOADED` at their deadline. Default: a 16th of the heap, or less if the data leaves less room.',
+        'How much memory all running reads may use together. This counts answers that have not been sent yet, pages of keys, query results that are being sorted, and batches of changes for watches. When the memory is used up, further reads wait, and fail with `OVERLOADED` if their deadline passes first. The default is 1/16 of the JavaScript heap limit, or less if the stored data leaves too little memory for that.',
       minimum: MiB,
       maximum: 1024 * 1024 * MiB,
       'x-unit': 'bytes',
@@ -435,7 +446,7 @@ const limits = {
     memoryBytes: {
       type: 'integer',
       description:
-        'Memory for keys, values and indexes. At the quota of the smallest member, writes that add data are refused with `MEMORY_FULL`. A small volume lowers the quota. Default: what the container or the machine can hold.',
+        'The memory quota, which is how much memory keys, values and indexes may use. When the quota is reached, writes that add data are refused with `MEMORY_FULL`. In a cluster, the smallest quota of any member applies. A node also lowers its quota if its disk volume is too small for that much data. By default, the quota is as large as the memory of the container or machine allows.',
       minimum: MiB,
       maximum: 1024 * 1024 * MiB,
       'x-unit': 'bytes',
@@ -444,7 +455,7 @@ const limits = {
     connections: {
       type: 'integer',
       description:
-        "Clients that may be connected at once, by the node's own socket and by HTTP upgrades together.",
+        'How many clients may be connected to the node at once. Clients on the local socket of the node and clients that use `connect()` with an HTTP URL are counted together.',
       default: 256,
       minimum: 1,
       maximum: 65_535,
@@ -460,7 +471,8 @@ const requests = {
   properties: {
     keepMs: {
       type: 'integer',
-      description: 'How long a `requestId` is remembered: a retry within this time applies once.',
+      description:
+        'How long the store remembers the `requestId` of a write. If you retry the write with the same id within this time, it is applied only once.',
       default: 600_000,
       minimum: 1000,
       maximum: 86_400_000,
@@ -470,7 +482,7 @@ const requests = {
     max: {
       type: 'integer',
       description:
-        'Most `requestId`s remembered. When the table is full new ones are refused; none is dropped early.',
+        'The maximum number of `requestId`s that the store remembers. When this number is reached, writes with a new id are refused with `REQUEST_TABLE_FULL`. The store never forgets an id early to make room.',
       default: 100_000,
       minimum: 1,
       maximum: 1_000_000,
@@ -487,7 +499,7 @@ const raft = {
     electionTimeoutMs: {
       type: 'integer',
       description:
-        'A follower that has heard no leader for this long, or up to twice this long, asks for votes. Longer than `leaseMs`.',
+        'How long a node waits without hearing from a leader before it starts an election. The actual wait is a random time between this value and twice this value. It must be longer than `leaseMs`.',
       default: 1000,
       minimum: 50,
       maximum: 60_000,
@@ -496,7 +508,8 @@ const raft = {
     },
     heartbeatMs: {
       type: 'integer',
-      description: 'Time between heartbeats; each renews the lease. An unused leader waits up to 250 ms.',
+      description:
+        'How often the leader sends a heartbeat to the other members. Each round of heartbeats renews the time for which the leader may answer reads on its own (`leaseMs`). While the cluster is idle, the leader may wait longer between heartbeats, up to 250 ms.',
       default: 50,
       minimum: 5,
       maximum: 10_000,
@@ -506,7 +519,7 @@ const raft = {
     leaseMs: {
       type: 'integer',
       description:
-        'How long a round of heartbeats lets the leader answer `leader` reads alone. At least twice `heartbeatMs`.',
+        'How long the leader may answer reads on its own after a majority has confirmed a heartbeat. During this time, a read with the consistency `leader` needs no further confirmation from the other members. It must be at least twice `heartbeatMs`.',
       default: 150,
       minimum: 10,
       maximum: 30_000,
@@ -524,7 +537,7 @@ const snapshot = {
     logBytes: {
       type: 'integer',
       description:
-        'A snapshot is taken when the log since the last one has grown by this much, or earlier if replaying it would take longer than loading a snapshot.',
+        'How much the log of writes may grow before the node takes a new snapshot of its data. The node takes a snapshot earlier if replaying the log at a restart would take longer than loading a snapshot.',
       default: 64 * MiB,
       minimum: MiB,
       maximum: 16_384 * MiB,
@@ -534,7 +547,7 @@ const snapshot = {
     keepBytes: {
       type: 'integer',
       description:
-        'Log kept behind a snapshot, so that a slow follower needs no snapshot. A data directory keeps less if loading the snapshot is faster than replaying that log. At most `logBytes`.',
+        'How much of the older log the node keeps after it has taken a snapshot. A member that is slightly behind can then catch up from the log, and does not need the whole snapshot. A node with a data directory keeps less if loading the snapshot would be faster than replaying that much log. The value must not exceed `logBytes`.',
       default: 16 * MiB,
       minimum: 0,
       maximum: 16_384 * MiB,
@@ -553,7 +566,7 @@ const log = {
       type: 'string',
       enum: ['trace', 'debug', 'info', 'warn', 'error', 'fatal', 'silent'],
       description:
-        'Lowest level that is logged. `concord start` and `concord dev` log from `info` on if it is not set.',
+        'The lowest level of messages that are logged. For `concord start` and `concord dev`, the default is `info`.',
       default: 'warn',
       'x-env': 'CONCORD_LOG_LEVEL',
     },
@@ -561,7 +574,7 @@ const log = {
       type: 'string',
       enum: ['auto', 'json', 'text'],
       description:
-        '`json`: a line of JSON each. `text`: for people. `auto`: text on a terminal, json elsewhere.',
+        'The format of log messages. `json` writes each message as one line of JSON, and `text` writes lines for people to read. `auto` uses `text` on a terminal, and `json` elsewhere.',
       default: 'auto',
       'x-env': 'CONCORD_LOG_FORMAT',
     },
@@ -574,47 +587,63 @@ export const configSchema = {
   type: 'object',
   additionalProperties: false,
   properties: {
-    node: { ...node, description: 'This node.' },
+    node: { ...node, description: 'The name and the location of this node.' },
     storage: {
       description:
-        "Where the data lives: a directory, PostgreSQL, or `'memory'`, in which case every start is empty.",
+        "Where the node keeps its data. Give an object with `dir` for a directory, or with `postgres` for PostgreSQL. With the string `'memory'`, the data is kept only in memory, so the node is empty after every start.",
       'x-env': 'CONCORD_STORAGE',
       anyOf: [{ type: 'string', const: 'memory' }, storage],
     },
     shared: {
       type: 'boolean',
       description:
-        'Several processes of this machine open the same directory: one runs the node, the others are its clients, and one of them takes over when it ends.',
+        'Lets several processes on one machine open the same data directory. One process runs the node, and the others connect to it as clients. When the process with the node ends, one of the others takes over.',
       default: false,
       'x-env': 'CONCORD_SHARED',
     },
     thread: {
       type: 'boolean',
       description:
-        '`open()` runs the node on a worker thread, where a busy application does not delay it. `concord start` ignores it.',
+        'Makes `open()` run the node on a worker thread, so that a busy event loop in your application does not delay the node. `concord start` ignores this option.',
       default: false,
       'x-env': 'CONCORD_THREAD',
     },
     cluster,
-    reads: { ...reads, description: 'Reads, when the call does not say otherwise.' },
+    reads: { ...reads, description: 'The defaults for reads. Each call can override them.' },
     timeoutMs: {
       type: 'integer',
-      description: 'Deadline of a call that does not give its own. Past it the call rejects; it never hangs.',
+      description:
+        'How long a call may take if it does not pass its own `timeoutMs`. After this time the call rejects, so it never hangs.',
       default: 5000,
       minimum: 1,
       maximum: longestTimerMs,
       'x-unit': 'milliseconds',
       'x-env': 'CONCORD_TIMEOUT_MS',
     },
-    limits: { ...limits, description: 'Sizes and counts past which a call is refused.' },
-    requests: { ...requests, description: 'Retries that apply once.' },
-    raft: { ...raft, description: "Raft's timers. Leave them alone unless the network is slow." },
-    snapshot: { ...snapshot, description: 'When snapshots are taken and the log is compacted.' },
-    log: { ...log, description: "The node's own log." },
+    limits: {
+      ...limits,
+      description: 'Limits on sizes, counts and memory. Concord refuses calls that would exceed them.',
+    },
+    requests: {
+      ...requests,
+      description:
+        'A write that has a `requestId` is applied only once, even if you retry it. These options say how many ids the store remembers, and for how long.',
+    },
+    raft: {
+      ...raft,
+      description:
+        'The timers of Raft, the protocol with which the members elect a leader and replicate writes. Leave them alone unless your network is slow.',
+    },
+    snapshot: {
+      ...snapshot,
+      description:
+        'A node records every write in a log. From time to time it saves all its data as a snapshot, and deletes the older part of the log. These options say when that happens, and how much of the log is kept.',
+    },
+    log: { ...log, description: 'The messages that the node logs for its operator.' },
     shutdownMs: {
       type: 'integer',
       description:
-        '`close()` waits this long for functions under a lock, and what is left of it for calls in progress.',
+        'How long `close()` waits for unfinished work. It first waits for your functions that are running under a lock, and then uses the remaining time to wait for calls in progress.',
       default: 10_000,
       minimum: 0,
       maximum: longestTimerMs,
@@ -623,7 +652,8 @@ export const configSchema = {
     },
     pluginTimeoutMs: {
       type: 'integer',
-      description: 'Longest time for one step of one plugin: setup, ready, drain, close.',
+      description:
+        'How long a plugin may take for one step of starting or stopping. The limit applies separately to each plugin, and to each of the steps `setup`, `ready`, `drain` and `close`.',
       default: 10_000,
       minimum: 1,
       maximum: longestTimerMs,

@@ -6,21 +6,21 @@
 export interface CoreOptions {
   readonly node?: NodeOptions | undefined
   /**
-   * Where the data lives: a directory, PostgreSQL, or `'memory'`, in which case every start is empty.
+   * Where the node keeps its data. Give an object with `dir` for a directory, or with `postgres` for PostgreSQL. With the string `'memory'`, the data is kept only in memory, so the node is empty after every start.
    */
   readonly storage?: 'memory' | StorageOptions | undefined
   /**
-   * Several processes of this machine open the same directory: one runs the node, the others are its clients, and one of them takes over when it ends. (default false)
+   * Lets several processes on one machine open the same data directory. One process runs the node, and the others connect to it as clients. When the process with the node ends, one of the others takes over. (default false)
    */
   readonly shared?: boolean | undefined
   /**
-   * `open()` runs the node on a worker thread, where a busy application does not delay it. `concord start` ignores it. (default false)
+   * Makes `open()` run the node on a worker thread, so that a busy event loop in your application does not delay the node. `concord start` ignores this option. (default false)
    */
   readonly thread?: boolean | undefined
   readonly cluster?: ClusterOptions | undefined
   readonly reads?: ReadsOptions | undefined
   /**
-   * Deadline of a call that does not give its own. Past it the call rejects; it never hangs. (default 5000; 1 to 2 147 483 647; milliseconds)
+   * How long a call may take if it does not pass its own `timeoutMs`. After this time the call rejects, so it never hangs. (default 5000; 1 to 2 147 483 647; milliseconds)
    */
   readonly timeoutMs?: number | undefined
   readonly limits?: LimitsOptions | undefined
@@ -29,133 +29,133 @@ export interface CoreOptions {
   readonly snapshot?: SnapshotOptions | undefined
   readonly log?: LogOptions | undefined
   /**
-   * `close()` waits this long for functions under a lock, and what is left of it for calls in progress. (default 10000; 0 to 2 147 483 647; milliseconds)
+   * How long `close()` waits for unfinished work. It first waits for your functions that are running under a lock, and then uses the remaining time to wait for calls in progress. (default 10000; 0 to 2 147 483 647; milliseconds)
    */
   readonly shutdownMs?: number | undefined
   /**
-   * Longest time for one step of one plugin: setup, ready, drain, close. (default 10000; 1 to 2 147 483 647; milliseconds)
+   * How long a plugin may take for one step of starting or stopping. The limit applies separately to each plugin, and to each of the steps `setup`, `ready`, `drain` and `close`. (default 10000; 1 to 2 147 483 647; milliseconds)
    */
   readonly pluginTimeoutMs?: number | undefined
 }
 /**
- * This node.
+ * The name and the location of this node.
  */
 export interface NodeOptions {
   /**
-   * Name of this node, unique in its cluster; required with several members or `expect`. It is stored in the data directory: a directory with another name is refused. With `storage.postgres` the default is the host name and the process id. With the plugin `autopilot` and without `members`, it is the name in the data directory, or else the host name. (default "n1"; a letter or digit, then up to 62 letters, digits, dots, dashes and underscores)
+   * The name of this node, which must be unique in its cluster. You must set it if `cluster.members` lists several nodes, or if you use `cluster.expect`. The name is stored in the data directory, and a node refuses to open a directory that has another name. Two setups have a different default. With `storage.postgres`, the default is made from the host name and the process id. With the plugin `autopilot` and without `cluster.members`, you need not set a name: the node uses the name in its data directory, or the host name if the directory is new. (default "n1"; a letter or digit, then up to 62 letters, digits, dots, dashes and underscores)
    */
   readonly id?: string | undefined
   /**
-   * What fails together with this node, such as an availability zone or a machine. The plugin `autopilot` spreads the votes over the zones. (a letter or digit, then up to 62 letters, digits, dots, dashes and underscores)
+   * Names the place where this node runs, such as an availability zone or a machine. Give the same zone to nodes that are likely to fail together. The plugin `autopilot` spreads the voting members of the cluster over the zones. (a letter or digit, then up to 62 letters, digits, dots, dashes and underscores)
    */
   readonly zone?: string | undefined
 }
 export interface StorageOptions {
   /**
-   * Directory of the log and the snapshots. Only one process can use it at a time, unless `shared` is set. (default "./data")
+   * The directory in which the node keeps its data (the log of writes and the snapshots). Only one process can use the directory at a time, unless you set `shared`. (default "./data")
    */
   readonly dir?: string | undefined
   /**
-   * When a write is durable. `always`: before its promise resolves. `interval` and `never`: it survives a crash of the process, but the power loss of a machine can take writes that were acknowledged. (default "always")
+   * When writes are flushed to the disk. With `always`, a write is flushed before its promise resolves. With `interval`, writes are flushed at least every `intervalMs`. With `never`, flushing is left to the operating system. With `interval` and `never`, a write still survives a crash of the process, but writes that were already acknowledged can be lost if a machine loses power. (default "always")
    */
   readonly fsync?: 'always' | 'interval' | 'never' | undefined
   /**
-   * Longest time between two fsyncs with `fsync: interval`. (default 100; 1 to 60 000; milliseconds)
+   * The longest time between two flushes to the disk. It applies only if `storage.fsync` is `interval`. (default 100; 1 to 60 000; milliseconds)
    */
   readonly intervalMs?: number | undefined
   /**
-   * Size of one log file. The next one is written ahead, so that its disk space is allocated before it is needed. (default 67108864; 1 048 576 to 1 073 741 824; bytes)
+   * The size of each file of the log in which the node records writes. The node creates the next file in advance, so that the disk space is allocated before it is needed. (default 67108864; 1 048 576 to 1 073 741 824; bytes)
    */
   readonly segmentBytes?: number | undefined
   readonly postgres?: PostgresOptions | undefined
 }
 /**
- * Keeps the log and the snapshots in PostgreSQL instead of a directory: see docs/postgres.md. Needs the package `pg`. Not with `dir`, `cluster` or `shared`.
+ * Keeps the data (the log of writes and the snapshots) in PostgreSQL instead of a directory. This needs the package `pg`, and cannot be combined with `storage.dir`, `cluster` or `shared`. See docs/postgres.md.
  */
 export interface PostgresOptions {
   /**
-   * The primary server, or a pooler in front of it: `postgres://user:password@host:5432/database`. Keeps the log and the snapshots there instead of in `dir`.
+   * The URL of the primary PostgreSQL server, or of a connection pooler in front of it, such as `postgres://user:password@host:5432/database`. If you set it, Concord keeps its data (the log of writes and the snapshots) in that database instead of in `storage.dir`.
    */
   readonly url: string
   /**
-   * Replaces the password of `url`. In code also a function, which may be async and is called for each new connection.
+   * The password for PostgreSQL. It overrides a password in `url`. If your config is code, you can also give a function that returns the password. The function may be async, and is called for each new connection.
    */
   readonly password?: string | undefined
   /**
-   * A file with the password, which is read for each new connection; line ends after it are ignored. Not with `password`.
+   * A file that contains the password for PostgreSQL. Concord reads the file again for each new connection, and ignores line breaks at its end. You cannot set both this option and `password`.
    */
   readonly passwordFile?: string | undefined
   /**
-   * The schema of the tables, at most 63 bytes. It is created if it does not exist. (default "concord")
+   * The PostgreSQL schema in which Concord keeps its tables. The schema is created if it does not exist. Its name can have at most 63 bytes. (default "concord")
    */
   readonly schema?: string | undefined
   /**
-   * Name of the store. Stores with different names share the tables, and no data. (default "default"; a letter or digit, then up to 62 letters, digits, dots, dashes and underscores)
+   * The name of this store in the database. Several stores can use the same tables, and stores with different names do not see each other's data. (default "default"; a letter or digit, then up to 62 letters, digits, dots, dashes and underscores)
    */
   readonly name?: string | undefined
   /**
-   * `true`, or its options: TLS, with the server's certificate verified. `false`: no TLS. Absent: as `sslmode` in `url` says.
+   * Whether the connection to PostgreSQL uses TLS. `true` turns TLS on and verifies the certificate of the server. An object with TLS options also turns it on, and `false` turns it off. If you leave this option out, the parameter `sslmode` in `url` decides.
    */
   readonly tls?: boolean | PostgresTlsOptions | undefined
   /**
-   * How often an idle process asks for the writes of others; half as often while it receives notifications. Through a transaction pooler, watches and local reads lag by up to this time. (default 250; 10 to 10 000; milliseconds)
+   * How often an idle process asks PostgreSQL whether other processes have written something. If the process also receives notifications from PostgreSQL, it asks only half as often. Notifications do not pass through a pooler in transaction mode, so with such a pooler, watches and reads of the local copy of the data can lag by up to this time. (default 250; 10 to 10 000; milliseconds)
    */
   readonly pollMs?: number | undefined
   /**
-   * A connection on which the server does not respond for this long is replaced. (default 10000; 100 to 600 000; milliseconds)
+   * How long Concord waits for PostgreSQL to respond on a connection. After this time it drops the connection and opens a new one. (default 10000; 100 to 600 000; milliseconds)
    */
   readonly timeoutMs?: number | undefined
   /**
-   * What a process does when the database has lost writes that it has applied, as after an asynchronous failover. `reload`: loads what the database has, and serves again. `stop`: stops with `DIVERGED`. (default "reload")
+   * What a process does when it finds that PostgreSQL has lost writes which the process has already applied. This can happen after a failover to an asynchronous replica. With `reload`, the process loads the data that the database has now, and continues to serve. With `stop`, it stops with the error `DIVERGED`. (default "reload")
    */
   readonly onLostHistory?: 'reload' | 'stop' | undefined
 }
 export interface PostgresTlsOptions {
   /**
-   * PEM file of the authorities that may sign the server's certificate. Absent: those that Node.js trusts.
+   * A PEM file with the certificate authorities that may sign the certificate of the PostgreSQL server. By default, Concord trusts the same authorities as Node.js.
    */
   readonly ca?: string | undefined
   /**
-   * PEM file of a client certificate, with `key`.
+   * A PEM file with the client certificate that Concord presents to PostgreSQL. Set `key` as well.
    */
   readonly cert?: string | undefined
   /**
-   * PEM file of the private key of `cert`.
+   * A PEM file with the private key for the client certificate in `cert`.
    */
   readonly key?: string | undefined
   /**
-   * The name that the server's certificate must have. Absent: the host of `url`.
+   * The host name for which the certificate of the PostgreSQL server must be valid. The default is the host in `storage.postgres.url`.
    */
   readonly servername?: string | undefined
   /**
-   * `false` accepts any certificate: the connection is encrypted, but not authenticated. (default true)
+   * Whether Concord verifies the certificate of the PostgreSQL server. With `false`, any certificate is accepted. The connection is then still encrypted, but Concord cannot tell whether it is talking to the right server. (default true)
    */
   readonly verify?: boolean | undefined
 }
 /**
- * The cluster this node founds or belongs to. Absent: a single node, and no port for peers is opened. Founded by `members`, or by the first `expect` nodes that `discovery` finds; afterwards both are only hints for finding other members.
+ * Makes this node part of a cluster. Without this section, the node runs alone and opens no port for other nodes. There are two ways to create a new cluster: list its first nodes in `members`, or set `expect` to their number and let them find each other through `discovery`. Once the cluster exists, these options are only hints for finding the other members.
  */
 export interface ClusterOptions {
   /**
-   * Name of the cluster, the same on all members. (a letter or digit, then up to 62 letters, digits, dots, dashes and underscores)
+   * The name of the cluster. It must be the same on all members. (a letter or digit, then up to 62 letters, digits, dots, dashes and underscores)
    */
   readonly name: string
   readonly members?: FoundersOptions | undefined
   /**
-   * Instead of `members`: the cluster is founded when this many nodes have found each other by `discovery`, but not while there are twice as many. With the plugin `autopilot` the default is 3, and with `discovery.dns` any larger number founds one cluster too. (1 to 15)
+   * The number of nodes that create the cluster together. Use it instead of `members` if the nodes find each other through `discovery`. With `expect: 3`, the cluster is created when three new nodes have found each other. It is not created while there are twice as many (six or more), because they could form two clusters. With the plugin `autopilot`, the default is 3. If you use both `autopilot` and `discovery.dns`, there is no upper limit: any larger number of nodes also creates a single cluster. (1 to 15)
    */
   readonly expect?: number | undefined
   readonly discovery?: DiscoveryOptions | undefined
   /**
-   * Number of voters that the leader maintains by promoting nodes that join. Absent: the number of founders in `members` or `expect`. Further nodes stay learners: they have the data and do not vote. (1 to 15)
+   * How many members of the cluster should have a vote. While there are fewer voters, the leader gives a vote to nodes that join. Any further nodes remain learners, which have a copy of the data but do not vote. The default is the number of nodes in `members`, or the value of `expect`. (1 to 15)
    */
   readonly voters?: number | undefined
   /**
-   * How long the leader must have heard nothing from a member before an empty node with its name and another address may replace it. From the same address it may do so at once. With the plugin `autopilot` the default is 1000. (default 60000; 1 000 to 86 400 000; milliseconds)
+   * How long a member must have been silent before a new node may take its place. This concerns a node that starts without data, and has the same `node.id` as the member but a different address. A node with the same id and the same address may replace the member at once. The silence is measured by the leader. With the plugin `autopilot`, the default is 1000. (default 60000; 1 000 to 86 400 000; milliseconds)
    */
   readonly replaceAfterMs?: number | undefined
   /**
-   * Shared by all members; they authenticate and encrypt with it. At least 16 characters. To rotate it, give a list of up to four (in the variable: as JSON): two nodes connect if they have one in common. (at least 16 characters)
+   * A secret of at least 16 characters that all members share. They use it to authenticate each other and to encrypt their connections. To rotate the secret, give a list of up to four secrets. Two nodes can connect if they have at least one secret in common. In the environment variable, write a list as JSON. (at least 16 characters)
    *
    * @minItems 1
    * @maxItems 4
@@ -163,20 +163,20 @@ export interface ClusterOptions {
   readonly secret?: string | string[] | undefined
   readonly tls?: PeerTlsOptions | undefined
   /**
-   * Address on which this node listens for peers. Its own entry in `members` replaces the default if that is a loopback address, and `advertise` is absent. With the plugin `autopilot` and either `secret` or `tls`, and without `members`, the default is all interfaces, with the port in `discovery.dns`. (default "127.0.0.1:4100"; host:port, an IPv6 host in brackets)
+   * The address on which this node listens for the other members. Two setups have a different default. If `members` lists this node with a loopback address and `advertise` is not set, the node listens on that address. If you use the plugin `autopilot` without `members`, and have set `secret` or `tls`, the node listens on all interfaces. It then takes the port from `discovery.dns`, or else from `advertise`, or else uses 4100. (default "127.0.0.1:4100"; host:port, an IPv6 host in brackets)
    */
   readonly listen?: string | undefined
   /**
-   * Address at which the other members reach this node. Absent: its own entry in `members`, or `listen`. With the plugin `autopilot`, a node that listens on all interfaces takes the address of its machine; of several, the one that DNS lists. (host:port, an IPv6 host in brackets)
+   * The address at which the other members reach this node. The default is the address that `members` lists for this node, or else `listen`. With the plugin `autopilot`, a node that listens on all interfaces uses the IP address of its machine. If the machine has several addresses, the node uses the address that it finds in the DNS records for `discovery.dns`. (host:port, an IPv6 host in brackets)
    */
   readonly advertise?: string | undefined
   /**
-   * Listen for peers beyond loopback with neither `secret` nor `tls`. (default false)
+   * Allows the node to listen for other members on an address other than loopback even though neither `secret` nor `tls` is set. The connections between the members are then neither authenticated nor encrypted. (default false)
    */
   readonly insecure?: boolean | undefined
 }
 /**
- * The founders, all of them: node id to the address at which the other members reach it. In the variable: `n1=10.0.0.1:4100,n2=10.0.0.2:4100`. (at least 1)
+ * Lists all the nodes that create the cluster together. The object maps the `node.id` of each node to the address at which the other members reach that node. In the environment variable, write `n1=10.0.0.1:4100,n2=10.0.0.2:4100`. (at least 1)
  */
 export interface FoundersOptions {
   readonly [k: string]: string
@@ -186,130 +186,130 @@ export interface FoundersOptions {
  */
 export interface DiscoveryOptions {
   /**
-   * Fully qualified names to look up: `_peers._tcp.concord.default.svc.cluster.local` for SRV records, `concord.example.org:4100` for addresses.
+   * The DNS names that this node looks up to find other nodes. Each name must be fully qualified. A name such as `_peers._tcp.concord.default.svc.cluster.local` is looked up as SRV records. A name with a port, such as `concord.example.org:4100`, is looked up as IP addresses.
    */
   readonly dns?: string[] | undefined
   /**
-   * Announce this node on the local network (239.255.41.0, UDP port 4100), and listen for others. (default false)
+   * Finds other nodes on the local network by multicast. The node announces itself to the group 239.255.41.0 on UDP port 4100, and listens for the announcements of other nodes. (default false)
    */
   readonly multicast?: boolean | undefined
 }
 /**
- * Mutual TLS between peers, instead of `secret`. PEM files, which are read again when they change.
+ * Protects the connections between the members with mutual TLS, as an alternative to `cluster.secret`. All three options name PEM files, which the node reads again when they change.
  */
 export interface PeerTlsOptions {
   /**
-   * Certificate of the authority that signed the certificates of all members.
+   * A PEM file with the certificate of the authority that signed the certificates of all members.
    */
   readonly ca: string
   /**
-   * Certificate of this node.
+   * A PEM file with the certificate that this node presents to the other members.
    */
   readonly cert: string
   /**
-   * File with the private key of this node.
+   * A PEM file with the private key of this node.
    */
   readonly key: string
 }
 /**
- * Reads, when the call does not say otherwise.
+ * The defaults for reads. Each call can override them.
  */
 export interface ReadsOptions {
   /**
-   * Consistency of a read when the call does not set it. `leader`: linearizable while clocks drift within bounds. `strong`: linearizable without any clock. `eventual`: this node's own state. (default "leader")
+   * The consistency of a read that does not pass its own `consistency`. With `leader` and `strong`, reads are linearizable: they see every write that was acknowledged before the read began. `leader` relies on the clocks of the machines running at nearly the same speed, and `strong` does not rely on clocks at all. With `eventual`, the node answers from its own copy of the data, which may be out of date. (default "leader")
    */
   readonly consistency?: 'leader' | 'strong' | 'eventual' | undefined
 }
 /**
- * Sizes and counts past which a call is refused.
+ * Limits on sizes, counts and memory. Concord refuses calls that would exceed them.
  */
 export interface LimitsOptions {
   /**
-   * Largest value, encoded, before compression. (default 1048576; 1 024 to 16 777 216; bytes)
+   * The largest value that can be stored. The size is measured after the value has been encoded, and before any compression. (default 1048576; 1 024 to 16 777 216; bytes)
    */
   readonly valueBytes?: number | undefined
   /**
-   * Most items in one `putMany`, `getMany`, `deleteMany` or `touchMany`, and operations in one transaction. (default 500; 1 to 10 000)
+   * The maximum number of items in one call of `putMany`, `getMany`, `deleteMany` or `touchMany`. It is also the maximum number of operations in one transaction. (default 500; 1 to 10 000)
    */
   readonly batch?: number | undefined
   /**
-   * Largest entry of the log, unless one command alone is larger. (default 1048576; 1 024 to 16 777 216; bytes)
+   * The largest size of one entry in the replicated log. The node combines concurrent writes into entries of up to this size. A single write that is larger gets an entry of its own, which may exceed this size. (default 1048576; 1 024 to 16 777 216; bytes)
    */
   readonly entryBytes?: number | undefined
   /**
-   * Old versions kept for the readers of `entries()`. Past it the oldest reader gets `SNAPSHOT_TOO_OLD` with a cursor. (default 67108864; 1 048 576 to 4 294 967 296; bytes)
+   * How much memory the node may use to keep old values for running `entries()` iterators. An iterator sees the data as it was at its start, so values that are changed meanwhile have to be kept. Above this limit, the oldest iterator fails with `SNAPSHOT_TOO_OLD`. You can continue after the key in `details.cursor` of that error. (default 67108864; 1 048 576 to 4 294 967 296; bytes)
    */
   readonly iteratorBytes?: number | undefined
   /**
-   * Commands that wait to be written, and, counted apart, writes that a plugin holds. Past it new ones are refused with `OVERLOADED`. (default 67108864; 1 048 576 to 4 294 967 296; bytes)
+   * The maximum total size of the writes that are waiting to be written to the log. When this queue is full, new writes are refused with `OVERLOADED`. Writes that are waiting for a plugin are counted separately, against a limit of the same size. (default 67108864; 1 048 576 to 4 294 967 296; bytes)
    */
   readonly queueBytes?: number | undefined
   /**
-   * Memory that all reads hold at one time: unsent answers, pages, sorted matches, batches of watches. Beyond it, reads wait, and get `OVERLOADED` at their deadline. Default: a 16th of the heap, or less if the data leaves less room. (1 048 576 to 1 099 511 627 776; bytes)
+   * How much memory all running reads may use together. This counts answers that have not been sent yet, pages of keys, query results that are being sorted, and batches of changes for watches. When the memory is used up, further reads wait, and fail with `OVERLOADED` if their deadline passes first. The default is 1/16 of the JavaScript heap limit, or less if the stored data leaves too little memory for that. (1 048 576 to 1 099 511 627 776; bytes)
    */
   readonly readBytes?: number | undefined
   /**
-   * Memory for keys, values and indexes. At the quota of the smallest member, writes that add data are refused with `MEMORY_FULL`. A small volume lowers the quota. Default: what the container or the machine can hold. (1 048 576 to 1 099 511 627 776; bytes)
+   * The memory quota, which is how much memory keys, values and indexes may use. When the quota is reached, writes that add data are refused with `MEMORY_FULL`. In a cluster, the smallest quota of any member applies. A node also lowers its quota if its disk volume is too small for that much data. By default, the quota is as large as the memory of the container or machine allows. (1 048 576 to 1 099 511 627 776; bytes)
    */
   readonly memoryBytes?: number | undefined
   /**
-   * Clients that may be connected at once, by the node's own socket and by HTTP upgrades together. (default 256; 1 to 65 535)
+   * How many clients may be connected to the node at once. Clients on the local socket of the node and clients that use `connect()` with an HTTP URL are counted together. (default 256; 1 to 65 535)
    */
   readonly connections?: number | undefined
 }
 /**
- * Retries that apply once.
+ * A write that has a `requestId` is applied only once, even if you retry it. These options say how many ids the store remembers, and for how long.
  */
 export interface RequestsOptions {
   /**
-   * How long a `requestId` is remembered: a retry within this time applies once. (default 600000; 1 000 to 86 400 000; milliseconds)
+   * How long the store remembers the `requestId` of a write. If you retry the write with the same id within this time, it is applied only once. (default 600000; 1 000 to 86 400 000; milliseconds)
    */
   readonly keepMs?: number | undefined
   /**
-   * Most `requestId`s remembered. When the table is full new ones are refused; none is dropped early. (default 100000; 1 to 1 000 000)
+   * The maximum number of `requestId`s that the store remembers. When this number is reached, writes with a new id are refused with `REQUEST_TABLE_FULL`. The store never forgets an id early to make room. (default 100000; 1 to 1 000 000)
    */
   readonly max?: number | undefined
 }
 /**
- * Raft's timers. Leave them alone unless the network is slow.
+ * The timers of Raft, the protocol with which the members elect a leader and replicate writes. Leave them alone unless your network is slow.
  */
 export interface RaftOptions {
   /**
-   * A follower that has heard no leader for this long, or up to twice this long, asks for votes. Longer than `leaseMs`. (default 1000; 50 to 60 000; milliseconds)
+   * How long a node waits without hearing from a leader before it starts an election. The actual wait is a random time between this value and twice this value. It must be longer than `leaseMs`. (default 1000; 50 to 60 000; milliseconds)
    */
   readonly electionTimeoutMs?: number | undefined
   /**
-   * Time between heartbeats; each renews the lease. An unused leader waits up to 250 ms. (default 50; 5 to 10 000; milliseconds)
+   * How often the leader sends a heartbeat to the other members. Each round of heartbeats renews the time for which the leader may answer reads on its own (`leaseMs`). While the cluster is idle, the leader may wait longer between heartbeats, up to 250 ms. (default 50; 5 to 10 000; milliseconds)
    */
   readonly heartbeatMs?: number | undefined
   /**
-   * How long a round of heartbeats lets the leader answer `leader` reads alone. At least twice `heartbeatMs`. (default 150; 10 to 30 000; milliseconds)
+   * How long the leader may answer reads on its own after a majority has confirmed a heartbeat. During this time, a read with the consistency `leader` needs no further confirmation from the other members. It must be at least twice `heartbeatMs`. (default 150; 10 to 30 000; milliseconds)
    */
   readonly leaseMs?: number | undefined
 }
 /**
- * When snapshots are taken and the log is compacted.
+ * A node records every write in a log. From time to time it saves all its data as a snapshot, and deletes the older part of the log. These options say when that happens, and how much of the log is kept.
  */
 export interface SnapshotOptions {
   /**
-   * A snapshot is taken when the log since the last one has grown by this much, or earlier if replaying it would take longer than loading a snapshot. (default 67108864; 1 048 576 to 17 179 869 184; bytes)
+   * How much the log of writes may grow before the node takes a new snapshot of its data. The node takes a snapshot earlier if replaying the log at a restart would take longer than loading a snapshot. (default 67108864; 1 048 576 to 17 179 869 184; bytes)
    */
   readonly logBytes?: number | undefined
   /**
-   * Log kept behind a snapshot, so that a slow follower needs no snapshot. A data directory keeps less if loading the snapshot is faster than replaying that log. At most `logBytes`. (default 16777216; 0 to 17 179 869 184; bytes)
+   * How much of the older log the node keeps after it has taken a snapshot. A member that is slightly behind can then catch up from the log, and does not need the whole snapshot. A node with a data directory keeps less if loading the snapshot would be faster than replaying that much log. The value must not exceed `logBytes`. (default 16777216; 0 to 17 179 869 184; bytes)
    */
   readonly keepBytes?: number | undefined
 }
 /**
- * The node's own log.
+ * The messages that the node logs for its operator.
  */
 export interface LogOptions {
   /**
-   * Lowest level that is logged. `concord start` and `concord dev` log from `info` on if it is not set. (default "warn")
+   * The lowest level of messages that are logged. For `concord start` and `concord dev`, the default is `info`. (default "warn")
    */
   readonly level?: 'trace' | 'debug' | 'info' | 'warn' | 'error' | 'fatal' | 'silent' | undefined
   /**
-   * `json`: a line of JSON each. `text`: for people. `auto`: text on a terminal, json elsewhere. (default "auto")
+   * The format of log messages. `json` writes each message as one line of JSON, and `text` writes lines for people to read. `auto` uses `text` on a terminal, and `json` elsewhere. (default "auto")
    */
   readonly format?: 'auto' | 'json' | 'text' | undefined
 }
@@ -317,21 +317,21 @@ export interface LogOptions {
 export interface CoreConfig {
   readonly node: NodeConfig
   /**
-   * Where the data lives: a directory, PostgreSQL, or `'memory'`, in which case every start is empty.
+   * Where the node keeps its data. Give an object with `dir` for a directory, or with `postgres` for PostgreSQL. With the string `'memory'`, the data is kept only in memory, so the node is empty after every start.
    */
   readonly storage: 'memory' | StorageConfig
   /**
-   * Several processes of this machine open the same directory: one runs the node, the others are its clients, and one of them takes over when it ends. (default false)
+   * Lets several processes on one machine open the same data directory. One process runs the node, and the others connect to it as clients. When the process with the node ends, one of the others takes over. (default false)
    */
   readonly shared: boolean
   /**
-   * `open()` runs the node on a worker thread, where a busy application does not delay it. `concord start` ignores it. (default false)
+   * Makes `open()` run the node on a worker thread, so that a busy event loop in your application does not delay the node. `concord start` ignores this option. (default false)
    */
   readonly thread: boolean
   readonly cluster?: ClusterConfig | undefined
   readonly reads: ReadsConfig
   /**
-   * Deadline of a call that does not give its own. Past it the call rejects; it never hangs. (default 5000; 1 to 2 147 483 647; milliseconds)
+   * How long a call may take if it does not pass its own `timeoutMs`. After this time the call rejects, so it never hangs. (default 5000; 1 to 2 147 483 647; milliseconds)
    */
   readonly timeoutMs: number
   readonly limits: LimitsConfig
@@ -340,133 +340,133 @@ export interface CoreConfig {
   readonly snapshot: SnapshotConfig
   readonly log: LogConfig
   /**
-   * `close()` waits this long for functions under a lock, and what is left of it for calls in progress. (default 10000; 0 to 2 147 483 647; milliseconds)
+   * How long `close()` waits for unfinished work. It first waits for your functions that are running under a lock, and then uses the remaining time to wait for calls in progress. (default 10000; 0 to 2 147 483 647; milliseconds)
    */
   readonly shutdownMs: number
   /**
-   * Longest time for one step of one plugin: setup, ready, drain, close. (default 10000; 1 to 2 147 483 647; milliseconds)
+   * How long a plugin may take for one step of starting or stopping. The limit applies separately to each plugin, and to each of the steps `setup`, `ready`, `drain` and `close`. (default 10000; 1 to 2 147 483 647; milliseconds)
    */
   readonly pluginTimeoutMs: number
 }
 /**
- * This node.
+ * The name and the location of this node.
  */
 export interface NodeConfig {
   /**
-   * Name of this node, unique in its cluster; required with several members or `expect`. It is stored in the data directory: a directory with another name is refused. With `storage.postgres` the default is the host name and the process id. With the plugin `autopilot` and without `members`, it is the name in the data directory, or else the host name. (default "n1"; a letter or digit, then up to 62 letters, digits, dots, dashes and underscores)
+   * The name of this node, which must be unique in its cluster. You must set it if `cluster.members` lists several nodes, or if you use `cluster.expect`. The name is stored in the data directory, and a node refuses to open a directory that has another name. Two setups have a different default. With `storage.postgres`, the default is made from the host name and the process id. With the plugin `autopilot` and without `cluster.members`, you need not set a name: the node uses the name in its data directory, or the host name if the directory is new. (default "n1"; a letter or digit, then up to 62 letters, digits, dots, dashes and underscores)
    */
   readonly id: string
   /**
-   * What fails together with this node, such as an availability zone or a machine. The plugin `autopilot` spreads the votes over the zones. (a letter or digit, then up to 62 letters, digits, dots, dashes and underscores)
+   * Names the place where this node runs, such as an availability zone or a machine. Give the same zone to nodes that are likely to fail together. The plugin `autopilot` spreads the voting members of the cluster over the zones. (a letter or digit, then up to 62 letters, digits, dots, dashes and underscores)
    */
   readonly zone?: string | undefined
 }
 export interface StorageConfig {
   /**
-   * Directory of the log and the snapshots. Only one process can use it at a time, unless `shared` is set. (default "./data")
+   * The directory in which the node keeps its data (the log of writes and the snapshots). Only one process can use the directory at a time, unless you set `shared`. (default "./data")
    */
   readonly dir: string
   /**
-   * When a write is durable. `always`: before its promise resolves. `interval` and `never`: it survives a crash of the process, but the power loss of a machine can take writes that were acknowledged. (default "always")
+   * When writes are flushed to the disk. With `always`, a write is flushed before its promise resolves. With `interval`, writes are flushed at least every `intervalMs`. With `never`, flushing is left to the operating system. With `interval` and `never`, a write still survives a crash of the process, but writes that were already acknowledged can be lost if a machine loses power. (default "always")
    */
   readonly fsync: 'always' | 'interval' | 'never'
   /**
-   * Longest time between two fsyncs with `fsync: interval`. (default 100; 1 to 60 000; milliseconds)
+   * The longest time between two flushes to the disk. It applies only if `storage.fsync` is `interval`. (default 100; 1 to 60 000; milliseconds)
    */
   readonly intervalMs: number
   /**
-   * Size of one log file. The next one is written ahead, so that its disk space is allocated before it is needed. (default 67108864; 1 048 576 to 1 073 741 824; bytes)
+   * The size of each file of the log in which the node records writes. The node creates the next file in advance, so that the disk space is allocated before it is needed. (default 67108864; 1 048 576 to 1 073 741 824; bytes)
    */
   readonly segmentBytes: number
   readonly postgres?: PostgresConfig | undefined
 }
 /**
- * Keeps the log and the snapshots in PostgreSQL instead of a directory: see docs/postgres.md. Needs the package `pg`. Not with `dir`, `cluster` or `shared`.
+ * Keeps the data (the log of writes and the snapshots) in PostgreSQL instead of a directory. This needs the package `pg`, and cannot be combined with `storage.dir`, `cluster` or `shared`. See docs/postgres.md.
  */
 export interface PostgresConfig {
   /**
-   * The primary server, or a pooler in front of it: `postgres://user:password@host:5432/database`. Keeps the log and the snapshots there instead of in `dir`.
+   * The URL of the primary PostgreSQL server, or of a connection pooler in front of it, such as `postgres://user:password@host:5432/database`. If you set it, Concord keeps its data (the log of writes and the snapshots) in that database instead of in `storage.dir`.
    */
   readonly url: string
   /**
-   * Replaces the password of `url`. In code also a function, which may be async and is called for each new connection.
+   * The password for PostgreSQL. It overrides a password in `url`. If your config is code, you can also give a function that returns the password. The function may be async, and is called for each new connection.
    */
   readonly password?: string | undefined
   /**
-   * A file with the password, which is read for each new connection; line ends after it are ignored. Not with `password`.
+   * A file that contains the password for PostgreSQL. Concord reads the file again for each new connection, and ignores line breaks at its end. You cannot set both this option and `password`.
    */
   readonly passwordFile?: string | undefined
   /**
-   * The schema of the tables, at most 63 bytes. It is created if it does not exist. (default "concord")
+   * The PostgreSQL schema in which Concord keeps its tables. The schema is created if it does not exist. Its name can have at most 63 bytes. (default "concord")
    */
   readonly schema: string
   /**
-   * Name of the store. Stores with different names share the tables, and no data. (default "default"; a letter or digit, then up to 62 letters, digits, dots, dashes and underscores)
+   * The name of this store in the database. Several stores can use the same tables, and stores with different names do not see each other's data. (default "default"; a letter or digit, then up to 62 letters, digits, dots, dashes and underscores)
    */
   readonly name: string
   /**
-   * `true`, or its options: TLS, with the server's certificate verified. `false`: no TLS. Absent: as `sslmode` in `url` says.
+   * Whether the connection to PostgreSQL uses TLS. `true` turns TLS on and verifies the certificate of the server. An object with TLS options also turns it on, and `false` turns it off. If you leave this option out, the parameter `sslmode` in `url` decides.
    */
   readonly tls?: boolean | PostgresTlsConfig | undefined
   /**
-   * How often an idle process asks for the writes of others; half as often while it receives notifications. Through a transaction pooler, watches and local reads lag by up to this time. (default 250; 10 to 10 000; milliseconds)
+   * How often an idle process asks PostgreSQL whether other processes have written something. If the process also receives notifications from PostgreSQL, it asks only half as often. Notifications do not pass through a pooler in transaction mode, so with such a pooler, watches and reads of the local copy of the data can lag by up to this time. (default 250; 10 to 10 000; milliseconds)
    */
   readonly pollMs: number
   /**
-   * A connection on which the server does not respond for this long is replaced. (default 10000; 100 to 600 000; milliseconds)
+   * How long Concord waits for PostgreSQL to respond on a connection. After this time it drops the connection and opens a new one. (default 10000; 100 to 600 000; milliseconds)
    */
   readonly timeoutMs: number
   /**
-   * What a process does when the database has lost writes that it has applied, as after an asynchronous failover. `reload`: loads what the database has, and serves again. `stop`: stops with `DIVERGED`. (default "reload")
+   * What a process does when it finds that PostgreSQL has lost writes which the process has already applied. This can happen after a failover to an asynchronous replica. With `reload`, the process loads the data that the database has now, and continues to serve. With `stop`, it stops with the error `DIVERGED`. (default "reload")
    */
   readonly onLostHistory: 'reload' | 'stop'
 }
 export interface PostgresTlsConfig {
   /**
-   * PEM file of the authorities that may sign the server's certificate. Absent: those that Node.js trusts.
+   * A PEM file with the certificate authorities that may sign the certificate of the PostgreSQL server. By default, Concord trusts the same authorities as Node.js.
    */
   readonly ca?: string | undefined
   /**
-   * PEM file of a client certificate, with `key`.
+   * A PEM file with the client certificate that Concord presents to PostgreSQL. Set `key` as well.
    */
   readonly cert?: string | undefined
   /**
-   * PEM file of the private key of `cert`.
+   * A PEM file with the private key for the client certificate in `cert`.
    */
   readonly key?: string | undefined
   /**
-   * The name that the server's certificate must have. Absent: the host of `url`.
+   * The host name for which the certificate of the PostgreSQL server must be valid. The default is the host in `storage.postgres.url`.
    */
   readonly servername?: string | undefined
   /**
-   * `false` accepts any certificate: the connection is encrypted, but not authenticated. (default true)
+   * Whether Concord verifies the certificate of the PostgreSQL server. With `false`, any certificate is accepted. The connection is then still encrypted, but Concord cannot tell whether it is talking to the right server. (default true)
    */
   readonly verify: boolean
 }
 /**
- * The cluster this node founds or belongs to. Absent: a single node, and no port for peers is opened. Founded by `members`, or by the first `expect` nodes that `discovery` finds; afterwards both are only hints for finding other members.
+ * Makes this node part of a cluster. Without this section, the node runs alone and opens no port for other nodes. There are two ways to create a new cluster: list its first nodes in `members`, or set `expect` to their number and let them find each other through `discovery`. Once the cluster exists, these options are only hints for finding the other members.
  */
 export interface ClusterConfig {
   /**
-   * Name of the cluster, the same on all members. (a letter or digit, then up to 62 letters, digits, dots, dashes and underscores)
+   * The name of the cluster. It must be the same on all members. (a letter or digit, then up to 62 letters, digits, dots, dashes and underscores)
    */
   readonly name: string
   readonly members?: FoundersConfig | undefined
   /**
-   * Instead of `members`: the cluster is founded when this many nodes have found each other by `discovery`, but not while there are twice as many. With the plugin `autopilot` the default is 3, and with `discovery.dns` any larger number founds one cluster too. (1 to 15)
+   * The number of nodes that create the cluster together. Use it instead of `members` if the nodes find each other through `discovery`. With `expect: 3`, the cluster is created when three new nodes have found each other. It is not created while there are twice as many (six or more), because they could form two clusters. With the plugin `autopilot`, the default is 3. If you use both `autopilot` and `discovery.dns`, there is no upper limit: any larger number of nodes also creates a single cluster. (1 to 15)
    */
   readonly expect?: number | undefined
   readonly discovery: DiscoveryConfig
   /**
-   * Number of voters that the leader maintains by promoting nodes that join. Absent: the number of founders in `members` or `expect`. Further nodes stay learners: they have the data and do not vote. (1 to 15)
+   * How many members of the cluster should have a vote. While there are fewer voters, the leader gives a vote to nodes that join. Any further nodes remain learners, which have a copy of the data but do not vote. The default is the number of nodes in `members`, or the value of `expect`. (1 to 15)
    */
   readonly voters?: number | undefined
   /**
-   * How long the leader must have heard nothing from a member before an empty node with its name and another address may replace it. From the same address it may do so at once. With the plugin `autopilot` the default is 1000. (default 60000; 1 000 to 86 400 000; milliseconds)
+   * How long a member must have been silent before a new node may take its place. This concerns a node that starts without data, and has the same `node.id` as the member but a different address. A node with the same id and the same address may replace the member at once. The silence is measured by the leader. With the plugin `autopilot`, the default is 1000. (default 60000; 1 000 to 86 400 000; milliseconds)
    */
   readonly replaceAfterMs: number
   /**
-   * Shared by all members; they authenticate and encrypt with it. At least 16 characters. To rotate it, give a list of up to four (in the variable: as JSON): two nodes connect if they have one in common. (at least 16 characters)
+   * A secret of at least 16 characters that all members share. They use it to authenticate each other and to encrypt their connections. To rotate the secret, give a list of up to four secrets. Two nodes can connect if they have at least one secret in common. In the environment variable, write a list as JSON. (at least 16 characters)
    *
    * @minItems 1
    * @maxItems 4
@@ -474,20 +474,20 @@ export interface ClusterConfig {
   readonly secret?: string | string[] | undefined
   readonly tls?: PeerTlsConfig | undefined
   /**
-   * Address on which this node listens for peers. Its own entry in `members` replaces the default if that is a loopback address, and `advertise` is absent. With the plugin `autopilot` and either `secret` or `tls`, and without `members`, the default is all interfaces, with the port in `discovery.dns`. (default "127.0.0.1:4100"; host:port, an IPv6 host in brackets)
+   * The address on which this node listens for the other members. Two setups have a different default. If `members` lists this node with a loopback address and `advertise` is not set, the node listens on that address. If you use the plugin `autopilot` without `members`, and have set `secret` or `tls`, the node listens on all interfaces. It then takes the port from `discovery.dns`, or else from `advertise`, or else uses 4100. (default "127.0.0.1:4100"; host:port, an IPv6 host in brackets)
    */
   readonly listen: string
   /**
-   * Address at which the other members reach this node. Absent: its own entry in `members`, or `listen`. With the plugin `autopilot`, a node that listens on all interfaces takes the address of its machine; of several, the one that DNS lists. (host:port, an IPv6 host in brackets)
+   * The address at which the other members reach this node. The default is the address that `members` lists for this node, or else `listen`. With the plugin `autopilot`, a node that listens on all interfaces uses the IP address of its machine. If the machine has several addresses, the node uses the address that it finds in the DNS records for `discovery.dns`. (host:port, an IPv6 host in brackets)
    */
   readonly advertise?: string | undefined
   /**
-   * Listen for peers beyond loopback with neither `secret` nor `tls`. (default false)
+   * Allows the node to listen for other members on an address other than loopback even though neither `secret` nor `tls` is set. The connections between the members are then neither authenticated nor encrypted. (default false)
    */
   readonly insecure: boolean
 }
 /**
- * The founders, all of them: node id to the address at which the other members reach it. In the variable: `n1=10.0.0.1:4100,n2=10.0.0.2:4100`. (at least 1)
+ * Lists all the nodes that create the cluster together. The object maps the `node.id` of each node to the address at which the other members reach that node. In the environment variable, write `n1=10.0.0.1:4100,n2=10.0.0.2:4100`. (at least 1)
  */
 export interface FoundersConfig {
   readonly [k: string]: string
@@ -497,130 +497,130 @@ export interface FoundersConfig {
  */
 export interface DiscoveryConfig {
   /**
-   * Fully qualified names to look up: `_peers._tcp.concord.default.svc.cluster.local` for SRV records, `concord.example.org:4100` for addresses.
+   * The DNS names that this node looks up to find other nodes. Each name must be fully qualified. A name such as `_peers._tcp.concord.default.svc.cluster.local` is looked up as SRV records. A name with a port, such as `concord.example.org:4100`, is looked up as IP addresses.
    */
   readonly dns?: string[] | undefined
   /**
-   * Announce this node on the local network (239.255.41.0, UDP port 4100), and listen for others. (default false)
+   * Finds other nodes on the local network by multicast. The node announces itself to the group 239.255.41.0 on UDP port 4100, and listens for the announcements of other nodes. (default false)
    */
   readonly multicast: boolean
 }
 /**
- * Mutual TLS between peers, instead of `secret`. PEM files, which are read again when they change.
+ * Protects the connections between the members with mutual TLS, as an alternative to `cluster.secret`. All three options name PEM files, which the node reads again when they change.
  */
 export interface PeerTlsConfig {
   /**
-   * Certificate of the authority that signed the certificates of all members.
+   * A PEM file with the certificate of the authority that signed the certificates of all members.
    */
   readonly ca: string
   /**
-   * Certificate of this node.
+   * A PEM file with the certificate that this node presents to the other members.
    */
   readonly cert: string
   /**
-   * File with the private key of this node.
+   * A PEM file with the private key of this node.
    */
   readonly key: string
 }
 /**
- * Reads, when the call does not say otherwise.
+ * The defaults for reads. Each call can override them.
  */
 export interface ReadsConfig {
   /**
-   * Consistency of a read when the call does not set it. `leader`: linearizable while clocks drift within bounds. `strong`: linearizable without any clock. `eventual`: this node's own state. (default "leader")
+   * The consistency of a read that does not pass its own `consistency`. With `leader` and `strong`, reads are linearizable: they see every write that was acknowledged before the read began. `leader` relies on the clocks of the machines running at nearly the same speed, and `strong` does not rely on clocks at all. With `eventual`, the node answers from its own copy of the data, which may be out of date. (default "leader")
    */
   readonly consistency: 'leader' | 'strong' | 'eventual'
 }
 /**
- * Sizes and counts past which a call is refused.
+ * Limits on sizes, counts and memory. Concord refuses calls that would exceed them.
  */
 export interface LimitsConfig {
   /**
-   * Largest value, encoded, before compression. (default 1048576; 1 024 to 16 777 216; bytes)
+   * The largest value that can be stored. The size is measured after the value has been encoded, and before any compression. (default 1048576; 1 024 to 16 777 216; bytes)
    */
   readonly valueBytes: number
   /**
-   * Most items in one `putMany`, `getMany`, `deleteMany` or `touchMany`, and operations in one transaction. (default 500; 1 to 10 000)
+   * The maximum number of items in one call of `putMany`, `getMany`, `deleteMany` or `touchMany`. It is also the maximum number of operations in one transaction. (default 500; 1 to 10 000)
    */
   readonly batch: number
   /**
-   * Largest entry of the log, unless one command alone is larger. (default 1048576; 1 024 to 16 777 216; bytes)
+   * The largest size of one entry in the replicated log. The node combines concurrent writes into entries of up to this size. A single write that is larger gets an entry of its own, which may exceed this size. (default 1048576; 1 024 to 16 777 216; bytes)
    */
   readonly entryBytes: number
   /**
-   * Old versions kept for the readers of `entries()`. Past it the oldest reader gets `SNAPSHOT_TOO_OLD` with a cursor. (default 67108864; 1 048 576 to 4 294 967 296; bytes)
+   * How much memory the node may use to keep old values for running `entries()` iterators. An iterator sees the data as it was at its start, so values that are changed meanwhile have to be kept. Above this limit, the oldest iterator fails with `SNAPSHOT_TOO_OLD`. You can continue after the key in `details.cursor` of that error. (default 67108864; 1 048 576 to 4 294 967 296; bytes)
    */
   readonly iteratorBytes: number
   /**
-   * Commands that wait to be written, and, counted apart, writes that a plugin holds. Past it new ones are refused with `OVERLOADED`. (default 67108864; 1 048 576 to 4 294 967 296; bytes)
+   * The maximum total size of the writes that are waiting to be written to the log. When this queue is full, new writes are refused with `OVERLOADED`. Writes that are waiting for a plugin are counted separately, against a limit of the same size. (default 67108864; 1 048 576 to 4 294 967 296; bytes)
    */
   readonly queueBytes: number
   /**
-   * Memory that all reads hold at one time: unsent answers, pages, sorted matches, batches of watches. Beyond it, reads wait, and get `OVERLOADED` at their deadline. Default: a 16th of the heap, or less if the data leaves less room. (1 048 576 to 1 099 511 627 776; bytes)
+   * How much memory all running reads may use together. This counts answers that have not been sent yet, pages of keys, query results that are being sorted, and batches of changes for watches. When the memory is used up, further reads wait, and fail with `OVERLOADED` if their deadline passes first. The default is 1/16 of the JavaScript heap limit, or less if the stored data leaves too little memory for that. (1 048 576 to 1 099 511 627 776; bytes)
    */
   readonly readBytes?: number | undefined
   /**
-   * Memory for keys, values and indexes. At the quota of the smallest member, writes that add data are refused with `MEMORY_FULL`. A small volume lowers the quota. Default: what the container or the machine can hold. (1 048 576 to 1 099 511 627 776; bytes)
+   * The memory quota, which is how much memory keys, values and indexes may use. When the quota is reached, writes that add data are refused with `MEMORY_FULL`. In a cluster, the smallest quota of any member applies. A node also lowers its quota if its disk volume is too small for that much data. By default, the quota is as large as the memory of the container or machine allows. (1 048 576 to 1 099 511 627 776; bytes)
    */
   readonly memoryBytes?: number | undefined
   /**
-   * Clients that may be connected at once, by the node's own socket and by HTTP upgrades together. (default 256; 1 to 65 535)
+   * How many clients may be connected to the node at once. Clients on the local socket of the node and clients that use `connect()` with an HTTP URL are counted together. (default 256; 1 to 65 535)
    */
   readonly connections: number
 }
 /**
- * Retries that apply once.
+ * A write that has a `requestId` is applied only once, even if you retry it. These options say how many ids the store remembers, and for how long.
  */
 export interface RequestsConfig {
   /**
-   * How long a `requestId` is remembered: a retry within this time applies once. (default 600000; 1 000 to 86 400 000; milliseconds)
+   * How long the store remembers the `requestId` of a write. If you retry the write with the same id within this time, it is applied only once. (default 600000; 1 000 to 86 400 000; milliseconds)
    */
   readonly keepMs: number
   /**
-   * Most `requestId`s remembered. When the table is full new ones are refused; none is dropped early. (default 100000; 1 to 1 000 000)
+   * The maximum number of `requestId`s that the store remembers. When this number is reached, writes with a new id are refused with `REQUEST_TABLE_FULL`. The store never forgets an id early to make room. (default 100000; 1 to 1 000 000)
    */
   readonly max: number
 }
 /**
- * Raft's timers. Leave them alone unless the network is slow.
+ * The timers of Raft, the protocol with which the members elect a leader and replicate writes. Leave them alone unless your network is slow.
  */
 export interface RaftConfig {
   /**
-   * A follower that has heard no leader for this long, or up to twice this long, asks for votes. Longer than `leaseMs`. (default 1000; 50 to 60 000; milliseconds)
+   * How long a node waits without hearing from a leader before it starts an election. The actual wait is a random time between this value and twice this value. It must be longer than `leaseMs`. (default 1000; 50 to 60 000; milliseconds)
    */
   readonly electionTimeoutMs: number
   /**
-   * Time between heartbeats; each renews the lease. An unused leader waits up to 250 ms. (default 50; 5 to 10 000; milliseconds)
+   * How often the leader sends a heartbeat to the other members. Each round of heartbeats renews the time for which the leader may answer reads on its own (`leaseMs`). While the cluster is idle, the leader may wait longer between heartbeats, up to 250 ms. (default 50; 5 to 10 000; milliseconds)
    */
   readonly heartbeatMs: number
   /**
-   * How long a round of heartbeats lets the leader answer `leader` reads alone. At least twice `heartbeatMs`. (default 150; 10 to 30 000; milliseconds)
+   * How long the leader may answer reads on its own after a majority has confirmed a heartbeat. During this time, a read with the consistency `leader` needs no further confirmation from the other members. It must be at least twice `heartbeatMs`. (default 150; 10 to 30 000; milliseconds)
    */
   readonly leaseMs: number
 }
 /**
- * When snapshots are taken and the log is compacted.
+ * A node records every write in a log. From time to time it saves all its data as a snapshot, and deletes the older part of the log. These options say when that happens, and how much of the log is kept.
  */
 export interface SnapshotConfig {
   /**
-   * A snapshot is taken when the log since the last one has grown by this much, or earlier if replaying it would take longer than loading a snapshot. (default 67108864; 1 048 576 to 17 179 869 184; bytes)
+   * How much the log of writes may grow before the node takes a new snapshot of its data. The node takes a snapshot earlier if replaying the log at a restart would take longer than loading a snapshot. (default 67108864; 1 048 576 to 17 179 869 184; bytes)
    */
   readonly logBytes: number
   /**
-   * Log kept behind a snapshot, so that a slow follower needs no snapshot. A data directory keeps less if loading the snapshot is faster than replaying that log. At most `logBytes`. (default 16777216; 0 to 17 179 869 184; bytes)
+   * How much of the older log the node keeps after it has taken a snapshot. A member that is slightly behind can then catch up from the log, and does not need the whole snapshot. A node with a data directory keeps less if loading the snapshot would be faster than replaying that much log. The value must not exceed `logBytes`. (default 16777216; 0 to 17 179 869 184; bytes)
    */
   readonly keepBytes: number
 }
 /**
- * The node's own log.
+ * The messages that the node logs for its operator.
  */
 export interface LogConfig {
   /**
-   * Lowest level that is logged. `concord start` and `concord dev` log from `info` on if it is not set. (default "warn")
+   * The lowest level of messages that are logged. For `concord start` and `concord dev`, the default is `info`. (default "warn")
    */
   readonly level: 'trace' | 'debug' | 'info' | 'warn' | 'error' | 'fatal' | 'silent'
   /**
-   * `json`: a line of JSON each. `text`: for people. `auto`: text on a terminal, json elsewhere. (default "auto")
+   * The format of log messages. `json` writes each message as one line of JSON, and `text` writes lines for people to read. `auto` uses `text` on a terminal, and `json` elsewhere. (default "auto")
    */
   readonly format: 'auto' | 'json' | 'text'
 }

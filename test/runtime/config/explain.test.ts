@@ -37,7 +37,7 @@ test('explain shows every layer that has a value, and the one in force', async (
     unit: undefined,
     secret: false,
   })
-  assert.match(description!, /When a write is durable/)
+  assert.match(description!, /When writes are flushed to the disk/)
 
   const untouched = explain(config, 'timeoutMs')
   assert.deepEqual([untouched.source, untouched.value, untouched.unit], ['default', 5000, 'milliseconds'])
