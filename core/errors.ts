@@ -27,73 +27,120 @@ export const ERROR_CODES = {
   // Invalid input
   /** The key is not a string of 1 to 1024 bytes of UTF-8. */
   INVALID_KEY: never,
-  /** The value cannot be stored, such as a function, a class instance or a cycle. */
+  /**
+   * The value cannot be stored, for example because it is a function or a class instance, or contains a circular
+   * reference.
+   */
   INVALID_VALUE: never,
-  /** `ttl` is not a number of seconds above 0 and within 100 years. */
+  /** The `ttl` is invalid. It must be a number of seconds that is greater than 0 and at most 100 years. */
   INVALID_TTL: never,
   /** An option is unknown, has an invalid value, or belongs to a plugin that is off. */
   INVALID_OPTION: never,
-  /** Another argument is invalid, or refers to something that does not exist. */
+  /**
+   * An argument is invalid, or refers to something that does not exist. Invalid keys, values, TTLs and options have
+   * their own codes.
+   */
   INVALID_ARGUMENT: never,
   /** The encoded value exceeds `limits.valueBytes`. */
   VALUE_TOO_LARGE: never,
-  /** The call has more operations than `limits.batch`, or too many bytes in its request or result. Split it. */
+  /**
+   * The call has more operations than `limits.batch` allows, or its request or its result has too many bytes. Split
+   * it into smaller calls.
+   */
   BATCH_TOO_LARGE: never,
 
   // Access control
-  /** The token is missing, unknown, expired or revoked. */
+  /** The access token is missing, unknown, expired or revoked. */
   UNAUTHORIZED: never,
   /** The caller lacks a permission, or a plugin denied access. */
   FORBIDDEN: never,
-  /** Permissions changed between the authorization of a write and its application. */
+  /**
+   * Permissions were changed after the write had been authorized, but before it was applied. If you try again, the
+   * write is checked against the new permissions.
+   */
   RIGHTS_CHANGED: later,
 
   // Refused by the replicated state
   /** The `requestId` was already used for a different call. */
   REQUEST_ID_REUSED: never,
-  /** The store remembers `requests.max` request ids. Each is freed after `requests.keepMs`. */
+  /**
+   * The store cannot accept a new `requestId`, because it already remembers as many ids as `requests.max` allows.
+   * Each id is forgotten after `requests.keepMs`, which makes room again.
+   */
   REQUEST_TABLE_FULL: later,
   /** The store has reached the highest possible revision. */
   REVISION_EXHAUSTED: never,
-  /** A member lacks a plugin that the command or the data needs, or the plugin's slice was retired. */
+  /**
+   * The call or the stored data needs a plugin that is missing on a member of the cluster. The code is also used if
+   * the plugin's slice (its part of the replicated state) was removed with `concord plugin retire`.
+   */
   SLICE_MISSING: never,
-  /** The config has a value for a replicated setting that this version does not support. */
+  /**
+   * The config gives an unsupported value to a setting that all members share, such as `limits.batch`. This version
+   * of Concord cannot use that value.
+   */
   SETTING_REFUSED: never,
-  /** Two keys would have the same value in a unique index. */
+  /** The write was refused because two keys would then have the same value in a unique index. */
   NOT_UNIQUE: never,
-  /** A plugin refused the change. The message has the reason. */
+  /** A plugin refused the change. The message gives the reason. */
   RULE_BROKEN: never,
-  /** The key of the write's `guard` was deleted, has expired, or was created again. */
+  /**
+   * The write has a `guard`, which allows it only while a certain key exists, such as the key of a lock. That key has
+   * been deleted, has expired, or has been created anew.
+   */
   GUARD_FAILED: never,
 
   // Locks
-  /** Other callers held the lock, or waited in front, until `waitMs` had passed. */
+  /** The lock could not be acquired within `waitMs`, because other callers held it or were ahead in the queue. */
   LOCK_HELD: later,
-  /** The lock, or the run of a schedule, was not renewed in time, or its key was removed. Another caller may hold it now. */
+  /**
+   * You no longer hold the lock, because it was not renewed in time or its key was removed. Another caller may hold
+   * it now. A run of a scheduled job can be lost in the same way.
+   */
   LOCK_LOST: never,
 
   // State of the cluster or node
-  /** No leader is known: an election is in progress, or a majority or PostgreSQL is unreachable. */
+  /**
+   * The node knows of no leader. Either an election is in progress, or the node cannot reach a majority of the
+   * cluster. For a store in PostgreSQL, the code means that the database is unreachable.
+   */
   NO_LEADER: later,
-  /** The request needs the leader, and was not forwarded to it. */
+  /** Only the leader can handle this request, but it reached another node, which did not forward it. */
   NOT_LEADER: later,
-  /** An administrative change conflicts with the current state, such as another membership change in progress. */
+  /**
+   * An administrative change is not possible in the current state. For example, you cannot change the members while
+   * another change of the members is in progress.
+   */
   CHANGE_REFUSED: later,
-  /** The node is starting, has not joined a cluster or caught up, awaits a backup, is leaving, or needs a member that does not respond. */
+  /**
+   * The node cannot serve the call at the moment. It may still be starting, joining a cluster, catching up or waiting
+   * for a backup, or it may be leaving its cluster. The code is also used if the call needs an answer from a member
+   * that does not respond.
+   */
   NOT_READY: later,
-  /** A queue of the node or of a client, or the budget for reads, is full. Slow down. */
+  /**
+   * Calls are arriving faster than they can be handled. A queue in the node or in the client is full, or running
+   * reads have used up their memory (`limits.readBytes`). Slow down, and try again.
+   */
   OVERLOADED: later,
-  /** Other callers kept changing the key until the deadline, or another backup is in progress. */
+  /**
+   * The call could not finish before its deadline, because other callers kept changing the same key. A backup fails
+   * with this code if another backup is in progress.
+   */
   CONFLICT: later,
-  /** The volume has no space, or the process has too many open files. */
+  /** The disk volume is full, or the process has too many open files. */
   STORAGE_FULL: later,
-  /** The write would exceed the quota of the memory or the volume, or its share for rate limits. Delete keys, raise `limits.memoryBytes` or enlarge the volume. */
+  /**
+   * The write would exceed the quota of the store, which depends on the memory and on the size of the disk volume.
+   * Rate limits also fail with this code when their counters have filled their share of the quota. Delete keys, raise
+   * `limits.memoryBytes`, or enlarge the volume.
+   */
   MEMORY_FULL: later,
   /** The store was closed, or its node has stopped. */
   STOPPED: never,
 
   // Interrupted calls
-  /** The deadline (`timeoutMs`) passed. */
+  /** The call did not finish before its deadline (`timeoutMs`). */
   TIMEOUT: unknown,
   /** Another leader took over before the write was confirmed. */
   LEADERSHIP_LOST: unknown,
@@ -101,39 +148,79 @@ export const ERROR_CODES = {
   CONNECTION_LOST: unknown,
 
   // Iterators and watches
-  /** The snapshot of an iterator was released: it was idle, or too much changed. Continue after the last key. */
+  /**
+   * An iterator can no longer show the data as it was at its start. Either the iterator was idle for too long, or too
+   * much data has changed meanwhile. Start a new iterator after the last key that you received.
+   */
   SNAPSHOT_TOO_OLD: later,
-  /** The changes after the revision were deleted, or a restore has replaced the keys. Read the current state, and continue from its revision. */
+  /**
+   * The store can no longer deliver the changes after the revision that you asked for. Those changes have been
+   * deleted, or a restore has replaced the keys. Read the current data, and continue from the revision of that read.
+   */
   COMPACTED: never,
-  /** The store has never reached the revision, or has lost it: it is another store, or its data was replaced. */
+  /**
+   * The store has never reached the revision that you asked for, or has lost it. Either the revision comes from
+   * another store, or the data of this store has been replaced.
+   */
   REVISION_UNKNOWN: never,
 
   // Files and identity
   /** A data file or a backup is damaged. `concord fsck` checks a data directory. */
   CORRUPTED: never,
-  /** The node's state differs from the majority's, or the leader lacks writes that it has committed: keep its data, and start it on an empty directory. On PostgreSQL, also: the database has lost writes, or the store was dropped. */
+  /**
+   * The data of this node disagrees with its cluster. Either it differs from the data of the majority, or the node
+   * has committed writes that the leader lacks. Keep a copy of the data directory, and start the node on an empty
+   * directory. For a store in PostgreSQL, the code can also mean that the database has lost writes, or that the store
+   * was dropped.
+   */
   DIVERGED: never,
-  /** A disk, or the storage for backups, failed. A node whose own files fail stops. */
+  /**
+   * Reading or writing failed on a disk, or on the storage that holds the backups. If the failure affects the node's
+   * own files, the node stops.
+   */
   STORAGE_FAILED: unknown,
-  /** Another node or plugin has the directory open. To share a node between processes, use `open({ shared: true })`. */
+  /**
+   * Another node or plugin already has the directory open. To share a node between processes, use
+   * `open({ shared: true })`.
+   */
   DIRECTORY_LOCKED: later,
-  /** The data directory belongs to another node or cluster than the config names, or the store in PostgreSQL was replaced under a running process. */
+  /**
+   * The data directory belongs to a different node or cluster than the config says. For a store in PostgreSQL, the
+   * code means that the store was replaced while this process was running.
+   */
   IDENTITY_MISMATCH: never,
-  /** The node was removed from its cluster. It can rejoin with an empty directory. */
+  /** The node was removed from its cluster. To let it join again, start it with an empty data directory. */
   NODE_REMOVED: never,
-  /** The data or the call needs a newer version of Concord, the call needs Raft, the node's config omits the cluster's `auth`, or a plugin transforms a value that the call needs as it is stored. */
+  /**
+   * This node cannot do what was asked, and the message says why. The data or the call may need a newer version of
+   * Concord. The call may need a Raft cluster, while the store is in PostgreSQL. The cluster may use access tokens,
+   * while the config of this node leaves out the plugin `auth`. Finally, the call may have to work on a value in its
+   * stored form, while a plugin transforms that value, for example by encrypting it.
+   */
   UNSUPPORTED: never,
 
   // Config and connections
-  /** The named config file does not exist, or none was found in mode `production`. */
+  /**
+   * The config file that you named does not exist. In the mode `production`, the code is also used if you named no
+   * file and Concord found none.
+   */
   CONFIG_NOT_FOUND: never,
-  /** The config file cannot be read, parsed or run, exports no object, has an unsupported name, or is one of two. */
+  /**
+   * The config file cannot be read, parsed or run, or it does not export an object. The code is also used if the file
+   * has an unsupported name, or if there is more than one config in the same directory.
+   */
   CONFIG_NOT_LOADED: never,
-  /** The config has invalid options. The message names them, and `details.problems`, if present, lists all. */
+  /**
+   * The config has invalid options, which the message names. If the error has `details.problems`, that field lists
+   * every problem.
+   */
   CONFIG_INVALID: never,
-  /** Another process listens on the port. */
+  /** Another process is already listening on the port. */
   ADDRESS_IN_USE: later,
-  /** No node was reached at the directory or URL, or `open` cannot connect to PostgreSQL. */
+  /**
+   * No node could be reached at the given data directory or URL. `open()` fails with this code if it cannot connect
+   * to PostgreSQL.
+   */
   CANNOT_CONNECT: later,
 
   // Plugins
@@ -141,15 +228,27 @@ export const ERROR_CODES = {
   PLUGIN_UNKNOWN: never,
   /** The plugin is off on this node. The message says how to turn it on. */
   PLUGIN_NOT_ENABLED: never,
-  /** A plugin breaks the contract: an invalid definition, a tap after `setup`, a circular dependency. */
+  /**
+   * A plugin breaks the rules for plugins. For example, its definition is invalid, it registers a hook function after
+   * its `setup` has ended, or it has a circular dependency.
+   */
   PLUGIN_INVALID: never,
-  /** A plugin threw an error, which is the `cause`. `details` has `plugin`, and `hook`, `step` or `command`. */
+  /**
+   * A plugin threw an error, which you find in `cause`. `details.plugin` names the plugin. Where it failed is in
+   * `details.hook`, `details.step` or `details.command`.
+   */
   PLUGIN_FAILED: never,
-  /** A step of a plugin exceeded `pluginTimeoutMs`. `details` has `plugin` and `step`. */
+  /**
+   * A plugin took longer than `pluginTimeoutMs` for one step of starting or stopping. `details.plugin` names the
+   * plugin, and `details.step` names the step.
+   */
   PLUGIN_TIMEOUT: never,
 
   // Bugs
-  /** A bug in Concord. If it occurs in the state machine, the node stops. */
+  /**
+   * Concord has run into a bug of its own. If this happens while the node is applying a write to its data, the node
+   * stops.
+   */
   INTERNAL: unknown,
 } as const satisfies Record<string, ErrorKind>
 

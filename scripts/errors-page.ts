@@ -6,18 +6,22 @@ const INTRODUCTION = `# Errors
 
 <!-- Generated from core/errors.ts by \`npm run schema\`. -->
 
-A failed call rejects with a \`ConcordError\`; test for it with \`ConcordError.is(error)\`. A call whose signal aborts rejects with an
-\`AbortError\`, which also has an \`outcome\`. A condition that does not hold is [a result](api.md#conditions), not an error.
+When a call fails, it rejects with a \`ConcordError\`. You can test for that with \`ConcordError.is(error)\`. If you cancel a call
+through its \`signal\`, it rejects with an \`AbortError\` instead, which also has the field \`outcome\`. A conditional write whose
+condition does not hold is not an error: it resolves with [a result that says so](api.md#conditions).
 
-| field | |
+A \`ConcordError\` has these fields:
+
+| field | what it tells you |
 |---|---|
-| \`code\` | one of the codes below, also [over HTTP](http.md#errors) and [on the command line](cli.md#exit-codes) |
-| \`outcome\` | \`not-applied\`: the call had no effect, and will have none. \`unknown\`: it may have been applied, or may still be |
-| \`retryable\` | the same call can safely be made again: nothing was applied, or its \`requestId\` prevents a second application |
-| \`details\` | facts for programs, such as the field and what was expected; never a value or a secret |
+| \`code\` | What went wrong, as one of the codes below. The same codes are used [over HTTP](http.md#errors) and [on the command line](cli.md#exit-codes). |
+| \`outcome\` | Whether the call changed anything. \`not-applied\` means that it had no effect, and never will. \`unknown\` means that it may have been applied, or may still be applied later. |
+| \`retryable\` | Whether you can safely make the same call again. That is safe if nothing was applied, or if the call has a \`requestId\`, which keeps it from being applied twice. |
+| \`details\` | Facts for your program to read, such as which field was invalid and what was expected. They never include a stored value or a secret. |
 
-The tables show each code's defaults. **Decide by the fields of the error itself**: a read that timed out is \`not-applied\`, and a
-plugin's operation that failed after a write is \`unknown\`.
+The tables below show the usual outcome of each code, and whether you can retry. A particular error can differ, so **let your code
+decide by the fields of the error itself**. For example, \`TIMEOUT\` usually has the outcome \`unknown\`, but a read that timed out is
+\`not-applied\`. And if an operation of a plugin fails after it has already written something, the outcome is \`unknown\`.
 `
 
 const TABLE_HEAD = '| code | meaning | outcome | retry |\n|---|---|---|---|\n'
