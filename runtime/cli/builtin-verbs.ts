@@ -14,7 +14,8 @@ export type Action = (cli: Cli, ...given: never[]) => Promise<Outcome>
 type Run = (load: () => Promise<Action>) => (...given: unknown[]) => Promise<void>
 
 const TXN = `
-Takes a free lock for 30 seconds; revision 0 means that the key is absent:
+This example takes a lock for 30 seconds if the lock is free. Revision 0 means
+that the key does not exist.
 
   ${COMMAND} txn <<'END'
   { "compare": [{ "key": "lock", "revision": 0 }],
@@ -22,8 +23,8 @@ Takes a free lock for 30 seconds; revision 0 means that the key is absent:
     "failure": [{ "op": "get", "key": "lock" }] }
   END
 
-Operations: get, put, delete, touch and increment. When a compare does not hold,
-those of failure run, and the exit code is 6.`
+The operations are get, put, delete, touch and increment. If a condition in
+compare does not hold, the exit code is 6.`
 
 export function addBuiltinVerbs(program: Command, run: Run): void {
   addNode(program, run)
@@ -38,28 +39,37 @@ function addNode(program: Command, run: Run): void {
   program.commandsGroup('The node:')
   program
     .command('start')
-    .description('Run a node in the foreground; Ctrl-C stops it.')
-    .option('--accept-loss', 'vote even if a power loss may have cut off the end of the log; once')
+    .description('Run a node in the foreground. Ctrl-C stops it.')
+    .option(
+      '--accept-loss',
+      'let this node vote even though a power loss may have erased its latest writes; pass it for one start only',
+    )
     .action(run(async () => (await import('./commands/start.ts')).start))
   program
     .command('dev')
-    .description('Run a test cluster on this machine, with keys that make its nodes fail.')
-    .option('--nodes <n>', 'how many, 1 to 9 (default 3)')
+    .summary('Run a test cluster on this machine.')
+    .description(
+      'Run a test cluster on this machine. You can press keys to make its nodes fail, and watch what happens.',
+    )
+    .option('--nodes <n>', 'the number of nodes, 1 to 9 (default 3)')
     .option('--dir <path>', 'data directory (default .concord-dev)')
     .option('--fresh', 'delete the existing data first')
     .action(run(async () => (await import('./commands/dev.ts')).dev))
   program
     .command('init')
-    .description('Write a concord.config.ts to start from.')
+    .description('Write a concord.config.ts that you can start from.')
     .addOption(
-      new Option('--plugins <names>', 'turn these on, and print what to install: http,auth,… or all')
+      new Option(
+        '--plugins <names>',
+        'turn on these plugins (such as http,auth, or all), and print which packages to install',
+      )
         .argParser((names, before: string | undefined) =>
           before === undefined ? names : `${before},${names}`,
         )
         .conflicts('template'),
     )
     .addOption(
-      new Option('--template <name>', 'files for deployment instead, into ./deploy').choices([
+      new Option('--template <name>', 'write deployment files into ./deploy instead of a config').choices([
         'compose',
         'k8s',
         'systemd',
@@ -73,45 +83,69 @@ function addNode(program: Command, run: Run): void {
     .action(run(async () => (await import('./commands/status.ts')).status))
   program
     .command('health')
+    .summary('Check whether the cluster can serve calls.')
     .description(
-      'Check whether the cluster serves. Exit codes: 0, 5 no node, 7 no leader, majority or database.',
+      'Check whether the cluster can serve calls. The exit code is 0 if it can, and 5 if no node can be reached. It is 7 if the node has no leader, or cannot reach a majority of the cluster or its PostgreSQL database.',
     )
     .option('--live', 'check only whether the node responds')
     .action(run(async () => (await import('./commands/health.ts')).health))
   program
     .command('snapshot')
-    .description('Take a snapshot of the node now, and compact its log.')
+    .summary('Take a snapshot of the node now.')
+    .description(
+      'Save the data of the node as a snapshot now, and delete the older part of its log of writes.',
+    )
     .action(run(async () => (await import('./commands/cluster.ts')).snapshot))
   program
     .command('doctor')
-    .description('Check config, certificates, members, clocks and disk; exit code 9 when a check fails.')
+    .summary('Check the setup for problems.')
+    .description(
+      'Check the config, the certificates, the members, the clocks and the disk. The exit code is 9 if a check fails.',
+    )
     .action(run(async () => (await import('./commands/doctor.ts')).doctor))
   program
     .command('bench [KIND]')
-    .description('Run a short load against the node: put, get or mixed (default), with its own keys.')
-    .option('--duration <duration>', 'how long (default 10s)')
-    .option('--clients <n>', 'how many callers at once, 1 to 256 (default 16)')
-    .option('--value-size <bytes>', 'how large a value is (default 256)')
+    .summary('Measure the throughput and latency of the node.')
+    .description(
+      'Measure the throughput and latency of the node with a short load test. KIND is put, get or mixed (the default). The test uses keys of its own, and deletes them afterwards.',
+    )
+    .option('--duration <duration>', 'how long the test runs (default 10s)')
+    .option('--clients <n>', 'the number of concurrent callers, 1 to 256 (default 16)')
+    .option('--value-size <bytes>', 'the size of each value (default 256)')
     .action(run(async () => (await import('./commands/bench.ts')).bench))
   program
     .command('fsck [DIR]')
-    .description('Check the files of a stopped node, and the state that they contain.')
-    .option('--no-load', 'read the files only, and do not build the state from them')
+    .summary('Check the data files of a stopped node.')
+    .description(
+      'Check that the data files of a stopped node are undamaged, and that the data in them can be loaded.',
+    )
+    .option('--no-load', 'only check the files, and do not load their data into memory')
     .action(run(async () => (await import('./offline/fsck.ts')).fsck))
   program
     .command('recover [DIR]')
-    .description('Turn one member into a new cluster after a permanent loss of the quorum; asks first.')
-    .option('--unasked', 'continue even if another member cannot be asked whether it is alive')
+    .summary('Start a new cluster from one surviving member.')
+    .description(
+      'Turn one surviving member into a new cluster. Use this only if a majority of the voting members is lost for good. The command asks for confirmation first.',
+    )
+    .option('--unasked', 'continue even if the command cannot check that the other members are down')
     .action(run(async () => (await import('./offline/recover.ts')).recover))
   program
     .command('version')
-    .description('Print the versions of the package and of Node.js; -o json for all details.')
+    .summary('Print the versions of Concord and Node.js.')
+    .description('Print the versions of Concord and Node.js. Add -o json to see all details.')
     .action(run(async () => (await import('./commands/version.ts')).version))
 }
 
-const requestId = (): Option => new Option('--request-id <id>', 'a retry under the same id applies once')
+const requestId = (): Option =>
+  new Option(
+    '--request-id <id>',
+    'a unique id of your choice; if you retry with the same id, the write is applied only once',
+  )
 const guard = (): Option =>
-  new Option('--guard <revision:key>', 'only while this key exists with this create revision')
+  new Option(
+    '--guard <revision:key>',
+    'write only if the guard key still exists and was created at this revision, as in $CONCORD_LOCK_GUARD',
+  )
 
 function addKeys(program: Command, run: Run): void {
   const data = () => import('./commands/keys.ts')
@@ -119,32 +153,38 @@ function addKeys(program: Command, run: Run): void {
   program
     .command('get <KEY>')
     .description('Print the value of a key.')
-    .option('--meta', 'with its revisions and time to live')
+    .option('--meta', 'also print the revisions and the time to live of the key')
     .option('--min-revision <n>', 'wait until the node has reached this revision')
     .action(run(async () => (await data()).get))
   program
     .command('put <KEY> <VALUE>')
-    .description('Set a key. VALUE is -, for stdin, or @FILE, or the value itself: JSON, or else text.')
-    .addOption(new Option('--type <type>', 'what VALUE is').choices(['json', 'text', 'bytes']))
-    .option('--ttl <duration>', 'the key expires after this')
-    .option('--if-absent', 'only if the key does not exist')
-    .option('--if-revision <n>', 'only if this is its revision')
+    .summary('Set the value of a key.')
+    .description(
+      'Set the value of a key. VALUE is stored as JSON if it is valid JSON, and otherwise as text (or as bytes, if it is not UTF-8). Pass @FILE to read the value from a file, or - to read it from stdin.',
+    )
+    .addOption(new Option('--type <type>', 'store VALUE as this type').choices(['json', 'text', 'bytes']))
+    .option('--ttl <duration>', 'let the key expire after this time')
+    .option('--if-absent', 'write only if the key does not exist')
+    .option('--if-revision <n>', 'do this only if the key is still at this revision')
     .addOption(requestId())
     .addOption(guard())
     .action(run(async () => (await data()).put))
   program
     .command('del <KEY...>')
-    .description('Delete keys, all at once.')
-    .option('--prefix', 'all keys that begin with KEY; asks first')
-    .option('--if-revision <n>', 'only if this is its revision')
-    .option('--dry-run', 'print what would be deleted')
+    .summary('Delete keys.')
+    .description(
+      'Delete the given keys in one atomic write. With --prefix, the keys are deleted in several batches.',
+    )
+    .option('--prefix', 'delete all keys that begin with KEY, after asking for confirmation')
+    .option('--if-revision <n>', 'do this only if the key is still at this revision')
+    .option('--dry-run', 'print what would be deleted, and delete nothing')
     .addOption(requestId())
     .addOption(guard())
     .action(run(async () => (await data()).del))
   program
     .command('touch <KEY...>')
     .description('Set the time to live of existing keys.')
-    .requiredOption('--ttl <duration>', 'the keys expire after this')
+    .requiredOption('--ttl <duration>', 'let the keys expire after this time')
     .addOption(guard())
     .action(run(async () => (await data()).touch))
   program
@@ -153,16 +193,22 @@ function addKeys(program: Command, run: Run): void {
     .action(run(async () => (await data()).ttl))
   program
     .command('list [PREFIX]')
-    .description('List keys and values in order, from one consistent view.')
-    .option('--keys-only', 'without values')
-    .option('--count', 'print only their number')
-    .option('--limit <n>', 'at most this many')
-    .option('--after <key>', 'only keys after this one')
+    .summary('List keys and their values.')
+    .description(
+      'List keys and their values, sorted by key. The list shows the data as it was at one moment.',
+    )
+    .option('--keys-only', 'print the keys without their values')
+    .option('--count', 'print only the number of keys')
+    .option('--limit <n>', 'print at most this many keys')
+    .option('--after <key>', 'start after this key')
     .action(run(async () => (await data()).list))
   program
     .command('txn')
-    .description('Run a transaction, given as JSON: { compare, success, failure }.')
-    .option('-f, --file <file>', 'the file to read; default stdin')
+    .summary('Run a transaction that is given as JSON.')
+    .description(
+      'Run a transaction that is given as JSON: { compare, success, failure }. If all conditions in compare hold, the operations in success run. Otherwise the operations in failure run.',
+    )
+    .option('-f, --file <file>', 'read the transaction from this file instead of stdin')
     .addOption(requestId())
     .addOption(guard())
     .addHelpText('after', TXN)
@@ -170,21 +216,28 @@ function addKeys(program: Command, run: Run): void {
   const transfer = () => import('./commands/export-import.ts')
   program
     .command('export [PREFIX]')
-    .description('Print keys, values and times to live as lines of JSON, from one consistent view.')
-    .option('--after <key>', 'only keys after this one')
+    .summary('Export keys as lines of JSON.')
+    .description(
+      'Print each key with its value and its time to live as one line of JSON. The export shows the data as it was at one moment.',
+    )
+    .option('--after <key>', 'start after this key')
     .action(run(async () => (await transfer()).exportKeys))
   program
     .command('import <FILE>')
-    .description('Import an export of Concord, Consul or etcd; - is stdin. Refuses keys that exist.')
+    .summary('Import keys from Concord, Consul or etcd.')
+    .description(
+      'Import keys from a file that was exported from Concord, Consul or etcd. Pass - as FILE to read from stdin. Keys that already exist are refused, unless you pass --overwrite.',
+    )
     .option('--overwrite', 'replace existing keys')
     .addOption(
-      new Option('--type <type>', 'of values of Consul and etcd (default text)').choices([
-        'json',
-        'text',
-        'bytes',
-      ]),
+      new Option('--type <type>', 'store the values from Consul or etcd as this type (default text)').choices(
+        ['json', 'text', 'bytes'],
+      ),
     )
-    .option('--lease-ttl <duration>', 'import keys with a lease of etcd, with this time to live')
+    .option(
+      '--lease-ttl <duration>',
+      'also import keys that have a lease in etcd, and give them this time to live',
+    )
     .option('--dry-run', 'check every line, and write nothing')
     .action(run(async () => (await transfer()).importKeys))
 }
@@ -199,11 +252,14 @@ function addConfig(program: Command, run: Run): void {
     .description('Check, print and explain the config.')
   config
     .command('validate')
-    .description('Report every problem of the config, in every mode.')
+    .summary('Report every problem in the config.')
+    .description(
+      'Report every problem in the config, including its sections for other modes, such as production.',
+    )
     .action(run(async () => (await load()).validate))
   config
     .command('print')
-    .description('Print the effective config; secrets are hidden.')
+    .description('Print the config that is in effect, with secrets hidden.')
     .action(run(async () => (await load()).print))
   config
     .command('explain <KEY>')
@@ -230,23 +286,35 @@ function addCluster(program: Command, run: Run): void {
     .description('Change the members and the voters of the cluster.')
   member
     .command('add <ADDRESS>')
-    .description('Add the empty node that listens for peers at ADDRESS, host:port.')
+    .summary('Add a new node to the cluster.')
+    .description(
+      'Add a running node that has no data yet to the cluster. ADDRESS is the host:port on which that node listens for other members.',
+    )
     .action(run(async () => (await load()).add))
   member
     .command('remove <NAME>')
-    .description('Remove a member permanently; its node stops.')
+    .description('Remove a member permanently. The removed node stops.')
     .action(run(async () => (await load()).remove))
   member
     .command('promote <NAME>')
-    .description('Turn a learner that has caught up into a voter.')
+    .summary('Give a member a vote.')
+    .description(
+      'Give a vote to a learner, which is a member that has the data but does not vote. The learner must have caught up with the leader.',
+    )
     .action(run(async () => (await load()).promote))
   member
     .command('demote <NAME>')
-    .description('Turn a voter into a learner: it keeps the data and does not vote.')
+    .summary('Take the vote away from a member.')
+    .description(
+      'Take the vote away from a member. It becomes a learner, which keeps a copy of the data but does not vote.',
+    )
     .action(run(async () => (await load()).demote))
   member
     .command('leave')
-    .description('With autopilot: the node hands its vote over before it stops; waits up to 20 s.')
+    .summary("Hand over the node's vote before you stop it.")
+    .description(
+      'Make the node hand over its vote, so that you can stop it safely. This needs the plugin autopilot. The command waits up to 20 seconds, unless you pass --timeout.',
+    )
     .action(run(async () => (await load()).leave))
   const leader = program
     .command('leader')
@@ -256,11 +324,15 @@ function addCluster(program: Command, run: Run): void {
     .description('Show the leader, or transfer leadership.')
   leader
     .command('show')
-    .description('Show the leader and its term.')
+    .summary('Show the leader and its term.')
+    .description('Show which member is the leader, and its term (a number that rises with each election).')
     .action(run(async () => (await load()).leader))
   leader
     .command('transfer [NAME]')
-    .description('Transfer leadership to NAME, or to the most up-to-date voter.')
+    .summary('Make another member the leader.')
+    .description(
+      'Make the member NAME the leader. Without NAME, the voting member that is most up to date becomes the leader.',
+    )
     .action(run(async () => (await load()).transfer))
 }
 
@@ -273,15 +345,22 @@ function addPlugins(program: Command, run: Run): void {
     .description('List, write and retire plugins.')
   plugin
     .command('list')
-    .description('The plugins of the config: on or off, and their verbs.')
+    .summary('List the available plugins.')
+    .description(
+      'List the available plugins, whether the config turns them on, and the commands that they add.',
+    )
     .action(run(async () => (await load()).list))
   plugin
     .command('new <NAME>')
-    .description('Write the package of a new plugin: concord-plugin-NAME.')
+    .summary('Create the package for a new plugin.')
+    .description('Create a package named concord-plugin-NAME as a starting point for your own plugin.')
     .action(run(async () => (await load()).create))
   plugin
     .command('retire <NAME>')
-    .description('Remove a plugin from the replicated state.')
+    .summary("Remove a plugin's state from the store.")
+    .description(
+      "Remove a plugin's part of the replicated state, so that you can turn the plugin off. The keys that the plugin has written are kept.",
+    )
     .action(run(async () => (await load()).retire))
 }
 
@@ -291,16 +370,20 @@ function addTls(program: Command, run: Run): void {
     .command('tls')
     .usage('init|issue NAME')
     .helpCommand(false)
-    .description('Make certificates for development, for peers and for HTTP.')
+    .summary('Create TLS certificates for development.')
+    .description(
+      'Create TLS certificates for development. You can use them between the members of a cluster, and for HTTP.',
+    )
   const place = (command: Command, days: string): Command =>
     command
       .option('--dir <DIR>', 'directory of the authority and its certificates', 'tls')
-      .option('--days <N>', 'validity in days', days)
+      .option('--days <N>', 'how many days the certificate is valid', days)
   place(tls.command('init'), '3650')
-    .description('Create a certificate authority: ca.pem and ca.key.')
+    .description('Create a certificate authority in ca.pem and ca.key.')
     .action(run(async () => (await load()).init))
   place(tls.command('issue <NAME>'), '365')
-    .description('Issue a certificate for the node NAME: NAME.pem and NAME.key.')
-    .option('--san <NAME...>', 'further DNS names and addresses of the node')
+    .summary('Issue a certificate for the node NAME.')
+    .description('Issue a certificate for the node NAME, and write it to NAME.pem and NAME.key.')
+    .option('--san <NAME...>', 'more DNS names and IP addresses for which the certificate is valid')
     .action(run(async () => (await load()).issue))
 }

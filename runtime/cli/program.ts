@@ -78,14 +78,16 @@ function configure(program: Command): void {
     .description('A strongly consistent key-value store inside your Node.js process.')
     .usage('VERB [arguments] [options]')
     .version(VERSION, '-V, --version', 'print the version')
-    .helpOption('-h, --help', 'print help; help VERB for one verb')
+    .helpOption('-h, --help', 'print help; use help VERB for one command')
     .exitOverride()
     // `main` prints the errors; only the help of a verb family is printed by commander.
     .configureOutput({ outputError: () => undefined })
     .configureHelp(HELP_LAYOUT)
     .addHelpText('after', AFTER)
     .addHelpText('afterAll', ({ command }) => (command === program ? '' : OF_EVERY_VERB))
-  const help = new Command('help').argument('[VERB]').description('Print help, of one verb or of all.')
+  const help = new Command('help')
+    .argument('[VERB]')
+    .description('List all commands, or show the help for one.')
   program.addHelpCommand(help.helpGroup('The node:'))
   program.optionsGroup('Options of every verb:')
   for (const option of globals()) program.addOption(option)
@@ -110,17 +112,28 @@ and those of every verb, such as -o, --timeout and --data: ${COMMAND} help`
 
 function globals(): Option[] {
   return [
-    new Option('-o, --output <format>', 'table (on a terminal), json (elsewhere) or jsonl'),
+    new Option(
+      '-o, --output <format>',
+      'the output format: table, json or jsonl (default: table on a terminal, json elsewhere)',
+    ),
     new Option('--raw', 'print values only, byte for byte'),
-    new Option('-q, --quiet', 'no hints on stderr'),
+    new Option('-q, --quiet', 'do not print hints on stderr'),
     new Option('--timeout <duration>', 'how long a call may take (default 5s)'),
-    new Option('--consistency <level>', 'of reads: leader, strong or eventual (default: as the config says)'),
+    new Option(
+      '--consistency <level>',
+      'the consistency of reads: leader, strong or eventual (default: as the config says)',
+    ),
     new Option('--data <dir>', 'the data directory of the node'),
-    new Option('--endpoint <url>', 'URL of a node, or of several: a,b').argParser(gathered),
+    new Option('--endpoint <url>', 'the URL of a node, or several URLs separated by commas').argParser(
+      gathered,
+    ),
     new Option('--cacert <file>', 'certificate authority to trust, for https'),
     new Option('--config <file>', 'the config file, instead of searching for it'),
-    new Option('--env <mode>', 'mode: which section of the config applies (default NODE_ENV)'),
-    new Option('--token-file <file>', 'file with the access token'),
+    new Option(
+      '--env <mode>',
+      'the mode, such as production, which selects a section of the config (default NODE_ENV)',
+    ),
+    new Option('--token-file <file>', 'read the access token from this file'),
     new Option('--token-stdin', 'read the access token from stdin'),
     new Option('-y, --yes', 'do not ask before destructive actions'),
   ]

@@ -16,15 +16,16 @@ import { WatchRuns } from './watch-runs.ts'
 export type Parsed = Pick<CommandCall, 'arguments' | 'options'>
 
 const FLAGS = [
-  ['--latest', 'one run for everything that has changed during the last one'],
-  ['--keep-going', 'continue after a run that fails'],
-  ['--state <file>', 'file that stores the position between runs'],
+  ['--latest', 'combine all changes that arrive during a run into a single next run'],
+  ['--keep-going', 'continue even if a run of the command fails'],
+  ['--state <file>', 'save the position in this file after each successful run, and resume from there'],
 ] as const
 
 const HELP = `
-The command runs once for each batch, without a shell, one run at a time. It
-gets the batch on stdin, a line of JSON, and CONCORD_WATCH_REVISION,
-_CHANGES (how many), _KEY and _TYPE (of a single change).`
+COMMAND runs once for each batch of changes, one run at a time and without a
+shell. It gets the batch on stdin as a line of JSON. It also gets the variables
+CONCORD_WATCH_REVISION and CONCORD_WATCH_CHANGES (the number of changes). For a
+single change, CONCORD_WATCH_KEY and CONCORD_WATCH_TYPE are set as well.`
 
 /** A flag of the operation with the same name takes precedence. */
 export function addWatchFlags(command: Command): void {
