@@ -5,11 +5,16 @@ import { configToOpen } from './open/config-to-open.ts'
 import type { Shared } from './shared/handle.ts'
 import type { ConfigWith, Flag } from './config/config.ts'
 import { fromCaller } from '../core/base/late-rejection.ts'
+import { repairFirstVariable } from './system/env-file.ts'
 import { outside } from './system/system-ports.ts'
 import { type ConnectOptions, createClient } from './connect.ts'
 import type { StartAct } from './open/accept-loss.ts'
 import type { Concord } from './open/embedded-node.ts'
 import type { Remote } from './client/remote-store.ts'
+
+// This runs at the import, because the application reads its variables before it calls `open` or `connect`. Those two repeat it
+// for a file that the application has loaded since.
+repairFirstVariable()
 
 /**
  * Starts a node (a running Concord store) in this process. Resolves when the node has recovered its data and set up its
@@ -68,6 +73,7 @@ export async function open<IsShared extends Flag = undefined, IsThread extends F
 }
 
 async function openByConfig(config: Parameters<typeof configToOpen>[0], act: StartAct): Promise<unknown> {
+  repairFirstVariable()
   const resolved = await configToOpen(config, { builtins })
   if (resolved.thread) {
     const { openOnThread } = await import('./thread/open-on-thread.ts')
@@ -119,6 +125,7 @@ async function openByConfig(config: Parameters<typeof configToOpen>[0], act: Sta
  * ```
  */
 export async function connect(target: string | readonly string[], options?: ConnectOptions): Promise<Remote> {
+  repairFirstVariable()
   try {
     return await outside(createClient, target, options, { builtins })
   } catch (error) {

@@ -3,7 +3,6 @@
  * through `@opentelemetry/api`. The application's provider records and exports them, or one that is created from the
  * config and the variables of OpenTelemetry.
  */
-import { repaired } from '../../core/base/marked-variables.ts'
 import { definePlugin, type Tracer } from '../../core/plugin.ts'
 import type { OtelService } from './contract.ts'
 import { conventionsFor } from './conventions.ts'
@@ -46,7 +45,7 @@ export const otel = definePlugin({
     const releaseMeters = await oneAtATime(() => meterProviderFor(api, config, variables, ctx))
     releases.push(releaseMeters)
     const tracer = spanSource(api, VERSION)
-    const conventions = conventionsFor(config.keys, repaired(process.env)['OTEL_SEMCONV_STABILITY_OPT_IN'])
+    const conventions = conventionsFor(config.keys, process.env['OTEL_SEMCONV_STABILITY_OPT_IN'])
     const node = { name: ctx.node.id }
     const selection = new TraceSelection(selectionLimits(config, own?.sampling), ctx.clock)
     const calls = new CallSpans(api, tracer, conventions, node, selection, own?.sampling.isParentBased)

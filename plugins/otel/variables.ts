@@ -4,7 +4,6 @@
  * some of the variables themselves, and report invalid values to a logger that is off by default.
  */
 import { readFileSync } from 'node:fs'
-import { repaired, repairForNow } from '../../core/base/marked-variables.ts'
 import type { Log } from '../../core/plugin.ts'
 
 /** Largest integer of the specification, and longest delay of a timer, in milliseconds. */
@@ -36,7 +35,7 @@ export class Variables {
   }
 
   text(name: string): string | undefined {
-    return repaired(process.env)[name]?.trim() || undefined
+    return process.env[name]?.trim() || undefined
   }
 
   /** @param parse returns undefined for an invalid value. */
@@ -108,17 +107,15 @@ export class Variables {
 
   /**
    * Runs a constructor of the SDK while the invalid variables are unset: it would read them again, and use them or
-   * throw. They are restored before any other code runs. The constructor also sees a variable that a byte order mark hides.
+   * throw. They are restored before any other code runs.
    */
   withoutIgnored<R>(create: () => R): R {
-    const endRepair = repairForNow(process.env)
     const hidden = [...this.#ignored].map((name) => [name, process.env[name]] as const)
     for (const [name] of hidden) delete process.env[name]
     try {
       return create()
     } finally {
       for (const [name, text] of hidden) if (text !== undefined) process.env[name] = text
-      endRepair()
     }
   }
 

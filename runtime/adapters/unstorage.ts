@@ -1,6 +1,5 @@
 /** `concord-kv/adapters/unstorage`: a driver for unstorage, and so for Nitro and Nuxt. */
 import '../../core/base/supported-node.cts'
-import { repaired } from '../../core/base/marked-variables.ts'
 import type { Store } from '../../core/api/store.ts'
 import { invalidArgument } from '../../core/base/arguments.ts'
 import { ConcordError } from '../../core/errors.ts'
@@ -177,7 +176,7 @@ async function openStore({
   ca,
   timeoutMs,
 }: MountOptions): Promise<OwnStore> {
-  const token = tokenEnv === undefined ? undefined : repaired(process.env)[tokenEnv]
+  const token = tokenEnv === undefined ? undefined : process.env[tokenEnv]
   if (tokenEnv !== undefined && !token) {
     // The name is left out: it may be a token that was put there by mistake.
     throw new ConcordError(

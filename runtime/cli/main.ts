@@ -3,10 +3,10 @@
  * verb that is not built in may be a plugin's: only then, and for help, is the config loaded, or the node asked.
  */
 import { type Command, CommanderError } from 'commander'
-import { repairForNow } from '../../core/base/marked-variables.ts'
 import { escapeText } from '../../core/base/control-characters.ts'
 import { closestTo, optionElsewhere } from '../../core/base/hints.ts'
 import { ConcordError } from '../../core/errors.ts'
+import { repairFirstVariable } from '../system/env-file.ts'
 import { targetFlagsOf, Cli, type GlobalFlags } from './cli.ts'
 import { exitSoon, guardExit } from './exit.ts'
 import {
@@ -27,8 +27,7 @@ import { hasColor, red } from './text.ts'
 
 /** Runs the command as the only work of this process, and returns its exit code. */
 export async function runProcess(argv: readonly string[]): Promise<number> {
-  // This process is Concord's own, so the repair stays. Plugins and child processes then see the variables, too.
-  repairForNow(process.env)
+  repairFirstVariable()
   const program = createProgram()
   const exitCode = await guardExit(() => main(argv, program))
   // Only a built-in verb ends the process: the verb of a plugin may leave work behind on purpose.

@@ -3,7 +3,6 @@
  * requests tell the node which span is active, so that its spans are in the same trace. Without tracing a
  * call costs two checks.
  */
-import { repaired } from '../../core/base/marked-variables.ts'
 import { VERSION } from '../../core/base/version.ts'
 import { codeOf } from '../../core/store/call-events.ts'
 import { type TraceContext, traceRegistry } from '../../core/base/untraced.ts'
@@ -40,7 +39,7 @@ const ERROR = 2
 const INVALID_TRACE = '0'.repeat(32)
 /** Whether to set the old attribute names, by the same rule as for the spans of a node. */
 const hasOldNames = /(?:^|,)\s*database\/dup\s*(?:,|$)/.test(
-  repaired(process.env)['OTEL_SEMCONV_STABILITY_OPT_IN'] ?? '',
+  process.env['OTEL_SEMCONV_STABILITY_OPT_IN'] ?? '',
 )
 
 const spanIn = (context: TraceContext | undefined): Span | undefined =>

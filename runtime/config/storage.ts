@@ -1,5 +1,4 @@
 /** The three kinds of `storage` in a resolved config: memory, a directory, PostgreSQL. */
-import { repaired } from '../../core/base/marked-variables.ts'
 import { ConcordError } from '../../core/errors.ts'
 import type { PasswordFunction } from './password.ts'
 import type { PostgresConfig as PostgresData, StorageConfig } from './types.ts'
@@ -70,7 +69,7 @@ export function storeKeyOf(postgres: PostgresConfig): string {
 /** With the defaults of `pg` for what the URL leaves out. */
 function serverOf(url: string): Record<'host' | 'port' | 'user' | 'database' | 'options', string> {
   const { hostname, port, pathname, username, searchParams } = parsePostgresUrl(url)!
-  const { PGHOST, PGPORT, PGUSER, PGDATABASE } = repaired(process.env)
+  const { PGHOST, PGPORT, PGUSER, PGDATABASE } = process.env
   const user = searchParams.get('user') || username || PGUSER || ''
   return {
     host: searchParams.get('host') || hostname || searchParams.get('hostaddr') || PGHOST || 'localhost',

@@ -1,8 +1,8 @@
 /** Loads a config from a file and the environment, or from exactly one object. */
 import { dirname, resolve } from 'node:path'
-import { repaired } from '../../../core/base/marked-variables.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import type { BuiltinPlugins } from '../../../core/plugin.ts'
+import { repairFirstVariable } from '../../system/env-file.ts'
 import type { Config } from '../config.ts'
 import type { Environment } from './environment.ts'
 import { isPlainObject } from './layers.ts'
@@ -40,8 +40,7 @@ export interface LoadOptions {
  */
 export async function loadConfig(options: LoadOptions = {}): Promise<ResolvedConfig> {
   const cwd = resolve(options.cwd ?? process.cwd())
-  const given = options.env ?? process.env
-  const env = repaired(given)
+  const env = options.env ?? process.env
   const mode = options.mode ?? (env['NODE_ENV'] || 'development')
   const named = options.file ?? (env['CONCORD_CONFIG'] || undefined)
   const file = named === undefined ? await locateConfig(cwd) : resolve(cwd, named)
@@ -53,15 +52,9 @@ export async function loadConfig(options: LoadOptions = {}): Promise<ResolvedCon
   // Parsers and loaders are only needed when there is something to read.
   const { readConfig } = await import('./read-file.ts')
   const values = await readConfig(file)
-  // A script may have set variables, for example by loading a .env file.
-  return resolveRaw({
-    ...shared,
-    env: repaired(given),
-    values,
-    file,
-    baseDir: dirname(file),
-    noConfig: false,
-  })
+  // A config script may have loaded a .env file.
+  repairFirstVariable()
+  return resolveRaw({ ...shared, values, file, baseDir: dirname(file), noConfig: false })
 }
 
 export interface ResolveOptions {

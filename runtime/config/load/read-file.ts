@@ -11,7 +11,6 @@ import { pathToFileURL } from 'node:url'
 // Not its index, whose import throws for a user without a home directory. This path is internal, so package.json pins
 // the version.
 import { loadJson, loadYaml } from 'cosmiconfig/dist/loaders.js'
-import { repairForNow } from '../../../core/base/marked-variables.ts'
 import { jsonHint } from '../../../core/codec/json-mistake.ts'
 import { duplicateIn } from '../../../core/codec/json-text.ts'
 import { ConcordError } from '../../../core/errors.ts'
@@ -79,8 +78,7 @@ async function importFresh(file: string): Promise<{ readonly value: unknown }> {
   const require = nodeModule.createRequire(file)
   const endWatch = watchExports(require.cache, require.resolve(file))
   const url = `${pathToFileURL(file).href}?t=${mtimeNs}-${size}`
-  const endRepair = repairForNow(process.env)
-  const module = await importByUrl(url).finally(endWatch).finally(endRepair)
+  const module = await importByUrl(url).finally(endWatch)
   if (!('default' in module)) {
     const named = Object.keys(module)
     const what = named.length === 0 ? 'exports nothing' : `exports ${named.join(', ')}, and no default`

@@ -2,7 +2,6 @@
  * Detects paths that are written for a shell, which nothing here expands: `~/data`, `$HOME/data`, quotes from an env
  * file, a Windows line end. A node would start on an empty directory of that name.
  */
-import { repaired } from '../../../core/base/marked-variables.ts'
 import { existsSync } from 'node:fs'
 import { homedir } from 'node:os'
 import { resolve } from 'node:path'
@@ -52,7 +51,7 @@ export function unreplacedIn(
   if (first === undefined) return undefined
   let isComplete = true
   const replaced = text.replaceAll(REFERENCE, (_, ...names: (string | undefined)[]) => {
-    const value = repaired(process.env)[names.slice(0, 4).find((name) => name !== undefined)!]
+    const value = process.env[names.slice(0, 4).find((name) => name !== undefined)!]
     isComplete &&= value !== undefined && value !== ''
     return value ?? ''
   })

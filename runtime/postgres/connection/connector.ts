@@ -1,6 +1,5 @@
 /** Makes clients of `pg` and connects them, each with the password and the certificates that are current at that time. */
 import type pg from 'pg'
-import { repairForNow } from '../../../core/base/marked-variables.ts'
 import { formatAddress, isLoopback } from '../../../core/base/address.ts'
 import { missingPackage } from '../../../core/base/optional-package.ts'
 import { messageOf } from '../../../core/errors.ts'
@@ -50,15 +49,7 @@ export class Connector {
     const { connectionString, tls } = target
     const common = { connectionString, fallback_application_name: 'concord', types }
     const certificates = tls && (await Certificates.load(tls))
-    return new Connector(options, target, certificates, (config) => {
-      // The constructor of `pg` reads PGHOST, PGPASSWORD and the like.
-      const endRepair = repairForNow(process.env)
-      try {
-        return new Client({ ...common, ...config })
-      } finally {
-        endRepair()
-      }
-    })
+    return new Connector(options, target, certificates, (config) => new Client({ ...common, ...config }))
   }
 
   private constructor(

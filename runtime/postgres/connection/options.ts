@@ -1,6 +1,5 @@
 /** Interprets `storage.postgres` and its URL. TLS is decided here, so that it does not vary with the version of `pg`. */
 import type { SecureVersion } from 'node:tls'
-import { repaired } from '../../../core/base/marked-variables.ts'
 import type { ConcordError } from '../../../core/errors.ts'
 import type { PasswordFunction } from '../../config/password.ts'
 import { type AuthMethod, allowedMethods, checkParameters, invalidOption } from './parameters.ts'
@@ -70,7 +69,7 @@ const MISPLACED_AT = /^[^/]*\/\/[^/?#]*(?:\/[^?]*|\?[^=]*|[^#]*#.*)@/
 /** @throws `CONFIG_INVALID` - the URL is malformed, or has a parameter that cannot be honoured. */
 export function targetOf(
   { url, tls }: Pick<DatabaseOptions, 'url' | 'tls'>,
-  environment: NodeJS.ProcessEnv = repaired(process.env),
+  environment: NodeJS.ProcessEnv = process.env,
 ): Target {
   // Parts of the password would appear in messages, as the name of the host or the database.
   if (MISPLACED_AT.test(url)) throw malformedUrl()

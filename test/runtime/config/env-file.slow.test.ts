@@ -16,7 +16,7 @@ function output(t: TestContext, text: string, files: Files, args: string[], env 
   return stdout.trim()
 }
 
-/** Prints the name of the node, and fails if the environment of the application has changed. */
+/** Prints the name of the node, and fails if `open` changes the environment of the application. */
 const application = `
   import assert from 'node:assert/strict'
   import { open } from ${entry}
@@ -68,3 +68,29 @@ test('the first line sets a variable of a plugin', (t) => {
   const printed = output(t, 'OTEL_SDK_DISABLED=perhaps', { 'app.mjs': app }, ['app.mjs'])
   assert.match(printed, /OTEL_SDK_DISABLED is ignored/)
 })
+
+test('the first line sets a variable that the application passes to open()', (t) => {
+  const app = `
+    import { open } from ${entry}
+    const db = await open({ storage: 'memory', node: { id: process.env.APP_NAME ?? 'unnamed' } })
+    console.log((await db.status()).node.id.split('/')[0])
+    await db.close()`
+  assert.equal(output(t, 'APP_NAME=first', { 'app.mjs': app }, ['app.mjs']), 'first')
+})
+
+for (const loader of ['the application', 'the config file']) {
+  test(`the first line counts if ${loader} loads the file`, (t) => {
+    const load = (by: string): string => (by === loader ? `process.loadEnvFile('later.env')` : '')
+    const files = {
+      'later.env': '\uFEFFCONCORD_NODE_ID=later',
+      'concord.config.mjs': `${load('the config file')}\n${config('')}`,
+      'app.mjs': `
+        import { open } from ${entry}
+        ${load('the application')}
+        const db = await open()
+        console.log((await db.status()).node.id.split('/')[0])
+        await db.close()`,
+    }
+    assert.equal(output(t, 'A=1', files, ['app.mjs']), 'later')
+  })
+}
