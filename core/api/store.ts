@@ -230,9 +230,9 @@ export interface Store extends StoreOperations, Omit<FallbackMethods, keyof Stor
    * again, and the call rejects.
    *
    * Concord sometimes has to interrupt the function. Suppose that the function has read `stock`, and another caller
-   * then changes both `stock` and `price`. The new price does not fit the old stock, so `tx.get('price')` rejects. Do
-   * not catch that error, and Concord will run the function again. If you call async helpers that use `tx`, await each
-   * one right away, or the error can become an unhandled rejection.
+   * then changes both `stock` and `price`. The new price does not fit the old stock, so `tx.get('price')` rejects. Let
+   * that error pass. Concord then runs the function again. If you call async helpers that use `tx`, await each one
+   * right away, or the error can become an unhandled rejection.
    *
    * Transactions run side by side as long as they only read the keys that they have in common. If one transaction is
    * changing a key that a second one has read, the second waits in a queue for its turn, and then runs again. `putIf`
@@ -401,9 +401,9 @@ export interface Cluster {
    */
   snapshot(options?: CallOptions): Promise<{ readonly index: number; readonly revision: Revision }>
   /**
-   * Tells the cluster to stop using a plugin, so that you can turn the plugin off. You need this for a plugin with a
-   * slice, which is the plugin's own part of the replicated state. As long as the slice is in use, no node can start
-   * without the plugin.
+   * Tells the cluster to stop using a plugin, so that you can turn the plugin off. You need this for a plugin that
+   * every member must run, or that has a slice, which is the plugin's own part of the replicated state. Until then, no
+   * node can start without the plugin.
    *
    * The call removes the slice, but keeps the plugin's keys. `retired` is false if there was no slice to remove. If the
    * plugin sends another command afterwards, the slice is in use again.

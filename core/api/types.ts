@@ -341,9 +341,9 @@ export interface Transaction {
    * Adds `by` (default 1) to the number in `key`, and resolves with the sum. If the key holds a bigint, the sum is a
    * bigint too. Pass `by` as a bigint in that case, because TypeScript otherwise types the sum as `number`.
    *
-   * If the key does not hold a number, the call rejects with `INVALID_VALUE`. Your function can catch that error before
-   * it returns, and the transaction then continues without the increment. If an increment fails for any other reason,
-   * catching the error does not help: Concord either runs the function again or rejects the transaction.
+   * If the key does not hold a number, or the sum overflows, the call rejects with `INVALID_VALUE`. If your function
+   * catches such a refusal before it returns, the transaction continues without the increment. Catching a temporary
+   * error does not help: Concord either runs the function again or rejects the transaction.
    */
   increment(key: Key, options?: Pick<IncrementOptions<number>, 'by' | 'ttl'>): Promise<number>
   increment(key: Key, options?: Pick<IncrementOptions, 'by' | 'ttl'>): Promise<number | bigint>
@@ -582,8 +582,8 @@ export interface Status {
   readonly leader: string | null
   // COMPAT(wire, e996b295): nodes of that build do not send it.
   /**
-   * Is `ready`, or else names the reason why the node is not ready. `ReadinessState` explains each value. Nodes of
-   * earlier versions do not report this field.
+   * Says why the node is not ready, or is `ready` if it is. `ReadinessState` explains each value. Nodes of earlier
+   * versions do not report this field.
    */
   readonly readiness?: ReadinessState | undefined
   /**

@@ -102,8 +102,9 @@ export interface CacheLookupResult<T> {
  *
  * Calls can reject with the same errors as the store's reads and writes, unless you passed `onError` to `db.cache`.
  *
- * If a `delete`, `invalidate`, `clear` or `set` fails during an outage, outdated items may be left in the cache.
- * Concord removes them as soon as the store answers again. Until then, reads of those items in this process miss.
+ * If a `delete`, `invalidate`, `clear` or `set` fails during an outage or is aborted, outdated items may be left in the
+ * cache. Concord removes them as soon as the store answers again. Until then, this process misses when it reads the key
+ * of a failed `delete` or `set`, or any key after a failed `invalidate` or `clear`.
  */
 export interface Cache<V = unknown> {
   /** Resolves with the cached value, or with undefined after a miss. */

@@ -34,13 +34,14 @@ export interface WatchOptions extends CallOptions {
   readonly prefix?: string | undefined
   /**
    * Watches only this key, which need not exist. The caller needs the permission `read` only on this key. Take care
-   * with `key: undefined`. It counts as left out, so the watch then selects all keys, as it does with `prefix:
-   * undefined`.
+   * with `key: undefined`. It counts as left out, so the watch then selects all keys, as it does with
+   * `prefix: undefined`.
    */
   readonly key?: Key
   /**
-   * Watches only these keys, which need not exist. Use it instead of `key` for 1 to 500 keys. If the watch has
-   * `selections`, the limit of 500 applies to all of them together.
+   * Watches only these keys, which need not exist. Use it instead of `key` for 1 to 500 keys. The caller needs the
+   * permission `read` only on these keys. If the watch has `selections`, the limit of 500 applies to all of them
+   * together.
    */
   readonly keys?: readonly Key[]
   /**
@@ -150,9 +151,9 @@ export interface WatchedChange<T = unknown> {
   readonly revision: Revision
   // COMPAT(wire, 1d2f6fa6): nodes of that build do not send it.
   /**
-   * The seconds that the key had left to live at the `clusterTime` of the batch, so the key expires at `clusterTime +
-   * ttl * 1000`. It is null if the key does not expire. It is absent if the key was deleted or has expired. Nodes of
-   * earlier versions do not send it.
+   * The seconds that the key had left to live at the `clusterTime` of the batch, so the key expires at
+   * `clusterTime + ttl * 1000`. It is null if the key does not expire. It is absent if the key was deleted or has
+   * expired. Nodes of earlier versions do not send it.
    */
   readonly ttl?: number | null
   /** Revision at which the key was created. */
@@ -280,8 +281,8 @@ export interface WatchMethod {
 /** The options of `db.publish`. */
 export interface PublishOptions extends CallOptions {
   /**
-   * Publishes the message only if this guard still holds, for example only while you hold a lock. The default is the
-   * guard that was passed to `db.with()`, if any.
+   * Publishes the message only if this guard still holds, for example only while you hold a lock. Any guards from
+   * `db.with()` must hold too.
    */
   readonly guard?: Guard | undefined
 }

@@ -5,8 +5,8 @@ import type { CallOptions, WriteOptions } from '../../../core/plugin.ts'
  * How a rate limit counts calls.
  *
  * - `fixed-window`: the first call starts a window. When the window is over, the count starts again from zero.
- * - `sliding-window`: each call counts for one window after it was made, so no period of that length contains more than
- *   the limit.
+ * - `sliding-window`: each call counts for one window after it was made, or slightly longer, so no period of that
+ *   length contains more than the limit.
  * - `token-bucket`: a burst can use the whole limit at once. The used units then come back evenly, at a rate of `limit`
  *   per window.
  */

@@ -17,8 +17,8 @@ export interface LockOptions extends CallOptions {
   /**
    * How many callers may hold the lock at once, from 1 to 10,000. Default 1.
    *
-   * Callers of one lock may pass different numbers. When it is first in the queue, a caller that passes 3 gets the lock
-   * if fewer than 3 others hold it. A holder that passed 1 never shares the lock with anyone.
+   * Callers of one lock may pass different numbers. If the first waiter has passed 3, it gets the lock when fewer than
+   * 3 others hold it. A holder that passed 1 never shares the lock with anyone.
    */
   readonly permits?: number | undefined
   /**
@@ -37,7 +37,7 @@ export interface LockOptions extends CallOptions {
   readonly timeoutMs?: number | undefined
 }
 
-/** A lock that you hold. Its fields are valid from when you acquire the lock until you release or lose it. */
+/** One acquisition of a lock, which lasts until you release or lose the lock. */
 export interface HeldLock {
   /** The name of the lock. */
   readonly name: string
@@ -52,9 +52,9 @@ export interface HeldLock {
    */
   readonly guard: Guard
   /**
-   * Aborts with `LOCK_LOST` when you can no longer rely on the lock. That happens when no renewal was confirmed for 90
-   * % of the TTL, when a renewal is refused, or when the holder's key is removed from the store. It also happens when
-   * the node restarts or the store closes.
+   * Aborts with `LOCK_LOST` when you can no longer rely on the lock. That happens when no renewal was confirmed for
+   * 90 % of the TTL, when a renewal is refused, or when the holder's key is removed from the store. It also happens
+   * when the node restarts or the store closes.
    */
   readonly signal: AbortSignal
 }

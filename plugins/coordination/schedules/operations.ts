@@ -323,7 +323,7 @@ export interface ScheduleOperations {
   /**
    * Pauses a schedule in all processes until you call `db.schedules.resume`. Planned times that fall into the pause are
    * skipped. Runs and retries that were already waiting are held back until the pause ends. A run that is in progress
-   * continues.
+   * continues, and `db.schedules.run` still starts runs.
    *
    * In the result, `changed` is false if the schedule was paused already. The caller needs the permissions `read` and
    * `write` on `schedules/NAME/`.

@@ -10,7 +10,8 @@ export interface ScheduleOptions extends CallOptions {
   readonly timeZone?: string | undefined
   /**
    * Whether to make up for a run that was due while no process was running the schedule. If true, the job runs at once
-   * for the latest planned time that has passed. Any earlier ones are counted as `missed`. Default false.
+   * for the latest planned time that has passed. Planned times that are not made up for count as `missed`. Default
+   * false.
    */
   readonly catchUp?: boolean | undefined
   /**
@@ -168,7 +169,8 @@ export interface ScheduleInfo {
   /** How many runs are waiting to start. This includes retries, and runs that `db.schedules.run` requested. */
   readonly waiting: number
   /**
-   * How many runs have ended with each outcome since the schedule was first stored. Each retry counts as a run.
+   * How many runs have ended with each outcome since the schedule was first stored. Each retry counts as a run, and
+   * `db.schedules.remove` resets the counts.
    *
    * `skipped` counts the planned times that fell into a pause, and the runs and retries that were dropped because more
    * than `backlog` were waiting. `missed` counts the planned times that passed while no process had the schedule open.
@@ -199,7 +201,7 @@ export interface ScheduleMethods {
    * If one process opens several schedules with the same name, it runs the job of the newest one that is still open.
    *
    * A process may lose its connection just as it claims a run, before the job has started. It then runs the job once it
-   * is connected again. If eight more runs were lost in the meantime, that run counts as lost instead.
+   * is connected again. But if eight other runs were lost in the meantime, the claimed run counts as lost too.
    *
    * @param name the name of the schedule, 1 to 512 bytes of UTF-8.
    * @param cron a cron expression with five fields, such as `0 3 * * *`, or with six fields, of which the first is the
