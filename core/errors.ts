@@ -192,10 +192,10 @@ export const ERROR_CODES = {
   /** The node was removed from its cluster. To let it join again, start it with an empty data directory. */
   NODE_REMOVED: never,
   /**
-   * This node cannot do what was asked, and the message says why. The data or the call may need a newer version of
-   * Concord. The call may need a Raft cluster, while the store is in PostgreSQL. The cluster may use access tokens,
-   * while the config of this node leaves out the plugin `auth`. Finally, the call may have to work on a value in its
-   * stored form, while a plugin transforms that value, for example by encrypting it.
+   * This node cannot do what was asked, and the message says why. Often the data or the call needs a newer version of
+   * Concord. The code is also used if you make a call that needs Raft on a store in PostgreSQL, or if the cluster has
+   * access tokens but this node's config leaves out the plugin `auth`. Another cause is that a plugin transforms a
+   * value, for example by encrypting it, and the call has to work on the value as it is stored.
    */
   UNSUPPORTED: never,
 

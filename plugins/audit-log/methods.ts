@@ -79,8 +79,8 @@ export interface AuditEntry {
   /** The span id from the call's W3C trace context. */
   readonly span_id?: string
   /**
-   * The `metadata` that the application passed to `db.audit.log`. In the entry of a read, it says which fraction of
-   * reads is being logged.
+   * The `metadata` that the application passed to `db.audit.log`. Concord also puts details here, such as
+   * `{ sampled: 0.01 }` in the entry of a read if one read in a hundred is logged.
    */
   readonly metadata?: Readonly<Record<string, unknown>>
 }

@@ -15,8 +15,8 @@ export interface AuditOptions {
   readonly maxBytes?: number | undefined
   /**
    * The fraction of reads that is logged, such as 0.01 for one in a hundred. Successful renewals (of a lock, for
-   * example) and calls that a rate limit allows count as reads. Refused reads and downloads of backups are always
-   * logged. Default 0.
+   * example) and calls that a rate limit allows count as reads. Downloads of backups, and reads that are refused, are
+   * always logged. Default 0.
    */
   readonly reads?: number | undefined
   /**
@@ -31,7 +31,8 @@ export interface AuditOptions {
   readonly cacheItems?: boolean | undefined
   /**
    * If true, each call that a rate limit allows gets an entry. Otherwise such calls count as reads, and the option
-   * `reads` decides how many are logged. Refused calls and resets of a limit are always logged. Default false.
+   * `reads` decides how many are logged. Resets and refused calls are always logged, but after 20 refusals in one
+   * second, the rest share one entry. Default false.
    */
   readonly limits?: boolean | undefined
   /**
@@ -132,7 +133,7 @@ export const options = optionsSchema<AuditOptions, AuditConfig>({
     reads: {
       type: 'number',
       description:
-        'The fraction of reads that is logged, such as 0.01 for one in a hundred. Successful renewals (of a lock, for example) and calls that a rate limit allows count as reads. Refused reads and downloads of backups are always logged.',
+        'The fraction of reads that is logged, such as 0.01 for one in a hundred. Successful renewals (of a lock, for example) and calls that a rate limit allows count as reads. Downloads of backups, and reads that are refused, are always logged.',
       minimum: 0,
       maximum: 1,
       default: 0,
@@ -152,7 +153,7 @@ export const options = optionsSchema<AuditOptions, AuditConfig>({
     limits: {
       type: 'boolean',
       description:
-        'If true, each call that a rate limit allows gets an entry. Otherwise such calls count as reads, and the option `reads` decides how many are logged. Refused calls and resets of a limit are always logged.',
+        'If true, each call that a rate limit allows gets an entry. Otherwise such calls count as reads, and the option `reads` decides how many are logged. Resets and refused calls are always logged, but after 20 refusals in one second, the rest share one entry.',
       default: false,
     },
     plainKeys: {

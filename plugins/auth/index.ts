@@ -107,8 +107,8 @@ export interface EndingToken {
  * The service behind `db.plugin('auth')`, with which the application's own code manages tokens and roles without
  * needing a token itself.
  *
- * Its calls can fail like any read or write of the store. They also reject with `INVALID_ARGUMENT` if a token or role
- * does not exist, and with `CHANGE_REFUSED` where a method says so.
+ * Its calls can fail like any read or write of the store. Unless a method says otherwise, it rejects with
+ * `INVALID_ARGUMENT` if a token or role does not exist.
  */
 export interface AuthService {
   /**

@@ -9,8 +9,8 @@ export interface AuthOptions {
   readonly embedded?: 'token' | 'trusted' | undefined
   /**
    * How long a node keeps accepting tokens after it has lost contact with the leader, or with PostgreSQL. After that,
-   * the node cannot tell whether a token has been revoked, so it refuses calls with `NOT_READY`. It still answers
-   * requests for its status and its list of members. In milliseconds. Default 1000.
+   * the node cannot tell whether a token has been revoked, so calls that use a token fail with `NOT_READY`. The node
+   * still answers requests for its status and its list of members. In milliseconds. Default 1000.
    */
   readonly staleMs?: number | undefined
   /**
@@ -20,7 +20,8 @@ export interface AuthOptions {
   readonly staleReads?: boolean | undefined
   /**
    * A token of your choice that the node creates as the first token of the cluster, with the role `admin`. A cluster
-   * creates such a token only once, and ignores this option afterwards.
+   * creates such a token only once, and ignores this option afterwards. Write `sk_concord_` and at least 32 random
+   * letters and digits.
    */
   readonly bootstrapToken?: string | undefined
 }
@@ -49,7 +50,7 @@ export const options = optionsSchema<AuthOptions, AuthConfig>({
     staleMs: {
       type: 'integer',
       description:
-        'How long a node keeps accepting tokens after it has lost contact with the leader, or with PostgreSQL. After that, the node cannot tell whether a token has been revoked, so it refuses calls with `NOT_READY`. It still answers requests for its status and its list of members.',
+        'How long a node keeps accepting tokens after it has lost contact with the leader, or with PostgreSQL. After that, the node cannot tell whether a token has been revoked, so calls that use a token fail with `NOT_READY`. The node still answers requests for its status and its list of members.',
       minimum: 100,
       maximum: 3_600_000,
       default: 1000,

@@ -15,10 +15,10 @@ export interface AutopilotOptions {
    */
   readonly failoverMs?: number | undefined
   /**
-   * If a learner (a member without a vote) does not answer for this long, it is removed from the cluster. The wait is
-   * never shorter than `failoverMs` or 3 seconds, and it drops to that minimum if the cluster has more than 32 members.
-   * A learner that announced its shutdown is removed after just `failoverMs`, unless an operator had demoted it. In
-   * milliseconds, from 1000 to 30 days. Default 60,000.
+   * If a learner (a member without a vote) does not answer for this long, it is removed from the cluster. The leader
+   * waits at least `failoverMs` and at least 3 seconds. In a cluster of more than 32 members, it waits only for that
+   * minimum. The exception is a learner that announced its shutdown: it is removed after `failoverMs`, unless an
+   * operator had demoted it. In milliseconds, from 1000 to 30 days. Default 60,000.
    */
   readonly removeAfterMs?: number | undefined
   /**
@@ -59,7 +59,7 @@ export const options = optionsSchema<AutopilotOptions, Timing>({
     removeAfterMs: {
       type: 'integer',
       description:
-        'If a learner (a member without a vote) does not answer for this long, it is removed from the cluster. The wait is never shorter than `failoverMs` or 3 seconds, and it drops to that minimum if the cluster has more than 32 members. A learner that announced its shutdown is removed after just `failoverMs`, unless an operator had demoted it.',
+        'If a learner (a member without a vote) does not answer for this long, it is removed from the cluster. The leader waits at least `failoverMs` and at least 3 seconds. In a cluster of more than 32 members, it waits only for that minimum. The exception is a learner that announced its shutdown: it is removed after `failoverMs`, unless an operator had demoted it.',
       minimum: 1000,
       maximum: 2_592_000_000,
       default: 60_000,

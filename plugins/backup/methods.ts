@@ -78,8 +78,8 @@ export interface RestoreReport {
   /** The number of your own keys that were restored from the backup. The keys of plugins are not counted. */
   readonly restored: number
   /**
-   * The number of keys that the restore replaced or deleted, which is all keys that existed before it (under `prefix`,
-   * if you gave one). A dry run counts only the keys that would be gone afterwards.
+   * The number of your own keys that existed before the restore (under `prefix`, if you gave one), all of which it
+   * replaced or deleted. A dry run counts only the keys that would be gone afterwards.
    */
   readonly removed: number
   /** The number of keys that were not restored, because their TTL has run out since the backup was made. */

@@ -56,11 +56,10 @@ export interface Query<T = unknown> extends Selection<T> {
 /** Says which keys `deleteWhere` deletes. */
 export interface DeleteSelection<T = unknown> extends Selection<T> {
   /**
-   * Confirms that you accept a selection that may match every key in the store. To prevent accidents, such a selection
-   * is refused without `all: true`. That applies if the selection is empty, or has nothing but a `where`, or a `glob`
-   * or `regex` that matches every key. It also applies if `pattern` matches every key or looks like a glob. Do not pass
-   * `all: true` if you select keys only by `prefix`, `suffix`, `contains` or `range`, because that combination is
-   * refused.
+   * Confirms that the call may delete every key in the store. To prevent accidents, you must pass `all: true` if
+   * nothing narrows down the names of the keys, as in `{}`, `{ glob: '*' }` or a selection with only `where`. You must
+   * also pass it if `pattern` matches every key or looks like a glob. If you select keys only by `prefix`, `suffix`,
+   * `contains` or `range`, `all: true` is refused.
    */
   readonly all?: boolean
   /** If true, the call deletes nothing, and only reports what it would delete. Default false. */
@@ -136,8 +135,8 @@ export interface QueryMethods {
    * The keys are deleted in batches of at most `limits.batch` keys (an option in the config). Each batch is atomic, but
    * the call as a whole is not. `timeoutMs` is the time limit for all batches together.
    *
-   * With access control on, the caller needs the permission `delete` on the `prefix`, in addition to `read`. For a
-   * `glob`, the part before its first `*` counts as the prefix.
+   * With access control on, the caller needs the permission `delete` on the `prefix`. For a `glob`, the part before its
+   * first `*` counts as the prefix. Keys that the caller may not read are not deleted.
    *
    * @throws `INVALID_ARGUMENT` - the selection may match every key, and you did not confirm that with `all: true`.
    *   Nothing was deleted.

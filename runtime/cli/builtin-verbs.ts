@@ -144,7 +144,7 @@ const requestId = (): Option =>
 const guard = (): Option =>
   new Option(
     '--guard <revision:key>',
-    'write only if the guard key still exists and was created at this revision, as in $CONCORD_LOCK_GUARD',
+    'write only if the guard key still exists and was created at this revision; under concord lock, pass $CONCORD_LOCK_GUARD',
   )
 
 function addKeys(program: Command, run: Run): void {

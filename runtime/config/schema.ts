@@ -141,7 +141,7 @@ const postgres = {
     },
     tls: {
       description:
-        'Whether the connection to PostgreSQL uses TLS. `true` turns TLS on and verifies the certificate of the server. An object with TLS options also turns it on, and `false` turns it off. If you leave this option out, the parameter `sslmode` in `url` decides.',
+        'Whether the connection to PostgreSQL uses TLS. `true` turns TLS on and verifies the certificate of the server. An object with TLS options does the same, and `false` turns TLS off. If you leave this option out, the parameter `sslmode` in `url` decides.',
       'x-env': 'CONCORD_STORAGE_POSTGRES_TLS',
       anyOf: [{ type: 'boolean' }, postgresTls],
     },
@@ -499,7 +499,7 @@ const raft = {
     electionTimeoutMs: {
       type: 'integer',
       description:
-        'How long a node waits without hearing from a leader before it starts an election. The actual wait is a random time between this value and twice this value. It must be longer than `leaseMs`.',
+        'How long a node waits without hearing from a leader before it starts an election. The actual wait is a random time between this value and twice this value. The value must exceed `leaseMs` by at least 15 ms.',
       default: 1000,
       minimum: 50,
       maximum: 60_000,
@@ -519,7 +519,7 @@ const raft = {
     leaseMs: {
       type: 'integer',
       description:
-        'How long the leader may answer reads on its own after a majority has confirmed a heartbeat. During this time, a read with the consistency `leader` needs no further confirmation from the other members. It must be at least twice `heartbeatMs`.',
+        'How long the leader may answer reads on its own, counted from when it sent a heartbeat that a majority has confirmed. During this time, a read with the consistency `leader` needs no further confirmation from the other members. The value must be at least twice `heartbeatMs`.',
       default: 150,
       minimum: 10,
       maximum: 30_000,

@@ -94,7 +94,7 @@ export interface PostgresOptions {
    */
   readonly name?: string | undefined
   /**
-   * Whether the connection to PostgreSQL uses TLS. `true` turns TLS on and verifies the certificate of the server. An object with TLS options also turns it on, and `false` turns it off. If you leave this option out, the parameter `sslmode` in `url` decides.
+   * Whether the connection to PostgreSQL uses TLS. `true` turns TLS on and verifies the certificate of the server. An object with TLS options does the same, and `false` turns TLS off. If you leave this option out, the parameter `sslmode` in `url` decides.
    */
   readonly tls?: boolean | PostgresTlsOptions | undefined
   /**
@@ -275,7 +275,7 @@ export interface RequestsOptions {
  */
 export interface RaftOptions {
   /**
-   * How long a node waits without hearing from a leader before it starts an election. The actual wait is a random time between this value and twice this value. It must be longer than `leaseMs`. (default 1000; 50 to 60 000; milliseconds)
+   * How long a node waits without hearing from a leader before it starts an election. The actual wait is a random time between this value and twice this value. The value must exceed `leaseMs` by at least 15 ms. (default 1000; 50 to 60 000; milliseconds)
    */
   readonly electionTimeoutMs?: number | undefined
   /**
@@ -283,7 +283,7 @@ export interface RaftOptions {
    */
   readonly heartbeatMs?: number | undefined
   /**
-   * How long the leader may answer reads on its own after a majority has confirmed a heartbeat. During this time, a read with the consistency `leader` needs no further confirmation from the other members. It must be at least twice `heartbeatMs`. (default 150; 10 to 30 000; milliseconds)
+   * How long the leader may answer reads on its own, counted from when it sent a heartbeat that a majority has confirmed. During this time, a read with the consistency `leader` needs no further confirmation from the other members. The value must be at least twice `heartbeatMs`. (default 150; 10 to 30 000; milliseconds)
    */
   readonly leaseMs?: number | undefined
 }
@@ -405,7 +405,7 @@ export interface PostgresConfig {
    */
   readonly name: string
   /**
-   * Whether the connection to PostgreSQL uses TLS. `true` turns TLS on and verifies the certificate of the server. An object with TLS options also turns it on, and `false` turns it off. If you leave this option out, the parameter `sslmode` in `url` decides.
+   * Whether the connection to PostgreSQL uses TLS. `true` turns TLS on and verifies the certificate of the server. An object with TLS options does the same, and `false` turns TLS off. If you leave this option out, the parameter `sslmode` in `url` decides.
    */
   readonly tls?: boolean | PostgresTlsConfig | undefined
   /**
@@ -586,7 +586,7 @@ export interface RequestsConfig {
  */
 export interface RaftConfig {
   /**
-   * How long a node waits without hearing from a leader before it starts an election. The actual wait is a random time between this value and twice this value. It must be longer than `leaseMs`. (default 1000; 50 to 60 000; milliseconds)
+   * How long a node waits without hearing from a leader before it starts an election. The actual wait is a random time between this value and twice this value. The value must exceed `leaseMs` by at least 15 ms. (default 1000; 50 to 60 000; milliseconds)
    */
   readonly electionTimeoutMs: number
   /**
@@ -594,7 +594,7 @@ export interface RaftConfig {
    */
   readonly heartbeatMs: number
   /**
-   * How long the leader may answer reads on its own after a majority has confirmed a heartbeat. During this time, a read with the consistency `leader` needs no further confirmation from the other members. It must be at least twice `heartbeatMs`. (default 150; 10 to 30 000; milliseconds)
+   * How long the leader may answer reads on its own, counted from when it sent a heartbeat that a majority has confirmed. During this time, a read with the consistency `leader` needs no further confirmation from the other members. The value must be at least twice `heartbeatMs`. (default 150; 10 to 30 000; milliseconds)
    */
   readonly leaseMs: number
 }

@@ -14,8 +14,8 @@ export interface NewIndex {
   /** The field of the values to index, such as `'address.city'`. */
   readonly path?: Path | undefined
   /**
-   * 1 to 8 fields to index together, instead of `path`. Their order matters. An index on `['country', 'city']` serves
-   * queries on the country, or on both fields, but not on the city alone.
+   * 1 to 8 fields to index together, instead of `path`. Their order matters. An index with `paths: ['country', 'city']`
+   * serves queries on the country, or on both fields, but not on the city alone.
    */
   readonly paths?: readonly Path[] | undefined
   /**
