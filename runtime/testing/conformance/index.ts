@@ -143,5 +143,8 @@ export async function conformance<O, S>(
 function warnOf(plugin: string, skipped: readonly Skipped[]): void {
   if (skipped.length === 0) return
   const lines = skipped.map(({ check, reason }) => `\n  ${check}: ${reason}`)
-  process.emitWarning(`pluginConformance has not checked "${plugin}"${lines.join('')}`, 'ConcordWarning')
+  process.emitWarning(
+    `pluginConformance skipped some checks of "${plugin}":${lines.join('')}`,
+    'ConcordWarning',
+  )
 }

@@ -175,7 +175,10 @@ describe('a check is skipped, and reported as such,', () => {
     const warn = t.mock.method(process, 'emitWarning', () => {})
     const plugin = pluginOf(({ hooks }) => hooks.write.tap(() => assert.fail('read-only')))
     assert.deepEqual(await pluginConformance(plugin), [])
-    assert.match(String(warn.mock.calls[0]!.arguments[0]), /has not checked "acme"\n.*refused every put/)
+    assert.match(
+      String(warn.mock.calls[0]!.arguments[0]),
+      /skipped some checks of "acme":\n.*refused every put/,
+    )
   })
 })
 
