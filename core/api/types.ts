@@ -524,6 +524,9 @@ export interface MemberStatus extends Member {
   /**
    * How many committed log entries the member has not applied yet, measured against the reachable member that is
    * furthest ahead. It is null if the member did not respond.
+   *
+   * On PostgreSQL, each process is measured against the end of the log as that process knew it when it last reported
+   * its state. Entries that it had not heard of by then do not count.
    */
   readonly lag: number | null
   /** What the member reported about itself, or null if it did not respond. */
