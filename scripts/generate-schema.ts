@@ -262,7 +262,7 @@ function table(options: readonly Option[]): string {
   const rows = options.map(({ path, schema, variable, default: standard, secret }) => {
     const shown = standard === undefined ? '' : `\`${JSON.stringify(standard)}\``
     const variables = variable === undefined ? '' : `\`${variable}\``
-    const text = `${schema.description ?? ''}${secret ? ' Concord never prints this value.' : ''}${schema['x-path'] ? ' A relative path in a config file starts at the directory of that file.' : ''}`
+    const text = `${schema.description ?? ''}${secret ? ' Concord never prints this value.' : ''}${schema['x-path'] ? ' In a config file, the path is relative to that file.' : ''}`
     return `| \`${path}\` | ${cell(typeWords(schema))} | ${shown} | ${cell(bounds(schema))} | ${variables} | ${cell(text)} |`
   })
   return `| option | type | default | bounds | variable | description |\n|---|---|---|---|---|---|\n${rows.join('\n')}\n`

@@ -133,7 +133,7 @@ export const options = optionsSchema<AuditOptions, AuditConfig>({
     reads: {
       type: 'number',
       description:
-        'The fraction of reads that is logged, such as 0.01 for one in a hundred. Successful renewals (of a lock, for example) and calls that a rate limit allows count as reads. Downloads of backups, and reads that are refused, are always logged.',
+        'The fraction of reads that is logged, such as 0.01 for one in a hundred. The same fraction applies to routine calls: successful renewals, such as those of a lock, and calls that pass a rate limit. Refused reads and downloads of backups are always logged.',
       minimum: 0,
       maximum: 1,
       default: 0,
@@ -153,7 +153,7 @@ export const options = optionsSchema<AuditOptions, AuditConfig>({
     limits: {
       type: 'boolean',
       description:
-        'If true, each call that a rate limit allows gets an entry. Otherwise such calls count as reads, and the option `reads` decides how many are logged. Resets and refused calls are always logged, but after 20 refusals in one second, the rest share one entry.',
+        'If true, every call that passes a rate limit (`db.limit`) is logged. If false, such calls are only sampled, at the rate set by the option `reads`. Calls that exceed a limit or reset its counter are logged either way.',
       default: false,
     },
     plainKeys: {

@@ -43,7 +43,7 @@ export const options = optionsSchema<AuthOptions, AuthConfig>({
       type: 'string',
       enum: ['token', 'trusted'],
       description:
-        'Decides whether the application that has opened the node needs a token for its own calls. With `token`, it needs one like any other caller. With `trusted`, it needs none.',
+        'Decides whether your application needs a token for calls on the store that it got from `open()`. With `token`, it needs one like any other caller. With `trusted`, it needs none.',
       default: 'token',
       'x-env': 'CONCORD_AUTH_EMBEDDED',
     },
@@ -60,7 +60,7 @@ export const options = optionsSchema<AuthOptions, AuthConfig>({
     staleReads: {
       type: 'boolean',
       description:
-        'If true, a node keeps accepting tokens however long it has been without a leader, instead of stopping after `staleMs`. The risk is that it accepts tokens that were revoked in the meantime.',
+        'Normally a node stops accepting tokens when it has had no contact with the leader for `plugins.auth.staleMs`. If true, the node keeps accepting them. The risk is that it accepts tokens that were revoked in the meantime.',
       default: false,
       'x-env': 'CONCORD_AUTH_STALE_READS',
     },

@@ -39,7 +39,7 @@ export const options = optionsSchema<AutopilotOptions, Timing>({
     promoteAfterMs: {
       type: 'integer',
       description:
-        'How long a learner (a member without a vote) must be ready without interruption before it becomes a voter. A learner does not have to wait if it replaces a voter that is leaving or has stopped answering, or if the cluster has two voters and needs a third.',
+        'How long a learner (a member without a vote) must stay reachable and up to date before it can become a voter. The wait is skipped when a voter is needed at once: to replace one that is leaving or unreachable, or to go from two voters to three.',
       minimum: 0,
       maximum: 3_600_000,
       default: 10_000,
@@ -59,7 +59,7 @@ export const options = optionsSchema<AutopilotOptions, Timing>({
     removeAfterMs: {
       type: 'integer',
       description:
-        'If a learner (a member without a vote) does not answer for this long, it is removed from the cluster. The leader waits at least `failoverMs` and at least 3 seconds. In a cluster of more than 32 members, it waits only for that minimum. The exception is a learner that announced its shutdown: it is removed after `failoverMs`, unless an operator had demoted it.',
+        'How long a learner (a member without a vote) may be unreachable before it is removed from the cluster. A removed node that comes back has to fetch all data again. A learner is normally removed sooner if it has announced its shutdown, or if the cluster has more than 32 members.',
       minimum: 1000,
       maximum: 2_592_000_000,
       default: 60_000,
@@ -69,7 +69,7 @@ export const options = optionsSchema<AutopilotOptions, Timing>({
     leaveMs: {
       type: 'integer',
       description:
-        "How long `db.close()` waits for other members to take over this node's vote and, if it is the leader, its leadership. Keep it shorter than the time that your platform gives a process to shut down before killing it.",
+        "When a node shuts down, other members take over its roles as a voter and as the leader. This option says how long `db.close()` waits for the handover. Keep it shorter than your platform's grace period between SIGTERM and SIGKILL.",
       minimum: 100,
       maximum: 600_000,
       default: 20_000,

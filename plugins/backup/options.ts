@@ -171,7 +171,7 @@ export const options = optionsSchema<BackupOptions, BackupConfig>({
         timeoutMs: {
           type: 'integer',
           description:
-            'The time limit for a request to S3, in milliseconds. A request gets the same time again for each MiB that it transfers. Default 30,000.',
+            'The time limit for a request to S3, in milliseconds. The limit grows by this amount for each MiB that the request transfers. Default 30,000.',
           minimum: 100,
           maximum: 3_600_000,
         },
@@ -203,7 +203,7 @@ export const options = optionsSchema<BackupOptions, BackupConfig>({
       type: 'string',
       enum: ['restore', 'empty', 'drill'],
       description:
-        'Decides which data a new cluster starts with when the plugin `autopilot` forms it. With `restore` (the default), the cluster waits until it has restored the newest backup. With `empty`, it starts without data. `drill` is for rehearsing a restore: the cluster restores the newest backup, but never writes or deletes anything in the backup destination.',
+        'Decides which data a new cluster starts with. It applies only with the plugin `autopilot`, which creates clusters automatically. With `restore` (the default), the cluster first restores the newest backup. With `empty`, it starts without data. With `drill`, it restores the newest backup but never writes or deletes backups, so you can safely rehearse a restore.',
       'x-env': 'CONCORD_BACKUP_AT_FOUNDING',
     },
     keepCount: {

@@ -39,7 +39,7 @@ export const options = optionsSchema<CoordinationOptions, CoordinationConfig>({
     limitsMemoryShare: {
       type: 'number',
       description:
-        'The share of the memory quota that the counters of rate limits may fill. Beyond it, no new counters are created.',
+        "The fraction of the store's memory quota (`limits.memoryBytes`) that the counters of rate limits may use. When that much is in use, no new counters are created.",
       minimum: 0.01,
       maximum: 1,
       default: 0.25,

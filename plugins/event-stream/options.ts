@@ -78,7 +78,7 @@ export const options = optionsSchema<EventStreamOptions, EventStreamConfig>({
         prefixes: {
           type: 'array',
           description:
-            'The last changes are kept for each key that starts with one of these prefixes. Backups include these changes.',
+            "For keys that start with one of these prefixes, the node keeps the latest changes in the key's history, however old they are. `keep.versions` says how many. Backups include these changes.",
           items: { type: 'string', minLength: 1, maxLength: MAX_PREFIX_CHARACTERS },
           maxItems: 32,
           default: [],

@@ -120,7 +120,7 @@ export const options = optionsSchema<HttpOptions, HttpConfig>({
     advertise: {
       type: 'string',
       description:
-        'The URL at which clients can reach the API of this node. When this node is the leader, other nodes use the URL to redirect clients to it (307). By default, they derive the URL from the address on which this node listens, if they can.',
+        'The URL at which clients can reach the API of this node. While this node is the leader, other nodes redirect clients to this URL (307). If you leave it out, Concord tries to build the URL from the address on which this node listens.',
       pattern: '^https?://[^/\\s?#]+(/[^/\\s?#]+)*$',
       'x-expected': 'a URL such as "https://n1.example.com:4000" or "https://example.com/n1"',
       'x-env': 'CONCORD_HTTP_ADVERTISE',

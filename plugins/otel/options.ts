@@ -68,7 +68,7 @@ export const options = optionsSchema<OtelOptions, OtelConfig>({
     exporter: {
       enum: ['none', 'stdout', 'otlp', 'otlp-grpc', 'zipkin'],
       description:
-        "Decides how spans are exported. `otlp` means OTLP over HTTP. With `none`, Concord sets up no exporter, and uses your application's tracer provider. If your application registers a provider before `open()`, Concord uses it whatever this option says. The default comes from `OTEL_TRACES_EXPORTER`. If that is not set, it is `otlp` when an `OTEL_*` variable names an OTLP endpoint, and `none` otherwise.",
+        'Decides how spans are exported. `otlp` means OTLP over HTTP, and `none` leaves exporting to your application. The option is ignored if your application registers its own tracer provider before `open()`. The default is the value of `OTEL_TRACES_EXPORTER`. Without that variable, the default is `otlp` if an OTLP endpoint is set in the environment, and otherwise `none`.',
     },
     endpoint: {
       type: 'string',
@@ -88,7 +88,7 @@ export const options = optionsSchema<OtelOptions, OtelConfig>({
       minimum: 0,
       maximum: 1,
       description:
-        "The fraction of traces to record, such as 0.01 for one in a hundred. It applies only to traces that begin on this node. A trace that a caller began is recorded if the caller records it. If your application has its own tracer provider, that provider's sampler can still drop the selected traces. The default comes from `OTEL_TRACES_SAMPLER`, or is 1 if that is not set.",
+        'The fraction of new traces to record, such as 0.01 for one in a hundred. A call that is part of an existing trace is recorded whenever that trace is. If your application has its own tracer provider, its sampler can drop further traces. The default comes from `OTEL_TRACES_SAMPLER`, or is 1 if that is not set.',
     },
     tracesPerSecond: {
       type: 'integer',

@@ -29,7 +29,7 @@ export interface CoreOptions {
   readonly snapshot?: SnapshotOptions | undefined
   readonly log?: LogOptions | undefined
   /**
-   * How long `close()` waits for unfinished work. It first waits for your functions that are running under a lock, and then uses the remaining time to wait for calls in progress. (default 10000; 0 to 2 147 483 647; milliseconds)
+   * How long `close()` waits for unfinished work in total. It first waits for your callbacks that are running under a lock, and then for the store calls that are still in progress. (default 10000; 0 to 2 147 483 647; milliseconds)
    */
   readonly shutdownMs?: number | undefined
   /**
@@ -42,7 +42,7 @@ export interface CoreOptions {
  */
 export interface NodeOptions {
   /**
-   * The name of this node, which must be unique in its cluster. You must set it if `cluster.members` lists several nodes, or if you use `cluster.expect`. The name is stored in the data directory, and a node refuses to open a directory that has another name. Two setups have a different default. With `storage.postgres`, the default is made from the host name and the process id. With the plugin `autopilot` and without `cluster.members`, you need not set a name: the node uses the name in its data directory, or the host name if the directory is new. (default "n1"; a letter or digit, then up to 62 letters, digits, dots, dashes and underscores)
+   * The name of this node, which must be unique in its cluster. A data directory can be opened only under the name with which it was created. Nodes that form a cluster through `cluster.members` or `cluster.expect` each need a name from you. But with the plugin `autopilot` and no `cluster.members`, a node names itself: it takes the host name at its first start, and keeps that name in its data directory. With `storage.postgres`, the default is made from the host name and the process id. (default "n1"; a letter or digit, then up to 62 letters, digits, dots, dashes and underscores)
    */
   readonly id?: string | undefined
   /**
@@ -56,7 +56,7 @@ export interface StorageOptions {
    */
   readonly dir?: string | undefined
   /**
-   * When writes are flushed to the disk. With `always`, a write is flushed before its promise resolves. With `interval`, writes are flushed at least every `intervalMs`. With `never`, flushing is left to the operating system. With `interval` and `never`, a write still survives a crash of the process, but writes that were already acknowledged can be lost if a machine loses power. (default "always")
+   * When writes are flushed to the disk. With `always`, a write is flushed before its promise resolves. With `interval`, writes are flushed at least every `intervalMs`. With `never`, flushing is left to the operating system. In all three modes, acknowledged writes survive a crash of the process. Only `always` also protects them against a power failure. (default "always")
    */
   readonly fsync?: 'always' | 'interval' | 'never' | undefined
   /**
@@ -98,7 +98,7 @@ export interface PostgresOptions {
    */
   readonly tls?: boolean | PostgresTlsOptions | undefined
   /**
-   * How often an idle process asks PostgreSQL whether other processes have written something. If the process also receives notifications from PostgreSQL, it asks only half as often. Notifications do not pass through a pooler in transaction mode, so with such a pooler, watches and reads of the local copy of the data can lag by up to this time. (default 250; 10 to 10 000; milliseconds)
+   * How often an idle process polls PostgreSQL for the writes of other processes. Normally PostgreSQL also announces writes with `NOTIFY`, and the process then polls only half as often. A connection pooler in transaction mode does not pass these notifications on. Behind such a pooler, watches and `eventual` reads can lag by up to this time. (default 250; 10 to 10 000; milliseconds)
    */
   readonly pollMs?: number | undefined
   /**
@@ -142,7 +142,7 @@ export interface ClusterOptions {
   readonly name: string
   readonly members?: FoundersOptions | undefined
   /**
-   * The number of nodes that create the cluster together. Use it instead of `members` if the nodes find each other through `discovery`. With `expect: 3`, the cluster is created when three new nodes have found each other. It is not created while there are twice as many (six or more), because they could form two clusters. With the plugin `autopilot`, the default is 3. If you use both `autopilot` and `discovery.dns`, there is no upper limit: any larger number of nodes also creates a single cluster. (1 to 15)
+   * The number of nodes that create a new cluster together. Use it instead of `members` if the nodes find each other by DNS or multicast (`discovery`). With `expect: 3`, the cluster is created when three new nodes have found each other. Do not start six or more at first: they could form two clusters, so they refuse to create any. The plugin `autopilot` sets the default to 3, and lets you start any larger number of nodes if you use `discovery.dns`. (1 to 15)
    */
   readonly expect?: number | undefined
   readonly discovery?: DiscoveryOptions | undefined
@@ -151,7 +151,7 @@ export interface ClusterOptions {
    */
   readonly voters?: number | undefined
   /**
-   * How long a member must have been silent before a new node may take its place. This concerns a node that starts without data, and has the same `node.id` as the member but a different address. A node with the same id and the same address may replace the member at once. The silence is measured by the leader. With the plugin `autopilot`, the default is 1000. (default 60000; 1 000 to 86 400 000; milliseconds)
+   * A node that has lost its data can join again under its old `node.id`, and replaces the old member of that name. At the same address, it does so at once. At a new address, it must wait until the leader has heard nothing from the old member for this long, in case two nodes have the same name by mistake. With the plugin `autopilot`, the default is 1000. (default 60000; 1 000 to 86 400 000; milliseconds)
    */
   readonly replaceAfterMs?: number | undefined
   /**
@@ -163,11 +163,11 @@ export interface ClusterOptions {
   readonly secret?: string | string[] | undefined
   readonly tls?: PeerTlsOptions | undefined
   /**
-   * The address on which this node listens for the other members. Two setups have a different default. If `members` lists this node with a loopback address and `advertise` is not set, the node listens on that address. If you use the plugin `autopilot` without `members`, and have set `secret` or `tls`, the node listens on all interfaces. It then takes the port from `discovery.dns`, or else from `advertise`, or else uses 4100. (default "127.0.0.1:4100"; host:port, an IPv6 host in brackets)
+   * The address on which this node listens for the other members. For a cluster on one machine, you need not set it: a node that has a loopback address in `cluster.members`, and no `cluster.advertise`, listens on that address. With the plugin `autopilot` and no `cluster.members`, the default is all network interfaces, provided that `cluster.secret` or `cluster.tls` protects the connections. The port is then the one in `cluster.discovery.dns` or `cluster.advertise`, or 4100 if neither has a port. (default "127.0.0.1:4100"; host:port, an IPv6 host in brackets)
    */
   readonly listen?: string | undefined
   /**
-   * The address at which the other members reach this node. The default is the address that `members` lists for this node, or else `listen`. With the plugin `autopilot`, a node that listens on all interfaces uses the IP address of its machine. If the machine has several addresses, the node uses the address that it finds in the DNS records for `discovery.dns`. (host:port, an IPv6 host in brackets)
+   * The address at which the other members reach this node. The default is this node's entry in `cluster.members`, or else the value of `cluster.listen`. With the plugin `autopilot`, a node that listens on all interfaces advertises the IP address of its machine. If the machine has several, the node picks the one that DNS returns for the names in `cluster.discovery.dns`. (host:port, an IPv6 host in brackets)
    */
   readonly advertise?: string | undefined
   /**
@@ -233,15 +233,15 @@ export interface LimitsOptions {
    */
   readonly batch?: number | undefined
   /**
-   * The largest size of one entry in the replicated log. The node combines concurrent writes into entries of up to this size. A single write that is larger gets an entry of its own, which may exceed this size. (default 1048576; 1 024 to 16 777 216; bytes)
+   * The node combines concurrent writes into batches, and replicates each batch as one entry of its log. This option limits the size of a batch. A single write that is larger is still accepted, and gets an entry of its own. (default 1048576; 1 024 to 16 777 216; bytes)
    */
   readonly entryBytes?: number | undefined
   /**
-   * How much memory the node may use to keep old values for running `entries()` iterators. An iterator sees the data as it was at its start, so values that are changed meanwhile have to be kept. Above this limit, the oldest iterator fails with `SNAPSHOT_TOO_OLD`. You can continue after the key in `details.cursor` of that error. (default 67108864; 1 048 576 to 4 294 967 296; bytes)
+   * An `entries()` iterator sees the data as it was when the iterator started, so the node keeps the old values of keys that change meanwhile. This option limits the memory for those old values. Above the limit, the oldest iterator fails with `SNAPSHOT_TOO_OLD`. The error has a key in `details.cursor`, and you can start a new iterator after that key. (default 67108864; 1 048 576 to 4 294 967 296; bytes)
    */
   readonly iteratorBytes?: number | undefined
   /**
-   * The maximum total size of the writes that are waiting to be written to the log. When this queue is full, new writes are refused with `OVERLOADED`. Writes that are waiting for a plugin are counted separately, against a limit of the same size. (default 67108864; 1 048 576 to 4 294 967 296; bytes)
+   * The maximum total size of the writes that are queued for the node's log. When this queue is full, new writes are refused with `OVERLOADED`. Writes that a plugin is still processing wait in a second queue of the same size. (default 67108864; 1 048 576 to 4 294 967 296; bytes)
    */
   readonly queueBytes?: number | undefined
   /**
@@ -275,15 +275,15 @@ export interface RequestsOptions {
  */
 export interface RaftOptions {
   /**
-   * How long a node waits without hearing from a leader before it starts an election. The actual wait is a random time between this value and twice this value. The value must exceed `leaseMs` by at least 15 ms. (default 1000; 50 to 60 000; milliseconds)
+   * How long a node waits without hearing from a leader before it starts an election. The actual wait is a random time between this value and twice this value. The value must exceed `raft.leaseMs` by at least 15 ms. (default 1000; 50 to 60 000; milliseconds)
    */
   readonly electionTimeoutMs?: number | undefined
   /**
-   * How often the leader sends a heartbeat to the other members. Each round of heartbeats renews the time for which the leader may answer reads on its own (`leaseMs`). While the cluster is idle, the leader may wait longer between heartbeats, up to 250 ms. (default 50; 5 to 10 000; milliseconds)
+   * How often the leader sends a heartbeat to the other members. While the cluster is idle, the leader may wait longer between heartbeats, up to 250 ms. Heartbeats also renew the leader's lease (`raft.leaseMs`), during which it can answer reads without asking the other members. (default 50; 5 to 10 000; milliseconds)
    */
   readonly heartbeatMs?: number | undefined
   /**
-   * How long the leader may answer reads on its own, counted from when it sent a heartbeat that a majority has confirmed. During this time, a read with the consistency `leader` needs no further confirmation from the other members. The value must be at least twice `heartbeatMs`. (default 150; 10 to 30 000; milliseconds)
+   * The length of the leader's lease. During the lease, the leader answers reads with `consistency: 'leader'` without asking the other members. Each heartbeat that a majority confirms starts a new lease, counted from when the heartbeat was sent. The value must be at least twice `raft.heartbeatMs`. (default 150; 10 to 30 000; milliseconds)
    */
   readonly leaseMs?: number | undefined
 }
@@ -296,7 +296,7 @@ export interface SnapshotOptions {
    */
   readonly logBytes?: number | undefined
   /**
-   * How much of the older log the node keeps after it has taken a snapshot. A member that is slightly behind can then catch up from the log, and does not need the whole snapshot. A node with a data directory keeps less if loading the snapshot would be faster than replaying that much log. The value must not exceed `logBytes`. (default 16777216; 0 to 17 179 869 184; bytes)
+   * After taking a snapshot of its data, a node deletes its log of earlier writes, except for this many bytes. A member that is slightly behind can then catch up from the log, and does not need the whole snapshot. A node with a data directory keeps less if loading the snapshot would be faster than replaying the log. The value must not exceed `snapshot.logBytes`. (default 16777216; 0 to 17 179 869 184; bytes)
    */
   readonly keepBytes?: number | undefined
 }
@@ -340,7 +340,7 @@ export interface CoreConfig {
   readonly snapshot: SnapshotConfig
   readonly log: LogConfig
   /**
-   * How long `close()` waits for unfinished work. It first waits for your functions that are running under a lock, and then uses the remaining time to wait for calls in progress. (default 10000; 0 to 2 147 483 647; milliseconds)
+   * How long `close()` waits for unfinished work in total. It first waits for your callbacks that are running under a lock, and then for the store calls that are still in progress. (default 10000; 0 to 2 147 483 647; milliseconds)
    */
   readonly shutdownMs: number
   /**
@@ -353,7 +353,7 @@ export interface CoreConfig {
  */
 export interface NodeConfig {
   /**
-   * The name of this node, which must be unique in its cluster. You must set it if `cluster.members` lists several nodes, or if you use `cluster.expect`. The name is stored in the data directory, and a node refuses to open a directory that has another name. Two setups have a different default. With `storage.postgres`, the default is made from the host name and the process id. With the plugin `autopilot` and without `cluster.members`, you need not set a name: the node uses the name in its data directory, or the host name if the directory is new. (default "n1"; a letter or digit, then up to 62 letters, digits, dots, dashes and underscores)
+   * The name of this node, which must be unique in its cluster. A data directory can be opened only under the name with which it was created. Nodes that form a cluster through `cluster.members` or `cluster.expect` each need a name from you. But with the plugin `autopilot` and no `cluster.members`, a node names itself: it takes the host name at its first start, and keeps that name in its data directory. With `storage.postgres`, the default is made from the host name and the process id. (default "n1"; a letter or digit, then up to 62 letters, digits, dots, dashes and underscores)
    */
   readonly id: string
   /**
@@ -367,7 +367,7 @@ export interface StorageConfig {
    */
   readonly dir: string
   /**
-   * When writes are flushed to the disk. With `always`, a write is flushed before its promise resolves. With `interval`, writes are flushed at least every `intervalMs`. With `never`, flushing is left to the operating system. With `interval` and `never`, a write still survives a crash of the process, but writes that were already acknowledged can be lost if a machine loses power. (default "always")
+   * When writes are flushed to the disk. With `always`, a write is flushed before its promise resolves. With `interval`, writes are flushed at least every `intervalMs`. With `never`, flushing is left to the operating system. In all three modes, acknowledged writes survive a crash of the process. Only `always` also protects them against a power failure. (default "always")
    */
   readonly fsync: 'always' | 'interval' | 'never'
   /**
@@ -409,7 +409,7 @@ export interface PostgresConfig {
    */
   readonly tls?: boolean | PostgresTlsConfig | undefined
   /**
-   * How often an idle process asks PostgreSQL whether other processes have written something. If the process also receives notifications from PostgreSQL, it asks only half as often. Notifications do not pass through a pooler in transaction mode, so with such a pooler, watches and reads of the local copy of the data can lag by up to this time. (default 250; 10 to 10 000; milliseconds)
+   * How often an idle process polls PostgreSQL for the writes of other processes. Normally PostgreSQL also announces writes with `NOTIFY`, and the process then polls only half as often. A connection pooler in transaction mode does not pass these notifications on. Behind such a pooler, watches and `eventual` reads can lag by up to this time. (default 250; 10 to 10 000; milliseconds)
    */
   readonly pollMs: number
   /**
@@ -453,7 +453,7 @@ export interface ClusterConfig {
   readonly name: string
   readonly members?: FoundersConfig | undefined
   /**
-   * The number of nodes that create the cluster together. Use it instead of `members` if the nodes find each other through `discovery`. With `expect: 3`, the cluster is created when three new nodes have found each other. It is not created while there are twice as many (six or more), because they could form two clusters. With the plugin `autopilot`, the default is 3. If you use both `autopilot` and `discovery.dns`, there is no upper limit: any larger number of nodes also creates a single cluster. (1 to 15)
+   * The number of nodes that create a new cluster together. Use it instead of `members` if the nodes find each other by DNS or multicast (`discovery`). With `expect: 3`, the cluster is created when three new nodes have found each other. Do not start six or more at first: they could form two clusters, so they refuse to create any. The plugin `autopilot` sets the default to 3, and lets you start any larger number of nodes if you use `discovery.dns`. (1 to 15)
    */
   readonly expect?: number | undefined
   readonly discovery: DiscoveryConfig
@@ -462,7 +462,7 @@ export interface ClusterConfig {
    */
   readonly voters?: number | undefined
   /**
-   * How long a member must have been silent before a new node may take its place. This concerns a node that starts without data, and has the same `node.id` as the member but a different address. A node with the same id and the same address may replace the member at once. The silence is measured by the leader. With the plugin `autopilot`, the default is 1000. (default 60000; 1 000 to 86 400 000; milliseconds)
+   * A node that has lost its data can join again under its old `node.id`, and replaces the old member of that name. At the same address, it does so at once. At a new address, it must wait until the leader has heard nothing from the old member for this long, in case two nodes have the same name by mistake. With the plugin `autopilot`, the default is 1000. (default 60000; 1 000 to 86 400 000; milliseconds)
    */
   readonly replaceAfterMs: number
   /**
@@ -474,11 +474,11 @@ export interface ClusterConfig {
   readonly secret?: string | string[] | undefined
   readonly tls?: PeerTlsConfig | undefined
   /**
-   * The address on which this node listens for the other members. Two setups have a different default. If `members` lists this node with a loopback address and `advertise` is not set, the node listens on that address. If you use the plugin `autopilot` without `members`, and have set `secret` or `tls`, the node listens on all interfaces. It then takes the port from `discovery.dns`, or else from `advertise`, or else uses 4100. (default "127.0.0.1:4100"; host:port, an IPv6 host in brackets)
+   * The address on which this node listens for the other members. For a cluster on one machine, you need not set it: a node that has a loopback address in `cluster.members`, and no `cluster.advertise`, listens on that address. With the plugin `autopilot` and no `cluster.members`, the default is all network interfaces, provided that `cluster.secret` or `cluster.tls` protects the connections. The port is then the one in `cluster.discovery.dns` or `cluster.advertise`, or 4100 if neither has a port. (default "127.0.0.1:4100"; host:port, an IPv6 host in brackets)
    */
   readonly listen: string
   /**
-   * The address at which the other members reach this node. The default is the address that `members` lists for this node, or else `listen`. With the plugin `autopilot`, a node that listens on all interfaces uses the IP address of its machine. If the machine has several addresses, the node uses the address that it finds in the DNS records for `discovery.dns`. (host:port, an IPv6 host in brackets)
+   * The address at which the other members reach this node. The default is this node's entry in `cluster.members`, or else the value of `cluster.listen`. With the plugin `autopilot`, a node that listens on all interfaces advertises the IP address of its machine. If the machine has several, the node picks the one that DNS returns for the names in `cluster.discovery.dns`. (host:port, an IPv6 host in brackets)
    */
   readonly advertise?: string | undefined
   /**
@@ -544,15 +544,15 @@ export interface LimitsConfig {
    */
   readonly batch: number
   /**
-   * The largest size of one entry in the replicated log. The node combines concurrent writes into entries of up to this size. A single write that is larger gets an entry of its own, which may exceed this size. (default 1048576; 1 024 to 16 777 216; bytes)
+   * The node combines concurrent writes into batches, and replicates each batch as one entry of its log. This option limits the size of a batch. A single write that is larger is still accepted, and gets an entry of its own. (default 1048576; 1 024 to 16 777 216; bytes)
    */
   readonly entryBytes: number
   /**
-   * How much memory the node may use to keep old values for running `entries()` iterators. An iterator sees the data as it was at its start, so values that are changed meanwhile have to be kept. Above this limit, the oldest iterator fails with `SNAPSHOT_TOO_OLD`. You can continue after the key in `details.cursor` of that error. (default 67108864; 1 048 576 to 4 294 967 296; bytes)
+   * An `entries()` iterator sees the data as it was when the iterator started, so the node keeps the old values of keys that change meanwhile. This option limits the memory for those old values. Above the limit, the oldest iterator fails with `SNAPSHOT_TOO_OLD`. The error has a key in `details.cursor`, and you can start a new iterator after that key. (default 67108864; 1 048 576 to 4 294 967 296; bytes)
    */
   readonly iteratorBytes: number
   /**
-   * The maximum total size of the writes that are waiting to be written to the log. When this queue is full, new writes are refused with `OVERLOADED`. Writes that are waiting for a plugin are counted separately, against a limit of the same size. (default 67108864; 1 048 576 to 4 294 967 296; bytes)
+   * The maximum total size of the writes that are queued for the node's log. When this queue is full, new writes are refused with `OVERLOADED`. Writes that a plugin is still processing wait in a second queue of the same size. (default 67108864; 1 048 576 to 4 294 967 296; bytes)
    */
   readonly queueBytes: number
   /**
@@ -586,15 +586,15 @@ export interface RequestsConfig {
  */
 export interface RaftConfig {
   /**
-   * How long a node waits without hearing from a leader before it starts an election. The actual wait is a random time between this value and twice this value. The value must exceed `leaseMs` by at least 15 ms. (default 1000; 50 to 60 000; milliseconds)
+   * How long a node waits without hearing from a leader before it starts an election. The actual wait is a random time between this value and twice this value. The value must exceed `raft.leaseMs` by at least 15 ms. (default 1000; 50 to 60 000; milliseconds)
    */
   readonly electionTimeoutMs: number
   /**
-   * How often the leader sends a heartbeat to the other members. Each round of heartbeats renews the time for which the leader may answer reads on its own (`leaseMs`). While the cluster is idle, the leader may wait longer between heartbeats, up to 250 ms. (default 50; 5 to 10 000; milliseconds)
+   * How often the leader sends a heartbeat to the other members. While the cluster is idle, the leader may wait longer between heartbeats, up to 250 ms. Heartbeats also renew the leader's lease (`raft.leaseMs`), during which it can answer reads without asking the other members. (default 50; 5 to 10 000; milliseconds)
    */
   readonly heartbeatMs: number
   /**
-   * How long the leader may answer reads on its own, counted from when it sent a heartbeat that a majority has confirmed. During this time, a read with the consistency `leader` needs no further confirmation from the other members. The value must be at least twice `heartbeatMs`. (default 150; 10 to 30 000; milliseconds)
+   * The length of the leader's lease. During the lease, the leader answers reads with `consistency: 'leader'` without asking the other members. Each heartbeat that a majority confirms starts a new lease, counted from when the heartbeat was sent. The value must be at least twice `raft.heartbeatMs`. (default 150; 10 to 30 000; milliseconds)
    */
   readonly leaseMs: number
 }
@@ -607,7 +607,7 @@ export interface SnapshotConfig {
    */
   readonly logBytes: number
   /**
-   * How much of the older log the node keeps after it has taken a snapshot. A member that is slightly behind can then catch up from the log, and does not need the whole snapshot. A node with a data directory keeps less if loading the snapshot would be faster than replaying that much log. The value must not exceed `logBytes`. (default 16777216; 0 to 17 179 869 184; bytes)
+   * After taking a snapshot of its data, a node deletes its log of earlier writes, except for this many bytes. A member that is slightly behind can then catch up from the log, and does not need the whole snapshot. A node with a data directory keeps less if loading the snapshot would be faster than replaying the log. The value must not exceed `snapshot.logBytes`. (default 16777216; 0 to 17 179 869 184; bytes)
    */
   readonly keepBytes: number
 }
