@@ -33,7 +33,7 @@ import type { ClientParts } from './client/open-client.ts'
 import type { Remote, RemoteStore } from './client/remote-store.ts'
 import { outside, systemPorts } from './system/system-ports.ts'
 
-/** Options of `connect`. */
+/** The options of `connect`, which creates a client for a node that runs in another process. */
 export interface ConnectOptions {
   /**
    * The access token that the client presents when access control (the plugin `auth`) is on. It is the default for
@@ -41,8 +41,10 @@ export interface ConnectOptions {
    */
   readonly token?: string | undefined
   /**
-   * How long `connect` waits for the node's first answer, in milliseconds. The default is 5000. With `lazy`, it is
-   * instead how long a call waits for the first connection, unless that call has its own `timeoutMs`.
+   * How long to wait for the first connection to the node, in milliseconds. The default is 5000.
+   *
+   * Normally `connect` itself does this waiting. If you set `lazy` to connect in the background, your first calls wait
+   * instead, and a call can override the limit with its own `timeoutMs`.
    */
   readonly timeoutMs?: number | undefined
   /**
@@ -57,9 +59,9 @@ export interface ConnectOptions {
    */
   readonly ca?: string | undefined
   /**
-   * If you connect to several nodes, the client sends reads of keys with `consistency: 'eventual'` to each node in
-   * turn, and keeps one connection to each node for that. Set this to false to send those reads to the same node as all
-   * other calls. The default is true.
+   * Matters only if you connect to several nodes. If true (the default), the client keeps a connection to each node,
+   * and spreads reads of keys with `consistency: 'eventual'` over them in turn. If false, those reads go to the same
+   * node as all other calls.
    */
   readonly spreadReads?: boolean | undefined
   /**
@@ -68,7 +70,7 @@ export interface ConnectOptions {
    */
   readonly use?: readonly ClientPlugin[] | undefined
   /**
-   * A pino logger for the messages that methods of plugins log in this client, for example when a lock is lost. By
+   * A pino logger for the warnings and other messages of plugins in this client, such as the loss of a lock. By
    * default, warnings and errors go to stderr.
    */
   readonly logger?: Log | undefined

@@ -117,35 +117,45 @@ export interface ReadRequest extends CallRequest {
   readonly revision: Revision
 }
 
-/** One committed change of one of the users' keys. */
+/**
+ * One committed change of a key, as a plugin's hook function receives it. Only the application's keys are reported, not
+ * the keys that plugins keep for themselves.
+ */
 export interface Change {
-  /** `expire`: its time to live has ended. */
+  /** The kind of change. `touch` means that only the TTL was changed, and `expire` means that the TTL ran out. */
   readonly type: 'put' | 'delete' | 'expire' | 'touch'
-  /** A key of the users; changes of plugins' keys are not reported. */
+  /** The key that was changed. */
   readonly key: Key
-  /** Revision of the store at this change; all changes of a batch or transaction have the same one. */
+  /** The revision of the store after this change. All changes of one batch or transaction share a revision. */
   readonly revision: Revision
-  /** Revision of the change that created the key. */
+  /** The revision at which the key was created. */
   readonly createRevision: Revision
-  /** Number of changes since the key was created; the first is 1. */
+  /** Counts the changes of this key. It is 1 when the key is created. */
   readonly version: number
-  /** After the change; undefined when the key is gone. Decoded anew at each access: read it once. */
+  /**
+   * The value after the change, or undefined if the key was deleted or has expired. Each access to this field decodes
+   * the value again, so keep it in a variable if you need it twice.
+   */
   readonly value: unknown
-  /** Before the change; undefined when there was none. Decoded anew at each access: read it once. */
+  /** The value before the change, or undefined if the key did not exist. It is also decoded on each access. */
   readonly previous: unknown
-  /** Encoded size of `value` in bytes; 0 when the key is gone. */
+  /** The stored size of `value` in bytes, or 0 if the key was deleted or has expired. */
   readonly valueBytes: number
-  /** Encoded size of `previous` in bytes; 0 when there was none. */
+  /** The stored size of `previous` in bytes, or 0 if the key did not exist. */
   readonly previousBytes: number
-  /** Revision of the previous change; 0 when the key was absent. */
+  /** The revision of the key's previous change, or 0 if the key did not exist. */
   readonly previousRevision: Revision
-  /** When the key expires, or was to expire, in ms of clusterTime; undefined: never. */
+  /**
+   * When the key expires, or undefined if it has no TTL. For a removed key, it is the expiry time that the key had. The
+   * time is in milliseconds on the cluster's own clock, so compare it with `db.status().clusterTime` and not with
+   * `Date.now()`.
+   */
   readonly expiresAt: number | undefined
-  /** The caller, if a plugin identified it; undefined for `expire`. */
+  /** Who made the change, if a plugin such as `auth` identified the caller. It is undefined for `expire`. */
   readonly actor: string | undefined
-  /** The request id that the caller passed. */
+  /** The `requestId` of the call that made the change, if it had one. */
   readonly requestId: string | undefined
-  /** W3C traceparent of the call that caused it. */
+  /** The W3C `traceparent` of the call that made the change, if it had one. */
   readonly trace: string | undefined
 }
 

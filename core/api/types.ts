@@ -67,15 +67,19 @@ export interface ReadOptions extends CallOptions {
 /**
  * A guard makes a write depend on another key, usually a lock. The write is applied only if that key still exists, and
  * has not been deleted and created again in the meantime. Changing the key's value or its time to live does not affect
- * the guard. You can pass an `Entry` as a guard, because it has both fields.
+ * the guard. An `Entry` can serve as a guard, because it has a `key` and a `createRevision`.
  *
- * A write can have up to 16 guards, and all of them must hold. They come from the write's own option `guard`, and from
- * each call of `db.with({ guard })` that led to the store on which you write.
+ * Pass a guard in the option `guard` of a write, or call `db.with({ guard })` to get a store that adds it to every
+ * write. By chaining `with` calls, you can give a write up to 16 guards, and all of them must hold.
  *
- * Every member must support guards, so the first guarded write in a cluster checks each member's version of Concord.
- * The first write with several guards checks again. Such a write rejects with `UNSUPPORTED` if a member lacks the
- * feature, and with `NOT_READY` if a member is down and has not confirmed its version yet. If every member has the
- * plugin `coordination`, the first of these checks happens earlier, as soon as all members run together.
+ * Every member of the cluster must run a version of Concord that supports guards. Concord checks this on the first
+ * guarded write, and again on the first write with several guards. That write rejects with:
+ *
+ * - `UNSUPPORTED` if a member's version is too old.
+ * - `NOT_READY` if a member is down and has not confirmed its version yet.
+ *
+ * If every member has the plugin `coordination`, support for single guards is checked in advance, as soon as all
+ * members are running.
  */
 export interface Guard {
   /** The key that must exist. It is one of your own keys, not a plugin's. The caller needs the permission `read` for it. */
@@ -136,7 +140,7 @@ export interface PutResult {
   readonly revision: Revision
 }
 
-/** The result of a delete. */
+/** Says whether a delete removed its key, and at which revision. */
 export interface DeleteResult {
   /** Whether the key existed. */
   readonly deleted: boolean
@@ -205,7 +209,7 @@ export type ConditionalResult<T = unknown> =
       readonly current?: Entry<T> | undefined
     }
 
-/** Options of `increment`. */
+/** The options of `db.increment`, which adds an amount to the number that is stored under a key. */
 export interface IncrementOptions<By extends number | bigint = number | bigint> extends WriteOptions {
   /**
    * The amount to add. The default is 1. If the key does not exist and `by` is a bigint, the key is created as a
@@ -668,17 +672,17 @@ export interface Closed {
   /** The error that stopped the node. It is absent after `close()`. */
   readonly error?: Error | undefined
   /**
-   * With a plugin such as `autopilot`, `close()` first hands the node's vote over to another member. If that failed,
-   * this field says why. It is absent if the handover succeeded, or if the node had no vote.
+   * Present if the node could not hand over its role as a voting member of the cluster, and says why. With a plugin
+   * such as `autopilot`, `close()` tries to pass that role to another member before the node stops.
    */
   readonly keptVote?: KeptVote | undefined
   /**
-   * With the plugins `autopilot` and `backup`, the last voting member makes a final backup when it is closed. If it
-   * could not do so before `close()` ran out of time, this error says why. The writes since the newest backup then
-   * exist only on this node's disk.
+   * Present if the final backup failed, and says why. The writes since the newest backup then exist only on this node's
+   * disk.
    *
-   * The field is absent if no final backup was needed, or if the backup was stored. The backup counts as stored even if
-   * the small file that marks it as final could not be written.
+   * A final backup is made when you close the last voting member of a cluster that has the plugins `autopilot` and
+   * `backup`. It fails if the backup file is not stored before `close()` runs out of time. A failure to write the small
+   * extra file that marks the backup as final is not reported here.
    */
   readonly unsaved?: Error | undefined
 }

@@ -2,7 +2,14 @@
 import type { CallOptions } from '../../core/plugin.ts'
 import type { Problem } from './chain/verify.ts'
 
-/** One entry of the audit log, which usually records one call. Fields that do not apply to the call are absent. */
+/**
+ * One entry of the audit log. Most entries record one call to the store. Your application can also add entries of its
+ * own with `db.audit.log`. Fields that do not apply to an entry are absent.
+ *
+ * By default, the log hides store keys and the names of your users. It writes a pseudonym (a hash made with a secret)
+ * in their place, in the fields that end in `_hash` or `_hashes`. With the plugin's option `plainKeys`, it writes them
+ * in plain text instead.
+ */
 export interface AuditEntry {
   /** The version of the format in which the entry was written. */
   readonly v: number
@@ -12,7 +19,7 @@ export interface AuditEntry {
   readonly prev: string
   /** Hash of this entry. */
   readonly hash: string
-  /** Identifies the signing key (the plugin's option `key`) with which the entry was signed. */
+  /** If the log is signed, this identifies the secret that signed the entry. It has nothing to do with store keys. */
   readonly key_id?: string
   /** When the call ended, in UTC (ISO 8601). */
   readonly timestamp: string
@@ -28,15 +35,15 @@ export interface AuditEntry {
   /** Error code of a failed call. */
   readonly code?: string
   /**
-   * For a failed call, this is `unknown` if the call may have been applied all the same, and `not-applied` if it was
-   * not.
+   * Says whether a failed call had an effect. `not-applied` means that it had none, and `unknown` means that it may
+   * have been applied despite the error.
    */
   readonly outcome?: 'not-applied' | 'unknown'
-  /** The token that made the call, written as `token:ID`. */
+  /** The access token that made the call, written as `token:ID`. */
   readonly user?: string
-  /** The `user` that the application passed to `db.audit.log`, if the option `plainKeys` is set. */
+  /** The user name that your application passed to `db.audit.log` as `user`. Present only with `plainKeys`. */
   readonly on_behalf_of?: string
-  /** A pseudonym (a hash made with a secret) that replaces `on_behalf_of` if `plainKeys` is not set. */
+  /** The pseudonym of that user name. */
   readonly on_behalf_of_hash?: string
   /**
    * Where the call came from: the `application` in the node's process, a `client` in another process, or a `plugin`
@@ -49,26 +56,26 @@ export interface AuditEntry {
    */
   readonly within?: string
   /**
-   * What the call acted on, if that is not a key. Examples are a cluster member, the id of a token, or the name of a
-   * role.
+   * What the call acted on, if that is not a store key. Examples are a cluster member, the id of a token, or the name
+   * of a role.
    */
   readonly target?: string
   /** The node on which the call was made. */
   readonly node: string
-  /** The key that the call named, if the option `plainKeys` is set. */
+  /** The store key that the call acted on. Present only with `plainKeys`. */
   readonly key?: string
-  /** A pseudonym that replaces `key` if `plainKeys` is not set. */
+  /** The pseudonym of that store key. */
   readonly key_hash?: string
-  /** The keys of a call that named several keys, if `plainKeys` is set. */
+  /** The store keys of a call that acted on several. Present only with `plainKeys`. */
   readonly keys?: readonly string[]
-  /** The pseudonyms that replace `keys` if `plainKeys` is not set. */
+  /** The pseudonyms of those store keys. */
   readonly key_hashes?: readonly string[]
   /**
    * The revision of the change that the call made, or of the data that it read. It is absent if a write changed
    * nothing.
    */
   readonly revision?: number
-  /** Present if the write set a TTL. Its keys may have expired since then, and the log does not record expiry. */
+  /** Present if the write set a TTL. The written data may have expired since then, because expiry is not logged. */
   readonly has_ttl?: true
   /** The TTL that the call set, in seconds. It is absent if the call gave different TTLs to different keys. */
   readonly ttl_seconds?: number
@@ -79,8 +86,11 @@ export interface AuditEntry {
   /** The span id from the call's W3C trace context. */
   readonly span_id?: string
   /**
-   * The `metadata` that the application passed to `db.audit.log`. Concord also puts details here, such as
-   * `{ sampled: 0.01 }` in the entry of a read if one read in a hundred is logged.
+   * Further details, which depend on who wrote the entry:
+   *
+   * - In an entry from `db.audit.log`, this is the `metadata` that your application passed.
+   * - In other entries, Concord fills it in. For example, if only one read in a hundred is logged, each logged read has
+   *   `{ sampled: 0.01 }`.
    */
   readonly metadata?: Readonly<Record<string, unknown>>
 }

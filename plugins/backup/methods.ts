@@ -110,9 +110,11 @@ export interface RestoreReport {
 /** Lets one call of `db.backup` use a different directory than the config specifies. */
 interface AtPath {
   /**
-   * A directory on this machine to use instead of the backup destination in the config. A relative path starts at the
-   * working directory. `db.backup.create` creates the directory if it is missing. The option works only on a node that
-   * you started with `open()`, without `shared`. Any other store rejects it with `INVALID_ARGUMENT`.
+   * A directory on this machine to use instead of the backup destination in the config. A relative path is resolved
+   * against the working directory. `db.backup.create` creates the directory if it is missing.
+   *
+   * You can pass `path` only if you got `db` from `open()` without the option `shared`. Otherwise the call rejects with
+   * `INVALID_ARGUMENT`.
    */
   readonly path?: string | undefined
 }

@@ -24,14 +24,16 @@ export interface CacheDefaults {
    */
   readonly ttl?: number | null | undefined
   /**
-   * Lets your application carry on without the cache while the store is unreachable or full. If you set this function,
-   * it receives those errors, and the calls resolve instead of rejecting. Reads then miss, `keys` returns an empty
-   * list, and `set` and `delete` return false. Items that a call should have removed are removed later.
+   * Set this function to let your application carry on without the cache while the store is unreachable or full. Cache
+   * calls then pass such errors to the function instead of rejecting. If the function throws, its error is logged.
+   * During the outage:
    *
-   * A call waits one second for a store that does not answer. Once the outage is known, calls do not wait at all.
+   * - Reads miss, `keys` returns an empty list, and `set` and `delete` return false.
+   * - Items that a call should have removed are removed later.
+   * - Calls wait at most one second for the store. Once the outage is known, they do not wait at all.
    *
-   * Calls still reject if they are aborted, if the store is closed, or if the node refuses their input or their
-   * permissions. If this function throws, the error is logged. By default there is no such function.
+   * A call still rejects if it is aborted, if the store is closed, if its input is invalid, or if it lacks a
+   * permission.
    */
   readonly onError?: ((error: ConcordError) => unknown) | undefined
   /**
@@ -52,8 +54,9 @@ export interface CacheDefaults {
 /** The options of a read of a cache. */
 export interface CacheReadOptions extends CallOptions {
   /**
-   * Tags to check in addition to the item's own tags. The read misses if one of them was invalidated since the item's
-   * value was loaded, even if the item was stored without that tag. A read with more than 2,048 tags always misses.
+   * Treats the item as if it also had these tags, which are the labels that `cache.invalidate` takes. For example, a
+   * read with `tags: ['prices']` misses if `prices` was invalidated after the item's value was loaded, even if the item
+   * was stored without that tag. A read with more than 2,048 tags always misses.
    */
   readonly tags?: readonly string[] | undefined
   /** The consistency of the read. The default is `leader`, even if the store has a different default. */
@@ -77,9 +80,11 @@ export interface CacheItemOptions extends CallOptions {
 /** The options of `Cache.set`. */
 export interface CacheSetOptions extends CacheItemOptions {
   /**
-   * The `ticket` that `cache.lookup` returned before you loaded the value. It keeps an outdated value out of the cache.
-   * Nothing is stored if, since that lookup, the key got a newer value, or the key, one of the `tags` or the whole
-   * cache was invalidated.
+   * Keeps an outdated value out of the cache. Call `cache.lookup` before you load the value, and pass the `ticket` from
+   * its result here. `set` then stores nothing if one of these has happened since the lookup:
+   *
+   * - The key got a newer value.
+   * - The key, one of the item's `tags`, or the whole cache was invalidated.
    */
   readonly ticket?: string | undefined
 }
@@ -89,9 +94,11 @@ export interface CacheLookupResult<T> {
   /** The cached value, or undefined after a miss. */
   readonly value: T | undefined
   /**
-   * Marks the moment of the lookup. Pass it to `cache.set`, for this or any other key, so that the value is not stored
-   * if it was invalidated since this moment. If the store is unreachable, the ticket is an empty string, and a `set`
-   * with that ticket stores nothing.
+   * Records when the lookup happened. After a miss, load the value and pass the ticket to `cache.set`. If the item was
+   * invalidated while you were loading it, `set` then does not store the outdated value.
+   *
+   * You can use the ticket for any key, not only the one that you looked up. If the store is unreachable, the ticket is
+   * an empty string, and a `set` with it stores nothing.
    */
   readonly ticket: string
 }

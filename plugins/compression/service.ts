@@ -31,9 +31,12 @@ export interface ThresholdOptions {
   readonly threshold?: number | undefined
 }
 
-/** Options of `compress`. */
+/** The options for compressing one value with `compress`. */
 export interface CompressOptions extends MethodOptions, ThresholdOptions {
-  /** If true, the value is compressed even if it is smaller than the threshold. Default false. */
+  /**
+   * If true, the value is compressed even if it is smaller than `threshold`, the size below which values are normally
+   * left uncompressed. Default false.
+   */
   readonly force?: boolean | undefined
 }
 

@@ -38,8 +38,8 @@ export interface Deletion {
    */
   readonly deleted: number
   /**
-   * The number of keys that matched the selection, without the keys that `offset` skipped. If it equals `limit`, more
-   * keys may match, and you can repeat the call to delete them.
+   * The number of keys that matched, not counting those that you skipped with the option `offset`. If it equals your
+   * option `limit`, more keys may match, and you can repeat the call to delete them.
    */
   readonly matches: number
   /** The first matching key in key order, or null if no key matched. */
@@ -47,16 +47,21 @@ export interface Deletion {
   /** The last matching key in key order, or null if no key matched. */
   readonly last: Key | null
   /**
-   * Groups the matches by the next part of their key, so that you can see whether a prefix matches more than you meant.
-   * For example, the prefix `users` might give the groups `users/` and `users-archive/`, each with its number of keys.
-   * A part ends with `/`, `:` or `.`. Keys that have no further part are counted under the prefix itself. Only the
-   * first 20 groups are listed, so the numbers may add up to less than `matches`.
+   * Shows whether your prefix matches more than you meant, by counting the matching keys in groups. For example,
+   * deleting the prefix `users` might give `{ prefix: 'users/', keys: 90 }` and `{ prefix: 'users-archive/', keys: 10
+   * }`.
+   *
+   * A key's group is your prefix plus the text up to the next `/`, `:` or `.`. Keys without such a separator are
+   * counted under your prefix itself. Only the first 20 groups are listed, so the counts may add up to less than
+   * `matches`.
    */
   readonly segments: readonly { readonly prefix: string; readonly keys: number }[]
   /**
-   * True if a dry run could not check whether a plugin's rules would refuse the deletion, so the real call may still be
-   * refused. The check needs a copy of the node's state. It is skipped if the node has no memory for that copy, or if
-   * another dry run is holding one. Otherwise this field is absent.
+   * Present if a dry run could not check whether a plugin would refuse the deletion. The real call may then still be
+   * refused.
+   *
+   * A dry run makes this check on a copy of the node's data. It skips the check if there is no memory for the copy, or
+   * if another dry run has such a copy at the moment.
    */
   readonly hasSkippedRules?: true
 }

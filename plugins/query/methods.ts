@@ -56,10 +56,15 @@ export interface Query<T = unknown> extends Selection<T> {
 /** Says which keys `deleteWhere` deletes. */
 export interface DeleteSelection<T = unknown> extends Selection<T> {
   /**
-   * Confirms that the call may delete every key in the store. To prevent accidents, you must pass `all: true` if
-   * nothing narrows down the names of the keys, as in `{}`, `{ glob: '*' }` or a selection with only `where`. You must
-   * also pass it if `pattern` matches every key or looks like a glob. If you select keys only by `prefix`, `suffix`,
-   * `contains` or `range`, `all: true` is refused.
+   * Confirms that you mean a selection that could delete every key in the store. To prevent accidents, these selections
+   * are refused without `all: true`:
+   *
+   * - A selection that does not restrict the names of the keys, such as `{}`, `{ glob: '*' }`, or one with only a
+   *   condition on values (`where`).
+   * - A selection whose `pattern`, which is a regular expression, matches every key or looks like a glob.
+   *
+   * Do not pass `all: true` if you select keys only by `prefix`, `suffix`, `contains` or `range`. That combination is
+   * refused.
    */
   readonly all?: boolean
   /** If true, the call deletes nothing, and only reports what it would delete. Default false. */

@@ -61,15 +61,16 @@ export interface ConcordEvents extends Omit<NodeEvents, 'started'> {
   /** Emitted when the node becomes ready for the first time, that is, when `status().ready` becomes true. */
   ready: { readonly revision: number }
   /**
-   * Emitted when the node has failed and is restarting. You keep using the same `db`, but its locks end. Calls wait for
-   * the restarted node, and reject with `NOT_READY` if their `timeoutMs` passes first.
+   * Emitted when the node has failed and is restarting. You keep using the same `db`, but you lose the locks that you
+   * held. Calls wait for the restarted node, and reject with `NOT_READY` if their `timeoutMs` passes first.
    *
-   * If `reason` is `history-lost`, PostgreSQL has lost writes, and `error` describes the loss. Watches end.
+   * `reason` says why the node restarts:
    *
-   * If `reason` is `removed`, the cluster removed this node while the node was unreachable. Watches continue.
-   *
-   * If `reason` is `ended`, all instances of the cluster were shut down cleanly, and a new cluster continues from the
-   * last backup. Watches end.
+   * - `history-lost`: The node keeps its data in PostgreSQL, and that database has lost writes. `error` describes the
+   *   loss. Your watches end.
+   * - `removed`: The cluster removed this node while the node was unreachable. Your watches continue.
+   * - `ended`: All instances of the cluster were shut down cleanly, and a new cluster continues from the last backup.
+   *   Your watches end.
    */
   restart: { readonly reason: string; readonly error: Error }
 }

@@ -248,11 +248,14 @@ export interface CompactHistoryOptions extends Pick<RestoreOptions, 'actor' | 't
   readonly revision?: Revision | undefined
 }
 
-/** The result of `compactHistory`. */
+/** The result of `db.compactHistory`, which deletes the record of old changes on every member of the cluster. */
 export interface CompactedHistory {
-  /** The changes up to this revision are gone. */
+  /** The changes up to and including this revision were deleted from the history. */
   readonly revision: Revision
-  /** Names of the members that did not answer. They compact their history when they catch up. */
+  /**
+   * The names of the members that did not answer. Each of them deletes those changes later, when it catches up with the
+   * cluster.
+   */
   readonly unreached: readonly string[]
 }
 

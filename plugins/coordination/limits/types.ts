@@ -23,13 +23,14 @@ export type LimitAlgorithm = 'fixed-window' | 'sliding-window' | 'token-bucket'
 export type LimitWhenFull = 'error' | 'allow' | 'refuse'
 
 /**
- * Describes a rate limit, and how much of it one call uses. Concord keeps a separate counter for each combination of
- * key, `algorithm` and `window`.
+ * Describes a rate limit for `db.limit`. For example, `{ limit: 3, window: 600 }` allows three calls in ten minutes.
+ * The limit is counted in units, and a call normally uses one unit. Concord keeps a separate counter for each
+ * combination of key, `algorithm` and `window`.
  */
 export interface LimitOptions extends WriteOptions {
   /**
-   * How many units are allowed in each window, as a whole number from 1. A call normally uses one unit. If you change
-   * the limit, the count so far is kept and compared with the new limit.
+   * How many units are allowed in each window, as a whole number from 1. If you change the limit, the count so far is
+   * kept and compared with the new limit.
    */
   readonly limit: number
   /** The length of the window, in seconds, from 0.001 seconds to 100 years. It is rounded to milliseconds. */
@@ -42,11 +43,11 @@ export interface LimitOptions extends WriteOptions {
    */
   readonly cost?: number | undefined
   /**
-   * If this call is refused, its counter is blocked for this many seconds, up to 100 years. The default is 0, which
-   * means no block.
+   * Adds a penalty for exceeding the limit. Once a call is refused, every call on the same counter is refused for this
+   * many seconds (up to 100 years), even if the window ends earlier. The default is 0, which means no block.
    *
-   * A blocked counter refuses every call, even after the window has ended. Those calls do not extend the block, and a
-   * call with `cost: 0` never starts one. `db.resetLimit` ends a block early.
+   * Calls during the block do not extend it, and a call with `cost: 0` never starts a block. `db.resetLimit` ends a
+   * block early.
    */
   readonly blockFor?: number | undefined
   /**
@@ -58,12 +59,12 @@ export interface LimitOptions extends WriteOptions {
    * Saves writes by letting this process take up to this many units in advance, from 1 to 1,000,000. Default 1. For up
    * to a second, the process then answers later calls from those units, without asking the store.
    *
-   * This never allows more than `limit`. It may allow less, because reserved units count even if they are never used. A
-   * call with a `requestId` or a `guard` does not use reserved units.
+   * Reserving never lets more than `limit` through. It may let less through, because reserved units count even if they
+   * are never used. A call with a `requestId` or a `guard` does not use reserved units.
    *
-   * If your processes use the option `shared`, upgrade all of them before you first use `reserve` with a sliding window
-   * or a token bucket. After that first use, a version of Concord without this feature can neither open the store nor
-   * take it over.
+   * Using `reserve` with the algorithm `sliding-window` or `token-bucket` has a lasting effect: a version of Concord
+   * without this feature can then neither open the store nor take it over. So if several processes open the store with
+   * the option `shared`, upgrade all of them first.
    */
   readonly reserve?: number | undefined
 }
@@ -73,25 +74,30 @@ export interface LimitTakeOptions extends Omit<LimitOptions, 'reserve'> {
   /** Says what is being limited, such as `login/ada`. It may have 1 to 512 bytes of UTF-8. */
   readonly key: string
   /**
-   * For a caller that takes units in advance, the number of seconds within which it will use them. A sliding window or
-   * a token bucket then counts the units for that much longer. It may be at most 1/16 of `window`. Default 0.
-   * `db.limit` sets this itself when you pass `reserve`.
+   * Use this if you take units now but spend them later, and pass the number of seconds within which you will spend
+   * them. The algorithms `sliding-window` and `token-bucket` then count the units for that much longer. It may be at
+   * most 1/16 of `window`. Default 0.
+   *
+   * You rarely need it, because the option `reserve` of `db.limit` takes units in advance and sets `hold` for you.
    */
   readonly hold?: number | undefined
 }
 
-/** The input of `db.limits.add`. */
+/**
+ * The input of `db.limits.add`, which adds to a counter and leaves it to your code to compare the count with a limit.
+ */
 export interface LimitAddOptions extends Omit<LimitCountOptions, 'mode' | 'by'> {
-  /** A whole number to add. Default 1. */
+  /** The whole number to add to the counter. Default 1. */
   readonly by?: number | undefined
   /**
-   * Saves writes by letting this process add up to this much to the counter in advance, from 1 to 1,000,000. Default 1.
-   * It works like the option `reserve` of `db.limit`.
+   * Saves writes by adding to the counter in advance. With `reserve: 100`, this process may add up to 100 in one write,
+   * and then answer later calls from that amount without asking the store. It ranges from 1 to 1,000,000. The default
+   * is 1, which adds nothing in advance.
    */
   readonly reserve?: number | undefined
   /**
-   * The count above which your own code refuses requests. Concord does not enforce it, but reserves fewer units as the
-   * count comes near it. By default there is none.
+   * The count above which your own code refuses requests, if there is one. Concord does not enforce it. It only makes
+   * `reserve` add less in advance as the count comes near this number.
    */
   readonly limit?: number | undefined
 }
@@ -127,21 +133,29 @@ export interface LimitResult {
  */
 export type LimitCountMode = 'add' | 'set' | 'extend'
 
-/** The input of `db.limits.count`. */
+/**
+ * The input of `db.limits.count`, which changes a counter that expires. The call has three modes:
+ *
+ * - `add` (the default) adds `by` to the count. If there is no counter yet, it creates one that expires in `ttl`
+ *   seconds. Without `ttl`, it creates none.
+ * - `set` sets the count to `by`, and makes the counter expire in `ttl` seconds.
+ * - `extend` adds `by` to an existing counter, and makes it last at least `ttl` more seconds.
+ *
+ * Every mode also accepts the usual options of a write.
+ */
 export interface LimitCountOptions extends WriteOptions {
   /**
-   * Says what is being counted, in 1 to 512 bytes of UTF-8. The counter is separate from the counters that `db.limit`
-   * keeps for the same key.
+   * The name of the counter, in 1 to 512 bytes of UTF-8. It does not share its count with a rate limit of `db.limit`
+   * that has the same key.
    */
   readonly key: string
-  /** The whole number to add, which may be negative. With the mode `set`, it is the new count. Default 0. */
+  /** The amount to add, or the new count in the mode `set`. It is a whole number, and may be negative. Default 0. */
   readonly by?: number | undefined
   /**
-   * The seconds until the counter expires, from 0.001 seconds to 100 years. The modes `set` and `extend` require it. If
-   * you leave it out with the mode `add`, the call changes an existing counter, but does not create one.
+   * The seconds until the counter expires, from 0.001 seconds to 100 years. The modes `set` and `extend` require it.
    */
   readonly ttl?: number | undefined
-  /** How the call changes the counter and its expiry. Default `add`. */
+  /** One of the three modes above. Default `add`. */
   readonly mode?: LimitCountMode | undefined
 }
 
@@ -187,11 +201,11 @@ export interface LimitCounter {
 
 /** The options of `db.limits.list`. */
 export interface LimitListOptions extends CallOptions {
-  /** Only keys that start with this. Default: all. */
+  /** Lists only the counters whose key starts with this text. By default, all counters are listed. */
   readonly prefix?: string | undefined
   /**
-   * To get the next page, pass the `next` of the previous page here. Null is refused, because a loop that passed on the
-   * null of the last page would start again from the beginning.
+   * To get the next page, pass the `next` of the previous page here. Stop when `next` is null. Passing null is refused,
+   * so that your loop cannot start over by mistake.
    */
   readonly after?: string | undefined
   /** The maximum number of counters in the page, from 1 to 1000. Default 100. */

@@ -17,8 +17,9 @@ export interface LockOptions extends CallOptions {
   /**
    * How many callers may hold the lock at once, from 1 to 10,000. Default 1.
    *
-   * Callers of one lock may pass different numbers. If the first waiter has passed 3, it gets the lock when fewer than
-   * 3 others hold it. A holder that passed 1 never shares the lock with anyone.
+   * Callers of one lock normally pass the same number, but need not. A caller that passes 3 gets the lock once it is
+   * first in the queue and fewer than 3 others hold the lock. It never joins a holder that passed 1, because such a
+   * holder has the lock to itself.
    */
   readonly permits?: number | undefined
   /**
@@ -31,8 +32,8 @@ export interface LockOptions extends CallOptions {
    */
   readonly signal?: AbortSignal | undefined
   /**
-   * The time limit, in ms, for joining the queue of the lock, and again for releasing the lock. It does not limit the
-   * wait for other holders, which is what `waitMs` does. The default is the store's `timeoutMs`.
+   * The time limit, in ms, for the request that joins the lock's queue, and for the request that releases the lock. To
+   * limit how long you wait for other holders, use `waitMs` instead. The default is the store's `timeoutMs`.
    */
   readonly timeoutMs?: number | undefined
 }

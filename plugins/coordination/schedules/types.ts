@@ -72,18 +72,19 @@ export interface ScheduledRun {
   readonly guard: Guard
 }
 
-/** The options of `schedule.close`. */
+/**
+ * The options of `schedule.close`, which say what happens to a job that is still running.
+ *
+ * A job may also close its own schedule. In that case, `timeoutMs` defaults to the `ttl` that you passed to
+ * `db.schedule`, and a `close` with `interrupt: false` resolves without waiting for the job.
+ */
 export interface CloseScheduleOptions {
   /**
-   * Whether to abort the `signal` of a running job at once. Default true. With false, the job may finish, and its
-   * signal aborts only after `timeoutMs`. If the job itself calls `close` with false, that call resolves without
-   * waiting for the job.
+   * If true (the default), the job's `signal` aborts at once. If false, the job gets `timeoutMs` to finish before its
+   * `signal` aborts.
    */
   readonly interrupt?: boolean | undefined
-  /**
-   * How long to wait for a running job to end, in ms, from 0 to 86,400,000. The default is 300,000 (five minutes). If
-   * the job itself calls `close`, the default is the schedule's `ttl` instead.
-   */
+  /** How long to wait for the job to end, in ms, from 0 to 86,400,000. The default is 300,000 (five minutes). */
   readonly timeoutMs?: number | undefined
 }
 

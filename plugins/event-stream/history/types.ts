@@ -59,7 +59,10 @@ export interface HistoryChange<T = unknown> {
   readonly trace?: string
 }
 
-/** One page of the history of a key. */
+/**
+ * One page of the history of a key, as `db.history` returns it. To read older changes, call `db.history` again with the
+ * option `before`.
+ */
 export interface History<T = unknown> {
   /** The changes, newest first. */
   readonly changes: readonly HistoryChange<T>[]
@@ -69,33 +72,34 @@ export interface History<T = unknown> {
    */
   readonly current: Revision
   /**
-   * Pass this as `before` to get the next page. It is null if the history ends here, or has a gap here (see
-   * `beforeGap`).
+   * Pass this as `before` to get the next page. It is null on the last page.
    *
-   * A page may have fewer changes than `limit`. It ends when it holds 4 MiB of values, or when the node has searched
-   * 128 MiB of its log of changes. So even an empty page may be followed by another.
+   * Rely on this field and not on the number of changes, because even a short or empty page may be followed by another.
+   * A page ends early when it holds 4 MiB of values, or when the node has searched 128 MiB of its log of changes.
    */
   readonly next: Revision | null
   /**
-   * Says how far back the history reaches. This node keeps the changes after this revision, so 0 means that it keeps
-   * all changes that were ever made.
+   * Says how far back the history reaches: the changes after this revision are kept. 0 means that all changes are kept.
    *
-   * On the last page, it can instead be the revision at which the key was restored from a backup. For a key that the
-   * config option `keep` covers, it can be the revision at which the key's kept versions end.
+   * Normally this revision is the same for all keys on the node. It can differ in two cases:
+   *
+   * - If the key was restored from a backup, the last page can give the revision of the restore.
+   * - If the config option `plugins.event-stream.keep` keeps extra versions of the key, a page can give the revision to
+   *   which those versions reach back.
    */
   readonly oldest: Revision
   /**
-   * The value that the key had before the oldest change that is still kept. It is present only on the last page, and
-   * only if the key existed then. Its time, actor and TTL are no longer known, but you can pass its revision to
-   * `db.revert`.
+   * The value that the key had before its oldest kept change. It is present only on the last page, and only if the key
+   * existed before that change. You can pass its revision to `db.revert`, but its time, actor and TTL are no longer
+   * known.
    *
-   * If a plugin's `read` hook refuses this value, and the page lists changes, the field is left out so that you still
-   * get those changes.
+   * A plugin's `read` hook may refuse to show this value. A page that has changes is then returned without this field,
+   * instead of failing.
    */
   readonly earliest?: { readonly revision: Revision; readonly value: T }
   /**
-   * Present on the last page if the history has a gap here, for example because a backup was restored. Changes may be
-   * missing in the gap, but older changes are still kept. Pass this as `before` to read them.
+   * Present on the last page if older changes are kept beyond a gap in the history. A gap is a period whose changes may
+   * be missing, for example because a backup was restored. Pass this as `before` to read the older changes.
    */
   readonly beforeGap?: Revision
 }
