@@ -24,16 +24,26 @@ repairFirstVariable()
  * the working directory. It then also applies that file's `env` section for the current `NODE_ENV`, and the environment
  * variables `CONCORD_*`.
  *
- * Concord installs no signal handlers, and never ends your process. After a fatal error the node stops, and every call
- * rejects with `STOPPED`. There are two exceptions. With `shared`, one of the processes takes over and runs the node.
- * And if PostgreSQL has lost writes, the node restarts, emits the event `restart`, and you keep using the same `db`.
+ * Two options of the config change where the node runs:
  *
- * With `shared: true`, any number of processes may open the same data directory. One of them runs the node, and another
- * takes over when that process ends. With `thread: true`, the node runs on a worker thread, where a busy application
- * does not delay it. With either option, `open` resolves with a `Shared`. TypeScript cannot see an option in a config
- * file, so write `open<true>()` to get that type.
+ * - With `shared: true`, any number of processes may open the same data directory. One of them runs the node, and
+ *   another takes over when that process ends.
+ * - With `thread: true`, the node runs on a worker thread, where a busy application does not delay it.
  *
- * @param act Options that apply only to this one start. The only such option is `acceptLoss`.
+ * With either option, the returned store has the type `Shared`. If you set the option in a config file, TypeScript
+ * cannot see it, so write `open<true>()` to get that type.
+ *
+ * Concord installs no signal handlers, and never ends your process. After a fatal error the node normally stops, and
+ * every call rejects with `STOPPED`. In these cases you can keep using the same `db` instead:
+ *
+ * - With `shared`, one of the processes takes over and runs the node.
+ * - If the data is in PostgreSQL and the database has lost writes, the node by default restarts and emits the event
+ *   `restart`.
+ * - With a plugin that manages the cluster's members, such as `autopilot`, a node can also restart after it was removed
+ *   from its cluster.
+ *
+ * @param act Options for this one start. The only one is `acceptLoss`, which lets a node carry on even if that loses
+ *   writes.
  * @throws `CONFIG_NOT_FOUND`, `CONFIG_NOT_LOADED`, `CONFIG_INVALID` - The config is missing or invalid. With `thread`,
  *   a config that you pass as an argument must not contain code, such as a plugin or a logger.
  * @throws `PLUGIN_…` - A plugin could not be loaded or set up.
@@ -48,8 +58,7 @@ repairFirstVariable()
  *   means that the process that holds the directory has not answered for 30 seconds.
  * @throws `CORRUPTED` - The data files are damaged. They were not changed.
  * @throws `IDENTITY_MISMATCH` - The data files belong to another node. They were not changed.
- * @throws `DIVERGED` - The data files were set aside, because their content differs from the cluster's data. They were
- *   not changed.
+ * @throws `DIVERGED` - The node's data differs from the cluster's data. The data files were set aside unchanged.
  * @throws `STORAGE_FAILED`, `STORAGE_FULL` - The node cannot use its storage, because a permission or a directory is
  *   missing, the disk is full, or the disk reported an error.
  *
@@ -96,14 +105,16 @@ async function openByConfig(config: Parameters<typeof configToOpen>[0], act: Sta
  * - A list of URLs, which the client tries in order. The list may also contain directories, if their paths are absolute
  *   or start with `./` or `../`.
  *
- * If the connection is lost, the next call connects again, to the next node that responds. With several URLs, the
- * client also retries an interrupted call on that node, within the call's own `timeoutMs`, if a retry is safe. It is
- * safe for a read, for a write with a `requestId`, and for any call that certainly had no effect. The client also
- * spreads reads of keys with `consistency: 'eventual'` over all nodes that are up to date.
+ * If the connection is lost, the next call reconnects. With several URLs, the client does three more things:
  *
- * With `lazy: true`, `connect` resolves even if no node is running yet. It then rejects only if the target, an option
- * or the config is invalid, or if this process may not access the directory. Each call on the client waits for a node
- * until its `timeoutMs` has passed, so the other errors below come from those calls instead.
+ * - It switches to the next node that responds.
+ * - It retries an interrupted call there, within the call's `timeoutMs`, if that is safe. Safe calls are reads, writes
+ *   with a `requestId`, and calls that certainly had no effect.
+ * - It spreads reads of keys with `consistency: 'eventual'` over all nodes that are up to date.
+ *
+ * With `lazy: true`, `connect` resolves even if no node is running yet, and each call waits up to its `timeoutMs` for a
+ * node. `connect` still rejects an invalid target, option or config, and a directory that this process may not access.
+ * You get the other errors below from the client's calls instead.
  *
  * @throws `CANNOT_CONNECT` - The directory or its data does not exist, no node runs there, the node does not respond,
  *   or this process may not access it. The message says which. The error's `retryable` is true if a node may still be

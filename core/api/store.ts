@@ -225,23 +225,23 @@ export interface Store extends StoreOperations, Omit<FallbackMethods, keyof Stor
    * its argument `tx`. Where you cannot pass a function, describe the transaction as data, in a `TxnRequest`.
    *
    * All reads of the function show the store at the same moment. When the function returns, Concord applies its writes
-   * together, provided that nothing it has read has changed. Otherwise Concord runs the function again, until the
-   * call's `timeoutMs` has passed. If Concord cannot tell whether the writes were applied, it never runs the function
-   * again, and the call rejects.
+   * together. If a key that it read has changed meanwhile, Concord discards the writes and runs the function again,
+   * until `timeoutMs` has passed. If Concord cannot tell whether the writes were applied, the call rejects without
+   * another run.
    *
-   * Concord sometimes has to interrupt the function. Suppose that the function has read `stock`, and another caller
-   * then changes both `stock` and `price`. The new price does not fit the old stock, so `tx.get('price')` rejects. Let
-   * that error pass. Concord then runs the function again. If you call async helpers that use `tx`, await each one
-   * right away, or the error can become an unhandled rejection.
+   * A conflict can also make a read reject. Suppose that the function has read `stock`, and another caller then changes
+   * both `stock` and `price`. `tx.get('price')` now rejects, because it would mix old and new data. Do not catch that
+   * error: Concord catches it and runs the function again. Await each async helper that uses `tx` right away, or the
+   * error can become an unhandled rejection.
    *
-   * Transactions run side by side as long as they only read the keys that they have in common. If one transaction is
-   * changing a key that a second one has read, the second waits in a queue for its turn, and then runs again. `putIf`
-   * and `deleteIf` with `expected` or `condition` wait in the same queue. If a function awaits something other than
-   * `tx` during its turn, such as a `fetch`, the queue waits for it for at most 250 ms. The slow function may then have
-   * to run again.
+   * Transactions normally run concurrently. But if one is changing a key that another has read, they take turns:
    *
-   * Each node has its own queue, which it shares with its clients, so callers on different nodes do not take turns. If
-   * callers on three nodes keep changing the same key, a function can run 30 to 60 times before it succeeds.
+   * - The transaction that read the key waits in a queue, and then runs again. `putIf` and `deleteIf` use the same
+   *   queue if you pass `expected` or `condition`.
+   * - A function that awaits other work, such as a `fetch`, holds up the queue for at most 250 ms. After that it loses
+   *   its turn, and may have to run again.
+   * - Only callers on the same node, including its clients, take turns. If callers on three nodes keep changing one
+   *   key, a function can run 30 to 60 times before it succeeds.
    *
    * @throws `CONFLICT` - Other calls kept changing the key in `details.key` until the call ran out of time. Nothing was
    *   written, so you can retry.
@@ -281,12 +281,12 @@ export interface Store extends StoreOperations, Omit<FallbackMethods, keyof Stor
    * Returns a store that works on the same data, and uses the given options as defaults for every call. For example,
    * `db.with({ token })` makes every call with that token.
    *
-   * Once a store has a token or a guard, you cannot remove it by passing `undefined`, either to `with` or to a single
-   * call.
+   * Passing `undefined`, to `with` or to a single call, never lifts a restriction:
    *
-   * If access control is on and the store has no token yet, `with({ token: undefined })` returns a store whose calls
-   * reject with `UNAUTHORIZED`. This holds even if the application's own calls need no token
-   * (`plugins.auth.embedded: 'trusted'`).
+   * - If the store already has a `token` or a `guard` (a condition for every write), it keeps it.
+   * - If the store has no token and access control is on, all calls of `db.with({ token: undefined })` reject with
+   *   `UNAUTHORIZED`. So a request without a token cannot gain the full access that `plugins.auth.embedded: 'trusted'`
+   *   gives to `db` itself.
    *
    * @throws `INVALID_OPTION` - An option is unknown, or has an invalid value.
    */
@@ -379,17 +379,16 @@ export interface Cluster {
    */
   transferLeadership(to?: string, options?: CallOptions): Promise<{ readonly leader: string | null }>
   /**
-   * Makes this node hand its vote and its leadership over to other members, so that it can be stopped. If you call it
-   * through a client, the node that serves the call leaves. The cluster needs a plugin that manages its members, such
-   * as `autopilot`. `close()` takes the same step by itself.
+   * Prepares this node for being stopped, by handing its roles as a voter and as the leader over to other members.
+   * `close()` does this automatically. The cluster needs a plugin that manages its members, such as `autopilot`. On a
+   * client, the call applies to the node that the client is connected to.
    *
-   * Resolves with the node's id once the node neither votes nor leads. It will do neither until it is restarted. The
-   * node still serves calls, but it reports that it is not ready. On PostgreSQL, the call resolves at once.
+   * Resolves with the node's id once the node has given up both roles. Until it is restarted, the node does not take
+   * them again, and reports that it is not ready. It still serves calls. On PostgreSQL, the call resolves at once.
    *
-   * @throws `CHANGE_REFUSED` - The node could not leave, and is a normal member again. `details.reason` says why. With
-   *   `noSuccessor`, no other member could take the vote. With `noQuorum`, the node reached no leader. With `timedOut`,
-   *   no member took the vote within `timeoutMs`. With `unmanaged`, this node or its leader has no plugin that manages
-   *   the members.
+   * @throws `CHANGE_REFUSED` - The handover failed, and the node remains a normal member. `details.reason` is
+   *   `noSuccessor` (no other member could take over), `noQuorum` (the node reached no leader), `timedOut` (no member
+   *   took over within `timeoutMs`) or `unmanaged` (this node or the leader lacks a plugin that manages the members).
    */
   leave(options?: CallOptions): Promise<{ readonly member: string }>
   /**
@@ -401,17 +400,19 @@ export interface Cluster {
    */
   snapshot(options?: CallOptions): Promise<{ readonly index: number; readonly revision: Revision }>
   /**
-   * Tells the cluster to stop using a plugin, so that you can turn the plugin off. You need this for a plugin that
-   * every member must run, or that has a slice, which is the plugin's own part of the replicated state. Until then, no
-   * node can start without the plugin.
+   * Tells the cluster to stop using a plugin, so that you can turn the plugin off. Some plugins store replicated state
+   * of their own besides keys, and some must run on every member. No node can start without such a plugin until you
+   * have retired it.
    *
-   * The call removes the slice, but keeps the plugin's keys. `retired` is false if there was no slice to remove. If the
-   * plugin sends another command afterwards, the slice is in use again.
+   * The call deletes the plugin's own state, but keeps its keys. If the plugin writes to its state again afterwards,
+   * you have to retire it again. Each member also takes a snapshot, which clears the plugin's old writes from the
+   * member's log.
    *
-   * Every member then takes a snapshot, which removes the plugin's old commands from its log. `pending` names the
-   * members that did not confirm their snapshot before the call ran out of time, and is absent if all of them did.
-   * Those members still need the plugin, so call `retire` again until `pending` is absent. A member that is down has to
-   * start once more with the plugin.
+   * The result has these fields:
+   *
+   * - `retired` is false if the plugin had no state to delete.
+   * - `pending` lists the members that did not confirm their snapshot in time, and so still need the plugin. Call
+   *   `retire` again until the field is absent. If a member is down, first start it with the plugin still on.
    */
   retire(
     plugin: string,

@@ -345,9 +345,11 @@ export interface Transaction {
    * Adds `by` (default 1) to the number in `key`, and resolves with the sum. If the key holds a bigint, the sum is a
    * bigint too. Pass `by` as a bigint in that case, because TypeScript otherwise types the sum as `number`.
    *
-   * If the key does not hold a number, or the sum overflows, the call rejects with `INVALID_VALUE`. If your function
-   * catches such a refusal before it returns, the transaction continues without the increment. Catching a temporary
-   * error does not help: Concord either runs the function again or rejects the transaction.
+   * If the key does not hold a number, or the sum overflows, the call rejects with `INVALID_VALUE`. Your function can
+   * catch that error, and the transaction then continues without the increment.
+   *
+   * The call can also reject with a temporary error. Even if you catch that one, Concord runs the function again or
+   * rejects the whole transaction.
    */
   increment(key: Key, options?: Pick<IncrementOptions<number>, 'by' | 'ttl'>): Promise<number>
   increment(key: Key, options?: Pick<IncrementOptions, 'by' | 'ttl'>): Promise<number | bigint>

@@ -104,14 +104,19 @@ export interface CacheLookupResult<T> {
 }
 
 /**
- * A named cache that all processes share. Any string can be a key. With access control on, calls need the permission
- * `read` or `write` on `cache/NAME`.
+ * A named cache that all processes share, as `db.cache` returns it. Any string can be a key. With access control on,
+ * calls need the permission `read` or `write` on `cache/NAME`.
  *
- * Calls can reject with the same errors as the store's reads and writes, unless you passed `onError` to `db.cache`.
+ * Calls can reject with the same errors as the store's reads and writes. To carry on without the cache during an
+ * outage, pass `onError` to `db.cache`.
  *
- * If a `delete`, `invalidate`, `clear` or `set` fails during an outage or is aborted, outdated items may be left in the
- * cache. Concord removes them as soon as the store answers again. Until then, this process misses when it reads the key
- * of a failed `delete` or `set`, or any key after a failed `invalidate` or `clear`.
+ * A write that fails during an outage, or is aborted, may leave outdated items in the cache. Concord removes them as
+ * soon as the store answers again. Until then, this process avoids reading them:
+ *
+ * - After a failed `set` or `delete`, a read of that key is a cache miss.
+ * - After a failed `invalidate` or `clear`, every read is a cache miss.
+ *
+ * A cache can be typed by its values.
  */
 export interface Cache<V = unknown> {
   /** Resolves with the cached value, or with undefined after a miss. */
@@ -119,9 +124,14 @@ export interface Cache<V = unknown> {
   /**
    * Stores a value in the cache, and resolves with whether it was stored.
    *
-   * The result is false if the value is too large, has too many tags, or finds no room. It is also false if too many
-   * `set` calls are in progress at once (see `queuesBursts`), or if the store's answer was lost. In all these cases the
-   * key's earlier value is removed, unless you passed a `ticket`.
+   * The result is false in these cases:
+   *
+   * - The value is too large, has too many tags, or finds no room in the cache.
+   * - Too many `set` calls are in progress at once. The option `queuesBursts` of `db.cache` makes them wait instead.
+   * - The store's answer was lost.
+   *
+   * Concord then removes the key's earlier value, so that nobody reads outdated data. If you passed a `ticket` from
+   * `cache.lookup`, the earlier value is left alone.
    */
   set(key: string, value: V & Value, options?: CacheSetOptions): Promise<boolean>
   /**

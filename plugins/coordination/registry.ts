@@ -39,7 +39,10 @@ export interface RegisterOptions {
   readonly signal?: AbortSignal | undefined
 }
 
-/** A registered instance. Its heartbeats do not keep the process alive. */
+/**
+ * An instance of a service, as `db.register` returns it. Concord renews the registration in the background, which does
+ * not keep the process alive.
+ */
 export interface Registration extends AsyncDisposable {
   /** The random id of the instance. It is the instance's key in the map that `db.services` returns. */
   readonly id: string

@@ -256,16 +256,18 @@ export interface WatchMethod {
    * batch as `after`. That works even after a restart, and on another node. All errors are thrown by the loop, not by
    * the call itself.
    *
-   * @throws `COMPACTED` - the next changes are no longer kept, a backup was restored, or a batch was larger than
-   *   `maxBatchBytes`. To recover, watch with `snapshot: true`, or read the keys again and resume after the revision
-   *   `details.oldest`.
-   * @throws `REVISION_UNKNOWN` - the store has never had the revision `after`, because it is another cluster or has
-   *   lost its data. If `details.reason` is `'other-history'`, the store has lost that revision, and has reached the
-   *   same number again with other writes.
+   * @throws `COMPACTED` - the watch would miss changes, because the node no longer keeps them, a backup was restored,
+   *   or a batch exceeded the option `maxBatchBytes`. To recover, watch with `snapshot: true`, which delivers the
+   *   current keys first. Or read the keys yourself, and watch with the error's `details.oldest` as `after`.
+   * @throws `REVISION_UNKNOWN` - the store does not know the revision `after`, for example because it comes from
+   *   another cluster. If `details.reason` is `'other-history'`, the store has lost writes, and that revision number
+   *   now stands for a different write.
    * @throws `OVERLOADED` - the caller has too many open watches on the node. The limit is `watchesPerCaller`, by
    *   default 10,000, and `details.count` says how many are open.
-   * @throws `SNAPSHOT_TOO_OLD` - three snapshots in a row were read too slowly to be completed.
-   * @throws `PLUGIN_FAILED` - `regex` is a string, and the package `re2js` is not installed.
+   * @throws `SNAPSHOT_TOO_OLD` - with `snapshot: true`, your loop read the current keys too slowly, three times in a
+   *   row.
+   * @throws `PLUGIN_FAILED` - the option `regex` is a string, which needs the package `re2js`, and that is not
+   *   installed.
    * @throws `INVALID_ARGUMENT` - an option is invalid.
    *
    * @example
@@ -311,8 +313,8 @@ export interface PublishMethod {
    * @param message any value that the store can hold. It must be smaller than `limits.valueBytes` in the config.
    * @throws `SLICE_MISSING` - a member of the cluster runs an earlier version without messages, or has the plugin
    *   turned off.
-   * @throws `NOT_READY` - this is the cluster's first message, and a member that has not yet confirmed its version is
-   *   down.
+   * @throws `NOT_READY` - a member is down. This affects only the cluster's first message, before which every member
+   *   has to confirm that it supports messages.
    * @throws `OVERLOADED` - 64 MiB of this store's messages are already waiting to be sent.
    * @throws the other errors of `db.put`.
    *

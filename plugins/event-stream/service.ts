@@ -134,9 +134,9 @@ export interface Subscription extends Disposable {
    * closed. If the subscription cannot start or continue, the promise rejects with the error that a loop over
    * `db.watch` would throw. Handle that rejection, or your process gets an unhandled rejection.
    *
-   * One error is logged instead of becoming an unhandled rejection: `STOPPED` with a `details.reason`, such as
-   * `history-lost`. The node may restart after such an error. In that case, wait for the event `restart` of `db.on`,
-   * await `db.ready()`, and subscribe again.
+   * If the node itself fails, the error is `STOPPED` with a `details.reason`, such as `history-lost` when PostgreSQL
+   * has lost writes. Left unhandled, this error is only logged, because the node may restart. To continue, wait for
+   * `db.on('restart', …)` to fire, await `db.ready()`, and subscribe again.
    */
   readonly ended: Promise<void>
   /**

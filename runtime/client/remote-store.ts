@@ -68,12 +68,12 @@ export interface Remote extends Store, AsyncDisposable {
    */
   ready(options?: CallOptions): Promise<void>
   /**
-   * Closes the client. It first ends what you have opened through plugins, such as mirrors and locks. A function that
-   * is running under a lock gets up to `shutdownMs` (an option of `connect`) to finish. Calls in progress get what
-   * remains of that time, and then the client ends its streams.
+   * Closes the client, and ends what you have opened through it, such as mirrors, locks and streams. Later calls reject
+   * with `STOPPED`.
    *
-   * A call that still has no answer by then rejects with `CONNECTION_LOST`. Calls that could not reach a node, and all
-   * later calls, reject with `STOPPED`.
+   * `close` first waits for functions that are running under a lock, and then for calls in progress. The option
+   * `shutdownMs` of `connect` limits the total wait. A call that is still unanswered then rejects with
+   * `CONNECTION_LOST`, or with `STOPPED` if it never reached a node.
    */
   close(): Promise<void>
 }

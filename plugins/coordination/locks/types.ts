@@ -203,15 +203,15 @@ export interface ElectOptions extends Pick<LockOptions, 'ttl' | 'timeoutMs' | 't
   readonly signal?: AbortSignal | undefined
 }
 
-/** A candidate of an election. It keeps the process alive until it is closed. */
+/** A candidate in a leader election, as `db.elect` returns it. It keeps the process alive until it is closed. */
 export interface Candidacy extends AsyncDisposable {
   /** Whether this candidate is the leader. The process judges this by its own clock, without asking the store. */
   readonly isLeader: boolean
   /**
    * Withdraws the candidate from the election. The call never rejects.
    *
-   * If this candidate is the leader, the signal that `onLeader` received aborts first. The next candidate is elected
-   * when the promise of `onLeader` has settled, or at the latest after the TTL.
+   * If this candidate is the leader, Concord aborts the signal that it passed to your `onLeader` function. It then
+   * waits for that function to finish, for at most the election's `ttl`, before the next candidate is elected.
    */
   close(): Promise<void>
 }

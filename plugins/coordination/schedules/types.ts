@@ -89,13 +89,13 @@ export interface CloseScheduleOptions {
 }
 
 /**
- * A schedule that is open in this process. It keeps the process alive until you close it, or until it has no planned
- * time left.
+ * A cron job, as `db.schedule` returns it. It keeps the process alive until you close it, or until no further run is
+ * planned.
  */
 export interface Schedule extends AsyncDisposable {
   /** The name of the schedule. */
   readonly name: string
-  /** The next planned time, by this process's clock. It is undefined if there is none, or if the schedule is closed. */
+  /** When the next run is due, by this process's clock. Undefined if no run is planned, or the schedule is closed. */
   readonly nextAt: Date | undefined
   /**
    * Closes the schedule in this process, so that no further run starts here. Other processes keep running the schedule.

@@ -147,8 +147,11 @@ export interface HistoryMethod {
 /** `db.revert`. */
 export interface RevertMethod {
   /**
-   * Writes an earlier value of a key again, as a new change. The result is the same as for `db.putIf`. If the key does
-   * not have the revision that `ifRevision` expects, nothing is written, and the call resolves with `ok: false`.
+   * Sets `key` back to the value that it had at an earlier `revision`. This is a new write, so the history stays
+   * intact.
+   *
+   * To avoid overwriting someone else's change, pass the key's latest known revision as `ifRevision`. If the key has
+   * changed since, nothing is written, and the call resolves with `ok: false`, as `db.putIf` does.
    *
    * @throws `COMPACTED` - the node no longer keeps the value of that revision.
    * @throws `INVALID_ARGUMENT` - that revision did not change the key, or it removed the key.
@@ -177,16 +180,16 @@ export interface CompactOptions extends CallOptions {
 /** `db.compactHistory`. */
 export interface CompactHistoryMethod {
   /**
-   * Deletes the history of all keys up to a revision, on every member of the cluster. That includes the versions that
-   * the config option `keep` preserves. Current values stay, and watches that are up to date continue.
+   * Deletes the history of all keys up to `revision` (by default, the whole history), on every member of the cluster.
+   * It even deletes the old versions that the plugin's option `keep` tells it to retain. Current values stay, and
+   * watches that are up to date continue.
    *
-   * The call resolves when every member that answers has deleted its history. It is safe to repeat the call. The caller
-   * needs the permission `admin`.
+   * The call resolves when every reachable member has deleted its history. The others do so when they catch up. It is
+   * safe to repeat the call. The caller needs the permission `admin`.
    *
    * @throws `INVALID_ARGUMENT` - the store has not reached that revision yet. Nothing is deleted.
    * @throws `UNSUPPORTED` - a member runs a version of Concord that lacks this call. The error names the member.
-   * @throws `TIMEOUT` - a member answers, but has not deleted its history within 30 seconds. It is unknown whether the
-   *   history was deleted.
+   * @throws `TIMEOUT` - a reachable member did not finish within 30 seconds. The history may or may not be deleted.
    * @throws the other errors of `db.put`.
    */
   (options?: CompactOptions): Promise<CompactedHistory>

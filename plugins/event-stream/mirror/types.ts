@@ -119,7 +119,10 @@ export interface MirrorEvents<T = unknown> {
 export interface Mirror<T = unknown> extends ReadonlyMap<Key, T>, AsyncDisposable {
   /** The mirror shows the keys as they were at this revision of the store. */
   readonly revision: Revision
-  /** How many ms ago the mirror was last known to be up to date. In normal operation this is at most `heartbeatMs`. */
+  /**
+   * How many ms ago the mirror was last known to be up to date. The node normally confirms this at least every
+   * `heartbeatMs` (an option of `db.mirror`, default 1000).
+   */
   readonly staleMs: number
   /**
    * Whether the mirror may be out of date. It is true if `staleMs` has reached three times `heartbeatMs`, or if the
@@ -138,8 +141,8 @@ export interface Mirror<T = unknown> extends ReadonlyMap<Key, T>, AsyncDisposabl
   readonly error: Error | undefined
   /**
    * Waits until the mirror has reached a revision. For example, pass the revision of your own write to be sure that the
-   * mirror shows that write. If the write was to a key outside the mirror's prefix, the wait can take up to
-   * `heartbeatMs`.
+   * mirror shows that write. The mirror learns of a revision outside its prefix only from the node's next heartbeat, so
+   * that wait can take up to `heartbeatMs` (an option of `db.mirror`, default 1000).
    *
    * @throws `TIMEOUT` - the revision was not reached within `timeoutMs` (default 5000).
    * @throws `STOPPED` - the mirror is closed.
