@@ -147,8 +147,8 @@ export interface Change {
   readonly previousRevision: Revision
   /**
    * When the key expires, or undefined if it has no TTL. For a removed key, it is the expiry time that the key had. The
-   * time is in milliseconds on the cluster's own clock, so compare it with `db.status().clusterTime` and not with
-   * `Date.now()`.
+   * time is in milliseconds on the cluster's own clock, so compare it with the `clusterTime` in the node's status, and
+   * not with `Date.now()`.
    */
   readonly expiresAt: number | undefined
   /** Who made the change, if a plugin such as `auth` identified the caller. It is undefined for `expire`. */
