@@ -7,7 +7,10 @@
  */
 import type { CallOptions, Closed, Key, Revision } from './types.ts'
 
-/** A permission: `read`, `write` and `delete` apply to keys, `admin` to the cluster. */
+/**
+ * What a caller may do. `read`, `write` and `delete` allow those actions on keys. `admin` allows managing the cluster,
+ * for example its members, tokens and backups.
+ */
 export type Permission = 'read' | 'write' | 'delete' | 'admin'
 
 /** A permission that a call needs: for a key, for all keys with a prefix, or for the cluster. */
@@ -180,21 +183,29 @@ export interface AppliedBatch {
   readonly changes: readonly Change[]
 }
 
-/** The events of this node, for `ctx.on` and `db.on`. */
+/**
+ * The events of this node. A plugin listens to them with `ctx.on`. An application can listen to `leader`, `stall` and
+ * `stopped` with `db.on`.
+ */
 export interface NodeEvents {
-  /** The node has recovered and takes part in the cluster. `restartedAfter` is the failure of the node that it replaces. */
+  /**
+   * The node has loaded its stored data, and takes part in the cluster. If the node has restarted itself after a
+   * failure, `restartedAfter` is the error that caused the restart.
+   */
   started: {
     readonly appliedIndex: number
     readonly revision: Revision
     readonly restartedAfter?: Error | undefined
   }
   /**
-   * Emitted when the leader or the term changes. `leader` is an id as in `Status.leader`. On PostgreSQL, `isSelf` is
-   * never true, so use `elect` to run work on one node.
+   * The cluster's leader has changed, or a new Raft term (election round) has begun. `leader` is the leader's id, or
+   * null if none is known. `isSelf` says whether this node is the leader.
+   *
+   * On PostgreSQL, `isSelf` is never true. To run work on only one node, use `db.elect` instead.
    */
   leader: { readonly leader: string | null; readonly term: number; readonly isSelf: boolean }
-  /** The event loop was blocked for this long. */
+  /** The node's event loop was blocked for `durationMs` milliseconds. */
   stall: { readonly durationMs: number }
-  /** The node has stopped; the last event. */
+  /** The node has stopped. No event follows this one. */
   stopped: Closed
 }

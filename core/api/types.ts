@@ -113,7 +113,8 @@ export interface WriteOptions extends GuardedOptions {
 export interface PutOptions extends WriteOptions {
   /**
    * The number of seconds until the key expires, greater than 0. If you leave it out or pass null, the key does not
-   * expire, even if it had a time to live before. So you can pass on the `ttl` of an `Entry` as it is.
+   * expire, even if it had a time to live before. To keep the time that a key has left, read the key with `getEntry`
+   * and pass the entry's `ttl`.
    */
   readonly ttl?: number | null | undefined
 }
@@ -435,8 +436,8 @@ export interface MemberState {
   /** The version of Concord that the member runs. */
   readonly version: string
   /**
-   * The rules by which members apply log entries have a version number, and this is the highest one that the member
-   * supports. It is absent if the member supports only version 4 or lower.
+   * The newest version of the rules for applying log entries that the member supports. These rules are numbered
+   * separately from Concord's releases. The field is absent if the number is 4 or lower.
    */
   readonly maxApplyVersion?: number | undefined
   // COMPAT(wire, 24d8b6fd): members of that build report none.
@@ -477,22 +478,21 @@ export interface MemberState {
   readonly memory?: MemoryLimits | undefined
 }
 
-/** How much data a node can hold, in bytes. */
+/** How much data a node can hold, in bytes. Both its memory and its disk set a limit. */
 export interface MemoryLimits {
   /**
-   * The most that keys, values and indexes may take together. It is the smaller of `memoryQuotaBytes` and
-   * `volumeQuotaBytes`. In a `MemberState`, however, it is always the limit that memory sets, even if the disk sets a
-   * lower one.
+   * The most that keys, values and indexes may take together. In `db.status()`, it is the smaller of the next two
+   * limits. In a member's `state` from `db.cluster.status()`, it is the memory limit alone.
    */
   readonly quotaBytes: number
   /**
-   * The limit that memory sets. It is `limits.memoryBytes` if the config has that option, and otherwise what the node's
-   * container or machine can hold. If this field is absent, the limit equals `quotaBytes`.
+   * The memory limit. You can set it with `limits.memoryBytes` in the config. By default it is what the node's
+   * container or machine can hold. If this field is absent, read `quotaBytes` instead.
    */
   readonly memoryQuotaBytes?: number | undefined
   /**
-   * The limit that the disk sets. The volume of `storage.dir` must have room for the log and for two copies of the
-   * data. This field is absent if the node has no data directory.
+   * The disk limit. It leaves room on the volume of `storage.dir` for the log and for two copies of the data. This
+   * field is absent if the node has no data directory.
    */
   readonly volumeQuotaBytes?: number | undefined
   /**
@@ -501,8 +501,8 @@ export interface MemoryLimits {
    */
   readonly heapQuotaBytes: number
   /**
-   * The limit during a restore, when the node holds both the old and the new data. It is what the node's container or
-   * machine can hold, or `quotaBytes` if that is more.
+   * The limit while a backup is restored, when the node holds both the old and the new data. It is what the node's
+   * container or machine can hold, but at least `quotaBytes`.
    */
   readonly capacityBytes: number
 }
@@ -577,8 +577,8 @@ export interface Status {
   /** The id of the cluster. It is an empty string while the node belongs to no cluster. */
   readonly clusterId: string
   /**
-   * Describes what the node is waiting for before it can be ready, and why. It is null if the node is ready, is
-   * leaving, has stopped, or lacks only a leader.
+   * Says in words what the node is waiting for before it can be ready, and why. It is null if the node is ready. It is
+   * also null if `readiness` says it all: the node is leaving, has stopped, or lacks only a leader.
    */
   readonly waitsFor: string | null
   /** The version of Concord that the node runs. */
@@ -643,8 +643,8 @@ export interface Status {
    */
   readonly stalls: { readonly count: number; readonly worstMs: number }
   /**
-   * Counts, by plugin name, how often a plugin's slice has thrown an error or returned an invalid result since the node
-   * started. A slice is the code with which a plugin applies its own commands on every node.
+   * How often each plugin's slice has failed since the node started, by plugin name. A slice is the code with which a
+   * plugin applies its own commands on every node. It fails if it throws or returns an invalid result.
    */
   readonly sliceFailures: Readonly<Record<string, number>>
   /**

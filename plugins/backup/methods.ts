@@ -78,8 +78,9 @@ export interface RestoreReport {
   /** The number of your own keys that were restored from the backup. The keys of plugins are not counted. */
   readonly restored: number
   /**
-   * The number of your own keys that existed before the restore (under `prefix`, if you gave one), all of which it
-   * replaced or deleted. A dry run counts only the keys that would be gone afterwards.
+   * The number of your own keys that the restore cleared away. A restore replaces everything (under `prefix`, if you
+   * gave one), so this includes keys that then came back from the backup. In a dry run, it counts only the keys that
+   * would not come back.
    */
   readonly removed: number
   /** The number of keys that were not restored, because their TTL has run out since the backup was made. */

@@ -27,34 +27,33 @@ export interface WatchSelection {
 /** The options of a watch: which changes it delivers, and where it starts. */
 export interface WatchOptions extends CallOptions {
   /**
-   * Watches only the keys that start with this text, which may have up to 2048 characters. By default all keys are
-   * watched. The caller needs the permission `read` on the prefix. If you pass a `glob`, it is enough to have `read` on
-   * the part of the glob before its first `*`.
+   * Watches only the keys that start with this text, which may have up to 2048 characters. If it is left out or
+   * undefined, all keys are watched. The caller needs the permission `read` on the prefix.
    */
   readonly prefix?: string | undefined
   /**
-   * Watches only this key, which need not exist. The caller needs the permission `read` only on this key. Take care
-   * with `key: undefined`. It counts as left out, so the watch then selects all keys, as it does with
-   * `prefix: undefined`.
+   * Watches only this key, which need not exist. The caller needs the permission `read` only on this key. Beware that
+   * `key: undefined` counts as left out, so the watch then selects all keys.
    */
   readonly key?: Key
   /**
-   * Watches only these keys, which need not exist. Use it instead of `key` for 1 to 500 keys. The caller needs the
-   * permission `read` only on these keys. If the watch has `selections`, the limit of 500 applies to all of them
-   * together.
+   * Watches only these 1 to 500 keys, which need not exist. Use it instead of `key`. The caller needs the permission
+   * `read` only on these keys.
    */
   readonly keys?: readonly Key[]
   /**
    * Watches only the keys that match this pattern from start to end, such as `user:*:name`. `*` stands for any
-   * characters, and every other character stands for itself. The pattern may have up to 2048 characters.
+   * characters, and every other character stands for itself. The pattern may have up to 2048 characters. It is enough
+   * for the caller to have the permission `read` on the part before the first `*`, here `user:`.
    */
   readonly glob?: string | undefined
   /**
    * Watches only the keys in which this regular expression finds a match, at any position.
    *
-   * If you pass a string, it must use the RE2 syntax, and the node needs the package `re2js`. The string may have up to
-   * 500 characters, and may compile to at most 600 steps (a measure of its complexity). You can pass a `RegExp` object
-   * only in the node's own process, and not if you use the option `shared` or `thread`.
+   * - A string must use the RE2 syntax, and the node needs the package `re2js`. The string may have up to 500
+   *   characters, and may compile to at most 600 steps (a measure of its complexity).
+   * - A `RegExp` object cannot be sent to another process or thread. So it does not work with `connect()`, or with the
+   *   config option `shared` or `thread`.
    */
   readonly regex?: string | RegExp | undefined
   /**
@@ -69,8 +68,8 @@ export interface WatchOptions extends CallOptions {
   readonly types?: readonly Change['type'][] | undefined
   /**
    * Follows 1 to 32 named sets of keys in one watch. Use it instead of the options above. Each change lists the names
-   * of the selections that it matches. The caller needs the permission `read` for every selection. The regular
-   * expressions of all selections together may compile to at most 1200 steps.
+   * of the selections that it matches. The caller needs the permission `read` for every selection. All selections
+   * together may have at most 500 `keys`, and 1200 steps of `regex`.
    */
   readonly selections?: readonly WatchSelection[] | undefined
   /**
@@ -86,12 +85,12 @@ export interface WatchOptions extends CallOptions {
   readonly after?: Revision | undefined
   // COMPAT(wire, e996b295): nodes of that build ignore it.
   /**
-   * Lets a resumed watch notice that the store has lost writes. Pass the `mark` of the batch whose revision you pass as
-   * `after` (see the option `marks`). If the store has lost that revision and has reached the same number again with
-   * other writes, the watch fails with `REVISION_UNKNOWN`. By default this is not checked.
+   * Lets a resumed watch notice that the store has lost writes, for example by starting on an older copy of its data.
+   * The store then uses revision numbers again, so `after` may now stand for a different write. Pass the `mark` of the
+   * last batch that you processed (see `marks`), and the watch fails with `REVISION_UNKNOWN` in that case.
    *
-   * Nodes of earlier versions ignore this option. The check is also skipped if the last change up to that revision was
-   * no longer kept when the mark was made, and is not kept now either.
+   * The check compares the last change up to `after`. It is skipped if that change was missing from the node's history
+   * both when the mark was made and now. Nodes of earlier versions ignore this option.
    */
   readonly afterMark?: string | undefined
   /**
@@ -104,13 +103,14 @@ export interface WatchOptions extends CallOptions {
    * false. The keys of the snapshot arrive as changes of the type `put`, so if you pass `types`, it must include `put`
    * for you to see them.
    *
-   * If you also pass `after`, you get a snapshot only if the changes after that revision are no longer kept. Likewise,
-   * if you read so slowly that your next changes are no longer kept, the watch continues with a new snapshot.
+   * A node keeps changes only for a while. If you read so slowly that your next changes are gone, the watch continues
+   * with a new snapshot. If you pass `after`, the watch begins with a snapshot only if the changes after that revision
+   * are gone.
    */
   readonly snapshot?: boolean | undefined
   /**
    * Adds the field `previous` to each change, with the value that the key had before. Default false. If that value was
-   * too large for the node to keep, the watch treats the batch as if it exceeded `maxBatchBytes`.
+   * too large for the node to keep, the batch cannot be delivered. `maxBatchBytes` says what happens then.
    */
   readonly previous?: boolean | undefined
   /**
@@ -122,8 +122,8 @@ export interface WatchOptions extends CallOptions {
   /**
    * The maximum size of the selected changes in one batch, in bytes, from 1024 bytes to 64 MiB. Default 32 MiB.
    *
-   * A larger batch is not delivered, so you must assume that any selected key has changed. With `snapshot: true`, you
-   * get a snapshot of the current keys instead. Otherwise the watch ends with `COMPACTED`.
+   * A larger batch is not delivered. Instead, the watch ends with the error `COMPACTED`, or sends a new snapshot if you
+   * passed `snapshot: true`. Either way, assume that any selected key has changed.
    *
    * Compressed values count with their compressed size. Their uncompressed size may be up to 256 MiB for each batch.
    */
@@ -174,11 +174,14 @@ export interface WatchedChange<T = unknown> {
 }
 
 /**
- * What a watch delivers at each step: all selected changes of one revision, such as those of one transaction. The
- * changes of a revision are never split over several batches, and are the same on every node.
+ * What a watch delivers at each step. There are three kinds of batches:
  *
- * There are two other kinds of batches. A snapshot of the current keys arrives in several batches. Empty batches only
- * report how far the watch has got, and each node sends them at its own times.
+ * - A normal batch has all selected changes of one revision, such as those of one transaction. These changes are never
+ *   split over several batches, and are the same on every node.
+ * - A snapshot batch has some of the keys that currently exist. You get these only with the option `snapshot`.
+ * - An empty batch has no changes, and only reports how far the watch has got. Each node sends these at its own times.
+ *
+ * All three kinds use the following fields.
  */
 export interface WatchBatch<T = unknown> {
   /**
@@ -188,21 +191,19 @@ export interface WatchBatch<T = unknown> {
   readonly revision: Revision
   // COMPAT(wire, e996b295): nodes of that build do not send it.
   /**
-   * Identifies the store's history up to `revision`, if the watch has the option `marks`. Save it together with
-   * `revision`, and pass it as `afterMark` when you resume. It is an opaque string of at most 100 characters. In a
-   * snapshot, only the last batch has a mark. Nodes of earlier versions do not send it.
+   * Lets a resumed watch notice that the store has lost writes in the meantime. Save this opaque string (at most 100
+   * characters) with `revision`, and pass it as `afterMark` when you resume.
+   *
+   * You get marks only with the option `marks`, and not from nodes of earlier versions. In a snapshot, only the last
+   * batch has one.
    */
   readonly mark?: string | undefined
   /**
-   * When the changes were committed, by the cluster's clock, which counts the ms since the cluster was created. In a
-   * snapshot, it is the time at which the keys were read. In any other batch without changes, it is the current time as
-   * the node knows it.
+   * When the changes were committed, in ms since the cluster was created. A snapshot batch has the time at which the
+   * keys were read, and an empty batch has the current time as the node knows it.
    */
   readonly clusterTime: number
-  /**
-   * When the changes were committed, in ms since 1970 UTC by the leader's wall clock. It is absent in snapshots and in
-   * batches without changes.
-   */
+  /** When the changes were committed, in ms since 1970 UTC by the leader's wall clock. Only normal batches have it. */
   readonly wallTime?: number | undefined
   /**
    * The changes, in the order in which they were made. An empty list means that no selected key has changed up to
@@ -221,12 +222,12 @@ export interface WatchBatch<T = unknown> {
    */
   readonly leaderlessMs?: number | undefined
   /**
-   * For how many ms the watch has had no connection to a node. This applies only if you use `connect`, `shared` or
-   * `thread`.
+   * For how many ms the watch has had no connection to a node. This can happen only if the node may run in another
+   * process or thread: with a client from `connect()`, or with the config option `shared` or `thread`.
    *
-   * After 2 seconds without a node, the watch delivers an empty batch with this field, and then another with each
-   * heartbeat. These batches repeat the `revision` and `clusterTime` of the batch before them. When the watch has a
-   * node again, the field is 0 in the next batch.
+   * After 2 seconds without a connection, the watch delivers an empty batch with this field, and then another with each
+   * heartbeat. These batches repeat the last `revision` and `clusterTime`. In the first batch after reconnecting, the
+   * field is 0.
    */
   readonly disconnectedMs?: number | undefined
   /**
@@ -338,15 +339,17 @@ export interface MessageInfo {
 }
 
 /**
- * A range of revisions whose messages a subscriber can no longer get. The range does not necessarily contain any
- * message for this subscriber.
+ * A gap in a subscription, as passed to `onMissed`. Any messages that were published in this range of revisions can no
+ * longer be delivered. There may have been none.
  */
 export interface MissedMessages {
   /** The start of the gap. The subscriber has received all messages up to this revision. */
   readonly after: Revision
   /**
-   * The end of the gap. The subscription continues with the messages after this revision. It is lower than `after` if
-   * the store has lost writes, and so uses their revision numbers again.
+   * The end of the gap. The subscription continues with the messages after this revision.
+   *
+   * Normally this is higher than `after`. It can be lower if the store has lost writes, because the store's revision
+   * then goes back.
    */
   readonly revision: Revision
 }

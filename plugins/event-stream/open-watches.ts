@@ -28,9 +28,9 @@ export interface WatchStats {
   /** Number of watches by key prefix, for the 100 prefixes with the most watches. */
   readonly byPrefix: Readonly<Record<string, number>>
   /**
-   * How far the slowest watch is from missing changes, from 1 to 0. At 1, it has read all changes that the node keeps.
-   * At 0, the changes that it needs next may be deleted at any moment, or already have been. It is 1 if there is no
-   * watch.
+   * How safe the slowest watch is from missing changes, from 0 to 1. A node keeps only a limited history of changes. At
+   * 1, the watch has read all of it, or there is no watch. At 0, the changes that the watch needs next are about to be
+   * deleted, or already gone.
    */
   readonly historyLeft: number
 }

@@ -34,10 +34,12 @@ export interface Selection<T = unknown> {
    */
   readonly glob?: string
   /**
-   * Matches keys in which this regular expression is found, at any position. If you pass a string, it must use the RE2
-   * syntax, which runs in linear time, and the package `re2js` must be installed. The string can have at most 500
-   * characters and compile to at most 600 steps (`^.{1,255}$`, for example, takes 513). If you pass a `RegExp` object,
-   * it runs as it is. That works only in the node's own process, and not with the options `shared` or `thread`.
+   * Matches keys in which this regular expression is found, at any position.
+   *
+   * - A string must use the RE2 syntax, which runs in linear time, and needs the package `re2js`. It can have at most
+   *   500 characters, and compile to at most 600 steps (a measure of complexity: `^.{1,255}$` takes 513).
+   * - A `RegExp` object runs as it is, but cannot be sent to another process or thread. So it does not work with
+   *   `connect()`, or with the config option `shared` or `thread`.
    */
   readonly regex?: string | RegExp
   /**
@@ -52,8 +54,7 @@ export interface Selection<T = unknown> {
   readonly range?: readonly [from: string, to: string]
   /**
    * Matches keys whose value satisfies this condition. Pass an object such as `{ path: 'age', gte: 18 }`, or a function
-   * that returns true or false. A function works only in the node's own process, and not with the options `shared` or
-   * `thread`.
+   * that returns true or false. Like a `RegExp` object, a function cannot be sent to another process or thread.
    */
   readonly where?: Filter | ((value: T, entry: Entry<T>) => boolean)
 }

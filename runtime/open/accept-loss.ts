@@ -13,16 +13,14 @@ import { didYouMean } from '../../core/base/hints.ts'
 /** The second argument of `open`. These options apply only to one start of the node, so a config cannot contain them. */
 export interface StartAct {
   /**
-   * Lets the node carry on in two situations in which that can lose writes. Otherwise the option has no effect. The
-   * default is false.
+   * Lets the node carry on even though writes may be lost. Default false. It has an effect in only two situations:
    *
-   * The first situation is a power failure while `storage.fsync` was not `always`. The node may then have lost
-   * acknowledged writes, so it normally does not vote until it has caught up with a leader. With this option it votes
-   * anyway, and writes that no other member has are lost. The node records your decision on disk, so you need to pass
-   * the option only once.
-   *
-   * The second situation is that a plugin now fails to apply a write in the node's log that it applied successfully
-   * before. With this option the node starts anyway, and that write is lost.
+   * - The power failed while `storage.fsync` was not `always`, so the node may have lost acknowledged writes. Normally
+   *   the node then does not vote in elections until it has caught up with a leader. With this option it votes anyway,
+   *   and writes that no other member has are lost. The node records your decision on disk, so you need to pass the
+   *   option only once.
+   * - At start, the node replays the writes in its log, and a plugin fails on a write that it once applied
+   *   successfully. With this option the node starts anyway, and that write is lost.
    */
   readonly acceptLoss?: boolean | undefined
 }

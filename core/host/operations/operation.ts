@@ -534,13 +534,22 @@ export interface Operation<Input = never, Result = unknown, in Service = never> 
   readonly '~types'?: (input: Input) => Result
 }
 
-/** Options of every call of an operation, in addition to its input. */
+/**
+ * The options of an operation, which is a method that a plugin adds, such as `db.schedules.pause`. Pass them in the
+ * same object as the method's own input.
+ */
 export interface OperationOptions extends CallOptions {
-  /** Consistency of the reads that the operation makes. */
+  /** How fresh the data that the operation reads must be. */
   readonly consistency?: Consistency | undefined
-  /** Makes a retry of the same call safe, if the operation accepts a request id. */
+  /**
+   * A unique string of your choice that makes the call safe to retry. If you repeat the call with the same id, its
+   * write is applied only once. An operation that does not support request ids refuses this option.
+   */
   readonly requestId?: string | undefined
-  /** The guard of each write that the operation makes, if its effect is `write`. */
+  /**
+   * Applies the operation's writes only while the guard's key, such as a lock, still exists. This option is only for
+   * operations that write keys.
+   */
   readonly guard?: Guard | undefined
 }
 

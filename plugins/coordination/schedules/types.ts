@@ -9,21 +9,21 @@ export interface ScheduleOptions extends CallOptions {
    */
   readonly timeZone?: string | undefined
   /**
-   * Whether to make up for a run that was due while no process was running the schedule. If true, the job runs at once
-   * for the latest planned time that has passed. Planned times that are not made up for count as `missed`. Default
+   * Whether to make up for runs that were due while no process had the schedule open. If true, the job runs at once,
+   * but only for the latest of those times. The other times are counted as `missed` in `db.schedules.list()`. Default
    * false.
    */
   readonly catchUp?: boolean | undefined
   /**
-   * How many runs may queue up when they come due while another run is in progress, or while the store is unavailable.
-   * It ranges from 1 to 1000, and the default is 100. If more come due, the oldest are skipped. The same limit applies
-   * separately to waiting retries.
+   * How many runs may wait to start, from 1 to 1000. Default 100. A run waits if it is due while another run is in
+   * progress, or while the store is unavailable. If too many are waiting, the oldest are skipped. Retries have their
+   * own queue of the same size.
    */
   readonly backlog?: number | undefined
   /**
-   * How long Concord waits for a sign of life from the process that runs the job, in seconds, from 0.1 to 86,400. After
-   * that, the run counts as lost and the next run may start. Default 10. The process renews its run automatically, so
-   * this does not limit how long a job may take.
+   * How soon Concord notices that the process running the job has died, in seconds, from 0.1 to 86,400. Default 10. If
+   * the process sends no heartbeat for this long, its run counts as lost, and the next run may start. Heartbeats are
+   * automatic, so the job itself may take longer.
    */
   readonly ttl?: number | undefined
   /**
@@ -146,8 +146,8 @@ export interface ScheduleInfo {
   /** The name of the schedule. */
   readonly name: string
   /**
-   * The cron expression. If processes pass different expressions, this is the expression of the process that started
-   * the schedule last. Once no process uses that expression any more, the expression of another process replaces it.
+   * The cron expression. If processes open the schedule with different expressions, the one that was passed last
+   * applies. When no process uses that one any more, the schedule switches to the expression of a remaining process.
    */
   readonly cron: string
   /** The time zone of that expression. */
@@ -170,12 +170,12 @@ export interface ScheduleInfo {
   /** How many runs are waiting to start. This includes retries, and runs that `db.schedules.run` requested. */
   readonly waiting: number
   /**
-   * How many runs have ended with each outcome since the schedule was first stored. Each retry counts as a run, and
-   * `db.schedules.remove` resets the counts.
+   * How many runs have ended with each outcome, such as `ok` or `failed`, since the schedule was first stored. Each
+   * retry counts as a run, and `db.schedules.remove` resets the counts. Two more numbers count runs that never started:
    *
-   * `skipped` counts the planned times that fell into a pause, and the runs and retries that were dropped because more
-   * than `backlog` were waiting. `missed` counts the planned times that passed while no process had the schedule open.
-   * Each period without a process adds at most 1000 to `missed`.
+   * - `skipped`: The run was due while the schedule was paused. Or the run or retry was dropped, because more were
+   *   waiting than the option `backlog` allows.
+   * - `missed`: The run was due while no process had the schedule open. Each such period adds at most 1000.
    */
   readonly counts: Readonly<Record<Exclude<RunOutcome, 'running'> | 'skipped' | 'missed', number>>
 }

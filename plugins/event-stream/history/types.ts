@@ -104,24 +104,31 @@ export interface History<T = unknown> {
   readonly beforeGap?: Revision
 }
 
-/** The argument of `db.revert`. */
+/**
+ * The argument of `db.revert`, which writes an earlier value of a key again. To find that value, first call
+ * `db.history`. Its result lists the key's `changes`, and may also have `earliest`, the value from before the oldest
+ * change that is still kept.
+ */
 export interface RevertOptions extends WriteOptions {
   /** The key, which need not exist any more. The caller needs the permissions `read` and `write` on it. */
   readonly key: Key
   /**
-   * The revision whose value you want to bring back. Take it from a `put` or `touch` in the result of `db.history`, or
-   * from that result's field `earliest`.
+   * The revision whose value you want to bring back. Pass the `revision` of a change of the type `put` or `touch`, or
+   * pass `earliest.revision`.
    */
   readonly revision: Revision
   /**
-   * Writes only if the key still has this revision. With 0, it writes only if the key does not exist. Pass the field
-   * `current` of the history that you have read. The default is the revision that the key has when the call begins.
+   * Writes only if the key still has this revision, so that you do not overwrite a newer change. Pass the field
+   * `current` from the result of `db.history`. With 0, the key must not exist. The default is the revision that the key
+   * has when the call begins.
    */
   readonly ifRevision?: Revision | undefined
   /**
-   * The seconds until the key expires, which must be more than 0. By default the key gets the `ttl` that it had at that
-   * revision, counted from now. The TTL of the history's `earliest` value is not known, so that value is written
-   * without a TTL, unless it is still the current value.
+   * The seconds until the key expires, greater than 0. The default depends on the value that you bring back:
+   *
+   * - A value from `changes` gets the TTL that it had then, counted from now.
+   * - The `earliest` value gets no TTL, because its TTL is no longer known.
+   * - An `earliest` value that the key still has keeps its present TTL.
    */
   readonly ttl?: number | undefined
 }

@@ -88,7 +88,9 @@ export interface MirrorChange<T = unknown> {
   readonly previous: T | undefined
 }
 
-/** The events of `Mirror.on`. */
+/**
+ * The events of a mirror, which is the local copy of keys that `db.mirror` keeps up to date. Listen with `mirror.on`.
+ */
 export interface MirrorEvents<T = unknown> {
   /**
    * Values have changed, and the mirror already holds the new ones. All changes of a transaction arrive in one event.
@@ -96,11 +98,14 @@ export interface MirrorEvents<T = unknown> {
    * value the same, such as `touch`, causes no event.
    */
   change: { readonly revision: Revision; readonly changes: readonly MirrorChange<T>[] }
-  /** The schema has refused a value. Without a listener this is logged. */
+  /** A value has failed validation by the mirror's option `schema`. Without a listener, this is logged. */
   invalid: { readonly key: Key; readonly issues: readonly SchemaIssue[] }
-  /** `isStale` has become true. */
+  /**
+   * The mirror may be out of date, so `mirror.isStale` has become true. It was last known to be up to date `staleMs`
+   * milliseconds ago.
+   */
   stale: { readonly staleMs: number }
-  /** `isStale` has become false. */
+  /** The mirror is up to date again, so `mirror.isStale` has become false. */
   fresh: { readonly revision: Revision }
   /**
    * The mirror has ended with this error, and gets no more changes (see `Mirror.error`). Without a listener, the error
