@@ -227,8 +227,9 @@ export interface AuditMethods {
   /**
    * Checks this node's whole audit log, and reports any entries that were altered, removed, moved or added.
    *
-   * To also detect that entries were cut off the end, pass the `head` of an earlier report as the option `head`, in the
-   * form `SEQ:HASH`. The log must then still agree with that entry.
+   * A log whose newest entries were cut off still looks valid. To detect that too, save the `head` of each report,
+   * which has the sequence number (`seq`) and `hash` of the newest entry. Pass it to the next check as the string
+   * `head: 'SEQ:HASH'`. The check then notices if that entry is missing or has changed.
    *
    * @throws `INVALID_ARGUMENT` - `head` does not have the form `SEQ:HASH`.
    */
@@ -260,19 +261,20 @@ export interface AuditMethods {
     options: { readonly maxBytes: number } & CallOptions,
   ): Promise<{ readonly removed: readonly string[] }>
   /**
-   * Renews the TTL of a heartbeat key without filling the audit log, which treats this call like a read. The Socket.IO
-   * adapter uses this method, and applications do not need to call it.
+   * Renews the TTL of a heartbeat key, which is a key with a value such as `{ concordHeartbeat: 30 }`. The number is
+   * the TTL to set, in seconds. The audit log treats this call as a read, and by default does not record reads, so
+   * frequent renewals do not fill the log. The Socket.IO adapter uses this method, and applications need not call it.
    *
-   * A heartbeat key has a value such as `{ concordHeartbeat: 30 }`, and the call then sets the key's TTL to 30 seconds.
-   * If the key has any other kind of value, a longer TTL or no TTL, nothing changes and `renewed` is false. The caller
-   * needs the permissions `read` and `write` on the key.
+   * Nothing changes, and `renewed` is false, if the key is not a heartbeat key, never expires, or has more time left
+   * than that number. You need the permissions `read` and `write` on the key.
    */
   heartbeat(options: { readonly key: string } & CallOptions): Promise<{ readonly renewed: boolean }>
   /**
-   * Tells the node to accept its audit log as it is now, after the node has found that entries were removed.
+   * Acknowledges that entries are missing from this node's audit log, so that the node trusts the remaining log again.
    *
-   * With the option `anchorMs`, the node regularly saves the hash of its newest entry in the store, as an "anchor". If
-   * the anchored entry disappears from the log, the node saves no more anchors until you call this method.
+   * This matters if you set the plugin's option `anchorMs`. The node then regularly saves an "anchor" in the store: the
+   * hash of the newest log entry. If that entry later disappears from the log, the node stops saving anchors. Call this
+   * method to make it resume.
    */
   accept(options?: CallOptions): Promise<void>
 }

@@ -121,9 +121,9 @@ export interface AuthService {
   /** Returns all tokens, without their secrets. */
   listTokens(): Promise<TokenInfo[]>
   /**
-   * Revokes a token. Once the promise has resolved, no further write with that token is applied. Within a second, every
-   * node that is in contact with a leader refuses the token for all calls. `revoked` is false if there is no such
-   * token.
+   * Revokes a token. Writes with that token are refused as soon as this call resolves. Reads and other calls are
+   * refused within a second, on every node that is in contact with the cluster's leader. In the result, `revoked` is
+   * false if there is no such token.
    *
    * `id` is the token's id, or its secret string.
    *

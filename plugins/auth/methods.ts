@@ -24,9 +24,9 @@ export interface TokenMethods {
    */
   create(token: NewToken & GuardedOptions): Promise<TokenInfo & { readonly token: string }>
   /**
-   * Revokes a token. Once the promise has resolved, no further write with that token is applied. Within a second, every
-   * node that is in contact with a leader refuses the token for all calls. `revoked` is false if there is no such
-   * token.
+   * Revokes a token. Writes with that token are refused as soon as this call resolves. Reads and other calls are
+   * refused within a second, on every node that is in contact with the cluster's leader. In the result, `revoked` is
+   * false if there is no such token.
    *
    * @throws `CHANGE_REFUSED` - the change would leave no permanent (non-expiring) token with the permission `admin`.
    *   Nothing was changed. Pass `force: true` to make the change anyway.

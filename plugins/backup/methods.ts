@@ -168,11 +168,12 @@ export interface BackupMethods {
   }): Promise<{ readonly name: string }>
   /**
    * Deletes old backups that this cluster has created, and returns their names. It keeps the newest `keepCount`
-   * backups, and every backup that is younger than `keepDays` days. If you pass neither option, the values in the
-   * config apply. If you pass only one, the config's value for the other is not used.
+   * backups, and also every backup that is younger than `keepDays` days.
    *
-   * Only backups that pass verification are counted, so damaged files cannot push out good ones. The newest verified
-   * backup is always kept.
+   * By default, both numbers come from the config. If you pass either option, both config values are ignored. For
+   * example, `{ keepCount: 3 }` keeps just the newest three backups, even if others are only a day old.
+   *
+   * Damaged backups do not count towards `keepCount`, and the newest intact backup is always kept.
    *
    * To delete the old backups of another cluster instead, pass that cluster's id as `cluster`. You can find the id in
    * the result of `db.backup.list`.

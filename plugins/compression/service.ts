@@ -77,10 +77,10 @@ export interface CompressionService {
   /**
    * Compresses a value for your own use, and returns a `CompressedValue` that you can pass to `decompress`.
    *
-   * You get the original value back if it is smaller than the threshold, or if compression would not make it smaller.
-   * Numbers, bigints, booleans and null are never compressed.
+   * You get the original value back if it has fewer bytes than the option `threshold` (default 1024), or if compression
+   * would not make it smaller. Numbers, bigints, booleans and null are never compressed.
    *
-   * @throws `INVALID_VALUE` - the store could not hold this value either, for example because it is a function.
+   * @throws `INVALID_VALUE` - the value is of a kind that Concord cannot store, such as a function.
    * @throws `VALUE_TOO_LARGE` - the value takes more than 16 MiB.
    * @throws `INVALID_OPTION` - an option is invalid.
    */
@@ -97,8 +97,8 @@ export interface CompressionService {
    */
   shouldCompress(value: unknown, options?: ThresholdOptions): boolean
   /**
-   * Compresses a value as a trial, even if it is below the threshold, and reports how much smaller it becomes. It can
-   * reject with the same errors as `compress`.
+   * Reports how much smaller compression would make a value. It also measures values that are too small for a write to
+   * compress them. It can reject with the same errors as `compress`.
    */
   stats(value: unknown, options?: MethodOptions): Promise<CompressionStats>
   /** Returns the compression options of this node, with all defaults filled in. */

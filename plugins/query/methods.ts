@@ -140,13 +140,14 @@ export interface QueryMethods {
    * The keys are deleted in batches of at most `limits.batch` keys (an option in the config). Each batch is atomic, but
    * the call as a whole is not. `timeoutMs` is the time limit for all batches together.
    *
-   * With access control on, the caller needs the permission `delete` on the `prefix`. For a `glob`, the part before its
-   * first `*` counts as the prefix. Keys that the caller may not read are not deleted.
+   * With access control on, you need the permission `delete` on the selection's `prefix`. If you select with a `glob`
+   * such as `logs/*.tmp`, you need it on `logs/`, the part before the first `*`. Keys that you may not read are not
+   * deleted.
    *
-   * @throws `INVALID_ARGUMENT` - the selection may match every key, and you did not confirm that with `all: true`.
-   *   Nothing was deleted.
-   * @throws `TIMEOUT` and other errors with the outcome `unknown` - some keys may have been deleted. Repeat the call to
-   *   delete the others.
+   * @throws `INVALID_ARGUMENT` - the selection could match every key. If you mean that, pass `all: true`. Nothing was
+   *   deleted.
+   * @throws `TIMEOUT` and other errors whose `outcome` is `unknown` - some keys may have been deleted. Repeat the call
+   *   to delete the others.
    */
   deleteWhere<T = unknown>(selection: DeleteSelection<T> & QueryOptions & GuardedOptions): Promise<Deletion>
 }

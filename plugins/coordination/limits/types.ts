@@ -223,19 +223,20 @@ export interface LimitPage {
 /** What the plugin `coordination` adds to the store for rate limits. The caller needs `write` for the key `limits/KEY`. */
 export interface LimitMethods {
   /**
-   * Counts a call against a rate limit that all processes and nodes share. The limit allows `limit` units in `window`
-   * seconds, and a call normally uses one unit. A call over the limit resolves with `ok: false`.
+   * Checks a rate limit that all processes and nodes share, and counts this call if the limit allows it. For example, `{
+   * limit: 5, window: 60 }` allows 5 calls in 60 seconds, and the sixth call resolves with `ok: false`. To make one
+   * call count as several, pass `cost`. To lock the key out for some seconds once it exceeds the limit, pass
+   * `blockFor`.
    *
-   * If the store cannot count the call, for example during an outage, the call rejects like any other write. If the
-   * reason is a lack of memory, the option `whenFull` can choose an answer instead. The caller needs the permission
-   * `write` on `limits/KEY`.
+   * Counting is a write, so the call can reject like any other write, for example during an outage. You need the
+   * permission `write` on `limits/KEY`.
    *
    * @param key says what is being limited, in 1 to 512 bytes of UTF-8.
    * @throws `INVALID_ARGUMENT` - the key or an option is invalid.
-   * @throws `MEMORY_FULL` - there is no memory left for a new counter, and `whenFull` is `error`.
-   * @throws `SLICE_MISSING`, `NOT_READY` - `blockFor` is used for the first time in this store, and not every member of
-   *   the cluster is known to support it. Either a member runs too old a version, or it is down and has not confirmed
-   *   its version.
+   * @throws `MEMORY_FULL` - there is no memory left for a new counter. To get an answer instead of this error, set the
+   *   option `whenFull` to `allow` or `refuse`.
+   * @throws `SLICE_MISSING`, `NOT_READY` - the first use of `blockFor` in a store needs every member of the cluster to
+   *   confirm that it supports the option. One member is too old, or is down and has not confirmed it.
    *
    * @example
    * ```ts
@@ -245,8 +246,8 @@ export interface LimitMethods {
    */
   limit(key: string, options: LimitOptions): Promise<LimitResult>
   /**
-   * Removes all rate-limit counters of a key, which also ends their blocks. Resolves with true if the key had a
-   * counter.
+   * Resets the rate limits of a key by removing all its counters. If the key was blocked through the option `blockFor`
+   * of `db.limit`, the block ends too. Resolves with true if the key had a counter.
    */
   resetLimit(key: string, options?: WriteOptions): Promise<boolean>
   /** The operations, which are also HTTP routes and commands. */
@@ -257,21 +258,23 @@ export interface LimitMethods {
      */
     take(input: LimitTakeOptions): Promise<LimitResult>
     /**
-     * Adds to a counter that has no limit, like `db.limits.count` with the mode `add`. It also accepts the option
-     * `reserve`, which saves writes as it does for `db.limit`. Reserves are kept in the caller's process, so this
-     * method has no HTTP route.
+     * Adds to a counter and returns the new count, without enforcing a limit. It works like `db.limits.count` with the
+     * mode `add`, but also has the option `reserve`.
+     *
+     * `reserve` saves writes. With `reserve: 10`, your process adds up to 10 to the counter in one write, and answers
+     * the next calls from that amount without asking the store. Because your process must keep track of the amount,
+     * this method is not available over HTTP.
      */
     add(input: LimitAddOptions): Promise<LimitAddResult>
     /**
-     * Changes or reads a counter that has no limit, in one atomic step. Use it for a rate-limiting library that
-     * compares the count with a limit itself.
+     * Changes or reads a counter in one atomic step, without enforcing a limit. Use it with a rate-limiting library
+     * that only needs a place to count, and makes the decisions itself.
      *
      * @throws `INVALID_ARGUMENT`, and the errors of a write.
-     * @throws `MEMORY_FULL` - there is no memory left for a new counter, and either `mode` is `set` or
-     *   `plugins.coordination.limitsWhenFull` is `error`.
-     * @throws `SLICE_MISSING`, `NOT_READY` - this method is used for the first time in this store, and not every member
-     *   of the cluster is known to support it. Either a member runs too old a version, or it is down and has not
-     *   confirmed its version.
+     * @throws `MEMORY_FULL` - there is no memory left for a new counter. To get an answer instead, set
+     *   `plugins.coordination.limitsWhenFull` to `allow` or `refuse`. That setting does not apply to `mode: 'set'`.
+     * @throws `SLICE_MISSING`, `NOT_READY` - the first use of this method in a store needs every member of the cluster
+     *   to confirm that it supports the method. One member is too old, or is down and has not confirmed it.
      */
     count(input: LimitCountOptions): Promise<LimitCountResult>
     /**

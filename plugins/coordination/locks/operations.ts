@@ -367,22 +367,26 @@ export interface LockOperations {
    */
   readonly list: MethodOf<typeof list>
   /**
-   * Removes the holder or waiter with this `id` from a lock. If you pass `fencingToken`, it is removed only if it has
-   * that token. If a removed holder is connected to the store, the `signal` of its lock aborts at once.
+   * Removes a caller from a lock, whether it holds the lock or is waiting for it. `db.locks.list` shows the `id` of
+   * each caller. If you remove a holder that is connected to the store, the `signal` of its lock aborts at once.
+   *
+   * A fencing token is the number that a caller gets each time it asks for the lock. Pass it as `fencingToken` to make
+   * sure that you do not remove a later request with the same `id`.
    */
   readonly release: MethodOf<typeof release>
   /**
-   * Adds a caller with a new `id` to the queue of a lock. This is a step of `db.lock`, so applications need not call
-   * it.
+   * Adds a caller to the queue of a lock. `db.lock` uses this method internally, so applications need not call it.
    *
-   * If you repeat the call with the same `id`, the caller keeps its place. With `isTry`, the caller either gets the
-   * lock at once or is left out of the queue.
+   * Choose a new `id` for each caller. Repeating the call with the same `id` is safe: the caller keeps its place in the
+   * queue.
    */
   readonly enqueue: MethodOf<typeof enqueue>
   /**
-   * Reports each of the given tickets when it stops waiting, and ends when all have been reported. A ticket is a
-   * caller's entry in the queue of a lock. With `untilLost`, a ticket is reported only when it is lost. This is a step
-   * of `db.lock`, so applications need not call it.
+   * Waits for news about tickets. A ticket is one caller's entry in the queue of a lock. `db.lock` uses this method
+   * internally, so applications need not call it.
+   *
+   * The stream reports a ticket when it gets the lock or is lost, which means that it is no longer in the queue. The
+   * stream ends when all the tickets that you passed have been reported.
    */
   readonly wait: MethodOf<typeof wait>
   /**

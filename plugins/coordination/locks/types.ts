@@ -78,23 +78,23 @@ export interface Lock extends HeldLock, AsyncDisposable {
 export interface LockMethod {
   /**
    * Waits for the lock `name`, runs your function while holding the lock, and then releases the lock. The call resolves
-   * with the result of the function, or rejects with its error. Concord renews the lock for as long as the function
-   * runs.
+   * with the result of the function, or rejects with its error.
+   *
+   * A lock has a time to live (`ttl`), which Concord renews while your function runs. If the renewals stop, for example
+   * during an outage, the lock is lost and passes to the next caller.
    *
    * Callers get the lock in the order in which they asked for it. Locks are not reentrant, so a function that asks for
-   * its own lock again waits for itself. The caller needs the permissions `read`, `write` and `delete` on
-   * `locks/NAME/`.
+   * its own lock again waits for itself. You need the permissions `read`, `write` and `delete` on `locks/NAME/`.
    *
    * @param name the name of the lock, 1 to 512 bytes of UTF-8.
-   * @throws `LOCK_HELD` - others still held the lock after `waitMs`.
-   * @throws `LOCK_LOST` - the lock was lost before the function returned. If the function throws, you get its error
-   *   instead. You also get `LOCK_LOST` if the lock was lost three times in a row before the function could start.
+   * @throws `LOCK_HELD` - the lock did not become free within the time that you set with the option `waitMs`.
+   * @throws `LOCK_LOST` - the lock was lost while the function ran, and the function did not throw an error of its own.
+   *   Or the function never started, because the lock was lost three times in a row while Concord was acquiring it.
    * @throws `OVERLOADED` - too many callers are waiting for this lock. The limit is
    *   `plugins.coordination.waitersPerLock`, by default 10,000.
    * @throws `INVALID_ARGUMENT`, `INVALID_TTL`, `INVALID_OPTION`, `VALUE_TOO_LARGE` - the name or an option is invalid.
-   * @throws `NO_LEADER`, `TIMEOUT` and the other errors of a write, if the store could not be reached or used. The
-   *   function was not called then. `timeoutMs` limits the wait for the cluster, whereas `waitMs` limits the wait for
-   *   other holders.
+   * @throws `NO_LEADER`, `TIMEOUT` and the other errors of a write: the store could not be reached or used, so the
+   *   function was not called. The option `timeoutMs` limits only this wait for the store, not the wait for the lock.
    *
    * @example
    * ```ts
@@ -255,12 +255,14 @@ export interface LeaderObserver<T = unknown> extends AsyncDisposable {
 /** The methods of elections. An election is the lock of the same name, held for as long as possible. */
 export interface ElectionMethods {
   /**
-   * Makes this process a candidate in the election `name`, in which one candidate at a time is the leader. The process
-   * remains a candidate until you close the candidacy. After it has lost the leadership, or after an outage, it joins
-   * the election again by itself.
+   * Enters this process as a candidate in the election `name`. One candidate at a time is the leader, and the others
+   * wait in a queue. Use the option `onLeader` to start your work when this process becomes the leader.
    *
-   * The call resolves once the candidate has joined the queue of candidates, without waiting for it to be elected. It
-   * also resolves if the first attempt fails for a temporary reason, and Concord then keeps trying in the background.
+   * The call resolves once the process has joined the queue, so it may not be the leader yet. If joining fails for a
+   * temporary reason, the call resolves anyway, and Concord keeps trying in the background.
+   *
+   * The process remains a candidate until you call `close()` on the result. It rejoins the queue automatically after an
+   * outage, or after losing the leadership.
    *
    * @throws `INVALID_ARGUMENT`, `INVALID_OPTION`, `INVALID_TTL` - the name or an option is invalid.
    * @throws `UNAUTHORIZED`, `FORBIDDEN` - the token is not valid, or lacks a permission.

@@ -295,23 +295,25 @@ export interface ScheduleOperations {
    */
   readonly remove: MethodOf<typeof remove>
   /**
-   * Asks for an extra run of a schedule's job now, even if the schedule is paused. The run starts in one of the
-   * processes that have the schedule open, as soon as no other run is in progress. If no process has the schedule open,
-   * the request waits for one. Like a planned run, the run gets a `guard`, and is retried according to `retries`.
+   * Requests an extra run of a schedule's job, even if the schedule is paused. The job starts as soon as some process
+   * has the schedule open and no other run is in progress. As in a planned run, the job gets a `guard`, and the
+   * schedule's option `retries` applies. You need the permissions `read` and `write` on `schedules/NAME/`.
    *
-   * By default the call resolves at once with `plannedMs`, the time that identifies the run. With `wait: true`, it
-   * resolves when the last attempt has ended, and `run` describes that attempt. The wait continues even if another
-   * process takes over the store. It lasts up to 24 days, unless you pass `timeoutMs` to this call. The store's default
-   * `timeoutMs` does not limit it.
+   * By default, the call resolves without waiting for the job. `plannedMs` in the result is a timestamp that identifies
+   * the run.
    *
-   * Several requests that have not started yet are merged into one run. A new request also replaces a waiting retry of
-   * an earlier request. The caller needs the permissions `read` and `write` on `schedules/NAME/`.
+   * With `wait: true`, the call resolves when the job and any retries have ended, and `run` in the result describes the
+   * last attempt. The call waits for up to 24 days, even across a failover. To wait less, pass `timeoutMs` to this
+   * call, because the store's default timeout does not apply.
+   *
+   * Requests do not pile up. If an earlier request is still waiting to start or to be retried, the two become one run.
    *
    * @throws `INVALID_ARGUMENT` - there is no schedule with this name.
-   * @throws `TIMEOUT`, `STOPPED` - with `wait`, the time ran out or the store was closed. If the store could not be
-   *   read for a minute, the call rejects with the error of that read. In all these cases, the run still takes place.
-   * @throws `CONFLICT` - with `wait`, the request has disappeared from the store, for example because a backup was
-   *   restored. The job may have run.
+   * @throws `TIMEOUT`, `STOPPED` - the time ran out, or the store was closed, while the call was waiting for the job.
+   *   The wait also fails, with the error of the read, if the store cannot be read for a minute. None of these errors
+   *   cancels the run.
+   * @throws `CONFLICT` - the request disappeared from the store while the call was waiting for the job, for example
+   *   because a backup was restored. The job may have run.
    */
   readonly run: MethodOf<typeof run>
   /**
@@ -321,9 +323,12 @@ export interface ScheduleOperations {
    */
   runAndWait(input: CallOptions & { readonly name: string }): Promise<{ plannedMs: number; run: RunInfo }>
   /**
-   * Pauses a schedule in all processes until you call `db.schedules.resume`. Planned times that fall into the pause are
-   * skipped. Runs and retries that were already waiting are held back until the pause ends. A run that is in progress
-   * continues, and `db.schedules.run` still starts runs.
+   * Pauses a schedule in all processes until you call `db.schedules.resume`. During the pause:
+   *
+   * - Runs that become due are skipped.
+   * - Runs and retries that were already waiting before the pause are postponed until it ends.
+   * - A run that is in progress continues.
+   * - You can still start a run with `db.schedules.run`.
    *
    * In the result, `changed` is false if the schedule was paused already. The caller needs the permissions `read` and
    * `write` on `schedules/NAME/`.
@@ -339,8 +344,9 @@ export interface ScheduleOperations {
    */
   readonly resume: MethodOf<typeof resume>
   /**
-   * Restarts the TTL of a run that is in progress, so that the run does not count as lost. In the result, `renewed` is
-   * false if the run has ended. This is a step of `db.schedule`, so applications need not call it.
+   * Tells the store that the process which runs a schedule's job is still alive. Without this call, the store would
+   * consider the run lost after `ttl` seconds. In the result, `renewed` is false if the run has ended. `db.schedule`
+   * uses this method internally, so applications need not call it.
    */
   readonly renew: MethodOf<typeof renew>
 }

@@ -183,26 +183,28 @@ export interface ScheduleInfo {
 /** `db.schedule`. */
 export interface ScheduleMethods {
   /**
-   * Runs `job` at the times that a cron expression plans. Several processes can call this with the same `name`, and for
-   * each planned time only one of them runs the job. If a run fails, is interrupted or is lost, it is repeated only if
-   * you set `retries`. Errors of the job go to `onError`.
+   * Runs `job` on a cron schedule. If several processes open a schedule with the same `name`, only one of them runs the
+   * job at each planned time. Errors of the job go to the option `onError`. A run that does not succeed is repeated
+   * only if you set the option `retries`.
    *
-   * The call resolves once the schedule is recorded in the store. It also resolves if the first attempt fails for a
-   * temporary reason, and Concord then keeps trying in the background. The caller needs the permissions `read`, `write`
-   * and `delete` on `schedules/NAME/`.
+   * The call resolves once the schedule is saved in the store. If saving fails for a temporary reason, the call
+   * resolves anyway, and Concord keeps trying in the background. You need the permissions `read`, `write` and `delete`
+   * on `schedules/NAME/`.
    *
-   * Runs do not overlap, with one exception. If a process dies or cannot reach the store for `ttl` seconds, its run
-   * counts as lost, and the next run may start although the old job may still be working. To be safe, stop the job when
-   * its `signal` aborts, and pass its `guard` to your writes.
+   * Runs normally do not overlap. But if the process that runs the job dies, or cannot reach the store for `ttl`
+   * seconds (default 10), Concord considers the run lost and lets the next one start. The old job may still be working
+   * then. To be safe, use the `signal` and `guard` that the job receives: stop when `signal` aborts, and pass `guard`
+   * to your writes, so that they are refused once the run is lost.
    *
-   * The schedule closes by itself when no planned run or retry is left. If all planned times are already in the past,
-   * Concord logs a warning. If you call this on a store from `db.with()`, the schedule also closes when the `signal` of
-   * that store aborts, or its `guard` no longer holds.
+   * Special cases:
    *
-   * If one process opens several schedules with the same name, it runs the job of the newest one that is still open.
-   *
-   * A process may lose its connection just as it claims a run, before the job has started. It then runs the job once it
-   * is connected again. But if eight other runs were lost in the meantime, the claimed run counts as lost too.
+   * - If no planned run or retry is left, the schedule closes by itself. If all its times are in the past from the
+   *   start, Concord also logs a warning.
+   * - If you open the schedule through `db.with({ signal, guard })`, it closes when that signal aborts or that guard
+   *   fails.
+   * - If one process opens the same name twice, as after a hot reload, the newest open schedule supplies the job.
+   * - If a process is disconnected just before it starts the job, it starts the job after reconnecting. It gives that
+   *   run up if eight other runs were lost in the meantime.
    *
    * @param name the name of the schedule, 1 to 512 bytes of UTF-8.
    * @param cron a cron expression with five fields, such as `0 3 * * *`, or with six fields, of which the first is the

@@ -31,13 +31,13 @@ export interface IndexMethods {
    * the call times out (`timeoutMs`, default 5000), the nodes still finish building the index, and you can repeat the
    * call to wait for it.
    *
-   * @throws `NOT_UNIQUE` - you asked for a unique index, but two existing keys have the same value. The index was not
-   *   created. If the caller may read both keys, `details.key` and `details.other` name them.
-   * @throws `INVALID_ARGUMENT` - a field of the definition is invalid, or a different index already has this name. The
-   *   existing index is kept.
+   * @throws `NOT_UNIQUE` - you asked for a unique index, but two existing keys have the same value in that field. The
+   *   index was not created. If you may read both keys, `details.key` and `details.other` name them.
+   * @throws `INVALID_ARGUMENT` - the definition is invalid, or a different index already has this name. The existing
+   *   index is kept.
    * @throws `SLICE_MISSING` - a member of the cluster does not support indexes, or has the plugin `query` turned off.
-   * @throws `UNSUPPORTED` - a plugin transforms the field before storing it, and has done so in an existing value.
-   *   `details.plugin` names that plugin. The index was not created.
+   * @throws `UNSUPPORTED` - a plugin has transformed the field in a stored value, for example by encrypting it, so the
+   *   index could not see the real content. `details.plugin` names the plugin. The index was not created.
    */
   create(index: NewIndex & GuardedOptions): Promise<{ readonly created: boolean }>
   /** Returns all indexes that this node knows of. */
