@@ -39,8 +39,8 @@ repairFirstVariable()
  * - With `shared`, one of the processes takes over and runs the node.
  * - If the data is in PostgreSQL and the database has lost writes, the node by default restarts and emits the event
  *   `restart`.
- * - With a plugin that manages the cluster's members, such as `autopilot`, a node can also restart after it was removed
- *   from its cluster.
+ * - With a plugin that manages the cluster's members, such as `autopilot`, the node also restarts in some cases, for
+ *   example if the cluster removed it while it was unreachable.
  *
  * @param act Options for this one start. The only one is `acceptLoss`, which lets a node carry on even if that loses
  *   writes.

@@ -116,7 +116,7 @@ export interface CacheLookupResult<T> {
  * - After a failed `set` or `delete`, a read of that key is a cache miss.
  * - After a failed `invalidate` or `clear`, every read is a cache miss.
  *
- * A cache can be typed by its values.
+ * In TypeScript, you can give a cache the type of its values.
  */
 export interface Cache<V = unknown> {
   /** Resolves with the cached value, or with undefined after a miss. */

@@ -260,9 +260,9 @@ export interface WatchMethod {
    * @throws `COMPACTED` - the watch would miss changes, because the node no longer keeps them, a backup was restored,
    *   or a batch exceeded the option `maxBatchBytes`. To recover, watch with `snapshot: true`, which delivers the
    *   current keys first. Or read the keys yourself, and watch with the error's `details.oldest` as `after`.
-   * @throws `REVISION_UNKNOWN` - the store does not know the revision `after`, for example because it comes from
-   *   another cluster. If `details.reason` is `'other-history'`, the store has lost writes, and that revision number
-   *   now stands for a different write.
+   * @throws `REVISION_UNKNOWN` - the store does not know the revision `after`, because the revision comes from another
+   *   cluster or the store has lost data. If `details.reason` is `'other-history'`, the store has since reused that
+   *   revision number for a different write.
    * @throws `OVERLOADED` - the caller has too many open watches on the node. The limit is `watchesPerCaller`, by
    *   default 10,000, and `details.count` says how many are open.
    * @throws `SNAPSHOT_TOO_OLD` - with `snapshot: true`, your loop read the current keys too slowly, three times in a
