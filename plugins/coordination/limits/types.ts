@@ -223,10 +223,11 @@ export interface LimitPage {
 /** What the plugin `coordination` adds to the store for rate limits. The caller needs `write` for the key `limits/KEY`. */
 export interface LimitMethods {
   /**
-   * Checks a rate limit that all processes and nodes share, and counts this call if the limit allows it. For example, `{
-   * limit: 5, window: 60 }` allows 5 calls in 60 seconds, and the sixth call resolves with `ok: false`. To make one
-   * call count as several, pass `cost`. To lock the key out for some seconds once it exceeds the limit, pass
-   * `blockFor`.
+   * Checks a rate limit that all processes and nodes share, and counts this call if it is allowed.
+   *
+   * For example, `{ limit: 5, window: 60 }` allows 5 calls in 60 seconds, and the sixth call resolves with `ok: false`.
+   * To make one call count as several, pass `cost`. To lock the key out for some seconds once it exceeds the limit,
+   * pass `blockFor`.
    *
    * Counting is a write, so the call can reject like any other write, for example during an outage. You need the
    * permission `write` on `limits/KEY`.
