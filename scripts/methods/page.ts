@@ -172,7 +172,7 @@ function typeSection(types: Types, type: Declaration): string[] {
   const docstring = [
     summary,
     ...parameters.filter((one) => !/^T\b/.test(one)).map((one) => `It has the type parameter \`${one}\`.`),
-  ].join(' ')
+  ].join('\n\n')
   if (node.type === 'TSInterfaceDeclaration') {
     const bases = node.extends.map((base) => {
       const text = source.code(base)
@@ -181,7 +181,7 @@ function typeSection(types: Types, type: Declaration): string[] {
         : `\`${text}\`${types.linksOf({ source, text })}`
     })
     const extension = bases.length === 0 ? '' : `Extends ${bases.join(', ')}.`
-    return [heading, `${docstring} ${extension}`, fieldList(types, types.fieldsOf(type))]
+    return [heading, docstring, extension, fieldList(types, types.fieldsOf(type))]
   }
   const alias = node.typeAnnotation
   const code = { source, text: source.code(alias) }
