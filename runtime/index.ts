@@ -34,7 +34,8 @@ repairFirstVariable()
  * cannot see it, so write `open<true>()` to get that type.
  *
  * Concord installs no signal handlers, and never ends your process. After a fatal error the node normally stops, and
- * every call rejects with `STOPPED`. In these cases you can keep using the same `db` instead:
+ * every call rejects with `STOPPED`. But in the following cases the store recovers, and you can keep using the same
+ * `db`:
  *
  * - With `shared`, one of the processes takes over and runs the node.
  * - If the data is in PostgreSQL and the database has lost writes, the node by default restarts and emits the event
@@ -49,8 +50,8 @@ repairFirstVariable()
  * @throws `PLUGIN_…` - A plugin could not be loaded or set up.
  * @throws `SLICE_MISSING`, `UNSUPPORTED` - The stored data needs a plugin or a version of Concord that this process
  *   lacks. You also get `UNSUPPORTED` if you use `thread` in a bundled application.
- * @throws `PLUGIN_NOT_ENABLED` - With `shared`, this config turns on a plugin that the running node lacks, and this
- *   process cannot take the node over to add the plugin.
+ * @throws `PLUGIN_NOT_ENABLED` - With `shared`, another process already runs the node, without a plugin that your
+ *   config turns on. To add the plugin, this process would have to run the node instead, and it cannot.
  * @throws `INVALID_OPTION` - `act` has an unknown option, or every user of the machine can write to the data directory.
  *   The directory's permissions are not checked on Windows, or on a volume without file modes.
  * @throws `DIRECTORY_LOCKED` - This process or another one already uses the data directory. To use one store from
@@ -114,15 +115,15 @@ async function openByConfig(config: Parameters<typeof configToOpen>[0], act: Sta
  *
  * With `lazy: true`, `connect` resolves even if no node is running yet, and each call waits up to its `timeoutMs` for a
  * node. `connect` still rejects an invalid target, option or config, and a directory that this process may not access.
- * You get the other errors below from the client's calls instead.
+ * Any other error in the list below appears only later, when you call a method of the client.
  *
  * @throws `CANNOT_CONNECT` - The directory or its data does not exist, no node runs there, the node does not respond,
  *   or this process may not access it. The message says which. The error's `retryable` is true if a node may still be
  *   starting.
  * @throws `INVALID_OPTION` - An option is unknown, or has an invalid value. Nothing was sent.
  * @throws `INVALID_ARGUMENT` - The target is not a directory, an http or https URL, or a list of these.
- * @throws `UNAUTHORIZED`, `OVERLOADED`, `NOT_READY`, `STOPPED`, `UNSUPPORTED` - The client tried every URL, and no node
- *   accepted it. You get the most informative of their errors. `NOT_READY` means that the node has no leader, and so
+ * @throws `UNAUTHORIZED`, `OVERLOADED`, `NOT_READY`, `STOPPED`, `UNSUPPORTED` - The client tried every URL without
+ *   success. You get the most informative of the nodes' errors. `NOT_READY` means that the node has no leader, and so
  *   cannot check the token. `UNSUPPORTED` means that the store needs the plugin `auth`, but the node's config lacks it.
  * @throws the errors of loading a config file, if the directory contains a config file and no data.
  *

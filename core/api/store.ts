@@ -231,13 +231,13 @@ export interface Store extends StoreOperations, Omit<FallbackMethods, keyof Stor
    *
    * A conflict can also make a read reject. Suppose that the function has read `stock`, and another caller then changes
    * both `stock` and `price`. `tx.get('price')` now rejects, because it would mix old and new data. Do not catch that
-   * error: Concord catches it and runs the function again. Await each async helper that uses `tx` right away, or the
-   * error can become an unhandled rejection.
+   * error: Concord catches it and runs the function again. If you pass `tx` to an async helper, await the helper right
+   * away. Otherwise the error can become an unhandled rejection.
    *
    * Transactions normally run concurrently. But if one is changing a key that another has read, they take turns:
    *
-   * - The transaction that read the key waits in a queue, and then runs again. `putIf` and `deleteIf` use the same
-   *   queue if you pass `expected` or `condition`.
+   * - The transaction that read the key waits in a queue until the other has finished, and then runs again. `putIf` and
+   *   `deleteIf` use the same queue if you pass `expected` or `condition`.
    * - A function that awaits other work, such as a `fetch`, holds up the queue for at most 250 ms. After that it loses
    *   its turn, and may have to run again.
    * - Only callers on the same node, including its clients, take turns. If callers on three nodes keep changing one
@@ -281,12 +281,12 @@ export interface Store extends StoreOperations, Omit<FallbackMethods, keyof Stor
    * Returns a store that works on the same data, and uses the given options as defaults for every call. For example,
    * `db.with({ token })` makes every call with that token.
    *
-   * Passing `undefined`, to `with` or to a single call, never lifts a restriction:
+   * Passing `undefined`, to `with` or to a single call, cannot remove a restriction:
    *
-   * - If the store already has a `token` or a `guard` (a condition for every write), it keeps it.
+   * - A `token` or a `guard` (a condition for every write) that the store already has stays in effect.
    * - If the store has no token and access control is on, all calls of `db.with({ token: undefined })` reject with
-   *   `UNAUTHORIZED`. So a request without a token cannot gain the full access that `plugins.auth.embedded: 'trusted'`
-   *   gives to `db` itself.
+   *   `UNAUTHORIZED`. That holds even if `db` itself has full access through the setting
+   *   `plugins.auth.embedded: 'trusted'`. So a user who sends no token does not get that access.
    *
    * @throws `INVALID_OPTION` - An option is unknown, or has an invalid value.
    */
@@ -379,12 +379,13 @@ export interface Cluster {
    */
   transferLeadership(to?: string, options?: CallOptions): Promise<{ readonly leader: string | null }>
   /**
-   * Prepares this node for being stopped, by handing its roles as a voter and as the leader over to other members.
+   * Prepares this node for being stopped. If it is a voter or the leader, other members take over those roles.
    * `close()` does this automatically. The cluster needs a plugin that manages its members, such as `autopilot`. On a
    * client, the call applies to the node that the client is connected to.
    *
-   * Resolves with the node's id once the node has given up both roles. Until it is restarted, the node does not take
-   * them again, and reports that it is not ready. It still serves calls. On PostgreSQL, the call resolves at once.
+   * Resolves with the node's id once the node has given up both roles. From then until its restart, the node takes
+   * neither role again. It reports that it is not ready, although it still serves calls. If the data is stored in
+   * PostgreSQL, the call resolves at once.
    *
    * @throws `CHANGE_REFUSED` - The handover failed, and the node remains a normal member. `details.reason` is
    *   `noSuccessor` (no other member could take over), `noQuorum` (the node reached no leader), `timedOut` (no member
@@ -400,13 +401,13 @@ export interface Cluster {
    */
   snapshot(options?: CallOptions): Promise<{ readonly index: number; readonly revision: Revision }>
   /**
-   * Tells the cluster to stop using a plugin, so that you can turn the plugin off. Some plugins store replicated state
-   * of their own besides keys, and some must run on every member. No node can start without such a plugin until you
-   * have retired it.
+   * Tells the cluster to stop using a plugin, so that you can turn the plugin off. You need this for a plugin that
+   * stores replicated state of its own besides keys, or that must run on every member. Until you retire it, every node
+   * needs that plugin in order to start.
    *
-   * The call deletes the plugin's own state, but keeps its keys. If the plugin writes to its state again afterwards,
-   * you have to retire it again. Each member also takes a snapshot, which clears the plugin's old writes from the
-   * member's log.
+   * The call deletes the plugin's own state, but keeps any ordinary keys that the plugin wrote. If the plugin writes to
+   * its state again afterwards, you have to retire it again. Each member also takes a snapshot, which clears the
+   * plugin's old writes from the member's log.
    *
    * The result has these fields:
    *

@@ -349,8 +349,8 @@ export interface Transaction {
    * If the key does not hold a number, or the sum overflows, the call rejects with `INVALID_VALUE`. Your function can
    * catch that error, and the transaction then continues without the increment.
    *
-   * The call can also reject with a temporary error. Even if you catch that one, Concord runs the function again or
-   * rejects the whole transaction.
+   * You cannot continue in this way after a temporary error, even if you catch it. After a conflict with another write,
+   * Concord runs your function again. After an error such as `NO_LEADER`, the whole transaction rejects.
    */
   increment(key: Key, options?: Pick<IncrementOptions<number>, 'by' | 'ttl'>): Promise<number>
   increment(key: Key, options?: Pick<IncrementOptions, 'by' | 'ttl'>): Promise<number | bigint>

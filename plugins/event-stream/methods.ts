@@ -259,14 +259,14 @@ export interface WatchMethod {
    *
    * @throws `COMPACTED` - the watch would miss changes, because the node no longer keeps them, a backup was restored,
    *   or a batch exceeded the option `maxBatchBytes`. To recover, watch with `snapshot: true`, which delivers the
-   *   current keys first. Or read the keys yourself, and watch with the error's `details.oldest` as `after`.
+   *   current keys first. Or read the keys yourself, and start a new watch with `after: error.details.oldest`.
    * @throws `REVISION_UNKNOWN` - the store does not know the revision `after`, because the revision comes from another
    *   cluster or the store has lost data. If `details.reason` is `'other-history'`, the store has since reused that
    *   revision number for a different write.
    * @throws `OVERLOADED` - the caller has too many open watches on the node. The limit is `watchesPerCaller`, by
    *   default 10,000, and `details.count` says how many are open.
-   * @throws `SNAPSHOT_TOO_OLD` - with `snapshot: true`, your loop read the current keys too slowly, three times in a
-   *   row.
+   * @throws `SNAPSHOT_TOO_OLD` - with `snapshot: true`, your loop read the current keys so slowly that the snapshot
+   *   expired. The watch starts over twice, and throws only at the third failure in a row.
    * @throws `PLUGIN_FAILED` - the option `regex` is a string, which needs the package `re2js`, and that is not
    *   installed.
    * @throws `INVALID_ARGUMENT` - an option is invalid.
@@ -301,7 +301,7 @@ export interface PublishMethod {
   // COMPAT(wire, e3792eb9)
   /**
    * Sends a message to the subscribers of a channel, in all processes. The call resolves when the message is committed.
-   * Messages that you publish through one store arrive in the order of your calls. The caller needs the permission
+   * Messages that you publish through the same `db` arrive in the order of your calls. The caller needs the permission
    * `write` on the channel's name.
    *
    * If the connection or the leader is lost, the call retries by itself until its timeout, but for at most 5 minutes.
@@ -312,10 +312,10 @@ export interface PublishMethod {
    *
    * @param channel the name of the channel, 1 to 900 bytes of UTF-8.
    * @param message any value that the store can hold. It must be smaller than `limits.valueBytes` in the config.
-   * @throws `SLICE_MISSING` - a member of the cluster runs an earlier version without messages, or has the plugin
-   *   turned off.
-   * @throws `NOT_READY` - a member is down. This affects only the cluster's first message, before which every member
-   *   has to confirm that it supports messages.
+   * @throws `SLICE_MISSING` - a member of the cluster runs a version of Concord that lacks this feature, or has the
+   *   plugin turned off.
+   * @throws `NOT_READY` - this is the cluster's first message ever, and a member is down. Every member must confirm
+   *   once that it supports messages.
    * @throws `OVERLOADED` - 64 MiB of this store's messages are already waiting to be sent.
    * @throws the other errors of `db.put`.
    *

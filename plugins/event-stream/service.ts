@@ -41,7 +41,7 @@ export interface EventStream {
    *
    * The value does not reach the subscribers of `db.subscribe`. Use `db.publish` for those.
    *
-   * @throws `CONFLICT` - the key exists, so sending the value would delete it.
+   * @throws `CONFLICT` - the key already holds a stored value, which the `delete` in the batch would destroy.
    * @throws the other errors of `db.put`.
    */
   publish(key: Key, value: Value, options?: WriteOptions): Promise<PutResult>

@@ -83,8 +83,9 @@ export interface Concord extends Store, AsyncDisposable {
    * Waits until the node is ready (`status().ready` is true), and has applied every write that was committed before
    * this call.
    *
-   * It also waits until the plugin options that apply to the whole cluster have taken effect. That is guaranteed only
-   * if all members respond, and their configs agree on those options.
+   * Some plugin options apply to the whole cluster, and the call also waits for them to take effect. But if a member
+   * does not respond, or the members' configs disagree on these options, the call may resolve before the options are in
+   * effect.
    *
    * @throws `NOT_READY` - The node did not become ready within `timeoutMs` (default 5000). You can try again.
    * @throws `STOPPED`, `AbortError` - The node has stopped, or the `signal` was aborted.
@@ -114,7 +115,8 @@ export interface Concord extends Store, AsyncDisposable {
    * 1. It ends what you have opened through plugins, such as mirrors and locks. A function that is running under a lock
    *    gets up to `shutdownMs` (an option of the config) to finish.
    * 2. If a plugin such as `autopilot` manages the cluster's members, the node hands its role as a voter over to
-   *    another member. It waits for at most the plugin's option `leaveMs`. If the handover fails, `db.closed` says why.
+   *    another member. The plugin's option `leaveMs` limits how long this may take. If the handover fails, `db.closed`
+   *    says why.
    * 3. It lets the calls in progress finish, in what remains of `shutdownMs`.
    * 4. It takes a snapshot, if that will make the next start faster.
    * 5. It closes the plugins in the reverse order of their setup, and records that it stopped cleanly.

@@ -236,8 +236,8 @@ export interface LimitMethods {
    * @throws `INVALID_ARGUMENT` - the key or an option is invalid.
    * @throws `MEMORY_FULL` - there is no memory left for a new counter. To get an answer instead of this error, set the
    *   option `whenFull` to `allow` or `refuse`.
-   * @throws `SLICE_MISSING`, `NOT_READY` - the first use of `blockFor` in a store needs every member of the cluster to
-   *   confirm that it supports the option. One member is too old, or is down and has not confirmed it.
+   * @throws `SLICE_MISSING`, `NOT_READY` - a member of the cluster runs a version without `blockFor`, or is down.
+   *   Before `blockFor` is used for the first time, every member must confirm that it supports the option.
    *
    * @example
    * ```ts
@@ -262,9 +262,9 @@ export interface LimitMethods {
      * Adds to a counter and returns the new count, without enforcing a limit. It works like `db.limits.count` with the
      * mode `add`, but also has the option `reserve`.
      *
-     * `reserve` saves writes. With `reserve: 10`, your process adds up to 10 to the counter in one write, and answers
-     * the next calls from that amount without asking the store. Because your process must keep track of the amount,
-     * this method is not available over HTTP.
+     * `reserve` saves writes by counting in advance. With `reserve: 10`, a call that adds 1 may raise the stored
+     * counter by as much as 10. Your process remembers the 9 spare units, and uses them for the next calls without
+     * asking the store. Because the spare units are kept in your process, this method is not available over HTTP.
      */
     add(input: LimitAddOptions): Promise<LimitAddResult>
     /**
@@ -272,10 +272,11 @@ export interface LimitMethods {
      * that only needs a place to count, and makes the decisions itself.
      *
      * @throws `INVALID_ARGUMENT`, and the errors of a write.
-     * @throws `MEMORY_FULL` - there is no memory left for a new counter. To get an answer instead, set
-     *   `plugins.coordination.limitsWhenFull` to `allow` or `refuse`. That setting does not apply to `mode: 'set'`.
-     * @throws `SLICE_MISSING`, `NOT_READY` - the first use of this method in a store needs every member of the cluster
-     *   to confirm that it supports the method. One member is too old, or is down and has not confirmed it.
+     * @throws `MEMORY_FULL` - there is no memory left for a new counter. If you set
+     *   `plugins.coordination.limitsWhenFull` to `allow` or `refuse`, the call instead resolves with `ok: true` or
+     *   `ok: false`, and counts nothing. A call with `mode: 'set'` ignores that setting.
+     * @throws `SLICE_MISSING`, `NOT_READY` - a member of the cluster runs a version without this method, or is down.
+     *   Before the method is used for the first time, every member must confirm that it supports the method.
      */
     count(input: LimitCountOptions): Promise<LimitCountResult>
     /**
@@ -297,8 +298,8 @@ export interface LimitMethods {
      *
      * The call works in steps, and other calls can run between those steps. Its default timeout is 10 minutes.
      *
-     * @throws `INVALID_ARGUMENT`, and the errors of a write. After an error, only some of the keys may have been reset,
-     *   so call it again.
+     * @throws `INVALID_ARGUMENT`, and the errors of a write. An error can leave the reset incomplete, so repeat the
+     *   call.
      */
     resetPrefix(
       input: { readonly prefix: string } & Omit<WriteOptions, 'requestId'>,

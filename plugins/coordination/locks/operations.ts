@@ -96,7 +96,8 @@ const enqueue = operation({
     process: {
       type: 'value',
       optional: true,
-      description: 'the process of the caller, as an object with host, pid and sinceMs',
+      description:
+        'the process of the caller, as an object with host, pid and sinceMs (when it asked for the lock)',
     },
     isTry: {
       type: 'boolean',
@@ -155,7 +156,11 @@ type Turns = readonly { readonly key: Key; readonly state: TicketState }[]
 const wait = operation({
   summary: 'report tickets of locks as they stop waiting, or are lost',
   input: {
-    keys: { type: 'array', items: { type: 'string' }, description: 'the keys of the tickets' },
+    keys: {
+      type: 'array',
+      items: { type: 'string' },
+      description: 'the keys that store the tickets, each of the form `locks/NAME/ID`',
+    },
     fencingTokens: {
       type: 'array',
       items: { type: 'integer' },
@@ -377,16 +382,18 @@ export interface LockOperations {
   /**
    * Adds a caller to the queue of a lock. `db.lock` uses this method internally, so applications need not call it.
    *
+   * In the result, `token` is the caller's fencing token, a number that identifies this request for the lock.
+   *
    * Choose a new `id` for each caller. Repeating the call with the same `id` is safe: the caller keeps its place in the
    * queue.
    */
   readonly enqueue: MethodOf<typeof enqueue>
   /**
-   * Waits for news about tickets. A ticket is one caller's entry in the queue of a lock. `db.lock` uses this method
-   * internally, so applications need not call it.
+   * Reports when callers get a lock, or lose their place in its queue. A caller's entry in the queue is called a
+   * ticket. `db.lock` uses this method internally, so applications need not call it.
    *
-   * The stream reports a ticket when it gets the lock or is lost, which means that it is no longer in the queue. The
-   * stream ends when all the tickets that you passed have been reported.
+   * The stream reports each ticket once: when the ticket gets the lock, or when it is lost (no longer in the queue).
+   * The stream ends when all the tickets that you passed have been reported.
    */
   readonly wait: MethodOf<typeof wait>
   /**

@@ -89,12 +89,14 @@ export interface LockMethod {
    * @param name the name of the lock, 1 to 512 bytes of UTF-8.
    * @throws `LOCK_HELD` - the lock did not become free within the time that you set with the option `waitMs`.
    * @throws `LOCK_LOST` - the lock was lost while the function ran, and the function did not throw an error of its own.
-   *   Or the function never started, because the lock was lost three times in a row while Concord was acquiring it.
+   *   You also get this error if the lock was lost three times in a row while Concord was acquiring it. In that case
+   *   the function never started.
    * @throws `OVERLOADED` - too many callers are waiting for this lock. The limit is
    *   `plugins.coordination.waitersPerLock`, by default 10,000.
    * @throws `INVALID_ARGUMENT`, `INVALID_TTL`, `INVALID_OPTION`, `VALUE_TOO_LARGE` - the name or an option is invalid.
    * @throws `NO_LEADER`, `TIMEOUT` and the other errors of a write: the store could not be reached or used, so the
-   *   function was not called. The option `timeoutMs` limits only this wait for the store, not the wait for the lock.
+   *   function was not called. `timeoutMs` limits how long the store may take to respond, whereas `waitMs` limits the
+   *   wait for the lock.
    *
    * @example
    * ```ts
@@ -116,7 +118,8 @@ export interface LockMethod {
   <R>(name: string, run: (lock: HeldLock) => R): Promise<Awaited<R>>
   /**
    * If you pass no function, the call resolves with the lock as soon as you hold it. You must then release the lock
-   * yourself. Holding the lock does not keep the process alive.
+   * yourself. Holding the lock does not keep the process alive. In this example, `permits: 2` lets two callers hold the
+   * lock at once.
    *
    * @example
    * ```ts

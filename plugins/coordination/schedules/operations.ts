@@ -250,7 +250,7 @@ const renew = operation({
     createRevision: {
       type: 'integer',
       minimum: 1,
-      description: 'the `createRevision` in the guard of the run',
+      description: 'identifies the run. The job receives this number as `guard.createRevision`',
     },
     ttl: {
       type: 'duration',
@@ -295,9 +295,10 @@ export interface ScheduleOperations {
    */
   readonly remove: MethodOf<typeof remove>
   /**
-   * Requests an extra run of a schedule's job, even if the schedule is paused. The job starts as soon as some process
-   * has the schedule open and no other run is in progress. As in a planned run, the job gets a `guard`, and the
-   * schedule's option `retries` applies. You need the permissions `read` and `write` on `schedules/NAME/`.
+   * Requests an extra run of a schedule's job, even if the schedule is paused. The job starts as soon as no other run
+   * is in progress, in a process that has opened the schedule with `db.schedule`. As in a planned run, the job gets a
+   * `guard` to protect its writes, and the schedule's option `retries` applies. You need the permissions `read` and
+   * `write` on `schedules/NAME/`.
    *
    * By default, the call resolves without waiting for the job. `plannedMs` in the result is a timestamp that identifies
    * the run.
@@ -310,8 +311,8 @@ export interface ScheduleOperations {
    *
    * @throws `INVALID_ARGUMENT` - there is no schedule with this name.
    * @throws `TIMEOUT`, `STOPPED` - the time ran out, or the store was closed, while the call was waiting for the job.
-   *   The wait also fails, with the error of the read, if the store cannot be read for a minute. None of these errors
-   *   cancels the run.
+   *   If reads of the store keep failing for a minute during the wait, the call rejects with their error. None of these
+   *   errors cancels the run.
    * @throws `CONFLICT` - the request disappeared from the store while the call was waiting for the job, for example
    *   because a backup was restored. The job may have run.
    */

@@ -183,9 +183,9 @@ export interface ScheduleInfo {
 /** `db.schedule`. */
 export interface ScheduleMethods {
   /**
-   * Runs `job` on a cron schedule. If several processes open a schedule with the same `name`, only one of them runs the
-   * job at each planned time. Errors of the job go to the option `onError`. A run that does not succeed is repeated
-   * only if you set the option `retries`.
+   * Opens a schedule, which runs `job` at the times given by `cron`. If several processes use the same `name`, only one
+   * of them runs the job at each planned time. Errors of the job go to the option `onError`. A run that does not
+   * succeed is repeated only if you set the option `retries`.
    *
    * The call resolves once the schedule is saved in the store. If saving fails for a temporary reason, the call
    * resolves anyway, and Concord keeps trying in the background. You need the permissions `read`, `write` and `delete`
@@ -198,13 +198,14 @@ export interface ScheduleMethods {
    *
    * Special cases:
    *
-   * - If no planned run or retry is left, the schedule closes by itself. If all its times are in the past from the
-   *   start, Concord also logs a warning.
+   * - If no planned run or retry is left, the schedule closes by itself. If no planned time lies in the future when you
+   *   open it, Concord also logs a warning.
    * - If you open the schedule through `db.with({ signal, guard })`, it closes when that signal aborts or that guard
    *   fails.
-   * - If one process opens the same name twice, as after a hot reload, the newest open schedule supplies the job.
-   * - If a process is disconnected just before it starts the job, it starts the job after reconnecting. It gives that
-   *   run up if eight other runs were lost in the meantime.
+   * - If one process opens the same name twice, as after a hot reload, Concord runs the `job` of the newest schedule
+   *   that is still open.
+   * - If a process is disconnected just before it starts the job, the run counts as lost, but the process makes up for
+   *   it after reconnecting. This works only for the last eight lost runs, because the store remembers no more.
    *
    * @param name the name of the schedule, 1 to 512 bytes of UTF-8.
    * @param cron a cron expression with five fields, such as `0 3 * * *`, or with six fields, of which the first is the
