@@ -133,7 +133,7 @@ export const options = optionsSchema<AuditOptions, AuditConfig>({
     reads: {
       type: 'number',
       description:
-        'The fraction of reads that is logged, such as 0.01 for one in a hundred. The same fraction applies to routine calls: successful renewals, such as those of a lock, and calls that pass a rate limit. Refused reads and downloads of backups are always logged.',
+        'The fraction of reads that is logged, such as 0.01 for one in a hundred. Calls that a rate limit allows also count as reads, and so do successful renewals (of a lock, for example). Downloads of backups are always logged, and so are refused reads.',
       minimum: 0,
       maximum: 1,
       default: 0,
@@ -153,7 +153,7 @@ export const options = optionsSchema<AuditOptions, AuditConfig>({
     limits: {
       type: 'boolean',
       description:
-        'If true, every call that passes a rate limit (`db.limit`) is logged. If false, such calls are only sampled, at the rate set by the option `reads`. Calls that exceed a limit or reset its counter are logged either way.',
+        'If true, every call that a rate limit (`db.limit`) allows is logged. If false, only a fraction of those calls is logged, which you set with `plugins.audit-log.reads`. Calls that exceed a limit or reset its counter are logged either way.',
       default: false,
     },
     plainKeys: {
@@ -208,7 +208,7 @@ export const options = optionsSchema<AuditOptions, AuditConfig>({
     anchorMs: {
       type: 'integer',
       description:
-        'How often the node saves the hash of its newest entry in the store, so that it can detect if someone cuts entries off the end of the log. 0 turns this off.',
+        'How often the node writes the hash of the newest audit log entry to the key-value store. With that hash, it can detect if someone cuts entries off the end of the audit log. 0 turns this off.',
       minimum: 0,
       maximum: 86_400_000,
       default: 0,

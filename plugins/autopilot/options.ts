@@ -59,7 +59,7 @@ export const options = optionsSchema<AutopilotOptions, Timing>({
     removeAfterMs: {
       type: 'integer',
       description:
-        'How long a learner (a member without a vote) may be unreachable before it is removed from the cluster. A removed node that comes back has to fetch all data again. A learner is normally removed sooner if it has announced its shutdown, or if the cluster has more than 32 members.',
+        'How long a learner (a member without a vote) may be unreachable before it is removed from the cluster. A removed node that comes back has to fetch all data again. This wait is normally skipped for a learner that has announced its shutdown. In a cluster of more than 32 members, the wait is cut to 3 seconds, to keep room for new members.',
       minimum: 1000,
       maximum: 2_592_000_000,
       default: 60_000,

@@ -171,7 +171,7 @@ export const options = optionsSchema<BackupOptions, BackupConfig>({
         timeoutMs: {
           type: 'integer',
           description:
-            'The time limit for a request to S3, in milliseconds. The limit grows by this amount for each MiB that the request transfers. Default 30,000.',
+            'The time limit for a request to S3, in milliseconds. Default 30,000. A request gets that time again for each MiB that it transfers, so by default an upload of 2 MiB has at least 90 seconds.',
           minimum: 100,
           maximum: 3_600_000,
         },
@@ -195,7 +195,7 @@ export const options = optionsSchema<BackupOptions, BackupConfig>({
     afterChangeMs: {
       type: 'integer',
       description:
-        'Makes an extra backup whenever keys have changed, but at most once in this many milliseconds. A large store is backed up less often, to limit the load on the node. Only the newest three of these extra backups are kept. Default: off.',
+        'Makes an extra backup whenever keys have changed, but at most once in this many milliseconds. If backups are slow because the store is large, the node waits longer between them, to limit its load. Only the newest three of these extra backups are kept. Default: off.',
       minimum: 100,
       maximum: 300_000,
     },
@@ -203,7 +203,7 @@ export const options = optionsSchema<BackupOptions, BackupConfig>({
       type: 'string',
       enum: ['restore', 'empty', 'drill'],
       description:
-        'Decides which data a new cluster starts with. It applies only with the plugin `autopilot`, which creates clusters automatically. With `restore` (the default), the cluster first restores the newest backup. With `empty`, it starts without data. With `drill`, it restores the newest backup but never writes or deletes backups, so you can safely rehearse a restore.',
+        'Decides which data a new cluster starts with when the plugin `autopilot` creates the cluster. With `restore` (the default), the cluster starts with the data of the newest backup. With `empty`, it starts without data. With `drill`, it restores the newest backup but never writes or deletes backups, so you can safely rehearse a restore.',
       'x-env': 'CONCORD_BACKUP_AT_FOUNDING',
     },
     keepCount: {

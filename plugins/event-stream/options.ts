@@ -78,7 +78,7 @@ export const options = optionsSchema<EventStreamOptions, EventStreamConfig>({
         prefixes: {
           type: 'array',
           description:
-            "For keys that start with one of these prefixes, the node keeps the latest changes in the key's history, however old they are. `keep.versions` says how many. Backups include these changes.",
+            "Normally, old changes are deleted from a key's history. If a key starts with one of these prefixes, its last few changes are kept regardless of their age. The option `keep.versions` sets how many are kept per key. Backups include these changes.",
           items: { type: 'string', minLength: 1, maxLength: MAX_PREFIX_CHARACTERS },
           maxItems: 32,
           default: [],

@@ -29,7 +29,7 @@ const node = {
     id: {
       type: 'string',
       description:
-        'The name of this node, which must be unique in its cluster. A data directory can be opened only under the name with which it was created. Nodes that form a cluster through `cluster.members` or `cluster.expect` each need a name from you. But with the plugin `autopilot` and no `cluster.members`, a node names itself: it takes the host name at its first start, and keeps that name in its data directory. With `storage.postgres`, the default is made from the host name and the process id.',
+        'The name of this node, which must be unique in its cluster. A data directory can be opened only under the name with which it was created. If you set `cluster.members` or `cluster.expect`, you normally have to name each node. Nodes name themselves in two cases. With the plugin `autopilot` and no `cluster.members`, a node takes the host name at its first start, and saves it in its data directory. With `storage.postgres`, a node combines the host name and the process id.',
       default: 'n1',
       pattern: '^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$',
       'x-expected': 'a letter or digit, then up to 62 letters, digits, dots, dashes and underscores',
@@ -148,7 +148,7 @@ const postgres = {
     pollMs: {
       type: 'integer',
       description:
-        'How often an idle process polls PostgreSQL for the writes of other processes. Normally PostgreSQL also announces writes with `NOTIFY`, and the process then polls only half as often. A connection pooler in transaction mode does not pass these notifications on. Behind such a pooler, watches and `eventual` reads can lag by up to this time.',
+        'How long an idle process waits between polls of PostgreSQL for the writes of other processes. Normally the process also learns of writes through `NOTIFY`, so it waits up to twice as long. A connection pooler in transaction mode does not pass these notifications on. Behind such a pooler, watches and `eventual` reads can lag by up to `pollMs`.',
       default: 250,
       minimum: 10,
       maximum: 10_000,
@@ -297,7 +297,7 @@ const cluster = {
       title: 'FoundersOptions',
       type: 'object',
       description:
-        'Lists all the nodes that create the cluster together. The object maps the `node.id` of each node to the address at which the other members reach that node. In the environment variable, write `n1=10.0.0.1:4100,n2=10.0.0.2:4100`.',
+        'Lists all the nodes that create the cluster together. The object maps the `node.id` of each node to the address at which the other members reach that node. As an environment variable, it looks like this: `CONCORD_CLUSTER_MEMBERS=n1=10.0.0.1:4100,n2=10.0.0.2:4100`.',
       minProperties: 1,
       additionalProperties: address,
       'x-env': 'CONCORD_CLUSTER_MEMBERS',
@@ -305,7 +305,7 @@ const cluster = {
     expect: {
       type: 'integer',
       description:
-        'The number of nodes that create a new cluster together. Use it instead of `members` if the nodes find each other by DNS or multicast (`discovery`). With `expect: 3`, the cluster is created when three new nodes have found each other. Do not start six or more at first: they could form two clusters, so they refuse to create any. The plugin `autopilot` sets the default to 3, and lets you start any larger number of nodes if you use `discovery.dns`.',
+        'The number of nodes that create a new cluster together. Use it instead of `members` if the nodes find each other by DNS or multicast (`discovery`). With `expect: 3`, the cluster is created when three new nodes have found each other. Six or more new nodes could split into two clusters of three, so they refuse to create a cluster at all. That restriction does not apply if you use the plugin `autopilot` with `discovery.dns`. With `autopilot`, the default is 3.',
       minimum: 1,
       maximum: 15,
       'x-env': 'CONCORD_CLUSTER_EXPECT',
@@ -322,7 +322,7 @@ const cluster = {
     replaceAfterMs: {
       type: 'integer',
       description:
-        'A node that has lost its data can join again under its old `node.id`, and replaces the old member of that name. At the same address, it does so at once. At a new address, it must wait until the leader has heard nothing from the old member for this long, in case two nodes have the same name by mistake. With the plugin `autopilot`, the default is 1000.',
+        'How long a member must be silent before a node at another address may take its place. This matters when a node loses its data and rejoins under its old `node.id`. The wait protects a running member from a second node that was given the same id by mistake. A node that rejoins at its old address does not have to wait. With the plugin `autopilot`, the default is 1000.',
       default: 60_000,
       minimum: 1000,
       maximum: 86_400_000,
@@ -332,7 +332,7 @@ const cluster = {
     secret: {
       type: ['string', 'array'],
       description:
-        'A secret of at least 16 characters that all members share. They use it to authenticate each other and to encrypt their connections. To rotate the secret, give a list of up to four secrets. Two nodes can connect if they have at least one secret in common. In the environment variable, write a list as JSON.',
+        'A secret of at least 16 characters that all members share. They use it to authenticate each other and to encrypt their connections. You can also give a list of up to four secrets, such as the old and the new one during a rotation. Two nodes can connect if they have at least one secret in common. In the environment variable `CONCORD_CLUSTER_SECRET`, write the list as a JSON array.',
       minLength: 16,
       items: { type: 'string', minLength: 16, 'x-secret': true },
       minItems: 1,
@@ -344,14 +344,14 @@ const cluster = {
     listen: {
       ...address,
       description:
-        'The address on which this node listens for the other members. For a cluster on one machine, you need not set it: a node that has a loopback address in `cluster.members`, and no `cluster.advertise`, listens on that address. With the plugin `autopilot` and no `cluster.members`, the default is all network interfaces, provided that `cluster.secret` or `cluster.tls` protects the connections. The port is then the one in `cluster.discovery.dns` or `cluster.advertise`, or 4100 if neither has a port.',
+        'The address on which this node listens for the other members. The default is different in two cases. First, if `cluster.members` gives this node a loopback address, the node listens there, unless you set `cluster.advertise`. Second, with the plugin `autopilot` and no `cluster.members`, the node listens on all interfaces if you have set `cluster.secret` or `cluster.tls`. It then uses port 4100, unless `cluster.discovery.dns` or `cluster.advertise` names another port.',
       default: DEFAULT_LISTEN,
       'x-env': 'CONCORD_CLUSTER_LISTEN',
     },
     advertise: {
       ...address,
       description:
-        "The address at which the other members reach this node. The default is this node's entry in `cluster.members`, or else the value of `cluster.listen`. With the plugin `autopilot`, a node that listens on all interfaces advertises the IP address of its machine. If the machine has several, the node picks the one that DNS returns for the names in `cluster.discovery.dns`.",
+        "The address at which the other members reach this node. The default is this node's entry in `cluster.members`, or else the value of `cluster.listen`. With the plugin `autopilot`, a node that listens on all interfaces uses the IP address of its machine instead. If the machine has several IP addresses, the node looks up the names in `cluster.discovery.dns` and uses the address that is listed there.",
       'x-env': 'CONCORD_CLUSTER_ADVERTISE',
     },
     insecure: {
@@ -427,7 +427,7 @@ const limits = {
     queueBytes: {
       type: 'integer',
       description:
-        "The maximum total size of the writes that are queued for the node's log. When this queue is full, new writes are refused with `OVERLOADED`. Writes that a plugin is still processing wait in a second queue of the same size.",
+        "The maximum total size of the writes that are queued for the node's log. When this queue is full, new writes are refused with `OVERLOADED`. A plugin may have to process a write before it enters this queue. Those writes wait in a separate queue, which has the same size limit.",
       default: 64 * MiB,
       minimum: MiB,
       maximum: 4096 * MiB,
@@ -437,7 +437,7 @@ const limits = {
     readBytes: {
       type: 'integer',
       description:
-        'How much memory all running reads may use together. This counts answers that have not been sent yet, pages of keys, query results that are being sorted, and batches of changes for watches. When the memory is used up, further reads wait, and fail with `OVERLOADED` if their deadline passes first. The default is 1/16 of the JavaScript heap limit, or less if the stored data leaves too little memory for that.',
+        'How much memory all running reads may use together. Reads need memory for unsent answers, for listing keys, for sorting query results, and for delivering changes to watches. When the memory is used up, further reads wait, and fail with `OVERLOADED` if their deadline passes first. The default is 1/16 of the JavaScript heap limit. It is lower if the stored data leaves too little memory free.',
       minimum: MiB,
       maximum: 1024 * 1024 * MiB,
       'x-unit': 'bytes',
@@ -537,7 +537,7 @@ const snapshot = {
     logBytes: {
       type: 'integer',
       description:
-        'How much the log of writes may grow before the node takes a new snapshot of its data. The node takes a snapshot earlier if replaying the log at a restart would take longer than loading a snapshot.',
+        'The node takes a new snapshot of its data when its log of writes has grown by this many bytes. To keep restarts fast, it takes one earlier if the log would take longer to replay than a snapshot would take to load.',
       default: 64 * MiB,
       minimum: MiB,
       maximum: 16_384 * MiB,
@@ -547,7 +547,7 @@ const snapshot = {
     keepBytes: {
       type: 'integer',
       description:
-        'After taking a snapshot of its data, a node deletes its log of earlier writes, except for this many bytes. A member that is slightly behind can then catch up from the log, and does not need the whole snapshot. A node with a data directory keeps less if loading the snapshot would be faster than replaying the log. The value must not exceed `snapshot.logBytes`.',
+        'How many bytes of its log of writes a node keeps after it has taken a snapshot of its data. Older writes are deleted from the log. A member that is slightly behind can catch up from the kept writes, and does not need the whole snapshot. If loading the snapshot would be faster than replaying that many writes, a node with a data directory keeps fewer. The value must not exceed `snapshot.logBytes`.',
       default: 16 * MiB,
       minimum: 0,
       maximum: 16_384 * MiB,
