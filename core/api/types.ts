@@ -436,8 +436,8 @@ export interface MemberState {
   /** The version of Concord that the member runs. */
   readonly version: string
   /**
-   * The newest version of the rules for applying log entries that the member supports. These rules are numbered
-   * separately from Concord's releases. The field is absent if the number is 4 or lower.
+   * The rules for applying log entries have their own version number, separate from Concord's releases. This is the
+   * highest number that the member supports. It is absent if that number is 4 or lower.
    */
   readonly maxApplyVersion?: number | undefined
   // COMPAT(wire, 24d8b6fd): members of that build report none.
@@ -481,8 +481,8 @@ export interface MemberState {
 /** How much data a node can hold, in bytes. Both its memory and its disk set a limit. */
 export interface MemoryLimits {
   /**
-   * The most that keys, values and indexes may take together. In `db.status()`, it is the smaller of the next two
-   * limits. In a member's `state` from `db.cluster.status()`, it is the memory limit alone.
+   * The most that keys, values and indexes may take together. `db.status()` reports the memory limit or the disk limit
+   * here, whichever is smaller. `db.cluster.status()` always reports the memory limit here.
    */
   readonly quotaBytes: number
   /**
@@ -501,15 +501,15 @@ export interface MemoryLimits {
    */
   readonly heapQuotaBytes: number
   /**
-   * The limit while a backup is restored, when the node holds both the old and the new data. It is what the node's
-   * container or machine can hold, but at least `quotaBytes`.
+   * While a backup is restored, the node holds both the old and the new data. This is the limit for both together. It
+   * is what the node's container or machine can hold, or `quotaBytes` if that is larger.
    */
   readonly capacityBytes: number
 }
 
 /**
- * How much memory the data takes, and how much it may take. Every member holds all the data, so each limit is the
- * lowest among the members. A write that would exceed a quota is refused.
+ * How much memory the data takes, and how much it may take. Every member of the cluster holds all the data, so the
+ * member with the lowest quota sets the quota for all. A write that would exceed a quota is refused.
  */
 export interface MemoryStatus extends MemoryLimits {
   /**
@@ -519,7 +519,9 @@ export interface MemoryStatus extends MemoryLimits {
   readonly usedBytes: number
   /** The part of `usedBytes` that is on V8's heap. */
   readonly heapUsedBytes: number
-  /** The name of the member that is nearest to one of its quotas. */
+  /**
+   * The name of the member that is fullest, measured against its own quotas.
+   */
   readonly limitedBy: string
 }
 
@@ -528,11 +530,11 @@ export interface MemberStatus extends Member {
   /** Whether the member responded within a second. */
   readonly reachable: boolean
   /**
-   * How many committed log entries the member has not applied yet, measured against the reachable member that is
-   * furthest ahead. It is null if the member did not respond.
+   * How many log entries the member is behind. If the most advanced reachable member knows of 100 committed entries,
+   * and this member has applied 97, the lag is 3. It is null if the member did not respond.
    *
-   * On PostgreSQL, each process is measured against the end of the log as that process knew it when it last reported
-   * its state. Entries that it had not heard of by then do not count.
+   * On PostgreSQL, members are not compared with each other. The lag is the number of entries that the member knew of
+   * but had not yet applied, as of its last report.
    */
   readonly lag: number | null
   /** What the member reported about itself, or null if it did not respond. */
@@ -547,10 +549,10 @@ export interface MemberStatus extends Member {
  * - `no-leader`: The node knows no leader. On PostgreSQL, it has no contact with the database.
  * - `catching-up`: The node has not yet applied everything that was committed before it started.
  * - `lagging`: The node is more than 5 seconds behind in storing committed writes, for example because its disk hangs.
- * - `awaiting-state`: The node is waiting until a new cluster has been restored from its backup, or until the token in
- *   `bootstrapToken` has been created.
- * - `awaiting-vote`: A plugin such as `autopilot` manages the members, and the node is neither a voter nor able to
- *   become one yet.
+ * - `awaiting-state`: The cluster still lacks its initial data: a backup has yet to be restored, or the token in the
+ *   option `bootstrapToken` has yet to be created.
+ * - `awaiting-vote`: The node is waiting for the leader to confirm that it is, or can become, a voting member. This
+ *   occurs only if a plugin such as `autopilot` manages the members.
  * - `ready`: The node is ready.
  */
 export type ReadinessState =
@@ -578,7 +580,8 @@ export interface Status {
   readonly clusterId: string
   /**
    * Says in words what the node is waiting for before it can be ready, and why. It is null if the node is ready. It is
-   * also null if `readiness` says it all: the node is leaving, has stopped, or lacks only a leader.
+   * also null if the node is leaving, has stopped, or is only waiting for a leader. The field `readiness` reports those
+   * cases.
    */
   readonly waitsFor: string | null
   /** The version of Concord that the node runs. */
@@ -648,8 +651,8 @@ export interface Status {
    */
   readonly sliceFailures: Readonly<Record<string, number>>
   /**
-   * The error that stopped this node. If the node has not failed, it is the last error that stopped an earlier run, or
-   * null if there is none. `at` is the time of the error, in milliseconds since 1970 UTC.
+   * The error that stopped this node. If the node has not failed since it started, this is the last error that stopped
+   * it before that start, or null if there is none. `at` is the time of the error, in milliseconds since 1970 UTC.
    */
   readonly lastError: { readonly code: string; readonly message: string; readonly at: number } | null
   /** Says where the node keeps its data. */
@@ -690,11 +693,12 @@ export interface Closed {
 }
 
 /**
- * Says why a node could not hand its vote over to another member when it was closed.
+ * Only some members of a cluster, the voters, elect the leader and commit writes. When you close a voter, it tries to
+ * hand that role to another member. This value says why the handover failed.
  *
- * - `noSuccessor`: The node was the only voter, and none of the remaining members could take the vote.
+ * - `noSuccessor`: The node was the only voter, and none of the remaining members could become one.
  * - `noQuorum`: The node could not reach a leader.
- * - `timedOut`: No member took the vote in time.
+ * - `timedOut`: No member took over the role in time.
  * - `unmanaged`: The leader has no plugin that manages the members, such as `autopilot`.
  */
 export type KeptVote = 'noSuccessor' | 'noQuorum' | 'timedOut' | 'unmanaged'

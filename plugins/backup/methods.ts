@@ -78,9 +78,9 @@ export interface RestoreReport {
   /** The number of your own keys that were restored from the backup. The keys of plugins are not counted. */
   readonly restored: number
   /**
-   * The number of your own keys that the restore cleared away. A restore replaces everything (under `prefix`, if you
-   * gave one), so this includes keys that then came back from the backup. In a dry run, it counts only the keys that
-   * would not come back.
+   * The number of your own keys that the restore replaced or deleted (only under `prefix`, if you gave one). Suppose
+   * that the store has 10 keys, and 8 of them are restored from the backup. A real restore reports 10. A dry run
+   * reports 2, because it counts only the keys that would be gone afterwards.
    */
   readonly removed: number
   /** The number of keys that were not restored, because their TTL has run out since the backup was made. */

@@ -85,12 +85,13 @@ export interface WatchOptions extends CallOptions {
   readonly after?: Revision | undefined
   // COMPAT(wire, e996b295): nodes of that build ignore it.
   /**
-   * Lets a resumed watch notice that the store has lost writes, for example by starting on an older copy of its data.
-   * The store then uses revision numbers again, so `after` may now stand for a different write. Pass the `mark` of the
-   * last batch that you processed (see `marks`), and the watch fails with `REVISION_UNKNOWN` in that case.
+   * Lets a resumed watch detect that the store has lost writes. Pass the `mark` of the last batch that you processed
+   * (see `marks`). A store that restarts on an older copy of its data, for example, reuses revision numbers. If `after`
+   * now stands for a different write, the watch fails with `REVISION_UNKNOWN`.
    *
-   * The check compares the last change up to `after`. It is skipped if that change was missing from the node's history
-   * both when the mark was made and now. Nodes of earlier versions ignore this option.
+   * A mark is a fingerprint of the last write at or before `after`, taken from the node's limited history. If the
+   * history lacked that write when the mark was made, and lacks it now, nothing is checked. Nodes of earlier versions
+   * ignore this option.
    */
   readonly afterMark?: string | undefined
   /**
@@ -110,7 +111,8 @@ export interface WatchOptions extends CallOptions {
   readonly snapshot?: boolean | undefined
   /**
    * Adds the field `previous` to each change, with the value that the key had before. Default false. If that value was
-   * too large for the node to keep, the batch cannot be delivered. `maxBatchBytes` says what happens then.
+   * too large for the node to keep, the watch ends with `COMPACTED`, or sends a new snapshot if you passed
+   * `snapshot: true`.
    */
   readonly previous?: boolean | undefined
   /**
@@ -132,7 +134,12 @@ export interface WatchOptions extends CallOptions {
   readonly consistency?: Consistency | undefined
 }
 
-/** One change of one key. `T` is the expected type of the values; it is not checked. */
+/**
+ * One change of one key. A watch delivers changes in batches. With the option `snapshot`, it first delivers the
+ * existing keys in the same form.
+ *
+ * `T` is the expected type of the values; it is not checked.
+ */
 export interface WatchedChange<T = unknown> {
   /** The kind of change. `expire` means that the key's TTL has run out. In a snapshot, the type is always `put`. */
   readonly type: Change['type']
@@ -145,8 +152,8 @@ export interface WatchedChange<T = unknown> {
   // COMPAT(wire, 1d2f6fa6): nodes of that build do not send it.
   /**
    * The revision of this change. In a snapshot, it is the revision of the key's last change. After a `put` or `touch`,
-   * you can pass it as `ifRevision` to write only if the key has not changed again. Nodes of earlier versions do not
-   * send it.
+   * you can pass it as `ifRevision` to write only if the key has not changed again. It is missing if the node runs an
+   * earlier version of Concord.
    */
   readonly revision: Revision
   // COMPAT(wire, 1d2f6fa6): nodes of that build do not send it.

@@ -19,8 +19,9 @@ export interface StartAct {
    *   the node then does not vote in elections until it has caught up with a leader. With this option it votes anyway,
    *   and writes that no other member has are lost. The node records your decision on disk, so you need to pass the
    *   option only once.
-   * - At start, the node replays the writes in its log, and a plugin fails on a write that it once applied
-   *   successfully. With this option the node starts anyway, and that write is lost.
+   * - A plugin fails on an old write. At each start, the node applies the writes in its log again. If a plugin now
+   *   fails on a write that succeeded before, the node normally refuses to start. With this option it starts anyway,
+   *   and that write is lost.
    */
   readonly acceptLoss?: boolean | undefined
 }

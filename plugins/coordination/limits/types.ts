@@ -63,20 +63,22 @@ export interface LimitOptions extends WriteOptions {
    * are never used. A call with a `requestId` or a `guard` does not use reserved units.
    *
    * Using `reserve` with the algorithm `sliding-window` or `token-bucket` has a lasting effect: a version of Concord
-   * without this feature can then neither open the store nor take it over. So if several processes open the store with
-   * the option `shared`, upgrade all of them first.
+   * without this feature can then no longer open or run the store. If several processes use the store with the option
+   * `shared`, upgrade all of them first, because any of them may have to take over running it.
    */
   readonly reserve?: number | undefined
 }
 
-/** The input of `db.limits.take`. */
+/**
+ * The input of `db.limits.take`, which counts a call against a rate limit. A call normally uses one unit of the limit.
+ */
 export interface LimitTakeOptions extends Omit<LimitOptions, 'reserve'> {
   /** Says what is being limited, such as `login/ada`. It may have 1 to 512 bytes of UTF-8. */
   readonly key: string
   /**
-   * Use this if you take units now but spend them later, and pass the number of seconds within which you will spend
-   * them. The algorithms `sliding-window` and `token-bucket` then count the units for that much longer. It may be at
-   * most 1/16 of `window`. Default 0.
+   * Use this if you count units now for work that you will do later. Pass the number of seconds within which you will
+   * do the work. The algorithms `sliding-window` and `token-bucket` then count the units for that much longer. `hold`
+   * may be at most 1/16 of `window`. Default 0.
    *
    * You rarely need it, because the option `reserve` of `db.limit` takes units in advance and sets `hold` for you.
    */
@@ -90,14 +92,14 @@ export interface LimitAddOptions extends Omit<LimitCountOptions, 'mode' | 'by'> 
   /** The whole number to add to the counter. Default 1. */
   readonly by?: number | undefined
   /**
-   * Saves writes by adding to the counter in advance. With `reserve: 100`, this process may add up to 100 in one write,
-   * and then answer later calls from that amount without asking the store. It ranges from 1 to 1,000,000. The default
-   * is 1, which adds nothing in advance.
+   * Saves writes by adding to the counter in advance. With `reserve: 100`, one write may add as much as 100. Later
+   * calls in this process then use up the surplus instead of writing. The option ranges from 1 to 1,000,000. The
+   * default is 1, which adds nothing in advance.
    */
   readonly reserve?: number | undefined
   /**
-   * The count above which your own code refuses requests, if there is one. Concord does not enforce it. It only makes
-   * `reserve` add less in advance as the count comes near this number.
+   * If your code refuses requests above a certain count, pass that count here. Concord does not enforce it, but
+   * reserves smaller amounts as the counter approaches it.
    */
   readonly limit?: number | undefined
 }
@@ -189,8 +191,8 @@ export interface LimitCounter {
   /** The length of the window, in seconds. It is 0 for a counter of `db.limits.count`. */
   readonly window: number
   /**
-   * How many units are used. For a token bucket, the number may be slightly too high: at most by the units that come
-   * back in one millisecond, rounded up.
+   * How many units are used. For a token bucket, the number may be slightly too high. The error is at most what the
+   * bucket refills in one millisecond, rounded up to a whole unit.
    */
   readonly used: number
   /** The milliseconds until the counter expires. A blocked counter does not expire before its block ends. */

@@ -18,8 +18,8 @@ export interface LockOptions extends CallOptions {
    * How many callers may hold the lock at once, from 1 to 10,000. Default 1.
    *
    * Callers of one lock normally pass the same number, but need not. A caller that passes 3 gets the lock once it is
-   * first in the queue and fewer than 3 others hold the lock. It never joins a holder that passed 1, because such a
-   * holder has the lock to itself.
+   * first in the queue and fewer than 3 others hold the lock. The exception is a holder that passed 1: everyone else
+   * waits until it releases the lock.
    */
   readonly permits?: number | undefined
   /**

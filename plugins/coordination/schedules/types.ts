@@ -146,8 +146,9 @@ export interface ScheduleInfo {
   /** The name of the schedule. */
   readonly name: string
   /**
-   * The cron expression. If processes open the schedule with different expressions, the one that was passed last
-   * applies. When no process uses that one any more, the schedule switches to the expression of a remaining process.
+   * The cron expression. If processes open the schedule with different expressions, the most recently passed expression
+   * applies. When no process uses that expression any more, the schedule switches to the expression of a remaining
+   * process.
    */
   readonly cron: string
   /** The time zone of that expression. */
@@ -173,9 +174,10 @@ export interface ScheduleInfo {
    * How many runs have ended with each outcome, such as `ok` or `failed`, since the schedule was first stored. Each
    * retry counts as a run, and `db.schedules.remove` resets the counts. Two more numbers count runs that never started:
    *
-   * - `skipped`: The run was due while the schedule was paused. Or the run or retry was dropped, because more were
-   *   waiting than the option `backlog` allows.
-   * - `missed`: The run was due while no process had the schedule open. Each such period adds at most 1000.
+   * - `skipped`: Runs that were due while the schedule was paused, plus runs and retries that were dropped because more
+   *   were waiting than the option `backlog` allows.
+   * - `missed`: Runs that were due while no process had the schedule open. At most 1000 runs are counted for each such
+   *   gap.
    */
   readonly counts: Readonly<Record<Exclude<RunOutcome, 'running'> | 'skipped' | 'missed', number>>
 }

@@ -127,8 +127,8 @@ export interface RevertOptions extends WriteOptions {
    * The seconds until the key expires, greater than 0. The default depends on the value that you bring back:
    *
    * - A value from `changes` gets the TTL that it had then, counted from now.
-   * - The `earliest` value gets no TTL, because its TTL is no longer known.
-   * - An `earliest` value that the key still has keeps its present TTL.
+   * - The `earliest` value gets no TTL, because its TTL is no longer known. But if the key has not changed since
+   *   `earliest.revision`, the key keeps its current TTL.
    */
   readonly ttl?: number | undefined
 }
