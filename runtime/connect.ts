@@ -43,8 +43,8 @@ export interface ConnectOptions {
   /**
    * How long to wait for the first connection to the node, in milliseconds. The default is 5000.
    *
-   * Normally `connect` itself does this waiting. If you set `lazy` to connect in the background, your first calls wait
-   * instead, and a call can override the limit with its own `timeoutMs`.
+   * With `lazy: true`, `connect` does not wait for the connection. Your first calls then wait this long for it, unless
+   * they pass their own `timeoutMs`.
    */
   readonly timeoutMs?: number | undefined
   /**
@@ -60,8 +60,8 @@ export interface ConnectOptions {
   readonly ca?: string | undefined
   /**
    * Matters only if you connect to several nodes. If true (the default), the client keeps a connection to each node,
-   * and spreads reads of keys with `consistency: 'eventual'` over them in turn. If false, those reads go to the same
-   * node as all other calls.
+   * and the nodes take turns answering when you read keys with `consistency: 'eventual'`. If false, those reads go to
+   * the same node as all other calls.
    */
   readonly spreadReads?: boolean | undefined
   /**

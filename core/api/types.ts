@@ -72,14 +72,14 @@ export interface ReadOptions extends CallOptions {
  * Pass a guard in the option `guard` of a write, or call `db.with({ guard })` to get a store that adds it to every
  * write. By chaining `with` calls, you can give a write up to 16 guards, and all of them must hold.
  *
- * Every member of the cluster must run a version of Concord that supports guards. Concord checks this on the first
- * guarded write, and again on the first write with several guards. That write rejects with:
+ * Every member of the cluster must run a version of Concord that supports guards. Concord checks the versions on the
+ * first write with one guard, and again on the first write with several. If a check fails, the write rejects with:
  *
  * - `UNSUPPORTED` if a member's version is too old.
  * - `NOT_READY` if a member is down and has not confirmed its version yet.
  *
- * If every member has the plugin `coordination`, support for single guards is checked in advance, as soon as all
- * members are running.
+ * If every member has the plugin `coordination`, the check for one guard does not wait for a write. It happens as soon
+ * as all members are running.
  */
 export interface Guard {
   /** The key that must exist. It is one of your own keys, not a plugin's. The caller needs the permission `read` for it. */
@@ -88,13 +88,15 @@ export interface Guard {
   readonly createRevision: Revision
 }
 
-/** The options that every write accepts, including writes that take no `requestId`, such as a transaction function. */
+/** The options that every write accepts, including a transaction function. */
 export interface GuardedOptions extends CallOptions {
   /**
-   * Applies the write only if the guard's key exists with the guard's `createRevision`, and has not expired. Concord
-   * checks this at the moment when it applies the write. If the check fails, the call rejects with `GUARD_FAILED`. If
-   * you retry a write with its `requestId` after it was applied, you get the first result, even if the guard no longer
-   * holds.
+   * Makes the write depend on another key, usually a lock. That key must still exist, must not have expired, and must
+   * have the `createRevision` given in the guard. Concord checks this at the moment when it applies the write. If the
+   * check fails, the call rejects with `GUARD_FAILED`.
+   *
+   * If you retry a write with its `requestId` after it was applied, you get the first result, even if the guard no
+   * longer holds.
    */
   readonly guard?: Guard | undefined
 }
@@ -677,8 +679,8 @@ export interface Closed {
   /** The error that stopped the node. It is absent after `close()`. */
   readonly error?: Error | undefined
   /**
-   * Present if the node could not hand over its role as a voting member of the cluster, and says why. With a plugin
-   * such as `autopilot`, `close()` tries to pass that role to another member before the node stops.
+   * With a plugin such as `autopilot`, `close()` tries to hand the node's vote in the cluster to another member. This
+   * field is present if the node could not hand it over, and says why.
    */
   readonly keptVote?: KeptVote | undefined
   /**
@@ -686,8 +688,8 @@ export interface Closed {
    * disk.
    *
    * A final backup is made when you close the last voting member of a cluster that has the plugins `autopilot` and
-   * `backup`. It fails if the backup file is not stored before `close()` runs out of time. A failure to write the small
-   * extra file that marks the backup as final is not reported here.
+   * `backup`. It fails if the backup file is not stored before `close()` runs out of time. After the backup, the node
+   * writes a small file that marks the backup as final. If only that step fails, `unsaved` is absent.
    */
   readonly unsaved?: Error | undefined
 }

@@ -266,7 +266,7 @@ export interface AuditMethods {
    * frequent renewals do not fill the log. The Socket.IO adapter uses this method, and applications need not call it.
    *
    * Nothing changes, and `renewed` is false, if the key is not a heartbeat key, never expires, or has more time left
-   * than that number. You need the permissions `read` and `write` on the key.
+   * than the TTL in its value. You need the permissions `read` and `write` on the key.
    */
   heartbeat(options: { readonly key: string } & CallOptions): Promise<{ readonly renewed: boolean }>
   /**

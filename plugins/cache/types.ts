@@ -29,7 +29,7 @@ export interface CacheDefaults {
    * During the outage:
    *
    * - Reads miss, `keys` returns an empty list, and `set` and `delete` return false.
-   * - Items that a call should have removed are removed later.
+   * - If a call such as `delete` cannot remove an item, Concord removes it later.
    * - Calls wait at most one second for the store. Once the outage is known, they do not wait at all.
    *
    * A call still rejects if it is aborted, if the store is closed, if its input is invalid, or if it lacks a
@@ -54,9 +54,8 @@ export interface CacheDefaults {
 /** The options of a read of a cache. */
 export interface CacheReadOptions extends CallOptions {
   /**
-   * Treats the item as if it also had these tags, which are the labels that `cache.invalidate` takes. For example, a
-   * read with `tags: ['prices']` misses if `prices` was invalidated after the item's value was loaded, even if the item
-   * was stored without that tag. A read with more than 2,048 tags always misses.
+   * Makes the read a cache miss if one of these tags was passed to `cache.invalidate` after the item's value was
+   * loaded. This works even if the item was stored without that tag. A read with more than 2,048 tags always misses.
    */
   readonly tags?: readonly string[] | undefined
   /** The consistency of the read. The default is `leader`, even if the store has a different default. */
@@ -116,7 +115,7 @@ export interface CacheLookupResult<T> {
  * - After a failed `set` or `delete`, a read of that key is a cache miss.
  * - After a failed `invalidate` or `clear`, every read is a cache miss.
  *
- * In TypeScript, you can give a cache the type of its values.
+ * In TypeScript, `Cache<V>` is a cache whose values have the type `V`.
  */
 export interface Cache<V = unknown> {
   /** Resolves with the cached value, or with undefined after a miss. */
@@ -128,10 +127,10 @@ export interface Cache<V = unknown> {
    *
    * - The value is too large, has too many tags, or finds no room in the cache.
    * - Too many `set` calls are in progress at once. The option `queuesBursts` of `db.cache` makes them wait instead.
-   * - The store's answer was lost.
+   * - The write was sent to the store, but no answer came back.
    *
-   * Concord then removes the key's earlier value, so that nobody reads outdated data. If you passed a `ticket` from
-   * `cache.lookup`, the earlier value is left alone.
+   * In each of these cases, Concord removes the key's earlier value, so that nobody reads outdated data. It does not do
+   * so if you passed a `ticket` from `cache.lookup`.
    */
   set(key: string, value: V & Value, options?: CacheSetOptions): Promise<boolean>
   /**
@@ -173,8 +172,9 @@ export interface Cache<V = unknown> {
 /** The result of `db.caches.list`. */
 export interface CacheList {
   /**
-   * The caches that have items and that the caller may read. Invalidated and expired items are still counted until
-   * Concord removes them, which happens within seconds.
+   * Each cache's `name`, number of `items` and size in `bytes`. Only caches that have items and that the caller may
+   * read are listed. Invalidated and expired items are still counted until Concord removes them, which happens within
+   * seconds.
    */
   readonly caches: readonly Readonly<Record<'name', string> & Record<'items' | 'bytes', number>>[]
   /** The size of all caches together, in bytes. */

@@ -56,7 +56,7 @@ export interface EventStream {
   figures(): WatchFigures
 }
 
-/** The result of `stats`. */
+/** Statistics about this node's watches, as `db.plugin('event-stream').stats` returns them. */
 export interface EventStreamStats extends WatchStats {
   /** Always true. */
   readonly enabled: true
@@ -67,7 +67,7 @@ export interface EventStreamStats extends WatchStats {
   readonly backlog: number
   /**
    * How many changes this node has recorded since it started, whether or not anyone watches them. Each call of
-   * `db.plugin('event-stream').publish` counts as two changes, a `put` and a `delete`.
+   * `db.plugin('event-stream').publish` counts as two changes, because it writes a key and deletes it again.
    */
   readonly published: number
 }
@@ -135,8 +135,9 @@ export interface Subscription extends Disposable {
    * `db.watch` would throw. Handle that rejection, or your process gets an unhandled rejection.
    *
    * If the node itself fails, the error is `STOPPED` with a `details.reason`, such as `history-lost` when PostgreSQL
-   * has lost writes. Left unhandled, this error is only logged, because the node may restart. To continue, wait for
-   * `db.on('restart', …)` to fire, await `db.ready()`, and subscribe again.
+   * has lost writes. Because the node may restart, this one error never causes an unhandled rejection. If you do not
+   * handle it, it is logged. To continue, wait for `db.on('restart', …)` to fire, await `db.ready()`, and subscribe
+   * again.
    */
   readonly ended: Promise<void>
   /**

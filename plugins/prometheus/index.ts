@@ -19,6 +19,8 @@ export interface PrometheusService {
    * metrics. If your application already exports `process_*` and `nodejs_*`, set `plugins.prometheus.process` to false,
    * so that they do not appear twice.
    *
+   * `names` chooses the metric names: Concord's own (`current`), those of its Elixir predecessor (`seed`), or `both`.
+   *
    * @throws `NOT_READY` - the node is not ready yet.
    * @throws `INVALID_ARGUMENT` - `names` is not `current`, `seed` or `both`.
    */

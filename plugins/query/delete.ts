@@ -51,9 +51,9 @@ export interface Deletion {
    * deleting the prefix `users` might give `{ prefix: 'users/', keys: 90 }` and `{ prefix: 'users-archive/', keys: 10
    * }`.
    *
-   * A key's group is your prefix plus the text up to the next `/`, `:` or `.`. Keys without such a separator are
-   * counted under your prefix itself. Only the first 20 groups are listed, so the counts may add up to less than
-   * `matches`.
+   * A group's name ends at the first `/`, `:` or `.` after your prefix, so `users/ada` counts under `users/`. A key
+   * without such a separator, like `users2`, counts under `users` itself. Only the first 20 groups are listed, so the
+   * counts may add up to less than `matches`.
    */
   readonly segments: readonly { readonly prefix: string; readonly keys: number }[]
   /**

@@ -61,10 +61,11 @@ export interface DeleteSelection<T = unknown> extends Selection<T> {
    *
    * - A selection that does not restrict the names of the keys, such as `{}`, `{ glob: '*' }`, or one with only a
    *   condition on values (`where`).
-   * - A selection whose `pattern`, which is a regular expression, matches every key or looks like a glob.
+   * - A selection whose `pattern`, which is a regular expression, matches every key or seems to be a mistaken glob,
+   *   such as `tmp/*`.
    *
-   * Do not pass `all: true` if you select keys only by `prefix`, `suffix`, `contains` or `range`. That combination is
-   * refused.
+   * If you select keys only by `prefix`, `suffix`, `contains` or `range`, there is nothing to confirm, and `all: true`
+   * is refused.
    */
   readonly all?: boolean
   /** If true, the call deletes nothing, and only reports what it would delete. Default false. */

@@ -74,17 +74,19 @@ export interface ScheduledRun {
 
 /**
  * The options of `schedule.close`, which say what happens to a job that is still running.
- *
- * A job may also close its own schedule. In that case, `timeoutMs` defaults to the `ttl` that you passed to
- * `db.schedule`, and a `close` with `interrupt: false` resolves without waiting for the job.
  */
 export interface CloseScheduleOptions {
   /**
    * If true (the default), the job's `signal` aborts at once. If false, the job gets `timeoutMs` to finish before its
    * `signal` aborts.
+   *
+   * If the job itself calls `close` with `interrupt: false`, the call resolves without waiting for the job.
    */
   readonly interrupt?: boolean | undefined
-  /** How long to wait for the job to end, in ms, from 0 to 86,400,000. The default is 300,000 (five minutes). */
+  /**
+   * How long to wait for the job to end, in ms, from 0 to 86,400,000. The default is 300,000 (five minutes). If the job
+   * itself calls `close`, the default is the `ttl` that you passed to `db.schedule`.
+   */
   readonly timeoutMs?: number | undefined
 }
 

@@ -83,9 +83,9 @@ export interface History<T = unknown> {
    *
    * Normally this revision is the same for all keys on the node. It can differ in two cases:
    *
-   * - If the key was restored from a backup, the last page can give the revision of the restore.
-   * - If the config option `plugins.event-stream.keep` keeps extra versions of the key, a page can give the revision to
-   *   which those versions reach back.
+   * - The key was restored from a backup. On the last page, `oldest` can then be the revision of the restore.
+   * - The config option `plugins.event-stream.keep` keeps extra versions of the key. `oldest` can then be the revision
+   *   at which those versions begin.
    */
   readonly oldest: Revision
   /**
@@ -93,13 +93,14 @@ export interface History<T = unknown> {
    * existed before that change. You can pass its revision to `db.revert`, but its time, actor and TTL are no longer
    * known.
    *
-   * A plugin's `read` hook may refuse to show this value. A page that has changes is then returned without this field,
-   * instead of failing.
+   * If a plugin's `read` hook refuses to show this value, the field is left out, so that you still get the page's
+   * changes. If the page has no changes, the call rejects.
    */
   readonly earliest?: { readonly revision: Revision; readonly value: T }
   /**
-   * Present on the last page if older changes are kept beyond a gap in the history. A gap is a period whose changes may
-   * be missing, for example because a backup was restored. Pass this as `before` to read the older changes.
+   * The history can have a gap, a period whose changes may be missing, for example because a backup was restored.
+   * Paging with `next` stops at the gap. If older changes are kept, the last page has this field. Pass it as `before`
+   * to read them.
    */
   readonly beforeGap?: Revision
 }

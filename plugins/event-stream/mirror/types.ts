@@ -146,8 +146,10 @@ export interface Mirror<T = unknown> extends ReadonlyMap<Key, T>, AsyncDisposabl
   readonly error: Error | undefined
   /**
    * Waits until the mirror has reached a revision. For example, pass the revision of your own write to be sure that the
-   * mirror shows that write. The mirror learns of a revision outside its prefix only from the node's next heartbeat, so
-   * that wait can take up to `heartbeatMs` (an option of `db.mirror`, default 1000).
+   * mirror shows that write.
+   *
+   * If the revision changed none of the mirrored keys, the mirror learns of it only from the node's next heartbeat. The
+   * wait can then take up to `heartbeatMs` (an option of `db.mirror`, default 1000).
    *
    * @throws `TIMEOUT` - the revision was not reached within `timeoutMs` (default 5000).
    * @throws `STOPPED` - the mirror is closed.
