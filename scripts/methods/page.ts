@@ -195,7 +195,14 @@ function typeSection(types: Types, type: Declaration): string[] {
       .some(isPrivate)
   )
     return [heading, docstring]
-  return [heading, docstring, alternatives(source, alias) + types.linksOf(code, ['Key', 'Revision', name])]
+  const text = alternatives(source, alias)
+  const links = types.linksOf(code, ['Key', 'Revision', name])
+  // At the end of a list, the links would seem to belong to its last item.
+  return [
+    heading,
+    docstring,
+    text + (text.includes('\n') ? links.replace(/ \((.*)\)/, '\n\nSee $1.') : links),
+  ]
 }
 
 function alternatives(source: Source, type: TSType): string {
