@@ -18,7 +18,7 @@ repairFirstVariable()
 
 /**
  * Starts a node (a running Concord store) in this process. Resolves when the node has recovered its data and set up its
- * plugins. If `open` rejects, it has applied nothing, and has closed whatever it had started.
+ * plugins. If `open` rejects, it has closed whatever it had started, and its error has the outcome `not-applied`.
  *
  * If you pass a config, `open` uses exactly that object. Otherwise it looks for a file `concord.config.*`, starting in
  * the working directory. It then also applies that file's `env` section for the current `NODE_ENV`, and the environment
