@@ -261,12 +261,17 @@ export interface AuditMethods {
     options: { readonly maxBytes: number } & CallOptions,
   ): Promise<{ readonly removed: readonly string[] }>
   /**
-   * Renews the TTL of a heartbeat key, which is a key with a value such as `{ concordHeartbeat: 30 }`. The number is
-   * the TTL to set, in seconds. The audit log treats this call as a read, and by default does not record reads, so
-   * frequent renewals do not fill the log. The Socket.IO adapter uses this method, and applications need not call it.
+   * Keeps a key from expiring, without filling the audit log with renewals. The log treats this call as a read, and by
+   * default does not record reads. The Socket.IO adapter uses this method, and applications need not call it.
    *
-   * Nothing changes, and `renewed` is false, if the key is not a heartbeat key, never expires, or has more time left
-   * than the TTL in its value. You need the permissions `read` and `write` on the key.
+   * The key must have a value such as `{ concordHeartbeat: 30 }`, which makes the call set its TTL to 30 seconds. You
+   * need the permissions `read` and `write` on the key.
+   *
+   * Nothing changes, and `renewed` is false, in these cases:
+   *
+   * - The key has no such value.
+   * - The key never expires.
+   * - The key has more time left than the call would give it.
    */
   heartbeat(options: { readonly key: string } & CallOptions): Promise<{ readonly renewed: boolean }>
   /**

@@ -115,7 +115,8 @@ export interface AuthService {
    * Creates an access token. The field `token` of the result is the secret string that clients must send. Save it,
    * because you cannot get it again.
    *
-   * @param by who is recorded as the creator, in `createdBy`. Default `the application`.
+   * @param by the creator's name, which is saved in the token's field `createdBy`. The default is the string `'the
+   *   application'`.
    */
   createToken(token: NewToken, by?: string): Promise<TokenInfo & { readonly token: string }>
   /** Returns all tokens, without their secrets. */

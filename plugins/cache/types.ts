@@ -115,13 +115,13 @@ export interface CacheLookupResult<T> {
  * - After a failed `set` or `delete`, a read of that key is a cache miss.
  * - After a failed `invalidate` or `clear`, every read is a cache miss.
  *
- * In TypeScript, `Cache<V>` is a cache whose values have the type `V`.
+ * `V` is the type of the cached values.
  */
 export interface Cache<V = unknown> {
   /** Resolves with the cached value, or with undefined after a miss. */
   get<T extends V = V>(key: string, options?: CacheReadOptions): Promise<T | undefined>
   /**
-   * Stores a value in the cache, and resolves with whether it was stored.
+   * Stores a value in the cache, and resolves with whether it was stored. `V` is the cache's value type.
    *
    * The result is false in these cases:
    *
@@ -129,18 +129,21 @@ export interface Cache<V = unknown> {
    * - Too many `set` calls are in progress at once. The option `queuesBursts` of `db.cache` makes them wait instead.
    * - The write was sent to the store, but no answer came back.
    *
-   * In each of these cases, Concord removes the key's earlier value, so that nobody reads outdated data. It does not do
-   * so if you passed a `ticket` from `cache.lookup`.
+   * What then happens to the key's earlier value depends on the option `ticket`, which you get from `cache.lookup`:
+   *
+   * - Without `ticket`, Concord removes the earlier value, so that nobody reads outdated data.
+   * - With `ticket`, the earlier value stays, because you were only refilling the cache.
    */
   set(key: string, value: V & Value, options?: CacheSetOptions): Promise<boolean>
   /**
-   * Resolves with the cached value. After a miss, it calls `load`, stores the result in the cache, and resolves with
-   * that result. The result is not stored if it is undefined, or if the item was invalidated while `load` was running.
+   * Resolves with the cached value. After a miss, it calls `load`, caches the result, and resolves with it. The result
+   * is not cached if it is undefined, or if the item was invalidated while `load` was running. `V` is the cache's value
+   * type, and `T` is the type that `load` returns.
    *
-   * Concurrent calls on one store share a single call of `load` if they have the same key, tags and token. If that
-   * `load` fails, they all reject with its error.
+   * Concurrent calls on the same `db` object share one call of `load` if they use the same key, tags and access token.
+   * If that `load` fails, they all reject with its error. Separate processes each call their own `load`.
    *
-   * If the store is unreachable, or if the token may only read, you still get the result of `load`.
+   * If the cluster is unreachable, or your access token is read-only, you still get the result of `load`.
    */
   getOrSet<T extends V | undefined>(
     key: string,
@@ -148,9 +151,13 @@ export interface Cache<V = unknown> {
     options?: CacheItemOptions & CacheReadOptions,
   ): Promise<unknown extends V ? T : V | Extract<T, undefined>>
   /**
-   * Reads an item, and returns its value together with a `ticket`. Use it instead of `getOrSet` if your code loads and
-   * stores the value in a later step. Pass the ticket to `cache.set`, which then stores nothing if the item was
-   * invalidated in between. If the store is unreachable, the lookup counts as a miss.
+   * Reads a cached value, for code that fills the cache itself instead of using `getOrSet`. The result has the `value`,
+   * and a `ticket`: a string that records when you looked.
+   *
+   * After a miss, load the value from its source, and pass the ticket to `cache.set` as an option. If the item was
+   * invalidated while you were loading, `set` stores nothing, because your value may be outdated.
+   *
+   * If the cluster is unreachable, the lookup counts as a miss. `V` is the cache's value type, which `T` can narrow.
    */
   lookup<T extends V = V>(key: string, options?: CacheReadOptions): Promise<CacheLookupResult<T>>
   /** Deletes an item. Resolves with whether the key had a value. */

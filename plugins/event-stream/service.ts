@@ -125,19 +125,19 @@ async function publish(store: Store, key: Key, value: Value, options?: WriteOpti
 /** An open subscription, as `db.plugin('event-stream').subscribe` returns it when you pass a function. */
 export interface Subscription extends Disposable {
   /**
-   * The revision of the last batch that has been processed. Pass it as `after` to resume later. It is undefined before
-   * the first batch.
+   * All changes up to this revision have been processed. Pass it as `after` to resume later. It is undefined until the
+   * first batch of changes has been processed.
    */
   readonly revision: Revision | undefined
   /**
-   * Resolves when the subscription has ended because you called `unsubscribe`, its signal aborted, or the node was
-   * closed. If the subscription cannot start or continue, the promise rejects with the error that a loop over
-   * `db.watch` would throw. Handle that rejection, or your process gets an unhandled rejection.
+   * Resolves when you call `unsubscribe`, abort the subscription's signal, or close the node, and the subscription has
+   * ended. It rejects if the subscription cannot start or continue, with the same errors as `db.watch`. There are two
+   * kinds of rejection:
    *
-   * If the node itself fails, the error is `STOPPED` with a `details.reason`, such as `history-lost` when PostgreSQL
-   * has lost writes. Because the node may restart, this one error never causes an unhandled rejection. If you do not
-   * handle it, it is logged. To continue, wait for `db.on('restart', …)` to fire, await `db.ready()`, and subscribe
-   * again.
+   * - If the node itself has failed, the error is `STOPPED`, and `details.reason` says why (for example, `history-lost`
+   *   if PostgreSQL has lost writes). Concord logs this error, and it never causes an unhandled rejection. The node may
+   *   restart. To continue, wait for `db.on('restart', …)` to fire, await `db.ready()`, and subscribe again.
+   * - You must catch any other error, or your process gets an unhandled rejection.
    */
   readonly ended: Promise<void>
   /**

@@ -19,7 +19,11 @@ export interface PrometheusService {
    * metrics. If your application already exports `process_*` and `nodejs_*`, set `plugins.prometheus.process` to false,
    * so that they do not appear twice.
    *
-   * `names` chooses the metric names: Concord's own (`current`), those of its Elixir predecessor (`seed`), or `both`.
+   * `names` chooses how the metrics are named:
+   *
+   * - `'current'`: Concord's own names.
+   * - `'seed'`: the names used by the Elixir library that Concord descends from, for dashboards built for that library.
+   * - `'both'`: both sets of names.
    *
    * @throws `NOT_READY` - the node is not ready yet.
    * @throws `INVALID_ARGUMENT` - `names` is not `current`, `seed` or `both`.

@@ -274,11 +274,12 @@ export interface LimitMethods {
      * that only needs a place to count, and makes the decisions itself.
      *
      * @throws `INVALID_ARGUMENT`, and the errors of a write.
-     * @throws `MEMORY_FULL` - there is no memory left for a new counter. If you set
-     *   `plugins.coordination.limitsWhenFull` to `allow` or `refuse`, the call instead resolves with `ok: true` or
-     *   `ok: false`, and counts nothing. A call with `mode: 'set'` ignores that setting.
-     * @throws `SLICE_MISSING`, `NOT_READY` - a member of the cluster runs a version without this method, or is down.
-     *   Before the method is used for the first time, every member must confirm that it supports the method.
+     * @throws `MEMORY_FULL` - there is no memory left for a new counter. To get a result instead of this error, set
+     *   `plugins.coordination.limitsWhenFull` to `allow` (the result has `ok: true`) or `refuse` (`ok: false`). Either
+     *   way, nothing is counted. With `mode: 'set'`, you always get the error.
+     * @throws `SLICE_MISSING` - a member of the cluster runs a version of Concord without this method.
+     * @throws `NOT_READY` - the cluster is using this method for the first time, and a member is down. Every member
+     *   must first confirm that it supports the method.
      */
     count(input: LimitCountOptions): Promise<LimitCountResult>
     /**
@@ -295,8 +296,10 @@ export interface LimitMethods {
     list(input?: LimitListOptions): Promise<LimitPage>
     /**
      * Removes the rate-limit counters of all keys that start with `prefix`. Pass `''` to remove all counters. In the
-     * result, `count` is the number of keys that were reset. The caller needs the permission `write` on the prefix
-     * `limits/PREFIX`.
+     * result, `count` is the number of keys that were reset.
+     *
+     * Permissions for counters start with `limits/`. For example, to reset the prefix `login/`, you need the permission
+     * `write` on `limits/login/`.
      *
      * The call works in steps, and other calls can run between those steps. Its default timeout is 10 minutes.
      *

@@ -115,8 +115,9 @@ export interface MirrorEvents<T = unknown> {
 }
 
 /**
- * A read-only map that holds a copy of the keys with a prefix, and that Concord keeps up to date. Reads are synchronous
- * and never throw. The order of the keys is unspecified. An open mirror keeps the process alive.
+ * A read-only map, as `db.mirror` returns it. It holds a local copy of all keys that start with a given prefix, and of
+ * their values. Concord keeps the copy up to date. Reads are synchronous and never throw. The order of the keys is
+ * unspecified. An open mirror keeps the process alive.
  *
  * Do not change the values. Objects and arrays in them are frozen, but dates, maps, sets and byte arrays cannot be
  * frozen.
@@ -140,8 +141,11 @@ export interface Mirror<T = unknown> extends ReadonlyMap<Key, T>, AsyncDisposabl
    * The error that has ended the mirror. It is undefined while the mirror runs, and if you closed it. An ended mirror
    * keeps its content.
    *
-   * The code is `UNAUTHORIZED` or `FORBIDDEN` if the node refuses the token, and `BATCH_TOO_LARGE` if the keys exceed
-   * `maxKeys` or `maxBytes`. It is `CANNOT_CONNECT` if the node now belongs to another cluster.
+   * The error's `code` says what happened:
+   *
+   * - `UNAUTHORIZED` or `FORBIDDEN`: the node refused the access token.
+   * - `BATCH_TOO_LARGE`: the mirror outgrew its option `maxKeys` or `maxBytes`.
+   * - `CANNOT_CONNECT`: the node now belongs to another cluster.
    */
   readonly error: Error | undefined
   /**
