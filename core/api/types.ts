@@ -438,8 +438,8 @@ export interface MemberState {
   /** The version of Concord that the member runs. */
   readonly version: string
   /**
-   * The rules for applying log entries have their own version number, separate from Concord's releases. This is the
-   * highest number that the member supports. It is absent if that number is 4 or lower.
+   * The newest version of the log's commands that the member can apply, such as 7. This number is separate from
+   * Concord's release number. Old members, which support only version 4 or lower, do not report it.
    */
   readonly maxApplyVersion?: number | undefined
   // COMPAT(wire, 24d8b6fd): members of that build report none.
@@ -480,16 +480,19 @@ export interface MemberState {
   readonly memory?: MemoryLimits | undefined
 }
 
-/** How much data a node can hold, in bytes. Both its memory and its disk set a limit. */
+/**
+ * How much data a node can hold, in bytes. To see what limits your writes, read `memory` in the result of
+ * `db.status()`. Your data must fit within both `quotaBytes` and `heapQuotaBytes` there.
+ */
 export interface MemoryLimits {
   /**
-   * The most that keys, values and indexes may take together. `db.status()` reports the memory limit or the disk limit
-   * here, whichever is smaller. `db.cluster.status()` always reports the memory limit here.
+   * The limit for keys, values and indexes together. In `db.status()`, it is the smaller of the next two fields. In
+   * `db.cluster.status()`, it is the member's memory limit alone.
    */
   readonly quotaBytes: number
   /**
-   * The memory limit. You can set it with `limits.memoryBytes` in the config. By default it is what the node's
-   * container or machine can hold. If this field is absent, read `quotaBytes` instead.
+   * The memory limit, which you can set with `limits.memoryBytes` in the config. By default it is what the node's
+   * container or machine can hold. If this field is absent, `quotaBytes` is the memory limit.
    */
   readonly memoryQuotaBytes?: number | undefined
   /**
@@ -498,20 +501,20 @@ export interface MemoryLimits {
    */
   readonly volumeQuotaBytes?: number | undefined
   /**
-   * The limit for keys and indexes, which are the part of the data that lives on the JavaScript heap. It is derived
-   * from V8's heap limit.
+   * A separate limit for keys and indexes alone, because they live on the JavaScript heap. It is derived from V8's heap
+   * limit.
    */
   readonly heapQuotaBytes: number
   /**
-   * While a backup is restored, the node holds both the old and the new data. This is the limit for both together. It
-   * is what the node's container or machine can hold, or `quotaBytes` if that is larger.
+   * The limit during the restore of a backup, when the node holds the old and the new data together. It is what the
+   * node's container or machine can hold, but at least `quotaBytes`.
    */
   readonly capacityBytes: number
 }
 
 /**
- * How much memory the data takes, and how much it may take. Every member of the cluster holds all the data, so the
- * member with the lowest quota sets the quota for all. A write that would exceed a quota is refused.
+ * How much memory the data takes, and how much it may take. Every member of the cluster holds all the data, so each
+ * limit here is the lowest among the members. A write that would exceed a limit is refused.
  */
 export interface MemoryStatus extends MemoryLimits {
   /**
@@ -522,7 +525,7 @@ export interface MemoryStatus extends MemoryLimits {
   /** The part of `usedBytes` that is on V8's heap. */
   readonly heapUsedBytes: number
   /**
-   * The name of the member that is fullest, measured against its own quotas.
+   * The name of the member that is closest to one of its limits.
    */
   readonly limitedBy: string
 }
@@ -581,9 +584,8 @@ export interface Status {
   /** The id of the cluster. It is an empty string while the node belongs to no cluster. */
   readonly clusterId: string
   /**
-   * Says in words what the node is waiting for before it can be ready, and why. It is null if the node is ready. It is
-   * also null if the node is leaving, has stopped, or is only waiting for a leader. The field `readiness` reports those
-   * cases.
+   * A text that says why the node is not ready yet. It is null if there is nothing to add to `readiness`: the node is
+   * ready, is leaving, has stopped, or is only waiting for a leader.
    */
   readonly waitsFor: string | null
   /** The version of Concord that the node runs. */

@@ -78,9 +78,9 @@ export interface RestoreReport {
   /** The number of your own keys that were restored from the backup. The keys of plugins are not counted. */
   readonly restored: number
   /**
-   * The number of your own keys that the restore replaced or deleted (only under `prefix`, if you gave one). Suppose
-   * that the store has 10 keys, and 8 of them are restored from the backup. A real restore reports 10. A dry run
-   * reports 2, because it counts only the keys that would be gone afterwards.
+   * The number of your own keys that were removed (only under `prefix`, if you gave one). A real restore also counts
+   * the keys that it replaced, but a dry run does not. For example, if 8 keys are replaced and 2 are deleted, a real
+   * restore reports 10, and a dry run reports 2.
    */
   readonly removed: number
   /** The number of keys that were not restored, because their TTL has run out since the backup was made. */

@@ -55,7 +55,9 @@ declare module '../../core/plugin.ts' {
     readonly compress?: boolean | undefined
   }
   interface StoreDefaults {
-    /** The value of the option `compress` for calls that do not pass it themselves. */
+    /**
+     * Whether to compress written values, unless a call passes its own `compress`. Needs the plugin `compression`.
+     */
     readonly compress?: boolean | undefined
   }
 }

@@ -11,7 +11,10 @@ import { compressInThread, compressSync, isQuick, type Method } from './algorith
 import { type CompressionConfig, methodOf } from './options.ts'
 import type { ThreadLimiter } from './threads.ts'
 
-/** Says how `compress` and `stats` compress a value. Options that you leave out are taken from the plugin's config. */
+/**
+ * Chooses the algorithm and level for the methods `compress` and `stats` of `db.plugin('compression')`. Options that
+ * you leave out are taken from the plugin's config.
+ */
 export interface MethodOptions {
   /**
    * The compression algorithm. If you choose a different algorithm than the config does and give no `level`, the

@@ -85,13 +85,12 @@ export interface WatchOptions extends CallOptions {
   readonly after?: Revision | undefined
   // COMPAT(wire, e996b295): nodes of that build ignore it.
   /**
-   * Lets a resumed watch detect that the store has lost writes. Pass the `mark` of the last batch that you processed
-   * (see `marks`). A store that restarts on an older copy of its data, for example, reuses revision numbers. If `after`
-   * now stands for a different write, the watch fails with `REVISION_UNKNOWN`.
+   * Makes a resumed watch fail with `REVISION_UNKNOWN` if the cluster has lost writes that you already received. That
+   * can happen if it restarts on an older copy of its data, and so reuses revision numbers. Watch with `marks: true`.
+   * When you resume, pass the `mark` of the last batch that you processed here, and its `revision` as `after`.
    *
-   * A mark is a fingerprint of the last write at or before `after`, taken from the node's limited history. If the
-   * history lacked that write when the mark was made, and lacks it now, nothing is checked. Nodes of earlier versions
-   * ignore this option.
+   * The check needs the last write up to `after`, and a node keeps writes only for a while. So the check is skipped if
+   * that write was already gone when you got the mark, and is still gone. Nodes of earlier versions ignore this option.
    */
   readonly afterMark?: string | undefined
   /**
@@ -101,12 +100,11 @@ export interface WatchOptions extends CallOptions {
   readonly marks?: boolean | undefined
   /**
    * Delivers the current keys first, as a snapshot, and then all later changes without gaps or repetitions. Default
-   * false. The keys of the snapshot arrive as changes of the type `put`, so if you pass `types`, it must include `put`
-   * for you to see them.
+   * false. The keys of the snapshot arrive as changes of the type `put`, so you see them only if `types` allows `put`.
    *
-   * A node keeps changes only for a while. If you read so slowly that your next changes are gone, the watch continues
-   * with a new snapshot. If you pass `after`, the watch begins with a snapshot only if the changes after that revision
-   * are gone.
+   * A node keeps changes only for a while. If you read so slowly that your next changes are gone, you get a new
+   * snapshot instead. A watch that resumes with `after` skips the first snapshot if the node still has all changes
+   * since then.
    */
   readonly snapshot?: boolean | undefined
   /**

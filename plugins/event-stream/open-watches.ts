@@ -28,9 +28,9 @@ export interface WatchStats {
   /** Number of watches by key prefix, for the 100 prefixes with the most watches. */
   readonly byPrefix: Readonly<Record<string, number>>
   /**
-   * How safe the slowest watch is from missing changes, from 0 to 1. A node keeps only a limited history of changes. At
-   * 1, the watch has read all of it, or there is no watch. At 0, the changes that the watch needs next are about to be
-   * deleted, or already gone.
+   * The safety margin of the slowest watch, from 0 to 1. A node keeps changes only for a while, so a slow watch can
+   * miss some. At 1, the watch is up to date, or there is no watch. At 0, the changes that it needs next are about to
+   * be deleted, or already gone.
    */
   readonly historyLeft: number
 }

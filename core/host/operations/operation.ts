@@ -535,8 +535,8 @@ export interface Operation<Input = never, Result = unknown, in Service = never> 
 }
 
 /**
- * The options of an operation, which is a method that a plugin adds, such as `db.schedules.pause`. Pass them in the
- * same object as the method's own input.
+ * The options of an operation, which is a method that a plugin adds. Pass them in the same object as the method's other
+ * arguments, as in `db.schedules.pause({ name: 'report', timeoutMs: 1000 })`.
  */
 export interface OperationOptions extends CallOptions {
   /** How fresh the data that the operation reads must be. */

@@ -106,9 +106,9 @@ export interface History<T = unknown> {
 }
 
 /**
- * The argument of `db.revert`, which writes an earlier value of a key again. To find that value, first call
- * `db.history`. Its result lists the key's `changes`, and may also have `earliest`, the value from before the oldest
- * change that is still kept.
+ * The argument of `db.revert`, which sets a key back to an earlier value. First call `db.history` to choose that value.
+ * You can choose one of the `changes` in its result. If the result has the field `earliest`, you can also choose that:
+ * it is the key's value before the first of the changes that are still kept.
  */
 export interface RevertOptions extends WriteOptions {
   /** The key, which need not exist any more. The caller needs the permissions `read` and `write` on it. */
@@ -128,8 +128,8 @@ export interface RevertOptions extends WriteOptions {
    * The seconds until the key expires, greater than 0. The default depends on the value that you bring back:
    *
    * - A value from `changes` gets the TTL that it had then, counted from now.
-   * - The `earliest` value gets no TTL, because its TTL is no longer known. But if the key has not changed since
-   *   `earliest.revision`, the key keeps its current TTL.
+   * - For the `earliest` value, the key keeps its current TTL if it has not changed since `earliest.revision`.
+   *   Otherwise the old TTL is no longer known, and the key does not expire.
    */
   readonly ttl?: number | undefined
 }
