@@ -72,14 +72,14 @@ export interface ReadOptions extends CallOptions {
  * Pass a guard in the option `guard` of a write, or call `db.with({ guard })` to get a store that adds it to every
  * write. By chaining `with` calls, you can give a write up to 16 guards, and all of them must hold.
  *
- * Every member of the cluster must run a version of Concord that supports guards. Concord checks the versions on the
- * first write with one guard, and again on the first write with several. If a check fails, the write rejects with:
+ * Before guards are first used, Concord checks that every member of the cluster supports them. Until that check has
+ * passed, a guarded write can reject with:
  *
  * - `UNSUPPORTED` if a member's version is too old.
  * - `NOT_READY` if a member is down and has not confirmed its version yet.
  *
- * If every member has the plugin `coordination`, the check for one guard does not wait for a write. It happens as soon
- * as all members are running.
+ * The check runs at the first guarded write. If every member has the plugin `coordination`, it runs earlier, as soon as
+ * all members are up. Support for several guards on one write is checked separately, at the first such write.
  */
 export interface Guard {
   /** The key that must exist. It is one of your own keys, not a plugin's. The caller needs the permission `read` for it. */
@@ -686,12 +686,12 @@ export interface Closed {
    */
   readonly keptVote?: KeptVote | undefined
   /**
-   * Present if the final backup failed, and says why. The writes since the newest backup then exist only on this node's
-   * disk.
+   * The error that made the final backup fail. If it is present, the writes since the newest backup exist only on this
+   * node's disk.
    *
-   * A final backup is made when you close the last voting member of a cluster that has the plugins `autopilot` and
-   * `backup`. It fails if the backup file is not stored before `close()` runs out of time. After the backup, the node
-   * writes a small file that marks the backup as final. If only that step fails, `unsaved` is absent.
+   * Concord makes a final backup when you close the last voting member of a cluster that has the plugins `autopilot`
+   * and `backup`. The backup file must be stored before `close()` runs out of time. A stored backup counts as a
+   * success, even if Concord then fails to mark it as final.
    */
   readonly unsaved?: Error | undefined
 }

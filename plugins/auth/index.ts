@@ -78,12 +78,14 @@ export interface Decision {
   /** Whether the caller has the permission. */
   readonly allowed: boolean
   /**
-   * Says where the permission comes from. A value such as `role editor` names one of the token's roles, and `grant`
-   * means that the token was given the permission directly. `trusted` means that the caller is the application itself,
-   * and that the config lets it call without a token. It is null if the caller lacks the permission.
+   * Where the permission comes from, or null if the caller lacks it:
+   *
+   * - `role NAME`, such as `role editor`: from that role of the caller's access token.
+   * - `grant`: the access token was given the permission directly.
+   * - `trusted`: the caller is the application itself, which the config allows to call without an access token.
    */
   readonly by: string | null
-  /** The key prefix of the grant that gives the permission, or null if no grant gives it. */
+  /** The key prefix for which the caller has the permission (`''` for `trusted`), or null if the caller lacks it. */
   readonly prefix: string | null
 }
 

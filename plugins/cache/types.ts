@@ -54,8 +54,9 @@ export interface CacheDefaults {
 /** The options of a read of a cache. */
 export interface CacheReadOptions extends CallOptions {
   /**
-   * Makes the read a cache miss if one of these tags was passed to `cache.invalidate` after the item's value was
-   * loaded. This works even if the item was stored without that tag. A read with more than 2,048 tags always misses.
+   * Tags to check in addition to those that the item was stored with. The read is a cache miss if the cached value is
+   * older than a call of `cache.invalidate` for one of these tags. A value's age counts from when it was loaded. A read
+   * with more than 2,048 tags always misses.
    */
   readonly tags?: readonly string[] | undefined
   /** The consistency of the read. The default is `leader`, even if the store has a different default. */

@@ -56,13 +56,12 @@ export interface Query<T = unknown> extends Selection<T> {
 /** Says which keys `deleteWhere` deletes. */
 export interface DeleteSelection<T = unknown> extends Selection<T> {
   /**
-   * Confirms that you mean a selection that could delete every key in the store. To prevent accidents, these selections
-   * are refused without `all: true`:
+   * Allows a selection that could delete every key. To prevent accidents, you must pass `all: true` in these cases:
    *
-   * - A selection that does not restrict the names of the keys, such as `{}`, `{ glob: '*' }`, or one with only a
-   *   condition on values (`where`).
-   * - A selection whose `pattern`, which is a regular expression, matches every key or seems to be a mistaken glob,
-   *   such as `tmp/*`.
+   * - The selection does not restrict the names of the keys, such as `{}`, `{ glob: '*' }`, or only a condition on
+   *   values (`where`).
+   * - The regular expression in `pattern` matches every key.
+   * - `pattern` looks like a glob that was passed by mistake, such as `tmp/*`.
    *
    * If you select keys only by `prefix`, `suffix`, `contains` or `range`, there is nothing to confirm, and `all: true`
    * is refused.

@@ -69,8 +69,8 @@ export interface ConcordEvents extends Omit<NodeEvents, 'started'> {
    * - `history-lost`: The node keeps its data in PostgreSQL, and that database has lost writes. `error` describes the
    *   loss. Your watches end.
    * - `removed`: The cluster removed this node while the node was unreachable. Your watches continue.
-   * - `ended`: This node's old cluster was shut down cleanly, and a new cluster continues from its last backup. The
-   *   node restarts to join the new one. Your watches end.
+   * - `ended`: The cluster that this node belonged to was shut down cleanly, and a new cluster was started from its
+   *   last backup. The node restarts to join the new cluster. Your watches end.
    */
   restart: { readonly reason: string; readonly error: Error }
 }

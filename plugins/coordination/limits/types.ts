@@ -56,15 +56,15 @@ export interface LimitOptions extends WriteOptions {
    */
   readonly whenFull?: LimitWhenFull | undefined
   /**
-   * Saves writes by letting this process take up to this many units in advance, from 1 to 1,000,000. Default 1. For up
-   * to a second, the process then answers later calls from those units, without asking the store.
+   * Lets frequent calls share one write to the store. With `reserve: 100`, one write takes up to 100 units. For up to a
+   * second, this process then answers later calls from the spare units. The range is 1 to 1,000,000. Default 1.
    *
    * Reserving never lets more than `limit` through. It may let less through, because reserved units count even if they
    * are never used. A call with a `requestId` or a `guard` does not use reserved units.
    *
-   * Using `reserve` with the algorithm `sliding-window` or `token-bucket` has a lasting effect: a version of Concord
-   * without this feature can then no longer open or run the store. If several processes use the store with the option
-   * `shared`, upgrade all of them first, because any of them may have to take over running it.
+   * Once you have used `reserve` with `sliding-window` or `token-bucket`, you cannot go back to a version of Concord
+   * that lacks this feature: it can no longer open or run the store. If several processes open the store with the
+   * option `shared`, upgrade all of them first, because any of them may have to run it.
    */
   readonly reserve?: number | undefined
 }
@@ -76,9 +76,9 @@ export interface LimitTakeOptions extends Omit<LimitOptions, 'reserve'> {
   /** Says what is being limited, such as `login/ada`. It may have 1 to 512 bytes of UTF-8. */
   readonly key: string
   /**
-   * Use this if you count units now for work that you will do later. Pass the number of seconds within which you will
-   * do the work. The algorithms `sliding-window` and `token-bucket` then count the units for that much longer. `hold`
-   * may be at most 1/16 of `window`. Default 0.
+   * Keeps this call's units counted for this many extra seconds, for work that starts later than the call. If the work
+   * starts within 2 seconds, pass 2: a `sliding-window` of 60 seconds then counts the units for 62. `hold` affects only
+   * `sliding-window` and `token-bucket`, and may be at most 1/16 of `window`. Default 0.
    *
    * You rarely need it, because the option `reserve` of `db.limit` takes units in advance and sets `hold` for you.
    */
@@ -92,14 +92,16 @@ export interface LimitAddOptions extends Omit<LimitCountOptions, 'mode' | 'by'> 
   /** The whole number to add to the counter. Default 1. */
   readonly by?: number | undefined
   /**
-   * Saves writes by adding to the counter in advance. With `reserve: 100`, one write may add as much as 100. Later
-   * calls in this process then use up the surplus instead of writing. The option ranges from 1 to 1,000,000. The
-   * default is 1, which adds nothing in advance.
+   * Lets frequent calls share one write. The range is 1 to 1,000,000. The default is 1, so every call writes.
+   *
+   * For example, with `reserve: 10`, a call that adds 1 may raise the stored counter from 500 to 510. That call returns
+   * the count 501. For up to a second, the next nine calls in this process return 502 to 510 without writing. Other
+   * processes continue from 510, even if those nine calls never come.
    */
   readonly reserve?: number | undefined
   /**
-   * If your code refuses requests above a certain count, pass that count here. Concord does not enforce it, but
-   * reserves smaller amounts as the counter approaches it.
+   * The count above which your code refuses requests. Concord does not enforce it. It only makes `reserve` add less in
+   * advance near this count, so that fewer requests are refused too early.
    */
   readonly limit?: number | undefined
 }
@@ -138,8 +140,8 @@ export type LimitCountMode = 'add' | 'set' | 'extend'
 /**
  * The input of `db.limits.count`, which changes a counter that expires. The call has three modes:
  *
- * - `add` (the default) adds `by` to the count. If there is no counter yet, it creates one that expires in `ttl`
- *   seconds. Without `ttl`, it creates none.
+ * - `add` (the default) adds `by` to the count. If the counter does not exist, it is created only if you pass `ttl`,
+ *   and then expires in `ttl` seconds.
  * - `set` sets the count to `by`, and makes the counter expire in `ttl` seconds.
  * - `extend` adds `by` to an existing counter, and makes it last at least `ttl` more seconds.
  *

@@ -17,9 +17,9 @@ export interface LockOptions extends CallOptions {
   /**
    * How many callers may hold the lock at once, from 1 to 10,000. Default 1.
    *
-   * Callers of one lock normally pass the same number, but need not. A caller that passes 3 gets the lock once it is
-   * first in the queue and fewer than 3 others hold the lock. The exception is a holder that passed 1: everyone else
-   * waits until it releases the lock.
+   * If callers of one lock pass different numbers, a caller that passed 1 always holds the lock alone. Otherwise each
+   * caller's own number applies: a caller that passed 3 gets the lock once it is first in the queue and fewer than 3
+   * others hold it.
    */
   readonly permits?: number | undefined
   /**

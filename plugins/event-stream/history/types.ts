@@ -81,11 +81,11 @@ export interface History<T = unknown> {
   /**
    * Says how far back the history reaches: the changes after this revision are kept. 0 means that all changes are kept.
    *
-   * Normally this revision is the same for all keys on the node. It can differ in two cases:
+   * All keys on a node normally have the same `oldest`, with two exceptions:
    *
-   * - The key was restored from a backup. On the last page, `oldest` can then be the revision of the restore.
-   * - The config option `plugins.event-stream.keep` keeps extra versions of the key. `oldest` can then be the revision
-   *   at which those versions begin.
+   * - For a key that was restored from a backup, the last page may give the revision of the restore.
+   * - If the config option `plugins.event-stream.keep` keeps extra versions of the key, `oldest` may be the revision at
+   *   which those versions begin.
    */
   readonly oldest: Revision
   /**
@@ -93,8 +93,8 @@ export interface History<T = unknown> {
    * existed before that change. You can pass its revision to `db.revert`, but its time, actor and TTL are no longer
    * known.
    *
-   * If a plugin's `read` hook refuses to show this value, the field is left out, so that you still get the page's
-   * changes. If the page has no changes, the call rejects.
+   * A plugin's `read` hook may refuse to show this value. In that case, a page with changes is returned without
+   * `earliest`, while a page without changes makes the call reject.
    */
   readonly earliest?: { readonly revision: Revision; readonly value: T }
   /**
