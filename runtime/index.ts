@@ -18,7 +18,7 @@ repairFirstVariable()
 
 /**
  * Starts a node (a running Concord store) in this process. Resolves when the node has recovered its data and set up its
- * plugins. If `open` rejects, it has closed whatever it had started, and its error has the outcome `not-applied`.
+ * plugins. If `open` rejects, it has closed whatever it had started, and `error.outcome` is `'not-applied'`.
  *
  * If you pass a config, `open` uses exactly that object. Otherwise it looks for a file `concord.config.*`, starting in
  * the working directory. It then also applies that file's `env` section for the current `NODE_ENV`, and the environment
@@ -30,28 +30,29 @@ repairFirstVariable()
  *   another takes over when that process ends.
  * - With `thread: true`, the node runs on a worker thread, where a busy application does not delay it.
  *
- * With either option, the returned store has the type `Shared`. If you set the option in a config file, TypeScript
- * cannot see it, so write `open<true>()` to get that type.
+ * The result has the type `Shared` with either option, and `Concord` otherwise. TypeScript infers this from your
+ * config, through the type parameters `IsShared` and `IsThread`. It cannot see a config file, so write `open<true>()`
+ * if you set either option there.
  *
- * Concord installs no signal handlers, and never ends your process. After a fatal error the node normally stops, and
- * every call rejects with `STOPPED`. But in the following cases the store recovers, and you can keep using the same
- * `db`:
+ * Concord installs no signal handlers, and never ends your process. After a fatal error the node stops, and every call
+ * rejects with `STOPPED`, unless the node is started again automatically. You can then keep using the same `db`. That
+ * happens in these cases:
  *
- * - With `shared`, one of the processes takes over and runs the node.
+ * - With `shared`, one of the processes that share the directory starts the node again.
  * - If the data is in PostgreSQL and the database has lost writes, the node by default restarts and emits the event
  *   `restart`.
  * - With a plugin that manages the cluster's members, such as `autopilot`, the node also restarts in some cases, for
  *   example if the cluster removed it while it was unreachable.
  *
- * @param act Options for this one start. The only one is `acceptLoss`, which lets a node carry on even if that loses
- *   writes.
+ * @param act Options that apply only to this start. The only one is `acceptLoss`, which lets the node start even if
+ *   that loses writes.
  * @throws `CONFIG_NOT_FOUND`, `CONFIG_NOT_LOADED`, `CONFIG_INVALID` - The config is missing or invalid. With `thread`,
  *   a config that you pass as an argument must not contain code, such as a plugin or a logger.
  * @throws `PLUGIN_…` - A plugin could not be loaded or set up.
  * @throws `SLICE_MISSING`, `UNSUPPORTED` - The stored data needs a plugin or a version of Concord that this process
  *   lacks. You also get `UNSUPPORTED` if you use `thread` in a bundled application.
- * @throws `PLUGIN_NOT_ENABLED` - With `shared`, another process already runs the node, without a plugin that your
- *   config turns on. To add the plugin, this process would have to run the node instead, and it cannot.
+ * @throws `PLUGIN_NOT_ENABLED` - With `shared`, your config turns on a plugin that the running node lacks. Normally
+ *   this process then takes the node over, to add the plugin. The message says why it could not.
  * @throws `INVALID_OPTION` - `act` has an unknown option, or every user of the machine can write to the data directory.
  *   The directory's permissions are not checked on Windows, or on a volume without file modes.
  * @throws `DIRECTORY_LOCKED` - This process or another one already uses the data directory. To use one store from
@@ -113,6 +114,8 @@ async function openByConfig(config: Parameters<typeof configToOpen>[0], act: Sta
  *   with a `requestId`, and calls that certainly had no effect.
  * - It spreads reads of keys with `consistency: 'eventual'` over all nodes that are up to date.
  *
+ * If `connect` fails at every URL, it rejects with the most informative of the nodes' errors.
+ *
  * With `lazy: true`, `connect` resolves even if no node is running yet, and each call waits up to its `timeoutMs` for a
  * node. `connect` still rejects an invalid target, option or config, and a directory that this process may not access.
  * Any other error in the list below appears only later, when you call a method of the client.
@@ -122,9 +125,9 @@ async function openByConfig(config: Parameters<typeof configToOpen>[0], act: Sta
  *   starting.
  * @throws `INVALID_OPTION` - An option is unknown, or has an invalid value. Nothing was sent.
  * @throws `INVALID_ARGUMENT` - The target is not a directory, an http or https URL, or a list of these.
- * @throws `UNAUTHORIZED`, `OVERLOADED`, `NOT_READY`, `STOPPED`, `UNSUPPORTED` - The client tried every URL without
- *   success. You get the most informative of the nodes' errors. `NOT_READY` means that the node has no leader, and so
- *   cannot check the token. `UNSUPPORTED` means that the store needs the plugin `auth`, but the node's config lacks it.
+ * @throws `UNAUTHORIZED`, `OVERLOADED`, `STOPPED` - The node refused the access token, is too busy, or has stopped.
+ * @throws `NOT_READY` - The node has no leader, and so cannot check the access token.
+ * @throws `UNSUPPORTED` - The store uses access control, but this node's config lacks the plugin `auth`.
  * @throws the errors of loading a config file, if the directory contains a config file and no data.
  *
  * @example

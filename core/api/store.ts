@@ -234,14 +234,14 @@ export interface Store extends StoreOperations, Omit<FallbackMethods, keyof Stor
    * error: Concord catches it and runs the function again. If you pass `tx` to an async helper, await the helper right
    * away. Otherwise the error can become an unhandled rejection.
    *
-   * Transactions normally run concurrently. But if one is changing a key that another has read, they take turns:
+   * Transactions normally run concurrently. To avoid repeated conflicts, those that compete for a key take turns. If
+   * transaction A is changing a key that B has read, B waits in a queue until A has finished, and then runs again.
    *
-   * - The transaction that read the key waits in a queue until the other has finished, and then runs again. `putIf` and
-   *   `deleteIf` use the same queue if you pass `expected` or `condition`.
-   * - A function that awaits other work, such as a `fetch`, holds up the queue for at most 250 ms. After that it loses
-   *   its turn, and may have to run again.
-   * - Only callers on the same node, including its clients, take turns. If callers on three nodes keep changing one
-   *   key, a function can run 30 to 60 times before it succeeds.
+   * - If A's function awaits other work, such as a `fetch`, it holds up B for at most 250 ms. Then B goes ahead, and A
+   *   may have to run again.
+   * - Each node has its own queue, which also serves its clients. So if callers on three nodes keep changing one key, a
+   *   function can run 30 to 60 times before it succeeds.
+   * - `putIf` and `deleteIf` also wait in this queue if you pass `expected` or `condition`.
    *
    * @throws `CONFLICT` - Other calls kept changing the key in `details.key` until the call ran out of time. Nothing was
    *   written, so you can retry.
@@ -278,15 +278,18 @@ export interface Store extends StoreOperations, Omit<FallbackMethods, keyof Stor
   entries<T = unknown>(options?: EntriesOptions): Entries<T>
 
   /**
-   * Returns a store that works on the same data, and uses the given options as defaults for every call. For example,
-   * `db.with({ token })` makes every call with that token.
+   * Returns another `db` object for the same data, which uses the given options as defaults for every call. For
+   * example, `db.with({ token })` makes every call with that access token.
    *
-   * Passing `undefined`, to `with` or to a single call, cannot remove a restriction:
+   * Suppose that you pass on each user's token in this way, and one user sends none. `db.with({ token: undefined })`
+   * never lifts a restriction:
    *
-   * - A `token` or a `guard` (a condition for every write) that the store already has stays in effect.
-   * - If the store has no token and access control is on, all calls of `db.with({ token: undefined })` reject with
-   *   `UNAUTHORIZED`. That holds even if `db` itself has full access through the setting
-   *   `plugins.auth.embedded: 'trusted'`. So a user who sends no token does not get that access.
+   * - If `db` already has a token, the calls keep using that token.
+   * - If `db` has no token and access control is on, the calls reject with `UNAUTHORIZED`. They do so even if `db`
+   *   itself has full access through `plugins.auth.embedded: 'trusted'`.
+   *
+   * Likewise, `guard: undefined` does not remove a guard (a condition for every write) that `db` already has. Nor can a
+   * single call remove a token or a guard by passing `undefined`.
    *
    * @throws `INVALID_OPTION` - An option is unknown, or has an invalid value.
    */
@@ -379,13 +382,14 @@ export interface Cluster {
    */
   transferLeadership(to?: string, options?: CallOptions): Promise<{ readonly leader: string | null }>
   /**
-   * Prepares this node for being stopped. If it is a voter or the leader, other members take over those roles.
-   * `close()` does this automatically. The cluster needs a plugin that manages its members, such as `autopilot`. On a
-   * client, the call applies to the node that the client is connected to.
+   * Hands this node's roles as voter and leader over to other members, so that you can stop the node. `close()` does
+   * this automatically. The handover works only with a plugin that manages the cluster's members, such as `autopilot`.
+   * On a client, the call applies to the node that the client is connected to.
    *
-   * Resolves with the node's id once the node has given up both roles. From then until its restart, the node takes
-   * neither role again. It reports that it is not ready, although it still serves calls. If the data is stored in
-   * PostgreSQL, the call resolves at once.
+   * Resolves with the node's id once the node has neither role. Until its restart, the node takes neither role again,
+   * and reports that it is not ready, although it still serves calls.
+   *
+   * If the data is stored in PostgreSQL, nodes have neither role, so the call resolves at once.
    *
    * @throws `CHANGE_REFUSED` - The handover failed, and the node remains a normal member. `details.reason` is
    *   `noSuccessor` (no other member could take over), `noQuorum` (the node reached no leader), `timedOut` (no member
@@ -401,13 +405,14 @@ export interface Cluster {
    */
   snapshot(options?: CallOptions): Promise<{ readonly index: number; readonly revision: Revision }>
   /**
-   * Tells the cluster to stop using a plugin, so that you can turn the plugin off. You need this for a plugin that
-   * stores replicated state of its own besides keys, or that must run on every member. Until you retire it, every node
-   * needs that plugin in order to start.
+   * Prepares the cluster for turning a plugin off. Some plugins, such as `coordination`, keep internal state on every
+   * member. Others declare that every member must run them. No node can start without such a plugin until you have
+   * retired it.
    *
-   * The call deletes the plugin's own state, but keeps any ordinary keys that the plugin wrote. If the plugin writes to
-   * its state again afterwards, you have to retire it again. Each member also takes a snapshot, which clears the
-   * plugin's old writes from the member's log.
+   * The call deletes the plugin's internal state, but keeps any ordinary keys that the plugin wrote. Each member then
+   * takes a snapshot, which clears the plugin's old writes from the member's log.
+   *
+   * Stop using the plugin before you call this. If the plugin stores new state afterwards, you have to retire it again.
    *
    * The result has these fields:
    *

@@ -348,11 +348,12 @@ export interface Transaction {
    * Adds `by` (default 1) to the number in `key`, and resolves with the sum. If the key holds a bigint, the sum is a
    * bigint too. Pass `by` as a bigint in that case, because TypeScript otherwise types the sum as `number`.
    *
-   * If the key does not hold a number, or the sum overflows, the call rejects with `INVALID_VALUE`. Your function can
-   * catch that error, and the transaction then continues without the increment.
+   * If the call rejects, what happens next depends on the error:
    *
-   * You cannot continue in this way after a temporary error, even if you catch it. After a conflict with another write,
-   * Concord runs your function again. After an error such as `NO_LEADER`, the whole transaction rejects.
+   * - `INVALID_VALUE` means that the key does not hold a number or the sum overflows. If your function catches this
+   *   error, the transaction continues without the increment.
+   * - After a conflict with another write, Concord runs your function again, even if you catch the error.
+   * - After another temporary error, such as `NO_LEADER`, the whole transaction rejects, even if you catch the error.
    */
   increment(key: Key, options?: Pick<IncrementOptions<number>, 'by' | 'ttl'>): Promise<number>
   increment(key: Key, options?: Pick<IncrementOptions, 'by' | 'ttl'>): Promise<number | bigint>

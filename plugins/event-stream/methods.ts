@@ -262,16 +262,17 @@ export interface WatchMethod {
    * batch as `after`. That works even after a restart, and on another node. All errors are thrown by the loop, not by
    * the call itself.
    *
-   * @throws `COMPACTED` - the watch would miss changes, because the node no longer keeps them, a backup was restored,
-   *   or a batch exceeded the option `maxBatchBytes`. To recover, watch with `snapshot: true`, which delivers the
-   *   current keys first. Or read the keys yourself, and start a new watch with `after: error.details.oldest`.
-   * @throws `REVISION_UNKNOWN` - the store does not know the revision `after`, because the revision comes from another
-   *   cluster or the store has lost data. If `details.reason` is `'other-history'`, the store has since reused that
-   *   revision number for a different write.
+   * @throws `COMPACTED` - the watch cannot continue without missing changes. This happens if the node no longer keeps
+   *   them, a backup was restored, or a batch exceeded the option `maxBatchBytes`. To recover, start a new watch with
+   *   `snapshot: true`, which delivers the current keys first. Or read the keys yourself, and then watch with `after:
+   *   error.details.oldest`.
+   * @throws `REVISION_UNKNOWN` - the revision that you passed as `after` comes from another cluster, or from writes
+   *   that the store has lost. `details.reason` is `'other-history'` if the store has a different write with the same
+   *   revision number.
    * @throws `OVERLOADED` - the caller has too many open watches on the node. The limit is `watchesPerCaller`, by
    *   default 10,000, and `details.count` says how many are open.
    * @throws `SNAPSHOT_TOO_OLD` - with `snapshot: true`, your loop read the current keys so slowly that the snapshot
-   *   expired. The watch starts over twice, and throws only at the third failure in a row.
+   *   expired three times in a row. The first two times, the watch starts over by itself.
    * @throws `PLUGIN_FAILED` - the option `regex` is a string, which needs the package `re2js`, and that is not
    *   installed.
    * @throws `INVALID_ARGUMENT` - an option is invalid.

@@ -240,8 +240,9 @@ export interface LimitMethods {
    * @throws `INVALID_ARGUMENT` - the key or an option is invalid.
    * @throws `MEMORY_FULL` - there is no memory left for a new counter. To get an answer instead of this error, set the
    *   option `whenFull` to `allow` or `refuse`.
-   * @throws `SLICE_MISSING`, `NOT_READY` - a member of the cluster runs a version without `blockFor`, or is down.
-   *   Before `blockFor` is used for the first time, every member must confirm that it supports the option.
+   * @throws `SLICE_MISSING`, `NOT_READY` - the first time that you use `blockFor`, every member of the cluster must
+   *   confirm that it supports the option. You get `SLICE_MISSING` if a member's version is too old, and `NOT_READY` if
+   *   a member is down.
    *
    * @example
    * ```ts

@@ -382,7 +382,8 @@ export interface LockOperations {
   /**
    * Adds a caller to the queue of a lock. `db.lock` uses this method internally, so applications need not call it.
    *
-   * In the result, `token` is the caller's fencing token, a number that identifies this request for the lock.
+   * In the result, `state` says whether the caller got the lock, is waiting, or was turned away. `token` is a number
+   * that identifies this request for the lock (its fencing token).
    *
    * Choose a new `id` for each caller. Repeating the call with the same `id` is safe: the caller keeps its place in the
    * queue.

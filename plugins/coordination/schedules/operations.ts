@@ -296,23 +296,24 @@ export interface ScheduleOperations {
   readonly remove: MethodOf<typeof remove>
   /**
    * Requests an extra run of a schedule's job, even if the schedule is paused. The job starts as soon as no other run
-   * is in progress, in a process that has opened the schedule with `db.schedule`. As in a planned run, the job gets a
-   * `guard` to protect its writes, and the schedule's option `retries` applies. You need the permissions `read` and
-   * `write` on `schedules/NAME/`.
+   * is in progress, in a process that has opened the schedule with `db.schedule`. It works like a planned run: the job
+   * gets its usual argument, including `guard`, and the schedule's option `retries` applies. You need the permissions
+   * `read` and `write` on `schedules/NAME/`.
    *
    * By default, the call resolves without waiting for the job. `plannedMs` in the result is a timestamp that identifies
    * the run.
    *
    * With `wait: true`, the call resolves when the job and any retries have ended, and `run` in the result describes the
-   * last attempt. The call waits for up to 24 days, even across a failover. To wait less, pass `timeoutMs` to this
-   * call, because the store's default timeout does not apply.
+   * last attempt. The default timeout of `db` does not apply to this wait. Unless you pass `timeoutMs`, the call waits
+   * for up to 24 days, even across a failover.
    *
    * Requests do not pile up. If an earlier request is still waiting to start or to be retried, the two become one run.
    *
    * @throws `INVALID_ARGUMENT` - there is no schedule with this name.
-   * @throws `TIMEOUT`, `STOPPED` - the time ran out, or the store was closed, while the call was waiting for the job.
-   *   If reads of the store keep failing for a minute during the wait, the call rejects with their error. None of these
-   *   errors cancels the run.
+   * @throws `TIMEOUT`, `STOPPED` - the time ran out, or `db` was closed, while the call was waiting for the job. This
+   *   does not cancel the run.
+   * @throws the errors of a read, if the waiting call cannot read the store for a minute. This does not cancel the run
+   *   either.
    * @throws `CONFLICT` - the request disappeared from the store while the call was waiting for the job, for example
    *   because a backup was restored. The job may have run.
    */

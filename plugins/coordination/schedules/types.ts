@@ -206,12 +206,12 @@ export interface ScheduleMethods {
    *
    * - If no planned run or retry is left, the schedule closes by itself. If no planned time lies in the future when you
    *   open it, Concord also logs a warning.
-   * - If you open the schedule through `db.with({ signal, guard })`, it closes when that signal aborts or that guard
-   *   fails.
+   * - If you open the schedule through `db.with({ signal, guard })`, it closes when that signal aborts or that guard no
+   *   longer holds, for example because its lock was lost.
    * - If one process opens the same name twice, as after a hot reload, Concord runs the `job` of the newest schedule
    *   that is still open.
-   * - If a process is disconnected just before it starts the job, the run counts as lost, but the process makes up for
-   *   it after reconnecting. This works only for the last eight lost runs, because the store remembers no more.
+   * - A process may lose its connection after it has claimed a run, but before it has started the job. It then runs the
+   *   job late, after reconnecting, provided that the run is among the schedule's last eight lost runs.
    *
    * @param name the name of the schedule, 1 to 512 bytes of UTF-8.
    * @param cron a cron expression with five fields, such as `0 3 * * *`, or with six fields, of which the first is the
