@@ -88,7 +88,7 @@ export interface Guard {
   readonly createRevision: Revision
 }
 
-/** The options that every write accepts, including a transaction function. */
+/** The options that every write accepts, including a transaction function (which takes no `requestId`). */
 export interface GuardedOptions extends CallOptions {
   /**
    * Makes the write depend on another key, usually a lock. That key must still exist, must not have expired, and must

@@ -548,7 +548,7 @@ export interface OperationOptions extends CallOptions {
   readonly requestId?: string | undefined
   /**
    * Applies the operation's writes only while the guard's key, such as a lock, still exists. This option is only for
-   * operations that write keys.
+   * operations that write.
    */
   readonly guard?: Guard | undefined
 }
