@@ -687,12 +687,9 @@ export interface Closed {
    */
   readonly keptVote?: KeptVote | undefined
   /**
-   * The error that made the final backup fail. If it is present, the writes since the newest backup exist only on this
-   * node's disk.
-   *
-   * Concord makes a final backup when you close the last voting member of a cluster that has the plugins `autopilot`
-   * and `backup`. The backup file must be stored before `close()` runs out of time. A stored backup counts as a
-   * success, even if Concord then fails to mark it as final.
+   * When you close the last voting member of a cluster that has the plugins `autopilot` and `backup`, Concord makes a
+   * final backup. If the backup file is not stored before `close()` runs out of time, this field holds the error. The
+   * writes since the newest backup then exist only on this node's disk.
    */
   readonly unsaved?: Error | undefined
 }

@@ -54,9 +54,13 @@ export interface CacheDefaults {
 /** The options of a read of a cache. */
 export interface CacheReadOptions extends CallOptions {
   /**
-   * Tags to check in addition to those that the item was stored with. The read is a cache miss if the cached value is
-   * older than a call of `cache.invalidate` for one of these tags. A value's age counts from when it was loaded. A read
-   * with more than 2,048 tags always misses.
+   * Tags to check in addition to those that the item was stored with. The read is a cache miss if `cache.invalidate`
+   * was called for one of these tags after the value was set.
+   *
+   * If `getOrSet` or a `set` with a `ticket` stored the value, an invalidation while the value was being loaded also
+   * causes a miss.
+   *
+   * A read with more than 2,048 tags always misses.
    */
   readonly tags?: readonly string[] | undefined
   /** The consistency of the read. The default is `leader`, even if the store has a different default. */
@@ -110,8 +114,9 @@ export interface CacheLookupResult<T> {
  * Calls can reject with the same errors as the store's reads and writes. To carry on without the cache during an
  * outage, pass `onError` to `db.cache`.
  *
- * A write that fails during an outage, or is aborted, may leave outdated items in the cache. Concord removes them as
- * soon as the store answers again. Until then, this process avoids reading them:
+ * If a write fails during an outage, or is aborted, the items that it should have replaced or deleted may still be in
+ * the cache. Concord removes them as soon as the store answers again. Until then, the process that made the write
+ * avoids reading them:
  *
  * - After a failed `set` or `delete`, a read of that key is a cache miss.
  * - After a failed `invalidate` or `clear`, every read is a cache miss.
@@ -130,10 +135,9 @@ export interface Cache<V = unknown> {
    * - Too many `set` calls are in progress at once. The option `queuesBursts` of `db.cache` makes them wait instead.
    * - The write was sent to the store, but no answer came back.
    *
-   * What then happens to the key's earlier value depends on the option `ticket`, which you get from `cache.lookup`:
-   *
-   * - Without `ticket`, Concord removes the earlier value, so that nobody reads outdated data.
-   * - With `ticket`, the earlier value stays, because you were only refilling the cache.
+   * If the new value is not stored, Concord removes the key's earlier value, so that nobody reads outdated data. The
+   * exception is a call with the option `ticket`, which you get from `cache.lookup`. Such a call only refills the cache
+   * from the data's source, so the earlier value stays.
    */
   set(key: string, value: V & Value, options?: CacheSetOptions): Promise<boolean>
   /**

@@ -130,14 +130,15 @@ export interface Subscription extends Disposable {
    */
   readonly revision: Revision | undefined
   /**
-   * Resolves when you call `unsubscribe`, abort the subscription's signal, or close the node, and the subscription has
-   * ended. It rejects if the subscription cannot start or continue, with the same errors as `db.watch`. There are two
-   * kinds of rejection:
+   * Resolves once the subscription has ended because you called `unsubscribe`, aborted its signal, or closed the node.
    *
-   * - If the node itself has failed, the error is `STOPPED`, and `details.reason` says why (for example, `history-lost`
-   *   if PostgreSQL has lost writes). Concord logs this error, and it never causes an unhandled rejection. The node may
-   *   restart. To continue, wait for `db.on('restart', …)` to fire, await `db.ready()`, and subscribe again.
-   * - You must catch any other error, or your process gets an unhandled rejection.
+   * It rejects if the subscription cannot start or continue, with the same errors as `db.watch`. Catch these errors, or
+   * your process gets an unhandled rejection.
+   *
+   * Only a failure of the node itself never causes an unhandled rejection. Concord logs that error. Its code is
+   * `STOPPED`, and `details.reason` says why the node failed (for example, `history-lost` if PostgreSQL has lost
+   * writes). The node may then restart. To continue, wait for `db.on('restart', …)` to fire, await `db.ready()`, and
+   * subscribe again.
    */
   readonly ended: Promise<void>
   /**

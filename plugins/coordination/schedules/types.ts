@@ -86,8 +86,9 @@ export interface CloseScheduleOptions {
   /**
    * How long to wait for the job to end, in ms, from 0 to 86,400,000. The default is 300,000 (five minutes).
    *
-   * A job that awaits its own `close()` cannot end before that call does, so the call waits for the whole timeout. In
-   * that case, the default is the `ttl` that you passed to `db.schedule`.
+   * If the job itself calls `close`, the default is the `ttl` that you passed to `db.schedule`. Inside the job, await
+   * `close` only with `interrupt: false`. Otherwise the job and `close` wait for each other until the timeout has
+   * passed.
    */
   readonly timeoutMs?: number | undefined
 }
