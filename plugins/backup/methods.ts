@@ -78,9 +78,11 @@ export interface RestoreReport {
   /** The number of your own keys that were restored from the backup. The keys of plugins are not counted. */
   readonly restored: number
   /**
-   * The number of your own keys that were removed (only under `prefix`, if you gave one). A real restore also counts
-   * the keys that it replaced, but a dry run does not. For example, if 8 keys are replaced and 2 are deleted, a real
-   * restore reports 10, and a dry run reports 2.
+   * The number of your own keys that were removed (only under `prefix`, if you gave one). A dry run and a real
+   * restore count differently. Suppose that the restore deletes 2 keys and replaces 8:
+   *
+   * - A dry run counts only the deleted keys, and reports 2.
+   * - A real restore also counts the replaced keys, and reports 10.
    */
   readonly removed: number
   /** The number of keys that were not restored, because their TTL has run out since the backup was made. */
@@ -95,8 +97,9 @@ export interface RestoreReport {
    */
   readonly endedTokens?: readonly { readonly id: string; readonly name: string }[] | undefined
   /**
-   * Lists the plugins whose data is in the backup but does not take effect after the restore, each with a message that
-   * explains why. Absent if there are none, or if you restored only a `prefix`.
+   * Lists the plugins whose data is in the backup but does not take effect after the restore. An example is the
+   * indexes of a plugin that is off on this node. Each `message` explains why.
+   * Absent if there are none, or if you restored only a `prefix`.
    */
   readonly leftOut?: readonly { readonly plugin: string; readonly message: string }[] | undefined
   /**

@@ -89,8 +89,11 @@ export interface WatchOptions extends CallOptions {
    * can happen if it restarts on an older copy of its data, and so reuses revision numbers. Watch with `marks: true`.
    * When you resume, pass the `mark` of the last batch that you processed here, and its `revision` as `after`.
    *
-   * The check needs the last write up to `after`, and a node keeps writes only for a while. So the check is skipped if
-   * that write was already gone when you got the mark, and is still gone. Nodes of earlier versions ignore this option.
+   * A mark identifies the last write at or before its revision, but a node keeps writes only for a while. Suppose that
+   * the node no longer had that write when it gave you the mark. If the node on which you resume does not have that
+   * write either, there is nothing to compare, and the watch resumes unchecked.
+   *
+   * Nodes of earlier versions ignore this option.
    */
   readonly afterMark?: string | undefined
   /**

@@ -151,9 +151,9 @@ export interface ScheduleInfo {
   /** The name of the schedule. */
   readonly name: string
   /**
-   * The cron expression. If processes open the schedule with different expressions, the most recently passed expression
-   * applies. When no process uses that expression any more, the schedule switches to the expression of a remaining
-   * process.
+   * The cron expression. Processes may open the same schedule with different expressions. The expression that was
+   * passed most recently then applies. If all processes that use that expression stop, the schedule switches to the
+   * expression of a process that still has the schedule open.
    */
   readonly cron: string
   /** The time zone of that expression. */

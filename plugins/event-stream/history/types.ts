@@ -107,8 +107,8 @@ export interface History<T = unknown> {
 
 /**
  * The argument of `db.revert`, which sets a key back to an earlier value. First call `db.history` to choose that value.
- * You can choose one of the `changes` in its result. If the result has the field `earliest`, you can also choose that:
- * it is the key's value before the first of the changes that are still kept.
+ * You can choose one of the `changes` in its result. A node keeps changes only for a while, so the result may also have
+ * the field `earliest`, with the value that the key had before the oldest kept change. You can choose that value too.
  */
 export interface RevertOptions extends WriteOptions {
   /** The key, which need not exist any more. The caller needs the permissions `read` and `write` on it. */
@@ -128,8 +128,8 @@ export interface RevertOptions extends WriteOptions {
    * The seconds until the key expires, greater than 0. The default depends on the value that you bring back:
    *
    * - A value from `changes` gets the TTL that it had then, counted from now.
-   * - For the `earliest` value, the key keeps its current TTL if it has not changed since `earliest.revision`.
-   *   Otherwise the old TTL is no longer known, and the key does not expire.
+   * - The `earliest` value keeps the key's current TTL if the key has not changed since `earliest.revision`.
+   * - If the key has changed since then, the TTL of the `earliest` value is no longer known, so the key does not expire.
    */
   readonly ttl?: number | undefined
 }
