@@ -51,8 +51,9 @@ repairFirstVariable()
  * @throws `PLUGIN_…` - A plugin could not be loaded or set up.
  * @throws `SLICE_MISSING`, `UNSUPPORTED` - The stored data needs a plugin or a version of Concord that this process
  *   lacks. You also get `UNSUPPORTED` if you use `thread` in a bundled application.
- * @throws `PLUGIN_NOT_ENABLED` - With `shared`, your config turns on a plugin that the running node lacks. Normally
- *   this process then takes the node over, to add the plugin. The message says why it could not.
+ * @throws `PLUGIN_NOT_ENABLED` - With `shared`, another process already runs the node, without a plugin that your config
+ *   turns on. Normally your process then takes over and runs the node with that plugin. You get this error if it
+ *   cannot take over, and the message says why.
  * @throws `INVALID_OPTION` - `act` has an unknown option, or every user of the machine can write to the data directory.
  *   The directory's permissions are not checked on Windows, or on a volume without file modes.
  * @throws `DIRECTORY_LOCKED` - This process or another one already uses the data directory. To use one store from
@@ -117,8 +118,12 @@ async function openByConfig(config: Parameters<typeof configToOpen>[0], act: Sta
  * If `connect` fails at every URL, it rejects with the most informative of the nodes' errors.
  *
  * With `lazy: true`, `connect` resolves even if no node is running yet, and each call waits up to its `timeoutMs` for a
- * node. `connect` still rejects an invalid target, option or config, and a directory that this process may not access.
- * Any other error in the list below appears only later, when you call a method of the client.
+ * node. Errors then come at two different times:
+ *
+ * - `connect` itself rejects if the target, an option or the config file is invalid. It also rejects, with
+ *   `CANNOT_CONNECT`, if this process may not access the directory, or if the config file says `storage: 'memory'`.
+ * - All other errors, such as `UNAUTHORIZED`, or `CANNOT_CONNECT` because no node runs, come from your later calls on
+ *   the client.
  *
  * @throws `CANNOT_CONNECT` - The directory or its data does not exist, no node runs there, the node does not respond,
  *   or this process may not access it. The message says which. The error's `retryable` is true if a node may still be

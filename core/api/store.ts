@@ -239,8 +239,8 @@ export interface Store extends StoreOperations, Omit<FallbackMethods, keyof Stor
    *
    * - If A's function awaits other work, such as a `fetch`, it holds up B for at most 250 ms. Then B goes ahead, and A
    *   may have to run again.
-   * - Each node has its own queue, which also serves its clients. So if callers on three nodes keep changing one key, a
-   *   function can run 30 to 60 times before it succeeds.
+   * - Each node has its own queue for its callers, including its clients. Callers on different nodes do not take turns.
+   *   So if callers on three nodes keep changing one key, a function can run 30 to 60 times before it succeeds.
    * - `putIf` and `deleteIf` also wait in this queue if you pass `expected` or `condition`.
    *
    * @throws `CONFLICT` - Other calls kept changing the key in `details.key` until the call ran out of time. Nothing was
@@ -281,8 +281,8 @@ export interface Store extends StoreOperations, Omit<FallbackMethods, keyof Stor
    * Returns another `db` object for the same data, which uses the given options as defaults for every call. For
    * example, `db.with({ token })` makes every call with that access token.
    *
-   * Suppose that you pass on each user's token in this way, and one user sends none. `db.with({ token: undefined })`
-   * never lifts a restriction:
+   * Suppose that you call `db.with({ token })` with each user's token, and one user sends none, so `token` is
+   * `undefined`. That never lifts a restriction:
    *
    * - If `db` already has a token, the calls keep using that token.
    * - If `db` has no token and access control is on, the calls reject with `UNAUTHORIZED`. They do so even if `db`

@@ -83,9 +83,11 @@ export interface Concord extends Store, AsyncDisposable {
    * Waits until the node is ready (`status().ready` is true), and has applied every write that was committed before
    * this call.
    *
-   * Some plugin options apply to the whole cluster, and the call also waits for them to take effect. But if a member
-   * does not respond, or the members' configs disagree on these options, the call may resolve before the options are in
-   * effect.
+   * Some plugin options apply to the whole cluster. The call normally also waits until these options are in effect. It
+   * may resolve earlier in two cases:
+   *
+   * - A member does not respond.
+   * - The members' configs disagree on these options.
    *
    * @throws `NOT_READY` - The node did not become ready within `timeoutMs` (default 5000). You can try again.
    * @throws `STOPPED`, `AbortError` - The node has stopped, or the `signal` was aborted.

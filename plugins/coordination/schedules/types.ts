@@ -211,8 +211,9 @@ export interface ScheduleMethods {
    *   longer holds, for example because its lock was lost.
    * - If one process opens the same name twice, as after a hot reload, Concord runs the `job` of the newest schedule
    *   that is still open.
-   * - A process may lose its connection after it has claimed a run, but before it has started the job. It then runs the
-   *   job late, after reconnecting, provided that the run is among the schedule's last eight lost runs.
+   * - A process claims each run in the store before it starts the job. If its connection breaks between these steps,
+   *   the run counts as lost. When the process reconnects, it puts the run back in the queue, so the job runs late.
+   *   But the schedule remembers only its eight latest lost runs, so an older run is not put back.
    *
    * @param name the name of the schedule, 1 to 512 bytes of UTF-8.
    * @param cron a cron expression with five fields, such as `0 3 * * *`, or with six fields, of which the first is the
