@@ -487,8 +487,11 @@ export interface MemberState {
  */
 export interface MemoryLimits {
   /**
-   * The limit for keys, values and indexes together. In `db.status()`, it is the smaller of the next two fields. In
-   * `db.cluster.status()`, it is the member's memory limit alone.
+   * The limit for keys, values and indexes together. What it covers depends on the call:
+   *
+   * - `db.status()` considers both memory and disk, and reports the smaller of `memoryQuotaBytes` and
+   *   `volumeQuotaBytes`.
+   * - `db.cluster.status()` reports each member's memory limit, and ignores the disk here.
    */
   readonly quotaBytes: number
   /**

@@ -62,9 +62,9 @@ export interface LimitOptions extends WriteOptions {
    * Reserving never lets more than `limit` through. It may let less through, because reserved units count even if they
    * are never used. A call with a `requestId` or a `guard` does not use reserved units.
    *
-   * Once you have used `reserve` with `sliding-window` or `token-bucket`, you cannot go back to a version of Concord
-   * that lacks this feature: it can no longer open or run the store. If several processes open the store with the
-   * option `shared`, upgrade all of them first, because any of them may have to run it.
+   * Using `reserve` with `sliding-window` or `token-bucket` prevents a downgrade. After the first use, a version of
+   * Concord that lacks this feature can no longer open or run the store. With the option `shared`, any process that
+   * opens the store may have to run it, so upgrade all of them before that first use.
    */
   readonly reserve?: number | undefined
 }
@@ -76,11 +76,14 @@ export interface LimitTakeOptions extends Omit<LimitOptions, 'reserve'> {
   /** Says what is being limited, such as `login/ada`. It may have 1 to 512 bytes of UTF-8. */
   readonly key: string
   /**
-   * Keeps this call's units counted for this many extra seconds, for work that starts later than the call. If the work
-   * starts within 2 seconds, pass 2: a `sliding-window` of 60 seconds then counts the units for 62. `hold` affects only
-   * `sliding-window` and `token-bucket`, and may be at most 1/16 of `window`. Default 0.
+   * Keeps this call's units counted for this many extra seconds, at most 1/16 of `window`. Default 0. It affects only
+   * `sliding-window` and `token-bucket`.
    *
-   * You rarely need it, because the option `reserve` of `db.limit` takes units in advance and sets `hold` for you.
+   * Suppose that you take a unit now, for a request that you will send up to 2 seconds later. A `sliding-window` of
+   * 60 seconds would free the unit as little as 58 seconds after the request. With `hold: 2`, the unit counts for 62
+   * seconds, which covers the request's whole window.
+   *
+   * You rarely need `hold`, because the option `reserve` of `db.limit` takes units in advance and sets it for you.
    */
   readonly hold?: number | undefined
 }
@@ -100,8 +103,10 @@ export interface LimitAddOptions extends Omit<LimitCountOptions, 'mode' | 'by'> 
    */
   readonly reserve?: number | undefined
   /**
-   * The count above which your code refuses requests. Concord does not enforce it. It only makes `reserve` add less in
-   * advance near this count, so that fewer requests are refused too early.
+   * The count above which your code refuses requests. Concord does not enforce it, and uses it only for `reserve`.
+   *
+   * A reserve raises the counter in advance, so other processes may see a count above your limit and refuse requests
+   * too early. If you pass `limit`, the reserves get smaller as the count nears it, so this happens less often.
    */
   readonly limit?: number | undefined
 }

@@ -17,9 +17,11 @@ export interface LockOptions extends CallOptions {
   /**
    * How many callers may hold the lock at once, from 1 to 10,000. Default 1.
    *
-   * If callers of one lock pass different numbers, a caller that passed 1 always holds the lock alone. Otherwise each
-   * caller's own number applies: a caller that passed 3 gets the lock once it is first in the queue and fewer than 3
-   * others hold it.
+   * Callers of one lock may pass different numbers. Each caller waits until it is first in the queue, and then its
+   * own number applies:
+   *
+   * - A caller that passed 1 waits until the lock is free. While it holds the lock, nobody else gets it.
+   * - A caller that passed 3 waits until fewer than 3 others hold the lock, and none of them passed 1.
    */
   readonly permits?: number | undefined
   /**

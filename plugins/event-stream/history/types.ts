@@ -93,14 +93,16 @@ export interface History<T = unknown> {
    * existed before that change. You can pass its revision to `db.revert`, but its time, actor and TTL are no longer
    * known.
    *
-   * A plugin's `read` hook may refuse to show this value. In that case, a page with changes is returned without
-   * `earliest`, while a page without changes makes the call reject.
+   * If a plugin's `read` hook refuses to show this value, the page is returned without `earliest`. But if the page
+   * has no changes either, the call rejects.
    */
   readonly earliest?: { readonly revision: Revision; readonly value: T }
   /**
-   * The history can have a gap, a period whose changes may be missing, for example because a backup was restored.
-   * Paging with `next` stops at the gap. If older changes are kept, the last page has this field. Pass it as `before`
-   * to read them.
+   * Lets you read past a gap in the history. A gap is a period whose changes may be missing, for example because a
+   * backup was restored.
+   *
+   * When you page back and reach a gap, `next` is null. If changes from before the gap are kept, that page also has
+   * `beforeGap`. Pass it as `before` to read those changes.
    */
   readonly beforeGap?: Revision
 }
