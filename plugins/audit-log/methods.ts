@@ -264,22 +264,24 @@ export interface AuditMethods {
    * Keeps a key from expiring, without filling the audit log with renewals. The log treats this call as a read, and by
    * default does not record reads. The Socket.IO adapter uses this method, and applications need not call it.
    *
-   * The key must have a value such as `{ concordHeartbeat: 30 }`, which makes the call set its TTL to 30 seconds. You
-   * need the permissions `read` and `write` on the key.
+   * First store the key with a TTL, and with a value such as `{ concordHeartbeat: 30 }`. Each call then resets the
+   * key's TTL to that number of seconds. You need the permissions `read` and `write` on the key.
    *
    * Nothing changes, and `renewed` is false, in these cases:
    *
-   * - The key has no such value.
+   * - The key is missing, or its value does not have this form.
    * - The key never expires.
-   * - The key has more time left than the call would give it.
+   * - The call would shorten the TTL, for example from 60 seconds to 30.
    */
   heartbeat(options: { readonly key: string } & CallOptions): Promise<{ readonly renewed: boolean }>
   /**
-   * Acknowledges that entries are missing from this node's audit log, so that the node trusts the remaining log again.
+   * Tells this node to accept its audit log as it is now, although entries are missing.
    *
-   * This matters if you set the plugin's option `anchorMs`. The node then regularly saves an "anchor" in the store: the
-   * hash of the newest log entry. If that entry later disappears from the log, the node stops saving anchors. Call this
-   * method to make it resume.
+   * You need this only if you set the plugin's option `anchorMs`. The node then regularly saves the hash of its newest
+   * log entry in the store. This saved hash is called an anchor.
+   *
+   * If that entry later disappears from the log, the node reports an error and stops saving anchors. Once you have
+   * looked into the loss, call this method. The node then saves anchors again.
    */
   accept(options?: CallOptions): Promise<void>
 }

@@ -173,8 +173,8 @@ export interface BackupMethods {
    * Deletes old backups that this cluster has created, and returns their names. It keeps the newest `keepCount`
    * backups, and also every backup that is younger than `keepDays` days.
    *
-   * By default, both numbers come from the config. If you pass either option, both config values are ignored. For
-   * example, `{ keepCount: 3 }` keeps just the newest three backups, even if others are only a day old.
+   * If you pass neither number, both come from the config. If you pass only one, it is the only rule. For example,
+   * `{ keepCount: 3 }` keeps just the newest three backups, even if the config has `keepDays: 30`.
    *
    * Damaged backups do not count towards `keepCount`, and the newest intact backup is always kept.
    *

@@ -281,10 +281,17 @@ export interface LimitMethods {
      * Changes or reads a counter in one atomic step, without enforcing a limit. Use it with a rate-limiting library
      * that only needs a place to count, and makes the decisions itself.
      *
+     * If there is no memory left for a new counter, nothing is counted. The setting
+     * `plugins.coordination.limitsWhenFull` decides how the call answers:
+     *
+     * - `error` (the default): it throws `MEMORY_FULL`.
+     * - `allow`: it resolves with `ok: true`.
+     * - `refuse`: it resolves with `ok: false`.
+     *
+     * A call with `mode: 'set'` ignores this setting and throws, so that you know that your count was not stored.
+     *
      * @throws `INVALID_ARGUMENT`, and the errors of a write.
-     * @throws `MEMORY_FULL` - there is no memory left for a new counter. To get a result instead of this error, set
-     *   `plugins.coordination.limitsWhenFull` to `allow` (the result has `ok: true`) or `refuse` (`ok: false`). Either
-     *   way, nothing is counted. With `mode: 'set'`, you always get the error.
+     * @throws `MEMORY_FULL` - there is no memory left for a new counter, as described above.
      * @throws `SLICE_MISSING` - a member of the cluster runs a version of Concord without this method.
      * @throws `NOT_READY` - the cluster is using this method for the first time, and a member is down. Every member
      *   must first confirm that it supports the method.

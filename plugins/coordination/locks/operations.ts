@@ -375,8 +375,9 @@ export interface LockOperations {
    * Removes a caller from a lock, whether it holds the lock or is waiting for it. `db.locks.list` shows the `id` of
    * each caller. If you remove a holder that is connected to the store, the `signal` of its lock aborts at once.
    *
-   * A fencing token is the number that a caller gets each time it asks for the lock. Pass it as `fencingToken` to make
-   * sure that you do not remove a later request with the same `id`.
+   * A caller gets a new number, its fencing token, each time it joins the lock's queue. Suppose that it releases the
+   * lock and asks again with the same `id`, just before your call arrives. Your call would then remove the new request.
+   * To prevent that, pass the number that you saw as `fencingToken`.
    */
   readonly release: MethodOf<typeof release>
   /**

@@ -307,13 +307,14 @@ export interface ScheduleOperations {
    * last attempt. The default timeout of `db` does not apply to this wait. Unless you pass `timeoutMs`, the call waits
    * for up to 24 days, even across a failover.
    *
-   * Requests do not pile up. If an earlier request is still waiting to start or to be retried, the two become one run.
+   * Requests do not pile up. If you call this method twice before the job starts, the job runs only once. Likewise, if
+   * a requested run has failed and is waiting for a retry, your new request replaces that retry.
    *
    * @throws `INVALID_ARGUMENT` - there is no schedule with this name.
    * @throws `TIMEOUT`, `STOPPED` - the time ran out, or `db` was closed, while the call was waiting for the job. This
    *   does not cancel the run.
-   * @throws the errors of a read, if the waiting call cannot read the store for a minute. This does not cancel the run
-   *   either.
+   * @throws the errors of a read. While it waits, the call keeps reading the store to see whether the run has ended. It
+   *   gives up if these reads fail for a minute. This does not cancel the run.
    * @throws `CONFLICT` - the request disappeared from the store while the call was waiting for the job, for example
    *   because a backup was restored. The job may have run.
    */
