@@ -203,7 +203,8 @@ export class RemoteStore extends StoreMethods implements Remote {
       // The node could not tell a default from an option of the call.
       const isDefaultIgnored = operation.options === OPTIONS.status && checked.ownConsistency === undefined
       const call = isDefaultIgnored ? withoutOption(checked, 'consistency') : checked
-      if (operation === runTxn) return await runRemoteTransaction(remote, given[0] as never, call)
+      if (operation === runTxn)
+        return await runRemoteTransaction(remote, given[0] as never, call, this.#hello.batch)
       if (name === 'putIf' || name === 'deleteIf') {
         checkTtl(call.options.ttl)
         const key = checkKey(given[0])

@@ -28,12 +28,14 @@ import type {
 import { type PartOf, type RemoteCalls, withoutOption } from './remote-calls.ts'
 import { type ClientTransaction, operationOut, setAside, withEntryIn } from '../protocol/messages.ts'
 
+/** @param batch the most keys that the node compares in one request. */
 export function runRemoteTransaction<R>(
   calls: RemoteCalls,
   run: (tx: Transaction) => R | Promise<R>,
   call: Call,
+  batch: number,
 ): Promise<R> {
-  return runTransaction(optimist(calls, call), run)
+  return runTransaction({ ...optimist(calls, call), maxCompared: batch }, run)
 }
 
 /** @param options of the `putIf` or `deleteIf`, with its condition. */

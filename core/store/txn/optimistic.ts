@@ -42,6 +42,8 @@ export interface OptimisticStore {
    * @param owner of the locks, if the node is to lock the keys for the transaction, too.
    */
   read(keys: readonly Key[], earlier: readonly KeyRevision[], owner: LockOwner): Promise<ComparedRead>
+  /** The most earlier keys that `read` accepts, if there is a limit. */
+  readonly maxCompared?: number
   commit(request: TxnRequest, owner: LockOwner): Promise<TxnResult>
   /** Waits for the caller's own function, until the call ends. */
   within<R>(work: PromiseLike<R>): Promise<R>
@@ -217,6 +219,9 @@ const RERUN = new Error(
     'Await each such promise where you start it, or several together with "await Promise.all([…])". ' +
     'See "Transactions" in docs/api.md.',
 )
+
+/** Up to this many earlier keys, comparing them in every read costs less than the risk of a second request. */
+const ALWAYS_COMPARED = 32
 
 /**
  * One run of a transaction function: what it has read so far, and what it will write. Calls take effect in the order in which
@@ -408,9 +413,15 @@ class Attempt implements Transaction {
       await lock
       checkTime(this.#store, this.#owner)
     }
+    const read = (compared: readonly KeyRevision[]): Promise<ComparedRead> =>
+      this.#owner.during(this.#store.read(fresh, compared, this.#owner))
     // The snapshot of a stale run no longer moves, so there is nothing left to check.
     const earlier = this.#read.isStale ? [] : this.#read.revisions
-    const found = await this.#owner.during(this.#store.read(fresh, earlier, this.#owner))
+    // Beyond `maxCompared` the node refuses the check. It must then do so every time, and not only when keys have changed.
+    const maySkipCheck =
+      earlier.length > ALWAYS_COMPARED && earlier.length <= (this.#store.maxCompared ?? Infinity)
+    if (maySkipCheck && this.#read.addUnchecked(fresh, await read([]))) return
+    const found = await read(earlier)
     if (found.changed !== undefined) this.#owner.conflicted(found.changed)
     this.#read.add(fresh, found)
   }

@@ -8,6 +8,9 @@
  * A stale run can still use a key that was last written at or before its snapshot, because the key had the same value then.
  * For example, with a snapshot at revision 100, it can use a key of revision 7, but not one of revision 101. It cannot use an
  * absent key either, because that key may have been deleted after the snapshot.
+ *
+ * By the same rule, a run that has read many keys can skip the check as long as its new keys are no newer than its snapshot.
+ * Otherwise a loop over n keys would compare about n² / 2 revisions.
  */
 import type { Entry, Key, Revision } from '../../api/types.ts'
 
@@ -50,6 +53,14 @@ export class ReadSet {
     return this.has(key) && !this.#newer.has(key)
   }
 
+  /** Records a read that has not checked the earlier keys, but only if all its keys fit the snapshot. Returns whether they do. */
+  addUnchecked(keys: readonly Key[], found: ComparedRead): boolean {
+    // If the store is still at the revision of the snapshot, an absent key fits, too.
+    const fits = found.revision === this.#snapshot || found.entries.every((entry) => this.#isOld(entry))
+    if (fits) this.add(keys, { ...found, revision: this.#snapshot })
+    return fits
+  }
+
   /** Records a read of `keys`, none of which has been read before. */
   add(keys: readonly Key[], { entries, revision, changed }: ComparedRead): void {
     if (changed !== undefined) this.isStale = true
@@ -58,7 +69,11 @@ export class ReadSet {
       const entry = entries[at]
       this.#entries.set(key, entry)
       this.revisions.push({ key, revision: entry?.revision ?? 0 })
-      if (this.isStale && (entry === undefined || entry.revision > this.#snapshot)) this.#newer.add(key)
+      if (this.isStale && !this.#isOld(entry)) this.#newer.add(key)
     }
+  }
+
+  #isOld(entry: Entry | undefined): boolean {
+    return entry !== undefined && entry.revision <= this.#snapshot
   }
 }

@@ -7,7 +7,7 @@ import { listening } from '../../support/endpoint.ts'
 
 const keys = Array.from({ length: 20 }, (_, n) => `key ${n}`)
 
-async function countingStore(t: TestContext, kind: string) {
+async function countingStore(t: TestContext, kind: string, onRequest = (_keys: number) => {}) {
   const counts = { values: 0, requests: 0 }
   const counter = definePlugin({
     name: 'counter',
@@ -16,7 +16,9 @@ async function countingStore(t: TestContext, kind: string) {
     setup({ hooks }) {
       hooks.read.tap((value) => (counts.values++, value))
       hooks.authorize.tap(({ operation, access }) => {
-        if (operation === 'txn' && access.length > 0) counts.requests++
+        if (operation !== 'txn' || access.length === 0) return
+        counts.requests++
+        onRequest(access.length)
       })
     },
   })
@@ -38,6 +40,20 @@ for (const kind of ['the process', 'a client']) {
     assert.deepEqual(counts, { values: keys.length, requests: keys.length })
   })
 
+  test(`in ${kind}, a long loop does not name all earlier keys in every read, even beside other writes`, async (t) => {
+    let named = 0
+    const { node, db } = await countingStore(t, kind, (count) => void (named += count))
+    const many = Array.from({ length: 200 }, (_, n) => `many ${n}`)
+    await node.putMany(many.map((key) => ({ key, value: key })))
+    await db.txn(async (tx) => {
+      for (const key of many) {
+        assert.equal(await tx.get(key), key)
+        await node.increment('other')
+      }
+    })
+    assert.ok(named < 5 * many.length, `${named} keys were named`)
+  })
+
   test(`in ${kind}, reads that wait together are one request`, async (t) => {
     const { db, counts } = await countingStore(t, kind)
     assert.deepEqual(await db.txn((tx) => Promise.all(keys.map((key) => tx.get(key)))), keys)
@@ -55,3 +71,12 @@ for (const kind of ['the process', 'a client']) {
     assert.ok(counts.values <= 2 * keys.length, `${counts.values} values were decoded`)
   })
 }
+
+test('a client that reads more keys than a batch has is refused, even if none of them changes', async (t) => {
+  const { db } = await countingStore(t, 'a client')
+  const loop = db.txn(async (tx) => {
+    await tx.getMany(Array.from({ length: 499 }, (_, n) => `absent ${n}`))
+    for (const key of keys) await tx.get(key)
+  })
+  await assert.rejects(loop, { code: 'BATCH_TOO_LARGE' })
+})

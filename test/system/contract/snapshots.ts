@@ -31,16 +31,23 @@ export function snapshotTests(subject: Subject): void {
     const { db, direct } = subject
     for (const [move, change] of Object.entries(MOVES))
       for (const [call, read] of Object.entries(READS))
-        for (const readsBetween of [false, true]) {
-          const name = `moments/${move}/${call}/${readsBetween}`
+        // A run that has read many keys no longer checks them in every read.
+        for (const [readsBetween, others] of [
+          [false, 0],
+          [true, 0],
+          [false, 40],
+          [true, 40],
+        ] as const) {
+          const name = `moments/${move}/${call}/${readsBetween}/${others}`
           const [from, to, setting] = [`${name}/from`, `${name}/to`, `${name}/setting`]
           await db.putMany([from, to, setting].map((key) => ({ key, value: 50 })))
           const sums: number[] = []
           let runs = 0
           await db.txn(async (tx) => {
             const first = (await tx.get<number>(from))!
+            await tx.getMany(Array.from({ length: others }, (_, n) => `${name}/${n}`))
             if (++runs === 1) await change(direct, from, to)
-            // This read finds out that the run is stale, and must not move its snapshot.
+            // This read of an unchanged key must not move the snapshot.
             if (readsBetween) await tx.get(setting)
             sums.push(first + ((await read(tx, to)) ?? 0))
           })
