@@ -171,7 +171,7 @@ export const options = optionsSchema<BackupOptions, BackupConfig>({
         timeoutMs: {
           type: 'integer',
           description:
-            'The time limit for a request to S3, in milliseconds. Default 30,000. A request gets that time again for each MiB that it transfers, so by default an upload of 2 MiB has at least 90 seconds.',
+            'The time limit for a request to S3, in milliseconds. Default 30,000. Each MiB that the request transfers extends the limit by the same amount. By default, an upload of 2 MiB therefore gets at least 90 seconds: 30 for the request, and 30 for each MiB.',
           minimum: 100,
           maximum: 3_600_000,
         },

@@ -68,7 +68,7 @@ export const options = optionsSchema<OtelOptions, OtelConfig>({
     exporter: {
       enum: ['none', 'stdout', 'otlp', 'otlp-grpc', 'zipkin'],
       description:
-        'Decides how spans are exported. `otlp` means OTLP over HTTP, and `none` leaves exporting to your application. The option is ignored if your application registers its own tracer provider before `open()`. The default is the value of `OTEL_TRACES_EXPORTER`. Without that variable, the default is `otlp` if an OTLP endpoint is set in the environment, and otherwise `none`.',
+        'Decides how spans are exported. `otlp` means OTLP over HTTP, and `none` leaves exporting to your application. The option is ignored if your application registers its own tracer provider before `open()`. The default comes from environment variables. If `OTEL_TRACES_EXPORTER` is set, it names the exporter. If only an OTLP endpoint is set, such as `OTEL_EXPORTER_OTLP_ENDPOINT`, spans are exported with OTLP. If neither is set, the default is `none`.',
     },
     endpoint: {
       type: 'string',

@@ -42,7 +42,7 @@ export interface CoreOptions {
  */
 export interface NodeOptions {
   /**
-   * The name of this node, which must be unique in its cluster. A data directory can be opened only under the name with which it was created. If you set `cluster.members` or `cluster.expect`, you normally have to name each node. Nodes name themselves in two cases. With the plugin `autopilot` and no `cluster.members`, a node takes the host name at its first start, and saves it in its data directory. With `storage.postgres`, a node combines the host name and the process id. (default "n1"; a letter or digit, then up to 62 letters, digits, dots, dashes and underscores)
+   * The name of this node, which must be unique in its cluster. A data directory can be opened only under the name with which it was created. In a cluster of several nodes, you normally have to name each node. In two setups, a node names itself. With the plugin `autopilot` and no `cluster.members`, it takes the host name at its first start, and saves that name in its data directory. With `storage.postgres`, it combines the host name and the process id. (default "n1"; a letter or digit, then up to 62 letters, digits, dots, dashes and underscores)
    */
   readonly id?: string | undefined
   /**
@@ -98,7 +98,7 @@ export interface PostgresOptions {
    */
   readonly tls?: boolean | PostgresTlsOptions | undefined
   /**
-   * How long an idle process waits between polls of PostgreSQL for the writes of other processes. Normally the process also learns of writes through `NOTIFY`, so it waits up to twice as long. A connection pooler in transaction mode does not pass these notifications on. Behind such a pooler, watches and `eventual` reads can lag by up to `pollMs`. (default 250; 10 to 10 000; milliseconds)
+   * How often an idle process polls PostgreSQL for the writes of other processes. This matters behind a connection pooler in transaction mode, which does not pass on the notifications (`NOTIFY`) that announce writes. There, watches and `eventual` reads can lag by up to `pollMs`. A process that does receive notifications polls less often, with pauses of up to twice `pollMs`. (default 250; 10 to 10 000; milliseconds)
    */
   readonly pollMs?: number | undefined
   /**
@@ -142,7 +142,7 @@ export interface ClusterOptions {
   readonly name: string
   readonly members?: FoundersOptions | undefined
   /**
-   * The number of nodes that create a new cluster together. Use it instead of `members` if the nodes find each other by DNS or multicast (`discovery`). With `expect: 3`, the cluster is created when three new nodes have found each other. Six or more new nodes could split into two clusters of three, so they refuse to create a cluster at all. That restriction does not apply if you use the plugin `autopilot` with `discovery.dns`. With `autopilot`, the default is 3. (1 to 15)
+   * The number of nodes that create a new cluster together. Use it instead of `members` if the nodes find each other by DNS or multicast (`discovery`). With `expect: 3`, the cluster is created when three new nodes have found each other. With the plugin `autopilot`, the default is 3. At first, start fewer than twice this number of nodes. Six new nodes with `expect: 3` could form two separate clusters, so they refuse to create any. If you use `autopilot` with `discovery.dns`, you can start more nodes at once. (1 to 15)
    */
   readonly expect?: number | undefined
   readonly discovery?: DiscoveryOptions | undefined
@@ -163,11 +163,11 @@ export interface ClusterOptions {
   readonly secret?: string | string[] | undefined
   readonly tls?: PeerTlsOptions | undefined
   /**
-   * The address on which this node listens for the other members. The default is different in two cases. First, if `cluster.members` gives this node a loopback address, the node listens there, unless you set `cluster.advertise`. Second, with the plugin `autopilot` and no `cluster.members`, the node listens on all interfaces if you have set `cluster.secret` or `cluster.tls`. It then uses port 4100, unless `cluster.discovery.dns` or `cluster.advertise` names another port. (default "127.0.0.1:4100"; host:port, an IPv6 host in brackets)
+   * The address on which this node listens for the other members. Two setups have a different default. In the first, you list this node in `cluster.members` with a loopback address, such as `127.0.0.1:4102`, and do not set `cluster.advertise`. The node then listens on the listed address. In the second, you use the plugin `autopilot` without `cluster.members`, and set `cluster.secret` or `cluster.tls`. The node then listens on all interfaces. Its port is 4100, unless `cluster.discovery.dns` or `cluster.advertise` names another port. (default "127.0.0.1:4100"; host:port, an IPv6 host in brackets)
    */
   readonly listen?: string | undefined
   /**
-   * The address at which the other members reach this node. The default is this node's entry in `cluster.members`, or else the value of `cluster.listen`. With the plugin `autopilot`, a node that listens on all interfaces uses the IP address of its machine instead. If the machine has several IP addresses, the node looks up the names in `cluster.discovery.dns` and uses the address that is listed there. (host:port, an IPv6 host in brackets)
+   * The address at which the other members reach this node. With `cluster.members`, the default is the address listed there for this node. Without `cluster.members`, the default is `cluster.listen`. That does not work for a node that listens on all interfaces, because others cannot connect to `0.0.0.0`. With the plugin `autopilot`, such a node advertises its machine's IP address. If the machine has several, the node picks the one to which a name in `cluster.discovery.dns` resolves. (host:port, an IPv6 host in brackets)
    */
   readonly advertise?: string | undefined
   /**
@@ -353,7 +353,7 @@ export interface CoreConfig {
  */
 export interface NodeConfig {
   /**
-   * The name of this node, which must be unique in its cluster. A data directory can be opened only under the name with which it was created. If you set `cluster.members` or `cluster.expect`, you normally have to name each node. Nodes name themselves in two cases. With the plugin `autopilot` and no `cluster.members`, a node takes the host name at its first start, and saves it in its data directory. With `storage.postgres`, a node combines the host name and the process id. (default "n1"; a letter or digit, then up to 62 letters, digits, dots, dashes and underscores)
+   * The name of this node, which must be unique in its cluster. A data directory can be opened only under the name with which it was created. In a cluster of several nodes, you normally have to name each node. In two setups, a node names itself. With the plugin `autopilot` and no `cluster.members`, it takes the host name at its first start, and saves that name in its data directory. With `storage.postgres`, it combines the host name and the process id. (default "n1"; a letter or digit, then up to 62 letters, digits, dots, dashes and underscores)
    */
   readonly id: string
   /**
@@ -409,7 +409,7 @@ export interface PostgresConfig {
    */
   readonly tls?: boolean | PostgresTlsConfig | undefined
   /**
-   * How long an idle process waits between polls of PostgreSQL for the writes of other processes. Normally the process also learns of writes through `NOTIFY`, so it waits up to twice as long. A connection pooler in transaction mode does not pass these notifications on. Behind such a pooler, watches and `eventual` reads can lag by up to `pollMs`. (default 250; 10 to 10 000; milliseconds)
+   * How often an idle process polls PostgreSQL for the writes of other processes. This matters behind a connection pooler in transaction mode, which does not pass on the notifications (`NOTIFY`) that announce writes. There, watches and `eventual` reads can lag by up to `pollMs`. A process that does receive notifications polls less often, with pauses of up to twice `pollMs`. (default 250; 10 to 10 000; milliseconds)
    */
   readonly pollMs: number
   /**
@@ -453,7 +453,7 @@ export interface ClusterConfig {
   readonly name: string
   readonly members?: FoundersConfig | undefined
   /**
-   * The number of nodes that create a new cluster together. Use it instead of `members` if the nodes find each other by DNS or multicast (`discovery`). With `expect: 3`, the cluster is created when three new nodes have found each other. Six or more new nodes could split into two clusters of three, so they refuse to create a cluster at all. That restriction does not apply if you use the plugin `autopilot` with `discovery.dns`. With `autopilot`, the default is 3. (1 to 15)
+   * The number of nodes that create a new cluster together. Use it instead of `members` if the nodes find each other by DNS or multicast (`discovery`). With `expect: 3`, the cluster is created when three new nodes have found each other. With the plugin `autopilot`, the default is 3. At first, start fewer than twice this number of nodes. Six new nodes with `expect: 3` could form two separate clusters, so they refuse to create any. If you use `autopilot` with `discovery.dns`, you can start more nodes at once. (1 to 15)
    */
   readonly expect?: number | undefined
   readonly discovery: DiscoveryConfig
@@ -474,11 +474,11 @@ export interface ClusterConfig {
   readonly secret?: string | string[] | undefined
   readonly tls?: PeerTlsConfig | undefined
   /**
-   * The address on which this node listens for the other members. The default is different in two cases. First, if `cluster.members` gives this node a loopback address, the node listens there, unless you set `cluster.advertise`. Second, with the plugin `autopilot` and no `cluster.members`, the node listens on all interfaces if you have set `cluster.secret` or `cluster.tls`. It then uses port 4100, unless `cluster.discovery.dns` or `cluster.advertise` names another port. (default "127.0.0.1:4100"; host:port, an IPv6 host in brackets)
+   * The address on which this node listens for the other members. Two setups have a different default. In the first, you list this node in `cluster.members` with a loopback address, such as `127.0.0.1:4102`, and do not set `cluster.advertise`. The node then listens on the listed address. In the second, you use the plugin `autopilot` without `cluster.members`, and set `cluster.secret` or `cluster.tls`. The node then listens on all interfaces. Its port is 4100, unless `cluster.discovery.dns` or `cluster.advertise` names another port. (default "127.0.0.1:4100"; host:port, an IPv6 host in brackets)
    */
   readonly listen: string
   /**
-   * The address at which the other members reach this node. The default is this node's entry in `cluster.members`, or else the value of `cluster.listen`. With the plugin `autopilot`, a node that listens on all interfaces uses the IP address of its machine instead. If the machine has several IP addresses, the node looks up the names in `cluster.discovery.dns` and uses the address that is listed there. (host:port, an IPv6 host in brackets)
+   * The address at which the other members reach this node. With `cluster.members`, the default is the address listed there for this node. Without `cluster.members`, the default is `cluster.listen`. That does not work for a node that listens on all interfaces, because others cannot connect to `0.0.0.0`. With the plugin `autopilot`, such a node advertises its machine's IP address. If the machine has several, the node picks the one to which a name in `cluster.discovery.dns` resolves. (host:port, an IPv6 host in brackets)
    */
   readonly advertise?: string | undefined
   /**
