@@ -135,7 +135,7 @@ export interface Subscription extends Disposable {
    * It rejects if the subscription cannot start or continue, with the same errors as `db.watch`. Catch these errors, or
    * your process gets an unhandled rejection.
    *
-   * Only a failure of the node itself never causes an unhandled rejection. Concord logs that error. Its code is
+   * It also rejects if the node itself fails. Concord logs that error, so it causes no unhandled rejection. Its code is
    * `STOPPED`, and `details.reason` says why the node failed (for example, `history-lost` if PostgreSQL has lost
    * writes). The node may then restart. To continue, wait for `db.on('restart', …)` to fire, await `db.ready()`, and
    * subscribe again.
