@@ -83,7 +83,7 @@ async function failure(args: readonly string[], code: number, options?: Paramete
 cliTest('the quick start, with a process for each command', async (t) => {
   assert.match(
     (await node.ready).replace(VERSION, '<version>'),
-    /^Concord <version>: node n1 is ready \(pid \d+\)\n {2}data {4}\S+data {2}\(0 keys\)\n {2}socket {2}\S+endpoint\.sock\n {2}try {5}npx concord-kv put hello world\n/,
+    /^Concord <version>: node n1 is ready \(pid \d+\)\n {2}data {5}\S+data {2}\(0 keys\)\n {2}socket {3}\S+endpoint\.sock\n {2}mode {5}development {2}\(the config has no section env\.development\)\n {2}plugins {2}acme, stream\n {2}try {6}npx concord-kv put hello world\n/,
   )
   const put = await launch(t, ['put', 'hello', 'world'], { cwd: app.dir }).ended
   assert.deepEqual([put.code, put.stderr], [0, ''])
