@@ -17,6 +17,9 @@ import { until } from '../../support/until.ts'
  * Notes the size of each write to a segment in the file `writes`. The disk thread loads no such module, so these are the writes
  * on an event loop. The file `fault` makes them slow, or fail.
  *
+ * A failure begins with the write of a put. The log also writes by itself, for example its commit index after a short pause.
+ * If that write failed, the node would stop between two puts, and no put would get the error.
+ *
  * The node's clock runs at a tenth of its speed, so that writes by the disk thread count as fast on a loaded machine, too.
  * A slow write of 3 s appears to take 300 ms.
  */
@@ -25,12 +28,15 @@ import fs from 'node:fs'
 const now = performance.now.bind(performance)
 performance.now = () => now() / 10
 const { writeSync } = fs
+let hasFailed = false
 fs.writeSync = (...call) => {
   if (call.length < 5 || typeof call[4] !== 'number') return writeSync(...call)
-  fs.appendFileSync('writes', call[3] + '\\n')
   const fault = fs.existsSync('fault') && fs.readFileSync('fault', 'utf8')
+  hasFailed ||= fault === 'EIO' && call[1].subarray(0, call[3]).includes('key/')
+  if (fault === 'EIO' && !hasFailed) return writeSync(...call)
+  fs.appendFileSync('writes', call[3] + '\\n')
   if (fault === 'slow') Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 3000)
-  if (fault === 'EIO') throw Object.assign(new Error('EIO: i/o error, write'), { code: 'EIO' })
+  if (hasFailed) throw Object.assign(new Error('EIO: i/o error, write'), { code: 'EIO' })
   return writeSync(...call)
 }
 `
