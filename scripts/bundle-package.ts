@@ -71,6 +71,7 @@ export async function bundlePackage(sources: PackageSources, directory: string):
     }
     const modules = Object.keys(inputs).filter((path) => !path.includes(':'))
     const textOf = (path: string) => sources.generated.get(path) ?? readFileSync(join(root, path), 'utf8')
+    code = await withoutDocstrings(code)
     code = await withConstants(withClassNames(withPlainHttp(code)), modules.map(textOf))
     const source = entryPoint.replace('entry:', '')
     // esbuild would put it after the imports of chunks, which then run first.
@@ -205,6 +206,22 @@ function finalPaths({ outputs }: Metafile): Map<string, string> {
   }
   if (new Set(paths.values()).size < paths.size) throw new Error('two scripts of dist/ have the same path')
   return paths
+}
+
+/**
+ * Removes the docstrings of class members and properties, which esbuild keeps. They would add more than 100 KB to the
+ * tarball, and editors read the docstrings from the declarations instead.
+ *
+ * The pattern could also match inside a template literal. So both versions are minified, which drops only real comments,
+ * and the build fails if the results differ.
+ */
+async function withoutDocstrings(code: string): Promise<string> {
+  const stripped = code.replace(/^ +\/\*\*[^]*?\*\/\n/gm, '')
+  if (stripped === code) return code
+  const minified = async (text: string) => (await transform(text, { minifyWhitespace: true })).code
+  const [before, after] = await Promise.all([minified(code), minified(stripped)])
+  if (before !== after) throw new Error('removing the docstrings would change the code: is one in a string?')
+  return stripped
 }
 
 /** An `import` of node:http reads all of its exports, and `WebSocket` loads undici: 25 ms of CPU time that Concord has no use for. */
