@@ -72,12 +72,12 @@ export class OperationTurn implements Steps {
     const returned = this.#registered.operation.run(operationCall as never, input as never)
     const isOnlyWrite = this.#writes === 1 && returned === this.#latestWrite!.promise
     // Without `touches`, `exclusive` and `grouped` promise that later writes wait for the end of the call.
-    const isBatched = isOnlyWrite && (rules.isUndeclared === true || this.#declared !== undefined)
-    this.#hasBegunAllWrites = isBatched || isUnordered || !rules.readsFirst
+    const endsWithWrite = isOnlyWrite && (rules.isUndeclared === true || this.#declared !== undefined)
+    this.#hasBegunAllWrites = endsWithWrite || isUnordered || !rules.readsFirst
     this.#holdsAllWrites = rules.isUndeclared === true && isThenable(returned)
     this.#warnOfDelay()
     if (isUnordered) this.#order.proposed(this.#turn)
-    this.#update()
+    this.#reportProgress()
     return returned
   }
 
@@ -128,8 +128,8 @@ export class OperationTurn implements Steps {
   }
 
   check(touches: Touches, isRead: boolean): void {
-    const mayRead = (this.#isListed ??= keysOf(this.#declared!))
-    const mayWrite = (this.#isListedAsWritten ??= keysOf(
+    const mayRead = (this.#isListed ??= keyMatcherOf(this.#declared!))
+    const mayWrite = (this.#isListedAsWritten ??= keyMatcherOf(
       this.#declared!.filter((one) => one.isRead !== true),
     ))
     const isDeclared = (one: Key | Touched): boolean =>
@@ -152,17 +152,17 @@ export class OperationTurn implements Steps {
     if (write.isProposed) return
     write.isProposed = true
     this.#unproposed--
-    this.#update()
+    this.#reportProgress()
   }
 
   writeEnded({ isProposed, mayRepeat }: Write): void {
     this.#writes--
     if (!isProposed) this.#unproposed--
     if (mayRepeat) this.#repeatable--
-    this.#update()
+    this.#reportProgress()
   }
 
-  #update(): void {
+  #reportProgress(): void {
     const order = this.#order
     const turn = this.#turn
     if (this.#unproposed > 0) return
@@ -198,9 +198,9 @@ class Write implements WriteStep {
 }
 
 /** Returns a function that tests whether `declared` covers a key of the application. */
-function keysOf(declared: readonly Touched[]): (key: Key) => boolean {
-  const own = declared.filter(({ space = '' }) => space === '')
-  const keys = new Set(own.map(({ key }) => key))
-  const prefixes = own.flatMap(({ prefix }) => prefix ?? [])
+function keyMatcherOf(declared: readonly Touched[]): (key: Key) => boolean {
+  const ofApplication = declared.filter(({ space = '' }) => space === '')
+  const keys = new Set(ofApplication.map(({ key }) => key))
+  const prefixes = ofApplication.flatMap(({ prefix }) => prefix ?? [])
   return (key) => keys.has(key) || prefixes.some((prefix) => key.startsWith(prefix))
 }

@@ -227,7 +227,7 @@ export class StateOfCluster implements WholeState {
       options.applyVersion ?? 0,
     )
     await this.#askAllMembers(signal, (deadline) => log.confirmApplyVersion(applyVersion, deadline))
-    if (options.isDryRun === true) return this.#tryRestore(state, options, revision)
+    if (options.isDryRun === true) return this.#dryRun(state, options, revision)
     const staged = `${STAGED_PREFIX}${nextId()}/`
     const partBytes = partBytesOf(log.machine)
     const stager = new Stager(space, staged, { clock, partBytes, timeoutMs: partTimeoutMs, signal })
@@ -287,7 +287,7 @@ export class StateOfCluster implements WholeState {
     )
   }
 
-  async #tryRestore(
+  async #dryRun(
     state: AsyncIterable<Uint8Array>,
     { prefix, spaces: saved, clusterTime, elapsedMs, actor, signal }: RestoreOptions,
     revision: number | undefined,
