@@ -1,10 +1,23 @@
 /**
- * Follows the writes of one call of an operation, and tells the order of its caller (store/order/call-order.ts) when
- * later writes may proceed:
+ * Keeps the writes of a plugin's operation in the order in which its caller made its calls. An operation is a method
+ * that a plugin adds to the store, and `run` is the plugin's function that carries it out. `run` may read and await
+ * before it writes. If a caller starts an operation and then calls `db.put` without awaiting, the put could otherwise
+ * overtake the operation's write.
  *
- *   - when the call has ended;
- *   - when the write after `call.nextWriteIsLast()` is proposed;
- *   - when the writes are proposed that `run` has begun before it returned, if it is `pipelined` or has returned its only write.
+ * So each caller has a queue, the `CallOrder` (store/order/call-order.ts). A "turn" is the place of one call in that
+ * queue. operation-calls.ts creates an `OperationTurn` for each ordered call. The store and the plugin's own keys
+ * report each write of `run` to it, through the interface `Steps`. A write is first begun, then "proposed" (handed over
+ * for the replicated log, which fixes its position), and finally ends.
+ *
+ * From these reports, this class tells the queue when the caller's later writes may go ahead:
+ * - when the call has ended;
+ * - when the write that follows `call.nextWriteIsLast()` has been proposed;
+ * - when the writes that `run` began before it returned have been proposed, if `run` returned the promise of its only
+ *   write, or if the operation has the order `pipelined`.
+ *
+ * An operation can declare in `touches` which keys a call reads and writes. Two calls "overlap" if one writes a key
+ * that the other reads or writes. An operation is "undeclared" if it has none of `touches`, `order` and `passes`, and
+ * its calls then overlap every other call. operation.ts describes these options.
  */
 import type { Touched } from '../../api/operations.ts'
 import type { Key } from '../../api/types.ts'
@@ -25,25 +38,35 @@ export class OperationTurn implements Steps {
   readonly #registered: Registered
   readonly #call: Call
   readonly #warnings: OrderWarnings
+  /** What the operation's `touches` returned for this call's input. Undefined if the operation has no `touches`. */
   readonly #declared: readonly Touched[] | undefined
+  /**
+   * Test whether `#declared` lists a key at all, and whether it lists the key as written. Created at the first `check`.
+   */
   #isListed: ((key: Key) => boolean) | undefined
   #isListedAsWritten: ((key: Key) => boolean) | undefined
-  /** The wait of a write. Later writes share it, and so keep their order. */
+  /**
+   * Set while a write of this call waits for earlier calls. Further writes of this call await the same promise, and so
+   * resume in the order in which they were made.
+   */
   #waiting: Promise<void> | undefined
   #isNextWriteLast = false
+  /** The write that followed `call.nextWriteIsLast()`. */
   #markedWrite: Write | undefined
   #latestWrite: Write | undefined
-  /** Whether later calls wait only for the writes that have already begun. */
+  /** Whether later calls need to wait only for the writes that this call has already begun, and not for its end. */
   #hasBegunAllWrites = false
-  /** Whether the call holds back all later writes: the operation is undeclared, and `run` has returned a promise. */
+  /** Whether the call holds back all later writes, because the operation is undeclared and `run` returned a promise. */
   #holdsAllWrites = false
-  /** The numbers of the call's writes in progress: all, those that are not proposed, and those that may be repeated. */
+  /** The number of this call's writes that have begun and not yet ended. */
   #writes = 0
+  /** How many of the writes in `#writes` have not been proposed yet. */
   #unproposed = 0
+  /** How many of the writes in `#writes` may be made again after a conflict, as a transaction function is. */
   #repeatable = 0
 
   /**
-   * Takes a turn in `order`. The caller must call `end` later.
+   * Adds the call to its caller's queue, `order`. Whoever creates the turn must call `end` later.
    *
    * @throws like `declaredTouches`.
    */
@@ -56,26 +79,33 @@ export class OperationTurn implements Steps {
     this.#turn = order.take(rulesOf(one, input, call), touchesOfCall(this.#declared, call), one.name)
   }
 
-  /** See `CallOrder.joinBacklog`. */
+  /**
+   * Tells the queue that the call has already waited for `waitedMs` in its client. If calls of this undeclared
+   * operation have piled up and lost their order during that time, this call loses its order too.
+   */
   joinBacklog(waitedMs: number): void {
     this.#order.joinBacklog(this.#turn, waitedMs)
   }
 
-  /** Resolves when `run` may start; undefined if it may now. See `CallOrder.wait`. */
+  /** Resolves when `run` may start. Returns undefined if it may start now. Rejects like `CallOrder.wait`. */
   waitToStart(): Promise<void> | undefined {
     return this.#order.wait(this.#turn, 'start', this.#call)
   }
 
-  /** Calls `run` of the operation. */
+  /** Calls the operation's `run`, and decides from what it returns how long later writes have to wait. */
   run(operationCall: object, input: object): unknown {
     const { rules, isUnordered } = this.#turn
     const returned = this.#registered.operation.run(operationCall as never, input as never)
     const isOnlyWrite = this.#writes === 1 && returned === this.#latestWrite!.promise
-    // Without `touches`, `exclusive` and `grouped` promise that later writes wait for the end of the call.
+    // If `run` returned the promise of its only write, later writes need to wait only for that write. The exception is
+    // an operation with the order `exclusive` or `grouped` and no `touches`. Its author is promised that later writes
+    // wait for the end of the call.
     const endsWithWrite = isOnlyWrite && (rules.isUndeclared === true || this.#declared !== undefined)
     this.#hasBegunAllWrites = endsWithWrite || isUnordered || !rules.readsFirst
     this.#holdsAllWrites = rules.isUndeclared === true && isThenable(returned)
     this.#warnOfDelay()
+    // A call is unordered if too many calls of its undeclared operation have piled up. Later writes then wait only for
+    // its start.
     if (isUnordered) this.#order.proposed(this.#turn)
     this.#reportProgress()
     return returned
@@ -87,13 +117,14 @@ export class OperationTurn implements Steps {
     this.#order.end(this.#turn)
   }
 
+  /** Warns the plugin's author if this call of an undeclared operation delays other calls, or has delayed them. */
   #warnOfDelay(): void {
     const { later, runTicks } = this.#turn
     if (this.#holdsAllWrites && (later !== undefined || runTicks > 0))
       this.#warnings.delayedWrites(this.#registered)
   }
 
-  // ------------------------------------------------------------------------------------ the steps of `run`
+  // ---------------------------------------------------------------------- the reads and writes of `run`
 
   nextWriteIsLast(): void {
     this.#isNextWriteLast = true
@@ -110,7 +141,7 @@ export class OperationTurn implements Steps {
   waitToWrite(): Promise<void> | undefined {
     if (this.#waiting !== undefined) return this.#waiting
     this.#waiting = this.#order.wait(this.#turn, 'write', this.#call)
-    // A rejected wait stays, and so refuses all further writes.
+    // If the wait fails, `#waiting` keeps the rejected promise, so all further writes of this call fail too.
     this.#waiting?.then(
       () => (this.#waiting = undefined),
       () => undefined,
@@ -122,11 +153,18 @@ export class OperationTurn implements Steps {
     return this.#order.askMembers(this.#turn, work)
   }
 
-  /** Whether the call's steps are checked against its `touches`. Pipelined calls are not checked, to keep them fast. */
+  /**
+   * Whether the store must report the keys that `run` reads and writes to `check`. Calls with the order `pipelined` are
+   * not checked, to keep them fast.
+   */
   get isChecked(): boolean {
     return this.#declared !== undefined && this.#turn.rules.readsFirst
   }
 
+  /**
+   * Warns the plugin's author if one call of the store uses a key that the operation has not declared. In `touches`, an
+   * object stands for a key that is read. A string stands for a key that is written, unless `isRead` is true.
+   */
   check(touches: Touches, isRead: boolean): void {
     const mayRead = (this.#isListed ??= keyMatcherOf(this.#declared!))
     const mayWrite = (this.#isListedAsWritten ??= keyMatcherOf(
@@ -148,6 +186,8 @@ export class OperationTurn implements Steps {
   }
 
   writeProposed(write: Write, result: Promise<unknown> | undefined): void {
+    // The queue awaits this result before it counts time against a call, so that a slow log is not taken for a slow
+    // call.
     if (result !== undefined && this.#turn.state !== 'proposed') this.#order.wrote(result)
     if (write.isProposed) return
     write.isProposed = true
@@ -162,6 +202,14 @@ export class OperationTurn implements Steps {
     this.#reportProgress()
   }
 
+  /**
+   * Tells the queue how far the call has got. It reports nothing while a write has begun but has not been proposed.
+   * - `end`: the call's writes have all ended, so nothing has to wait for the call.
+   * - `proposed`: the call's writes are all proposed, and none can be repeated. Later writes may follow.
+   * - `finishes`: the last write is proposed, but may be repeated. Later writes that do not overlap the call may
+   *   follow.
+   * - `continues`: the call may begin more writes. The queue lets unrelated writes pass if the call is taking too long.
+   */
   #reportProgress(): void {
     const order = this.#order
     const turn = this.#turn
@@ -173,6 +221,9 @@ export class OperationTurn implements Steps {
   }
 }
 
+/**
+ * One write of `run`. The code that carries out the write reports its progress here, which passes it on to the turn.
+ */
 class Write implements WriteStep {
   promise: Promise<unknown> | undefined
   isProposed = false
@@ -197,7 +248,10 @@ class Write implements WriteStep {
   }
 }
 
-/** Returns a function that tests whether `declared` covers a key of the application. */
+/**
+ * Returns a function that tests whether `declared` lists a key of the application, by itself or by a prefix. Items with
+ * a `space` do not describe the application's keys, and are ignored.
+ */
 function keyMatcherOf(declared: readonly Touched[]): (key: Key) => boolean {
   const ofApplication = declared.filter(({ space = '' }) => space === '')
   const keys = new Set(ofApplication.map(({ key }) => key))

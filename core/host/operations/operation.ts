@@ -1,6 +1,21 @@
 /**
- * Operations: what a plugin adds to the store, declared once. From a declaration the host derives the method of the store
- * (`operation-calls.ts`), the HTTP route (`../routes/operation-route.ts`) and the verb of the command line (`../verbs/operation-verb.ts`).
+ * The types with which a plugin declares an operation, and a few helpers that read such a declaration.
+ *
+ * An operation is a function that a plugin adds to the store, such as `db.tokens.create`. Users want to reach it from
+ * code, over HTTP and from the command line. So that the plugin need not write three interfaces, it declares the input,
+ * the permissions and the function `run` once. From that declaration, the host (the part of Concord that loads plugins)
+ * derives:
+ * - the method of the store (operation-calls.ts);
+ * - the HTTP route (../routes/operation-route.ts);
+ * - the "verb", which is a subcommand of `concord` (../verbs/operation-verb.ts).
+ *
+ * Begin with `OperationDeclaration`, which is what a plugin declares, and `OperationCall`, which is what `run`
+ * receives. Plugins import these types from `concord-kv/plugin`, so the docstrings address the author of a plugin.
+ *
+ * A node is one running instance of the store, and a member is a node of a cluster. A client is a connection to a node,
+ * usually from another process. A plugin's "space" is its own set of replicated keys, apart from the application's
+ * keys. Its "slice" is the code that every node runs to apply the plugin's commands to that space. A revision is the
+ * value of a counter that rises as the store changes.
  */
 import type { FirstResult } from '../../store/write/first-result.ts'
 import type { Access } from '../../api/hook-events.ts'
@@ -86,6 +101,7 @@ interface TypeByName {
   readonly value: unknown
 }
 
+/** The TypeScript type of the value of one field. For example, `{ type: 'duration' }` gives `number`. */
 type TypeOf<F> = F extends { readonly enum: readonly (infer E)[] }
   ? E
   : F extends { readonly type: 'array'; readonly items: { readonly type: infer T extends keyof TypeByName } }
@@ -96,11 +112,12 @@ type TypeOf<F> = F extends { readonly enum: readonly (infer E)[] }
         ? readonly Full<Inner>[]
         : never
 
-/** Names of the fields that have one of these marks. */
+/** The names of the fields in `F` whose description has the property `Mark`, such as `optional`. */
 type Marked<F, Mark extends string> = {
   [N in keyof F]: F[N] extends { readonly [M in Mark]: {} } ? N : never
 }[keyof F]
 
+/** An object type with one property for each field in `F`. The properties named in `Free` may be omitted. */
 type Shape<F, Free extends keyof F> = {
   readonly [N in Exclude<keyof F, Free>]: TypeOf<F[N]>
 } & { readonly [N in Free]?: TypeOf<F[N]> | undefined } extends infer S
@@ -629,14 +646,18 @@ export function operation(declared: object): object {
   return Object.freeze({ ...declared })
 }
 
-/** `dryRun` as `dry-run`. */
+/** Converts a name from camel case to kebab case: `dryRun` becomes `dry-run`. */
 export const kebab = (name: string): string => name.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)
 
 /** Whether callers have to pass the field. */
 export const isRequired = (field: Field): boolean =>
   field.optional !== true && !('default' in field && field.default !== undefined)
 
-/** The object of a call, by the operation's `target`. Ignores fields that are not strings: the input is not validated yet. */
+/**
+ * Returns the text that says what a call is about, such as the name of a role, for telemetry and the audit log. The
+ * operation's `target` either computes the text, or lists the input fields that form it. The input has not been
+ * validated yet, so listed fields that are not strings are skipped.
+ */
 export function targetIn(
   target: NonNullable<Operation['target']>,
   fields: Readonly<Record<string, unknown>>,
@@ -646,6 +667,6 @@ export function targetIn(
   return found.length === 0 ? undefined : found.join(' ')
 }
 
-/** The fields that callers in other processes may give. */
+/** Returns the fields that callers in other processes may pass, which are the fields without `isLocal`. */
 export const remoteFields = (fields: Fields = {}): Fields =>
   Object.fromEntries(Object.entries(fields).filter(([, field]) => field.isLocal !== true))

@@ -1,4 +1,25 @@
-/** `ctx.state`, as types: reads the whole replicated state as bytes, and restores it. */
+/**
+ * The types of `ctx.state`, with which a plugin such as `backup` saves all data of the store and brings it back.
+ * whole-state.ts implements them. Plugins import them from `concord-kv/plugin`, so the docstrings address the author of
+ * a plugin. The types cover two jobs:
+ *
+ * 1. Backup and restore in a running cluster. `WholeState.read` produces the state as bytes, and `WholeState.restore`
+ *    replaces keys with such bytes.
+ * 2. Surviving the loss of all members. A "keeper" (`StateKeeper`) saves the state outside the cluster when the "last
+ *    voter" closes, which is the last remaining member that has a vote. That is the "end" of the cluster. When nodes
+ *    later "found" (create) a new cluster, the keeper restores the saved state as that cluster's "first state". The
+ *    last voter may also return with its disk, so an `EndKeeper` decides whether the old cluster or a new one goes on.
+ *    This job needs a plugin that "manages the members", which means that it adds and removes them automatically.
+ *
+ * Other terms:
+ * - The "state" consists of the application's keys (also called the users' keys) and the plugins' spaces. A "space" is
+ *   a plugin's own set of keys. A "slice" is a plugin's code that every node runs to update that space.
+ * - A plugin with `isTransient`, such as a cache, has data that may be dropped. Its keys are not saved.
+ * - A "revision" is the value of a counter that rises as the store changes. Locks hand out revisions as "fencing
+ *   tokens", by which other systems recognize an outdated holder. So a cluster that continues from the state of another
+ *   one skips ahead, past the revisions that the other may have used.
+ * - "Cluster time" is the clock on which times to live are measured. The leader records it in each entry of the log.
+ */
 import type { RestoreDone } from '../../machine/index.ts'
 import type { Revision } from '../../api/types.ts'
 

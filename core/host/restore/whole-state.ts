@@ -1,7 +1,23 @@
 /**
- * Reads the whole replicated state as bytes, and restores it, for backups. The bytes are the frames of a snapshot. A restore
- * writes them in parts to the plugin's own space, through the log like any write; then one command replaces the keys by them
- * (core/machine/restore/restore.ts).
+ * Implements `ctx.state`, with which a plugin such as `backup` reads all data of the store as bytes, and restores it.
+ * The bytes have the format of a snapshot. Each plugin gets its own `StateOfCluster` (runtime/open/host-ports.ts), and
+ * whole-state-types.ts documents the public methods.
+ *
+ * All members must switch to the restored keys at the same entry of the log, but a backup can be far too large for one
+ * entry. So a restore has two steps:
+ * 1. It "stages" the bytes: it splits them into "parts", and writes each part as a temporary key of the calling plugin.
+ *    These are ordinary writes, so they reach every member.
+ * 2. It proposes one small command, which contains a `RestorePlan`. Each member that applies this command replaces its
+ *    keys with those in the parts (core/machine/restore/restore.ts).
+ *
+ * Terms:
+ * - The "machine" is this node's copy of the replicated state. Its keys are divided into "spaces": one for the
+ *   application (`USERS`), one for Concord's own records (`FACTS`), and one for each plugin that stores keys.
+ * - A "slice" is a plugin's code that every node runs to update the plugin's space.
+ * - A "transient" plugin, such as a cache, has data that may be dropped. Its keys are neither saved nor restored.
+ * - The "apply version" is the version of the rules by which the members apply the log.
+ * - A "keeper" is the part of a plugin that saves the state outside the cluster. When a new cluster is created, the
+ *   keeper restores the saved state as the cluster's "first state". Other calls wait until then.
  */
 import { retry } from '../../base/retry.ts'
 import { AbortError, ConcordError, refusedAs } from '../../errors.ts'
@@ -52,16 +68,18 @@ import type {
 
 const CHUNK_BYTES = 64 * 1024
 const PART_BYTES = 256 * 1024
+/** How long `read` waits for a leader to confirm that this node's state is current. */
 const CONFIRM_MS = 10_000
-/** Time for all members to report what they support: one may just be starting. */
+/** How long a restore waits for all members to report what they support. A member may just be starting. */
 const MEMBERS_MS = 10_000
+/** The default of `RestoreOptions.timeoutMs`. */
 const COMMIT_MS = 600_000
 const DEFAULT_LIMIT_BYTES = 256 * 1024 * 1024
 
-/** What the node provides. All but `clock` is usable once it runs. */
+/** What this file needs from the node. `clock` can be used at once, and the rest once the node runs. */
 export interface StatePorts {
   readonly clock: Clock
-  /** The plugin's own. */
+  /** The space of the calling plugin, in which a restore stages its parts. */
   readonly space: PluginSpace
   /** Throws `NOT_READY` until the node runs. */
   readonly log: () => ReplicatedLog
@@ -70,7 +88,11 @@ export interface StatePorts {
   readonly clusterId: () => string | undefined
   readonly clusterName?: string | undefined
   readonly plugins?: TransientFlags
-  /** With the plugin's space and the log as they are before the first state, for which `space` and `log` wait. */
+  /**
+   * What a keeper needs in order to restore the first state. The `space` and `log` above wait for the first state, so
+   * that restore would wait for itself if it used them. The `space` and `log` in here do not wait. Undefined unless a
+   * plugin manages the cluster's members.
+   */
   readonly first?: (Pick<StatePorts, 'space' | 'log'> & { readonly state: StateKeeping }) | undefined
   /**
    * Checks by a linearizable read whether the token has the permission `admin`.
@@ -82,11 +104,16 @@ export interface StatePorts {
 
 /** What a restore does with the spaces of plugins. */
 interface RestoredSpaces {
-  /** The spaces whose keys come from the state. */
+  /**
+   * The spaces whose keys are taken from the saved state. Maps each plugin's name to the id of its space in that state.
+   */
   readonly spaces: Record<string, number>
-  /** The value for `RestorePlan.spaces`: `spaces`, and the spaces that are emptied. */
+  /**
+   * The value for `RestorePlan.spaces`. It contains `spaces`, and also the spaces that the restore empties. These have
+   * negative ids, which match no key of the saved state.
+   */
   readonly replaced: Record<string, number>
-  /** The transient spaces for which the state has keys. */
+  /** One notice for each plugin that has keys in the saved state, but is transient in this cluster. */
   readonly ignored: readonly LeftOut[]
 }
 
@@ -102,6 +129,7 @@ export class StateOfCluster implements WholeState {
   keepWith(keeper: StateKeeper): boolean {
     if (this.#ports.first === undefined) return false
     const { state, space, log } = this.#ports.first
+    // The keeper restores through a second instance, whose space and log do not wait for the first state.
     const early = new StateOfCluster(this.#plugin, { ...this.#ports, space, log })
     return state.keepWith({ keeper, space, restore: (...call) => early.#restore(...call) })
   }
@@ -133,7 +161,8 @@ export class StateOfCluster implements WholeState {
   #spacesToRestore(saved: CheckOptions['spaces'] = {}, prefix: string | undefined): RestoredSpaces {
     const transient = this.#transient
     const spaces = restorable(Object.entries(saved).filter(([name]) => !transient.includes(name)))
-    // This plugin's own space is not emptied, because it holds the staged parts.
+    // A restore of all keys (the prefix '') also empties the transient spaces, except the calling plugin's space, which
+    // holds the staged parts. It also creates the empty `RESTORED_SPACE`, as a mark that such a restore has happened.
     const emptied =
       prefix === '' ? [...transient.filter((name) => name !== this.#plugin), RESTORED_SPACE] : []
     const message = 'its keys are not restored: the plugin of that name is transient in this cluster'
@@ -210,7 +239,13 @@ export class StateOfCluster implements WholeState {
     return this.#restore(state, options)
   }
 
-  /** @param fence see `KeepingPlugin.restore`. */
+  /**
+   * Checks and stages the saved state, and then proposes the command that replaces the keys.
+   *
+   * @param fence names a key and its revision, and is given only when a keeper restores the first state. The command is
+   *   refused with `RIGHTS_CHANGED` if the key has another revision by then. This keeps the restore of a former leader
+   *   from taking effect after a new leader has begun its own.
+   */
   async #restore(
     state: AsyncIterable<Uint8Array>,
     options: RestoreOptions,
@@ -241,9 +276,12 @@ export class StateOfCluster implements WholeState {
       const parts = await stager.end()
       await slices.activate()
       const { observers, leftOut } = slices
+      // Observers are slices that watch the changes of the application's keys. Restoring their keys needs a later apply
+      // version.
       const needed =
         observers.length === 0 ? applyVersion : Math.max(applyVersion, RESTORED_OBSERVERS_VERSION)
-      // From here on nodes that lack this apply version cannot take part in the cluster, so this comes last.
+      // Once the apply version is raised, nodes that lack it cannot take part in the cluster. So raise it as late as
+      // possible, when the state has been checked and staged.
       await this.#askAllMembers(signal, (deadline) => log.raiseApplyVersion(needed, deadline))
       const plan = {
         staged,
@@ -257,8 +295,9 @@ export class StateOfCluster implements WholeState {
       const done = await this.#commit(revision === undefined ? plan : { ...plan, revision }, options, fence)
       return { ...done, leftOut: [...ignored, ...leftOut] }
     } catch (error) {
-      // A restore whose outcome is unknown may still be applied, and then takes the parts itself.
-      if (!(error instanceof UnknownOutcome)) await stager.discard().catch(() => undefined) // otherwise they expire
+      // Delete the staged parts, unless the outcome of the command is unknown. Such a command may still be applied, and
+      // then needs the parts. If the deletion fails, the parts expire later.
+      if (!(error instanceof UnknownOutcome)) await stager.discard().catch(() => undefined)
       throw error instanceof UnknownOutcome ? error.cause : error
     }
   }
@@ -271,7 +310,13 @@ export class StateOfCluster implements WholeState {
     return compactHistory({ clock, log: log(), admit: admitCaller }, options)
   }
 
-  /** Passes the chunks on, as long as this node can take their keys. */
+  /**
+   * Yields the chunks of `state` unchanged, and checks them on the way. It throws if the restored keys would not fit
+   * into memory. It also throws if a unique index or a slice would get values that a plugin has transformed, for
+   * example by encrypting them.
+   *
+   * @param isFirst true for the first state of a cluster, which may exceed the memory quota.
+   */
   #accepted(
     state: AsyncIterable<Uint8Array>,
     scope: CheckOptions & { readonly stager?: Stager },
@@ -287,6 +332,7 @@ export class StateOfCluster implements WholeState {
     )
   }
 
+  /** Restores into a `Trial`, a copy of this node's state that is then discarded. Nothing is written to the log. */
   async #dryRun(
     state: AsyncIterable<Uint8Array>,
     { prefix, spaces: saved, clusterTime, elapsedMs, actor, signal }: RestoreOptions,
@@ -324,7 +370,10 @@ export class StateOfCluster implements WholeState {
     return retry(clock, deadline, () => ask(deadline))
   }
 
-  /** Proposes the restore, with the rights of its caller as they are now: they may have been revoked since the call began. */
+  /**
+   * Proposes the command that replaces the keys. Staging can take long, and the caller's token may have been revoked
+   * meanwhile, so each attempt checks the token again.
+   */
   #commit(
     plan: RestorePlan,
     { token, actor, signal, timeoutMs = COMMIT_MS }: RestoreOptions,
@@ -344,6 +393,8 @@ export class StateOfCluster implements WholeState {
         throw isUnknown(error) ? new UnknownOutcome(error) : error
       }
     }
+    // Without a fence, `RIGHTS_CHANGED` means that permissions changed after the check above, so check and try again.
+    // With a fence, it means that this restore must not take effect any more.
     const shouldRetry = (error: unknown): boolean =>
       mayPass(error) || (fence === undefined && ConcordError.is(error) && error.code === 'RIGHTS_CHANGED')
     return retry(clock, deadline, attempt, shouldRetry)
@@ -351,13 +402,17 @@ export class StateOfCluster implements WholeState {
 }
 
 /**
- * A restore must not bring a compacted history back. Backups of earlier versions have its space like any other.
+ * Keeps the spaces of plugins, and drops the spaces that core keeps for itself, such as `$history`. Backups of earlier
+ * versions list that space like any other, and restoring it must not undo a `compactHistory`.
  * COMPAT(data, a02cb9ec)
  */
 const restorable = (spaces: readonly (readonly [name: string, id: number])[]): Record<string, number> =>
   Object.fromEntries(spaces.filter(([name]) => isPluginSpace(name)))
 
-/** Selects the spaces of a saved state. `spaces` has the plugins' spaces by name, and `wanted` the ids of all spaces to read. */
+/**
+ * Selects the spaces that go into a saved state. In the result, `spaces` maps the names of the selected plugins to the
+ * ids of their spaces. `wanted` lists these ids, and also `USERS` and `FACTS`.
+ */
 function spacesToRead(
   machine: Machine,
   leaveOut: readonly string[],
@@ -366,6 +421,7 @@ function spacesToRead(
   return { spaces, wanted: [USERS, FACTS, ...Object.values(spaces)] }
 }
 
+/** Joins the hashes that the machine keeps for each of these spaces, so no key has to be read. */
 const hashOf = ({ spaces }: Machine, ids: readonly number[]): string =>
   ids
     .toSorted((a, b) => a - b)
@@ -382,18 +438,29 @@ class UnknownOutcome extends Error {
 const isUnknown = (error: unknown): boolean =>
   (ConcordError.is(error) || error instanceof AbortError) && error.outcome === 'unknown'
 
+/** The size of a staged part. Each part is stored as one value, so it must fit the cluster's limit on values. */
 const partBytesOf = ({ settings }: Machine): number =>
   Math.min(PART_BYTES, settings.valueBytes - PART_OVERHEAD_BYTES)
 
-/** See `ReplicatedLog.skipsSinceMs`. */
+/**
+ * A store on PostgreSQL skips revisions after a crash or failover, at most this many for each ms since
+ * `ReplicatedLog.skipsSinceMs`.
+ */
 const SKIPPED_PER_MS = 1000
 const MAX_SAVED_REVISION = MAX_REVISION - LATER_REVISIONS
 
 /**
- * The revision at which to continue after a restore, so that fencing tokens of the source cluster stay lower than new
- * ones. Undefined: the revisions of this cluster are higher already.
+ * Returns the revision to which this cluster must skip when it restores the state of another cluster. A revision is the
+ * value of a counter that rises as the store changes.
  *
- * @throws `INVALID_ARGUMENT` - no cluster can have reached this revision: too few would remain.
+ * Locks hand out revisions as fencing tokens, and a new token must be higher than every earlier one. The other cluster
+ * may have kept running after the backup, so a wide margin is added: a backup of revision 5,000 gives 1,000,005,000.
+ *
+ * Returns undefined if no skip is needed: the options have no revision, the state comes from this cluster, or this
+ * cluster's revision is high enough already.
+ *
+ * @throws `INVALID_ARGUMENT` - the saved revision is so high that no cluster can have reached it, and too few revisions
+ *   would remain after it.
  */
 function revisionToContinue(
   { cluster, revision, skipsSinceMs }: CheckOptions,

@@ -1,7 +1,15 @@
 /**
- * The HTTP routes of plugins, as data: method, path, schemas, permission, and a handler. The http plugin serves them,
- * validates every call by their schemas and describes them in its OpenAPI document. While it is off they are not served,
+ * Lets a plugin offer HTTP routes without depending on an HTTP server. The plugin describes each route as data: its
+ * method, path, schemas and permission, and a handler.
+ *
+ * This file has the types of that description, and the class `Routes`, in which ../host.ts collects the routes of all
+ * plugins of a node. The `http` plugin serves the collected routes, validates each request against the route's schemas,
+ * and describes the routes in its OpenAPI document. While the `http` plugin is off, the routes are simply not served,
  * so a plugin with routes need not check whether it is on.
+ *
+ * A route is either written by hand, or derived from an "operation", which is a method that a plugin adds to the store
+ * (operation-route.ts). Two routes with the same method and path are normally an error. The exception is a "fallback",
+ * the route of an operation with `isFallback`, which is left out if its method and path are taken.
  */
 import { invalidArgument } from '../../base/arguments.ts'
 import { ConcordError } from '../../errors.ts'
@@ -150,19 +158,23 @@ export interface Route {
    */
   readonly isUrgent?: true | undefined
   /**
-   * Whether the route only reads, where its method does not tell, as for `POST /query`. Default: only `GET` routes do.
+   * Says whether the route only reads or also changes something. Set it if the HTTP method is misleading, as for `POST
+   * /query`, which only reads. By default, only `GET` routes count as reads.
    *
    * @internal
    */
   readonly effect?: Effect | undefined
   /**
-   * The fields of its operation with `isLocal`. They are refused also in a query or a body that the route would ignore.
+   * For a route that is derived from an operation, lists the input fields with `isLocal`, which HTTP callers may not
+   * pass. A request with such a field is refused, even if the field is in a query or a body that the route would
+   * ignore.
    *
    * @internal
    */
   readonly localFields?: readonly string[] | undefined
   /**
-   * It is served instead of the derived route of an operation with `isFallback`, and is left out whenever that one is.
+   * Marks a handwritten route that takes the place of the fallback with the same method and path. If that fallback is
+   * left out, this route is left out too.
    *
    * @internal
    */
@@ -305,7 +317,7 @@ export interface OfferedRoute {
   readonly route: Route
 }
 
-// The compiler checks that both lists are complete.
+// Both lists are written as the keys of an object, so that `satisfies` makes the compiler report a missing item.
 const METHODS: readonly unknown[] = Object.keys({
   GET: true,
   PUT: true,
@@ -324,26 +336,39 @@ export const PERMISSIONS: readonly unknown[] = Object.keys({
 } satisfies Record<RoutePermission, true>)
 const PATH = /^(\/(:[a-z]\w*|[a-z0-9][a-z0-9._-]*))+$/
 
+/**
+ * Returns the route's "place", a text that is equal for routes that conflict. It leaves out the names of parameters, so
+ * `GET /backups/:id` and `GET /backups/:name` both give `GET /api/v1/backups/:`.
+ */
 const placeOf = ({ method, path, atRoot }: Route): string =>
   `${method} ${atRoot === true ? '' : API_BASE}${path.replaceAll(/:\w+/g, ':')}`
 
 /** All routes of a node. */
 export class Routes {
   readonly #offered: OfferedRoute[] = []
+  /** Maps the place of each route in `#offered` to the plugin that offers the route. */
   readonly #taken = new Map<string, string>()
+  /** The routes with `replacesFallback`, by their place. Such a route is offered only when `addFallback` picks it. */
   readonly #replacements = new Map<string, Route>()
 
   get all(): readonly OfferedRoute[] {
     return this.#offered
   }
 
-  /** Adds the route or its replacement, unless one with this method and path exists. */
+  /**
+   * Adds a fallback, or the route that replaces it, unless another route has its place. The host calls this after the
+   * `setup` of all plugins, so that ordinary routes win.
+   */
   addFallback(plugin: string, route: Route): void {
     const place = placeOf(route)
     if (!this.#taken.has(place)) this.add(plugin, this.#replacements.get(place) ?? route)
   }
 
-  /** @throws `PLUGIN_INVALID` - a route without a permission, or one that another plugin has. */
+  /**
+   * Checks a route and adds it. A route with `replacesFallback` is only kept for `addFallback`.
+   *
+   * @throws `PLUGIN_INVALID` - a field such as `permission` is missing or invalid, or another route has the same place.
+   */
   add(plugin: string, route: Route): void {
     const { method, path, permission, summary, tag, responses } = route
     const at = `${method} ${path}`

@@ -1,4 +1,20 @@
-/** A plugin's slice of the replicated state, as types: its commands, the changes that it sees, and its indexes. */
+/**
+ * The types with which a plugin adds its own logic to the replicated state.
+ *
+ * Some decisions, such as counting a call against a rate limit, must read and update state in one atomic step, with the
+ * same result on every node. For these, a plugin defines a "slice": deterministic functions that every node runs as it
+ * applies the replicated log. A slice keeps its data in the plugin's "space", a set of keys apart from the
+ * application's keys (which are also called the users' keys). A slice can do three things:
+ * - carry out "commands", which are values that the plugin "proposes" (submits to the log), in `Slice.apply`;
+ * - see each change of the application's keys, and refuse it, in `Slice.change` and `Slice.check`;
+ * - define indexes over the application's keys, through `SliceIndexes`.
+ *
+ * A slice is "active" once the replicated state records its name and version. "Cluster time" is a clock for durations
+ * that the leader records in each entry of the log, so that all nodes see the same time for a command.
+ *
+ * Begin with `Slice`, at the end of this file. Plugins import these types from `concord-kv/plugin`, so the docstrings
+ * address the author of a plugin. core/machine/slices/slice.ts runs the slices, and space.ts proposes their commands.
+ */
 import type { Key, Revision, Value } from '../../api/types.ts'
 import type { IndexRange } from '../../api/operations.ts'
 
