@@ -20,12 +20,12 @@ export class Notices {
   readonly prefix: string
   /** Ascending. */
   #revisions: number[] = []
-  #read = 0
+  #nextAt = 0
   /** The current position of the dispatcher or, after it has dropped the reader, its position at that time. */
   #position: { readonly position: number }
   isFollowed = true
   readonly #reader: Follower
-  #last = 0
+  #lastAdded = 0
 
   constructor(prefix: string, position: { readonly position: number }, reader: Follower) {
     this.prefix = prefix
@@ -41,10 +41,10 @@ export class Notices {
   /** The first noted revision after `revision`; undefined when there is none. */
   nextAfter(revision: number): number | undefined {
     const revisions = this.#revisions
-    while (this.#read < revisions.length && revisions[this.#read]! <= revision) this.#read++
-    if (this.#read < revisions.length) return revisions[this.#read]
+    while (this.#nextAt < revisions.length && revisions[this.#nextAt]! <= revision) this.#nextAt++
+    if (this.#nextAt < revisions.length) return revisions[this.#nextAt]
     if (revisions.length > 0) this.#revisions = []
-    this.#read = 0
+    this.#nextAt = 0
     return undefined
   }
 
@@ -52,14 +52,14 @@ export class Notices {
   add(batch: ChangeBatch): boolean {
     const { revision } = batch
     // The batch has several changes for the reader.
-    if (this.#last === revision) return true
-    this.#last = revision
+    if (this.#lastAdded === revision) return true
+    this.#lastAdded = revision
     const revisions = this.#revisions
     if (revisions.length === 0 && this.#reader.offer(batch)) return true
     if (revisions.length >= MAX_UNREAD) {
-      if (revisions.length - this.#read >= MAX_UNREAD) return false
-      revisions.splice(0, this.#read)
-      this.#read = 0
+      if (revisions.length - this.#nextAt >= MAX_UNREAD) return false
+      revisions.splice(0, this.#nextAt)
+      this.#nextAt = 0
     }
     revisions.push(revision)
     this.#reader.wake()
@@ -77,7 +77,7 @@ export class Notices {
 }
 
 export class Dispatcher {
-  readonly #read: () => ChangeReading
+  readonly #openReading: () => ChangeReading
   readonly #byPrefix = new Map<string, Set<Notices>>()
   /** Lengths of the prefixes, with the number of prefixes of each length. */
   readonly #lengths = new Map<number, number>()
@@ -87,7 +87,7 @@ export class Dispatcher {
 
   /** @param read opens a reader of all changes from now on. */
   constructor(read: () => ChangeReading) {
-    this.#read = read
+    this.#openReading = read
   }
 
   /** Adds a reader that has read everything so far. */
@@ -126,7 +126,7 @@ export class Dispatcher {
   }
 
   #start(): void {
-    const reading = this.#read()
+    const reading = this.#openReading()
     this.#reading = reading
     this.position = reading.position
     const follow = (): void => {
