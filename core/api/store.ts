@@ -1,7 +1,10 @@
 /**
- * The store's API for applications: on a node in this process (`open`), on the node of another
- * process (`connect`), or with other defaults (`db.with`). `store/kv.ts` implements it on the replicated
- * log, `runtime/client/remote-store.ts` over a connection.
+ * Declares the methods of `db`, the object through which an application uses the store. A node is one running instance
+ * of Concord, and the nodes that form a cluster are its members.
+ *
+ * The interface is the same whether the node runs in this process (`open`) or in another one (`connect`), and for the
+ * objects that `db.with` returns. `store/kv.ts` implements it on the node's replicated log, and
+ * `runtime/client/remote-store.ts` implements it over a connection to a node.
  *
  * Methods that return promises never throw synchronously. They report every error by rejecting. Only `with`, `plugin`,
  * `on` and the methods of `local` throw, because they return no promise.

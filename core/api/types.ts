@@ -1,7 +1,9 @@
 /**
- * The types of the store's API: arguments and results of its calls.
+ * Declares the arguments and results of the methods of `db`. The methods themselves are declared in store.ts. A node is
+ * one running instance of Concord, and the nodes that form a cluster are its members.
  *
- * TTLs are in seconds here, fractions allowed; every other duration is in milliseconds and says so.
+ * A time to live (`ttl`) is in seconds, and may have a fraction. Every other duration is in milliseconds, and its name
+ * or description says so.
  */
 
 /** A key is a well-formed Unicode string that takes 1 to 1024 bytes in UTF-8. Keys are sorted by these bytes. */
@@ -31,7 +33,7 @@ export type Consistency = 'leader' | 'strong' | 'eventual'
 export type Value = Plain | null | (AnyObject & { readonly then?: Plain | null | undefined | NoFunction })
 
 type Plain = string | number | bigint | boolean
-/** The index signature `any` accepts interfaces, classes, and literals with any properties. */
+/** Any object. The index signature uses `any` so that interfaces, classes and object literals all match it. */
 // oxlint-disable-next-line typescript/no-explicit-any
 type AnyObject = { readonly [key: string]: any }
 type NoFunction = AnyObject & { readonly call?: never }
@@ -443,7 +445,7 @@ export interface MemberState {
    * Concord's release number. Old members, which support only version 4 or lower, do not report it.
    */
   readonly maxApplyVersion?: number | undefined
-  // COMPAT(wire, 24d8b6fd): members of that build report none.
+  // COMPAT(wire, 24d8b6fd): members of that build do not report `plugins`.
   /** The names of the plugins that are on at this member. Absent if its version does not report them. */
   readonly plugins?: readonly string[] | undefined
   /**
@@ -476,7 +478,7 @@ export interface MemberState {
    * any.
    */
   readonly reports?: Readonly<Record<string, object>> | undefined
-  // COMPAT(wire, 1d2f6fa6): members of that build report none.
+  // COMPAT(wire, 1d2f6fa6): members of that build do not report `memory`.
   /** How much data the member can hold. It is absent if the member's version of Concord has no memory quota. */
   readonly memory?: MemoryLimits | undefined
 }
@@ -600,7 +602,7 @@ export interface Status {
   readonly term: number
   /** The leader's id, in the form `name/incarnation`, or null if the node knows no leader. */
   readonly leader: string | null
-  // COMPAT(wire, e996b295): nodes of that build do not send it.
+  // COMPAT(wire, e996b295): nodes of that build do not report `readiness`.
   /**
    * Says why the node is not ready, or is `ready` if it is. `ReadinessState` explains each value. Nodes of earlier
    * versions do not report this field.

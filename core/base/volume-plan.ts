@@ -1,12 +1,30 @@
 /**
- * Divides a volume among the snapshots, the Raft log, the ballast and the change log (H37). Pure; all sizes are in bytes.
+ * Decides how a node divides its disk volume among its files, so that it can still recover when the volume is nearly
+ * full (hazard H37 in docs/internals/hazards.md). This file only calculates, and all sizes are in bytes.
+ * runtime/storage/file/space.ts measures the volume, calls `planVolume`, and creates the files.
  *
- * Only a snapshot frees the log, and it is written before the last one is deleted. Hence the invariants:
+ * These things compete for the space:
  *
- * 1. Two snapshots of data at the quota leave the log its allowance.
- * 2. While the data is within the quota, the log is not offered the space of the next snapshot. Before it gets there, one is due.
+ * - The Raft log, which consists of files called segments. The next segment is allocated in advance.
+ * - Snapshots, which are complete copies of the data.
+ * - The change log, which is the history of changes that watches read.
+ * - The reserve, a small spare segment for what Raft must write even on a full volume.
+ * - The ballast, a file of zeros that is deleted to make room for a snapshot when the volume is full.
+ *
+ * The danger is that only a new snapshot lets the node delete old segments, and the new snapshot is written before the
+ * previous one is deleted. So the volume must hold two snapshots and some log. The "allowance" is the space set aside
+ * for the log, and the "quota" is the most data that the store may hold. For example, 1024 MiB of usable space give an
+ * allowance of 136 MiB and a quota of (1024 - 136) / 2 = 444 MiB.
+ *
+ * The plan keeps these rules:
+ *
+ * 1. If the data is at the quota, two snapshots of it still leave the log its allowance.
+ * 2. While the data is within the quota, the log is not offered the space that the next snapshot needs. A snapshot
+ *    becomes due before the log reaches that space.
  * 3. The ballast grows only into space that the next snapshot does not need, and shrinks as the data nears the quota.
- * 4. If the next snapshot does not fit, small commands go on, and beyond the quota all: deletes, or the end of a restore, make it fit.
+ * 4. If the next snapshot does not fit, small commands are still accepted. If the data is beyond the quota, no space is
+ *    held back from any command. Otherwise the deletes, or the end of a restore, that make the snapshot fit could not
+ *    be written.
  */
 import { assert } from './assert.ts'
 
@@ -17,51 +35,71 @@ export const SMALL_SEGMENT_BYTES: number = MiB
 const SEGMENT_SHARE = 32
 const BALLAST_SHARE = 8
 const CHANGE_FILE_SHARE = 128
-/** A quarter of the free space is assumed to be still free when it is needed. */
+/** Where the plan counts on free space that is not allocated yet, it assumes that a quarter will still be free. */
 const FREE_SHARE = 4
 /**
- * The change log leaves this much free, but at most a third of the volume. A follower offers its leader only a part of its free
- * space, and the largest value, of 16 MiB, must fit into that part.
+ * The headroom is the space that the change log must leave free: 80 MiB, but at most a third of the volume. A follower
+ * tells its leader how much it can take, and offers only a quarter of its free space (`FREE_SHARE`). The largest
+ * possible value, of 16 MiB, must fit into that quarter.
  */
 const HEADROOM = { bytes: (FREE_SHARE + 1) * 16 * MiB, share: 1 / 3 } as const
 /**
- * What the quota leaves for the log, and the least number of segments in it. With `maxBytes`, a volume of the documented size,
- * 2 × data + 700 MiB, has a quota of at least 274 MiB more than that data.
+ * The log's allowance is 8 MiB plus 1/8 of the space, up to `maxBytes`. Segments are sized so that the log's space
+ * holds at least 16 of them.
+ *
+ * The manual recommends a volume of 2 × data + 700 MiB. Because of `maxBytes`, the quota of such a volume exceeds that
+ * data by at least (700 - 152) / 2 = 274 MiB.
  */
 const ALLOWANCE = { baseBytes: 8 * MiB, share: 1 / 8, maxBytes: 152 * MiB, segments: 16 } as const
-/** Accepted commands may still take the space of this many segments: the one that they begin, and the next. */
+/**
+ * Commands that are already accepted may still take this many segments: the one that they begin, and the next one,
+ * which is allocated in advance. The plan holds that space back.
+ */
 const SEGMENTS_AHEAD = 2
-/** Deletes and other batches up to this size may use one of those segments. */
+/** A batch of commands up to this size, such as a delete, may use one of the segments held back by `SEGMENTS_AHEAD`. */
 const SMALL_BATCH_BYTES = 96 * 1024
-/** Entries get more than commands, so that accepted ones are written, and always enough for an election's no-op. */
+/**
+ * There are two limits: one for accepting new commands, and one for writing log entries that were accepted already. The
+ * limit for entries is higher by this factor, so that an accepted command can be written. It is at least
+ * `MIN_ENTRY_BYTES`, which is enough for the empty entry (no-op) that a new leader appends.
+ */
 const ENTRY_FACTOR = 1.125
 const MIN_ENTRY_BYTES = 1024
-/** Writes are slowed down within this many segments of the space that a running snapshot needs. */
+/** While a snapshot is being written, writes are slowed down once the log is this many segments from its space. */
 const PACED_SEGMENTS = 6
 /** The ballast shrinks when it is this many times as large as a new one would be. */
 const BALLAST_EXCESS = 2
-/** A volume on which other files leave less is simply full: the prepared segments then bound the writes. */
+/**
+ * The pool is the space that other files leave to the store. The plan assumes a pool of at least this size. If other
+ * files leave less, the volume is simply full, and writes are limited by the segments that are already allocated.
+ */
 const MIN_POOL_BYTES = 32 * MiB
 
-/** A volume, and the store on it. */
+/** The input of `planVolume`: the measured state of the volume, and of the files that the store has on it. */
 export interface VolumeUse {
-  /** 0 until the volume has been measured. */
+  /** The size of the volume, or 0 until it has been measured. */
   totalBytes: number
   freeBytes: number
   /** The part of the volume that only root may use. */
   reservedBytes: number
-  /** All files but the store's log, snapshots and change log: backups, the audit log, those of other programs. */
+  /**
+   * The size of all files except the store's log, snapshots and change log. Examples are backups, the audit log, and
+   * the files of other programs.
+   */
   otherBytes: number
-  /** The bounds of a segment, by the format and by the config. */
+  /** The smallest segment that the file format allows, and the largest that the config allows. */
   minSegmentBytes: number
   maxSegmentBytes: number
   ballastBytes: number
-  /** Whether the spare file exists that takes hard state, no-ops and expiries on a full volume. */
+  /**
+   * Whether the reserve exists. On a full volume, it takes Raft's term and vote, no-ops, and the entries that expire
+   * keys.
+   */
   hasReserve: boolean
   /** The last attempt to create a file has failed for lack of space. */
   isFull: boolean
   lastSnapshotBytes: number
-  /** Older snapshots, which are deleted when they have been sent. */
+  /** The size of older snapshots that are still being sent, and will be deleted afterwards. */
   obsoleteSnapshotBytes: number
   /** An upper estimate for a snapshot of the present data, and how much of it is written. */
   nextSnapshotBytes: number
@@ -70,47 +108,70 @@ export interface VolumeUse {
 }
 
 export interface VolumePlan {
-  /** The most data that the volume holds, and the most beside its other files. Infinity if its size is unknown. */
+  /**
+   * The quota if the store had the volume to itself, and the quota in the space that other files leave. Both are
+   * Infinity if the size of the volume is unknown.
+   */
   readonly quotaBytes: number
   readonly quotaBesideOthersBytes: number
-  /** The largest segment, the smallest, and the largest that may be allocated in advance now. */
+  /** The size of the largest segment, of a small one, and of the largest that may be allocated in advance now. */
   readonly segmentBytes: number
   readonly smallSegmentBytes: number
   readonly spareBytes: number
-  /** The size that the ballast should have: its present one, unless that is far off. */
+  /** The size that the ballast should have. This is its present size, unless that is too small or far too large. */
   readonly ballastBytes: number
-  /** Free space for one batch of commands, and for batches of any size: each segment may leave some unused at its end. */
+  /**
+   * `batchBytes` is the free space for a single batch of commands. `batchesBytes` is the free space for a series of
+   * batches of any sizes. It counts only a part of the free space, because each segment may leave some unused at its
+   * end.
+   */
   readonly batchBytes: number
   readonly batchesBytes: number
-  /** Free space that sparse files can rely on. */
+  /** The free space that a sparse segment may count on. A sparse file gets its space only when it is written. */
   readonly sparseBytes: number
-  /** The commands that leave a snapshot its space, also in prepared segments, since those are replaced. Infinity if none is kept. */
+  /**
+   * How many bytes of commands can be accepted without taking the space of the next snapshot. The limit also applies to
+   * commands that fit into an allocated segment, because a used segment is replaced by a new one. It is Infinity if no
+   * space is being held back for a snapshot.
+   */
   readonly besideSnapshotBytes: number
-  /** The same for entries: a leader that has a quorum without this node sends more than the node has offered. */
+  /**
+   * Like `besideSnapshotBytes`, but for entries that were accepted already. They need a limit of their own, because a
+   * leader that has a quorum without this node sends more than this node has offered to take.
+   */
   readonly entryBytes: number
-  /** From 0 to 1: how near writes are to the end of `besideSnapshotBytes`. */
+  /**
+   * How close writes are to the space of the snapshot that is being written, from 0 (far, or no snapshot) to 1. The
+   * node slows writes down accordingly.
+   */
   readonly lag: number
-  /** See `LogStore.earlySnapshotBytes`. */
+  /** If space is short, a snapshot is due once the log has grown by this much. Otherwise it is Infinity. */
   readonly earlySnapshotBytes: number
-  /** Free space for the change log: up to the size of a segment, since even watches that keep up need it, and beyond. */
+  /**
+   * The free space for the change log. `firstChangesBytes` applies while the change log is smaller than one segment. It
+   * is generous, because even watches that keep up need that much. `moreChangesBytes` applies from then on.
+   */
   readonly firstChangesBytes: number
   readonly moreChangesBytes: number
-  /** The largest file of the change log. Only whole files can be freed. */
+  /** The largest size of one file of the change log. It is limited because only whole files can be freed. */
   readonly changeFileBytes: number
 }
 
-/** The next snapshot may be larger than the last. */
+/** Adds a margin of 25 %, for example because the next snapshot may be larger than the last. */
 export const withSlack = (bytes: number): number => Math.ceil(bytes * 1.25)
 const powerOfTwoUpTo = (bytes: number): number => 2 ** Math.floor(Math.log2(Math.max(1, bytes)))
 const headroomOf = (bytes: number): number => Math.min(HEADROOM.bytes, bytes * HEADROOM.share)
 const allowanceOf = (bytes: number): number =>
   Math.min(ALLOWANCE.baseBytes + bytes * ALLOWANCE.share, ALLOWANCE.maxBytes, bytes / 2)
 
-/** The most data for a store that has this much space. */
+/** Returns the quota of a store that has this much space, or Infinity if the space is unknown (0). */
 export const quotaOf = (bytes: number): number =>
   bytes > 0 ? Math.ceil((bytes - allowanceOf(bytes)) / 2) : Infinity
 
-/** What other files must leave for the Raft log, which now has `logBytes`, and for a next snapshot of twice the last one. */
+/**
+ * Returns how much space other files, such as the audit log, must leave to the store. That covers the Raft log, which
+ * now takes `logBytes`, the headroom, and a next snapshot of twice the size of the last one.
+ */
 export const storeNeeds = (totalBytes: number, logBytes: number, lastSnapshotBytes: number): number =>
   Math.max(allowanceOf(totalBytes), logBytes) + headroomOf(totalBytes) + 2 * lastSnapshotBytes
 
@@ -118,7 +179,8 @@ export function planVolume(use: Readonly<VolumeUse>): VolumePlan {
   const { totalBytes, freeBytes, lastSnapshotBytes, nextSnapshotBytes, isFull } = use
   const usable = totalBytes - use.reservedBytes
   const allowance = allowanceOf(usable)
-  // The allowance includes small other files, so that a store that is alone meets the quota of its volume first.
+  // The pool is the space that other files leave to the store. Other files of up to 1/16 of the allowance are not
+  // subtracted. So a store that is nearly alone on its volume is limited by `quotaBytes`, not by the second quota.
   const pool = Math.min(
     usable,
     Math.max(MIN_POOL_BYTES, usable - use.otherBytes + allowance / ALLOWANCE.segments),
@@ -136,29 +198,34 @@ export function planVolume(use: Readonly<VolumeUse>): VolumePlan {
     usable - allowance - twoSnapshots,
     freeBytes - nextSnapshotBytes - headroom,
   )
+  // The reserve and a larger ballast may still have to be created, so their space does not count as free.
   const missing = (use.hasReserve ? 0 : small) + (ballast > use.ballastBytes ? ballast : 0)
   const unreserved = isFull ? 0 : freeBytes - missing
 
   const unwritten = Math.max(0, nextSnapshotBytes - use.writtenSnapshotBytes)
   const beyondBallast = Math.max(0, unwritten - use.ballastBytes)
-  // This also holds when a snapshot is nearly written: the one after it gets only the space of the one before.
+  // `slack` is the space that will be left once the next snapshot is complete. It is unlimited if that snapshot fits
+  // into the ballast. The whole snapshot must fit, even if it is nearly written, because the snapshot after it gets
+  // only the space that deleting the previous one frees.
   const slack =
     nextSnapshotBytes <= use.ballastBytes
       ? Infinity
       : freeBytes + use.obsoleteSnapshotBytes + use.ballastBytes - unwritten
   const beside = slack - segment * SEGMENTS_AHEAD
-  // The reserves of plugins take a store a little beyond its quota. On a full volume there is no space left to keep.
+  // Plugins may write a little beyond the quota, so two segments more still count as within it. Unless a snapshot is
+  // running, no space is held back beyond the quota (rule 4) or on a full volume, where there is none to hold back.
   const isWithinQuota = nextSnapshotBytes <= quotaOf(pool) + segment * SEGMENTS_AHEAD
   const keepsSpace = use.isSnapshotRunning || (isWithinQuota && !isFull && freeBytes > segment)
   const allowsSmall = slack > segment || (slack < 0 && !use.isSnapshotRunning)
-  // A command can take its size twice: in the log, and in the next snapshot.
+  // Offer only half of the space, because a command can take its size twice: in the log, and in the next snapshot.
   const offered = keepsSpace ? Math.max(beside / 2, allowsSmall ? SMALL_BATCH_BYTES : 0) : Infinity
   const beyondLog = unreserved - headroom - beyondBallast
 
-  // A snapshot should free a whole segment, and as much as it takes itself. It cannot wait for that if its own space runs out.
+  // A snapshot is worthwhile once it frees a whole segment (less if little space is free), and as much as it takes
+  // itself. It becomes urgent earlier if the log would otherwise grow into the space that the snapshot needs.
   const worthwhile = Math.max(Math.min(segment, unreserved / FREE_SHARE), lastSnapshotBytes)
   const urgent = Math.max(0, beside / 2)
-  // An attempt that cannot succeed would only take the space of writes.
+  // Do not ask for an early snapshot that cannot fit. The attempt would only take space away from writes.
   const isHopeless = Math.min(lastSnapshotBytes, nextSnapshotBytes) > freeBytes + ballast
   const early = isHopeless ? Number.MAX_SAFE_INTEGER : Math.min(worthwhile, urgent)
 
@@ -196,9 +263,10 @@ export function planVolume(use: Readonly<VolumeUse>): VolumePlan {
 }
 
 /**
- * The ballast follows the last snapshot.
+ * Returns the size that the ballast should have. The aim is the size of the last snapshot plus a margin, as far as the
+ * volume has room for that. An existing ballast keeps its size unless it is too small or far too large.
  *
- * @param unneededBytes what two snapshots and the log leave of the volume.
+ * @param unneededBytes the part of the volume that remains beside two snapshots and the log's allowance.
  * @param affordableBytes the free space that neither the log nor the next snapshot needs.
  */
 function ballastFor(

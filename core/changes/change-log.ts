@@ -1,8 +1,26 @@
 /**
- * The change log of a node. `apply` records the changes of users' keys in blocks, which are written in the background
- * to a store of their own. The node's state does not depend on it. Blocks that are lost in a crash are recorded again
- * while the Raft log is replayed. A snapshot removes the entries needed for that, so it waits until the blocks have
- * been written (`flush`).
+ * The change log is a node's history of the changes to the application's keys. Watches and plugins read it to learn
+ * what has changed since a given revision (the number that the store gives to each change). It is separate from the
+ * Raft log, which holds commands and is cut off after each snapshot. The node's state does not depend on the change
+ * log.
+ *
+ * The node calls `recorderFor` before it applies a Raft entry, and `applied` afterwards (see core/node/apply.ts). In
+ * between, the recorder writes the entry's changes into a buffer. This class connects that recording with storage and
+ * with the readers. Its terms are:
+ *
+ * - A batch is all changes of one revision.
+ * - A block holds the batches of a range of revisions. New batches go into the last block, the open block. At about 128
+ *   KiB that block is closed, and is written in the background to a storage of its own, the `ChangeStore`. "The store"
+ *   in this file means that storage.
+ * - A gap is a range of changes that this node lacks, but may still fetch. If a node at revision 100 installs a
+ *   leader's snapshot of revision 500, it never records the changes 101 to 500. Other code fetches them from other
+ *   members or from PostgreSQL, and passes them to `fill`.
+ * - A skip is a range of revisions that is left unused, because a lost part of the log may have used them. That can
+ *   happen in a failover of the database.
+ * - A compaction deletes the changes up to a revision, at the request of `db.compactHistory`.
+ *
+ * Blocks that are lost in a crash are recorded again when the node replays its Raft log. A snapshot removes the entries
+ * that such a replay needs, so a snapshot first waits until the blocks have been written (`flush`).
  */
 import { TimeSlice } from '../base/time.ts'
 import { Writer } from '../codec/bytes.ts'
@@ -36,15 +54,18 @@ import { type Recovered, recoverBlocks } from './recovery.ts'
 import { changesOfKey, lastBatchIn } from './search.ts'
 import { addAbortListener, removeAbortListener } from '../base/abort-listeners.ts'
 
-/** Leaves space for the entry that fills the block, so that the buffer rarely has to grow. */
+/**
+ * The size of the open block's buffer. The last entry of a block can overshoot `BLOCK_BYTES`, so the buffer is larger
+ * and rarely has to grow.
+ */
 const MEMORY_BYTES = 2 * BLOCK_BYTES
-/** Buffers kept for reuse. Several are in use at once while the disk is slow for a moment. */
+/** How many buffers are kept for reuse. Several are in use at once when the disk is slow for a moment. */
 const MAX_FREE = 8
-/** How long a search may occupy the event loop. */
+/** How long a search may run before it yields to the event loop. */
 const SEARCH_SLICE_MS = 2
 /** How long searches wait for the next missing block. The member that has it may be down for much longer. */
 const SEARCH_WAIT_MS = 2000
-/** Ranges of skipped revisions that are remembered. */
+/** How many skips are remembered. */
 const MAX_SKIPS = 64
 const NO_BYTES = Buffer.alloc(0)
 
@@ -57,7 +78,7 @@ export class NodeChangeLog implements ChangeLog {
   readonly retention: ChangeRetention
   readonly decoded = new DecodedBlocks()
   readonly batchLimit: BatchLimit
-  /** Serves the readers that have a prefix. */
+  /** Examines new changes once on behalf of all readers that have a prefix. */
   readonly dispatcher = new Dispatcher(() => this.read({ after: this.#revision }))
   readonly #clock: Clock
   readonly #store: ChangeStore
@@ -67,24 +88,31 @@ export class NodeChangeLog implements ChangeLog {
   readonly #compaction: Compaction
   /** The changes of entries up to this index were recorded before the node restarted. */
   #recordedIndex = 0
-  /** Index of the last entry in the last closed block. */
+  /** The Raft index after which the open block begins. If the open block still ends there, it has no entries. */
   #closedIndex = 0
+  /** The revision that this node has applied. */
   #revision = 0
   #lastChange = 0
-  /** The last batch up to `#lastChange`; undefined if it has to be searched. */
+  /** Caches the answer of `lastBatch` for `#lastChange`. Undefined if that batch has to be searched in the blocks. */
   #newestBatch: LastBatch | undefined
-  /** The revisions strictly between these were skipped: only a history that was lost can have had them. */
+  /**
+   * The most recent skips. The revisions strictly between `before` and `after` were left unused, so a reader can know
+   * one of them only from a history that was lost.
+   */
   #skips: readonly (readonly [before: number, after: number])[] = []
-  /** See `offerMissing`. */
+  /** The changes of the gap after this revision can be fetched on demand. See `offerMissing`. */
   #offeredAfter = Infinity
-  /** The lowest position of a reader that has found its next changes missing. */
+  /** The lowest revision from which a reader or a search has wanted changes that lie in the gap. See `awaitedGap`. */
   #awaitedAfter = Infinity
-  /** The gap for which searches have last waited, and when they stop. Each fetched block makes another gap. */
+  /**
+   * The gap for which searches have last waited, and the time at which they give up. Each fetched block replaces the
+   * gap with a new object, so the wait starts again as long as blocks arrive.
+   */
   #searchWait: { readonly gap: ChangeGap; readonly untilMs: number } | undefined
   readonly #waiting = new Set<() => void>()
   #isWaking = false
   readonly #readers = new Set<ChangeReader>()
-  /** Buffers for the next blocks: using new memory costs more than writing a block to disk. */
+  /** Used buffers, kept for the next blocks, because using fresh memory costs more than writing a block to disk. */
   readonly #free: Buffer[] = []
   #failure: ConcordError | undefined
   #failed: (error: Error) => void = () => {}
@@ -113,7 +141,9 @@ export class NodeChangeLog implements ChangeLog {
     })
   }
 
-  /** Loads the blocks that were recorded before the node restarted. Missing ones are fetched from other members. */
+  /**
+   * Loads the blocks that were recorded before the node restarted. Missing changes become a gap, to be fetched later.
+   */
   async recover(found: Recovered): Promise<void> {
     const { machine, snapshot } = found
     const recovered = await recoverBlocks(this.#store, found)
@@ -130,8 +160,11 @@ export class NodeChangeLog implements ChangeLog {
   }
 
   /**
+   * Connects the change log to the running node.
+   *
    * @param failed called when the store fails, which stops the node.
-   * @param clusterTimeNow the node's estimate. Default: the time of the last applied entry.
+   * @param clusterTimeNow returns the node's estimate of the cluster's clock. Without it, the time of the last applied
+   *   entry is used.
    */
   start(failed: (error: Error) => void, clusterTimeNow?: () => number): void {
     this.#clusterTimeNow = clusterTimeNow
@@ -145,16 +178,24 @@ export class NodeChangeLog implements ChangeLog {
     return this.#blocks.sizeBytes
   }
 
-  /** The recorder with which `apply` writes the changes of this entry; undefined if they have already been recorded. */
+  /**
+   * Returns the recorder into which the state machine writes this entry's changes. Returns undefined if the entry is
+   * being replayed, and its changes were recorded before the restart.
+   */
   recorderFor({ index }: Entry): Recorder | undefined {
-    // A few small entries can delete more than the writer may hold, before pacing slows anything down.
+    // A change also records the value that it replaces or deletes. So a few small entries that delete large values
+    // could overfill the writer's queue before the node slows writes down. Beyond `roomBytes`, the recorder omits those
+    // values.
     this.#recorder.roomBytes = Math.max(BLOCK_BYTES, this.#writer.roomBytes)
     return index > this.#recordedIndex ? this.#recorder : undefined
   }
 
   /**
-   * A restore has replaced the keys that start with the prefix, at this revision. Called before the other commands of its
-   * entry are applied.
+   * Records that the restore of a backup has replaced the keys under `prefix`, at this revision. The node calls this
+   * before it applies the other commands of the entry.
+   *
+   * A restore is not recorded key by key. If it has replaced all keys, the whole history is dropped. Otherwise a new
+   * block begins with a mark, which ends the readers that need keys under the prefix.
    */
   restored({ index }: Entry, prefix: string, revision: number): void {
     if (index <= this.#recordedIndex) return
@@ -166,7 +207,10 @@ export class NodeChangeLog implements ChangeLog {
     writeRestoreMark(this.#recorder.writer, { after: this.#blocks.open.after, revision, prefix })
   }
 
-  /** The entry has been applied. */
+  /**
+   * Adds what the recorder has written for this entry to the open block, and wakes the readers if there is anything
+   * new. The node calls this after each entry, with the revision that it has then reached.
+   */
   applied(entry: CommittedEntry, revision: number): void {
     const { skippedRevisions = 0 } = entry
     if (skippedRevisions > 0) {
@@ -187,11 +231,13 @@ export class NodeChangeLog implements ChangeLog {
     }
     if (!isRecorded) return
     const { open } = this.#blocks
-    // The changes of this entry were not recorded. A reader inside the open block would skip them without noticing.
+    // The changes of this entry were too large to record. Readers would pass over them without noticing, so drop the
+    // whole history, which makes those readers fail instead.
     if (recorder.isTooLarge) return this.#startOver({ ...entry, revision })
     const before = open.sizeBytes
     open.grow(recorder.writer, entry, revision)
-    // The skip gets a block of its own, by which a node that has not applied this entry recognizes it.
+    // Give the skip a block of its own. A node that fetches the block without applying this entry then recognizes the
+    // skip.
     if (skippedRevisions > 0) this.close()
     if (open.sizeBytes === before) return
     this.#blocks.grew(open.sizeBytes - before)
@@ -199,7 +245,10 @@ export class NodeChangeLog implements ChangeLog {
     if (open.sizeBytes >= BLOCK_BYTES) this.close()
   }
 
-  /** The revisions strictly between these were skipped. Readers that are at one of them end. */
+  /**
+   * Remembers that the revisions strictly between `before` and `after` were skipped. A reader whose position is one of
+   * them fails with `REVISION_UNKNOWN`.
+   */
   noteSkip(before: number, after: number): void {
     this.#skips = [...this.#skips, [before, after] as const].slice(-MAX_SKIPS)
   }
@@ -208,7 +257,10 @@ export class NodeChangeLog implements ChangeLog {
     for (const [from, to] of this.#skips) if (from < after && after < to) throw lost(after, this.#revision)
   }
 
-  /** A leader's snapshot has replaced the machine: this node has not seen the changes up to it. */
+  /**
+   * Continues after a leader's snapshot has replaced this node's state (`machine`). The changes that the node has
+   * missed become the gap. An earlier gap is given up.
+   */
   installed(machine: Machine, snapshot: Pick<SnapshotMeta, 'index' | 'term'>): void {
     this.giveUpGap()
     this.close()
@@ -221,7 +273,10 @@ export class NodeChangeLog implements ChangeLog {
     this.#wake()
   }
 
-  /** Closes the open block after the last entry, so that the next block starts where a snapshot taken now ends. */
+  /**
+   * Closes the open block, queues it for writing, and begins a new one. Does nothing if the open block has no entries.
+   * The node also calls this when it takes a snapshot, so that the next block starts exactly where the snapshot ends.
+   */
   close(): void {
     const { open } = this.#blocks
     if (open.index === this.#closedIndex) return
@@ -254,7 +309,10 @@ export class NodeChangeLog implements ChangeLog {
     this.#startRecording()
   }
 
-  /** Drops all blocks: changes that were not kept can only be reported as missing, not skipped. */
+  /**
+   * Drops all blocks, and begins a new history. This is the answer when some changes cannot be kept. A reader that
+   * needs them then fails with `COMPACTED`, instead of silently passing over a hole.
+   */
   #startOver(from: BlockStart = this.#blocks.open): void {
     this.#blocks.startOver(from)
     this.#startRecording()
@@ -268,14 +326,16 @@ export class NodeChangeLog implements ChangeLog {
     this.#recorder.writer.buffer = this.#free.pop() ?? Buffer.allocUnsafeSlow(MEMORY_BYTES)
   }
 
-  /** The Raft log has no disk space: frees some. Called at every tick until there is enough. */
+  /**
+   * Drops old blocks to make room for the Raft log. Called at every tick of the node while the Raft log lacks space.
+   */
   freeSpace(): void {
     this.#blocks.freeSpace()
   }
 
   // ----------------------------------------------------------------------------------------- compaction
 
-  /** No user's key has changed after this revision. */
+  /** None of the application's keys has changed after this revision. The true last change may be earlier. */
   get lastChange(): number {
     return this.#lastChange
   }
@@ -284,7 +344,10 @@ export class NodeChangeLog implements ChangeLog {
     return this.#compaction
   }
 
-  /** Deletes the changes up to a revision, which has been applied. Called after every entry. */
+  /**
+   * Starts a compaction up to the revision `through`, which this node must have applied. The node calls this after
+   * every entry, so nothing happens unless `through` has risen.
+   */
   compact(through: number): void {
     if (through <= this.#compaction.through) return
     this.#blocks.refuseThrough(through)
@@ -292,6 +355,7 @@ export class NodeChangeLog implements ChangeLog {
     this.#wake()
   }
 
+  /** Carries out the last step of a compaction: removes the changes from the blocks, and then from the store. */
   async #erase(through: number): Promise<void> {
     if (this.#blocks.oldest < through) {
       this.close()
@@ -304,7 +368,8 @@ export class NodeChangeLog implements ChangeLog {
       await this.#store.erase(through)
     } catch (error) {
       if (!ConcordError.is(error) || !['STORAGE_FULL', 'CORRUPTED'].includes(error.code)) throw error
-      // The later changes in the same files cannot be moved, so they go too.
+      // A file can hold both compacted and later changes, and the store has failed to move the later ones elsewhere.
+      // The compacted changes must go in any case, so give up the later ones too.
       this.#startOver()
       await this.#store.erase(through)
     }
@@ -316,40 +381,45 @@ export class NodeChangeLog implements ChangeLog {
     return this.#blocks.gap
   }
 
-  /** The gap, if a reader waits for changes in it. */
+  /** The gap, if a reader has asked for changes in it. On PostgreSQL, missing changes are fetched only in that case. */
   get awaitedGap(): ChangeGap | undefined {
     const { gap } = this
     return gap !== undefined && this.#awaitedAfter < gap.through ? gap : undefined
   }
 
-  /** The missing changes after this revision will be fetched when a reader waits for them, so `range` includes them. */
+  /**
+   * Declares that the missing changes after this revision will be fetched as soon as a reader waits for them. `range`
+   * then counts them as readable, although this node does not have them yet.
+   */
   offerMissing(after: number): void {
     this.#offeredAfter = after
   }
 
   /**
-   * Inserts another member's block that contains the last missing change. Only its missing changes are used. Resolves
-   * when readers can read them.
+   * Shrinks the gap from its newer end, with a fetched block that contains the last missing change. Only the missing
+   * changes of that block are used. Resolves when readers can read them.
    */
   async fill(gap: ChangeGap, block: ChangeBlock, bytes: Uint8Array): Promise<void> {
     await this.#blocks.fill(gap, block, bytes)
     this.#wake()
   }
 
-  /** Gives up on the missing changes: no member has them. */
+  /** Stops waiting for the missing changes, for example because no member has them. Drops the blocks before the gap. */
   giveUpGap(): void {
     this.#blocks.giveUpGap()
     this.#wake()
   }
 
-  /** See `BlockWriter.backlog`. */
+  /** How full the queue of blocks that wait to be written is, from 0 to 1. */
   get backlog(): number {
     return this.#writer.backlog
   }
 
   /**
-   * For another member: the whole block that contains the last change up to revision `through`. Throws `COMPACTED`,
-   * `NOT_READY`.
+   * Returns the whole block that contains the last change up to the revision `through`, so that other members can fill
+   * their gaps with it.
+   *
+   * @throws `COMPACTED` if this node has dropped that change, or `NOT_READY` if it does not have the change yet.
    */
   async blockWith(through: number): Promise<{ readonly block: ChangeBlock; readonly bytes: Buffer }> {
     if (through > this.#revision) throw notYet(through)
@@ -414,7 +484,8 @@ export class NodeChangeLog implements ChangeLog {
       }
       const { gap } = this
       if (block !== gap?.next) return undefined
-      // The next steps would ask for the earlier blocks one by one, and wait for a tick each time.
+      // The search has reached the gap. Ask for the whole gap at once. Otherwise each further step of the search would
+      // ask for one more block, and would wait until the next tick of the node for its fetch to start.
       this.#awaitedAfter = 0
       if (!(await this.#awaitFetch(gap, signal)))
         return { batches: [], after, searchedBytes: 0, isMissing: true }
@@ -424,7 +495,8 @@ export class NodeChangeLog implements ChangeLog {
   async lastBatch(through: number): Promise<LastBatch> {
     checkRevision('through', through)
     const lastChange = this.#lastChange
-    // While the log is replayed, the blocks have batches above `#revision`.
+    // The cached batch does not answer for a revision above `#revision`. While the Raft log is replayed after a
+    // restart, the blocks already hold later batches.
     const isNewest = through >= lastChange && through <= this.#revision
     const known = this.#newestBatch
     if (isNewest && known !== undefined && known.revision <= through) return known
@@ -454,7 +526,10 @@ export class NodeChangeLog implements ChangeLog {
     return { revision: through, clusterTime, wallTime: 0, isKept: false }
   }
 
-  /** Waits until a missing block may have arrived. Resolves with false if searches have waited long enough for it. */
+  /**
+   * Waits until a missing block may have arrived, and resolves with true. Resolves with false at once if searches have
+   * already waited `SEARCH_WAIT_MS` for this block.
+   */
   async #awaitFetch(gap: ChangeGap, signal: AbortSignal | undefined): Promise<boolean> {
     const nowMs = this.#clock.monotonicMs()
     if (this.#searchWait?.gap !== gap) this.#searchWait = { gap, untilMs: nowMs + SEARCH_WAIT_MS }
@@ -479,10 +554,11 @@ export class NodeChangeLog implements ChangeLog {
   }
 
   /**
-   * The block that contains the next changes after a revision; undefined when no later entry has been applied, or
-   * while that block is being fetched. Throws `COMPACTED`, `REVISION_UNKNOWN` and `STOPPED`.
+   * Returns the block in which a reader at the revision `after` continues. Returns undefined if the reader has to wait,
+   * because there is no later revision yet, or because its next changes lie in the gap.
    *
-   * @param isCompacted the reader may not get these changes, even if they are still here.
+   * @param isCompacted true if a compaction forbids the reader to get these changes, even if they are not erased yet.
+   * @throws `COMPACTED`, `REVISION_UNKNOWN`, `STOPPED`
    */
   find(after: number, isCompacted: boolean): Block | undefined {
     if (this.#failure !== undefined) throw this.#failure
@@ -517,7 +593,7 @@ export class NodeChangeLog implements ChangeLog {
     this.#waiting.delete(fn)
   }
 
-  /** Wakes all readers together, after all entries of this turn have been applied. */
+  /** Wakes all waiting readers in a microtask, so that entries that are applied in one go wake them only once. */
   #wake(): void {
     if (this.#waiting.size === 0 || this.#isWaking) return
     this.#isWaking = true
@@ -529,7 +605,7 @@ export class NodeChangeLog implements ChangeLog {
     })
   }
 
-  /** Readers get the error `STOPPED`. */
+  /** Stops the background work. Readers fail with `STOPPED`. */
   async stop(): Promise<void> {
     this.#failure ??= new ConcordError('STOPPED', 'the node has stopped')
     this.#wake()
@@ -559,7 +635,7 @@ const compacted = (after: number, oldest: number): ConcordError =>
     { details: { after, oldest } },
   )
 
-/** A few milliseconds, for readers that do little with each batch. */
+/** The limit of `BatchLimit`. Readers that do little with each batch get through this many in a few milliseconds. */
 const BATCHES = 4096
 
 /**
@@ -575,7 +651,7 @@ class BatchLimit {
     this.#clock = clock
   }
 
-  /** Whether one more batch may be handed out now. */
+  /** Counts one batch, and returns whether it may be handed out in this turn of the event loop. */
   take(): boolean {
     this.#turn ??= new Promise((resolve) => {
       this.#left = BATCHES
@@ -587,7 +663,7 @@ class BatchLimit {
     return this.#left-- > 0
   }
 
-  /** Whether the limit of this turn has not been reached. */
+  /** Whether readers may still take a batch in this turn of the event loop. */
   get isFree(): boolean {
     return this.#turn === undefined || this.#left > 0
   }

@@ -1,6 +1,18 @@
 /**
- * Examines each new change once for all readers that have a prefix, and notes for each of them at which revisions
- * there is something to read. Readers whose prefix does not match add no cost to a write.
+ * Keeps writes cheap when many readers of the change log, such as watches, each wait for keys with their own prefix.
+ * The change log is the node's history of changes to keys. It is read in batches, each of which holds all changes of
+ * one revision.
+ *
+ * If each of 10,000 readers examined every new batch, every write would cost 10,000 checks. Instead, a reader with a
+ * prefix joins the `Dispatcher` once it has read everything so far (see reader.ts). The dispatcher reads each new batch
+ * once, and looks up its keys in a map of prefixes. That takes one lookup per key for each distinct length of prefix.
+ * Readers whose prefix does not match are not touched.
+ *
+ * A matching reader that is waiting gets the batch directly. Otherwise the dispatcher notes the revision in the
+ * reader's `Notices`, and the reader later fetches that batch from the log.
+ *
+ * The dispatcher drops a reader that falls too far behind. A dropped reader loses nothing: it goes on by reading the
+ * log itself, and joins again when it has caught up.
  */
 import type { ChangeBatch, ChangeReading } from './types.ts'
 
@@ -9,20 +21,27 @@ const MAX_UNREAD = 1024
 
 /** A reader with a prefix, as the dispatcher sees it. */
 export interface Follower {
-  /** There is something to read, or the dispatcher has dropped the reader. */
+  /** Tells the reader that there is something to read, or that the dispatcher has dropped it. */
   wake(): void
-  /** Like `wake`, when this batch is the only unread one. Returns whether the reader has taken it immediately. */
+  /**
+   * Offers a batch directly to a reader that has no noted revisions. Returns true if the reader has taken the batch or
+   * has read it before, so that the revision need not be noted.
+   */
   offer(batch: ChangeBatch): boolean
 }
 
-/** The revisions with changes for one reader. */
+/** The inbox of one reader: the revisions at which the dispatcher has found changes under its prefix. */
 export class Notices {
   readonly prefix: string
-  /** Ascending. */
+  /** The noted revisions, in ascending order. The reader has passed those before the index `#nextAt`. */
   #revisions: number[] = []
   #nextAt = 0
-  /** The current position of the dispatcher or, after it has dropped the reader, its position at that time. */
+  /**
+   * The dispatcher itself, so that its position need not be copied to every reader after each batch. Once the reader is
+   * dropped, this is a fixed copy of the position at that time.
+   */
   #position: { readonly position: number }
+  /** True until the reader leaves the dispatcher or is dropped. */
   isFollowed = true
   readonly #reader: Follower
   #lastAdded = 0
@@ -33,12 +52,14 @@ export class Notices {
     this.#reader = reader
   }
 
-  /** Up to this revision, only the noted revisions have changes for the reader. */
+  /**
+   * The dispatcher has examined the log up to this revision, so the reader may skip to it, except for noted revisions.
+   */
   get position(): number {
     return this.#position.position
   }
 
-  /** The first noted revision after `revision`; undefined when there is none. */
+  /** Returns the first noted revision after `revision`, or undefined if there is none. Discards the earlier ones. */
   nextAfter(revision: number): number | undefined {
     const revisions = this.#revisions
     while (this.#nextAt < revisions.length && revisions[this.#nextAt]! <= revision) this.#nextAt++
@@ -48,10 +69,13 @@ export class Notices {
     return undefined
   }
 
-  /** Returns false when the reader has too many unread revisions. */
+  /**
+   * Hands a matching batch to the reader, or notes its revision. Returns false, and notes nothing, if the reader has
+   * too many unread revisions and must be dropped.
+   */
   add(batch: ChangeBatch): boolean {
     const { revision } = batch
-    // The batch has several changes for the reader.
+    // This method is called for each matching key, so it may have handled this batch already.
     if (this.#lastAdded === revision) return true
     this.#lastAdded = revision
     const revisions = this.#revisions
@@ -79,8 +103,9 @@ export class Notices {
 export class Dispatcher {
   readonly #openReading: () => ChangeReading
   readonly #byPrefix = new Map<string, Set<Notices>>()
-  /** Lengths of the prefixes, with the number of prefixes of each length. */
+  /** Maps each length of prefix in `#byPrefix` to the number of distinct prefixes with that length. */
   readonly #lengths = new Map<number, number>()
+  /** The dispatcher's own reader of all changes. It is open only while `#byPrefix` has readers. */
   #reading: ChangeReading | undefined
   /** All changes up to this revision have been examined. */
   position = 0
@@ -104,6 +129,7 @@ export class Dispatcher {
     return notices
   }
 
+  /** Removes a reader, and wakes it so that it notices. Does nothing if the reader was removed before. */
   leave(notices: Notices): void {
     if (!notices.isFollowed) return
     this.#remove(notices)
@@ -136,7 +162,11 @@ export class Dispatcher {
     reading.whenMore(follow)
   }
 
-  /** An error, also that for a restore, drops all readers: each continues by itself, and finds out whether it is affected. */
+  /**
+   * Examines all batches that can be read now. If reading fails, all readers are dropped. That also happens when a
+   * backup has been restored, which the log reports as an error. Each reader then continues by itself, and finds out
+   * whether the error concerns its prefix.
+   */
   #follow(reading: ChangeReading): void {
     try {
       for (let batch = reading.take(); batch !== undefined; batch = reading.take()) {
@@ -148,14 +178,16 @@ export class Dispatcher {
       if (this.#reading !== reading) return
       const all = [...this.#byPrefix.values()].flatMap((some) => [...some])
       for (const notices of all) this.#remove(notices)
-      // Only now: a reader may join again at once, which must start a new reading.
+      // Wake the readers only after all are removed, which closes the failed reading. A woken reader may join again at
+      // once, and that must start a new reading.
       for (const notices of all) notices.wake()
     }
   }
 
+  /** Passes the batch to each reader whose prefix matches one of its keys. */
   #note(batch: ChangeBatch): void {
     const { changes } = batch
-    // By index: V8 allocates an iterator and its results for a frozen array.
+    // Loop by index. The array is frozen, and with `for…of` V8 would then allocate an iterator and its results.
     for (let at = 0; at < changes.length; at++) {
       const { key } = changes[at]!
       for (const length of this.#lengths.keys()) {

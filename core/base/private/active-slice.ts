@@ -1,6 +1,19 @@
-/** Tells a built-in plugin whether its slice is active in this node's applied state. Its keys do not: they outlive a retirement. */
+/**
+ * Tells a built-in plugin whether its slice is active, according to the log entries that this node has applied.
+ *
+ * A slice is a plugin's part of the replicated state machine: code that applies the plugin's commands on every node. It
+ * becomes active through an entry in the log, normally when the plugin is first used. It stops being active when an
+ * operator retires the plugin (`db.cluster.retire`). The plugin cannot tell this from its keys, because keys can remain
+ * after a retirement.
+ *
+ * The answer is a hidden property of the plugin's `space`, the object through which a plugin reads and writes its own
+ * keys. core/host/state/space.ts implements the property.
+ */
 
-/** Registered, because two copies of the package may meet in one config. */
+/**
+ * The key of that property. It comes from `Symbol.for`, so that it is the same symbol if an application loads two
+ * copies of this package.
+ */
 export const IS_SLICE_ACTIVE = Symbol.for('concord.isSliceActive')
 
 /** @param space the `space` of the plugin's context. */

@@ -1,18 +1,35 @@
-/** Tells code that makes several calls in place of one which deadline and signal a store gives to a call. */
+/**
+ * Finds out which timeout and abort signal a store object gives to its calls by default, for example after `db.with({
+ * timeoutMs: 200 })`. Plugins and adapters need this when they make several calls to serve one call of the application,
+ * because all these calls together should keep to the application's timeout and signal.
+ *
+ * A store has no public method that reveals its defaults. So `limitsOf` calls `with`, and passes a callback under a
+ * symbol. Every kind of store hands the argument of `with` on to `checkDefaults`, which finds the callback and calls it
+ * with the limits.
+ */
 
 export interface CallLimits {
   readonly timeoutMs: number
   readonly signal: AbortSignal | undefined
 }
 
-/** An argument of `with`, which every kind of store passes to `checkDefaults`. Registered: two copies of the package may share a store. */
+/**
+ * The key of the callback in the argument of `with`. It comes from `Symbol.for`, so that it is the same symbol if an
+ * application loads two copies of this package.
+ */
 export const REPORT_LIMITS = Symbol.for('concord.reportLimits')
 
 export interface LimitsRequest {
   readonly [REPORT_LIMITS]?: (limits: CallLimits) => void
 }
 
-/** `timeoutMs` is 0 for a lazy client that has never had a node: its calls have waited for their whole deadline. */
+/**
+ * Returns the default timeout and signal of the store's calls.
+ *
+ * A lazy client (one that is handed out before it has connected) learns its default timeout from its first node. Until
+ * it has reached a node, it reports nothing, and `timeoutMs` is 0. If a call of such a client has failed for lack of a
+ * node, that call has already waited for its whole timeout.
+ */
 export function limitsOf(store: { with(defaults: object): unknown }): CallLimits {
   let limits: CallLimits = { timeoutMs: 0, signal: undefined }
   const request: LimitsRequest = { [REPORT_LIMITS]: (reported) => void (limits = reported) }

@@ -1,14 +1,26 @@
-/** Lets a built-in plugin gain a method whose name other plugins may have used: theirs then replaces it. */
+/**
+ * Lets a built-in plugin add a method to `db` without breaking applications whose own plugins already use that name.
+ *
+ * Two plugins normally cannot declare the same method. So the built-in plugin marks its method as a fallback, as
+ * `event-stream` does with `publish`. If another plugin declares that name, the fallback is left out, and the other
+ * plugin's method is used (see core/host/operations/fallbacks.ts).
+ *
+ * The two interfaces below do the same for TypeScript's types. They are empty here, and built-in plugins add to them
+ * with `declare module`.
+ */
 
-/** The types of these methods. A plugin's own declaration of the name in `StoreOperations` replaces one. */
+/** The types of the fallback methods. If a plugin declares the same name in `StoreOperations`, its type is used. */
 // oxlint-disable-next-line typescript/no-empty-object-type
 export interface FallbackMethods {}
 
-/** The types of replaceable built-in plugins. A declaration of the name in `PluginRegistry` replaces one. */
+/** The types of the replaceable built-in plugins. If `PluginRegistry` declares the same name, its type is used. */
 // oxlint-disable-next-line typescript/no-empty-object-type
 export interface FallbackPlugins {}
 
-/** Registered, because two copies of the package may meet in one config. */
+/**
+ * The mark on a fallback method. It comes from `Symbol.for`, so that it is the same symbol if an application loads two
+ * copies of this package.
+ */
 const FALLBACK = Symbol.for('concord.fallbackMethod')
 
 export const asFallback = <F extends object>(method: F): F => Object.assign(method, { [FALLBACK]: true })

@@ -1,10 +1,20 @@
 /**
- * Lets a built-in plugin read its records among the users' keys without the `read` taps. A tap that refuses an application's own
- * key below the same prefix would otherwise stop the plugin's reader. See core/hooks/builtin-records.ts.
+ * Lets a built-in plugin read its records without running the functions that other plugins have added to the hook
+ * `read`.
+ *
+ * A record is a value that a plugin keeps among the application's keys, under a known prefix, such as an entry in the
+ * queue of a lock. Hook functions never see records (see core/hooks/builtin-records.ts). But the application may have a
+ * key of its own under the same prefix, and the plugin meets that key when it lists the prefix. If a hook function
+ * threw for that key, the plugin's whole read would fail.
+ *
+ * A read with the option below therefore skips the hook for every key under a prefix of records.
  */
 
-/** The option that marks such a read. The symbol is registered, because two copies of the package may meet in one config. */
+/**
+ * The key of the option. It comes from `Symbol.for`, so that it is the same symbol if an application loads two copies
+ * of this package.
+ */
 export const READS_ONLY_RECORDS = Symbol.for('concord.onlyRecords')
 
-/** The object to spread into the options of such a read. */
+/** Spread this object into the options of a read, as in `store.entries({ prefix, ...ONLY_RECORDS })`. */
 export const ONLY_RECORDS = { [READS_ONLY_RECORDS]: true }

@@ -1,6 +1,19 @@
-/** Lets an operation of a built-in plugin read `space.local` with the consistency of its call, without a promise if possible. */
+/**
+ * Lets a built-in plugin make a consistent read without the cost of a promise, when this node is known to be up to
+ * date.
+ *
+ * A plugin reads its own keys through its `space`. `space.get` is as fresh as the call's `consistency` demands, but is
+ * always asynchronous. `space.local` is synchronous, but reads this node's copy, which may be out of date.
+ * `whenCurrent` combines the two: it says whether the plugin has to wait before it reads `space.local`. The cache uses
+ * it like this:
+ *
+ *   whenCurrent(call.space)?.then(read) ?? read()
+ */
 
-/** A method of the plugin's space. The symbol is registered, because two copies of the package may meet in one config. */
+/**
+ * The key of the hidden method of a space that does the work (see core/host/state/space.ts). It comes from
+ * `Symbol.for`, so that it is the same symbol if an application loads two copies of this package.
+ */
 export const WHEN_CURRENT = Symbol.for('concord.whenCurrent')
 
 interface Space {
@@ -9,8 +22,12 @@ interface Space {
 }
 
 /**
- * Resolves when `space.local` is as fresh as `space.get`, and rejects like that. Returns undefined if it is fresh already.
- * It expires no key: `local` hides those that are due by this node's clock.
+ * Returns undefined if `space.local` is already as fresh as a `space.get` would be. Otherwise returns a promise that
+ * resolves once it is, or rejects with the errors of `space.get`. If the space lacks the hidden method, reading an
+ * arbitrary key serves as the wait.
+ *
+ * The hidden method does not remove expired keys. That is not needed, because `space.local` hides the keys that have
+ * expired by this node's clock.
  */
 export const whenCurrent = (space: Space): Promise<unknown> | undefined =>
   space[WHEN_CURRENT] === undefined ? space.get('none') : space[WHEN_CURRENT]()
