@@ -120,7 +120,7 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
    * The error that ended the stream between two calls of `next`: the next call reports it, or the stream would look
    * complete.
    */
-  #unheard: unknown
+  #unreported: unknown
   /** The error that ended the stream, if its caller has lost its permissions: records that were read ahead must be dropped. */
   refusal: ConcordError | undefined
 
@@ -143,7 +143,7 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
 
   /** Resolves when the call is admitted, before the first record: HTTP has to send its status by then. */
   opened(): Promise<void> {
-    this.#opening ??= this.#orEnd(() => this.#start())
+    this.#opening ??= this.#endOnError(() => this.#start())
     return this.#opening
   }
 
@@ -183,11 +183,11 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
 
   /** The next record without a promise; undefined when `next` has to be called for it. */
   takeBuffered(): unknown {
-    return this.#isFree ? this.#atHand() : undefined
+    return this.#isIdle ? this.#readBuffer() : undefined
   }
 
   /** No call of `next` is waiting. */
-  get #isFree(): boolean {
+  get #isIdle(): boolean {
     return this.#queued === 0 && this.#recipient === undefined
   }
 
@@ -210,42 +210,42 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
     this.#calledAt = calledAt
     if (this.#isOver) return
     this.#iterator = (await source(calledAt))[Symbol.asyncIterator]()
-    if (this.#isOver) this.#release()
+    if (this.#isOver) this.#closeSource()
   }
 
   /** An error of `work` ends the stream, and is reported by the returned promise alone. */
-  async #orEnd(work: () => Promise<void>): Promise<void> {
+  async #endOnError(work: () => Promise<void>): Promise<void> {
     try {
       await work()
     } catch (error) {
       const shown = this.#opened?.toCallerError?.(error) ?? error
       this.end(shown)
-      this.#unheard = undefined
+      this.#unreported = undefined
       throw shown
     }
   }
 
   /** One record at a time: a second call waits for the first. */
   next(): Promise<Result> {
-    return (this.#previous = this.#isFree ? this.#begin() : this.#queue())
+    return (this.#previous = this.#isIdle ? this.#beginNext() : this.#queue())
   }
 
   #queue(): Promise<Result> {
     this.#queued++
     const begin = (): Promise<Result> => {
       this.#queued--
-      return this.#begin()
+      return this.#beginNext()
     }
     return this.#previous.then(begin, begin)
   }
 
-  #begin(): Promise<Result> {
-    const record = this.#atHand()
-    return record === undefined ? this.#next() : Promise.resolve({ done: false, value: record })
+  #beginNext(): Promise<Result> {
+    const record = this.#readBuffer()
+    return record === undefined ? this.#waitForNext() : Promise.resolve({ done: false, value: record })
   }
 
   /** The next record, if the source has one buffered. An error ends the stream, and `request` reports it. */
-  #atHand(): unknown {
+  #readBuffer(): unknown {
     if (this.#isOver || this.#iterator?.take === undefined) return undefined
     try {
       const record = this.#iterator.take()
@@ -259,7 +259,7 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
     }
   }
 
-  #next(): Promise<Result> {
+  #waitForNext(): Promise<Result> {
     const recipient = Promise.withResolvers<Result>()
     if (!this.#isOver) {
       this.#isCounted = true
@@ -292,8 +292,8 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
   #reportEnd(): void {
     const recipient = this.#recipient
     if (recipient === undefined) return
-    const error = this.#unheard
-    this.#recipient = this.#unheard = undefined
+    const error = this.#unreported
+    this.#recipient = this.#unreported = undefined
     if (error === undefined) recipient.resolve(DONE)
     else recipient.reject(error)
   }
@@ -305,14 +305,14 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
     } catch (error) {
       return this.end(this.#opened?.toCallerError?.(error) ?? error)
     }
-    this.#take().then(
+    this.#readSource().then(
       (result) => this.#deliver(result),
       (error: unknown) => this.end(error),
     )
   }
 
   #onMore(): void {
-    const value = this.#atHand()
+    const value = this.#readBuffer()
     if (value !== undefined) this.#deliver({ done: false, value })
     else if (!this.#isOver) this.#wait()
   }
@@ -328,7 +328,7 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
     this.#waiting.delete(this)
   }
 
-  async #take(): Promise<Result> {
+  async #readSource(): Promise<Result> {
     if (this.#iterator === undefined) await this.started()
     // The stream was ended while the call was being admitted.
     if (this.#iterator === undefined) return DONE
@@ -353,7 +353,7 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
 
   return(): Promise<Result> {
     this.end(undefined)
-    this.#unheard = undefined
+    this.#unreported = undefined
     return Promise.resolve(DONE)
   }
 
@@ -416,14 +416,14 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
     if (this.#signal !== undefined) dropped.unregister(this)
     this.#signal = undefined
     this.#abort.abort(error ?? new Error('the stream has ended'))
-    this.#unheard = error
+    this.#unreported = error
     this.#reportEnd()
-    this.#release()
+    this.#closeSource()
     this.#ended({ error, records: this.#records })
   }
 
   /** Closes the source without waiting: a generator returns only after its current `await`. */
-  #release(): void {
+  #closeSource(): void {
     try {
       this.#iterator?.return?.()?.catch(() => undefined)
     } catch {
