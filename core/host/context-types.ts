@@ -1,4 +1,18 @@
-/** The context that the `setup` of a plugin gets, as types: all that a plugin can use of its node. */
+/**
+ * The types of `ctx`, the object that a plugin's `setup` function receives. A plugin reaches its node through this
+ * object: it adds hook functions, calls the store, and registers work for the node's start and close. Begin reading at
+ * `Context`. context.ts builds the object, and `core/plugin.ts` exports these types to the authors of plugins.
+ *
+ * The comments use these terms:
+ * - A node is one running instance of Concord, and a member is a node that belongs to a cluster.
+ * - A plugin's service is the value that its `setup` returns.
+ * - An operation is a method of the store, such as `db.put`. Plugins can add operations.
+ * - A plugin's space is a set of replicated keys that belongs to the plugin, separate from the application's keys.
+ * - A slice is a plugin's part of the replicated state machine. The plugin proposes a command to its slice, and every
+ *   node then runs the slice's `apply` function with that command.
+ * - A revision is a number that grows with each change of the store.
+ * - An actor is the name of a caller, such as `token:ID`.
+ */
 import type { Socket } from 'node:net'
 import type { Logger } from 'pino'
 import type { ChangeLog, ChangeRetention } from '../changes/types.ts'

@@ -1,6 +1,15 @@
 /**
- * The context that the `setup` of a plugin gets, and what the host stores about an installed plugin. Both have the
- * plugin's name, so that errors, log lines and taps can state it.
+ * Builds `ctx`, the object that a plugin's `setup` function receives. Its members are documented in context-types.ts.
+ * The host (`PluginHost` in host.ts), which starts and closes the plugins of a node, calls `contextOf` once for each
+ * plugin. Each context knows its plugin's name, so that errors and log lines can say which plugin caused them.
+ *
+ * A context does little work itself. It forwards most calls to the ports (`HostPorts`), which are the functions that
+ * the node provides to plugins. It stores what the plugin registers, either in the host's record of that plugin
+ * (`Installed`) or in collections that all plugins share (`ContextHost`). It also refuses a registration that comes too
+ * late, and wraps most listeners so that their errors are reported instead of reaching the node.
+ *
+ * A plugin's space is its own set of replicated keys. Its slice is its part of the replicated state machine. Its
+ * service is the value that its `setup` returned. A tap is a function that the plugin has added to a hook.
  */
 import { ConcordError } from '../errors.ts'
 import type { Access, Caller } from '../api/hook-events.ts'
@@ -41,7 +50,10 @@ import { guarded, type ObserverGuard } from '../hooks/taps.ts'
 import { invalidArgument } from '../base/arguments.ts'
 import { discardPromise } from '../base/guards.ts'
 
-/** What the node provides to its plugins. The store and the space of a plugin reject until the node runs. */
+/**
+ * What the node provides to its plugins. runtime/open/host-ports.ts implements it. Plugins are set up before the node
+ * runs, and until it runs, the calls of a plugin's store and space reject.
+ */
 export interface HostPorts {
   readonly node: NodeOfPlugins
   readonly clock: Clock
@@ -49,14 +61,19 @@ export interface HostPorts {
   /** See `Context.applicationStore`. */
   readonly applicationStore: Store
   space(plugin: string): PluginSpace
-  /** The plugin's space and slice, written with the rights of a caller. */
+  /**
+   * Gives one call of a plugin's operation access to the plugin's space and slice. Writes are made with the permissions
+   * of the operation's caller, for whom `authority` stands.
+   */
   stateFor(plugin: string, authority: WriteAuthority): CallerState
   /** See `Context.authorize`. */
   authorize(operation: string, access: readonly Access[], token: string | undefined): Promise<Authorization>
   /**
-   * Starts the events of a call that does not go through the store; undefined if they have no listeners.
+   * Begins to report a call that does not go through the store, so that it causes events like a store call. Returns
+   * undefined if these events have no listeners.
    *
-   * @param by `plugin`: over HTTP.
+   * @param by who is reported as the caller: `application` for `ctx.asOperation`, `client` for the command line, and
+   *   `plugin` for an HTTP route.
    */
   begin(called: CalledVerb, by: Caller): BegunCall | undefined
   contactMs: Context['contactMs']
@@ -64,20 +81,28 @@ export interface HostPorts {
   figures(): NodeFigures
   /** See `Context.membership`. */
   membership?(plugin: string): MembershipControl | undefined
-  /** The node's change log. Throws `NOT_READY` before it runs; called only if a plugin has called `keepChanges`. */
+  /**
+   * Returns the node's log of past changes. Throws `NOT_READY` before the node runs. It is called only for a plugin
+   * that has called `keepChanges`.
+   */
   changes(): ChangeLog
-  /** See `Context.lockDirectory`; `log` is that of the plugin. */
+  /** See `Context.lockDirectory`. `log` is the plugin's logger. */
   lockDirectory(dir: string, log: Log): Promise<LockedDirectory>
   readonly endpoint: EndpointPort
   state(plugin: string): WholeState
   indexes(plugin: string): PluginIndexes
   sliceSettings(plugin: string): unknown
-  /** See `ManagedLog.confirmEveryMember`; `options` are those of the write that waits for it. */
+  /**
+   * For a plugin that declares `everyMember`: resolves with whether the plugin is active, which requires that every
+   * member of the cluster has it. See `ManagedLog.confirmEveryMember`.
+   *
+   * @param options the options of the write that waits for the answer.
+   */
   confirmEveryMember(plugin: string, options: CallOptions): Promise<boolean>
   proposeSlice(plugin: string, command: unknown, options: ProposeOptions | undefined): Promise<unknown>
 }
 
-/** A plugin on this node. */
+/** The host's record of one plugin on this node. It is created just before the plugin's `setup` runs. */
 export interface Installed {
   readonly definition: AnyDefinition
   readonly options: object
@@ -90,34 +115,44 @@ export interface Installed {
   readonly directories: LockedDirectories
   /** The plugin has called `keepChanges`. */
   keepsChanges: boolean
-  /** Removes its telemetry listeners. */
+  /** Functions that the host calls when the plugin has closed, to remove its telemetry and membership listeners. */
   readonly unsubscribe: (() => void)[]
   service: unknown
 }
 
+/**
+ * Where the host is in its lifecycle. `sealed` means that all plugins are set up, so no hook function can be added any
+ * more. The host stays in that phase while the node runs.
+ */
 export type Phase = 'new' | 'setup' | 'sealed' | 'draining' | 'closing'
 
 /** What a context needs from the host. */
 export interface ContextHost {
   readonly ports: HostPorts
   readonly telemetry: Telemetry
+  /** Reports and counts the errors of plugins' functions that must not fail the node, such as listeners. */
   readonly guard: ObserverGuard
   readonly routes: Routes
   readonly metrics: MetricRegistry
-  /** Functions that each return a plugin's line for `status().unsafe`, or undefined while it has none. */
+  /** Each function returns a plugin's warning for `status().unsafe`, or undefined while there is nothing to warn of. */
   readonly unsafe: (() => string | undefined)[]
   readonly urls: Map<string, string>
-  /** Called before the result of a call that may write is returned, which waits for their promises. */
+  /**
+   * The functions from `ctx.holdAnswers`. A call that may write waits for their promises before it returns its result.
+   */
   readonly holds: Hold[]
-  /** Data of plugins for the status of the node. */
+  /** The functions from `ctx.reports`, by plugin. Each returns data for the status of this node. */
   readonly reports: Map<string, (reader: StatusReader) => object>
-  /** Data of plugins for the other members; undefined while a plugin has none. */
+  /**
+   * The functions from `ctx.reportsToMembers`, by plugin. Each returns data for the other members of the cluster, or
+   * undefined if the plugin has failed to provide valid data.
+   */
   readonly memberReports: Map<string, () => object | undefined>
   readonly knownOperations: readonly KnownOperation[]
   phase(): Phase
-  /** Requests this retention of the change log. */
+  /** Asks the node to keep a log of past changes, with at least this retention. */
   keepChanges(retention: ChangeRetention): void
-  /** The service of a plugin that `definition` has named. */
+  /** Returns the service of the plugin `name`, which `definition` must list in `requires` or `after`. */
   dependency(definition: AnyDefinition, name: string, optional: boolean): unknown
 }
 
@@ -210,12 +245,16 @@ export function contextOf(plugin: Installed, host: ContextHost): Context<unknown
 
 const ASYNC_REPORT = 'it returned a promise, and a report must be synchronous'
 
+/** Returns a plugin's data for the node's status. A promise is reported as a failure, and replaced by `{}`. */
 function statusReportOf(plugin: string, report: object, { guard }: ContextHost): object {
   if (!discardPromise(report)) return report
   guard.failed(plugin, 'reports', new Error(ASYNC_REPORT))
   return {}
 }
 
+/**
+ * Returns a plugin's warning for `status().unsafe`. Returns undefined if there is none, or the plugin's function fails.
+ */
 function unsafeLineOf(
   plugin: string,
   text: Parameters<Context['unsafe']>[0],
@@ -231,10 +270,17 @@ function unsafeLineOf(
   }
 }
 
-/** Members exchange their states every few seconds, and on PostgreSQL they store them. */
+/**
+ * Limits the JSON of a plugin's report to other members. Reports must be small, because members exchange them every few
+ * seconds, and on PostgreSQL they also store them.
+ */
 const MAX_REPORT_LENGTH = 8192
 
-/** Never throws: the state of a member also carries its memory quota, which the others need. */
+/**
+ * Calls a plugin's `reportsToMembers` function, and returns a copy of the result. If the function fails or its result
+ * is invalid, this reports the failure and returns undefined. It must not throw, because the report is part of the
+ * state that a member sends to the others. That state also carries the member's memory quota, which the others need.
+ */
 function memberReportOf(plugin: string, fn: () => object, { guard }: ContextHost): object | undefined {
   try {
     const report = fn()
@@ -268,7 +314,8 @@ function membershipOf(
         isRemoved = true
         detach?.()
       }
-      // During `setup` the node has no log yet.
+      // During `setup` the replicated log, which knows the members, does not exist yet. So attach the listener later,
+      // just before the plugin's own `onReady` functions run.
       if (host.phase() === 'setup') onReady.unshift(attach)
       else attach()
       unsubscribe.push(remove)
@@ -294,6 +341,7 @@ function routesOf({ definition }: Installed, host: ContextHost) {
   })
 }
 
+/** Builds `ctx.onReady`, `ctx.onDrain` and `ctx.onClose`. The latter two prepend, so the newest function runs first. */
 function handlersOf({ definition: { name }, onReady, onDrain, onClose }: Installed, host: ContextHost) {
   return {
     onReady: (fn: Handler) => {
@@ -362,17 +410,17 @@ function checkRetention(plugin: string, { retainBytes, retainMs = 0 }: ChangeRet
     throw invalidRetention('retainMs', retainMs, 'milliseconds from 0')
 }
 
-/** The smallest retention that satisfies both. */
+/** Combines two requests for the retention of the change log, by taking the larger value of each limit. */
 export const widerRetention = (a: ChangeRetention | undefined, b: ChangeRetention): ChangeRetention => ({
   retainBytes: Math.max(a?.retainBytes ?? 0, b.retainBytes),
   retainMs: Math.max(a?.retainMs ?? 0, b.retainMs ?? 0),
 })
 
 /**
- * The change log as a plugin sees it.
+ * Builds `ctx.changes`, which forwards to the node's change log, but throws unless the plugin has called `keepChanges`.
  *
- * @param hasAsked whether it has called `keepChanges`.
- * @param log the node's; throws `NOT_READY` before there is one.
+ * @param hasAsked returns whether the plugin has called `keepChanges`.
+ * @param log returns the node's change log. It throws `NOT_READY` before there is one.
  */
 function changesFor(plugin: string, hasAsked: () => boolean, log: () => ChangeLog): ChangeLog {
   const checked = (): ChangeLog => {

@@ -1,6 +1,18 @@
 /**
- * A plugin for its host, as types: its definition, and the registry that maps its name to its type. The context that its
- * `setup` gets is in context-types.ts. `core/plugin.ts` exports all of it to plugins.
+ * The types with which a plugin describes itself to Concord. Begin reading at `PluginDefinition`, near the end: an
+ * author passes such an object to `definePlugin`, and gets a `Plugin` back. Most other types let TypeScript derive the
+ * types of a plugin's options, service and methods. `BuiltinPlugin` describes a plugin that ships with Concord and is
+ * loaded on demand. `core/plugin.ts` exports all these types. The type of `ctx`, which `setup` receives, is in
+ * context-types.ts.
+ *
+ * The comments use these terms:
+ * - A node is one running instance of Concord, and a member is a node that belongs to a cluster. A client is a process
+ *   that uses a node through `connect`.
+ * - A plugin's service is the value that its `setup` returns.
+ * - Plugins add two kinds of functions to the store (`db`). An operation runs on the node, whichever process calls it.
+ *   A function in `methods` runs in the caller's process.
+ * - A plugin's space is a set of replicated keys that belongs to the plugin, separate from the application's keys.
+ * - A slice is a plugin's part of the replicated state machine: code that every node runs for the plugin's commands.
  */
 import type { Store } from '../api/store.ts'
 import type { FallbackPlugins } from '../base/private/fallback-methods.ts'
@@ -38,7 +50,10 @@ export interface Plugin<out N extends string = string, out O = unknown, out S = 
   readonly '~operations'?: Ops
 }
 
-/** The registry, and the replaceable built-in plugins whose names it lacks. */
+/**
+ * The plugins in `PluginRegistry`, plus the built-in plugins that a third-party plugin may replace. If both have the
+ * same name, the type in the registry wins.
+ */
 interface KnownPlugins extends PluginRegistry, Omit<FallbackPlugins, keyof PluginRegistry> {}
 
 /** Names of the plugins whose types are known here. */
@@ -64,6 +79,7 @@ export type ServiceOf<R> = R extends PluginName
  */
 export type MethodsOf<P extends Plugin> = Nested<NonNullable<P['~operations']>>
 
+/** Turns dotted names into nested objects: the operation `tickets.list` becomes `{ tickets: { list } }`. */
 type Nested<Ops> = {
   readonly [Name in FirstWord<keyof Ops> & string]: Name extends keyof Ops
     ? MethodOf<Ops[Name]>

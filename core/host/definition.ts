@@ -1,6 +1,17 @@
 /**
- * Validates a plugin's definition: in `definePlugin`, where its author sees the error, and again in the host,
- * because a plugin may come from another copy of this package, or be a plain object.
+ * Validates a plugin's definition, the object that its author passes to `definePlugin`. A mistake such as a misspelled
+ * field then causes an error that names the field, instead of a failure while the node runs. The fields are documented
+ * in `PluginDefinition` (contract.ts).
+ *
+ * `checkDefinition` is called by `definePlugin`, so that the author sees the error at once. It is called again when a
+ * config loads the plugin (runtime/config/load/plugin-source.ts), because a plugin may come from another copy of this
+ * package, or be a plain object that never passed through `definePlugin`.
+ *
+ * The larger parts of a definition are:
+ * - `slice`: the plugin's part of the replicated state machine, which is code that every node runs.
+ * - `operations` and `methods`: functions that the plugin adds to the store. operations/operation-definition.ts checks
+ *   them.
+ * - `commands`: subcommands that the plugin adds to the `concord` command line. A subcommand is also called a verb.
  */
 import type { RecordKind } from '../hooks/builtin-records.ts'
 import { APPLY_VERSION, checkSettings } from '../machine/settings.ts'
@@ -15,7 +26,7 @@ import { type Operation, operation } from './operations/operation.ts'
 import { checkMethods, checkOperations } from './operations/operation-definition.ts'
 import { PERMISSIONS } from './routes/routes.ts'
 
-/** A definition without its type arguments. */
+/** A validated definition as Concord uses it internally: `PluginDefinition` without its type parameters. */
 export interface AnyDefinition {
   readonly name: string
   readonly version: string
@@ -23,7 +34,7 @@ export interface AnyDefinition {
   readonly options?: { readonly json: JsonSchema } | undefined
   readonly packages?: ((options: object) => readonly NeededPackage[]) | undefined
   readonly requires?: readonly string[] | undefined
-  /** Also listed in `requires`. */
+  /** Plugins to turn on with this one. `checkDefinition` also adds these names to `requires`. */
   readonly enables?: readonly string[] | undefined
   readonly after?: readonly string[] | undefined
   readonly everyMember?: boolean | undefined
@@ -89,7 +100,12 @@ const OPTION_NAME = /^[a-z][a-z0-9]*(-[a-z0-9]+)*$/
 const SEMVER =
   /^(0|[1-9]\d*)\.(0|[1-9]\d*)\.(0|[1-9]\d*)(-[0-9A-Za-z-]+(\.[0-9A-Za-z-]+)*)?(\+[0-9A-Za-z-]+(\.[0-9A-Za-z-]+)*)?$/
 
-/** The definition, checked, copied and frozen. Throws `PLUGIN_INVALID` naming the field. */
+/**
+ * Validates a definition, and returns a frozen shallow copy. If `operations` is a function, the copy has the result of
+ * that function instead. The copy's `requires` also includes the names in `enables`.
+ *
+ * @throws `PLUGIN_INVALID` - names the invalid field.
+ */
 export function checkDefinition<N extends string, O, S, Ops>(definition: object): Plugin<N, O, S, Ops> {
   if (!isPlainObject(definition)) throw invalid('?', 'the definition', definition, 'a plain object')
   const { name, version, apiVersion, setup, checks, packages } = definition
@@ -163,6 +179,7 @@ function checkCallOptions(plugin: string, names: unknown): void {
   }
 }
 
+/** Checks `records`, which describes the records that the plugin keeps among the application's keys. */
 function checkRecords(plugin: string, kinds: unknown): void {
   if (kinds === undefined) return
   if (!Array.isArray(kinds)) throw invalid(plugin, 'records', kinds, 'an array of { prefix, matches }')
@@ -278,6 +295,7 @@ function checkCommands(plugin: string, commands: unknown): void {
   }
 }
 
+/** Checks the positional arguments of a subcommand. */
 function checkArguments(plugin: string, field: string, list: unknown): void {
   if (list === undefined) return
   if (!Array.isArray(list)) throw invalid(plugin, field, list, 'an array of arguments')
@@ -297,6 +315,7 @@ function checkArguments(plugin: string, field: string, list: unknown): void {
   }
 }
 
+/** Checks the flags of a subcommand, such as `--dry-run`. */
 function checkCommandOptions(plugin: string, field: string, options: unknown): void {
   if (options === undefined) return
   if (!isPlainObject(options)) throw invalid(plugin, field, options, 'an object of options by long name')

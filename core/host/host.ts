@@ -1,10 +1,21 @@
 /**
- * The lifecycle of the plugins of one node: sort -> setup -> seal -> ready … drain -> close in reverse.
- * Loading their code and validating their options comes before (runtime/config/).
+ * The host starts and closes the plugins of one node in the right order, and holds what they register.
+ * runtime/open/open.ts creates it, after runtime/config/ has loaded the plugins' code and validated their options. The
+ * node then takes the host through these steps:
  *
- * Every function of a plugin that the host waits for has a time limit, and its error names the plugin
- * and the step. A failure during startup closes the plugins that were set up; a failure during shutdown
- * does not stop the rest. The host has no global state: two nodes in one process have two hosts.
+ * 1. The constructor sorts the plugins, so that each comes after the plugins that it depends on.
+ * 2. `setup` runs each plugin's `setup` function, whose result is called the plugin's service. The host then seals the
+ *    hooks, which means that no hook function can be added any more.
+ * 3. `ready` runs the plugins' `onReady` functions, once the store can be called.
+ * 4. `drain` lets the plugins finish their work when the node begins to close.
+ * 5. `close` lets the plugins release their resources. The last two steps take the plugins in reverse order.
+ *
+ * In these steps, every function of a plugin has a time limit, and its error names the plugin and the step. A failure
+ * during startup closes the plugins that were set up. A failure during shutdown does not stop the rest. The host has no
+ * global state, so two nodes in one process have two hosts.
+ *
+ * A slice is a plugin's part of the replicated state machine. An operation is a method that a plugin adds to the store.
+ * A verb is a subcommand of the `concord` command line. The ports are the functions that the node provides to plugins.
  */
 import { ConcordError } from '../errors.ts'
 import { operationCalledBy, runCommand } from './operations/command-run.ts'
@@ -45,14 +56,14 @@ import type { Hold } from '../store/write/held-answers.ts'
 import type { Telemetry } from '../telemetry.ts'
 
 export interface HostOptions {
-  /** In the order of the config, each with options that are validated and complete. */
+  /** The plugins that are on, in the order of the config. Their options are validated, with the defaults filled in. */
   readonly plugins: readonly { readonly definition: AnyDefinition; readonly options: object }[]
-  /** Names of all available plugins, for the error about one that is off. */
+  /** The names of all available plugins, so that an error can tell a plugin that is off from an unknown name. */
   readonly known?: Iterable<string> | undefined
   readonly ports: HostPorts
   readonly log: Log
   readonly telemetry: Telemetry
-  /** Time limit of each function of `setup`, ready, drain and close. Default 10,000. */
+  /** The time limit of each `setup`, `onReady`, `onDrain` and `onClose` function. Default 10,000. */
   readonly stepTimeoutMs?: number | undefined
   /** The clock for that limit. Default: the clock of the node. */
   readonly stepClock?: Clock | undefined
@@ -62,43 +73,54 @@ export interface HostOptions {
 export type CommandInput = Omit<CommandCall, 'service' | 'actor' | 'authorize' | 'isLocal'> & {
   /** Default: false. */
   readonly isLocal?: boolean | undefined
-  /** For a caller without the plugin's code: the result is a `FormattedResult`, or a stream of them. */
+  /**
+   * Asks the node to format the result, because the caller does not have the plugin's code to do that itself. The
+   * result is then a `FormattedResult`, or a stream of them.
+   */
   readonly format?: ResultFormat | undefined
 }
 
 const STEP_TIMEOUT_MS = 10_000
+/** The authorization of a verb that needs no permission of its own. */
 const UNCHECKED: Authorization = { actor: undefined, whileAuthorized: (source) => source }
 
 export class PluginHost {
   readonly hooks: Hooks
-  /** In the order in which they are set up. */
+  /** The names of the plugins, in the order in which they are set up. */
   readonly names: readonly string[]
-  /** To be registered with the machine before anything is applied. */
+  /** The plugins' slices. The node must register them with its state machine before it applies any log entry. */
   readonly slices: readonly NamedSlice[]
   /** The settings that the config requests for slices, as JSON text, by plugin. */
   readonly sliceSettings = new Map<string, string>()
-  /** Options of the store's calls that belong to plugins: option -> plugin. */
+  /** Maps each option that a plugin adds to the store's calls, such as `token`, to the name of that plugin. */
   readonly callOptions: ReadonlyMap<string, string>
-  /** Number of errors of observing taps, by plugin. */
+  /** Counts, by plugin, the errors of functions whose failure is only reported, such as event listeners. */
   readonly failures: ReadonlyMap<string, number>
   readonly metrics: MetricRegistry
   readonly #options: HostOptions
   readonly #sorted: HostOptions['plugins']
   readonly #hookSet: HookSet
+  /** The plugins whose `setup` has begun, in that order. A plugin whose `setup` failed stays, so that it is closed. */
   readonly #installed = new Map<string, Installed>()
   readonly #guard: ObserverGuard
   readonly #routes = new Routes()
-  /** Descriptions of plugin settings that reduce safety. */
+  /** Each function returns a plugin's warning for `status().unsafe`, or undefined while there is nothing to warn of. */
   readonly unsafe: (() => string | undefined)[] = []
   /** URLs of the plugins on this node, by plugin. */
   readonly urls = new Map<string, string>()
-  /** Results of calls that may write wait for the promises of these functions. Complete after `setup`. */
+  /**
+   * The functions from `ctx.holdAnswers`. A call that may write waits for their promises before it returns its result.
+   * The list is complete after `setup`.
+   */
   readonly holds: Hold[] = []
-  /** Data of plugins for the status of the node. */
+  /** The functions from `ctx.reports`, by plugin. Each returns data for the status of this node. */
   readonly reports = new Map<string, (reader: StatusReader) => object>()
-  /** Data of plugins for the other members. */
+  /** The functions from `ctx.reportsToMembers`, by plugin. Each returns data for the other members of the cluster. */
   readonly memberReports = new Map<string, () => object | undefined>()
-  /** The retention of the change log that plugins have requested; undefined if none has. Complete after `setup`. */
+  /**
+   * How much of its log of past changes the node has to keep, to satisfy every plugin that has called
+   * `ctx.keepChanges`. Undefined if no plugin has. The value is final after `setup`.
+   */
   retention: ChangeRetention | undefined
   /** The operations that plugins add to the store, by name. */
   readonly operations: ReadonlyMap<string, Registered>
@@ -109,7 +131,12 @@ export class PluginHost {
   #drained: Promise<void> | undefined
   #closed: Promise<void> | undefined
 
-  /** Throws the errors of `sortPlugins` and `wantedSettingsOf`, and `PLUGIN_INVALID` if two plugins declare the same call option. */
+  /**
+   * Sorts the plugins, and collects what their definitions declare. It does not run their `setup` yet.
+   *
+   * @throws the errors of `sortPlugins` and `wantedSettingsOf`, and `PLUGIN_INVALID` if two plugins declare the same
+   *   call option.
+   */
   constructor(options: HostOptions) {
     this.#options = options
     const definitions = options.plugins.map(({ definition }) => definition)
@@ -144,8 +171,8 @@ export class PluginHost {
   }
 
   /**
-   * Sets all plugins up, one after another, then seals the hooks. When one fails, those that were set up
-   * are closed again, and the promise rejects with that one's error.
+   * Sets all plugins up, one after another, and then seals the hooks. If a plugin fails, the host closes that plugin
+   * and the earlier ones, and the promise rejects with the plugin's error.
    */
   async setup(): Promise<void> {
     this.#phase = 'setup'
@@ -185,7 +212,7 @@ export class PluginHost {
     return scanCheckOf(plugin, this.#options.log)
   }
 
-  /** Runs the `onDrain` functions, last plugin first. All run, even if some fail; then it rejects like `close`. */
+  /** Runs the `onDrain` functions, last plugin first. All run, even if some fail. It reports failures like `close`. */
   drain(): Promise<void> {
     this.#drained ??= this.#drain()
     return this.#drained
@@ -194,7 +221,8 @@ export class PluginHost {
   /**
    * Runs the `onClose` functions, last plugin first, latest function first. All run, even if some fail.
    *
-   * @throws the one failure, or `PLUGIN_FAILED` whose cause is an `AggregateError` of all.
+   * @throws the error of the function that failed. If several failed, `PLUGIN_FAILED` whose cause is an
+   *   `AggregateError` of all errors.
    */
   close(): Promise<void> {
     this.#closed ??= this.#close()
@@ -206,12 +234,15 @@ export class PluginHost {
     return this.#find(typeof ref === 'string' ? ref : ref.name, 'db.plugin').service
   }
 
-  /** The verbs of all plugins, as data. */
+  /** Describes the verbs of all plugins as plain data, without their functions. */
   describeVerbs(): VerbDescription[] {
     return this.#sorted.flatMap(({ definition }) => describeVerbs(definition))
   }
 
-  /** Runs a verb of the command line. `name` is one of `pluginCommands`; arguments have been parsed. */
+  /**
+   * Runs a plugin's verb on this node, after checking the caller's permission. `name` is the name of a command that
+   * `pluginCommands` lists. The command line has already parsed the arguments.
+   */
   async runCommand(name: string, { format, ...call }: CommandInput): Promise<unknown> {
     for (const { definition, options, service } of this.#installed.values()) {
       const all = [...commandsOf(definition), ...checksCommands(definition, options, this.#options.ports)]
@@ -222,7 +253,8 @@ export class PluginHost {
       const access = accessFor(permission)
       const { actor, whileAuthorized } = access === undefined ? UNCHECKED : await authorize(access)
       const full = { ...call, isLocal: call.isLocal === true, actor, authorize, service }
-      // A verb that only calls the store is reported by the events of these calls.
+      // Report the verb as a call, unless its permission is `public` or `store`. A verb that only calls the store needs
+      // no events of its own, because its store calls are reported.
       const begun =
         access === undefined
           ? undefined
@@ -282,7 +314,10 @@ export class PluginHost {
     }
   }
 
-  /** The service of another plugin, which `definition` must name: only then is it certainly set up earlier. */
+  /**
+   * Implements `ctx.plugin`: returns the service of the plugin `name`. The asking plugin must list `name` in `requires`
+   * or `after`, because only then is it certain that `name` was set up earlier.
+   */
   #dependency(definition: AnyDefinition, name: string, optional: boolean): unknown {
     if (!definition.requires?.includes(name) && !definition.after?.includes(name)) {
       throw new ConcordError(
@@ -331,7 +366,11 @@ export class PluginHost {
 
 type NamedSlice = { readonly name: string } & Slice<unknown, unknown>
 
-/** The slices of plugins for the machine, in their order. */
+/**
+ * Returns the plugins' slices in the form that the state machine takes, in the order of `definitions`. A plugin that
+ * declares `everyMember` but no slice gets an empty slice, because the cluster uses a slice to record that every member
+ * must have the plugin.
+ */
 export function slicesOf(definitions: readonly AnyDefinition[]): NamedSlice[] {
   return definitions.flatMap(
     ({ name, everyMember, slice = everyMember === true ? EMPTY_SLICE : undefined }) => {
@@ -357,7 +396,7 @@ export function slicesOf(definitions: readonly AnyDefinition[]): NamedSlice[] {
   )
 }
 
-/** The verbs of plugins that are on, as data: for the command line, which does not run `setup`. */
+/** Lists the verbs of these plugins from their definitions alone, for the command line, which does not run `setup`. */
 export function pluginCommands(
   plugins: readonly { readonly definition: AnyDefinition }[],
 ): readonly { readonly plugin: string; readonly command: PluginCommand }[] {

@@ -1,7 +1,19 @@
 /**
- * The stream that the caller of an operation reads, in every interface. It requests a record from the source only when the
- * reader requests one. `return`, the signal and the close of the node end it at once, even while it waits for a record,
- * which an async generator alone does not support. A pending `next` keeps the process alive, whatever the source waits for.
+ * The async iterator that a caller gets from an operation that returns a stream, such as `db.watch`. The items of a
+ * stream are called records. They come from its source: on a node, that is the async iterable that the operation's
+ * `run` returns. operation-calls.ts creates the streams of a node, and clients use the same class for theirs.
+ *
+ * An async generator would not be enough, because its `return` waits for the generator's current `await`, and a watch
+ * may wait for hours. This stream ends at once on `return`, on the caller's signal, and when the node closes. Also, a
+ * pending `next` keeps the process alive, whatever the source waits for.
+ *
+ * The stream is lazy. The first `next`, or a call of `opened`, runs `open`, which admits the call (validates and
+ * authorizes it) and provides the source. From then on the stream asks the source for a record only when the reader
+ * asks for one. If the source is a `BufferedIterator`, a buffered record is taken synchronously, which saves promises.
+ * However the stream ends, it goes through `end`.
+ *
+ * A reader may also drop a stream without ending it. The weak references in this file let such a stream be
+ * garbage-collected.
  */
 import { AbortError, ConcordError } from '../../errors.ts'
 import type { Revision } from '../../api/types.ts'
@@ -14,28 +26,36 @@ import type { AccessMonitor } from '../../store/access-monitor.ts'
 import type { Admission, Admitted } from '../../store/admission.ts'
 import { addAbortListener, removeAbortListener } from '../../base/abort-listeners.ts'
 
-/** The source of the records, once the call is admitted. */
+/**
+ * What `open` returns once the call is admitted: the source of the records, and functions to run around each record.
+ */
 export interface Opened {
   readonly source: (calledAt?: Revision) => Promise<AsyncIterable<unknown>>
   /** Called before each record is returned; throws when the reader has lost its permission. */
   readonly reauthorize?: (() => void) | undefined
   /** Awaited between two records, so that a source which always has one does not block the event loop. */
   readonly pause?: (() => Promise<void> | undefined) | undefined
-  /** Whether `read` taps have run for the reader since this was last asked. */
+  /** Returns whether plugins' functions on the `read` hook (taps) have run for this reader, and resets that flag. */
   readonly takeHasRunTaps?: (() => boolean) | undefined
-  /** See `OperationCall.calledAt`. While it is a promise, the stream is open, but its source is not called yet. */
+  /**
+   * The store's revision at the time of the call, which is passed to `source` (see `OperationCall.calledAt`). If this
+   * is a promise, the stream counts as open at once, but `source` is called only when the promise has resolved.
+   */
   readonly calledAt?: Revision | Promise<Revision> | undefined
-  /** Converts an error of the source, or of the function that returns it, for the reader. */
+  /** Converts an error of `source`, or of the iterator that it returns, into the error that the reader gets. */
   readonly toCallerError?: ((error: unknown) => unknown) | undefined
 }
 
 /** The iterator of a source whose records are from one consistent view of the store. */
 export interface OfView {
-  /** Revision of the view; defined at the latest with the first record, or the end. */
+  /** The store's revision in that view. It is defined at the latest when the first record or the end arrives. */
   readonly viewRevision: Revision | undefined
 }
 
-/** How a stream has ended: by an error, or after the last record or the reader's `return`. */
+/**
+ * How a stream has ended, and how many records it has delivered. `error` is undefined if the stream ended after its
+ * last record, or by the reader's `return`.
+ */
 export type StreamEnd = { readonly error: unknown; readonly records: number }
 
 type Result = IteratorResult<unknown, undefined>
@@ -48,8 +68,11 @@ export interface Recipient {
 }
 
 /**
- * Streams that wait for their next record, by the clock of their process. Nothing else may reference them, but they must not be
- * collected: `end` has to reach them. A simulated process is killed without ending its streams, which are collected with its clock.
+ * Holds the streams whose readers wait for a record, so that they are not garbage-collected. Possibly nothing else
+ * references such a stream strongly, but it must stay alive so that `end` can still wake its reader.
+ *
+ * There is one set for each clock, which stands for a process. Tests simulate several processes, each with its own
+ * clock, and kill a process without ending its streams. Those streams are then collected together with the clock.
  */
 const waiting = new WeakMap<object, Set<OperationStream>>()
 
@@ -62,7 +85,11 @@ function waitingIn(process: object): Set<OperationStream> {
 /** The signals of the streams on which `unref` was called. */
 const unreferenced = new WeakSet<AbortSignal>()
 
-/** Whether a reader that waits for a record keeps its process alive. @param signal the one that the stream's `open` got. */
+/**
+ * Whether a stream may keep the process alive while its reader waits. False after `unref` was called on the stream.
+ *
+ * @param signal identifies the stream: it is the signal that the stream passed to its `open`.
+ */
 export const keepsAlive = (signal: AbortSignal | undefined): boolean =>
   signal === undefined || !unreferenced.has(signal)
 
@@ -70,8 +97,11 @@ export const keepsAlive = (signal: AbortSignal | undefined): boolean =>
 const dropped = new FinalizationRegistry<() => void>((forgetSignal) => forgetSignal())
 
 /**
- * Ends the stream when the signal aborts. Both are referenced weakly. The signal may belong to the whole application, and
- * would keep the stream. `dropped` keeps the returned function, and the reason of a signal may lead to the stream by its stack.
+ * Ends the stream when the signal aborts. Both are referenced weakly, so that a dropped stream can be collected:
+ *
+ * - The signal may live as long as the application. Its listener must therefore not hold the stream.
+ * - The registry `dropped` holds the returned function. That function must not hold the signal, because the signal's
+ *   abort reason may reference the stream through its stack trace.
  *
  * @returns a function that removes the listener.
  */
@@ -88,20 +118,20 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
   readonly #clock: Clock | undefined
   /** Keeps the process alive during a pending `next`; undefined after `unref`. */
   #keepAlive: KeepAlive | undefined
-  /** Whether `#keepAlive` counts a pending `next` of this stream. */
+  /** Whether a pending `next` has asked `#keepAlive` to keep the process alive. `#allowExit` takes that back. */
   #isCounted = false
   #firstBatchTimer: Timer
   readonly #abort = new AbortController()
   /** What the last call of `next` returned. */
   #previous: Promise<unknown> = Promise.resolve()
-  /** Calls of `next` that have not started, because an earlier one is waiting. */
+  /** The number of `next` calls that have not started, because an earlier call is still waiting. */
   #queued = 0
-  /** The reader that waits for a record. */
+  /** The reader that waits for a record. There is at most one, because further calls of `next` are queued. */
   #recipient: Recipient | undefined
-  /** Whether this stream is in `#waiting`. */
+  /** Whether this stream is in `#waiting`. It has no meaning once the stream has ended. */
   #isListed = false
   #opening: Promise<void> | undefined
-  /** Set if the source is called only after the opening. */
+  /** Set if `Opened.calledAt` is a promise. It resolves when the source has been called, or the stream has ended. */
   #starting: Promise<void> | undefined
   #opened: Opened | undefined
   #calledAt: Revision | undefined
@@ -109,25 +139,28 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
     | (AsyncIterator<unknown> &
         Partial<Pick<BufferedIterator<unknown>, 'take' | 'whenMore' | 'contentId'> & OfView>)
     | undefined
-  /** The caller's signal, which `endBy` does not keep. */
+  /** Keeps the caller's signal from being collected while the stream is open, because `endBy` holds it only weakly. */
   #signal: AbortSignal | undefined
   #forgetSignal: (() => void) | undefined
   #records = 0
-  /** The last record has values from `read` taps, which may answer each caller differently. */
+  /** Whether the last record has values that went through the `read` hook, which may answer each caller differently. */
   #isPerCaller = false
   #isOver = false
   /**
-   * The error that ended the stream between two calls of `next`: the next call reports it, or the stream would look
-   * complete.
+   * The error that ended the stream while no reader was waiting. The next call of `next` rejects with it, because
+   * otherwise the stream would look complete.
    */
   #unreported: unknown
-  /** The error that ended the stream, if its caller has lost its permissions: records that were read ahead must be dropped. */
+  /**
+   * The error that ended the stream, if the cause was that the caller lacks permission. A server that has read records
+   * ahead for its client must then drop those records.
+   */
   refusal: ConcordError | undefined
 
   /**
-   * @param open admits the call and starts it; called once, by the first `next` or by `opened`.
-   * @param ended called once, however the stream ends.
-   * @param clock that of the stream's process. Only a stream that never waits may have none.
+   * @param open admits the call and provides the source. It is called at most once, by the first `next` or by `opened`.
+   * @param ended is called once, however the stream ends.
+   * @param clock the clock of the stream's process. It may be omitted only for a stream that never waits.
    */
   constructor(
     open: (signal: AbortSignal) => Promise<Opened>,
@@ -141,47 +174,58 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
     this.#keepAlive = clock && KeepAlive.of(clock)
   }
 
-  /** Resolves when the call is admitted, before the first record: HTTP has to send its status by then. */
+  /**
+   * Opens the stream without requesting a record, and resolves when the call is admitted. HTTP needs this, because it
+   * has to send its status code before the first record.
+   */
   opened(): Promise<void> {
     this.#opening ??= this.#endOnError(() => this.#start())
     return this.#opening
   }
 
-  /** Resolves when the call is admitted, and `calledAt` is known. */
+  /** Like `opened`, but also waits until `calledAt` is known and the source has been called. */
   async started(): Promise<void> {
     await this.opened()
     await this.#starting
   }
 
-  /** See `Opened`; undefined until it is known. */
+  /** The store's revision at the time of the call (see `Opened`). Undefined until it is known. */
   get calledAt(): Revision | undefined {
     return this.#calledAt
   }
 
-  /** Whether the source is `OfView`; false until the call is admitted. */
+  /** Whether all records come from one consistent view of the store. False until the source has been called. */
   get isOfView(): boolean {
     return this.#iterator !== undefined && 'viewRevision' in this.#iterator
   }
 
-  /** See `OfView`; undefined for other sources. */
+  /** The revision of that view (see `OfView`). Undefined for other sources. */
   get revision(): Revision | undefined {
     return this.#iterator?.viewRevision
   }
 
-  /** See `BufferedIterator`. */
+  /**
+   * Identifies the content of the last record, so that the node can encode it once for all clients that get the same
+   * record (see `BufferedIterator`). Undefined if the record may differ between callers.
+   */
   get contentId(): object | undefined {
     return this.#isPerCaller ? undefined : this.#iterator?.contentId
   }
 
+  /** Counts a record that is about to be delivered, and notes whether its content is specific to this caller. */
   #noteRecord(): void {
     if (this.#records++ === 0) this.#cancelLimit()
     const opened = this.#opened
-    // Not for a record without an id: a heartbeat may come between the taps and the record that they ran for.
+    // Consume the flag only for a record with a `contentId`. A heartbeat has none, and it may be delivered after the
+    // `read` hook has run for a record, but before that record. The flag must stay set for that record.
     if (opened?.takeHasRunTaps !== undefined && this.#iterator?.contentId !== undefined)
       this.#isPerCaller = opened.takeHasRunTaps()
   }
 
-  /** The next record without a promise; undefined when `next` has to be called for it. */
+  /**
+   * Returns the next record synchronously if the source has one buffered. Otherwise returns undefined, and the reader
+   * has to use `next` or `request`.
+   */
   takeBuffered(): unknown {
     return this.#isIdle ? this.#readBuffer() : undefined
   }
@@ -191,7 +235,7 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
     return this.#queued === 0 && this.#recipient === undefined
   }
 
-  /** The remaining records. @throws `BATCH_TOO_LARGE` - they take more than 32 MiB. */
+  /** Collects the remaining records. @throws `BATCH_TOO_LARGE` - they take more than 32 MiB. */
   toArray(): Promise<unknown[]> {
     return toArray(this)
   }
@@ -213,7 +257,7 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
     if (this.#isOver) this.#closeSource()
   }
 
-  /** An error of `work` ends the stream, and is reported by the returned promise alone. */
+  /** Runs `work`. If it fails, this ends the stream and rejects. A later `next` does not report the error again. */
   async #endOnError(work: () => Promise<void>): Promise<void> {
     try {
       await work()
@@ -225,7 +269,7 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
     }
   }
 
-  /** One record at a time: a second call waits for the first. */
+  /** Returns the next record. If an earlier call is still waiting, this call is queued behind it. */
   next(): Promise<Result> {
     return (this.#previous = this.#isIdle ? this.#beginNext() : this.#queue())
   }
@@ -244,7 +288,10 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
     return record === undefined ? this.#waitForNext() : Promise.resolve({ done: false, value: record })
   }
 
-  /** The next record, if the source has one buffered. An error ends the stream, and `request` reports it. */
+  /**
+   * Returns the next record if the source has one buffered, and otherwise undefined. It does not throw: an error ends
+   * the stream, and the reader gets that error from `#reportEnd`.
+   */
   #readBuffer(): unknown {
     if (this.#isOver || this.#iterator?.take === undefined) return undefined
     try {
@@ -269,6 +316,7 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
     return recipient.promise
   }
 
+  /** Stops keeping the process alive for the pending `next`. */
   #allowExit(): void {
     if (!this.#isCounted) return
     this.#isCounted = false
@@ -277,8 +325,11 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
   }
 
   /**
-   * Like `next` without a promise, for a reader that makes one call at a time, after `takeBuffered` has returned nothing.
-   * The recipient is called at once only if the stream has ended. It does not keep the process alive: a node reads this way for its clients.
+   * Like `next`, but passes the outcome to `recipient` instead of returning a promise. A node reads this way for its
+   * clients. Call it only after `takeBuffered` has returned nothing, and make one request at a time.
+   *
+   * The recipient is called synchronously only if the stream has ended. Unlike `next`, this method does not keep the
+   * process alive.
    */
   request(recipient: Recipient): void {
     this.#recipient = recipient
@@ -288,7 +339,7 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
     this.#wait()
   }
 
-  /** Tells the reader how the stream has ended, if it waits. */
+  /** If a reader is waiting, tells it that the stream has ended: with the unreported error, or else with `done`. */
   #reportEnd(): void {
     const recipient = this.#recipient
     if (recipient === undefined) return
@@ -298,7 +349,10 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
     else recipient.reject(error)
   }
 
-  /** Waits until the source has a record buffered, or for its `next` if it does not support that. */
+  /**
+   * Waits for the next record. If the source offers `whenMore`, it calls back when a record may be buffered. Otherwise
+   * this falls back to the source's `next`.
+   */
   #wait(): void {
     try {
       if (this.#iterator?.whenMore?.(() => this.#onMore()) !== undefined) return
@@ -322,12 +376,13 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
     this.#recipient = undefined
     this.#allowExit()
     recipient?.resolve(result)
-    // A recipient that pushes records has asked again by now.
+    // The recipient may have requested the next record from within `resolve`. The stream then stays in `#waiting`.
     if (this.#recipient !== undefined) return
     this.#isListed = false
     this.#waiting.delete(this)
   }
 
+  /** Gets one record through the source's `next`. Opens the stream first, if necessary. */
   async #readSource(): Promise<Result> {
     if (this.#iterator === undefined) await this.started()
     // The stream was ended while the call was being admitted.
@@ -365,7 +420,10 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
     await this.return()
   }
 
-  /** From now on, a pending `next` lets the process exit: for background work, and for the source of another stream. */
+  /**
+   * Lets the process exit even while a `next` is pending, like `unref` of a timer. This is for background work, and for
+   * a stream that serves as the source of another stream.
+   */
   unref(): this {
     unreferenced.add(this.#abort.signal)
     this.#allowExit()
@@ -374,9 +432,9 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
   }
 
   /**
-   * Ends the stream unless its first record arrives in time. Called at most once, by `open`.
+   * Ends the stream with `TIMEOUT` unless its first record arrives in time. Called at most once, by `open`.
    *
-   * @param timeoutMs the result of `firstBatchMs`.
+   * @param timeoutMs the result of `firstBatchMs`. Undefined means no limit.
    * @param lastFailure returns the error to report instead of `TIMEOUT`, if there is one.
    */
   limitFirstBatch(timeoutMs: number | undefined, lastFailure?: () => Error | undefined): void {
@@ -385,7 +443,7 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
     const expire = (): void => {
       if (this.#records === 0) this.end(lastFailure?.() ?? noFirstBatch(timeoutMs))
     }
-    // If the event loop was blocked, the record may be waiting in a socket: I/O runs first.
+    // If the event loop was blocked, the record may already be waiting in a socket. `clock.soon` lets I/O run first.
     this.#firstBatchTimer = clock.after(timeoutMs + GRACE_MS, () => clock.soon(expire), { keepAlive: false })
   }
 
@@ -403,7 +461,10 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
     dropped.register(this, this.#forgetSignal, this)
   }
 
-  /** Ends the stream now: with an error for its reader, or as after the last record. */
+  /**
+   * Ends the stream now, and closes its source. The reader gets `error`, or a normal end if `error` is undefined.
+   * Further calls do nothing.
+   */
   end(error: unknown): void {
     if (this.#isOver) return
     this.#isOver = true
@@ -422,7 +483,7 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
     this.#ended({ error, records: this.#records })
   }
 
-  /** Closes the source without waiting: a generator returns only after its current `await`. */
+  /** Closes the source without waiting for it, because a generator's `return` first waits for its current `await`. */
   #closeSource(): void {
     try {
       this.#iterator?.return?.()?.catch(() => undefined)
@@ -432,7 +493,10 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
   }
 }
 
-/** Ties the stream of a route or a verb to the permissions of its caller; see `Authorization.whileAuthorized`. */
+/**
+ * Wraps the stream of an HTTP route or a subcommand, so that it ends when its caller loses its permissions. They are
+ * checked before each record, and by `monitor` at intervals. This implements `Authorization.whileAuthorized`.
+ */
 export function authorizedStream<T>(
   source: AsyncIterable<T>,
   admitted: Admitted,
@@ -440,7 +504,8 @@ export function authorizedStream<T>(
   clock: Clock,
 ): AsyncIterable<T> {
   const iterator = source[Symbol.asyncIterator]()
-  // Without `return`: the end of the stream closes the source, also if it was never read.
+  // This iterator has no `return`. The second callback below closes the source instead, because that callback also runs
+  // if the stream was never read.
   const records = { [Symbol.asyncIterator]: () => ({ next: () => iterator.next() }) }
   let latest = admitted
   const reauthorize = (): void => void (latest = admission.recheck(latest))
