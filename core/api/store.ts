@@ -412,14 +412,15 @@ export interface Cluster {
    * member. Others declare that every member must run them. No node can start without such a plugin until you have
    * retired it.
    *
-   * The call deletes the plugin's internal state, but keeps any ordinary keys that the plugin wrote. Each member then
-   * takes a snapshot, which clears the plugin's old writes from the member's log.
+   * The call deactivates the plugin's replicated code, and drops its indexes and its cluster-wide settings. All keys
+   * that the plugin wrote stay, including its internal ones. Each member then takes a snapshot, which clears the
+   * plugin's old writes from the member's log.
    *
    * Stop using the plugin before you call this. If the plugin stores new state afterwards, you have to retire it again.
    *
    * The result has these fields:
    *
-   * - `retired` is false if the plugin had no state to delete.
+   * - `retired` is false if the plugin was not active, so that there was nothing to retire.
    * - `pending` lists the members that did not confirm their snapshot in time, and so still need the plugin. Call
    *   `retire` again until the field is absent. If a member is down, first start it with the plugin still on.
    */
