@@ -29,7 +29,7 @@ type Result = IteratorResult<ChangeBatch, undefined>
 
 const DONE: Result = { done: true, value: undefined }
 /** Number of batches that a reader skips in the time that another reader needs to process one. */
-const PASSED = 8
+const SKIPS_PER_BATCH = 8
 
 export class ChangeReader implements ChangeReading, Follower {
   readonly #log: Log
@@ -125,10 +125,10 @@ export class ChangeReader implements ChangeReading, Follower {
     this.#log.unlisten(this.wake)
     if (this.#notices !== undefined) this.#log.dispatcher.leave(this.#notices)
     this.#block = undefined
-    this.#leave()
+    this.#releaseBytes()
   }
 
-  #leave(): void {
+  #releaseBytes(): void {
     this.#bytes = undefined
     this.#own = undefined
   }
@@ -205,12 +205,12 @@ export class ChangeReader implements ChangeReading, Follower {
       this.#after = offered.revision
       return offered
     }
-    if (this.#prefix === '') return this.#take()
+    if (this.#prefix === '') return this.#readLog()
     for (let passed = 1; ; passed++) {
-      if (this.#notices !== undefined && !this.#follow(this.#notices)) return undefined
-      const batch = this.#take()
+      if (this.#notices !== undefined && !this.#skipToMatch(this.#notices)) return undefined
+      const batch = this.#readLog()
       if (batch === undefined || this.#isWanted(batch)) return batch
-      if (passed % PASSED === 0 && !batchLimit.take()) return undefined
+      if (passed % SKIPS_PER_BATCH === 0 && !batchLimit.take()) return undefined
     }
   }
 
@@ -220,7 +220,7 @@ export class ChangeReader implements ChangeReading, Follower {
   }
 
   /** Moves to the next match of the dispatcher. Returns false when there is none. */
-  #follow(notices: Notices): boolean {
+  #skipToMatch(notices: Notices): boolean {
     const revision = notices.nextAfter(this.#after)
     if (revision !== undefined) {
       this.#after = revision - 1
@@ -232,9 +232,9 @@ export class ChangeReader implements ChangeReading, Follower {
     return true
   }
 
-  #take(): RecordedBatch | undefined {
+  #readLog(): RecordedBatch | undefined {
     for (;;) {
-      const block = this.#enter()
+      const block = this.#findBlock()
       if (block === undefined || !this.#findPlace(block)) return undefined
       const batch =
         this.#own === undefined ? this.#log.decoded.batchAt(block, this.#place!) : this.#own.next()
@@ -242,7 +242,7 @@ export class ChangeReader implements ChangeReading, Follower {
         // The rest of the block has no changes of users' keys, unless the block has grown since this reader got its
         // bytes.
         if (this.#own === undefined || this.#own.length >= block.sizeBytes) this.#after = block.revision
-        this.#leave()
+        this.#releaseBytes()
         continue
       }
       if (batch.revision <= this.#after) {
@@ -266,7 +266,7 @@ export class ChangeReader implements ChangeReading, Follower {
     if (this.#place !== undefined && block.isInMemory && block.holds(this.#place)) return true
     this.#place = block.isInMemory ? block.indexAfter(this.#after) : undefined
     if (this.#place !== undefined) {
-      this.#leave()
+      this.#releaseBytes()
       return true
     }
     if (this.#own !== undefined) return true
@@ -276,14 +276,14 @@ export class ChangeReader implements ChangeReading, Follower {
   }
 
   /** The block that contains the next batch. */
-  #enter(): Block | undefined {
+  #findBlock(): Block | undefined {
     const held = this.#block
     const after = this.#after
     const isCompacted = after < this.#compactedBefore || after < this.#log.compaction.endedThrough
     if (!isCompacted && held !== undefined && held.after <= after && after < held.revision) return held
     const block = this.#log.find(after, isCompacted)
     if (block !== undefined && block !== held) {
-      this.#leave()
+      this.#releaseBytes()
       this.#block = block
       this.#place = undefined
     }
@@ -310,7 +310,7 @@ export class ChangeReader implements ChangeReading, Follower {
     // The dispatcher has dropped this reader: the next `take` continues in the log.
     if (this.#notices?.isFollowed === false) return void Promise.resolve().then(this.wake)
     if (this.#notices === undefined || this.#notices.nextAfter(this.#after) !== undefined) {
-      const block = this.#enter()
+      const block = this.#findBlock()
       if (block !== undefined) return void this.#load(block)
       if (this.#prefix === '' || this.#after < log.range.newest) return log.listen(this.wake)
     }

@@ -57,22 +57,22 @@ class Copier {
       case 'array':
         return this.#array(value as unknown[], depth)
       case 'map': {
-        const copy = this.#note(value, new Map<unknown, unknown>())
+        const copy = this.#remember(value, new Map<unknown, unknown>())
         // Listed first, because a getter of an item may add further ones.
         const entries = [...(value as Map<unknown, unknown>)]
         for (const [key, item] of entries) copy.set(this.copy(key, depth + 1), this.copy(item, depth + 1))
         return copy
       }
       case 'set': {
-        const copy = this.#note(value, new Set<unknown>())
+        const copy = this.#remember(value, new Set<unknown>())
         const items = [...(value as Set<unknown>)]
         for (const item of items) copy.add(this.copy(item, depth + 1))
         return copy
       }
       case 'date':
-        return this.#note(value, new Date((value as Date).getTime()))
+        return this.#remember(value, new Date((value as Date).getTime()))
       case 'bytes':
-        return this.#note(
+        return this.#remember(
           value,
           Buffer.isBuffer(value) ? Buffer.from(value) : new Uint8Array(value as Uint8Array),
         )
@@ -85,7 +85,7 @@ class Copier {
     // Unlike assignments, a spread keeps symbol keys, and a field `__proto__`.
     const copy: Fields = { ...value }
     if (depth > 0 && Object.values(copy).some((field) => typeof field === 'function')) return value
-    this.#note(value, copy)
+    this.#remember(value, copy)
     // Not `Object.keys`: V8 reads the fields faster in this loop, and allocates no list.
     for (const name in copy) {
       const field = copy[name]
@@ -95,17 +95,17 @@ class Copier {
   }
 
   #array(value: readonly unknown[], depth: number): readonly unknown[] {
-    const copy = this.#note<unknown[]>(value, [])
+    const copy = this.#remember<unknown[]>(value, [])
     for (let at = 0, { length } = value; at < length; at++) {
       const item = value[at]
       // Billions of holes take no memory, and no call accepts even one.
-      if (item === undefined && !Object.hasOwn(value, at)) return this.#note(value, value)
+      if (item === undefined && !Object.hasOwn(value, at)) return this.#remember(value, value)
       copy.push(this.copy(item, depth + 1))
     }
     return copy
   }
 
-  #note<T>(value: object, copy: T): T {
+  #remember<T>(value: object, copy: T): T {
     if (value === this.#root) this.#rootCopy = copy
     else (this.#copies ??= new Map()).set(value, copy)
     return copy
