@@ -1,9 +1,19 @@
 /**
- * Every error code of Concord in one table, with whether the operation may have been applied, and whether the same
- * call can be made again. HTTP, the CLI and metrics use the same codes.
+ * Defines the errors that Concord's calls fail with: `ConcordError`, `AbortError`, and the table of all error codes.
+ * HTTP, the CLI and metrics use the same codes.
  *
- * A condition that is not met is a result, not an error. With the outcome `unknown`, the operation may have been
- * applied, may still be applied, or never will be; only a `requestId` makes a retry safe then.
+ * After a failure, a caller needs to know two things, so each `ConcordError` states both:
+ * - `outcome` says whether the operation took effect. It is `not-applied` if it certainly did not. It is `unknown` if
+ *   the operation may have been applied or may still be applied, for example after a timeout.
+ * - `retryable` says whether the same call can be made again unchanged.
+ *
+ * With the outcome `unknown`, a retry could apply a write twice. It is safe only if the call has a `requestId`, an id
+ * by which the store recognizes a write that it has already applied.
+ *
+ * If the condition of a conditional write is not met, the call reports that in its result, and does not fail.
+ *
+ * The file also has helpers that bound the length of error messages, and `refusedAs`. That function builds the error
+ * for a command (a write in the Raft log) that the replicated state machine has refused to apply.
  */
 
 /**
@@ -18,6 +28,7 @@ interface ErrorKind {
   readonly retryable: boolean
 }
 
+// The three kinds in the table: retrying does not help, retrying later may help, and the outcome is unknown.
 const never = { outcome: 'not-applied', retryable: false } as const
 const later = { outcome: 'not-applied', retryable: true } as const
 const unknown = { outcome: 'unknown', retryable: false } as const
@@ -267,9 +278,12 @@ export interface ErrorOptions {
   readonly details?: Readonly<Record<string, unknown>> | undefined
 }
 
+/** Marks a `ConcordError`. The symbol is registered, so that all copies of this package in a process share it. */
 const BRAND = Symbol.for('concord-kv.error')
 
-/** Maximum number of Concord's own functions between a call and the error that it creates. */
+/**
+ * How many stack frames Concord's own functions may take between the application's call and the creation of an error.
+ */
 const OWN_FRAMES = 20
 
 /** Raises the stack limit so that the next stack includes the caller's code. Returns the previous limit. */
@@ -283,23 +297,27 @@ function limitStack(frames: number): void {
   try {
     Error.stackTraceLimit = frames
   } catch {
-    // The application has frozen it.
+    // The application has made the limit read-only, for example by freezing `Error`.
   }
 }
 
-/** Enough to recognize a name or a key. */
+/** How many characters `abridge` keeps. This is enough to recognize a name or a key. */
 const QUOTED_LENGTH = 100
 
-/** The bound of a whole message, and of one text in the `details` of an error or in a line of the log. */
+/** The most characters in an error message, and in one string in the `details` of an error or in a line of the log. */
 const MAX_MESSAGE_LENGTH = 8192
 
-/** The first 100 characters of a longer text, and `…`: for a caller's name in a path, or in the `details` of an error. */
+/**
+ * Shortens a text of more than 100 characters to the first 100 and `…`. Use it when an error's message or `details`
+ * repeat a name that the caller has supplied, which could have any length.
+ */
 export const abridge = (text: string): string =>
   text.length <= QUOTED_LENGTH ? text : `${text.slice(0, QUOTED_LENGTH).toWellFormed()}…`
 
 /**
- * Cuts the middle out of a message beyond `MAX_MESSAGE_LENGTH`: its start names the subject, and its end says what was
- * expected. For messages that contain a caller's text without `quote`, such as those of plugins and libraries.
+ * Shortens a message that is longer than `MAX_MESSAGE_LENGTH`. It cuts out the middle, because the start names the
+ * subject, and the end says what was expected. This is needed for messages from plugins and libraries, which may
+ * contain a caller's text that `quote` has not shortened.
  */
 export function boundMessage(message: string): string {
   if (message.length <= MAX_MESSAGE_LENGTH) return message
@@ -308,7 +326,10 @@ export function boundMessage(message: string): string {
   return `${message.slice(0, kept)}${gap}${message.slice(-kept)}`.toWellFormed()
 }
 
-/** Returns the same object, unless one of its texts is longer than a message may be. */
+/**
+ * Abridges each string field that is longer than `MAX_MESSAGE_LENGTH`, in a copy. Returns `details` itself if there is
+ * none.
+ */
 function boundDetails(details: ErrorOptions['details']): ErrorOptions['details'] {
   const isLong = (one: unknown): one is string => typeof one === 'string' && one.length > MAX_MESSAGE_LENGTH
   if (!details || !Object.values(details).some(isLong)) return details
@@ -317,7 +338,10 @@ function boundDetails(details: ErrorOptions['details']): ErrorOptions['details']
   )
 }
 
-/** The defaults of a code. A plugin in JavaScript may pass an unknown one, which has none. */
+/**
+ * Returns the default `outcome` and `retryable` of a code. A plugin written in JavaScript may pass an unknown code,
+ * which has no defaults. That is accepted only if the options give both fields.
+ */
 function kindOf(code: string, message: string, { outcome, retryable }: ErrorOptions): ErrorKind {
   if (Object.hasOwn(ERROR_CODES, code)) return ERROR_CODES[code as ErrorCode]
   if (outcome !== undefined && retryable !== undefined) return { outcome, retryable }
@@ -383,7 +407,7 @@ export function messageOf(error: unknown): string {
   }
 }
 
-/** The messages of refusals by the state machine: the same on every node. */
+/** How `refusedAs` begins the message for each code. The texts are fixed, so a refusal reads the same on every node. */
 const REFUSALS: Partial<Record<ErrorCode, string>> = {
   REQUEST_ID_REUSED: 'the request id belongs to another call',
   REQUEST_TABLE_FULL: 'the table of request ids is full; try again when older ids have expired',
@@ -395,7 +419,10 @@ const REFUSALS: Partial<Record<ErrorCode, string>> = {
   INVALID_ARGUMENT: 'the command refers to something that does not exist',
 }
 
-/** The error of a command that the machine refused. Nothing was changed. */
+/**
+ * Builds the error for a command that the state machine has refused, from the code and details of the refusal. The
+ * refused command has changed nothing.
+ */
 export function refusedAs(code: ErrorCode, details: Readonly<Record<string, unknown>>): ConcordError {
   if (code === 'NOT_UNIQUE' || code === 'RULE_BROKEN') {
     return new ConcordError(code, brokenRule(details as unknown as BrokenRule), { details })
@@ -407,7 +434,8 @@ export function refusedAs(code: ErrorCode, details: Readonly<Record<string, unkn
   }
   if (code === 'COMPACTED') {
     const text = `the call with this request id took effect at revision ${String(details['revision'])}, and is not repeated. Its result has a value that compactHistory has deleted`
-    // Not `not-applied`, which would invite the caller to make the call again under another id.
+    // The call is a retry, and its first attempt was applied. The outcome `not-applied` would invite the caller to make
+    // the call again under another id.
     return new ConcordError(code, text, { outcome: 'unknown', details })
   }
   if (code === 'PLUGIN_FAILED') {
@@ -421,7 +449,10 @@ export function refusedAs(code: ErrorCode, details: Readonly<Record<string, unkn
   return new ConcordError(code, [REFUSALS[code] ?? code, ...facts].join(', '), { details })
 }
 
-/** `key` would get the same value as `other`, which the index does not allow; or `why`: the reason that a plugin gives. */
+/**
+ * The details of `NOT_UNIQUE` and `RULE_BROKEN`. If `why` is set, it is the reason for which a plugin has refused the
+ * write to `key`. Otherwise `key` would get the same value as the key `other` in the unique index `index`.
+ */
 interface BrokenRule {
   readonly key: string
   readonly index: string

@@ -1,6 +1,26 @@
 /**
- * One reader of the change log. It holds its position, and at most one block of unread changes. It shares the decoded
- * batches of blocks in memory with other readers, and decodes other blocks itself.
+ * Lets one consumer, such as a watch, read the change log at its own pace. The change log is the history of changes to
+ * users' keys. `NodeChangeLog.read` creates a reader, which is an async iterator of batches. A batch is all changes of
+ * one revision. The log is stored in blocks, each of which covers a range of revisions.
+ *
+ * A reader does not queue batches. It holds its position, and at most one block, so a slow consumer costs little
+ * memory. It gets the next batch in one of two ways:
+ * - Shared batches. A block that is in memory is decoded once, and its readers share the result.
+ * - Its own decoder. If the block had to be loaded and has left memory again, or its shared batches have been dropped,
+ *   the reader decodes the block's bytes itself.
+ *
+ * A reader with a prefix wants only the batches in which some key starts with that prefix. If a thousand such readers
+ * each examined every new batch, writes would become slow. So once such a reader has caught up, it joins the
+ * dispatcher, which examines each new batch once for all of them. The dispatcher offers a matching batch directly to a
+ * waiting reader, or else notes the revision in the reader's `Notices`. It drops a reader that falls too far behind,
+ * and that reader then searches the log itself again.
+ *
+ * All readers together may take only a limited number of batches in one turn of the event loop (`batchLimit`), so that
+ * they cannot block the node.
+ *
+ * A reader ends with `COMPACTED` if its next changes are gone. They may have been dropped as too old, or "compacted",
+ * which means deleted by `compactHistory`. It also ends that way where a restore from a backup has replaced keys that
+ * it needs.
  */
 import { AbortError, ConcordError } from '../errors.ts'
 import type { ChangeBatch, ChangeReading, ChangeSelection } from './types.ts'
@@ -28,7 +48,7 @@ type Log = Pick<
 type Result = IteratorResult<ChangeBatch, undefined>
 
 const DONE: Result = { done: true, value: undefined }
-/** Number of batches that a reader skips in the time that another reader needs to process one. */
+/** Skipping a batch is cheaper than processing one, so this many skipped batches count as one against `batchLimit`. */
 const SKIPS_PER_BATCH = 8
 
 export class ChangeReader implements ChangeReading, Follower {
@@ -36,31 +56,39 @@ export class ChangeReader implements ChangeReading, Follower {
   readonly #prefix: string
   readonly #needsPrefix: (restored: string) => boolean
   readonly #signal: AbortSignal | undefined
-  /** The history was compacted up to this revision when the reader was made. */
+  /**
+   * The revision up to which the log was compacted when this reader, or the reader that it continues, was created. The
+   * reader may not read those changes. For later compactions it gets a short time to catch up (see `#findBlock`).
+   */
   readonly #compactedBefore: number
+  /** The position: the reader has returned or skipped every batch up to this revision. */
   #after: number
+  /** The block that the reader has last found for its position. `#place`, `#bytes` and `#own` refer to this block. */
   #block: Block | undefined
   /**
-   * Index of the next batch among the shared batches of `#block`. Undefined: not found yet, or this reader decodes
-   * the block itself.
+   * The index of the next batch among the shared batches of `#block`. Undefined if the index has yet to be looked up,
+   * or if the reader uses `#own`.
    */
   #place: number | undefined
-  /** The bytes of `#block` if they had to be loaded: the reader continues with them after the block has left memory. */
+  /**
+   * The bytes of `#block`, if they had to be loaded. With them the reader can go on after the block has left memory.
+   */
   #bytes: Buffer | undefined
+  /** The reader's own decoder for `#block`. Undefined while the reader uses the shared batches. */
   #own: RecordedReader | undefined
-  /** For a reader with a prefix, once it has read everything: the matches that the dispatcher finds. */
+  /** The revisions at which the dispatcher has found a match. Set when a reader with a prefix joins the dispatcher. */
   #notices: Notices | undefined
-  /** Offered by the dispatcher, which waits for this reader to take it. */
+  /** The batch that the dispatcher is offering. Set only while `offer` runs. */
   #offered: ChangeBatch | undefined
   #hasBegun = false
   #isAborted = false
   #isOver = false
   #isLoading = false
-  /** An error that occurred while the reader waited. */
+  /** An error that occurred while the reader waited. The next attempt to take a batch throws it. */
   #failure: { readonly error: unknown } | undefined
-  /** The last call of `next` that had to wait. */
+  /** Stands for the latest call of `next` that had to wait, until that call settles. Later calls queue behind it. */
   #pending: Promise<Result> | undefined
-  /** Called once, when there may be more. */
+  /** The function that `wake` calls, once, when there may be more to read. */
   #waiter: (() => void) | undefined
 
   constructor(log: Log, { after, prefix = '', needsPrefix, continues, signal }: ChangeSelection) {
@@ -95,15 +123,22 @@ export class ChangeReader implements ChangeReading, Follower {
     this.wake()
   }
 
-  /** May be called without a reason, or late: earlier registrations call it as well. */
+  /**
+   * Tells the waiting consumer to try again. There may still be nothing to read, because a wake that was requested for
+   * an earlier wait can arrive late.
+   */
   readonly wake = (): void => {
     const waiter = this.#waiter
     this.#waiter = undefined
     waiter?.()
   }
 
+  /**
+   * Called by the dispatcher with a matching batch. Wakes the consumer, which may take the batch synchronously. Returns
+   * false if the reader still needs the batch, so that the dispatcher notes its revision.
+   */
   offer(batch: ChangeBatch): boolean {
-    // The reader had already read past the dispatcher's position when it joined.
+    // The reader can be ahead of the dispatcher when it joins, and then needs no batch up to its own position.
     if (batch.revision <= this.#after) return true
     if (this.#waiter === undefined) return false
     this.#offered = batch
@@ -133,6 +168,7 @@ export class ChangeReader implements ChangeReading, Follower {
     this.#own = undefined
   }
 
+  /** Returns the next batch if it is available without waiting, and otherwise undefined. */
   take(): ChangeBatch | undefined {
     if (this.#pending !== undefined || this.#isOver) return undefined
     try {
@@ -161,6 +197,10 @@ export class ChangeReader implements ChangeReading, Follower {
     return Promise.resolve(DONE)
   }
 
+  /**
+   * Calls `fn` once, when `take` may have another batch. Returns a function that cancels this. Returns undefined, and
+   * does not register `fn`, if the reader has ended or a call of `next` is waiting.
+   */
   whenMore(fn: () => void): (() => void) | undefined {
     if (this.#pending !== undefined || this.#isOver) return undefined
     if (!this.#hasBegun) this.#begin()
@@ -168,6 +208,7 @@ export class ChangeReader implements ChangeReading, Follower {
     return this.#forgetWaiter
   }
 
+  /** Makes later calls of `next` wait until `result` has settled, so that they get their batches in order. */
   #queue(result: Promise<Result>): Promise<Result> {
     const settled = (): void => {
       if (this.#pending === pending) this.#pending = undefined
@@ -192,7 +233,10 @@ export class ChangeReader implements ChangeReading, Follower {
     }
   }
 
-  /** The next batch, if it is in memory and the readers have not reached their limit for this turn. */
+  /**
+   * Returns the next batch that the consumer wants. Returns undefined if there is none yet, if its block has to be
+   * loaded first, or if `batchLimit` is used up for this turn of the event loop.
+   */
   #takeNow(): ChangeBatch | undefined {
     if (!this.#hasBegun) this.#begin()
     if (this.#isAborted) throw new AbortError(this.#signal?.reason, 'not-applied')
@@ -219,7 +263,12 @@ export class ChangeReader implements ChangeReading, Follower {
     return false
   }
 
-  /** Moves to the next match of the dispatcher. Returns false when there is none. */
+  /**
+   * Moves the position to just before the next revision that the dispatcher has noted. If none is noted, moves past
+   * everything that the dispatcher has examined.
+   *
+   * Returns whether to read the log now. That is so if there is a match, or if the dispatcher has dropped this reader.
+   */
   #skipToMatch(notices: Notices): boolean {
     const revision = notices.nextAfter(this.#after)
     if (revision !== undefined) {
@@ -232,6 +281,10 @@ export class ChangeReader implements ChangeReading, Follower {
     return true
   }
 
+  /**
+   * Returns the next batch of the log, whichever keys it has, and moves the position to it. Returns undefined if the
+   * reader has to wait. Throws at a restore of keys that the reader needs, and passes other restores.
+   */
   #readLog(): RecordedBatch | undefined {
     for (;;) {
       const block = this.#findBlock()
@@ -239,8 +292,8 @@ export class ChangeReader implements ChangeReading, Follower {
       const batch =
         this.#own === undefined ? this.#log.decoded.batchAt(block, this.#place!) : this.#own.next()
       if (batch === undefined || batch.revision > block.revision) {
-        // The rest of the block has no changes of users' keys, unless the block has grown since this reader got its
-        // bytes.
+        // No batch is left in the block, so move to the block's end. The exception is a reader whose own decoder has
+        // only a part of the bytes, because the block has grown since. That reader stays, and looks at the block again.
         if (this.#own === undefined || this.#own.length >= block.sizeBytes) this.#after = block.revision
         this.#releaseBytes()
         continue
@@ -259,8 +312,8 @@ export class ChangeReader implements ChangeReading, Follower {
   }
 
   /**
-   * Finds the position among the shared batches, or decodes the block if they have been dropped. Returns false when
-   * the block has to be loaded first.
+   * Prepares to read `block`. Sets `#place` if the shared batches can be used, and otherwise makes sure that `#own` has
+   * a decoder. Returns false if the block has to be loaded first.
    */
   #findPlace(block: Block): boolean {
     if (this.#place !== undefined && block.isInMemory && block.holds(this.#place)) return true
@@ -275,7 +328,13 @@ export class ChangeReader implements ChangeReading, Follower {
     return bytes !== undefined
   }
 
-  /** The block that contains the next batch. */
+  /**
+   * Returns the block that contains the next batch, and makes it the current block. Returns undefined if the reader has
+   * caught up, or if the block is still to be fetched from another member.
+   *
+   * Throws `COMPACTED` if the changes are gone. A compaction ends an open reader only once `endedThrough` has risen,
+   * which gives the reader a moment to read past the compacted changes.
+   */
   #findBlock(): Block | undefined {
     const held = this.#block
     const after = this.#after
@@ -300,12 +359,14 @@ export class ChangeReader implements ChangeReading, Follower {
     }
   }
 
+  /** Arranges that `wake` is called when the reader may be able to continue, depending on what it waits for. */
   #requestWake(): void {
     const log = this.#log
     // The next `take` throws, which ends the reader.
     if (this.#isAborted) return void Promise.resolve().then(this.wake)
-    // Must precede every other wake: `take` makes no progress in this turn, so a wake by microtask would repeat
-    // for ever, and the turn would never end.
+    // If the limit is used up, wait for the next turn of the event loop. This check must come before the cases below,
+    // which may wake the reader in a microtask. `take` would fail again and ask for another wake, and the turn would
+    // never end.
     if (!log.batchLimit.isFree) return void log.batchLimit.next().then(this.wake)
     // The dispatcher has dropped this reader: the next `take` continues in the log.
     if (this.#notices?.isFollowed === false) return void Promise.resolve().then(this.wake)
@@ -314,6 +375,7 @@ export class ChangeReader implements ChangeReading, Follower {
       if (block !== undefined) return void this.#load(block)
       if (this.#prefix === '' || this.#after < log.range.newest) return log.listen(this.wake)
     }
+    // This reader has a prefix and has caught up, so the dispatcher wakes it at the next match.
     this.#notices ??= log.dispatcher.join(this.#prefix, this)
   }
 
@@ -335,7 +397,10 @@ export class ChangeReader implements ChangeReading, Follower {
   }
 }
 
-/** Does not name the prefix, which the reader's caller may have no right to know. */
+/**
+ * The error for a reader that has reached a restore. It omits the restored prefix, which the consumer may have no right
+ * to know.
+ */
 const restored = (after: number, oldest: number): ConcordError =>
   new ConcordError(
     'COMPACTED',

@@ -1,22 +1,29 @@
 /**
- * The restore of a prefix in the change log. Its changes could exceed any limit, so the log has only a mark with the
- * prefix, at the start of a block. Readers of these keys end there, and all others pass it.
+ * Handles the trace that a restore from a backup leaves in the change log. The change log is the history of changes to
+ * users' keys, which watches read. It is stored in blocks, each of which holds the changes after the revision `after`,
+ * up to and including `revision`.
  *
- * Earlier versions skip the mark without noticing it. So on disk, between members and in PostgreSQL, its block claims
- * to begin after the restore: for those versions the restore is missing, and all of their readers end there.
+ * A restore can replace all keys under a prefix, which may be more changes than the log could hold. So the log gets
+ * only a restore mark with that prefix, at the start of a block. A reader that needs keys under the prefix ends at the
+ * mark with an error. All other readers pass the mark.
+ *
+ * Earlier versions would skip the mark without noticing it, and so miss the restore. To stop them, a block with a mark
+ * claims to begin after the restore whenever it is written to disk or PostgreSQL, or sent to another member. For
+ * example, a block with `after` 100 and a restore at revision 101 is stored with `after` 101. An earlier version finds
+ * revision 101 missing, and ends all of its readers there. This version gets the true `after` back from the mark.
  * COMPAT(data, a02cb9ec)
  */
 import { restoreMarkIn } from '../machine/index.ts'
 import type { ChangeBlock } from '../ports.ts'
 
-/** The block as it is stored and sent. */
+/** Describes a block for storing or sending. If `bytes` begin with a restore mark, `after` moves past the restore. */
 export function storedBlock(block: ChangeBlock, bytes: Uint8Array): ChangeBlock {
   const { revision, index, term, clusterTime, sizeBytes } = block
   const after = Math.max(block.after, restoreMarkIn(bytes)?.revision ?? 0)
   return { after, revision, index, term, clusterTime, sizeBytes }
 }
 
-/** Reverses `storedBlock`. */
+/** Reverses `storedBlock`: takes the true `after` of a loaded or received block from its restore mark. */
 export function loadedBlock(block: ChangeBlock, bytes: Uint8Array): ChangeBlock {
   const mark = restoreMarkIn(bytes)
   return mark?.revision === block.after ? { ...block, after: mark.after } : block

@@ -1,9 +1,16 @@
 /**
- * Writes and reads bytes: the basis of every binary format of Concord.
+ * Writes and reads numbers, strings and raw bytes. Concord's binary formats, on disk and on the network, are built from
+ * these two classes. Neither class knows what the bytes mean. Each format is defined where it is used, and checksums
+ * are added by the storage.
  *
- * A `Writer` fills slabs and hands out parts of them without copying. A `Reader` reads bytes that may be incomplete,
- * wrong or hostile, and throws a `MalformedError` for everything invalid. Neither knows what the bytes mean: formats
- * are defined where they are used, checksums by the storage.
+ * A `Writer` builds messages. A message is any sequence of bytes that the caller wants as one piece, such as a command
+ * or a network frame. To avoid an allocation for each message, the writer puts one message after another into a large
+ * buffer, called a slab. `take` returns the finished message as a view of that slab, without copying it.
+ *
+ * A `Reader` reads bytes that may be incomplete, wrong or hostile. It throws a `MalformedError` for anything invalid.
+ *
+ * Lengths are mostly written as varints. A varint holds seven bits of an integer in each byte, lowest bits first, and
+ * the top bit of a byte says that another byte follows. So 5 takes one byte, and 300 takes two.
  */
 import { isUtf8 } from 'node:buffer'
 
@@ -14,8 +21,8 @@ import type { SlabPool } from './slabs.ts'
 const SLAB_BYTES = 64 * 1024
 const LARGE_SLAB_BYTES = 1024 * 1024
 /**
- * Space for lengths that are inserted before data already written, so that a large message is not copied for a few
- * bytes.
+ * Extra space at the end of a slab that is allocated for a large message. A length is often inserted after its data has
+ * been written. Without this space, those few bytes would force a copy of the whole message to a larger slab.
  */
 const SPARE_BYTES = 1024
 /** The rest of a slab is used for the next message if it has at least this size. */
@@ -38,8 +45,8 @@ export class MalformedError extends Error {
 }
 
 /**
- * Bytes with a version, kind or tag above those that this build knows. If their checksum is correct, a newer version has
- * written them, and they are not damaged.
+ * Thrown for a version, kind or tag that is higher than any that this build knows. If the checksum of the bytes is
+ * correct, they are not damaged, but were written by a newer version of Concord.
  */
 export class NewerFormatError extends MalformedError {
   override readonly name: string = 'NewerFormatError'
@@ -51,10 +58,13 @@ export class NewerFormatError extends MalformedError {
   }
 }
 
-/** Ends the messages about such bytes. */
+/** The last sentence of the error messages that tell a user about a `NewerFormatError`. */
 export const NEEDS_NEWER_VERSION = 'The data is not damaged; a newer version of Concord can read it'
 
-/** The error for a number that identifies a format or a kind, and is none of those up to `newest`. */
+/**
+ * Creates the error for an unknown version, kind or tag. It is a `NewerFormatError` if the number `found` is above
+ * `newest`, the highest number that this build knows. Otherwise it is a plain `MalformedError`.
+ */
 export const unknownFormat = (
   problem: string,
   offset: number,
@@ -62,14 +72,15 @@ export const unknownFormat = (
   newest: number,
 ): MalformedError => new (found > newest ? NewerFormatError : MalformedError)(problem, offset)
 
-/** The message that is being built exceeds its limit. */
+/** Thrown by a `Writer` whose current message has outgrown its `limit`. */
 export class OutgrownError extends Error {
   override readonly name = 'OutgrownError'
 }
 
 /**
- * Builds one message after another. `buffer` begins with the current message, `length` bytes long so far;
- * both may be used directly after `reserve`. A position is an offset from the start of the message.
+ * Builds one message after another. The current message is always `buffer[0 .. length)`, and a position is an offset
+ * from its start. After calling `reserve`, a caller may write to `buffer` directly and raise `length`. Any write may
+ * replace `buffer` with a larger one.
  */
 export class Writer {
   buffer: Buffer
@@ -79,22 +90,30 @@ export class Writer {
    * shares the writer must not start another message then.
    */
   busy = false
-  /** A message stops growing when it is longer than this: memory is limited to about this size plus the last part. */
+  /**
+   * Bounds the memory of a message, in bytes. The limit is checked only when the message needs a larger slab: if the
+   * message is already longer than this, the writer throws `OutgrownError`. So a message can take about this size plus
+   * the last part that was written.
+   */
   limit = Infinity
   /**
-   * Whether all readers of the messages can tell a `Buffer` from another `Uint8Array`; earlier versions cannot.
+   * Whether `encodeValue` may give a `Buffer` its own tag, so that it is decoded as a `Buffer` and not as a plain
+   * `Uint8Array`. Set it only if all readers of the messages know that tag, which earlier versions do not.
    * COMPAT(wire, b806cff)
    */
   keepsBuffers = false
-  /** Set when a `Buffer` was encoded; cleared by the caller that wants to know. */
+  /**
+   * Set when a value with a `Buffer` is encoded. A caller that wants to know this clears the field before it encodes.
+   */
   metBuffer = false
   /** Minimum size of the next slab. */
   #slabBytes = SLAB_BYTES
   readonly #pool: SlabPool | undefined
 
   /**
-   * @param capacityBytes of the first slab; 0: allocated when the first byte is written.
-   * @param pool provides the slabs for messages that fit into one. Such a message is valid only while it is held.
+   * @param capacityBytes the size of the first slab. With 0, the slab is allocated when the first byte is written.
+   * @param pool provides reusable slabs for the messages that fit into one. The pool overwrites a slab later, so code
+   *   that keeps such a message must call `holdSlab`.
    */
   constructor(capacityBytes = 0, pool?: SlabPool) {
     this.#pool = pool
@@ -179,8 +198,8 @@ export class Writer {
   }
 
   /**
-   * For most keys, and all of Concord's own names. Returns false, with nothing written, when there are other
-   * characters.
+   * The fast path of `utf8` for short ASCII strings, which include most keys and all of Concord's own names. Returns
+   * false, and leaves the message unchanged, if `text` has another character.
    */
   #shortAscii(text: string): boolean {
     const { buffer, length: at } = this
@@ -196,8 +215,8 @@ export class Writer {
   }
 
   /**
-   * Inserts a varint of `value` before everything written since `position`, moving it. For lengths that are known
-   * only afterwards.
+   * Inserts `value` as a varint at `position`, and moves the bytes after it to make room. This serves to put a length
+   * before data whose size is known only once it has been written.
    */
   insertVarint(position: number, value: number): void {
     const end = this.length
@@ -212,8 +231,9 @@ export class Writer {
   }
 
   /**
-   * Makes the byte at `position` the varint of the number of bytes after it. Unlike `insertVarint`, it moves them only if there
-   * are more than 127.
+   * Fills in a length for which the caller has left one byte at `position`. The length is the number of bytes written
+   * after that byte, as a varint. Up to 127 fits into the one byte, so unlike `insertVarint` this moves the data only
+   * if it is longer.
    */
   fillLength(position: number): void {
     const bytes = this.length - position - 1
@@ -226,13 +246,17 @@ export class Writer {
     this.length = length
   }
 
-  /** Returns the message without copying it, and starts the next one after it. Only a pool overwrites the returned bytes. */
+  /**
+   * Finishes the current message, and returns it as a view of the slab. The writer never overwrites the returned bytes,
+   * but a `SlabPool` does when it reuses the slab.
+   */
   take(): Uint8Array {
     const message = this.buffer.subarray(0, this.length)
     const { length } = this
     const rest = this.buffer.length - length
-    // The next message probably has about the same size: in a slab that cannot hold it, it would have to be copied. A
-    // new slab is allocated only when another message starts, which most writers never do.
+    // The next message will probably have about the same size. Keep the rest of the slab only if that size fits with
+    // some margin, because a message that outgrows its slab has to be copied. Do not allocate a new slab yet, since
+    // most writers never start another message.
     this.#slabBytes = Math.max(SLAB_BYTES, Math.min(4 * length, LARGE_SLAB_BYTES))
     this.buffer =
       rest >= Math.max(MIN_REST_BYTES, length + (length >> 2)) ? this.buffer.subarray(length) : NO_SLAB
@@ -241,7 +265,10 @@ export class Writer {
   }
 }
 
-/** Bytes as characters U+0000 to U+00FF. Node.js's own method behind `toString('latin1')`, which its types omit. */
+/**
+ * Converts bytes to a string with one character (U+0000 to U+00FF) for each byte. Directly calls the method behind
+ * `toString('latin1')`, which the types of Node.js omit.
+ */
 export const latin1Of = (bytes: Buffer, from: number, to: number): string =>
   (bytes as Buffer & { latin1Slice(from: number, to: number): string }).latin1Slice(from, to)
 
@@ -253,8 +280,9 @@ export function varintBytes(value: number): number {
 }
 
 /**
- * Reads from `offset` up to `end`. Never allocates more than the bytes that it has, whatever lengths they claim.
- * Every method throws `MalformedError`, and then leaves `offset` undefined.
+ * Reads the bytes from `offset` up to `end`. A length in the data is checked against the remaining bytes first, so a
+ * false length cannot cause a large allocation. The methods throw `MalformedError` for invalid data. After that error,
+ * the value of `offset` is not reliable.
  */
 export class Reader {
   readonly buffer: Buffer
@@ -297,12 +325,12 @@ export class Reader {
     return this.buffer.readDoubleLE(this.skip(8))
   }
 
-  /** Refuses longer encodings than necessary: each number has exactly one. */
+  /** Reads a varint. Refuses one with more bytes than necessary, so that each number has exactly one encoding. */
   varint(): number {
     const first = this.u8()
     if (first < 0x80) return first
     const second = this.offset < this.end ? this.buffer[this.offset]! : 0
-    // Most commands and values have a length of two bytes.
+    // A fast path for varints of two bytes (128 to 16,383), which covers the lengths of most commands and values.
     if (second > 0 && second < 0x80) {
       this.offset++
       return (first & 0x7f) | (second << 7)

@@ -1,33 +1,42 @@
 /**
- * A call takes its arguments as they are when it is made. Code that reads an argument later, after an `await` or in a stream
- * that starts with its first `next`, reads a copy from here. Code that can encode the argument at once does that instead.
+ * Protects a call from later changes to its arguments. An application may pass an object to a method of the store, and
+ * change that object before the call has finished. The call must still use the object as it was when the call was made.
+ *
+ * Code that can encode an argument at once needs nothing more. But some code reads an argument later, for example after
+ * an `await`, or in a stream that starts only with its first `next`. That code first makes a deep copy with the
+ * functions in this file.
+ *
+ * A container here is an object that is copied: a plain object, an array, a map, a set, a date or a byte array.
  */
 import { MAX_DEPTH, RECORD_DEPTH } from './format.ts'
 import { kindOf } from './kinds.ts'
 
-/** Deeper containers are refused wherever they are encoded. */
+/** Containers that are nested deeper than this are not copied. The encoder refuses such deep nesting anyway. */
 const MAX_COPIED_DEPTH = 2 * (MAX_DEPTH + RECORD_DEPTH)
 
 type Fields = Record<string, unknown>
 
 /**
- * A deep copy of plain objects, arrays, maps, sets, dates and bytes. Everything else is kept by reference: functions, instances
- * of classes such as signals, and nested objects that have methods, such as schemas.
+ * Returns a deep copy of plain objects, arrays, maps, sets, dates and bytes. Everything else is kept by reference:
+ * functions, instances of classes such as `AbortSignal`, and nested objects that have methods, such as schemas.
  *
- * It validates nothing and never throws. What is invalid stays invalid in the copy, cycles included, so that the check of the
- * call reports it.
+ * The function validates nothing and never throws. An invalid part, such as a cycle, stays invalid in the copy, so that
+ * the call's own validation reports it later.
  */
 export function copyArgument<T>(given: T): T {
   if (typeof given !== 'object' || given === null) return given
   try {
     return new Copier(given).copy(given, 0) as T
   } catch {
-    // A getter has thrown, and does so again when the call is checked.
+    // A getter has thrown. Return the original, so that the call meets the error when it validates the argument.
     return given
   }
 }
 
-/** Like `copyArgument`, for options that may be an instance of a class. Calls read only their own fields. */
+/**
+ * Like `copyArgument`, for an object of options. If the options are an instance of a class, their own fields are copied
+ * to a plain object. That loses nothing, because calls do not read inherited options.
+ */
 export function copyOptions<T>(given: T): T {
   if (typeof given !== 'object' || given === null || Array.isArray(given)) return given
   try {
@@ -40,7 +49,10 @@ export function copyOptions<T>(given: T): T {
 class Copier {
   readonly #root: object
   #rootCopy: unknown
-  /** The copies of nested containers, each of which is copied once however often it occurs. Most arguments have none. */
+  /**
+   * Maps each nested container to its copy, so that a container that occurs twice, or in a cycle, is copied once. The
+   * map is created on demand, because most arguments have no nested container.
+   */
   #copies: Map<object, unknown> | undefined
 
   constructor(root: object) {
@@ -58,7 +70,7 @@ class Copier {
         return this.#array(value as unknown[], depth)
       case 'map': {
         const copy = this.#remember(value, new Map<unknown, unknown>())
-        // Listed first, because a getter of an item may add further ones.
+        // List the entries before copying them. Copying an item may run a getter that adds entries to this map.
         const entries = [...(value as Map<unknown, unknown>)]
         for (const [key, item] of entries) copy.set(this.copy(key, depth + 1), this.copy(item, depth + 1))
         return copy
@@ -98,7 +110,8 @@ class Copier {
     const copy = this.#remember<unknown[]>(value, [])
     for (let at = 0, { length } = value; at < length; at++) {
       const item = value[at]
-      // Billions of holes take no memory, and no call accepts even one.
+      // Leave an array with a hole uncopied, since no call accepts one. An array such as `new Array(4e9)` takes no
+      // memory, but its copy would.
       if (item === undefined && !Object.hasOwn(value, at)) return this.#remember(value, value)
       copy.push(this.copy(item, depth + 1))
     }

@@ -1,9 +1,21 @@
 /**
- * Encodes values, in one pass.
+ * Turns a JavaScript value into the bytes that Concord stores and sends. decode-value.ts does the reverse.
  *
- * A value that could not be decoded to a deeply equal copy is refused; the error names the path to the cause, which
- * is collected while the recursion returns. The bytes depend only on the value: the encodings of two equal values
- * differ at most in the order of their fields. Getters run once each, and their results are stored.
+ * An encoded value is called an envelope. It begins with one byte that tells a scalar (null, a boolean, a number, a
+ * bigint or a string) from a container (an object, array, map, set, date or byte array). For a container, a length
+ * follows. The rest is the body, in which each value begins with a tag, a byte that tells its type. A `Packed` is an
+ * object that holds an envelope, and so stands for a value that is encoded already. docs/internals/value-format.md
+ * gives the details.
+ *
+ * A value is refused if decoding would not give a deeply equal copy. The error names the path to the cause, such as
+ * "value.users[2].save". To keep the normal case fast, that path is built only after a failure: a `Refusal` is thrown,
+ * and each container on the way up adds its step.
+ *
+ * The value is validated and written in one pass, so each getter runs once, and its result is stored. The encodings of
+ * two equal values differ at most in the order of their fields.
+ *
+ * In the functions below, `limit` is the highest `writer.length` that is allowed. `depth` counts nested containers, and
+ * is 1 for the outermost container of a value.
  */
 import { assert } from '../base/assert.ts'
 import { OutgrownError } from './bytes.ts'
@@ -32,11 +44,13 @@ import { bodyBytes, Packed, writeScalar, writeStored } from './stored.ts'
 import { quote } from '../base/quote.ts'
 
 /**
- * Writes the envelope of a value. `maxBytes` limits its body, uncompressed. A `Packed` is written unchanged.
+ * Writes the envelope of a value. `maxBytes` limits the size of its body before compression. A `Packed` is written
+ * unchanged. After one of the following errors, the writer's message is as it was before.
  *
- * Throws, and leaves the writer unchanged (not applied, not retryable): `INVALID_VALUE`, which names the path of the
- * part that cannot be stored (`undefined` as the whole value, functions, symbols and symbol keys, instances of
- * classes, holes in arrays, cycles, more than 64 nested containers); `VALUE_TOO_LARGE` above `maxBytes`.
+ * @throws `INVALID_VALUE` - a part cannot be stored, and the error names its path. This applies to `undefined` as the
+ *   whole value, functions, symbols and symbol keys, instances of classes, holes in arrays, cycles, and more than 64
+ *   nested containers.
+ * @throws `VALUE_TOO_LARGE` - the body exceeds `maxBytes`.
  */
 export function encodeValue(writer: Writer, value: unknown, maxBytes = MAX_VALUE_BYTES): void {
   const start = writer.length
@@ -67,8 +81,9 @@ export function encodeValue(writer: Writer, value: unknown, maxBytes = MAX_VALUE
 }
 
 /**
- * Writes a container that holds values of the store, such as a batch of changes, for another process: it may be larger
- * and deeper than any value, and is never stored. Throws like `encodeValue`.
+ * Writes a record, which is a container that carries values of the store to another process, such as a batch of
+ * changes. A record is never stored, and may be larger and deeper than any value. Its depth starts below 0, so that the
+ * values inside can still have their full depth. Throws like `encodeValue`.
  */
 export function encodeRecord(writer: Writer, record: object, maxBytes: number): void {
   encodeContainer(writer, record, writer.length + 1 + maxBytes, 1 - RECORD_DEPTH)
@@ -121,7 +136,7 @@ function writeAny(writer: Writer, value: unknown, depth: number, limit: number):
   checkSize(writer, limit)
 }
 
-/** One array, object, map, set, date or array of bytes, at nesting level `depth`. */
+/** Writes the tag and the content of one container, whose nesting level is `depth`. */
 function writeContainer(writer: Writer, value: object, depth: number, limit: number): void {
   const kind: Kind | undefined = kindOf(value)
   if (depth > MAX_DEPTH && kind !== 'date' && kind !== 'bytes') throw new Refusal(TOO_DEEP, value)
@@ -153,8 +168,11 @@ function writeContainer(writer: Writer, value: object, depth: number, limit: num
 }
 
 /**
- * A stored value inside a result. Its bytes are copied as they are, unless it could exceed the maximum depth here, or the
- * receiver cannot read a `Buffer`: then it is decoded and encoded again.
+ * Writes an already encoded value inside a container, such as a stored value in the result of a read. Normally its body
+ * is copied without being decoded.
+ *
+ * In two cases it is decoded and encoded again. At a depth above 1, the value's own nesting could exceed the maximum,
+ * which has to be checked. And if the receiver does not know the tag for a `Buffer`, that tag has to be replaced.
  */
 function writePacked(writer: Writer, value: Packed, depth: number, limit: number): void {
   if (depth <= 1 && writer.keepsBuffers) writer.bytes(bodyOf(value))
@@ -255,7 +273,10 @@ const CHANGED = 'a getter has changed this container while it was being stored'
 
 class TooLarge extends Error {}
 
-/** Why a value cannot be stored; collects the path to the cause, innermost first. */
+/**
+ * Says why a value cannot be stored. While it is thrown up through the recursion, it collects the steps of the path to
+ * the cause, and the containers on that path. Both lists begin with the innermost.
+ */
 class Refusal extends Error {
   readonly steps: string[] = []
   readonly ancestors: object[]
@@ -266,7 +287,11 @@ class Refusal extends Error {
   }
 }
 
-/** The error to throw from a container, when storing its content at `step` has thrown `error`. */
+/**
+ * Returns the error that a container rethrows after writing one of its parts has thrown `error`. Adds `step`, such as
+ * ".name" or "[3]", to the path. An error about size passes unchanged. Any other error that is not a `Refusal`, such as
+ * that of a getter, is wrapped in one.
+ */
 function withStep(error: unknown, container: object, step: string): Error {
   if (error instanceof TooLarge || error instanceof OutgrownError) return error
   const refusal = error instanceof Refusal ? error : new Refusal('reading it throws', undefined, error)
@@ -275,6 +300,10 @@ function withStep(error: unknown, container: object, step: string): Error {
   return refusal
 }
 
+/**
+ * Turns a `Refusal` into `INVALID_VALUE`. The encoder does not look for cycles, so a cycle first shows as too deep a
+ * nesting. It is recognized here, by a container that occurs twice on the path.
+ */
 function toCallerError(refusal: Refusal): ConcordError {
   const { steps, ancestors, cause } = refusal
   steps.reverse()

@@ -1,10 +1,16 @@
 /**
- * Slabs that a `Writer` fills again and again: fresh memory costs a page fault for each 4 KiB, and garbage collections.
+ * Lets a `Writer` reuse its memory. A writer encodes messages into large buffers, called slabs, and hands out each
+ * message as a view of a slab. Allocating a fresh slab each time is slow, because fresh memory costs a page fault for
+ * each 4 KiB and causes garbage collections. So a node encodes its commands into slabs from a `SlabPool`.
  *
- * Code that is given a view of a slab may use it until it returns. To use it longer, it calls `holdSlab`, or copies it
- * if it cannot tell for how long. A slab is reused when all its holds are released. One that is never released is left
- * to the garbage collector, so a forgotten release costs only time. A forgotten hold is a bug, which is made visible:
- * slabs are overwritten with invalid bytes before they are reused.
+ * A slab may be reused only when nobody needs its messages any more. The pool knows this by counting holds, as in
+ * reference counting. Code that is given a view of a slab must follow these rules:
+ * - It may use the view until it returns, without a hold.
+ * - To use the view for longer, it calls `holdSlab`, and releases the hold when it has finished.
+ * - If it cannot tell for how long it needs the bytes, it copies them.
+ *
+ * A forgotten release costs only time, because the slab is then left to the garbage collector. A forgotten hold is a
+ * bug. To make that bug visible, a slab is overwritten with invalid bytes before it is reused.
  */
 
 /** Ends a hold. Further calls have no effect. */
@@ -13,18 +19,19 @@ export type Release = () => void
 interface Slab {
   readonly memory: Buffer
   holds: number
-  /** Its pool's set of slabs whose last hold was released. */
+  /** The set `#released` of the slab's pool. The slab is added to it when its last hold is released. */
   readonly released: Set<Slab>
 }
 
-/** Not a valid length, version or tag in any format. */
+/** Fills a slab before it is reused. A run of these bytes is not a valid length, version or tag in any format. */
 const INVALID_BYTE = 0xff
 
+/** Finds the slab behind a view, by the `ArrayBuffer` that they share. */
 const slabs = new WeakMap<ArrayBufferLike, Slab>()
 
 const NOT_HELD: Release = () => {}
 
-/** Keeps `view` valid until the release. Has no effect on memory that is not from a pool. */
+/** Keeps `view` valid until the returned function is called. Has no effect on memory that is not from a pool. */
 export function holdSlab(view: Uint8Array): Release {
   let slab = slabs.get(view.buffer)
   if (slab === undefined) return NOT_HELD
@@ -42,12 +49,14 @@ export const isPooled = (view: Uint8Array): boolean => slabs.has(view.buffer)
 export class SlabPool {
   readonly slabBytes: number
   readonly #maxFree: number
+  /** The slabs whose last hold was released since the last `recycle`. A slab in here may have been held again. */
   readonly #released = new Set<Slab>()
+  /** The slabs that are ready for reuse. There are at most `#maxFree`. */
   readonly #free: Slab[] = []
   /** Ends the writer's hold on the slab that it fills. */
   #releaseCurrent = NOT_HELD
 
-  /** @param maxFree most slabs that wait to be reused. */
+  /** @param maxFree how many slabs may wait for reuse. Further ones are left to the garbage collector. */
   constructor(slabBytes: number, maxFree: number) {
     this.slabBytes = slabBytes
     this.#maxFree = maxFree
@@ -67,7 +76,10 @@ export class SlabPool {
     return slab
   }
 
-  /** Takes back the slabs without holds. Until this call their views stay valid, so it must not interrupt their users. */
+  /**
+   * Overwrites the slabs that nobody holds any more, and makes them available to `next`. Views of a released slab stay
+   * valid until this call. So do not call it while code further up the stack may be using a view without a hold.
+   */
   recycle(): void {
     if (this.#released.size === 0) return
     for (const slab of this.#released) {

@@ -1,12 +1,20 @@
 /**
- * The hooks by which plugins intercept calls or observe the node. Built on tapable.
+ * The hooks through which plugins intercept the store's calls or observe the node. A plugin might use them to refuse a
+ * call, to encrypt values, or to learn of each applied write. The hooks are built on the library tapable. As in
+ * tapable, "to tap" a hook is to add a function to it, and such a function is called a "tap".
  *
- * One field per hook on a sealed object. Plugins never see a tapable hook: each gets its own handle,
- * which knows its name, and may tap only during its `setup`. `seal` sorts all taps once: by `stage`,
- * then by the order of the plugins, then by the order of tapping. `read` taps run in the reverse
- * order, so that what `write` wrapped last is unwrapped first.
+ * The plugin host, which starts and stops a node's plugins, uses this file in three steps:
+ * - `createHooks` creates the empty hooks. The store calls them through the interface `Hooks`.
+ * - `forPlugin` gives each plugin its own handles (`PluginHooks`), so that no plugin sees a tapable hook. A handle
+ *   knows the name of its plugin, and accepts functions only while that plugin's `setup` runs. It merely collects them.
+ * - `seal` sorts the collected functions once, and adds them to the hooks.
  *
- * An intercepting tap that throws refuses the call. An observing tap that throws affects only its own plugin (taps.ts).
+ * Functions run in the order of their option `stage`, then in the order of the plugins, then in the order in which they
+ * were added. The functions of `read` run in reverse. For example, if `write` functions first sign a value and then
+ * encrypt it, the `read` functions first decrypt it and then check the signature.
+ *
+ * If a function of `authorize`, `write` or `read` throws, the call is refused. If a function that only observes throws,
+ * the node and the other plugins carry on. The wrappers in taps.ts implement both rules.
  */
 import { AsyncSeriesWaterfallHook, SyncBailHook, SyncHook } from 'tapable'
 import { ConcordError } from '../errors.ts'
@@ -132,19 +140,25 @@ export interface PluginHooks {
   readonly applied: HookHandle<AppliedTap>
 }
 
-/** The hooks as the store calls them. Synchronous ones can be called without `isUsed()`: an empty one costs nothing. */
+/**
+ * The hooks as the store and the node call them. `isUsed()` is tapable's test of whether a hook has any function. A
+ * synchronous hook can be called without that test, because calling an empty hook costs next to nothing.
+ */
 export interface Hooks {
   readonly authorize: SyncHook<[request: CallRequest]>
   /** Called by `callWrite`, and only if `isUsed()`. */
   readonly write: AsyncSeriesWaterfallHook<[request: WriteRequest]>
   readonly read: ReadTaps
-  /** What `write` and `read` taps do not see. */
+  /**
+   * Not a hook. It recognizes the records that plugins keep among the users' keys, such as the tickets of locks. These
+   * records are hidden from the `write` and `read` functions.
+   */
   readonly records: BuiltinRecords
   /** Called only if `isUsed()`. */
   readonly trace: SyncBailHook<[call: TracedCall], string | undefined>
   /** Called only if `isUsed()`. */
   readonly compress: SyncBailHook<[options: CallOptions], PackingCompressor | undefined>
-  /** `isUsed()` says whether changes need to be built at all. */
+  /** If `isUsed()` is false, the node need not build the batch of changes for this hook. */
   readonly applied: SyncHook<[batch: AppliedBatch]>
   readonly started: SyncHook<[event: NodeEvents['started']]>
   readonly leader: SyncHook<[event: NodeEvents['leader']]>
@@ -152,7 +166,12 @@ export interface Hooks {
   readonly stopped: SyncHook<[event: NodeEvents['stopped']]>
 }
 
-/** Calls the `write` taps. Returns without a promise if every tap was synchronous. */
+/**
+ * Passes a call's writes through the `write` functions, and returns the request as they have changed it. The result is
+ * a promise only if one of the functions was asynchronous.
+ *
+ * Writes of plugins' records (see `Hooks.records`) are taken out first, and are put back in their places afterwards.
+ */
 export function callWrite(hooks: Hooks, request: WriteRequest): WriteRequest | Promise<WriteRequest> {
   const { writes } = request
   if (!writes.some(hooks.records.hidesWrite)) return callWriteTaps(hooks, request)
@@ -170,6 +189,10 @@ export function callWrite(hooks: Hooks, request: WriteRequest): WriteRequest | P
   return rewritten instanceof Promise ? rewritten.then(merge) : merge(rewritten)
 }
 
+/**
+ * Runs the hook `write`. Uses tapable's callback form, so that no promise is needed if all functions finish
+ * synchronously.
+ */
 function callWriteTaps(hooks: Hooks, request: WriteRequest): WriteRequest | Promise<WriteRequest> {
   let settled: { readonly error: Error | null; readonly result: WriteRequest | undefined } | undefined
   let wake: (() => void) | undefined
@@ -197,24 +220,27 @@ export const valuePlugins = ({ write, read }: Hooks): string[] =>
 export interface PluginTaps {
   readonly hooks: PluginHooks
   readonly on: <E extends keyof NodeEvents>(event: E, fn: (event: NodeEvents[E]) => void) => void
-  /** Accepts no more taps. */
+  /** Makes the plugin's handles and `on` refuse further functions. */
   close(): void
 }
 
 export interface HookSet {
   readonly hooks: Hooks
-  /** Must be called once for each plugin, in their order. */
+  /** Creates the handles for one plugin. Must be called once for each plugin, in the order of the plugins. */
   forPlugin(plugin: string): PluginTaps
   /** Sorts all taps and adds them to the hooks. Must be called once. */
   seal(): void
 }
 
 type HookName = Exclude<keyof Hooks, 'records'>
-/** A tap with its position among the others. */
+/** A plugin's hook function, with the options that it was added with. */
 interface PlacedTap extends Tap {
   readonly hook: HookName
   readonly stage: number
-  /** Of the keys that a `read` tap concerns. */
+  /**
+   * A `read` function is called only for keys that start with one of these prefixes. The empty prefix matches every
+   * key.
+   */
   readonly prefixes: readonly string[]
 }
 
@@ -244,6 +270,7 @@ export function createHooks(guard: ObserverGuard): HookSet {
   }
 }
 
+/** Creates the handles of one plugin. They validate each function, and collect it in a new list at the end of `all`. */
 function openTaps(plugin: string, all: PlacedTap[][]): PluginTaps {
   const own: PlacedTap[] = []
   all.push(own)
@@ -291,8 +318,9 @@ function openTaps(plugin: string, all: PlacedTap[][]): PluginTaps {
 }
 
 /**
- * A hook that does not exist, as untyped code may ask for, is reported by name, not as "cannot read
- * properties of undefined".
+ * Wraps the handles so that asking for an unknown hook throws an error that names the hook. A typo in a plugin without
+ * types would otherwise give only "cannot read properties of undefined". `then` and `toJSON` are exempt, because
+ * `await` and `JSON.stringify` look for them.
  */
 function withUnknownHookError(plugin: string, hooks: PluginHooks): PluginHooks {
   return new Proxy(Object.freeze(hooks), {
@@ -318,6 +346,7 @@ function invalidTap(plugin: string, hook: string, why: string): ConcordError {
   })
 }
 
+/** Wraps a `read` function so that it is not called for plugins' records. */
 function readTapOf({ records }: Hooks, tap: PlacedTap): PrefixedTap['call'] {
   const call = wrapRead(tap)
   return (value, request, shown = request) =>
