@@ -213,7 +213,7 @@ function perform(run: Run, command: Command): CommandResult {
       return expire(run, command)
     case 'settings':
       setSettings(machine, command.values, nextRevision(run))
-      return changed(run)
+      return takeRevision(run)
     case 'space':
       return { space: spaceFor(run, command.name).id, revision: machine.revision }
     case 'sliceRegister':
@@ -225,7 +225,7 @@ function perform(run: Run, command: Command): CommandResult {
     case 'slice':
       return commandSlice(run, command)
     case 'restore':
-      return restoredBefore(run)
+      return takeRestoreResult(run)
     default:
       return assertNever(command)
   }
@@ -313,7 +313,7 @@ function spaceFor(run: Run, name: string): Keyspace {
   const id = machine.spaceIds.get(name)
   if (id !== undefined) return machine.spaces.get(id)!
   const space = makeSpace(machine, name, nextRevision(run))
-  changed(run)
+  takeRevision(run)
   return space
 }
 
@@ -323,7 +323,7 @@ function registerSlice(run: Run, name: string, version: number): CommandResult {
   const active = machine.active.get(id)
   if (active === undefined || active.version < version) {
     activateSlice(machine, id, { ...active, name, version }, nextRevision(run))
-    changed(run)
+    takeRevision(run)
   }
   return { space: id, revision: machine.revision }
 }
@@ -353,7 +353,7 @@ function retire(run: Run, name: string): CommandResult {
   if (id === undefined || !machine.active.has(id)) return { retired: false, revision: machine.revision }
   retireSlice(machine, name)
   machine.retiredIndex = run.entry.index
-  return { retired: true, ...changed(run) }
+  return { retired: true, ...takeRevision(run) }
 }
 
 function commandSlice(run: Run, command: Command & { readonly kind: 'slice' }): CommandResult {
@@ -366,7 +366,7 @@ function commandSlice(run: Run, command: Command & { readonly kind: 'slice' }): 
 }
 
 /** An entry can have one restore. A second one is refused, because the first has consumed the staged records. */
-function restoredBefore(run: Run): RestoreDone | Refused {
+function takeRestoreResult(run: Run): RestoreDone | Refused {
   const result = run.restored ?? refusal('INVALID_ARGUMENT', { field: 'restore' })
   run.restored = undefined
   if ('restored' in result) run.effects++
@@ -374,7 +374,7 @@ function restoredBefore(run: Run): RestoreDone | Refused {
 }
 
 /** Takes the next revision of the store, and counts an effect of the current command. */
-function changed(run: Run): { revision: number } {
+function takeRevision(run: Run): { revision: number } {
   run.effects++
   return { revision: ++run.machine.revision }
 }

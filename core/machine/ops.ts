@@ -146,7 +146,7 @@ function holds(space: Keyspace, compare: Compare): boolean {
 /** None of the keys may be due. */
 function runOps(run: Run, space: Keyspace, ops: readonly DecodedOp[]): BatchDone | Refused {
   const { machine } = run
-  const failed = impossible(space, ops, machine.settings.valueBytes)
+  const failed = badIncrement(space, ops, machine.settings.valueBytes)
   if (failed !== undefined) return { revision: machine.revision, results: [], failed }
   const refused = machine.rules === undefined ? undefined : checkRules(run, space, ops)
   if (refused !== undefined) return refused
@@ -169,7 +169,7 @@ function runOps(run: Run, space: Keyspace, ops: readonly DecodedOp[]): BatchDone
  */
 export function checkRules(run: Run, space: Keyspace, ops: readonly DecodedOp[]): Refused | undefined {
   const { valueBytes } = run.machine.settings
-  if (impossible(space, ops, valueBytes) !== undefined) return undefined
+  if (badIncrement(space, ops, valueBytes) !== undefined) return undefined
   return refusalOf(run, space, ops, (current, by) => {
     const sum = add(current ?? zeroLike(by), by, valueBytes)
     assert(typeof sum !== 'string', 'only increments that can be done are checked')
@@ -202,7 +202,7 @@ function runOp(run: Run, space: Keyspace, op: DecodedOp, revision: number, curre
 }
 
 /** The first impossible increment, taking into account the operations before it. */
-function impossible(space: Keyspace, ops: readonly DecodedOp[], maxBytes: number): FailedOp | undefined {
+function badIncrement(space: Keyspace, ops: readonly DecodedOp[], maxBytes: number): FailedOp | undefined {
   if (!ops.some((op) => op.op === 'increment')) return undefined
   const pending = new Map<string, Stored | undefined>()
   for (const [index, op] of ops.entries()) {

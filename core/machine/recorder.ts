@@ -137,10 +137,10 @@ export class Recorder {
   ): void {
     if (!this.#hasRoom()) return
     const inData = this.#mayCopyData && value.lasting && isKeyBefore(value, key)
-    if (!this.#hasHead) this.#begin(revision)
+    if (!this.#hasHead) this.#writeEntryHead(revision)
     if (inData) this.#copyData()
     const flags = inData ? CHANGE_FLAG.inData : 0
-    this.#change(RECORD.put | flags, space, slot, deadline, revision, caller)
+    this.#writeChangeHead(RECORD.put | flags, space, slot, deadline, revision, caller)
     const { writer } = this
     if (inData) {
       writer.varint(value.from - key.length - 1)
@@ -150,13 +150,13 @@ export class Recorder {
       value.buffer.copy(writer.buffer, writer.length, value.from, value.to)
       writer.length += value.bytes
     }
-    if (slot >= 0) this.#previous(space, slot)
+    if (slot >= 0) this.#writePrevious(space, slot)
   }
 
   /** Called before the change is made. */
   touch(space: Keyspace, slot: number, deadline: number, revision: number, caller: Caller): void {
     if (!this.#hasRoom()) return
-    this.#change(RECORD.touch, space, slot, deadline, revision, caller)
+    this.#writeChangeHead(RECORD.touch, space, slot, deadline, revision, caller)
     this.writer.utf8(keyAt(space.columns, slot))
     // This value is never omitted, because it is also the value after the change.
     writeAt(this.writer, space.columns, slot)
@@ -169,9 +169,9 @@ export class Recorder {
   gone(space: Keyspace, slot: number, type: 'delete' | 'expire', revision: number, caller: Caller): void {
     if (!this.#hasRoom()) return
     const known = type === 'expire' ? NO_CALLER : caller
-    this.#change(RECORD[type], space, slot, expiresAt(space, slot), revision, known)
+    this.#writeChangeHead(RECORD[type], space, slot, expiresAt(space, slot), revision, known)
     this.writer.utf8(keyAt(space.columns, slot))
-    this.#previous(space, slot)
+    this.#writePrevious(space, slot)
   }
 
   #hasRoom(): boolean {
@@ -180,7 +180,7 @@ export class Recorder {
   }
 
   /** Writes the value that a change replaces or removes. */
-  #previous({ columns }: Keyspace, slot: number): void {
+  #writePrevious({ columns }: Keyspace, slot: number): void {
     const { writer } = this
     const from = writer.length
     const most = this.#maxPreviousBytes
@@ -214,7 +214,7 @@ export class Recorder {
     writer.bytes(buffer.subarray(copied, length))
   }
 
-  #change(
+  #writeChangeHead(
     kind: number,
     space: Keyspace,
     slot: number,
@@ -222,7 +222,7 @@ export class Recorder {
     revision: number,
     caller: Caller,
   ): void {
-    if (!this.#hasHead) this.#begin(revision)
+    if (!this.#hasHead) this.#writeEntryHead(revision)
     if (caller !== this.#caller) this.#setCaller(caller)
     this.count++
     const { writer } = this
@@ -243,7 +243,7 @@ export class Recorder {
   }
 
   /** Writes what all changes of the entry have in common. */
-  #begin(revision: number): void {
+  #writeEntryHead(revision: number): void {
     const { writer } = this
     this.#hasHead = true
     this.#revision = revision

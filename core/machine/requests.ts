@@ -29,7 +29,7 @@ export function findRequest(machine: Machine, header: CommandHeader): RecordedRe
   const { requests } = machine
   const slot = find(requests, keyOf(header))
   if (slot < 0 || dueAt(requests, slot, machine.clusterTime)) return undefined
-  return open(valueAt(requests, slot))
+  return unpackRequest(valueAt(requests, slot))
 }
 
 export function isFull(machine: Machine): boolean {
@@ -42,7 +42,7 @@ export function remember(machine: Machine, header: CommandHeader, result: Comman
   const key = keyOf(header)
   const old = find(requests, key)
   if (old >= 0) remove(requests, old)
-  const value = encodedOf(seal(header.call, result))
+  const value = encodedOf(packRequest(header.call, result))
   insert(requests, key, value, revision, clusterTime + settings['requests.keepMs'])
 }
 
@@ -64,16 +64,16 @@ function removeDue(machine: Machine, limit: number): void {
 const keyOf = ({ actor = '', requestId }: CommandHeader): string => `${actor.length}:${actor}${requestId}`
 
 /** As a string with one character per byte: stored as a value, it takes only three more bytes. */
-function seal(call: string, result: CommandResult): string {
+function packRequest(call: string, result: CommandResult): string {
   const writer = new Writer(256)
   writer.utf8(call)
   writeResult(writer, result)
   return Buffer.from(writer.take()).toString('latin1')
 }
 
-function open(sealed: unknown): RecordedRequest {
-  if (typeof sealed !== 'string') throw new MalformedError('expected a remembered request', 0)
-  const reader = new Reader(Buffer.from(sealed, 'latin1'))
+function unpackRequest(packed: unknown): RecordedRequest {
+  if (typeof packed !== 'string') throw new MalformedError('expected a remembered request', 0)
+  const reader = new Reader(Buffer.from(packed, 'latin1'))
   const call = reader.utf8()
   const result = readResult(reader)
   reader.finish()

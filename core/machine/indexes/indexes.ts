@@ -108,7 +108,7 @@ export function createIndex(
     definition.unique && machine.users.count > 0 ? { stage: 'add', after: '' } : undefined
   const id = `${owner}/${name}`
   addIndex(machine, id, definition, building)
-  saveIndex(machine, id, revision)
+  writeFact(machine, id, revision)
 }
 
 /** Returns whether the index existed. */
@@ -177,7 +177,7 @@ export function buildIndex(
   if (!hasMore) unique.bound = undefined
   if (hasMore) index.building = { stage: building.stage, after: last }
   else index.building = unique.duplicates === 0 ? undefined : { stage: 'check', after: '' }
-  saveIndex(machine, id, revision)
+  writeFact(machine, id, revision)
   registerIndexes(machine)
   return { state: index.building === undefined ? 'ready' : 'building' }
 }
@@ -246,7 +246,7 @@ function setIndex(machine: Machine, id: string, index: Index): void {
   registerIndexes(machine)
 }
 
-function saveIndex(machine: Machine, id: string, revision: number): void {
+function writeFact(machine: Machine, id: string, revision: number): void {
   const { definition, building } = machine.indexes.get(id)!
   const { prefix, paths, unique, multi } = definition
   const fact: IndexFact = { prefix, paths, unique, multi, ...(building !== undefined && { building }) }
