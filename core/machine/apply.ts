@@ -1,10 +1,23 @@
 /**
- * apply(machine, entry): applies a committed entry. This is the only way in which the replicated state changes.
+ * Applies one committed log entry to the machine, which is the whole replicated state in memory. Every node applies the
+ * same entries in the same order, and must arrive at the same state. The main caller is `core/node/apply.ts`.
  *
- * Total: every command has a result, whatever it contains; for one that cannot be carried out, it is a refusal (H66).
- * An exception stops this node: a command, setting or slice that it does not support, bytes that are not commands, or
- * a bug. `appliedIndex` moves last, so that an entry that was not applied is not skipped. Nothing here reads a clock:
- * time is the entry's clusterTime, the same on every node (H62).
+ * An entry holds a list of commands, such as a put or a transaction. Every command gets a result, whatever it contains.
+ * If a command cannot be carried out, its result is a refusal, not an exception (H66). An exception stops this node. It
+ * means that the node does not support a command, setting or slice, that the bytes are not commands, or that there is a
+ * bug. `appliedIndex` is updated last, so an entry that has thrown does not count as applied.
+ *
+ * Nothing here reads a clock, because the clocks of the nodes differ. The time is the `clusterTime` that the leader
+ * wrote into the entry (H62). Numbers such as H62 refer to docs/internals/hazards.md.
+ *
+ * Terms:
+ * - A space is a separate set of keys. The users' keys are one space, and a plugin can have its own.
+ * - A slot is the number under which a space stores a key's record. -1 means that the key is absent.
+ * - A slice is a plugin's part of the state machine: code that runs here, on every node, for the plugin's commands.
+ * - The revision is a counter for the whole store, which rises with each write.
+ * - A key is due when its TTL has ended. It stays in its space until a command removes it.
+ * - A `Run` is the working state while one entry is applied.
+ * - An effect is a change that a command makes itself. The removal of a due key does not count.
  */
 import { assert, assertNever } from '../base/assert.ts'
 import type { Entry } from '../raft/types.ts'
@@ -38,22 +51,24 @@ import { deleteKey, expireKey, findAndExpire, nextRevision, putKey, touchKey } f
 
 /** An entry as `apply` takes it. */
 export interface CommittedEntry extends Entry {
-  /** Revisions that are left unused before it, because a lost part of the log may have used them. Default 0. */
+  /** How many revisions to skip before this entry, because a lost part of the log may have used them. Default 0. */
   readonly skippedRevisions?: number | undefined
 }
 
 export interface Applied {
   /** One per command of the entry, in order. */
   readonly results: readonly CommandResult[]
-  /** One per changed key, in order; empty unless they were requested. */
+  /** The changes of keys, in order. Empty unless `apply` was called with `wantChanges`. */
   readonly changes: readonly Change[]
-  /** The state hashes of the voters, as the entry lists them, for comparison. */
+  /** The hashes of the voters' states, if the entry lists them. The caller uses them to detect diverging states. */
   readonly table: HashTable | undefined
   /** How many changes the commands have made, in all spaces. */
   readonly effects: number
   /** How often the code of a slice was called. */
   readonly sliceCalls: number
-  /** Users' keys that had changed, which made a transaction fail; absent when there were none. */
+  /**
+   * For each transaction on users' keys whose condition failed, the key of the first failed compare. Absent if none.
+   */
   readonly conflicts?: readonly string[]
   /** The calls of slices that have failed; absent when no slice was called. */
   readonly sliceFailures?: readonly SliceFailure[]
@@ -61,16 +76,21 @@ export interface Applied {
   readonly reportsFailure?: true
 }
 
-/** Leaves room for the revisions that one command can use: no revision is ever inexact. */
+/**
+ * Above this revision, commands are refused. The margin leaves room for the revisions that one command can use, so that
+ * every revision is a safe integer.
+ */
 const LAST_REVISION = Number.MAX_SAFE_INTEGER - 1024
 
 /**
  * Applies the next entry of the log.
  *
- * @param recorder records the changes of the users' keys.
- * @param restored the result of `restoring` for the first restore in the entry. The machine must then be the one that
- * it returned, which after a refusal is the one from before.
- * @param history for an entry that may have been applied before a restart.
+ * @param wantChanges whether to fill `changes` in the result.
+ * @param recorder records the changes of the users' keys for the change log.
+ * @param restored the result of the entry's first restore command, which replaces keys with the keys of a backup. A
+ * restore takes long, so the caller runs it beforehand, in steps, with `restoring`. `machine` must then be the machine
+ * that `restoring` returned. If the restore was refused, that is the original machine.
+ * @param history which calls of slices failed the first time, if the entry may have been applied before a restart.
  *
  * Throws `UnsupportedByThisNode`, `MalformedError`, `PLUGIN_FAILED` for a slice that contradicts `history`, or the
  * exception that a bug causes. The machine must not be used afterwards, and the node stops.
@@ -88,7 +108,8 @@ export function apply(
     `expected the entry after ${machine.appliedIndex}, found ${entry.index}`,
   )
   const commands = entry.kind === 'commands' ? decodeCommands(entry.data) : []
-  // The leader's timestamps never decrease. If one did, the machine's time would be wrong permanently.
+  // The leader's timestamps never decrease. The maximum is a precaution, because a timestamp that went back would make
+  // the machine's time wrong permanently.
   machine.clusterTime = Math.max(machine.clusterTime, entry.clusterTime)
   machine.wallTime = entry.wallTime
   if (entry.skippedRevisions !== undefined) machine.revision += entry.skippedRevisions
@@ -145,14 +166,19 @@ function applyCommand(run: Run, command: Command): CommandResult {
   run.effects = 0
   if (machine.revision > LAST_REVISION) return refusal('REVISION_EXHAUSTED', { revision: machine.revision })
   const { rights, requestId } = command.header
-  // The rights of a restore were checked before it began, and the restore may have replaced the tokens themselves.
+  // `restoring` has checked the rights of a restore before it began. A second check here could fail wrongly, because
+  // the restore may have replaced the caller's token.
   if (rights !== undefined && command.kind !== 'restore' && !rightsHold(machine, rights))
     return refusal('RIGHTS_CHANGED', {})
   if (requestId !== undefined) return performOnce(run, command)
   return checkGuard(machine, command.header) ?? perform(run, command)
 }
 
-/** The refusal of a command with a guard that does not hold. A key that is due stays: a refused command changes nothing. */
+/**
+ * Returns a refusal unless all guards of the command hold. A guard names a key of the users, and holds if that key
+ * exists, is not due, and was created at the given revision. A due key is not removed here, so a failed guard changes
+ * no key.
+ */
 function checkGuard({ users, clusterTime }: Machine, { guard }: Header): Refused | undefined {
   if (guard === undefined) return undefined
   for (const { key, createRevision } of listGuards(guard)) {
@@ -166,7 +192,10 @@ function checkGuard({ users, clusterTime }: Machine, { guard }: Header): Refused
   return undefined
 }
 
-/** Whether the key that authorized a command is still at the same revision. */
+/**
+ * Whether the key that authorized a command, such as the record of the caller's token, is unchanged since the
+ * permissions were checked. Revision 0 stands for an absent key.
+ */
 export function rightsHold(machine: Machine, { space: id, key, revision }: RightsRevision): boolean {
   const space = spaceOf(machine, id)
   const slot = space === undefined ? -1 : find(space, key)
@@ -174,8 +203,11 @@ export function rightsHold(machine: Machine, { space: id, key, revision }: Right
 }
 
 /**
- * Looks up the request id before anything is evaluated, including the guard: the retry of an applied command must not be
- * refused. Only an attempt that took effect is stored.
+ * Performs a command that has a request id. If a command with that id has already taken effect, returns its stored
+ * result instead.
+ *
+ * The id is looked up before the guard is checked. The guard may have stopped holding since the first attempt, and the
+ * retry of an applied command must not be refused for that. Only an attempt that had an effect is stored.
  */
 function performOnce(run: Run, command: Command): CommandResult {
   const { machine } = run
@@ -284,11 +316,17 @@ function performOnKeys(
   }
 }
 
-/** Costs nothing when there are no rules. */
+/**
+ * Checks one operation against the rules, which are the unique indexes and the slices that observe users' keys. Returns
+ * at once if the machine has no rules.
+ */
 const checkOneRule = (run: Run, space: Keyspace, op: DecodedOp): Refused | undefined =>
   run.machine.rules === undefined ? undefined : checkRules(run, space, [op])
 
-/** Removes keys that are due, as one change. Has no effect if the command was decided in another term (H23). */
+/**
+ * Removes the listed keys that are still due, all at one revision. The leader proposes this command. It does nothing if
+ * it entered the log in another term than the term in which the leader chose the keys (H23).
+ */
 function expire(run: Run, command: Command & { readonly kind: 'expire' }): CommandResult {
   const { machine, entry } = run
   const { keys } = command
@@ -308,6 +346,7 @@ function expire(run: Run, command: Command & { readonly kind: 'expire' }): Comma
   return { expired, revision: machine.revision }
 }
 
+/** Returns the space with this name, and creates it if necessary. */
 function spaceFor(run: Run, name: string): Keyspace {
   const { machine } = run
   const id = machine.spaceIds.get(name)
@@ -317,6 +356,7 @@ function spaceFor(run: Run, name: string): Keyspace {
   return space
 }
 
+/** Makes a slice active, which means part of the replicated state, or raises its version. */
 function registerSlice(run: Run, name: string, version: number): CommandResult {
   const { machine } = run
   const { id } = spaceFor(run, name)
@@ -328,7 +368,10 @@ function registerSlice(run: Run, name: string, version: number): CommandResult {
   return { space: id, revision: machine.revision }
 }
 
-/** Changes nothing if the settings are in effect already: several members may propose them at the same time. */
+/**
+ * Like `registerSlice`, but also sets the slice's settings, which the slice may refuse. Changes nothing if the version
+ * and the settings are already in effect, because several members may propose them at the same time.
+ */
 function configureSlice(run: Run, command: Command & { readonly kind: 'sliceConfigure' }): CommandResult {
   const { machine } = run
   const { name } = command
@@ -347,6 +390,7 @@ function configureSlice(run: Run, command: Command & { readonly kind: 'sliceConf
   return { space: space.id, revision: machine.revision }
 }
 
+/** Makes a slice inactive, so that nodes no longer need its code. The keys in its space stay. */
 function retire(run: Run, name: string): CommandResult {
   const { machine } = run
   const id = machine.spaceIds.get(name)
@@ -356,6 +400,7 @@ function retire(run: Run, name: string): CommandResult {
   return { retired: true, ...takeRevision(run) }
 }
 
+/** Passes a plugin's command to the slice that owns the space in the command's header. */
 function commandSlice(run: Run, command: Command & { readonly kind: 'slice' }): CommandResult {
   const { machine } = run
   const id = command.header.space
@@ -365,7 +410,10 @@ function commandSlice(run: Run, command: Command & { readonly kind: 'slice' }): 
   return runSlice(run, machine.spaces.get(id)!, active, command)
 }
 
-/** An entry can have one restore. A second one is refused, because the first has consumed the staged records. */
+/**
+ * Returns the result of the restore that ran before `apply` was called. A second restore command in the same entry is
+ * refused, because the first has used up the records that were uploaded for the restore.
+ */
 function takeRestoreResult(run: Run): RestoreDone | Refused {
   const result = run.restored ?? refusal('INVALID_ARGUMENT', { field: 'restore' })
   run.restored = undefined

@@ -1,6 +1,13 @@
 /**
- * Estimates the memory of the state, and what a command would add to it. The estimates depend only on the data, not on
- * the garbage collector: they are the same on every member, and fall as soon as keys are deleted.
+ * Estimates how much memory the replicated state takes, and how much a command would add. The main user is the memory
+ * quota, which refuses writes before the process runs out of memory.
+ *
+ * The estimates are computed from the data, not measured from the process. So they do not depend on the garbage
+ * collector, and fall as soon as keys are deleted. Members with the same keys get the same estimate for them. Only the
+ * part for indexes can differ, because each node updates its indexes at its own pace.
+ *
+ * The machine is the whole replicated state. It consists of spaces, which are separate sets of keys, such as the users'
+ * keys or a plugin's keys.
  */
 import { storedBytes } from '../codec/stored.ts'
 import { MAX_CELL_BYTES } from './keyspace/arena.ts'
@@ -16,23 +23,28 @@ export interface MemoryUse {
   heapBytes: number
 }
 
-/** For each key, outside of the heap: its row, its slots in the table and deadline index, its cell header. */
+/**
+ * The fixed cost of a key outside V8's heap: its row of fields, its entries in the hash table and among the deadlines,
+ * and the header in front of its value.
+ */
 const RECORD_BYTES = 72
-/** The objects on the heap behind a value that has memory of its own. */
+/**
+ * A value above `MAX_CELL_BYTES` gets a buffer of its own. This is what the objects for that buffer take on the heap.
+ */
 const LARGE_VALUE_HEAP_BYTES = 200
 /** The encoded size of a counter that `increment` creates. */
 const COUNTER_BYTES = 9
 
 export const noUse = (): MemoryUse => ({ bytes: 0, heapBytes: 0 })
 
-/** Adds `other`, or with `sign` -1 subtracts it. */
+/** Adds `other` to `use`, or with `sign` -1 subtracts it. Changes `use`, and returns it. */
 export function addUse(use: MemoryUse, other: Readonly<MemoryUse>, sign: 1 | -1 = 1): MemoryUse {
   use.bytes += sign * other.bytes
   use.heapBytes += sign * other.heapBytes
   return use
 }
 
-/** The cost is proportional to the number of spaces and indexes. */
+/** Estimates the whole state. This reads only counters, so its cost grows with the number of spaces and indexes. */
 export function memoryUse(machine: Machine): MemoryUse {
   const use = noUse()
   for (const space of machine.spaces.values()) addUse(use, memoryUseOfSpace(space))
@@ -48,7 +60,7 @@ export function memoryUseOfSpace({ count, order, columns }: Keyspace): MemoryUse
   return { bytes: heapBytes + count * RECORD_BYTES + columns.arena.liveBytes + columns.largeBytes, heapBytes }
 }
 
-/** The keys with this prefix. Stops counting beyond `maxBytes`, which bounds the cost. */
+/** Estimates the keys with this prefix by scanning them. Stops once the sum exceeds `maxBytes`, to bound the cost. */
 export function memoryUseOfPrefix(space: Keyspace, prefix: string, maxBytes: number): MemoryUse {
   const use = noUse()
   for (const { key, value } of scan(space, { prefix })) {
@@ -57,15 +69,18 @@ export function memoryUseOfPrefix(space: Keyspace, prefix: string, maxBytes: num
   return use
 }
 
-/** One key with a value of this encoded size. */
+/** Estimates one key whose encoded value has `valueBytes` bytes. */
 export function memoryUseOfRecord(key: string, valueBytes: number): MemoryUse {
   const heapBytes = heapBytesOf(key) + (valueBytes > MAX_CELL_BYTES ? LARGE_VALUE_HEAP_BYTES : 0)
   return { bytes: heapBytes + RECORD_BYTES + valueBytes, heapBytes }
 }
 
 /**
- * What the command would add to the present state; below 0 where it frees more than it adds. For a transaction, that of
- * the branch that adds more. A slice decides what its command stores, so the size of the command is the estimate.
+ * Estimates what a command would add to the present state. The result is negative if its operations free more than they
+ * add. A single delete counts as 0. A transaction counts as the branch that adds more.
+ *
+ * A command of the kind `slice` is run by a plugin's code, so what it will store is unknown. It counts as one key with
+ * a value of the command's size.
  */
 export function growthBy(machine: Machine, command: Command): MemoryUse {
   const space = spaceOf(machine, command.header.space)
@@ -95,7 +110,7 @@ const ABSENT = -1
 
 function growthByOps(space: Keyspace, ops: readonly DecodedOp[]): MemoryUse {
   const growth = noUse()
-  /** The sizes of the values after the operations so far: a key may occur more than once. */
+  /** The size of each key's value after the operations so far. Needed because a key may occur more than once. */
   const written = new Map<string, number>()
   for (const op of ops) {
     if (op.op === 'get' || op.op === 'touch') continue

@@ -1,10 +1,18 @@
 /**
- * Increments, batches and transactions. A batch or a transaction is one command with one revision, and is applied
- * completely or not at all (H73).
+ * Applies increments, batches and transactions, for apply.ts. A batch is a list of operations on keys. A transaction
+ * first compares the revisions of some keys with expected revisions, and then runs one of two such lists. A key's
+ * revision is the value of the store's write counter at the key's last change.
  *
- * Everything that could fail in the middle is checked before the first change: sizes, counts, and increments of
- * values that are not numbers. Keys that are due are removed first, together and at a revision of their own, so that
- * no operation finds one.
+ * The operations of one command share one new revision, and are applied completely or not at all (H73 in
+ * docs/internals/hazards.md). There is no rollback. Instead, everything that could fail in the middle is checked before
+ * the first operation runs: sizes, counts, increments of values that are not numbers, and the rules. The rules are the
+ * unique indexes, and the plugins that observe changes and may refuse them.
+ *
+ * A key is "due" if its TTL has ended but it is still stored. The due keys among the compares and the chosen operations
+ * are removed first, at an earlier revision than the operations, so that no operation finds one.
+ *
+ * A space is a set of keys, such as the users' keys. A slot is the number under which a space stores a key's record, or
+ * -1 for an absent key. A `Run` is the working state while one log entry is applied.
  */
 import { assert, assertNever } from '../base/assert.ts'
 import type { Stored } from '../codec/index.ts'
@@ -37,7 +45,7 @@ import {
   touchKey,
 } from './write.ts'
 
-/** Maximum size of the results of `get` operations in the request table. */
+/** The maximum size of the values in a result that is stored for retries. See `checkResultSize`. */
 const REMEMBERED_BYTES = 64 * 1024
 
 export function applyBatch(run: Run, space: Keyspace, ops: readonly DecodedOp[]): BatchDone | Refused {
@@ -64,21 +72,22 @@ export function applyTxn(
   if (index < 0) {
     const done = runOps(run, space, branch)
     if ('refused' in done) return done
-    // Spreading an object would take a tenth of a conditional put.
+    // The usual result is built field by field, because a spread would take a tenth of a conditional put's time.
     const { revision, results, failed } = done
     return failed === undefined ? { succeeded: true, revision, results } : { succeeded: true, ...done }
   }
   if (run.header.space === USERS) (run.conflicts ??= []).push(compares[index]!.key)
-  // Read before the failure operations change the key that was compared.
+  // Read the conflicting record now, because the operations in `failure` may change that key.
   const conflict = { index, current: findRecord(space, compares[index]!.key) }
   const done = runOps(run, space, branch)
   return 'refused' in done ? done : { succeeded: false, ...done, conflict }
 }
 
 /**
- * Adds to a number; `slot` -1 counts as 0, of the type of `by`. A counter keeps its type: a whole number is added to
- * a bigint exactly, and a bigint to a number if the sum is a safe integer. When the increment is impossible, nothing
- * changes.
+ * Adds `by` to the counter in `slot`. An absent key counts as 0, of the same type as `by`.
+ *
+ * A counter keeps its type. A whole number is added to a bigint exactly. A bigint is added to a number only if the sum
+ * is a safe integer. If the increment is impossible, nothing changes, and the result gives the reason.
  */
 export function increment(
   run: Run,
@@ -98,8 +107,13 @@ export function increment(
 }
 
 /**
- * A refusal when the result of a command could be larger than the request table should store. Decided before anything
- * is evaluated, by the sizes of all values that its `get`s and its conflict could return.
+ * Refuses a command with a request id if its result could be too large to store. The request table keeps such results
+ * in memory, to answer retries.
+ *
+ * The check runs before the command does, so it assumes the worst case. Each `get` in either branch counts with the
+ * key's present value or the command's largest put, whichever is larger. A failed transaction also returns the
+ * conflicting record, so the largest compared value is added. That is left out if `failure` is empty, because a command
+ * that changes nothing is not stored.
  */
 export function checkResultSize(machine: Machine, command: Command): Refused | undefined {
   if (command.kind !== 'txn' && command.kind !== 'batch') return undefined
@@ -143,7 +157,7 @@ function holds(space: Keyspace, compare: Compare): boolean {
   return conditionRevision(space, find(space, compare.key)) === compare.revision
 }
 
-/** None of the keys may be due. */
+/** Checks the operations, and then runs all of them at one revision. The caller must have removed their due keys. */
 function runOps(run: Run, space: Keyspace, ops: readonly DecodedOp[]): BatchDone | Refused {
   const { machine } = run
   const failed = badIncrement(space, ops, machine.settings.valueBytes)
@@ -163,9 +177,11 @@ function runOps(run: Run, space: Keyspace, ops: readonly DecodedOp[]): BatchDone
 }
 
 /**
- * The refusal of these operations by the machine's rules; undefined when there is none, and then the operations must
- * be run next. None of their keys may be due. Operations with an impossible increment are not checked, because they
- * fail for that reason.
+ * Checks operations against the machine's rules, and returns the refusal if there is one. Otherwise the caller must run
+ * the operations next, because observing plugins have already made their own writes for them.
+ *
+ * The caller must have removed the operations' due keys. If an increment is impossible, the rules are not checked,
+ * because the operations will fail anyway.
  */
 export function checkRules(run: Run, space: Keyspace, ops: readonly DecodedOp[]): Refused | undefined {
   const { valueBytes } = run.machine.settings
@@ -177,7 +193,10 @@ export function checkRules(run: Run, space: Keyspace, ops: readonly DecodedOp[])
   })
 }
 
-/** `current` is the revision of the store, for an operation that changes nothing. */
+/**
+ * Runs one operation. A change is made at `revision`. A delete or touch that finds no key reports `current` instead,
+ * which is the store's revision after the operations so far.
+ */
 function runOp(run: Run, space: Keyspace, op: DecodedOp, revision: number, current: number): OpResult {
   const slot = find(space, op.key)
   switch (op.op) {
@@ -201,7 +220,10 @@ function runOp(run: Run, space: Keyspace, op: DecodedOp, revision: number, curre
   }
 }
 
-/** The first impossible increment, taking into account the operations before it. */
+/**
+ * Finds the first increment that would fail, without changing anything. Takes the earlier operations into account: for
+ * example, an increment fails after a put of a string to the same key.
+ */
 function badIncrement(space: Keyspace, ops: readonly DecodedOp[], maxBytes: number): FailedOp | undefined {
   if (!ops.some((op) => op.op === 'increment')) return undefined
   const pending = new Map<string, Stored | undefined>()
@@ -223,7 +245,7 @@ function badIncrement(space: Keyspace, ops: readonly DecodedOp[], maxBytes: numb
 
 const zeroLike = (by: number | bigint): number | bigint => (typeof by === 'bigint' ? 0n : 0)
 
-/** The sum, in the type of `current`, or why there is none. */
+/** Returns the sum, in the type of `current`. If the addition is impossible, returns the reason as a string. */
 export function add(
   current: Stored,
   by: number | bigint,

@@ -1,9 +1,24 @@
 /**
- * Records the changes of the users' keys as bytes, in `apply`, where each change is made: the same on every node, for
- * every kind of write (H72). `recorded.ts` decodes them.
+ * Writes down each change of the users' keys as bytes, for the change log, from which readers get past changes. The
+ * Raft log cannot serve that purpose, because a command says neither whether it took effect nor which value it
+ * replaced. So write.ts calls the `Recorder` just before it changes a key, whatever the kind of write. recorded.ts
+ * decodes the bytes.
  *
- * The entry already contains most of a plain put. So its data is copied once, as a whole, and the record of a put
- * refers to the key and the value in it: copying both for each change would cost several times as much.
+ * The output is a sequence of records, whose first byte gives their type (`RECORD`). One log entry produces:
+ * - an `entry` record, with the entry's times and first revision (the revision is the store's write counter);
+ * - a `caller` record, whenever the actor, request id or trace differs from the previous change's;
+ * - at most one `data` record, with a copy of the entry's data;
+ * - a `put`, `touch`, `delete` or `expire` record for each change, with the key's previous value if it had one.
+ *
+ * The `data` record saves time. The entry already contains the key and the value of a plain put. So the entry's data is
+ * copied once, as a whole, and the record of each put only points into that copy. Copying key and value for each change
+ * would cost several times as much.
+ *
+ * A small entry can replace or delete very large values. If its records grow too large, previous values are omitted. If
+ * they still exceed `MAX_ENTRY_BYTES`, the recorder gives up on the entry, and sets `isTooLarge`.
+ *
+ * In the parameters, `space` is the set of the users' keys, and `slot` is the number of a key's record in it. A
+ * deadline is the time at which a key expires, or 0.
  */
 import { Writer } from '../codec/bytes.ts'
 import { BROTLI } from '../codec/format.ts'
@@ -21,16 +36,23 @@ export const RECORD = { put: 0, touch: 1, delete: 2, expire: 3, entry: 4, data: 
 export const CHANGE_FLAG = { deadline: 8, previous: 16, inData: 32 } as const
 /** Flags of a caller: which of its fields are known. */
 export const CALLER_FLAG = { actor: 8, requestId: 16, trace: 32 } as const
-/** The first byte of a `RestoreMark`. Earlier versions take it for data to which no change refers. COMPAT(data, a02cb9ec) */
+/**
+ * The first byte of a `RestoreMark`. Earlier versions read the mark as a `data` record to which no change points, and
+ * so ignore it. COMPAT(data, a02cb9ec)
+ */
 export const RESTORE_MARK = RECORD.data | 8
 
 /**
- * Stands for a previous value that was omitted: a compressed value without data, which no encoder writes. Earlier versions
- * read the rest of the change, and fail only if they decode this value. COMPAT(data, 37fcb066)
+ * Is written in place of a previous value that was omitted. It has the form of a compressed value without data, which
+ * no encoder writes. Earlier versions can read the rest of the change, and fail only if they decode this value.
+ * COMPAT(data, 37fcb066)
  */
 export const OMITTED: Buffer = Buffer.from([BROTLI, 1, 0])
 
-/** Stands for the changes of a restore, which are not recorded one by one. Only as the first record of a block. */
+/**
+ * Stands for all changes that the restore of a backup has made, which are not recorded one by one. The change log is
+ * stored in blocks, and a mark may only be the first record of a block.
+ */
 export interface RestoreMark {
   /** Revision of the store before the restore. */
   readonly after: number
@@ -44,7 +66,8 @@ export function writeRestoreMark(writer: Writer, { after, revision, prefix }: Re
   const body = new Writer(64)
   body.varint(after)
   body.varint(revision)
-  // A prefix that ends inside a surrogate pair has no UTF-8, and the shorter one covers its keys.
+  // A prefix that ends in the middle of a surrogate pair cannot be encoded as UTF-8. So drop its last code unit. The
+  // shorter prefix still covers all of the keys.
   body.utf8(prefix.isWellFormed() ? prefix : prefix.slice(0, -1).toWellFormed())
   writer.u8(RESTORE_MARK)
   writer.varint(body.length)
@@ -52,14 +75,14 @@ export function writeRestoreMark(writer: Writer, { after, revision, prefix }: Re
 }
 
 /**
- * Maximum size of the records of one entry, including the values that it replaces: with 500 values of up to 16 MiB
- * they could exceed the available memory. The same on every node.
+ * The maximum size of the records of one entry, including the previous values. Without a limit, an entry that replaces
+ * 500 values of 16 MiB could exhaust the memory. The limit is the same on every node.
  */
 const MAX_ENTRY_BYTES = 64 * 1024 * 1024
 /**
- * The sizes above which previous values are omitted when an entry's records exceed their limit: first `LARGE_VALUE_BYTES`,
- * and if that is not enough, `SMALL_VALUE_BYTES`. Smaller values stay, because the entry may also have the writes of other
- * callers.
+ * When an entry's records exceed their limit, the previous values above `LARGE_VALUE_BYTES` are omitted. If that is not
+ * enough, the values above `SMALL_VALUE_BYTES` are omitted too. Smaller values stay, because the entry may also contain
+ * the writes of other callers, which should not lose their previous values.
  */
 const LARGE_VALUE_BYTES = 4096
 const SMALL_VALUE_BYTES = 128
@@ -70,20 +93,27 @@ const MAX_HEAD_BYTES = 1 + 8 + 4 * 8
 const NO_CALLER = { actor: undefined, requestId: undefined, trace: undefined }
 type Caller = Pick<CommandHeader, 'actor' | 'requestId' | 'trace'>
 
+/**
+ * Records one entry at a time. `begin` starts an entry, whose records are then the bytes of `writer` from `#start` on.
+ * If the entry has any records, the first is its `entry` record.
+ */
 export class Recorder {
   /** Where the records are written. May be replaced between two entries. */
   writer: Writer
-  /** The changes of the current entry exceed the limit even without previous values; its records are incomplete. */
+  /** True if the current entry's records have exceeded `MAX_ENTRY_BYTES`, so that later changes were not recorded. */
   isTooLarge = false
-  /** A further limit on the size of an entry's records, above which previous values are omitted. It may change between entries. */
+  /**
+   * Previous values are omitted once an entry's records exceed this size, or `MAX_ENTRY_BYTES` if that is less. Before
+   * each entry, the change log sets it according to how many more bytes may wait to be written.
+   */
   roomBytes = MAX_ENTRY_BYTES
   /** Number of changes recorded so far. */
   count = 0
   #entry: Entry | undefined
   #clusterTime = 0
-  /** Start of the entry's records. */
+  /** The offset in `writer` at which the current entry's records begin. */
   #start = 0
-  /** Revision of the previous record, or in the entry header. */
+  /** The revision of the last change or `entry` record. The next change stores only its difference from this. */
   #revision = 0
   #hasHead = false
   #hasData = false
@@ -91,7 +121,7 @@ export class Recorder {
   #caller: Caller = NO_CALLER
   /** The size above which previous values are omitted from the current entry. */
   #maxPreviousBytes = Infinity
-  /** Where `writer` has the entry's previous values above `SMALL_VALUE_BYTES`. */
+  /** The positions in `writer` of the current entry's previous values that are above `SMALL_VALUE_BYTES`. */
   #omittable: { readonly from: number; readonly bytes: number }[] = []
 
   constructor(writer: Writer) {
@@ -109,9 +139,10 @@ export class Recorder {
   }
 
   /**
-   * Starts an entry. Nothing is written unless it changes users' keys.
+   * Starts an entry. Nothing is written unless the entry changes users' keys.
    *
-   * @param mayCopyData false if the entry has commands of plugins, whose values must not take up the history.
+   * @param mayCopyData whether a `data` record is allowed. False if the entry also has commands for the keys of
+   * plugins, because their values must not take up room in the change log.
    */
   begin(entry: Entry, clusterTime: number, mayCopyData: boolean): void {
     this.#mayCopyData = mayCopyData
@@ -125,7 +156,7 @@ export class Recorder {
     if (this.#omittable.length > 0) this.#omittable = []
   }
 
-  /** Called before the change is made. `slot` is that of the key, or -1. */
+  /** Records that a key is set. Call this before the change is made. `slot` is -1 for a new key. */
   put(
     space: Keyspace,
     slot: number,
@@ -153,7 +184,7 @@ export class Recorder {
     if (slot >= 0) this.#writePrevious(space, slot)
   }
 
-  /** Called before the change is made. */
+  /** Records that a key gets a new deadline. Call this before the change is made. */
   touch(space: Keyspace, slot: number, deadline: number, revision: number, caller: Caller): void {
     if (!this.#hasRoom()) return
     this.#writeChangeHead(RECORD.touch, space, slot, deadline, revision, caller)
@@ -163,8 +194,8 @@ export class Recorder {
   }
 
   /**
-   * Called before the key is removed. An expired key has no caller: it expires because of its deadline, not because
-   * of the command that found it.
+   * Records that a key is deleted or expires. Call this before the key is removed. An expiry is recorded without a
+   * caller, because its cause is the deadline, not the command that happened to find the key.
    */
   gone(space: Keyspace, slot: number, type: 'delete' | 'expire', revision: number, caller: Caller): void {
     if (!this.#hasRoom()) return
@@ -179,7 +210,7 @@ export class Recorder {
     return !this.isTooLarge
   }
 
-  /** Writes the value that a change replaces or removes. */
+  /** Writes the value that a change replaces or removes. Begins to omit such values if the records grow too large. */
   #writePrevious({ columns }: Keyspace, slot: number): void {
     const { writer } = this
     const from = writer.length
@@ -193,7 +224,7 @@ export class Recorder {
     if (writer.length > end) this.#omitAbove(SMALL_VALUE_BYTES)
   }
 
-  /** Omits the entry's previous values above a size: those that have been written, and those that follow. */
+  /** Omits the current entry's previous values above `maxBytes`, both the values already written and later ones. */
   #omitAbove(maxBytes: number): void {
     if (this.#maxPreviousBytes <= maxBytes) return
     this.#maxPreviousBytes = maxBytes
@@ -201,7 +232,8 @@ export class Recorder {
     const { buffer, length } = writer
     const written = this.#omittable
     this.#omittable = []
-    // A new buffer releases the large one, and leaves readers the bytes of earlier entries.
+    // Copy into a new buffer instead of moving bytes in place. That frees the large buffer, and does not disturb
+    // readers that still use it for the bytes of earlier entries.
     writer.buffer = Buffer.alloc(0)
     writer.length = 0
     let copied = 0
@@ -214,6 +246,11 @@ export class Recorder {
     writer.bytes(buffer.subarray(copied, length))
   }
 
+  /**
+   * Writes the part of a change that precedes its key: type and flags, revision, and the deadline if there is one. For
+   * an existing key, its old revision, creation revision and version follow. Revisions are written as differences,
+   * which take fewer bytes. An `entry` and a `caller` record are written first where needed.
+   */
   #writeChangeHead(
     kind: number,
     space: Keyspace,
@@ -242,7 +279,7 @@ export class Recorder {
     writer.length = at
   }
 
-  /** Writes what all changes of the entry have in common. */
+  /** Writes the `entry` record, with what all changes of the entry have in common. */
   #writeEntryHead(revision: number): void {
     const { writer } = this
     this.#hasHead = true
@@ -254,6 +291,7 @@ export class Recorder {
     writer.varint(revision)
   }
 
+  /** Writes the `data` record, unless the entry already has one. */
   #copyData(): void {
     if (this.#hasData) return
     this.#hasData = true
@@ -263,6 +301,7 @@ export class Recorder {
     this.writer.bytes(data)
   }
 
+  /** Writes a `caller` record, unless the caller has the same fields as the previous caller. */
   #setCaller(caller: Caller): void {
     const { actor, requestId, trace } = caller
     const before = this.#caller
@@ -294,8 +333,11 @@ function writeVarint(buffer: Buffer, from: number, value: number): number {
 }
 
 /**
- * Whether an ASCII key, preceded by its length in one byte, stands directly before the value. If as many bytes as the
- * key has characters are below 128, they can only be the whole key: the last byte of any other character is above.
+ * Whether a put's key is ASCII and has at most 127 characters. In the entry's data, the key then takes exactly
+ * `key.length + 1` bytes directly before the value: one byte for its length, and one for each character.
+ *
+ * It is enough to check the `key.length` bytes before the value. If the key had any character outside ASCII, one of
+ * those bytes would be above 127.
  */
 function isKeyBefore({ buffer, from }: Encoded, key: string): boolean {
   const { length } = key

@@ -1,10 +1,17 @@
 /**
- * The request table: the request ids that have taken effect, with their results, so that a command is applied only
- * once when it is retried (section 6.3 of the Raft thesis, by id instead of by session). It is a space like any
- * other: the key is actor and id, the value the call's fingerprint and the result, the deadline the time at which the
- * id is removed.
+ * Makes sure that a retried write is applied only once. A caller that gets no answer cannot know whether its write took
+ * effect, so it sends the write again with the same request id. The request table remembers the ids that have taken
+ * effect, with their results. apply.ts answers a retry from this table. This follows section 6.3 of the Raft thesis,
+ * but by request id instead of by client session.
  *
- * When the table is full, new ids are refused. No id is removed early: each is kept for as long as promised.
+ * The table is a space, a set of keys in the replicated state, so it is the same on every node and is part of
+ * snapshots. Each request is one key:
+ * - The key consists of the actor (the authenticated caller) and the request id.
+ * - The value holds the result and a fingerprint of the call, which reveals an id that is reused for another write.
+ * - The key's deadline is the time at which the id expires. An expired key is called "due".
+ *
+ * When the table is full, writes with new ids are refused. No id is removed early to make room, because a retry with
+ * that id would then be applied twice.
  */
 import { MalformedError, Reader, Writer } from '../codec/bytes.ts'
 import { encodedOf } from '../codec/index.ts'
@@ -14,7 +21,10 @@ import type { Machine } from './machine.ts'
 import { readResult, writeResult } from './commands/result-bytes.ts'
 import type { CommandResult } from './commands/result.ts'
 
-/** How many expired ids are removed at each entry, and at each new id: twice as many as can be added. */
+/**
+ * How many expired ids are removed at most for each log entry, and for each new id. A new id adds one key and removes
+ * up to two, so the removal keeps up with any rate of requests.
+ */
 const PER_ENTRY = 16
 const PER_REQUEST = 2
 
@@ -32,11 +42,13 @@ export function findRequest(machine: Machine, header: CommandHeader): RecordedRe
   return unpackRequest(valueAt(requests, slot))
 }
 
+/** Whether the table has no room for a new id. Removes a few expired ids first, so this changes the state. */
 export function isFull(machine: Machine): boolean {
   removeDue(machine, PER_REQUEST)
   return machine.requests.count >= machine.settings['requests.max']
 }
 
+/** Stores the result of a request that has taken effect. Replaces an expired record of the same id, if there is one. */
 export function remember(machine: Machine, header: CommandHeader, result: CommandResult): void {
   const { requests, clusterTime, settings, revision } = machine
   const key = keyOf(header)
@@ -46,7 +58,7 @@ export function remember(machine: Machine, header: CommandHeader, result: Comman
   insert(requests, key, value, revision, clusterTime + settings['requests.keepMs'])
 }
 
-/** Called for every entry, so that the table empties when no new ids arrive. */
+/** Removes a few expired ids. Called for every log entry, so that the table also empties when no new ids arrive. */
 export function removeExpired(machine: Machine): void {
   removeDue(machine, PER_ENTRY)
 }
@@ -63,7 +75,10 @@ function removeDue(machine: Machine, limit: number): void {
 /** The length prefix prevents two pairs of actor and id from having the same key. */
 const keyOf = ({ actor = '', requestId }: CommandHeader): string => `${actor.length}:${actor}${requestId}`
 
-/** As a string with one character per byte: stored as a value, it takes only three more bytes. */
+/**
+ * Encodes the fingerprint and the result as a string with one character per byte. Stored as a value, such a string
+ * takes only three bytes more than its content.
+ */
 function packRequest(call: string, result: CommandResult): string {
   const writer = new Writer(256)
   writer.utf8(call)

@@ -1,7 +1,12 @@
 /**
- * Encodes a command within a size limit: a command that is refused leaves the writer unchanged, and takes no more
- * memory than the limit. Also puts a command under another header, when the permissions that admitted it have
- * changed.
+ * Helps the write path to turn a call into the bytes of a command, which is one write in the Raft log. A command has a
+ * header (who writes, to which space of keys, with which request id) and a body (the keys and values).
+ *
+ * `encodeInto` runs one of the encoders of encode.ts under a size limit. Many calls append their commands to the same
+ * writer, so a command that fails must leave no bytes behind.
+ *
+ * `encodeUnder` gives an encoded command its header without encoding the values again. This is needed when the body is
+ * encoded before the header is final, for example because the caller's permissions may have to be checked again.
  */
 import { OutgrownError, Reader, type Writer } from '../../codec/bytes.ts'
 import { assert } from '../../base/assert.ts'
@@ -10,16 +15,17 @@ import { writeHeader } from './encode.ts'
 import { ConcordError } from '../../errors.ts'
 
 /**
- * The largest command: the largest value that can be configured (16 MiB), with its key and the header of the
- * call. The same on every node, whatever its config, and less than what one frame between peers carries: an
- * entry that cannot be sent to followers would block all later ones (H77).
+ * The maximum size of a command: the largest value that can be configured (16 MiB), plus room for its key and the
+ * header. The limit is the same on every node, whatever its config. It is less than one network frame between peers can
+ * carry, because an entry that cannot be sent to followers would block all later entries (H77 in
+ * docs/internals/hazards.md).
  */
 const COMMAND_BYTES_MAX = 16 * 1024 * 1024 + 64 * 1024
 
 /**
- * Appends one command to the writer, which calls may share. Returns its start.
+ * Appends one command to the writer by calling `encode`. Returns the offset at which the command starts.
  *
- * @throws `BATCH_TOO_LARGE`, `INVALID_VALUE`, and any other error of `encode`; the writer is then unchanged.
+ * @throws `BATCH_TOO_LARGE`, `INVALID_VALUE`, and any other error of `encode`. The writer's content is then unchanged.
  */
 export function encodeInto(writer: Writer, encode: (writer: Writer) => void): number {
   if (writer.busy) {
@@ -27,7 +33,8 @@ export function encodeInto(writer: Writer, encode: (writer: Writer) => void): nu
     throw new ConcordError('INVALID_VALUE', why)
   }
   const start = writer.length
-  // The writer is shared: what the command before it has set must not decide about this one.
+  // `keepsBuffers` selects how a `Buffer` is encoded. Reset it, because the previous command in this shared writer may
+  // have set it.
   writer.keepsBuffers = false
   try {
     encodeWithin(start + COMMAND_BYTES_MAX, writer, encode)
@@ -38,7 +45,10 @@ export function encodeInto(writer: Writer, encode: (writer: Writer) => void): nu
   return start
 }
 
-/** Refuses a command before the rest of it takes time and memory: a call with 500 values may have half a GB. */
+/**
+ * Runs `encode`, and throws `OutgrownError` if the writer grows beyond `limit`. The limit is set on the writer so that
+ * encoding stops early. Otherwise a call with 500 values could encode half a GB before it is refused.
+ */
 function encodeWithin(limit: number, writer: Writer, encode: (writer: Writer) => void): void {
   writer.limit = limit
   try {
@@ -49,7 +59,11 @@ function encodeWithin(limit: number, writer: Writer, encode: (writer: Writer) =>
   if (writer.length > limit) throw new OutgrownError('a command is too long')
 }
 
-/** @param bare the command, encoded under a header that only has the space. */
+/**
+ * Appends a copy of an encoded command, with `header` in place of its own header.
+ *
+ * @param bare the encoded command. Its header must contain only the space, which must be `header.space`.
+ */
 export function encodeUnder(writer: Writer, header: Header, bare: Uint8Array): void {
   const reader = new Reader(bare)
   reader.u8()

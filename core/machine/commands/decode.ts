@@ -1,7 +1,15 @@
 /**
- * Decodes commands: the counterpart of encode.ts. Incomplete or hostile bytes cause a `MalformedError`; a kind or
- * version of a newer node causes an `UnknownCommand` (H45). Either way the node stops: an entry is decoded completely
- * before any of it is applied.
+ * Decodes the commands of a log entry, so that `apply` can carry them out. This is the counterpart of encode.ts.
+ *
+ * An entry's data is a sequence of commands, each preceded by its length. A command begins with three bytes: the
+ * format's version, the kind (put, delete, ...) and flags. Then comes the header. It has the id of the space (the set
+ * of keys, 0 for the users' keys), and the optional fields that the flags announce. The rest is the body, whose layout
+ * depends on the kind. command.ts describes each field.
+ *
+ * Incomplete or hostile bytes cause a `MalformedError`. A kind or version that only a newer node knows causes an
+ * `UnknownCommand`, because skipping the command would make this node's state differ (H45 in
+ * docs/internals/hazards.md). Either error stops the node. An entry is decoded completely before any of it is applied,
+ * so these errors leave no entry half applied.
  */
 import { MalformedError, NewerFormatError, Reader } from '../../codec/bytes.ts'
 import type { Stored } from '../../codec/index.ts'
@@ -53,12 +61,13 @@ export function decodeCommands(data: Uint8Array): Command[] {
 }
 
 /**
- * The last header that was read in an entry, and its position. Adjacent commands often have the same one, such as all
- * those of one caller, and comparing its bytes is faster than decoding its strings.
+ * The last reusable header that was decoded in an entry, and the range of its bytes. Adjacent commands often have the
+ * same header, for example when they come from one caller. Comparing the bytes is faster than decoding the strings
+ * again.
  */
 interface LastHeader {
   header: CommandHeader
-  /** The flags that say which fields it has. */
+  /** The flags that say which fields the header has; -1 before the first header. */
   flags: number
   from: number
   to: number
@@ -68,7 +77,7 @@ interface LastHeader {
 export const restoreIn = (data: Uint8Array): (Command & { readonly kind: 'restore' }) | undefined =>
   commandsIn(data, 'restore')[0]
 
-/** The commands of one kind in an entry; the others are not decoded. */
+/** Returns the commands of one kind in an entry, without decoding the other commands. */
 export function commandsIn<Kind extends Command['kind']>(
   data: Uint8Array,
   kind: Kind,
@@ -90,9 +99,14 @@ export function decodeCommand(bytes: Uint8Array): Command {
 }
 
 /**
- * Checks that this node knows the commands of an entry and supports their settings. Much faster than decoding them: a
- * newer version raises `applyVersion` before it uses anything else that is new. Throws like `decodeCommands`, and
- * `UnsupportedByThisNode` for a setting.
+ * Checks that this node knows the commands of an entry, and supports the settings that they set. A node calls this at
+ * its start, to refuse a log that a newer version has written.
+ *
+ * This is much faster than decoding, because for most commands it reads only the version, the kind and the flags. That
+ * is enough: before a newer version uses anything else that is new, it raises the setting `applyVersion`, and settings
+ * are checked in full.
+ *
+ * Throws like `decodeCommands`, and `UnsupportedByThisNode` for a setting.
  */
 export function checkSupported(data: Uint8Array): void {
   const reader = new Reader(data)
@@ -123,6 +137,7 @@ function read(reader: Reader, last?: LastHeader): Command {
   return command
 }
 
+/** Reads a header, or reuses the header in `last` if the same bytes follow again. */
 function readNextHeader(reader: Reader, kind: number, flags: number, last?: LastHeader): CommandHeader {
   const fields = flags & ~FLAG.ttl
   if (last === undefined || fields === 0 || (fields & ~SHARED_FIELDS) !== 0)
@@ -135,10 +150,10 @@ function readNextHeader(reader: Reader, kind: number, flags: number, last?: Last
   return last.header
 }
 
-/** The other fields differ from command to command. */
+/** A header is reused only if it has no fields but these. The other fields differ from command to command. */
 const SHARED_FIELDS = FLAG.actor | FLAG.rights | FLAG.guard
 
-/** Whether the last header is repeated here. If so, it is skipped. */
+/** Whether the next bytes repeat the last header. If so, moves the reader past them. */
 function isSameAgain(reader: Reader, { from, to }: LastHeader): boolean {
   const { buffer, offset } = reader
   const length = to - from
@@ -161,7 +176,10 @@ function readHeader(reader: Reader, kind: number, flags: number): CommandHeader 
   return { space, actor, requestId, trace, rights, fingerprint, guard, call }
 }
 
-/** Throws `MalformedError`. */
+/**
+ * Reads the guards of a command, each of which names a key that must still exist for the command to be applied. The
+ * bytes are either one guard, or `GUARD_LIST` followed by a count and that many guards. Throws `MalformedError`.
+ */
 export function readGuards(reader: Reader): Guards {
   const from = reader.offset
   if (reader.varint() !== GUARD_LIST) {
@@ -183,8 +201,10 @@ const readRights = (reader: Reader): RightsRevision => ({
 })
 
 /**
- * The `call` of a command that has a request id and no fingerprint, computed from its encoding under a header that
- * only has the space.
+ * Computes the `call` that decoding gives a command with a request id and no fingerprint. `call` tells a true retry
+ * from a different write that reuses the request id.
+ *
+ * @param bare the encoded command, with only the space in its header.
  */
 export function callOf(bare: Uint8Array): string {
   const reader = new Reader(bare, KIND_AT)
@@ -193,7 +213,7 @@ export function callOf(bare: Uint8Array): string {
   return bodyHash(reader, reader.varint(), kind)
 }
 
-/** Hash of the remaining bytes; identifies a retry of the same call. */
+/** Hashes the space, the kind and the reader's remaining bytes, which are the body. Does not move the reader. */
 function bodyHash(reader: Reader, space: number, kind: number): string {
   const { buffer, end } = reader
   let a = fold(space + 1, kind)
@@ -242,7 +262,7 @@ function readPut(reader: Reader, flags: number, header: CommandHeader): Command 
   return { header, kind: 'put', key, value: readEncoded(reader, true), ttlMs }
 }
 
-/** Commands that do not come from a call on the store's keys. */
+/** Reads the body of the remaining kinds, which are not plain writes of keys. */
 function readRare(reader: Reader, kind: number, header: CommandHeader): Command {
   switch (kind) {
     case KIND.expire:
@@ -278,10 +298,11 @@ function readRare(reader: Reader, kind: number, header: CommandHeader): Command 
   }
 }
 
-/** A count, and that many items. */
+/** Reads a count, and then that many items. */
 function readList<Item>(reader: Reader, readItem: (reader: Reader) => Item): Item[] {
   const count = reader.varint()
-  // Created at its size: the first `push` would allocate 17 places. Each item has at least one byte.
+  // The array is created at its final size, because the first `push` would allocate room for 17 items. Each item has at
+  // least one byte, so `remaining` limits what a damaged count can allocate.
   const items = Array<Item>(Math.min(count, reader.remaining))
   for (let at = 0; at < count; at++) items[at] = readItem(reader)
   return items
@@ -332,7 +353,7 @@ function readTable(reader: Reader): HashTable {
   return { index, voters, hashes }
 }
 
-/** 0 when there is none. */
+/** Reads the TTL in milliseconds. Returns 0 if the flags announce no TTL. */
 function readTtl(reader: Reader, flags: number, required: boolean): number {
   if ((flags & FLAG.ttl) === 0) {
     if (required) throw new MalformedError('expected a TTL', reader.offset)
@@ -343,6 +364,7 @@ function readTtl(reader: Reader, flags: number, required: boolean): number {
   throw new MalformedError(`expected a TTL above 0, found ${ttlMs}`, reader.offset - 8)
 }
 
+/** Reads the amount that an increment adds. */
 function readBy(reader: Reader): number | bigint {
   const by = readStored(reader)
   if (typeof by === 'number' || typeof by === 'bigint') return by

@@ -1,6 +1,14 @@
 /**
- * Encodes commands (command.ts). Each encoder appends one command to the writer, directly from the caller's arguments; when
- * it throws, the writer is unchanged.
+ * Encodes commands, the writes that go into the Raft log. decode.ts reads them back, and command.ts describes their
+ * fields. Each `encode…` function appends one command to a writer. It works directly from the caller's arguments,
+ * without building a command object first.
+ *
+ * A command is three bytes (version, kind and flags), a header and a body. The header names a space, which is a
+ * separate set of keys: 0 for the users' keys, or the id of a plugin's space. The flags say which optional fields
+ * follow, such as the request id. Some commands concern a slice, which is a plugin's part of the state machine.
+ *
+ * If a value cannot be encoded, the encoders that take `maxBytes` remove their partial command from the writer before
+ * they throw. The other encoders leave that to the caller, such as `encodeInto`.
  */
 import { nameKeyIn } from '../../base/arguments.ts'
 import { Writer } from '../../codec/bytes.ts'
@@ -21,9 +29,9 @@ import {
 } from './command.ts'
 import type { RestorePlan } from '../restore/restore-plan.ts'
 
-/** Numbers, and bigints of up to about 8,000 bits. */
+/** The size limit for the amount of an increment, and for a setting. It allows bigints of up to about 8,000 bits. */
 const MAX_BY_BYTES = 1024
-/** Enough for most shared headers: an actor and a rights revision. */
+/** The initial buffer size in `sharedHeader`. It is enough for most headers with the fields `actor` and `rights`. */
 const SHARED_HEADER_BYTES = 64
 
 /** Appends one encoded command to the data of an entry. */
@@ -33,8 +41,9 @@ export function appendCommand(data: Writer, command: Uint8Array): void {
 }
 
 /**
- * @param ttlMs more than 0; undefined: the key does not expire.
- * @param maxBytes limit for the encoded value; above it `VALUE_TOO_LARGE`. Also throws `INVALID_VALUE`.
+ * @param ttlMs more than 0, or undefined for a key that does not expire.
+ * @param maxBytes the limit for the encoded value.
+ * @throws `VALUE_TOO_LARGE`, `INVALID_VALUE`
  */
 export function encodePut(
   writer: Writer,
@@ -81,7 +90,7 @@ export function encodeIncrement(
   encodeValue(writer, by, MAX_BY_BYTES)
 }
 
-/** Either all operations are applied, in order, or none; each sees the effects of those before it. */
+/** Encodes operations that are applied in order, all or none. Each operation sees the effects of the earlier ones. */
 export function encodeBatch(
   writer: Writer,
   header: Header,
@@ -98,7 +107,7 @@ export function encodeBatch(
   }
 }
 
-/** `success` runs when all compares hold, else `failure`. */
+/** Encodes a transaction. If all compares hold, the operations in `success` run, and otherwise those in `failure`. */
 export function encodeTxn(
   writer: Writer,
   header: Header,
@@ -125,7 +134,10 @@ export function encodeTxn(
   }
 }
 
-/** Keys that the leader of `term` found due. Without effect in a later term. */
+/**
+ * Encodes the removal of keys whose TTL has ended, as found by the leader of `term`. The command does nothing if it
+ * enters the log in another term.
+ */
 export function encodeExpire(
   writer: Writer,
   term: number,
@@ -140,7 +152,10 @@ export function encodeExpire(
   }
 }
 
-/** Propose it only after `checkSettings` has passed on every member: a member that does not support a setting stops. */
+/**
+ * Encodes a change of the replicated settings. Propose it only after `checkSettings` has passed on every member,
+ * because a member that does not support a setting stops.
+ */
 export function encodeSettings(
   writer: Writer,
   header: Header,
@@ -174,7 +189,10 @@ export function encodeSliceRetire(writer: Writer, header: Header, name: string):
   writer.utf8(name)
 }
 
-/** Propose it only when every member has confirmed the settings: one that can do so knows this command. */
+/**
+ * Like `encodeSliceRegister`, but also sets the slice's settings, given as JSON text. Propose it only after every
+ * member has confirmed that it supports the settings. A member that can confirm them also knows this kind of command.
+ */
 export function encodeSliceConfigure(
   writer: Writer,
   header: Header,
@@ -188,7 +206,7 @@ export function encodeSliceConfigure(
   writer.utf8(settings)
 }
 
-/** A command for the slice that owns `header.space`. `version` is that of the slice that wrote it. */
+/** Encodes a command for the slice that owns `header.space`. `version` is the slice's version at the proposer. */
 export function encodeSlice(
   writer: Writer,
   header: Header,
@@ -207,7 +225,7 @@ export function encodeSlice(
   }
 }
 
-/** For comparing states; changes nothing. */
+/** Encodes the hashes of the voters' states, so that members can compare their states. The command changes no key. */
 export function encodeHashes(writer: Writer, { index, voters, hashes }: HashTable): void {
   writeHeader(writer, KIND.hashes, 0, { space: 0 })
   writer.varint(index)
@@ -220,14 +238,16 @@ export function encodeHashes(writer: Writer, { index, voters, hashes }: HashTabl
 }
 
 /**
- * `header.space` contains the records. Propose it only when `applyVersion` is at least 2, or 3 with `revision`: only
- * then do all nodes support it.
+ * Encodes a restore of a backup, whose records have already been written to the space `header.space`. Propose it only
+ * if the setting `applyVersion` is at least 2, or at least 3 if the plan has a `revision`. Only then do all nodes
+ * support the command.
  */
 export function encodeRestore(writer: Writer, header: Header, plan: RestorePlan): void {
   writeHeader(writer, KIND.restore, 0, header)
   encodeValue(writer, plan)
 }
 
+/** Writes the first three bytes and the header. `flags` is `FLAG.ttl` or 0. The header's flags are added here. */
 export function writeHeader(writer: Writer, kind: number, flags: number, header: Header): void {
   const { actor, requestId, trace, rights, fingerprint, guard, encoded } = header
   const fields =
@@ -245,7 +265,10 @@ export function writeHeader(writer: Writer, kind: number, flags: number, header:
   else writer.bytes(encoded)
 }
 
-/** Encodes a header once for many commands: its strings take longer than all the rest of a small put. */
+/**
+ * Returns a copy of the header that carries its own encoding, for use in many commands. Encoding the strings of a
+ * header takes longer than all the rest of a small put.
+ */
 export function sharedHeader(header: Header): Header {
   const writer = new Writer(SHARED_HEADER_BYTES)
   writeFields(writer, header)

@@ -1,9 +1,19 @@
 /**
- * The indexes over the users' keys that slices have requested. The definition of an index is a fact, and so is the
- * build progress of a unique one; everything else is derived from the keys, and is built again after a load.
+ * Creates, builds and drops the indexes over the users' keys. An index finds keys by fields of their values, for
+ * example the keys under `users/` by `email`. The encoded values of those fields are called an index key. A unique
+ * index also refuses a write that would give two keys the same index key.
  *
- * An index is in force when its fact contains no build progress. Until then it refuses no write and answers no query,
- * because the build may still find two keys with the same index keys.
+ * Indexes are requested by slices (a slice is a plugin's part of the state machine), through
+ * `core/machine/slices/slice.ts`. The slice is the index's owner, and the index's id is `OWNER/NAME`.
+ *
+ * Only the definition of an index and the progress of its build are replicated. They are stored as a fact, which is a
+ * key in a separate space that core keeps for itself. Each node derives the content of the index from the users' keys,
+ * and derives it again after it has loaded a snapshot.
+ *
+ * A new unique index must first check the keys that already exist. That build runs in steps, one for each call of
+ * `buildIndex`, and other writes go on between the steps. The index is "in force" once its fact has no build progress.
+ * Until then it refuses no write and answers no query, because the build may still find a duplicate and drop the index.
+ * An index that is not unique is in force at once.
  */
 import { invalidArgument } from '../../base/arguments.ts'
 import { MalformedError } from '../../codec/bytes.ts'
@@ -18,16 +28,17 @@ import { encode } from '../slices/slice-space.ts'
 import type { Undo } from '../slices/undo.ts'
 import { UniqueIndex } from './unique-index.ts'
 
+/** The key of an index's fact is this prefix, followed by the index's id. */
 export const INDEX = 'index/'
 
-/** Progress through the keys that are older than the index. */
+/** How far the build of a unique index has come. The build walks through the users' keys in order. */
 interface Building {
   /**
-   * `add`: the keys are added to the table. `check`: writes have given some keys the same index keys meanwhile, and the
-   * build searches for such a pair.
+   * In the stage `add`, the existing keys are added to the index's hash table. The stage `check` follows if the table
+   * then has duplicates, which writes during the build can cause. It walks through the keys again to find such a pair.
    */
   readonly stage: 'add' | 'check'
-  /** The last key that was processed. */
+  /** The last key that this stage has processed. Empty at the beginning of a walk. */
   readonly after: string
 }
 
@@ -37,8 +48,9 @@ interface IndexFact extends IndexDefinition {
 
 export interface Index {
   readonly definition: IndexDefinition
+  /** The sorted list that queries read. */
   readonly list: FieldIndex
-  /** For a unique index. */
+  /** The hash table that detects duplicates. Undefined unless the index is unique. */
   readonly unique: UniqueIndex | undefined
   building: Building | undefined
 }
@@ -46,12 +58,13 @@ export interface Index {
 /** The result of one step of building. */
 export type BuildStep =
   | { readonly state: 'building' | 'ready' }
-  /** Two keys have the same index keys. The index has been dropped. */
+  /** These two keys share an index key, so the index has been dropped. */
   | { readonly state: 'refused'; readonly keys: readonly [string, string] }
 
 /**
- * Returns a copy of a definition that a slice has passed. A later write or load would fail on an invalid one, and no
- * command could be refused for that.
+ * Validates a definition that a slice has passed, and returns a copy of it. It has to be checked now. Otherwise an
+ * invalid definition would make a later write or the load of a snapshot throw, when the command that created the index
+ * can no longer be refused.
  *
  * @throws `INVALID_ARGUMENT`
  */
@@ -79,7 +92,10 @@ const arePaths = (found: unknown): boolean =>
       Array.from(path).every((name) => typeof name === 'string' || typeof name === 'number'),
   )
 
-/** Call it before an index is created, dropped or built. */
+/**
+ * Saves the present state of an index in `undo`, so that it can be put back if the slice's command fails. Call this
+ * before an index is created, dropped or built.
+ */
 export function saveIndexFor(undo: Undo, machine: Machine, owner: string, name: string): void {
   const id = `${owner}/${name}`
   const index = machine.indexes.get(id)
@@ -96,7 +112,12 @@ export function saveIndexFor(undo: Undo, machine: Machine, owner: string, name: 
   })
 }
 
-/** @param owner the slice that requests it; names are local to a slice. */
+/**
+ * Creates an index, or replaces the index of that name. A unique index then needs a build, unless the users have no
+ * keys.
+ *
+ * @param owner the slice that requests the index. Each slice has its own names.
+ */
 export function createIndex(
   machine: Machine,
   owner: string,
@@ -120,6 +141,7 @@ export function dropIndex(machine: Machine, owner: string, name: string): boolea
   return true
 }
 
+/** Discards the index's sorted list, so that it is derived from the keys again. Returns whether the index exists. */
 export function rebuildIndex(machine: Machine, owner: string, name: string): boolean {
   const id = `${owner}/${name}`
   const index = machine.indexes.get(id)
@@ -135,7 +157,10 @@ export function dropIndexesOf(machine: Machine, owner: string): void {
   }
 }
 
-/** Processes up to `max` more of the keys that are older than the index. */
+/**
+ * Does one step of the build of a unique index, which processes up to `max` keys. Returns undefined if the index does
+ * not exist.
+ */
 export function buildIndex(
   machine: Machine,
   owner: string,
@@ -166,7 +191,9 @@ export function buildIndex(
       unique.bound = key
       added.push(slot)
     }
-    // Checked after each key: adding one takes time proportional to the number of keys with the same index keys.
+    // Look for a duplicate after each key, not at the end of the step. Adding a key takes time in proportion to the
+    // number of keys with the same index key, so a step with many duplicates would be slow. A key whose TTL has ended
+    // is no reason to refuse the index.
     const other =
       unique.duplicates === 0 || dueAt(users, slot, clusterTime) ? -1 : unique.other(users, slot, clusterTime)
     if (other < 0) continue
@@ -183,8 +210,8 @@ export function buildIndex(
 }
 
 /**
- * For each unique index in force, the first two keys with the same index keys. There are none unless the state is
- * damaged.
+ * Checks the unique indexes that are in force. For each index that is violated, yields the first two keys that share an
+ * index key. Yields nothing unless the state is damaged.
  */
 export function* duplicateKeys(
   machine: Machine,
@@ -208,7 +235,7 @@ export function restoreIndex(machine: Machine, fact: string, value: Stored): voi
   addIndex(machine, fact.slice(INDEX.length), definition, building)
 }
 
-/** @param value decoded. Throws `MalformedError`. */
+/** Checks that the decoded value of a fact describes an index, and returns it. Throws `MalformedError`. */
 export function indexIn(fact: string, value: unknown): IndexFact {
   const found = value as IndexFact
   const isSound =
@@ -238,14 +265,16 @@ function addIndex(
 }
 
 function setIndex(machine: Machine, id: string, index: Index): void {
-  // In the order of their facts, as after a load: slices see this order, and expired keys that block several indexes
-  // are removed in it.
+  // Keep the indexes sorted by id, which is the order that loading their facts from a snapshot gives. The order must be
+  // the same on every node. Slices can see it, and it decides in which order a write removes the expired keys that
+  // still hold its index keys.
   const all = [...machine.indexes, [id, index] as const].toSorted(([a], [b]) => compareKeys(a, b))
   machine.indexes.clear()
   for (const [one, its] of all) machine.indexes.set(one, its)
   registerIndexes(machine)
 }
 
+/** Stores the index's definition and build progress in its fact. */
 function writeFact(machine: Machine, id: string, revision: number): void {
   const { definition, building } = machine.indexes.get(id)!
   const { prefix, paths, unique, multi } = definition
@@ -253,7 +282,10 @@ function writeFact(machine: Machine, id: string, revision: number): void {
   setEncodedFact(machine, INDEX + id, encode(fact), revision)
 }
 
-/** Registers all indexes with the keyspace, and those in force with the rules that `apply` checks. */
+/**
+ * Connects the indexes to the write path, after any index has changed. The users' space notifies all indexes of each
+ * change of a key. The unique indexes in force also become rules, which `apply` checks before a write.
+ */
 function registerIndexes(machine: Machine): void {
   const all = [...machine.indexes]
   for (const [, { unique, building }] of all) {
@@ -267,7 +299,7 @@ function registerIndexes(machine: Machine): void {
   setRules(machine, { uniques })
 }
 
-/** The sorted list of an index that is in force; undefined when there is none with that name. */
+/** Returns the sorted list of an index. Returns undefined if the index does not exist, or is not in force yet. */
 export function indexOf(machine: Machine, owner: string, name: string): FieldIndex | undefined {
   const index = machine.indexes.get(`${owner}/${name}`)
   return index?.building === undefined ? index?.list : undefined

@@ -1,11 +1,21 @@
 /**
- * A view of one space, kept while the state changes (copy on write). Before a record changes or is removed for
- * the first time after the view was opened, it is saved for every view whose reader has not passed its key.
+ * Lets an iterator or a snapshot read the keys as they were at one moment, while writes go on. Copying all keys would
+ * cost too much, so a view copies a record only just before a write changes or removes it ("copy on write").
+ * keyspace.ts calls `keepBeforeChange` and `keepBeforeRemoval` for that. view.ts does the reading.
  *
- * A record whose revision is not above that of the view has not changed since; one that was created later did not
- * exist. So new keys cost nothing, and most changes need no map look-up. The saved bytes count against a budget that
- * readers share. When it is exceeded, the oldest view is dropped with everything that it holds, and its reader gets
- * an error when it continues: abandoned readers are dropped before active ones.
+ * A view covers one space (a set of keys), and is read in key order. It remembers the store's revision, the counter of
+ * writes, at which it was opened. A record is saved only if the view has not read its key yet, and the record's
+ * revision is not above the view's. A higher revision means that the key is new, or that its old record is already
+ * saved. So new keys cost nothing, and most changes need no look-up in a map.
+ *
+ * For example, a view was opened at revision 100 and has read up to the key `m`. A write to `c` saves nothing. The
+ * first write to `x` saves its record of revision 90, and later writes to `x` save nothing.
+ *
+ * A reader is a group of views that are read together, such as the views of all spaces for a snapshot. The saved
+ * records count against a budget that several readers can share. When the budget is exceeded, the oldest reader is
+ * dropped, because it is the most likely to be abandoned. It gets an error when it continues.
+ *
+ * A slot is the number under which a space stores a key's record.
  */
 import { addToHeap, removeFirst } from '../../base/heap.ts'
 import { codeUnitAt } from '../../codec/index.ts'
@@ -20,14 +30,14 @@ import { rawAt } from './values.ts'
 /** Memory of a saved record in addition to its key and value. */
 const OVERHEAD_BYTES = 160
 
-/** Cost of a view without saved records, so that the number of views is limited, too. */
+/** What each open view is charged even without saved records, so that the budget also limits the number of views. */
 const OPEN_BYTES = 1024
 
 /** The memory limit that readers share. */
 export interface Budget {
   readonly limitBytes: number
   heldBytes: number
-  /** Oldest first. */
+  /** The readers that have an open view, oldest first. */
   readonly readers: Set<ViewReader>
 }
 
@@ -35,24 +45,32 @@ export interface Budget {
 export interface ViewReader {
   readonly budget: Budget
   readonly views: Set<CowView>
-  /** How often records were requested. */
+  /** Counts the uses of the reader. If the number stops rising, the reader is taken to be idle. */
   reads: number
-  /** Set if the reader works through pages in another process: it seems idle while it is in use. */
+  /**
+   * Set if the records are sent in pages to another process. While that process works through a page, `reads` does not
+   * rise, so the reader may seem idle although it is in use.
+   */
   pagedView: { readonly space: Keyspace | undefined } | undefined
   /** Why the reader cannot continue; undefined while it can. */
   lost: Loss | undefined
 }
 
-/** Too much has changed; nothing was read for this many ms; or the node has closed. */
+/** Why a reader was dropped: the budget was exceeded, nothing was read for `idleMs`, or the node has closed. */
 export type Loss = 'limit' | { readonly idleMs: number } | 'closed'
 
+/** A saved record, as it was when the view was opened. */
 interface Kept {
   readonly record: RawRecord
   readonly bytes: number
-  /** The key has been removed from the space's order, and is in `gone`. */
+  /** True if the key has been removed from the space, and was therefore added to the view's heap `gone`. */
   gone: boolean
 }
 
+/**
+ * An open view. `keptCount` is the number of records in `kept`, and `heldBytes` is the sum of their `bytes`. The
+ * budget's `heldBytes` is the sum of `OPEN_BYTES` and `heldBytes` over all of its open views.
+ */
 export interface CowView {
   /** Revision of the store when the view was opened. */
   readonly revision: number
@@ -60,15 +78,18 @@ export interface CowView {
   readonly reader: ViewReader
   /** All open views of its space, including itself. */
   readonly siblings: Set<CowView>
-  /** All keys up to this one have been read; if `inclusive`, the key itself has not. */
+  /** The reading position. The keys after `bound` are still to be read, and so is `bound` itself if `inclusive`. */
   bound: string
   inclusive: boolean
-  /** Saved records by key; in several maps, because a large one takes long to grow. */
+  /** The saved records by key. They are spread over several maps, because one large map takes long to grow. */
   kept: (Map<string, Kept> | undefined)[]
   keptCount: number
   /** Size of the saved records. */
   heldBytes: number
-  /** Keys that were removed since the view was opened, as a heap that begins with the first one in key order. */
+  /**
+   * The keys of saved records that have been removed from the space. Reading walks through the space's present keys,
+   * and would otherwise miss them. This is a heap, with the first key in key order on top.
+   */
   gone: string[]
   /** Called once, when the view is closed. */
   readonly closed: () => void
@@ -88,7 +109,7 @@ export const createReader = (budget: Budget): ViewReader => ({
   lost: undefined,
 })
 
-/** Opens a view of all keys of a space from `bound` on or, if not `inclusive`, after it. */
+/** Opens a view of the keys with `prefix`, from `bound` on. The key `bound` itself is included only if `inclusive`. */
 export function openCowView(
   reader: ViewReader,
   siblings: Set<CowView>,
@@ -109,7 +130,7 @@ export function openCowView(
   return view
 }
 
-/** Releases all saved records immediately, whatever their number. */
+/** Closes a view, and releases all of its saved records at once. Does nothing if the view is already closed. */
 export function closeCowView(view: CowView): void {
   const { reader, siblings } = view
   const { budget, views } = reader
@@ -130,6 +151,7 @@ export function dropReader(reader: ViewReader, why: Loss): void {
   for (const view of reader.views) closeCowView(view)
 }
 
+/** Drops readers, oldest first, until the budget is no longer exceeded. */
 function keepWithin(budget: Budget): void {
   for (const reader of budget.readers) {
     if (budget.heldBytes <= budget.limitBytes) return
@@ -139,7 +161,9 @@ function keepWithin(budget: Budget): void {
 
 const KEPT_MAPS = 64
 
-/** Chosen by the end of the key, where keys differ most. */
+/**
+ * Returns the map in which a key's record is saved. The map is chosen by the end of the key, where keys differ most.
+ */
 function keptMap(view: CowView, key: string): Map<string, Kept> {
   const units = key.length
   const last = codeUnitAt(key, units - 1)
@@ -151,10 +175,11 @@ function keptMap(view: CowView, key: string): Map<string, Kept> {
 interface SpaceParts {
   readonly columns: Columns
   readonly order: Order
-  /** A set, because one may close while the others are notified of a change. */
+  /** The open views. This is a set, because a view may be closed and removed during a loop over the views. */
   readonly views: ReadonlySet<CowView>
 }
 
+/** Saves the record in `slot` for each view that still needs it. Call this before the record changes. */
 export function keepBeforeChange(space: SpaceParts, slot: number): void {
   const key = keyAt(space.columns, slot)
   const revision = revisionAt(space.columns, slot)
@@ -163,6 +188,10 @@ export function keepBeforeChange(space: SpaceParts, slot: number): void {
   }
 }
 
+/**
+ * Like `keepBeforeChange`, before a key is removed. Also adds the key to `gone`, even if an earlier change has already
+ * saved the record.
+ */
 export function keepBeforeRemoval(space: SpaceParts, slot: number): void {
   const key = keyAt(space.columns, slot)
   const revision = revisionAt(space.columns, slot)
@@ -187,7 +216,7 @@ export function dropFirstGone(order: Order, view: CowView): void {
   removeFirst(view.gone, beforeIn(order))
 }
 
-/** The saved record of a key, as it was when the view was opened, if there is one. It is then no longer kept. */
+/** Removes the saved record of a key from the view, and returns it. Returns undefined if there is none. */
 export function takeKept(view: CowView, key: string): RawRecord | undefined {
   if (view.keptCount === 0) return undefined
   const map = keptMap(view, key)
@@ -199,12 +228,13 @@ export function takeKept(view: CowView, key: string): RawRecord | undefined {
   return kept.record
 }
 
+/** Charges bytes to the view and its budget. A negative number gives them back. */
 function hold(view: CowView, bytes: number): void {
   view.heldBytes += bytes
   view.reader.budget.heldBytes += bytes
 }
 
-/** Whether the reader of the view has not reached this key yet. */
+/** Whether the key has the view's prefix, and is still to be read. */
 function isAhead(space: SpaceParts, view: CowView, key: string): boolean {
   if (!key.startsWith(view.prefix)) return false
   return isBefore(space.order, view.bound, key) || (view.inclusive && key === view.bound)
@@ -215,7 +245,8 @@ function keep(space: SpaceParts, view: CowView, slot: number, gone: boolean): vo
   const bytes = OVERHEAD_BYTES + record.key.length + record.envelope.content.length
   const map = keptMap(view, record.key)
   const { size } = map
-  // A record is saved a second time if its first change was undone.
+  // Count the record only if it is new to the map. A failed command's change may have been undone, which gives the
+  // record its old revision back. The next change then saves the record a second time.
   if (map.set(record.key, { record, bytes, gone }).size > size) {
     hold(view, bytes)
     view.keptCount++

@@ -1,7 +1,18 @@
 /**
- * One key space: a table from key to slot, the columns of the records, the order of the keys, their deadlines, the
- * open views, and a hash of everything. Every change of the replicated state goes through `insert`, `replace`,
- * `extend` and `remove`, which keep all of these consistent.
+ * Stores one set of keys with their values in memory. Such a set is called a space. The replicated state consists of
+ * several spaces: one for the users' keys, one for each plugin that stores keys, and some for core itself.
+ *
+ * A record is a key with its value, its revision (the store's write counter at the key's last change) and its deadline.
+ * To save memory, records are not objects. Each record has a number, its slot, and its fields are elements of arrays.
+ * So a caller first gets the slot with `find`, and then reads fields with functions such as `valueAt`.
+ *
+ * A deadline is the time at which a key's TTL ends, or 0 without a TTL. It is in cluster time, the time that the leader
+ * writes into log entries. A key whose deadline has passed is "due". This file does not hide due keys, so callers have
+ * to check `dueAt`.
+ *
+ * A space has several parts, which `Keyspace` lists. The functions in the section "changing" keep them consistent: each
+ * key has one row in `columns` and one entry in `table`, counts once in `count` and in the hash, and is in `deadlines`
+ * if it has a deadline. Only `order` may lag behind. It is brought up to date before it is read.
  */
 import { type Encoded, openedBytes, type Stored } from '../../codec/index.ts'
 import type { Columns } from './columns.ts'
@@ -33,19 +44,24 @@ export interface Keyspace {
   readonly id: number
   /** Number of keys, including those that are due. */
   count: number
+  /** The hash table from a key to its slot. */
   readonly table: Table
+  /** The fields of the records, by slot. */
   readonly columns: Columns
+  /** The keys in sorted order, for scans. */
   readonly order: Order
+  /** A heap of the slots that have a deadline, earliest first. */
   readonly deadlines: Deadlines
-  /** Open views, which do not see later changes. */
+  /** The open views. A view shows the keys as they were when it was opened, so it saves old records that it needs. */
   readonly views: Set<CowView>
-  /** Undefined when there are none. */
+  /** The indexes that have to be notified of changes. Undefined when there are none. */
   derived: readonly Derived[] | undefined
+  /** `hashA` and `hashB` are the two halves of a hash of all records, by which nodes compare their states. */
   hashA: number
   hashB: number
 }
 
-/** Data derived from the keys of a space, which is notified of every change. */
+/** An index or other data that is derived from a space. It is notified when a key is added, set or removed. */
 export interface Derived {
   inserted(space: Keyspace, slot: number): void
   /** Called before the value changes. */
@@ -54,10 +70,11 @@ export interface Derived {
   removing(space: Keyspace, slot: number): void
 }
 
-/** A large space has larger pages, so that there are fewer of them. */
+/** The columns grow in pages of 2 ** bits rows. A large space has larger pages, so that there are fewer of them. */
 const PAGE_BITS = 9
 const LARGE_PAGE_BITS = 12
 
+/** @param options `ordersTies` orders keys with equal deadlines by revision, so that all nodes order them alike. */
 export function createKeyspace(id: number, { isLarge = false, ordersTies = false } = {}): Keyspace {
   return {
     id,
@@ -81,13 +98,13 @@ export const find = (space: Keyspace, key: string): number =>
 
 export const keyAt = (space: Keyspace, slot: number): string => columns.keyAt(space.columns, slot)
 
-/** The value as it leaves the machine: a copy, which `openStored` decodes. */
+/** Returns a copy of the value, which stays valid when the space changes. `openStored` decodes it. */
 export const valueAt = (space: Keyspace, slot: number): Stored => values.valueAt(space.columns, slot)
 
 /** The decoded value, like `openStored(valueAt(…))`, without the intermediate copy. */
 export const openAt = (space: Keyspace, slot: number): unknown => values.openAt(space.columns, slot)
 
-/** The value's envelope in place: valid until the space changes. */
+/** Returns the encoded value without copying it. The bytes are valid only until the space changes. */
 export const encodedAt = (space: Keyspace, slot: number): Encoded => values.encodedAt(space.columns, slot)
 
 /** Size of the encoded value. */
@@ -121,14 +138,17 @@ export function findRecord(space: Keyspace, key: string): RecordView | undefined
   return slot < 0 ? undefined : recordAt(space, slot)
 }
 
-/** Up to `max` keys in order, from `bound` on or, if not `inclusive`, after it. */
+/** Returns up to `max` keys in order, from `bound` on. The key `bound` itself is included only if `inclusive`. */
 export function keysInOrder(space: Keyspace, bound: string, inclusive: boolean, max: number): string[] {
   mergeOrder(space)
   sortFrom(space.order, bound, max + 1, existsIn(space))
   return keysFrom(space.order, bound, inclusive, max)
 }
 
-/** Number of keys that start with this. The cost is proportional to the number of chunks of the order. */
+/**
+ * Counts the keys that start with `prefix`. The order holds the keys in sorted chunks, and the cost grows with the
+ * number of chunks, not of keys.
+ */
 export function countKeys(space: Keyspace, prefix: string): number {
   mergeOrder(space)
   if (prefix === '') return space.count
@@ -149,8 +169,9 @@ export interface ScanOptions {
 const SCAN_KEYS = 128
 
 /**
- * Records in key order, each as it is when it is reached. The space may change in between: each key is returned at
- * most once, and every key that exists all the time is returned. For the keys as of one moment, see view.ts.
+ * Yields records in key order, each as it is at the moment when the scan reaches it. The space may change during the
+ * scan. Even then no key is returned twice, and no key that exists throughout is missed. To read the keys as of one
+ * moment, use view.ts.
  */
 export function* scan(space: Keyspace, options: ScanOptions = {}): Generator<RecordView, void, undefined> {
   const { prefix = '', after, limit = Infinity } = options
@@ -172,11 +193,11 @@ export function* scan(space: Keyspace, options: ScanOptions = {}): Generator<Rec
   }
 }
 
-/** Whether a scan after this key begins after the start of the prefix. */
+/** Whether `after` is at or beyond `prefix` in key order, so that the scan begins at `after` and not at `prefix`. */
 const startsAfter = (space: Keyspace, after: string, prefix: string): boolean =>
   after === prefix || isBefore(space.order, prefix, after)
 
-/** When the first key of the space is due; Infinity when none expires. */
+/** Returns the earliest deadline in the space, or Infinity if no key expires. */
 export function nextDueIn(space: Keyspace): number {
   const slot = earliest(space.deadlines)
   return slot < 0 ? Infinity : expiresAt(space, slot)
@@ -194,7 +215,7 @@ export function firstDue(space: Keyspace, clusterTime: number): number {
 
 // --------------------------------------------------------------------------------------------- changing
 
-/** Adds a key that is absent. */
+/** Adds a key that is absent, and returns its slot. */
 export function insert(
   space: Keyspace,
   key: string,
@@ -246,7 +267,7 @@ export function remove(space: Keyspace, slot: number): void {
   reorder(space, key, false)
 }
 
-/** Loads a saved record, whose key must follow all others of its space. */
+/** Adds a saved record while a space is being loaded. Its key must sort after all keys that the space has so far. */
 export function restore(
   space: Keyspace,
   key: string,
@@ -260,12 +281,13 @@ export function restore(
   appendKey(space.order, key)
 }
 
-/** Adds an absent key with the record that it had before: undoes its change or removal. */
+/** Puts back a record with its old revisions and deadline, to undo a change or a removal. The key must be absent. */
 export function reinsert(space: Keyspace, about: Omit<RecordView, 'value'>, value: Encoded): void {
   add(space, about.key, value, about.revision, about.createRevision, about.version, about.expiresAt)
   reorder(space, about.key, true)
 }
 
+/** Adds a record to every part of the space but the order, and returns its slot. */
 function add(
   space: Keyspace,
   key: string,
@@ -286,7 +308,7 @@ function add(
   return slot
 }
 
-/** Adds a record to the hash, or removes it. */
+/** Adds a record to the space's hash, or with `sign` -1 subtracts it. The hash is a sum over the records. */
 function hash(space: Keyspace, slot: number, sign: 1 | -1): void {
   space.hashA = (space.hashA + sign * columns.foldRow(space.columns, slot, laneA)) | 0
   space.hashB = (space.hashB + sign * columns.foldRow(space.columns, slot, laneB)) | 0
@@ -309,16 +331,22 @@ export const existsIn =
   (key: string): boolean =>
     find(space, key) >= 0
 
-/** Applies the pending changes to the order of the keys, which must be done before it is read. Piles stay. */
+/**
+ * Sorts the recently added and removed keys into the order, which must be done before the order is read. This does not
+ * include the keys that `deferSorting` has set aside.
+ */
 export function mergeOrder(space: Keyspace): void {
   merge(space.order, existsIn(space))
 }
 
-/** From now on, added and removed keys are sorted only by the readers that reach them, and by `sortDeferred`. */
+/**
+ * Puts off the sorting of keys, to speed up the replay of a long log. From now on, added and removed keys are set aside
+ * in unsorted piles (see piles.ts). A pile is normally sorted when a reader reaches it, or by `sortDeferred`.
+ */
 export function deferSorting(space: Keyspace): void {
   mergeOrder(space)
   space.order.piles ??= createPiles()
 }
 
-/** Does a few milliseconds of what `deferSorting` has put off. Returns false if nothing was left. */
+/** Sorts one pile of the keys that were set aside, which takes a few milliseconds. Returns false if none was left. */
 export const sortDeferred = (space: Keyspace): boolean => dropPile(space.order, existsIn(space))

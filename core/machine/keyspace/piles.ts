@@ -1,19 +1,33 @@
 /**
- * Changes of the key order that a replay has left unsorted. They are only distributed over piles, each for a range of
- * keys, which takes a fraction of the time. A reader sorts the piles that it reaches, so it never waits for all keys.
+ * Speeds up the replay of a long log at a node's start, by putting off the sorting of keys.
+ *
+ * A set of keys keeps its keys in an `Order`, which is a list of sorted arrays called chunks. Normally, added and
+ * removed keys are soon merged into the chunks. During a long replay they are instead only put on piles, which takes a
+ * fraction of the time. A pile is an unsorted list of the changes in one range of keys. To "sort a pile" means to merge
+ * its changes into the chunks, which leaves the pile empty.
+ *
+ * A reader sorts only the piles that it reaches, so it does not have to wait for all keys. For example, if the piles
+ * begin at '', 'g' and 'p', a scan of ten keys from 'h' on sorts the second pile. It sorts the third pile only if it
+ * has not found enough keys by then.
+ *
+ * After the replay, the node calls `dropPile` (through `sortDeferred` in keyspace.ts) until no pile is left.
  */
 import { type Order, countBetween, countIn, heapBytesOf, isBefore, mergeKeys } from './order.ts'
 
-/** A pile with so many added keys is split; sorting it takes a few milliseconds. */
+/** A pile is split when it has this many added keys. Sorting a pile of this size takes a few milliseconds. */
 const PILE_KEYS = 4096
-/** A pile with so many removed keys is sorted: a reader passes over any number of piles whose keys are gone. */
+/**
+ * A pile is sorted when it has this many removed keys. The limit is low because a reader that finds no keys left in a
+ * pile's range goes on to the next pile, and so may have to sort any number of such piles.
+ */
 const REMOVED_KEYS = 256
-/** A pile is split at the median of this many keys. */
+/** A pile is split at the median of a sample of this many keys. */
 const SAMPLE_KEYS = 15
 
+/** Tells whether a key exists now. A pile cannot tell, because it does not keep the sequence of adds and removals. */
 type Exists = (key: string) => boolean
 
-/** All changes of the keys from `from` on and before the next pile that the chunks of the order lack. */
+/** The changes that are not in the chunks yet, for the keys from `from` up to the `from` of the next pile. */
 interface Pile {
   readonly from: string
   added: string[]
@@ -21,9 +35,12 @@ interface Pile {
 }
 
 export interface Piles {
-  /** Never empty; ascending, and the first begins at the empty key. */
+  /** The piles, in ascending order of `from`. The list is never empty, and its first pile begins at the empty key. */
   readonly list: Pile[]
-  /** Where the last pile ends; undefined if it has no end. */
+  /**
+   * Where the range of the last pile ends. Keys from here on are sorted in the normal way. Undefined until `dropPile`
+   * has dropped a pile.
+   */
   end: string | undefined
 }
 
@@ -33,7 +50,10 @@ export const createPiles = (): Piles => ({ list: [{ from: '', added: [], removed
 export const isPiled = (order: Order, key: string): boolean =>
   order.piles !== undefined && (order.piles.end === undefined || isBefore(order, key, order.piles.end))
 
-/** Notes a change of a key that `isPiled`. Returns true when the caller should call `relieve`. */
+/**
+ * Puts an added or removed key on its pile. `isPiled` must be true for the key. Returns true if the pile is now full,
+ * and the caller should then call `relieve`.
+ */
 export function addToPile(order: Order, key: string, isAdded: boolean): boolean {
   if (isAdded) countIn(order, key)
   else order.heapBytes -= heapBytesOf(key)
@@ -41,7 +61,10 @@ export function addToPile(order: Order, key: string, isAdded: boolean): boolean 
   return isAdded ? pile.added.push(key) >= PILE_KEYS : pile.removed.push(key) >= REMOVED_KEYS
 }
 
-/** Splits or sorts the full pile of this key. */
+/**
+ * Makes room in the full pile of this key. Splits the pile in two, or sorts it if it has too many removed keys or
+ * cannot be split.
+ */
 export function relieve(order: Order, key: string, exists: Exists): void {
   const { list } = order.piles!
   const at = pileOf(order, key)
@@ -65,7 +88,7 @@ export function dropPile(order: Order, exists: Exists): boolean {
   return true
 }
 
-/** Sorts piles until the chunks have the first `count` keys from `bound` on. */
+/** Sorts piles, from `bound` upwards, until the first `count` keys from `bound` on can be read from the chunks. */
 export function sortFrom(order: Order, bound: string, count: number, exists: Exists): void {
   if (!isPiled(order, bound)) return
   const { list } = order.piles!
@@ -76,7 +99,10 @@ export function sortFrom(order: Order, bound: string, count: number, exists: Exi
   }
 }
 
-/** Sorts piles until the chunks have the last `count` keys before `bound`, or of all keys if it is undefined. */
+/**
+ * Sorts piles, from `bound` downwards, until the last `count` keys before `bound` can be read from the chunks. If
+ * `bound` is undefined, begins at the end of all keys.
+ */
 export function sortBefore(order: Order, bound: string | undefined, count: number, exists: Exists): void {
   if (order.piles === undefined) return
   const { list } = order.piles
@@ -87,7 +113,11 @@ export function sortBefore(order: Order, bound: string | undefined, count: numbe
   }
 }
 
-/** What the piles add to the number of keys that the chunks have from one bound on and before another. */
+/**
+ * Helps to count the keys from `from` up to, but not including, `to`. Returns the added minus the removed keys on the
+ * piles in that range. The piles at both ends may reach beyond the range, so they are sorted first. The caller must
+ * therefore count the keys in the chunks after this call.
+ */
 export function countPiled(order: Order, from: string, to: string, exists: Exists): number {
   if (!isPiled(order, from)) return 0
   const { list } = order.piles!
@@ -98,7 +128,7 @@ export function countPiled(order: Order, from: string, to: string, exists: Exist
   return list.slice(first, last).reduce((sum, { added, removed }) => sum + added.length - removed.length, 0)
 }
 
-/** The last pile that does not begin after this key. */
+/** Returns the position in the list of the last pile that begins at or before this key. */
 function pileOf(order: Order, key: string): number {
   const { list } = order.piles!
   let low = 0
