@@ -44,11 +44,11 @@ export class Divergence implements DivergenceCheck {
    * @throws `DIVERGED` - this node has another state than a majority of the voters.
    */
   applied(index: Index, table: HashTable | undefined, replay: boolean, isRequested = false): void {
-    if (isRequested || index % COMPARE_EVERY === 0) this.#note(index, replay)
+    if (isRequested || index % COMPARE_EVERY === 0) this.#hashAndReport(index, replay)
     if (table !== undefined) this.#compare(table)
   }
 
-  #note(index: Index, replay: boolean): void {
+  #hashAndReport(index: Index, replay: boolean): void {
     const hash = stateHash(this.#node.machine)
     this.#own.set(index, hash)
     for (const old of this.#own.keys()) if (this.#own.size > REMEMBERED) this.#own.delete(old)
@@ -68,20 +68,20 @@ export class Divergence implements DivergenceCheck {
     const voters = this.#voters()
     if (!voters.includes(member) || index < (this.#reports?.index ?? 0)) return
     if (this.#reports?.index !== index) {
-      this.#log()
+      this.#flush()
       this.#reports = { index, sinceMs: this.#node.nowMs(), hashes: new Map() }
     }
     this.#reports.hashes.set(member, hash)
-    if (voters.every((id) => this.#reports!.hashes.has(id))) this.#log()
+    if (voters.every((id) => this.#reports!.hashes.has(id))) this.#flush()
   }
 
   /** Called at every tick: stops waiting for voters that have not reported in time. */
   maybeCompare(): void {
-    if (this.#reports !== undefined && this.#node.nowMs() - this.#reports.sinceMs >= REPORTS_MS) this.#log()
+    if (this.#reports !== undefined && this.#node.nowMs() - this.#reports.sinceMs >= REPORTS_MS) this.#flush()
   }
 
   /** A single voter has no other to be compared with. */
-  #log(): void {
+  #flush(): void {
     const reports = this.#reports
     this.#reports = undefined
     if (reports === undefined || reports.hashes.size < 2 || !this.#node.leads) return

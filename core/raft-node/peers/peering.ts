@@ -146,8 +146,8 @@ export class Peering implements Network, TransportHandlers {
    */
   membership({ members }: Membership): void {
     this.history.keep((id) => Object.hasOwn(members, id))
-    const come = this.addresses.record(members).filter((id) => id !== this.#self)
-    for (const id of come) this.#parts.transport.reconnect(id)
+    const added = this.addresses.record(members).filter((id) => id !== this.#self)
+    for (const id of added) this.#parts.transport.reconnect(id)
   }
 
   /** This node has become leader: it records the current addresses of all members in the log. */
@@ -278,9 +278,9 @@ export class Peering implements Network, TransportHandlers {
       return denial('SECOND_RUN', `another process runs as ${id}: its data directory is a copy of yours`)
     }
     // A node that belongs to a cluster dials its members again, and is then checked again.
-    const isBehind = dialled ? hello.clusterId === '' : !this.#begun
-    const isAhead = dialled ? this.#begun : hello.clusterId !== ''
-    if (isBehind && isAhead && byAddress !== true)
+    const calleeIsOutside = dialled ? hello.clusterId === '' : !this.#begun
+    const callerIsInside = dialled ? this.#begun : hello.clusterId !== ''
+    if (calleeIsOutside && callerIsInside && byAddress !== true)
       return denial('NOT_FOUNDED', 'one of the two belongs to no cluster yet')
     if (!this.#begun || hello.clusterId === '') return { accept: 'guest' }
     const { membership, isSettled } = this.#node.consensus
@@ -317,16 +317,16 @@ export class Peering implements Network, TransportHandlers {
   /** Whether the data of a member is an older copy of what it was (H44). */
   #checkData(id: NodeId, hello: Hello, before: Acknowledged | undefined): AdmissionResult | undefined {
     const { last, mayHaveLost = this.#parts.mayLoseTail } = hello
-    const missing = before && this.#missing(id, last, before)
+    const missing = before && this.#missingEntry(id, last, before)
     if (missing !== undefined && this.history.mayLack(id, { ...hello, mayHaveLost }, missing.run)) {
       this.#node.peerRegressed(id)
     } else if (missing !== undefined) {
-      return older(
+      return denyOlderCopy(
         `${id} has acknowledged entry ${missing.index} of the log, and has it only up to entry ${last.index}`,
       )
     }
     if (!this.history.isFork(id, hello)) return undefined
-    return older(`${id} has been started from the same data before, and has written since`)
+    return denyOlderCopy(`${id} has been started from the same data before, and has written since`)
   }
 
   /**
@@ -334,7 +334,7 @@ export class Peering implements Network, TransportHandlers {
    * leader; or any one of this leader's term. In another term it may have lost what was not committed. `run`: the run that
    * acknowledged it, if known.
    */
-  #missing(
+  #missingEntry(
     id: NodeId,
     last: EntryId,
     before: Acknowledged,
@@ -384,11 +384,11 @@ export class Peering implements Network, TransportHandlers {
       return answerStanding(this.#node, this.#begun ? this.#parts.identity.clusterId : '', from.id, request)
     if (!from.isMember)
       return encodeRefusal(new ConcordError('NOT_READY', `${from.id} is no member of this cluster`))
-    return isOfKind('history', request) ? this.#learn(request) : this.#node.answer(request)
+    return isOfKind('history', request) ? this.#learnHistory(request) : this.#node.answer(request)
   }
 
   /** Members that turn out to be older copies were admitted before this node knew: they are checked again. */
-  #learn(bytes: Uint8Array): Uint8Array {
+  #learnHistory(bytes: Uint8Array): Uint8Array {
     try {
       const { members } = this.#node.consensus.membership
       const records = decodeHistory(bytes).filter(({ id }) => Object.hasOwn(members, id))
@@ -433,7 +433,7 @@ export class Peering implements Network, TransportHandlers {
   }
 }
 
-const older = (why: string): AdmissionResult =>
+const denyOlderCopy = (why: string): AdmissionResult =>
   denial('REGRESSED', `${why}: its data is an older copy. Start it on an empty directory`)
 
 const denial = (
