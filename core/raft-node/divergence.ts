@@ -1,12 +1,19 @@
 /**
- * Detects divergence (H46). At fixed indexes every voter computes the hash of its state and reports it to the
- * leader; the leader writes the table of them to the log, and each node that applies it compares it with its
- * own hash. A node stops if a strict majority of all voters agree on another hash. Without such a majority no
- * node can tell which state is right: that is reported, and no snapshot is taken of a state in doubt.
+ * Detects divergence: members whose states differ although they have applied the same log, for example because of a bug
+ * (hazard H46 in docs/internals/hazards.md). The applier calls `applied` after every entry.
  *
- * The voters also compare at each entry that reports the failure of a slice, which may have failed on one node alone.
+ * At every `COMPARE_EVERY`th index of the log, each voter hashes its state and reports the hash to the leader. The
+ * leader collects the hashes in a table, and appends the table to the log. Each node that applies the table compares it
+ * with the hash that it had itself at that index.
  *
- * A lost report costs one comparison: the next index follows.
+ * A node stops if more than half of all voters agree on another hash. If three voters report A, A and B, the third
+ * stops. If they report A, B and C, nobody can tell which state is right. The nodes then keep running and report the
+ * difference, but take no snapshots of their doubtful state.
+ *
+ * The voters also compare at each entry that reports the failure of a slice (a plugin's part of the state machine),
+ * because the slice may have failed on one node only.
+ *
+ * A lost report is not sent again. It costs at most one comparison, and the next one follows.
  */
 import { ConcordError } from '../errors.ts'
 import { encodeHashes, stateHash } from '../machine/index.ts'
@@ -19,6 +26,7 @@ import type { NodeWithPeers } from './cluster/peer-queries.ts'
 
 /** How long the leader waits for the last voters to report. */
 const REPORTS_MS = 2000
+/** How long a voter waits for the leader to take its report. */
 const TIMEOUT_MS = 5000
 /** The number of indexes for which this node keeps its hash. */
 const REMEMBERED = 32
@@ -27,7 +35,10 @@ export class Divergence implements DivergenceCheck {
   readonly #node: NodeWithPeers
   /** This node's hashes, by index. */
   readonly #own = new Map<Index, string>()
-  /** The hashes that the voters have reported for one index: only the newest one is collected. */
+  /**
+   * On the leader: the hashes that the voters have reported for one index. A report for a later index ends this
+   * collection and begins the next.
+   */
   #reports:
     | { readonly index: Index; readonly sinceMs: number; readonly hashes: Map<NodeId, string> }
     | undefined
@@ -37,9 +48,12 @@ export class Divergence implements DivergenceCheck {
   }
 
   /**
-   * Called for each applied entry. Entries replayed at startup are compared, but not reported: their table is
-   * in the log.
+   * Called for each applied entry. Hashes the state if a comparison is due at this index, and checks the table of
+   * hashes if the entry contains one.
    *
+   * @param table the table in the entry, if any.
+   * @param replay the entry is being applied again after a restart. The hash is then kept for the comparison, but not
+   *   reported, because the table for this index is in the log already.
    * @param isRequested the entry requests a comparison.
    * @throws `DIVERGED` - this node has another state than a majority of the voters.
    */
@@ -63,7 +77,7 @@ export class Divergence implements DivergenceCheck {
     void this.#node.ports.network.call(leader, request, deadline).catch(() => undefined)
   }
 
-  /** On the leader: a voter's hash at an index. */
+  /** On the leader: records a voter's hash at an index. Proposes the table as soon as all voters have reported. */
   reported(member: NodeId, index: Index, hash: string): void {
     const voters = this.#voters()
     if (!voters.includes(member) || index < (this.#reports?.index ?? 0)) return
@@ -80,7 +94,10 @@ export class Divergence implements DivergenceCheck {
     if (this.#reports !== undefined && this.#node.nowMs() - this.#reports.sinceMs >= REPORTS_MS) this.#flush()
   }
 
-  /** A single voter has no other to be compared with. */
+  /**
+   * Ends the collection, and proposes its hashes as a table for the log. A single hash is dropped, because there is
+   * nothing to compare it with.
+   */
   #flush(): void {
     const reports = this.#reports
     this.#reports = undefined
@@ -100,13 +117,17 @@ export class Divergence implements DivergenceCheck {
     if ([...counts.keys()].some((hash) => hash !== own)) this.#node.events.differing({ index, hashes, own })
   }
 
+  /** All voters. During a change of the membership, this includes the `outgoing` voters of the old membership. */
   #voters(): NodeId[] {
     const { voters, outgoing } = this.#node.membership
     return [...new Set([...voters, ...outgoing])]
   }
 }
 
-/** Converts the error that stops a node to one for its users, if its log conflicts with the leader's. */
+/**
+ * Returns the error to show to users when `error` stops a node. Raft's `CommittedConflict`, which means that the
+ * leader's log contradicts this node's history, becomes `DIVERGED` with advice. Other errors stay as they are.
+ */
 export function causeOfEnd(error: unknown): Error {
   if (!(error instanceof CommittedConflict)) return error as Error
   const { index, leader } = error
@@ -114,7 +135,7 @@ export function causeOfEnd(error: unknown): Error {
   return new ConcordError('DIVERGED', why, { cause: error, details: { index, leader } })
 }
 
-/** Whether a node has stopped because of a leader with another history. Its own data is intact then. */
+/** Whether a node has stopped because the leader's log contradicts its history. The node's own data is intact then. */
 export const isOtherHistory = (error: Error): boolean => error.cause instanceof CommittedConflict
 
 const SET_ASIDE =

@@ -1,16 +1,22 @@
 /**
- * A follower forwards the commands of its callers to the leader, which appends them and returns their
- * positions in the log. The results come from this node's own machine, when it has applied them: so a caller
- * sees its own writes.
+ * Lets callers write on a follower. Only the leader can append to the log, so the follower forwards the commands to it.
+ * The leader appends them, and answers with their positions in the log. The results come from this node's own state
+ * machine, once it has applied those entries, so callers see their own writes. loop.ts calls `forward` and `retry`.
  *
- * One call is in flight at a time while the next is collected, so that writes keep the order in which they were made.
- * A call is valid in one term only, and its first entry has a mark. So a call without an answer is in doubt only until:
+ * In this file, a "call" is one batch of entries that is sent to the leader. It is "placed" once its position in the
+ * log is known. Only one call is in flight at a time, while the next is collected, so writes keep their order.
  *
- * - this node applies the marked entry, which gives the positions;
- * - it applies an entry of a later term, after which the call can never be committed; or
- * - the leader of that term says what became of it (forwarded-calls.ts).
+ * The hard case is a call that gets no answer. The leader may have appended it, so sending it again could apply the
+ * writes twice (hazard H31 in docs/internals/hazards.md). Two things remove the doubt. The call is "fenced": the leader
+ * may append it only in the term that the call names. And its first entry ends with a "mark", a few bytes by which this
+ * node recognizes the entry. So a call of term 7 is in doubt only until one of these happens:
  *
- * Commands are sent again only when they are certainly in no log that can be committed (H31).
+ * - This node applies the marked entry, which gives the positions.
+ * - This node applies an entry of term 8 or later. The call can then never be committed.
+ * - The leader of term 7 says whether it has appended the call (forwarded-calls.ts).
+ *
+ * Commands are sent again only when they are certainly in no log that can be committed. If a leader does not accept
+ * fenced calls, it gets unfenced ones. When an unfenced call gets no answer, its writes fail with an unknown outcome.
  */
 import { AbortError, ConcordError } from '../errors.ts'
 import { firstCallNumber, forwardMark, tracesInAll } from '../machine/index.ts'
@@ -27,8 +33,8 @@ import { skippedBySnapshot } from '../node/waiters.ts'
 /** A request that the leader has not answered within this time counts as lost. */
 const TIMEOUT_MS = 10_000
 /**
- * How long a call that is valid in any term still waits for its answer once another node leads. A leader that has handed over
- * answers within this time. COMPAT(wire, e3792eb9)
+ * How long an unfenced call still waits for its answer after another node has become leader. A leader that has handed
+ * over its leadership answers within this time. COMPAT(wire, e3792eb9)
  */
 const REPLACED_MS = 500
 /** Most bytes of entries in one call. */
@@ -41,14 +47,15 @@ type Follower = Pick<NodeState, 'nowMs' | 'schedule'> & {
 
 interface Call extends ForwardId {
   readonly leader: NodeId
+  /** The commands of the call, as they were taken from the queue of proposals. */
   readonly taken: TakenBatches
   readonly mark: Uint8Array
   readonly sentMs: number
   /** The leader appends the call only in `term`, and answers questions about it. */
   readonly isFenced: boolean
-  /** Ends the request that waits for the leader; undefined while there is none. */
+  /** Aborts the network request about this call that is waiting for the leader. Undefined while none is waiting. */
   request: AbortController | undefined
-  /** The marked entry may be in a snapshot that this node has installed. */
+  /** This node has installed a snapshot that may cover the marked entry, so it may never see that entry. */
   mayBeSkipped: boolean
   /** When this node learned that another one leads. */
   replacedMs: number | undefined
@@ -59,12 +66,18 @@ export class Forwarding {
   readonly #proposals: Proposals
   readonly #network: NodePorts['network']
   readonly #forwarded: TelemetryEvent<TelemetryEvents['log.forward']>
+  /** Identifies this start of the node to the leader. The numbers of the calls count up from it. */
   readonly #origin: number
   #lastNumber: number
-  /** The leader that has refused, or cannot be reached: tried again when another node leads, or at the next tick. */
+  /** A leader that has refused a call, or could not be reached. It gets no new call until the next `retry`. */
   #avoided: NodeId | null = null
-  /** A term whose leader takes only calls that are valid in any term. COMPAT(wire, e3792eb9) */
+  /** A term whose leader has not accepted a fenced call, and so gets unfenced calls. COMPAT(wire, e3792eb9) */
   #unfencedTerm: Term = 0
+  /**
+   * The one call that is in flight or in doubt. It ends exactly once, through `#placed`, `#requeue` or `#fail`. The log
+   * can settle a call while a request about it is waiting, so code after an `await` checks that its call is still this
+   * one.
+   */
   #call: Call | undefined
 
   constructor(
@@ -80,14 +93,14 @@ export class Forwarding {
   }
 
   /**
-   * A call is in flight, or in doubt. Commands that wait behind it are newer, and must not be placed before it, here or
-   * elsewhere.
+   * Whether a call is in flight or in doubt. Newer commands must wait meanwhile, even if this node has become the
+   * leader, or they could enter the log before the commands of that call.
    */
   get isInFlight(): boolean {
     return this.#call !== undefined
   }
 
-  /** Sends the collected commands, if there is a leader. */
+  /** Sends the collected commands as a new call, if another node leads and no call is in flight. */
   forward(): void {
     const { otherId: leader, term } = this.#node.leader
     if (leader === null || leader === this.#avoided || this.isInFlight) return
@@ -110,7 +123,10 @@ export class Forwarding {
     void this.#send(this.#call)
   }
 
-  /** Allows the avoided node to be tried again, and asks again about a call that is in doubt. */
+  /**
+   * Called at every tick, and when the leadership changes. Allows calls to the avoided leader again, and asks again
+   * about a fenced call that is in doubt. Gives up an unfenced call `REPLACED_MS` after its leader was replaced.
+   */
   retry(): void {
     this.#avoided = null
     const call = this.#call
@@ -124,7 +140,10 @@ export class Forwarding {
     }
   }
 
-  /** Called for each applied entry, before its callers are answered. */
+  /**
+   * Settles the current call if this entry shows what became of it. Called for each applied entry, before the callers
+   * of that entry are answered.
+   */
   applied(entry: Entry): void {
     const call = this.#call
     if (call === undefined) return
@@ -132,7 +151,7 @@ export class Forwarding {
     else this.#reached(call, entry.term)
   }
 
-  /** A snapshot has brought this node to an entry of `term`. */
+  /** Called when this node has installed a leader's snapshot whose last entry has this `term`. */
   installed(term: Term): void {
     const call = this.#call
     if (call === undefined) return
@@ -140,7 +159,11 @@ export class Forwarding {
     this.#reached(call, term)
   }
 
-  /** Terms never fall along the log, so a call that is not before an entry of a later term will not come after it either. */
+  /**
+   * Settles a fenced call once this node has reached an entry of a later term without seeing the mark. Terms never fall
+   * along the log, so the call cannot come after that entry, and its commands can be sent again. But if a snapshot may
+   * have hidden the mark, the commands fail with an unknown outcome.
+   */
   #reached(call: Call, term: Term): void {
     if (!call.isFenced || term <= call.term) return
     if (call.mayBeSkipped) this.#fail(call, skippedBySnapshot)
@@ -154,6 +177,7 @@ export class Forwarding {
       const answer = await this.#request(call, { kind: 'place', datas, id: call.isFenced ? call : undefined })
       if (call !== this.#call) return
       if (!call.isFenced || !isUnknownCall(answer)) return this.#placed(call, decodePlaced(answer))
+      // The leader does not accept fenced calls, and has appended nothing. Send the commands again without a fence.
       this.#unfencedTerm = call.term
       this.#requeue(call)
     } catch (error) {
@@ -161,6 +185,11 @@ export class Forwarding {
     }
   }
 
+  /**
+   * Handles a call that ended with an error. Unless the error says "not applied", the leader may have appended the
+   * call. If the leader lacks capacity or space, the callers get that error. Otherwise the commands are sent again
+   * later.
+   */
   #sendFailed(call: Call, error: unknown): void {
     const known = ConcordError.is(error) || error instanceof AbortError ? error : undefined
     if (known?.outcome !== 'not-applied') {
@@ -180,7 +209,8 @@ export class Forwarding {
     try {
       const answer = await this.#request(call, { kind: 'findPlaced', id: call })
       if (call !== this.#call) return
-      // The node may have taken the call, and then have been rolled back. COMPAT(wire, e3792eb9)
+      // The leader does not understand the question. It may have appended the call, and then have been downgraded to a
+      // version without this question, so the outcome is unknown. COMPAT(wire, e3792eb9)
       if (isUnknownCall(answer)) return this.#fail(call, forwardingFailed(call.leader))
       first = decodeFound(answer)
     } catch {
@@ -200,7 +230,7 @@ export class Forwarding {
     }
   }
 
-  /** The entries of a call follow each other, in one term. */
+  /** Ends a call whose first entry is at `index`. Its other entries follow directly, in the same term. */
   #placed(call: Call, { index, term }: EntryId): void {
     const { leader, taken } = call
     this.#end(call, true)
@@ -223,7 +253,7 @@ export class Forwarding {
 
   #end({ leader, taken: { datas }, sentMs, request }: Call, isTaken: boolean): void {
     this.#call = undefined
-    // The answer of a leader that has appended the call is on its way, and is cheaper than an abort.
+    // If the leader has appended the call, its answer is on the way. Letting it arrive is cheaper than an abort.
     if (!isTaken) request?.abort()
     this.#node.schedule('event')
     if (!this.#forwarded.isWanted) return
@@ -237,7 +267,7 @@ export class Forwarding {
   }
 }
 
-/** Whether `data` is that of the call's first entry. */
+/** Whether `data` is the call's first entry, judged by its length and by the mark at its end. */
 function isFirstOf({ taken, mark }: Call, data: Uint8Array): boolean {
   const markAt = taken.datas[0]!.length
   return data.length === markAt + mark.length && mark.every((byte, at) => byte === data[markAt + at])

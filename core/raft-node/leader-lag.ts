@@ -1,6 +1,13 @@
 /**
- * A follower that forwards much data asks the leader how far its snapshots or its change log lag, to slow down its own callers
- * (core/node/pacing.ts). A leader of an earlier version refuses the call, which counts as no lag. COMPAT(wire, a02cb9ec)
+ * Lets a follower slow down its own callers when they write faster than the leader can keep up with.
+ *
+ * A node's "lag" is a number from 0 to 1. It says how far the node's snapshots, or the writing of its change log (the
+ * history that watches read), have fallen behind the writes. core/node/pacing.ts delays the answers to callers
+ * according to the lag. But writes that a follower forwards are answered by that follower, so the leader cannot delay
+ * them. A follower that forwards much data therefore asks the leader for its lag, and passes it to its own pacing.
+ *
+ * A question that fails counts as no lag. That includes a leader of an earlier version, which refuses the question.
+ * COMPAT(wire, a02cb9ec)
  */
 import type { NodePorts } from '../node/node-state.ts'
 import type { Pacing } from '../node/pacing.ts'
@@ -8,7 +15,10 @@ import type { NodeId } from '../raft/index.ts'
 import { decodeLag } from './peers/peer-answers.ts'
 import { encodeCall } from './peers/peer-calls.ts'
 
-/** Forwarded bytes between two questions to a leader that had no lag. One that lags is asked with each forwarded call. */
+/**
+ * If the leader last reported no lag, it is asked again after this many forwarded bytes. A leader that lags is asked
+ * after each forwarded batch, unless a question is still open.
+ */
 const ASK_BYTES = 256 * 1024
 const TIMEOUT_MS = 5000
 
@@ -24,7 +34,7 @@ export class LeaderLag {
     this.#pacing = pacing
   }
 
-  /** The leader has appended these entries of this node. */
+  /** Called by forward.ts when the leader has appended these entries. Asks for the lag if a question is due. */
   forwarded(leader: NodeId, datas: readonly Uint8Array[]): void {
     for (const { length } of datas) this.#forwardedBytes += length
     if (!this.#isAsking && (this.#lag > 0 || this.#forwardedBytes >= ASK_BYTES)) void this.#ask(leader)

@@ -1,8 +1,19 @@
 /**
- * The loop of a node. One turn steps Raft with the inputs and the new commands, and handles its `Ready`: starts the
- * write, sends the messages, and applies the committed entries. A turn never waits, neither for the disk nor for a
- * plugin: one write is in flight, and what accumulates meanwhile forms the next one (group commit). core/node/turns.ts decides
- * when a turn runs.
+ * Drives a `RaftNode`. The Raft core (core/raft/) does no I/O: it takes inputs, and returns a `Ready`, a list of what
+ * to write, send and apply. This file feeds it the inputs and carries out that list. The work comes in two forms.
+ *
+ * A "turn" passes the waiting inputs (such as messages and finished disk writes) and the new commands to Raft. It then
+ * handles the `Ready`: it starts the disk write, sends the messages, and applies the committed entries to the state
+ * machine. core/node/turns.ts decides when a turn runs.
+ *
+ * A turn never waits, neither for the disk nor for a plugin. Only one disk write is in flight at a time, and the
+ * entries that arrive meanwhile form the next write. So if 100 commands arrive during one fsync, they share the next
+ * one (group commit).
+ *
+ * A "tick" is the periodic work, such as timing out calls and expiring keys, followed by a turn. core/node/ticker.ts
+ * decides when a tick runs. An idle node "rests", which means that it ticks less often.
+ *
+ * Marks such as H34 name hazards in docs/internals/hazards.md.
  */
 import { MAX_VALUE_BYTES } from '../codec/format.ts'
 import { holdSlab } from '../codec/slabs.ts'
@@ -31,9 +42,14 @@ import { noLeader, notInTime } from '../node/waiters.ts'
 
 /** With less free space than this the volume counts as full, though a few small commands may still fit. */
 const MIN_FREE_BYTES = 64 * 1024
-/** What a turn under load may write. With less free space, a node that has more is the better leader. */
+/**
+ * About how much one turn writes under load. A leader with less free space tries to hand over to a voter that has more.
+ */
 const TURN_BYTES = 1024 * 1024
-/** From this part of the change log's limit on, turns pause; for this long at the limit. */
+/**
+ * Turns pause once the unwritten part of the change log exceeds the fraction `from` of its limit. The pause is
+ * proportional to that backlog, and lasts `pauseMs` at the limit.
+ */
 const CHANGE_BACKLOG = { from: 0.25, pauseMs: 40 } as const
 
 export function start(node: RaftNode): void {
@@ -44,7 +60,7 @@ export function start(node: RaftNode): void {
 
 // ------------------------------------------------------------------------------------------ a turn
 
-/** An error thrown in a turn stops this node, and nothing else in its process. */
+/** Runs one turn. An error that is thrown in it stops this node, but nothing else in the process. */
 export function turn(node: RaftNode): void {
   if (node.isStopped) return
   try {
@@ -56,11 +72,14 @@ export function turn(node: RaftNode): void {
     for (const input of node.inputs.splice(0)) step(raft, time, input)
     appendProposals(node, time)
     if (hasReady(raft)) {
-      // Before `takeReady`: afterwards Raft counts the entries as applied, although they may wait in the applier's backlog.
+      // Find out when this node's state was last up to date with a leader. This must precede `takeReady`. Afterwards
+      // Raft counts the committed entries as applied, although they may still wait in the applier's backlog.
       const currentAtMs = time.monotonicMs - contactMs(raft, time)
       handleReady(node, takeReady(raft), currentAtMs)
     }
     if (hasReady(raft)) node.turns.continueLater()
+    // Slabs are the reusable buffers that hold encoded commands. Reuse the slabs that Raft and the applier are done
+    // with.
     node.proposals.slabs.recycle(Math.min(releasedIndex(raft), node.machine.appliedIndex))
     node.changes.advance()
     reportMembership(node)
@@ -69,7 +88,8 @@ export function turn(node: RaftNode): void {
     node.readiness.update()
     checkSpace(node)
     node.snapshots.maybeSnapshot()
-    // The next turn may come only when the snapshot has run out of space.
+    // A snapshot may just have begun. Tell the log store now, because the next turn might come only after the snapshot
+    // has run out of space.
     if (node.snapshots.isRunning) checkSpace(node)
     node.ticker.reschedule()
     node.maybeEndDrain()
@@ -78,10 +98,14 @@ export function turn(node: RaftNode): void {
   }
 }
 
-/** Passes the collected commands to Raft, or to the leader if that is another node. */
+/**
+ * Passes the collected commands to Raft, or forwards them if another node leads. A command is "placed" once it has a
+ * position in the log. New commands wait while commands that were placed in an earlier term may have to be sent again.
+ */
 function appendProposals(node: RaftNode, time: Time): void {
   const { proposals, forwarding, leader } = node
   if (!proposals.hasUnplaced || proposals.hasPlacedBefore(leader.term)) return
+  // Hold the commands while they could get revisions that an earlier cluster has used already.
   if (node.isBelowFloor) return
   if (!leader.isHere) return forwarding.forward()
   if (!leader.isReady || forwarding.isInFlight) return
@@ -95,9 +119,10 @@ function appendProposals(node: RaftNode, time: Time): void {
 }
 
 /**
- * Appends entries that a follower has collected, if this node leads.
+ * Appends the entries that a follower has forwarded, if this node leads. Returns the position of the first entry.
  *
- * @throws the reason when they cannot be appended; then none of them is.
+ * @throws the reason why the entries cannot be appended. None of them is appended then, unless the error's outcome is
+ *   `unknown`.
  */
 export function appendForwarded(node: RaftNode, datas: readonly Uint8Array[]): EntryId {
   const { raft } = node
@@ -114,7 +139,8 @@ export function appendForwarded(node: RaftNode, datas: readonly Uint8Array[]): E
       return ids[0]!
     }
   } catch (error) {
-    // As in a turn. A node that went on would tell the follower that nothing was appended.
+    // Stop the node, as after an error in a turn. The entries may be in the log. A node that kept running would later
+    // tell the follower that nothing was appended.
     node.fail(error as Error)
     throw new ConcordError('STOPPED', 'the leader has failed', { outcome: 'unknown', cause: error })
   }
@@ -129,7 +155,11 @@ function startTimers(node: RaftNode, ids: readonly EntryId[]): void {
   node.replicationTimes.appended(ids)
 }
 
-/** @param currentAtMs see `Applier.add`. */
+/**
+ * Carries out what Raft has asked for.
+ *
+ * @param currentAtMs when this node's state was last known to be up to date with a leader. See `Applier.add`.
+ */
 function handleReady(node: RaftNode, ready: Ready, currentAtMs: number): void {
   const { reader, installs, applier, leader } = node
   if (ready.persist !== undefined) persist(node, ready.persist)
@@ -155,16 +185,18 @@ function handleReady(node: RaftNode, ready: Ready, currentAtMs: number): void {
 }
 
 /**
- * Each file operation of the change log needs a pass of the event loop, so turns without a pause can record changes faster
- * than they are written, until the history is lost. The pause is bounded, because it also delays heartbeats. If the disk itself is
- * too slow, core/node/pacing.ts slows down the callers.
+ * Pauses the turns if the change log (the history that watches read) is far behind with its writes to the disk.
+ *
+ * Each of its file operations needs a pass of the event loop. Turns without a pause could therefore record changes
+ * faster than they are written, until the history is lost. The pause is bounded, because it also delays heartbeats. If
+ * the disk itself is too slow, core/node/pacing.ts slows down the callers.
  */
 function waitForChangeLog({ ports, turns }: RaftNode): void {
   const backlog = ports.changeLog?.backlog ?? 0
   if (backlog > CHANGE_BACKLOG.from) turns.pause(backlog * CHANGE_BACKLOG.pauseMs)
 }
 
-/** Calls that wait for a leader are tried again. */
+/** Tries the reads and writes again that are waiting for a leader. */
 function retryWithLeader(node: RaftNode): void {
   node.forwarding.retry()
   if (node.leader.id === null) return
@@ -182,13 +214,15 @@ function reportMembership(node: RaftNode): void {
 // ---------------------------------------------------------------------------------------- the disk
 
 /**
- * Writes to the log store; Raft requests one write at a time. Any failure stops the node, because an fsync that failed
- * cannot be repeated (H33). Only a write that a full volume has refused goes back to Raft (H37).
+ * Writes to the log store, and tells Raft the result. Raft requests one write at a time. If a full volume has refused
+ * the write, Raft tries again later (H37). Any other failure stops the node, because a failed fsync cannot be repeated
+ * (H34).
  */
 function persist(node: RaftNode, { sequence, reset, batch }: Persist): void {
   const { log } = node.ports
   const startedMs = node.appendEvent.isWanted ? node.nowMs() : 0
-  // A snapshot from the leader may make Raft drop these entries during the write.
+  // Keep the entries' buffers from being reused until the write is done. A snapshot from the leader may make Raft drop
+  // these entries during the write.
   const releases = batch.entries.map(({ data }) => holdSlab(data))
   const written =
     reset === undefined
@@ -223,14 +257,20 @@ function emitAppend(node: RaftNode, entries: readonly Entry[], startedMs: number
   })
 }
 
-/** Runs beside the writes: deleting whole files does not touch the one that is written to. */
+/**
+ * Lets the log store delete the log up to `index`. This may run during a write, because it deletes only whole files,
+ * and not the file that is being written.
+ */
 function compact(node: RaftNode, index: number): void {
   node.compaction = node.compaction
     .then(() => node.ports.log.compact(index))
     .catch((error: Error) => node.fail(error))
 }
 
-/** Reports when space runs out, and when there is some again. In every turn, so that an idle follower notices too. */
+/**
+ * Tells the log store how much space a snapshot would need. Reports when the space runs out, and when there is some
+ * again. This runs in every turn, so that an idle follower notices too.
+ */
 function checkSpace(node: RaftNode): void {
   const { log } = node.ports
   log.expectSnapshot?.(memoryUse(node.machine).bytes, node.snapshots.isRunning)
@@ -240,12 +280,18 @@ function checkSpace(node: RaftNode): void {
   node.events.space(isFull, log.isOutOfFiles === true)
 }
 
-/** Whether the largest value might be refused. Until then, a follower that pauses keeps the log that it needs. */
+/**
+ * Whether the volume is so full that a value of the maximum size might be refused. Raft is then told to stop keeping
+ * old entries for followers that do not respond. Until then, a follower that pauses can still catch up from the log.
+ */
 function isNearlyFull({ ports: { log } }: RaftNode): boolean {
   return log.isOutOfFiles !== true && log.room().commandBytes < MAX_VALUE_BYTES
 }
 
-/** Once a leader has sent again what a power failure may have lost, later starts need not check for it. */
+/**
+ * After a power failure, the end (the "tail") of the log may be missing. Once this node has caught up with a leader,
+ * this records on disk that the log is complete again, so later starts need not doubt it.
+ */
 function maybeSettleTail(node: RaftNode): void {
   if (node.settleTail === undefined || node.isTailInDoubt) return
   node.settleTail().catch((error: Error) => node.fail(error))
@@ -269,7 +315,8 @@ export function tick(node: RaftNode): void {
     if (!ports.log.hasRoom(TURN_BYTES)) changes.maybeYieldForSpace()
     changes.maybeYieldForSlowDisk()
     if (node.lacksSpace) ports.changeLog?.freeSpace()
-    // The volume may have filled so soon after a snapshot that no other one becomes due.
+    // Ask Raft to free old entries now. That normally follows a snapshot, but the volume may have filled so soon after
+    // the last snapshot that no new one becomes due.
     if (isNearlyFull(node)) node.inputs.push({ type: 'spaceNeeded' })
     node.divergence.maybeCompare()
     node.memberQueries.agreement.maybeAgree()
@@ -290,8 +337,11 @@ export function tick(node: RaftNode): void {
 }
 
 /**
- * Until when a node without calls needs no tick: a follower until its election timeout, a leader until a key is due.
- * A leader of others rests only while it is quiet, because its ticks send the heartbeats.
+ * Returns the monotonic time until which the node needs no tick, or -Infinity if it must not rest.
+ *
+ * An idle follower may rest until its election timeout, and an idle leader until the next key expires. But a leader's
+ * ticks also send the heartbeats. So a leader with other members rests only while Raft counts it as "quiet" (it gets no
+ * requests, and all peers have its whole log), and only until the next heartbeat is due.
  */
 export function restsUntilMs(node: RaftNode): number {
   if (!node.isIdle || !node.leader.isReady || node.managed?.needsTicks === true) return -Infinity

@@ -1,6 +1,15 @@
 /**
- * A node under Raft: one record of Raft's state, the machine and the parts that work on them. Its methods are the calls
- * of the store and of peers; loop.ts drives it.
+ * A running node of a store that is replicated by Raft. `RaftNode` ties together Raft's state, the state machine (the
+ * "machine") and the parts that work on them, such as reads, snapshots and the forwarding of writes. It has little
+ * logic of its own. Most of its methods pass a call from the store, or from a peer, to the right part.
+ *
+ * The base class `Node` has what does not depend on Raft: it takes commands, and it drains, fails and stops. To "drain"
+ * is to let the calls in progress finish before a stop. Methods without a comment are mostly described in the
+ * interfaces `ReplicatedLog` and `NodeState`. The node does its I/O through "ports", which are the interfaces to the
+ * clock, the disk and the network.
+ *
+ * loop.ts drives the node. Events are collected in `inputs`. A "turn" passes them to Raft, and carries out what Raft
+ * asks for. A "tick" does the periodic work, and then runs a turn.
  */
 import type { Consistency, Member } from '../api/types.ts'
 import { assert } from '../base/assert.ts'
@@ -55,7 +64,9 @@ import { Ticker } from '../node/ticker.ts'
 import { type TurnCause, Turns } from '../node/turns.ts'
 
 export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode {
-  /** The current time. Each clock is read only when it is needed: most reads need none. */
+  /**
+   * The current time, as getters. A clock is read only when its value is used, which most reads of the store never do.
+   */
   readonly now: Time
   raft: Raft
 
@@ -69,8 +80,12 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
   readonly snapshots: Snapshots
   readonly installs: Installs
   readonly entryReads = new EntryReads(this)
-  /** Absent when no plugin reads changes. */
+  /**
+   * Fetches from other members the changes that this node has missed in its change log (the history that watches read).
+   * Absent when no plugin reads changes.
+   */
   readonly missingChanges: MissingChanges | undefined
+  /** Changes of the membership and of the leader. This has nothing to do with the change log. */
   readonly changes: ClusterChanges
   /** Absent unless a plugin manages the members. */
   readonly managed: ManagedMembers | undefined
@@ -84,14 +99,18 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
   readonly replicationTimes: ReplicationTimes
 
   // Changed by loop.ts.
-  /** What Raft is stepped with in the next turn. */
+  /** The inputs that the next turn passes to Raft. */
   readonly inputs: Input[] = []
-  /** The membership that the listener has received last. */
+  /** The membership that was last reported to `events`. */
   reportedMembership: Membership | undefined
+  /** Whether the log could not grow at the last turn, because the volume is full or too many files are open. */
   isFull = false
   /** Settles when all requested compactions of the log have ended. */
   compaction: Promise<void> = Promise.resolve()
-  /** `ports.settle`, until it has been called. */
+  /**
+   * Records on disk that the log is complete again after a power failure. Undefined once it has been called, or if the
+   * log was complete at the start.
+   */
   settleTail: NodePorts['settle']
 
   #drainsSinceMs: number | undefined
@@ -162,7 +181,10 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
     loop.start(this)
   }
 
-  /** The node has joined a cluster, and takes part in its consensus from now on. Only while it has no members. */
+  /**
+   * Replaces the node's empty Raft state when it has entered a cluster, so that it takes part in consensus from now on.
+   * The node must have no voters yet.
+   */
   begin(raft: Raft): void {
     assert(this.membership.voters.length === 0, 'a node begins once')
     this.raft = raft
@@ -170,14 +192,15 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
   }
 
   /**
-   * Undoes `begin`, unless this node has heard of an election or has an entry. Returns false in those cases.
+   * Undoes `begin`, so that a founder of a new cluster can look for the other founders again. Does nothing and returns
+   * false if this node has heard of an election or has a log entry.
    *
-   * @param empty a Raft without members.
+   * @param empty a Raft state without members.
    */
   stepBack(empty: Raft): boolean {
     const { term, lastIndex } = status(this.raft)
     if (term > 0 || lastIndex > 0) return false
-    // Messages of that cluster, which count as lost.
+    // Drop the waiting messages from the cluster. To Raft, they are simply lost.
     this.inputs.length = 0
     this.raft = empty
     this.input({ type: 'tick' })
@@ -198,11 +221,15 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
 
   protected beginDrain(): undefined {
     this.#drainsSinceMs = this.now.monotonicMs
-    // Also records how far the clocks have advanced since the last tick.
+    // Request a turn. The input is a tick, so that Raft also records how far the clocks have advanced since the last
+    // one.
     this.input({ type: 'tick' })
   }
 
-  /** Prolongs the drain during a membership change: without this node, the others may have no majority of the old voters. */
+  /**
+   * Ends the drain if the node is done, but prolongs it during a change of the membership. Without this node, the
+   * others might lack a majority of the old voters, and could not complete the change.
+   */
   override maybeEndDrain(): void {
     if (this.#drainsSinceMs === undefined) return
     if (!staysForChange(this.raft, this.now.monotonicMs - this.#drainsSinceMs)) super.maybeEndDrain()
@@ -223,7 +250,8 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
     await this.installs.stop()
     await this.snapshots.stop()
     await this.ports.changeLog?.stop()
-    // A write in flight is not awaited: it may wait for space for ever, and ends when the log store is closed.
+    // Wait for the compactions, but not for a write to the log. That write may wait for space for ever, and it ends
+    // when the log store is closed.
     await this.compaction
   }
 
@@ -262,7 +290,8 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
       type: 'snapshotTaken',
       meta: done.meta,
       dropThrough: done.dropThrough,
-      // If space is short, the log that is usually kept behind a snapshot may be all that can be freed.
+      // Some entries before a snapshot are usually kept for slow followers. If space is short, drop them too, because
+      // they may be all that can be freed.
       keepAfter: this.earlySnapshotBytes < Infinity ? done.meta.index : done.keepAfter,
     })
     this.events.snapshot(done)
@@ -309,6 +338,9 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
     return !this.isStopped && this.leader.ownTerm !== undefined
   }
 
+  /**
+   * Whether the next revisions may have been used already, by an earlier cluster of this name. Writes wait meanwhile.
+   */
   get isBelowFloor(): boolean {
     return this.ports.network.isBelowFloor === true
   }
@@ -321,6 +353,7 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
     return this.lacksSpace ? 0 : (this.ports.log.earlySnapshotBytes ?? Infinity)
   }
 
+  /** Whether a power failure may have taken acknowledged entries from the end of the log. */
   get isTailInDoubt(): boolean {
     return status(this.raft).tailInDoubt
   }
@@ -351,13 +384,13 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
     this.input({ type: 'message', from, message })
   }
 
-  /** The connection to this peer was reset, and a new one refused. */
+  /** Called when the connection to a peer was reset and a new one was refused, so the peer's process has ended. */
   peerLost(peer: NodeId): void {
     this.managed?.peerLost(peer)
     this.input({ type: 'peerLost', peer })
   }
 
-  /** The peer has returned with less than it had acknowledged. */
+  /** Called when a peer has returned without some log entries that it had acknowledged. */
   peerRegressed(peer: NodeId): void {
     this.input({ type: 'peerRegressed', peer })
   }
@@ -371,7 +404,7 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
     return loop.appendForwarded(this, datas)
   }
 
-  /** A member reports that this node was removed permanently. */
+  /** Stops this node, because a member has reported that it was removed from the cluster for good. */
   wasRemoved(): void {
     this.fail(loop.removedError(this, 'according to one of its members'))
   }
@@ -387,7 +420,10 @@ class KnownLeader implements LeaderView {
   #last: NodeId | null = null
   changes = 0
 
-  /** Returns true if there is another leader now, or its term has become established. */
+  /**
+   * Records Raft's report. Returns true if the leader has changed, or if this node has become or ceased to be an
+   * established leader. A leader is established once an entry of its own term is committed.
+   */
   update(leadership: Leadership): boolean {
     const { leader, established } = leadership
     const hasChanged = leader !== this.#now.leader || established !== this.#now.established
@@ -409,12 +445,12 @@ class KnownLeader implements LeaderView {
     return this.isHere ? null : this.#now.leader
   }
 
-  /** This node leads; its term need not be established yet. */
+  /** Whether this node is the leader, established or not. */
   get isHere(): boolean {
     return this.#now.role === 'leader'
   }
 
-  /** The leader can take commands; for another node this is only assumed. */
+  /** Whether the leader can take commands. This node must be established for that. Another leader is assumed to be. */
   get isReady(): boolean {
     return this.isHere ? this.#now.established : this.#now.leader !== null
   }

@@ -1,7 +1,21 @@
 /**
- * Determines when a read may use this node's machine: at once with a lease or if any state will do, otherwise
- * when the leader has confirmed it, on this node or another one. Due keys that the read would see are expired
- * first.
+ * Decides when a read may use this node's copy of the state, the "machine". The copy may be behind the cluster, so a
+ * consistent read first needs a "read point": a log index that covers every write committed before the read began. If
+ * the point is index 120 and this node has applied 117, the read waits for three more entries. The store then reads the
+ * machine itself. It reaches this file through node.ts.
+ *
+ * How a read gets its point depends on its consistency:
+ *
+ * - `eventual` accepts any state, and does not wait.
+ * - `leader` needs no round trip on a leader that holds a lease, a short time in which no other leader can be elected.
+ *   Without a lease it is treated like `strong`.
+ * - `strong` makes the leader confirm with a round of heartbeats that it still leads.
+ *
+ * A follower asks the leader to obtain the point in one of these ways, and then reads its own machine.
+ *
+ * Two related jobs are done here too. A key is "due" when its TTL has ended, and a read that finds a due key has it
+ * deleted first (`expireDue`). And the "first point", the earliest read point since this node started, tells when the
+ * node has caught up.
  */
 import { assert } from '../base/assert.ts'
 import { AbortError, type ConcordError } from '../errors.ts'
@@ -26,12 +40,18 @@ export class RaftReader {
   readonly #node: RaftNode
   readonly #waiters = new ReadWaiters()
   readonly #confirmedEvent: TelemetryEvent<TelemetryEvents['read.confirmed']>
-  /** Totals: reads that had to be confirmed, and how many of them found no lease on the leader. */
+  /**
+   * Counters for metrics: the reads that had to be confirmed, and the `leader` reads among them that found this node
+   * leading without a lease.
+   */
   #confirmations = 0
   #withoutLease = 0
-  /** Index of the earliest read point since the start: everything that was committed before the start is at or below it. */
+  /**
+   * The index of the first point, or Infinity until it is known. Everything that was committed before this node started
+   * is at or below it.
+   */
   #firstIndex = Infinity
-  /** The last request for it, and when it may be repeated. */
+  /** The last request for the first point: which leader was asked, and from when that leader may be asked again. */
   #firstRequest: { readonly leader: NodeId; againMs: number } | undefined
 
   constructor(node: RaftNode) {
@@ -52,8 +72,9 @@ export class RaftReader {
   }
 
   /**
-   * Called after every turn, so that a node also learns when it has caught up if it gets no call. The messages of replication
-   * do not tell: their sender may have been deposed.
+   * Obtains the first point, unless it is known. Called after every turn of the loop (loop.ts), so that a node learns
+   * when it has caught up even if nobody reads from it. The commit index in replication messages would not do, because
+   * their sender may have been deposed.
    */
   maybeFindFirstPoint(): void {
     if (this.#firstIndex !== Infinity) return
@@ -68,6 +89,7 @@ export class RaftReader {
     })
   }
 
+  /** Whether a read of this consistency may use the machine at once. */
   canReadNow(consistency: Consistency): boolean {
     const node = this.#node
     if (node.stopCause !== undefined) return false
@@ -78,6 +100,7 @@ export class RaftReader {
     return index !== undefined && index <= node.machine.appliedIndex
   }
 
+  /** Resolves with the read's point, once the machine has reached both that point and the revision `minRevision`. */
   async point(consistency: Consistency, minRevision: number, deadline: CallDeadline): Promise<ReadPoint> {
     const { signal } = deadline
     const refusal = this.#node.refusal
@@ -91,15 +114,18 @@ export class RaftReader {
   }
 
   /**
-   * The point for a read on another node, which waits until its own machine has reached it. It may be ahead
-   * of this node's machine, so a slow disk of the leader does not delay reads on other nodes.
+   * Returns the point for a read on another node, which then waits until its own machine has reached the point. The
+   * point may be ahead of this node's machine, so a slow disk on the leader does not delay reads on other nodes.
    */
   pointForPeer(level: 'leader' | 'strong', deadline: CallDeadline): Promise<ReadPoint> {
     noteUse(this.#node.raft)
     return this.routinePoint(level, deadline)
   }
 
-  /** Like `pointForPeer`, for a check that members repeat for ever: the leader may stay quiet. */
+  /**
+   * Like `pointForPeer`, but does not count as a use of the leader. It serves checks that members repeat for ever,
+   * which should not keep an idle leader from slowing down its heartbeats (core/raft/quiet.ts).
+   */
   async routinePoint(level: 'leader' | 'strong', deadline: CallDeadline): Promise<ReadPoint> {
     const refusal = this.#node.refusal
     if (refusal !== undefined) throw refusal
@@ -116,6 +142,7 @@ export class RaftReader {
     return this.#confirmHere(consistency, deadline, false)
   }
 
+  /** Passes a read to this node's Raft, which confirms or refuses it later. `handleReady` gets the result. */
   #confirmHere(
     consistency: 'leader' | 'strong',
     deadline: CallDeadline,
@@ -136,8 +163,9 @@ export class RaftReader {
   }
 
   /**
-   * Expires keys that a read has found to be due, through the leader. They may be deleted on this node before
-   * the leader answers, because it waits for its own disk.
+   * Has the leader delete the keys that a read has found to be due. Resolves when that is done, or as soon as all these
+   * keys have been deleted or changed on this node. That can happen before the leader answers, because the leader waits
+   * for its own disk.
    */
   async expireDue(keys: readonly DueKey[], deadline: CallDeadline): Promise<void> {
     const before = keys.map((due) => this.#revisionOf(due))
@@ -148,7 +176,7 @@ export class RaftReader {
     )
   }
 
-  /** Undefined: the key does not exist. */
+  /** Returns the key's revision in its space (its namespace in the machine), or undefined if the key does not exist. */
   #revisionOf({ space: id, key }: DueKey): number | undefined {
     const space = spaceOf(this.#node.machine, id)
     const slot = space === undefined ? -1 : find(space, key)
@@ -167,8 +195,8 @@ export class RaftReader {
   }
 
   /**
-   * Handles the reads that Raft has confirmed, and those that it could not: these go to the current
-   * leader, or wait for one.
+   * Handles the reads that Raft has confirmed or refused. A refused read goes to the current leader, or waits until
+   * there is one. If it came from another node, it is rejected instead, and that node asks the next leader itself.
    */
   handleReady({ reads, refusedReads }: Ready): void {
     for (const { id, index, clusterTime } of reads) this.#waiters.confirm(id, { index, clusterTime })
@@ -188,8 +216,9 @@ export class RaftReader {
   }
 
   /**
-   * A follower requests one read point for all reads of a turn, and then answers them from its own machine (6.4).
-   * Asking again is harmless, so after a failure the reads wait for a leader until their own deadlines.
+   * Asks the leader for one read point for all these reads, which this follower then answers from its own machine
+   * (section 6.4 of the Raft thesis). Asking again is harmless. So after a failure the reads are held for `retry`,
+   * until their own deadlines pass.
    */
   async #askLeader(leader: NodeId, level: 'leader' | 'strong', ids: readonly number[]): Promise<void> {
     try {
@@ -209,17 +238,20 @@ export class RaftReader {
     }
   }
 
-  /** There is a leader: reads that waited for one are requested again. */
+  /** Passes the held reads to Raft again. Called while a leader is known. */
   retry(): void {
     for (const id of this.#waiters.takeHeld()) this.#node.input({ type: 'read', id })
   }
 
-  /** Entries were applied. */
+  /** Lets the waiting reads proceed whose point the machine has reached. */
   advance(): void {
     const { appliedIndex, revision } = this.#node.machine
     this.#waiters.advance(appliedIndex, revision)
   }
 
+  /**
+   * Rejects the reads whose deadline has passed. `noLeader` makes the error for a read that no leader has confirmed.
+   */
   expire(noLeader: () => ConcordError): void {
     this.#waiters.expire(this.#node.nowMs(), noLeader)
   }

@@ -1,9 +1,22 @@
 /**
- * Elections (3.4) with PreVote (9.6), CheckQuorum (6.2) and protection of an active leader (4.2.3).
+ * Elects the leader: decides when this node campaigns, and whether it votes for another node. These functions change
+ * the `RaftState` in response to a message or a timer. Numbers such as 3.4 are sections of the Raft thesis, and marks
+ * such as H01 name hazards in docs/internals/hazards.md.
  *
- * Before a node starts an election, it asks whether it would win: a pre-vote changes nothing in the voter. A
- * voter refuses while it has recently heard from a leader. How recently depends on the candidate's reason,
- * but it is never less than lease and drift, unless the leader itself has given up its lease.
+ * An election (3.4) normally has two rounds. First a node asks for "pre-votes", to learn whether it would win (9.6). A
+ * pre-vote changes nothing in the voter, so a node that cannot win does not disturb the cluster. Only then does the
+ * node raise its term and ask for real votes.
+ *
+ * A voter "protects" its leader: it refuses both kinds of vote while it has recently heard from a leader (4.2.3). The
+ * leader relies on that for its "lease", the time in which it answers reads without asking anyone. How long the
+ * protection lasts depends on the candidate's reason:
+ *
+ * - `timeout`: the candidate has not heard from a leader. The protection lasts one election timeout.
+ * - `leaderLost`: the leader's process seems to have ended. The protection is shorter, but lasts at least `leaseMs`
+ *   plus `driftMs`, the allowance for clocks that run at different speeds.
+ * - `transfer`: the leader is handing over, and has given up its lease. There is no protection, and no pre-vote.
+ *
+ * The counterpart is in timer.ts: a leader steps down when no quorum responds to it (CheckQuorum, 6.2).
  */
 import { addVoterTime, startClock, voterTime } from './clock.ts'
 import type { VoterTime } from './clock.ts'
@@ -21,7 +34,7 @@ import { startsThrough } from './term-starts.ts'
 import { armElectionTimer } from './timer.ts'
 import type { NodeId } from './types.ts'
 
-/** This node has not heard from a leader within its election timeout. */
+/** Called when the election timer has run out. Campaigns if this node may, and otherwise restarts the timer. */
 export function onElectionTimeout(raft: RaftState): void {
   endTransfer(raft, 'timedOut')
   if (raft.role.kind === 'follower') raft.role.leader = null
@@ -35,8 +48,9 @@ export function isAlone(raft: RaftState): boolean {
 }
 
 /**
- * 4.2.2: "a server that is not part of its own latest configuration should still start new elections, as it
- * might still be needed until the C_new entry is committed. It does not count its own vote".
+ * Whether the membership allows this node to campaign: it is a voter, or it has lost its vote by a change that is not
+ * committed yet. 4.2.2: "a server that is not part of its own latest configuration should still start new elections, as
+ * it might still be needed until the C_new entry is committed. It does not count its own vote".
  */
 export function isElectable(raft: RaftState): boolean {
   const { config, log } = raft
@@ -50,16 +64,20 @@ function mayCampaign(raft: RaftState): boolean {
   return raft.time.monotonicMs >= raft.votesFromMs && canLead(raft) && !raft.staysFollower
 }
 
-/** Whether this node could lead, apart from a lease that it may have promised before it restarted. */
+/**
+ * Whether this node is fit to lead. It is not while it finishes installing a snapshot, while a power failure may have
+ * taken entries from its log (`tailInDoubt`), or after its removal. This ignores the wait after a restart
+ * (`votesFromMs`), in which the node honours a lease that it may have confirmed before.
+ */
 export function canLead(raft: RaftState): boolean {
   const isInstalling = raft.install?.finishing === true
   return isElectable(raft) && !isInstalling && !raft.tailInDoubt && raft.removal === null
 }
 
 /**
- * The only voter needs no timer to know that no other node leads, unless it has just heard from a leader: a
- * membership takes effect before it is committed, and the departing leader may still answer reads by its
- * lease.
+ * Campaigns at once if this node is the only voter, because it needs no timer to know that no other node leads. But it
+ * waits if it has recently heard from a leader. A membership takes effect before it is committed, so the departing
+ * leader may still be answering reads under its lease.
  */
 export function campaignIfAlone(raft: RaftState): void {
   if (raft.role.kind !== 'follower' || !isAlone(raft)) return
@@ -68,7 +86,8 @@ export function campaignIfAlone(raft: RaftState): void {
 
 /** Asks for pre-votes, or, when the leader hands over (3.10), directly for votes. */
 export function campaign(raft: RaftState, reason: CampaignReason): void {
-  // A node that campaigns knows of no leader, so the successor that it had named has not taken over.
+  // End any handover that this node had begun as leader. A node that campaigns knows of no leader, so its successor has
+  // not taken over.
   endTransfer(raft, 'timedOut')
   if (reason === 'transfer') return standForElection(raft, reason)
   const role = becomePreCandidate(raft, reason)
@@ -117,7 +136,10 @@ function standForElection(raft: RaftState, reason: CampaignReason): void {
   }
 }
 
-/** The node's own vote counts like any other, once it is durable (H01). */
+/**
+ * Counts the candidate's vote for itself, once that vote is on disk (H01). Before that, a crash could make the node
+ * forget the vote, and vote again in the same term.
+ */
 export function countOwnVote(raft: RaftState): void {
   const { role, config } = raft
   if (role.kind !== 'candidate' || role.answers.has(config.id) || !isHardStateDurable(raft)) return
@@ -140,7 +162,10 @@ function countVote(raft: RaftState, role: Candidate, from: NodeId, vote: Vote): 
   else if (outcome === 'lost') becomeFollower(raft, raft.term, null)
 }
 
-/** 3.4 and 6.4: announces the new leader to the others; its no-op commits all earlier entries. */
+/**
+ * Makes this node the leader, and announces that to the others (3.4). It appends an empty entry, because committing an
+ * entry of its own term also commits all earlier entries (6.4).
+ */
 function lead(raft: RaftState, elected: Candidate): void {
   startClock(raft, elected)
   const leader = becomeLeader(raft)
@@ -149,7 +174,10 @@ function lead(raft: RaftState, elected: Candidate): void {
   beginRound(raft, leader)
 }
 
-/** A voter with an active leader refuses to vote for another node (4.2.3). So does one that abstains. */
+/**
+ * Whether this node must refuse a candidate with this reason (4.2.3). It refuses if it leads, has recently heard from a
+ * leader, has only just restarted, or has been told to abstain. None of that applies to a leader's handover.
+ */
 function protectsLeader(raft: RaftState, reason: CampaignReason): boolean {
   const { config, time } = raft
   if (reason === 'transfer') return false
@@ -160,15 +188,21 @@ function protectsLeader(raft: RaftState, reason: CampaignReason): boolean {
 }
 
 /**
- * The silence after which a voter believes that the leader is lost. The heartbeats of a quiet leader are further apart than a
- * lease lasts, so a voter that is still connected waits for the next one: else one broken link would depose the leader.
+ * How long a voter must have heard nothing from its leader before it believes a candidate that says the leader is lost.
+ *
+ * An idle ("quiet") leader sends heartbeats only every `quietMs`, which is longer than a lease. So a voter that has not
+ * lost its own connection to the leader waits long enough for the next heartbeat. Otherwise one broken link would
+ * depose a healthy leader.
  */
 function lostLeaderSilenceMs({ config, time, leaderLostUntilMs }: RaftState): number {
   const quietMs = time.monotonicMs < leaderLostUntilMs ? 0 : (config.quietMs ?? 0)
   return Math.max(config.leaseMs, quietMs) + config.driftMs
 }
 
-/** 9.6. Changes no state: neither the term, the vote, the timers nor the leader (H03). */
+/**
+ * Answers whether this node would vote for the sender (9.6). This changes neither the term, the vote, the timers nor
+ * the known leader (H03).
+ */
 export function onPreVote(raft: RaftState, from: NodeId, message: PreVote): void {
   const granted =
     message.term > raft.term &&
@@ -193,8 +227,8 @@ export function ignoresVoteRequest(raft: RaftState, message: RequestVote): boole
 }
 
 /**
- * 3.4, 3.6.1. Only the term and the log matter: a learner that does not know of its promotion yet also votes,
- * when a candidate that does know asks it (H59).
+ * Grants or refuses a vote (3.4, 3.6.1). The membership is deliberately not checked. A learner may have been promoted
+ * without knowing it yet, and must vote when a candidate that does know asks it (H59).
  */
 export function onRequestVote(raft: RaftState, from: NodeId, message: RequestVote): void {
   const granted =
@@ -221,7 +255,11 @@ export function onRequestVoteResult(raft: RaftState, from: NodeId, message: Requ
   if (raft.role.kind === 'candidate') countVote(raft, raft.role, from, message)
 }
 
-/** The connection to the leader was lost: asks for pre-votes as soon as its lease must have expired. */
+/**
+ * Called when a peer's process seems to have ended. If that peer is this follower's leader, the election timer is
+ * brought forward to the time at which the leader's lease must have expired. A random delay of up to one heartbeat
+ * keeps the followers from all campaigning at once.
+ */
 export function onPeerLost(raft: RaftState, peer: NodeId): void {
   const { role, config, time } = raft
   if (role.kind !== 'follower' || role.leader !== peer) return

@@ -1,6 +1,21 @@
 /**
- * The interface of the Raft core: everything that a driver needs, and none of the fields of its state. Start
- * reading at README.md.
+ * The interface of the Raft core. The core does no I/O and reads no clock, so the same inputs always give the same
+ * outputs, and a simulator can test it. The code that does the I/O for it is the "driver" (core/raft-node/). This file
+ * exports what a driver needs, and hides the fields of the state behind the opaque type `Raft`.
+ *
+ * The driver works in "turns". In each turn it passes events to `step`, and new commands to `propose`. It then calls
+ * `takeReady`, which returns a `Ready`: the messages to send, the data to write to disk, and the committed entries to
+ * apply to the state machine (the "machine"). README.md has the full contract, and is the place to start reading.
+ *
+ * Some terms that the comments below use:
+ *
+ * - A "learner" is a member that receives the log but has no vote.
+ * - A membership is "joint" while the voters change. Decisions then need a majority of both the old and the new voters.
+ * - A "lease" is a short time in which no other leader can be elected, so the leader can answer reads on its own.
+ * - A leader is "quiet" while it gets no requests and all peers have its whole log. It may then send fewer heartbeats.
+ * - "Cluster time" is a clock that each leader continues from its predecessor. Keys expire by it.
+ *
+ * Marks such as H49 name hazards in docs/internals/hazards.md.
  */
 import { proposeMembership as proposeMembershipIn } from './membership-change.ts'
 import type { MembershipProposal } from './membership-change.ts'
@@ -92,11 +107,11 @@ export type { CheckedState } from './invariants.ts'
 const inside = (raft: Raft) => raft as unknown as RaftState
 
 /**
- * Creates a core from the data on disk, in steps of a few milliseconds, so that other work can run in
- * between. Throws when entries are missing between the snapshot and the log (H49).
+ * Creates a core from the data on disk. The generator yields every few milliseconds, so that other work can run in
+ * between. Throws if entries are missing between the snapshot and the log (H49).
  *
- * @param time no later than now: the lease that this node may have promised before the restart is counted
- * from it.
+ * @param time the current time, or an earlier moment of this start. Before the restart, the node may have confirmed a
+ *   leader's lease, so it grants no vote for the length of a lease from `time` on.
  */
 export function* recoverRaft(config: RaftConfig, recovered: Recovered, time: Time): Generator<void, Raft> {
   return (yield* recover(config, recovered, time)) as unknown as Raft
@@ -119,10 +134,11 @@ export function step(raft: Raft, time: Time, input: Input): void {
 }
 
 /**
- * Appends an entry of commands for each of `datas`, and returns their ids. Undefined when nothing was
- * appended: this node does not lead, is handing over, has a failed disk, leads in another term than
- * `fenceTerm`, or has `maxUncommittedBytes` waiting to be committed. The entry committed at the index of an
- * id settles it: with the same term the proposal succeeded, otherwise it is lost.
+ * Appends one entry for each of `datas`, and returns their ids (index and term). A proposal has succeeded if the entry
+ * that is later committed at its index has the same term. Otherwise the proposal is lost.
+ *
+ * Returns undefined, and appends nothing, if this node does not lead, is handing over its leadership, has a failed
+ * disk, leads in another term than `fenceTerm`, or has `maxUncommittedBytes` waiting to be committed.
  */
 export function propose(
   raft: Raft,
@@ -158,12 +174,15 @@ export function isMembershipSettled(raft: Raft): boolean {
   return index <= inside(raft).commitIndex && !isJoint(membership)
 }
 
-/** Election timeouts for which a closing node waits for a membership change: enough for one election. */
+/**
+ * A closing node waits at most this many election timeouts for a membership change. That is enough for one election.
+ */
 const CHANGE_TIMEOUTS = 3
 
 /**
- * Whether a closing node that has waited `waitedMs` should stay for a membership change in progress: it votes in a joint
- * membership, or it leads and the other voters may still lack the entry that ends one.
+ * Whether a closing node, which has waited `waitedMs` so far, should stay because a membership change needs it. That is
+ * so if the node votes in a joint membership. It is also so if the node leads and the latest membership is not
+ * committed yet, because the other voters may still lack that entry.
  */
 export function staysForChange(raft: Raft, waitedMs: number): boolean {
   const { config, role, commitIndex } = inside(raft)
@@ -174,55 +193,64 @@ export function staysForChange(raft: Raft, waitedMs: number): boolean {
 }
 
 /**
- * Learners that are less than an election timeout behind the leader: `proposeMembership` accepts them as
- * voters. Empty on a node that does not lead.
+ * Returns the learners that `proposeMembership` would accept as voters, because they are less than an election timeout
+ * behind the leader. Empty on a node that does not lead.
  */
 export function promotable(raft: Raft): readonly NodeId[] {
   return promotableIn(inside(raft))
 }
 
 /**
- * The next change that is needed to have `voters` voters (`cluster.voters`), or undefined. A new incarnation
- * that has caught up replaces a lost one of the same name that does not respond. Otherwise, learners that
- * have caught up become voters, two at once where one would make the number of voters even. The leader calls
- * this after each turn or with each heartbeat, and passes the result to `proposeMembership`.
+ * Returns the next membership change that is needed to have `voters` voters (the option `cluster.voters`), or undefined
+ * if none is due. The leader calls this after each turn or with each heartbeat, and passes the result to
+ * `proposeMembership`.
+ *
+ * A node that has lost its data returns under the same name with a new id, as a new "incarnation". Once that node has
+ * caught up, it replaces its old incarnation, if the old one does not respond. Otherwise, learners that have caught up
+ * become voters. Two are promoted at once if promoting one would make the number of voters even.
  */
 export function membershipDue(raft: Raft, voters: number): MembershipChange | undefined {
   return membershipDueIn(inside(raft), voters)
 }
 
-/** While set, the node follows a leader, but neither campaigns nor votes, unless a leader hands over. With `staysFollower` alone, it votes. */
+/**
+ * Keeps the node out of elections. With `abstains`, it still follows a leader, but neither campaigns nor votes, except
+ * in a leader's handover. With only `staysFollower`, it votes but does not campaign.
+ */
 export function setAbstaining(raft: Raft, abstains: boolean, staysFollower = false): void {
   inside(raft).abstains = abstains
   inside(raft).staysFollower = staysFollower
 }
 
-/** Sets the free space on the disk: to be called before each turn. Without it, space is unlimited. */
+/**
+ * Tells the core how much space is free on the disk. Call it before each turn. If it is never called, space is
+ * unlimited.
+ */
 export function setRoom(raft: Raft, room: Room): void {
   inside(raft).room = room
 }
 
 /**
- * Bytes of new commands that fit on the disks of a quorum, behind everything in this leader's log: the limit
- * for further proposals. Followers report their space at least once per heartbeat. This node's own disk is
- * not included: its log store knows better. Infinity on a node that does not lead.
+ * Returns how many bytes of new commands would fit on the disks of a quorum, once those disks hold this leader's whole
+ * log. The driver limits its proposals by that. Followers report their space at least once per heartbeat. This node's
+ * own disk is left out, because its log store knows better. Infinity on a node that does not lead.
  */
 export function quorumRoomBytes(raft: Raft): number {
   return quorumRoomBytesOf(inside(raft))
 }
 
 /**
- * The successor for a leader whose disk is full: a voter that keeps up and has room for `bytes` of new
- * commands. Undefined when there is none, or while a transfer is pending.
+ * Chooses a successor for a leader whose disk is full: a voter that keeps up and has room for `bytes` of new commands.
+ * Returns undefined if there is none, or while a handover is pending.
  */
 export function successorWithRoom(raft: Raft, bytes: number): NodeId | undefined {
   return successorWithRoomOf(inside(raft), bytes)
 }
 
 /**
- * The successor for a leader whose disk has long been much slower than those of a quorum (slow-disk.ts): a
- * voter that has stored what this disk has not, and has room for `bytes` of new commands. Undefined when
- * there is none, or while a transfer is pending.
+ * Chooses a successor for a leader whose disk has long been much slower than the disks of a quorum (slow-disk.ts). That
+ * is a voter which has stored entries that the leader's disk has not stored yet, and which has room for `bytes` of new
+ * commands. Returns undefined if there is none, or while a handover is pending.
  */
 export function successorWithFasterDisk(raft: Raft, bytes: number): NodeId | undefined {
   return successorWithFasterDiskOf(inside(raft), bytes)
@@ -245,25 +273,32 @@ export function nextDeadline(raft: Raft): number {
 
 export { UNUSED_MS } from './quiet.ts'
 
-/** Until when a tick may be later than `nextDeadline`; -Infinity unless this node is a quiet leader. See quiet.ts. */
+/**
+ * On a quiet leader: the time until which the driver may put off the next `tick` input, even past `nextDeadline`.
+ * -Infinity on any other node.
+ */
 export function quietUntilMs(raft: Raft): number {
   return quietUntilMsOf(inside(raft))
 }
 
-/** See `RaftConfig.quietMs`. */
+/** The longest time between two heartbeats of a quiet leader. Undefined if leaders never become quiet. */
 export function quietMs(raft: Raft): number | undefined {
   return inside(raft).config.quietMs
 }
 
-/** Keeps a leader from being quiet, so that its lease is renewed in time. New entries do so by themselves. */
+/**
+ * Notes that the leader is in use, so that it does not become quiet and its lease is renewed in time. Call it for
+ * reads. New entries have this effect by themselves.
+ */
 export function noteUse(raft: Raft): void {
   const { role } = inside(raft)
   if (role.kind === 'leader') role.quiet.isUsed = true
 }
 
 /**
- * The index at which a read is linearizable at `time`, given bounded clock drift; undefined without a lease:
- * use a `read` input. To be called again just before the answer is sent.
+ * If this node holds a lease at `time`, returns the index that the machine must have applied for a linearizable read.
+ * This relies on bounded clock drift. Call it again just before the answer is sent. Without a lease it returns
+ * undefined, and the driver has to pass a `read` input to `step` instead.
  */
 export function leaseRead(raft: Raft, time: Time): Index | undefined {
   return leaseReadIn(inside(raft), time)
@@ -279,20 +314,23 @@ export function storing(raft: Raft): Storing {
   return storingIn(inside(raft))
 }
 
-/** Cluster time in milliseconds, if this node leads; else its estimate. */
+/** Returns the cluster time in milliseconds. On a node that does not lead, this is an estimate. */
 export function clusterTimeNow(raft: Raft, time: Time): number {
   return clusterTimeIn(inside(raft), time)
 }
 
 /**
- * Metadata for a snapshot of the machine at `index`, from the index of the newest snapshot up to the applied
- * index.
+ * Returns the metadata for a snapshot of the machine at `index`. The index must lie between that of the newest snapshot
+ * and the applied index.
  */
 export function snapshotMeta(raft: Raft, index: Index): SnapshotMeta {
   return snapshotMetaOf(inside(raft), index)
 }
 
-/** The core refers to the data of no entry up to this index any more, and no later `Ready` contains it. */
+/**
+ * Returns the index up to which the core has let go of the data of entries. No later `Ready` contains that data, so the
+ * driver may reuse its memory.
+ */
 export function releasedIndex(raft: Raft): Index {
   return inside(raft).log.releasedIndex
 }
@@ -309,17 +347,17 @@ export function durableEnd(raft: Raft): EntryId {
 }
 
 /**
- * The last committed entry that each node, this one included, is known to have on disk, by its
- * acknowledgements in this leader's term: it may never lack that entry again. Empty on a node that does not
- * lead.
+ * Returns the last committed entry that each node, including this one, is known to have on disk. This is based on the
+ * acknowledgements in this leader's term. A node must never lack that entry later. Empty on a node that does not lead.
  */
 export function committedOn(raft: Raft): ReadonlyMap<NodeId, EntryId> {
   return committedOnIn(inside(raft))
 }
 
 /**
- * What the driver stores from time to time, and passes to the next run as `Recovered.committed`. Nothing waits for it.
- * Undefined while a new term is being written.
+ * Returns a record of what this node knows to be committed, by which it can recognize a leader with another history
+ * after a restart. The driver stores the record from time to time, and passes it in as `Recovered.committed` at the
+ * next start. Nothing waits for that write. Undefined while a new term is being written.
  */
 export function commitRecord(raft: Raft): CommitRecord | undefined {
   return commitRecordOf(inside(raft))

@@ -1,7 +1,19 @@
 /**
- * The mechanism behind `ctx.membership`, on a node whose config has a plugin that manages the members: the view, the plugin's
- * steps, and the rules that hold whatever the plugin decides. A member's presence, what it reports of itself to the
- * leader (its zone, whether it is ready or leaving), is in own-presence.ts and presence-table.ts.
+ * Lets a plugin, such as `autopilot`, decide which members vote and which are removed. This is called "managed
+ * members", and this file is the mechanism behind the plugin's `ctx.membership`. The node has a `ManagedMembers` only
+ * if its config has such a plugin.
+ *
+ * The plugin reads a "view", which lists the members and their health. It then requests a "step", which promotes
+ * learners (members without a vote), demotes voters or removes members. This file builds the view, checks each step,
+ * and enforces the rules that hold whatever the plugin decides. For example, a member that is leaving gets no vote, and
+ * only an operator can promote a member that an operator has demoted.
+ *
+ * A member's "presence" is what it reports of itself to the leader: its zone, and whether it is ready or leaving. The
+ * leader answers with a "verdict", which says whether the member can take a vote, and whether it may go.
+ * own-presence.ts is the member's side of this exchange, and presence-table.ts is the leader's side. A voter is
+ * "chosen" if an operator has promoted it.
+ *
+ * The node calls `afterTurn` after each pass of its loop (loop.ts), and `tick` periodically.
  */
 import { invalidArgument } from '../../base/arguments.ts'
 import { within } from '../../base/deadline.ts'
@@ -17,11 +29,17 @@ import type { Presence, Verdict } from './presence-messages.ts'
 import { OwnPresence } from './own-presence.ts'
 import { PresenceTable } from './presence-table.ts'
 
-/** Added to the deadline of a step, so that the queue of changes reports a timeout first, also after a stall. */
+/**
+ * Added to the deadline of a step. The queue of membership changes should report a timeout first, even after a stall of
+ * the process, because only that queue knows whether the step is in the log.
+ */
 const GRACE_MS = 60_000
-/** A member that answers for this long while this node cannot dial it runs, and uses its own connection. */
+/**
+ * If a member still answers this long after this node lost its connection to it, the member counts as running. Its
+ * answers then arrive over the connection that it has dialled itself.
+ */
 const ONE_WAY_MS = 1000
-/** The fields of a view that change all the time. */
+/** The fields of a view that change all the time. A change in these alone is not reported to the listeners. */
 const DURATIONS: ReadonlySet<string> = new Set(['silentMs', 'askedMs', 'readyMs'])
 
 const refused = (reason: string, message: string, retryable = true): ConcordError =>
@@ -33,15 +51,20 @@ export class ManagedMembers implements ManagedMembership {
   readonly #own: OwnPresence
   readonly #presences: PresenceTable
   readonly #listeners = new Set<() => void>()
-  /** Members that an operator is promoting: the plugin must see the choice as soon as it sees the vote. */
+  /**
+   * The members that an operator is promoting right now. The view shows them as chosen as soon as they vote, so that
+   * the plugin never takes the new vote for an ordinary one.
+   */
   readonly #promotedByOperator: NodeId[] = []
-  /** See `mayBeRunning`. */
+  /** The members to which this node has been connected, and whose process it has not seen end since. */
   #seenRunning = new Set<NodeId>()
+  /** For each member to which this node had no connection at the last tick: since when, in monotonic time. */
   #unconnectedSinceMs = new Map<NodeId, number>()
-  /** The view that the listeners have been told of, without `DURATIONS`. */
+  /** The view of which the listeners were last told, as JSON, with the fields in `DURATIONS` set to 0. */
   #reported = ''
   #isReportDue = false
   #admitsMembers = true
+  /** What `afterTurn` saw the last time. */
   #previousTurn:
     | { membership: Membership; isSettled: boolean; leader: NodeId | null; leads: boolean }
     | undefined
@@ -93,7 +116,10 @@ export class ManagedMembers implements ManagedMembership {
     }
   }
 
-  /** Members without a connection that have not kept answering. Raft notices a crash only after an election timeout. */
+  /**
+   * Returns the members that may have crashed: this node has no connection to them, and they have not kept answering.
+   * Raft itself would notice a crash only after an election timeout.
+   */
   #perhapsCrashed(): NodeId[] {
     const { raft, ports } = this.#node
     const { peers } = status(raft)
@@ -113,7 +139,8 @@ export class ManagedMembers implements ManagedMembership {
     if (node.refusal !== undefined) throw node.refusal
     if (deadline.signal?.aborted === true) throw new AbortError(deadline.signal.reason, 'not-applied')
     const done = node.changes.change((current) => this.#changeFor(current, expected, moves), deadline)
-    // Only the queue of changes knows whether a step that timed out is in the log.
+    // Let the queue of changes time the step out (see `GRACE_MS`). After an abort the step may still take effect, so
+    // its outcome is unknown.
     await node
       .within(done, { ...deadline, deadlineMs: deadline.deadlineMs + GRACE_MS })
       .catch((error: unknown) => {
@@ -121,6 +148,13 @@ export class ManagedMembers implements ManagedMembership {
       })
   }
 
+  /**
+   * Turns a step into a change of the current membership. Returns undefined if the membership is already as the step
+   * wants it.
+   *
+   * @param expected the log index of the membership in the view on which the plugin has based the step.
+   * @throws `CHANGE_REFUSED` - the membership has changed since that view, or the step breaks a rule.
+   */
   #changeFor(current: CurrentMembership, expected: number, moves: Exchange): MembershipChange | undefined {
     const { voters, learners, members } = current.membership
     const { promote, demote, remove } = moves
@@ -152,7 +186,8 @@ export class ManagedMembers implements ManagedMembership {
         `an operator has demoted ${marked}, so only an operator can promote it`,
         false,
       )
-    // A voter that has not answered may know that an operator has promoted it, while this leader does not.
+    // Do not demote a responsive voter before it has told this leader its presence. An operator may have promoted that
+    // voter, and the leader may learn this only from the presence.
     const unheard = status(this.#node.raft).peers.find(
       ({ id, answers }) => answers && demote.includes(id) && this.#presences.presenceOf(id) === undefined,
     )
@@ -175,7 +210,10 @@ export class ManagedMembers implements ManagedMembership {
     return () => void this.#listeners.delete(listener)
   }
 
-  /** Listeners run outside the turn, and may start a change. */
+  /**
+   * Calls the listeners if the view has changed. They run in a microtask, outside the node's loop, because they may
+   * start a change.
+   */
   #reportSoon(): void {
     if (this.#isReportDue || this.#listeners.size === 0) return
     this.#isReportDue = true
@@ -203,7 +241,10 @@ export class ManagedMembers implements ManagedMembership {
     return this.#own.isLeaving
   }
 
-  /** Members come or go, or one is out of reach: the node does not rest. */
+  /**
+   * Whether the node must keep its normal rate of ticks even if it is idle: a member is joining, leaving or out of
+   * reach.
+   */
   get needsTicks(): boolean {
     const own = this.#own
     return (
@@ -225,13 +266,13 @@ export class ManagedMembers implements ManagedMembership {
     return this.#seenRunning.has(id)
   }
 
-  /** The member's process has ended: its address refuses connections. */
+  /** Called when the member's process has ended, which shows in its address refusing connections. */
   peerLost(id: NodeId): void {
     this.#seenRunning.delete(id)
     this.#presences.mayRestart(id)
   }
 
-  /** The member has asked this leader whether it is still a member. */
+  /** Records that the member has asked this leader whether it is still a member. The view shows this as `askedMs`. */
   noteQuestion(id: NodeId): void {
     this.#presences.noteQuestion(id)
   }
@@ -240,7 +281,10 @@ export class ManagedMembers implements ManagedMembership {
     this.#admitsMembers = false
   }
 
-  /** Why no change, whoever requests it, may give these votes or add these members now. */
+  /**
+   * Returns the error with which a change must be refused now, because of the votes that it gives or the members that
+   * it adds. Returns undefined if there is no objection. These rules apply to operators as well as to the plugin.
+   */
   objectionTo(change: MembershipChange): ConcordError | undefined {
     const { voters, members } = this.#node.membership
     if (!this.#admitsMembers && change.learners.some((id) => !Object.hasOwn(members, id)))
@@ -262,7 +306,7 @@ export class ManagedMembers implements ManagedMembership {
     try {
       await promotion()
     } finally {
-      // Also after a timeout: the change may be in the log.
+      // Record the choice even if the promotion has timed out, because the change may be in the log nevertheless.
       const told = this.#node.leads ? this.#presences.choose([id]) : undefined
       this.#promotedByOperator.splice(this.#promotedByOperator.indexOf(id), 1)
       this.#reportSoon()
@@ -270,7 +314,10 @@ export class ManagedMembers implements ManagedMembership {
     }
   }
 
-  /** Called after every turn, so it does little unless something has changed. */
+  /**
+   * Updates the presences and the listeners if the membership or the leader has changed. This runs after every pass of
+   * the loop, so it must be cheap when nothing has changed.
+   */
   afterTurn(): void {
     const { raft, leads, leader } = this.#node
     const { membership } = membershipNow(raft)
@@ -310,7 +357,7 @@ export class ManagedMembers implements ManagedMembership {
 
   // ----------------------------------------------------------------------------------------- for peers
 
-  /** On the leader: answers the presence of a member. */
+  /** On the leader: records a member's presence, and returns the verdict. */
   judge(presence: Presence): Verdict {
     return this.#presences.judge(
       presence,
@@ -318,7 +365,10 @@ export class ManagedMembers implements ManagedMembership {
     )
   }
 
-  /** Answers the leader's request for this node's presence. */
+  /**
+   * Answers the leader's request for this node's presence. The request lists the chosen voters. Every member keeps that
+   * list, so that the next leader knows it.
+   */
   answerPresenceRequest(chosen: readonly NodeId[]): Presence {
     const { presence } = this.#own
     if (!this.#node.leads) this.#own.chosen = chosen
@@ -326,7 +376,11 @@ export class ManagedMembers implements ManagedMembership {
   }
 }
 
-/** @throws `INVALID_ARGUMENT` */
+/**
+ * Checks the shape of a step from the plugin, and returns its three lists of ids.
+ *
+ * @throws `INVALID_ARGUMENT`
+ */
 function checkStep(step: MembershipStep): Exchange {
   if (typeof step !== 'object' || step === null)
     throw invalidArgument('step', step, '{ expected, promote, demote, remove }')

@@ -1,7 +1,19 @@
 /**
- * Manages the node's connections: which nodes may connect and in which role, what they may ask, and which
- * members this node keeps connected to. How it gets into a cluster is in cluster/bootstrap.ts; calls between members
- * are in rpc-handlers.ts.
+ * Stands between a node and the transport that connects it to other nodes. It decides which nodes may connect and what
+ * they may ask, and it keeps connections to the members. The node uses it as its `Network`, and the transport calls it
+ * as its `TransportHandlers`.
+ *
+ * When two nodes connect, each sends a "hello" that describes it, and `admit` judges the other's hello. A node is
+ * admitted as a member, whose messages reach Raft, or as a "guest", which can only make calls such as a request to
+ * join. A node's id consists of its name and its "incarnation", which is generated with its data directory. A "run" is
+ * one start of a node.
+ *
+ * Raft is only safe if no member forgets what it has acknowledged. So `admit` refuses a member that was started on an
+ * older copy of its data. If a member has acknowledged the committed entry 500, and returns with a log that ends at
+ * 400, it is refused, unless a power failure explains the loss. `history` holds what is known of each member's data.
+ *
+ * cluster/bootstrap.ts founds or joins a cluster, and rpc-handlers.ts answers most calls between members. Marks such as
+ * H44 name hazards in docs/internals/hazards.md.
  */
 import { ConcordError } from '../../errors.ts'
 import type {
@@ -48,7 +60,7 @@ const ALIVE_MS = 3000
 /** How long a change of a member's address may wait for the log. */
 const READDRESS_MS = 5000
 
-/** The interface of the node for its peers. */
+/** What `Peering` needs of the node. */
 export interface PeeringNode extends WatchedNode {
   readonly leads: boolean
   readonly consensus: ConsensusView
@@ -63,7 +75,11 @@ export interface PeeringNode extends WatchedNode {
   wasRemoved(): void
 }
 
-/** What a node knows of the end of its cluster (runtime/open/managed/end-watch.ts). */
+/**
+ * The restrictions on a node whose cluster may have been shut down or replaced while the node was away. They come from
+ * runtime/open/managed/end-watch.ts, and `Network` describes them. A node is "below the floor" while its next revisions
+ * may have been used by another cluster of the same name.
+ */
 type ClusterEnd = Pick<Network, 'abstains' | 'staysFollower' | 'isBelowFloor' | 'waitsFor'> & {
   readonly mayBeBelowFloor: boolean
 }
@@ -77,11 +93,12 @@ export interface PeeringParts {
   /** Where other members reach this node. */
   readonly address: string
   /**
-   * Acknowledged writes may be lost in a power failure of one machine: a peer of an earlier version, which does not say
-   * whether that has happened, is not refused as an old copy when it returns with a shorter log. COMPAT(wire, b806cff)
+   * Whether this node's fsync mode can lose acknowledged entries in a power failure. A peer of an earlier version does
+   * not say whether it may have lost entries, so this value is assumed for it. If it is true, such a peer is not
+   * refused as an older copy when it returns with a shorter log. COMPAT(wire, b806cff)
    */
   readonly mayLoseTail: boolean
-  /** A member is replaced by a node of its name at another address when it has been silent for so long. */
+  /** How long a member must have been silent before a node with the same name, at another address, may replace it. */
   readonly replaceAfterMs: number
   readonly otherClusters?: OtherClusters | undefined
   report(notice: TransportNotice): void
@@ -97,8 +114,8 @@ export class Peering implements Network, TransportHandlers {
   readonly addresses: PeerAddresses
   readonly history = new MemberHistory()
   /**
-   * The node takes part in consensus. Before that, no Raft message may reach it, because what it acknowledged
-   * would be lost.
+   * Whether the node belongs to a cluster and takes part in consensus. Until then no Raft message may reach the node,
+   * because whatever it acknowledged would be lost.
    */
   #begun: boolean
   /** Why peers have refused this node's data, by their ids. */
@@ -134,15 +151,19 @@ export class Peering implements Network, TransportHandlers {
     return this.#parts.transport.close()
   }
 
-  /** Keeps what is known of the other members' data for the next start: all of them may be stopped. */
+  /**
+   * Saves what is known of the other members' data for the next start. All members may be stopped together, and then
+   * nobody could tell this node again.
+   */
   async remember(): Promise<void> {
     const { records } = this.history
     if (records.length > 0) await this.#parts.identity.update({ history: records })
   }
 
   /**
-   * Keeps connections to the current members, and checks new members again. A removed member keeps the
-   * connections that it has dialled: over them it learns of its removal (H58).
+   * Called with each new membership. Keeps connections to its members. Reconnects to the new members, so that they pass
+   * `admit` again, now as members. A removed member keeps the connections that it has dialled itself, because it learns
+   * of its removal over them (H58).
    */
   membership({ members }: Membership): void {
     this.history.keep((id) => Object.hasOwn(members, id))
@@ -150,13 +171,13 @@ export class Peering implements Network, TransportHandlers {
     for (const id of added) this.#parts.transport.reconnect(id)
   }
 
-  /** This node has become leader: it records the current addresses of all members in the log. */
+  /** Called when this node has become leader. Records in the log each address of a member that has changed. */
   leads(): void {
     this.#readdress(this.#self, this.#parts.address)
     for (const [id, address] of this.addresses.announced) this.#readdress(id, address)
   }
 
-  /** This node has become a member of a cluster. */
+  /** Called when this node has entered a cluster. Reconnects to all peers, so that both sides run `admit` again. */
   joined(): void {
     this.#begun = true
     this.#parts.transport.reconnect()
@@ -197,7 +218,8 @@ export class Peering implements Network, TransportHandlers {
   get waitsFor(): string | undefined {
     const { identity, otherClusters } = this.#parts
     if (identity.clusterId === '') return this.#bootstrap.waitsFor
-    // Do not blame missing voters if they run, and refuse this node's data.
+    // If a peer has refused this node's data, leave out the reason from `#end`. It could blame missing voters, although
+    // those voters are running.
     return otherClusters?.waitsFor ?? (this.dataRefusal === undefined ? this.#end?.waitsFor : undefined)
   }
 
@@ -220,6 +242,7 @@ export class Peering implements Network, TransportHandlers {
 
   // ---------------------------------------------------------------------------------- from the peers
 
+  /** Describes this node to a peer. `Hello` explains the fields. */
   hello(): Hello {
     const { identity, clusterName, runId, previousRunId } = this.#parts
     const { clusterId } = identity
@@ -239,20 +262,27 @@ export class Peering implements Network, TransportHandlers {
     }
   }
 
+  /**
+   * Returns what the members have acknowledged so far. The transport calls this when it requests a peer's hello, and
+   * passes the result to `admit`. So the hello is not compared with anything that the peer acknowledged later.
+   */
   acknowledged(): Acknowledged {
     return { ...this.#node.consensus.acknowledged(), committed: this.history.entries() }
   }
 
-  /** See `ConsensusView.committedOn`. */
+  /** On the leader: the last committed entry that each node is known to have on disk. */
   committedOn(): ReturnType<ConsensusView['committedOn']> {
     return this.#node.consensus.committedOn()
   }
 
-  /** See `ConsensusView.commitRecord`; undefined while this node belongs to no cluster. */
+  /** What this node knows to be committed, to be stored for its next run. Undefined while it belongs to no cluster. */
   commitRecord(): ReturnType<ConsensusView['commitRecord']> {
     return this.#begun ? this.#node.consensus.commitRecord() : undefined
   }
 
+  /**
+   * Decides whether a peer may connect, and in which role. `dialled` is true if this node has opened the connection.
+   */
   admit({
     id,
     hello,
@@ -277,7 +307,8 @@ export class Peering implements Network, TransportHandlers {
     if (living !== undefined) {
       return denial('SECOND_RUN', `another process runs as ${id}: its data directory is a copy of yours`)
     }
-    // A node that belongs to a cluster dials its members again, and is then checked again.
+    // Refuse if a node in a cluster has dialled a node that is in none yet, unless it only wants to know who is at that
+    // address. The caller keeps dialling its members, so the connection is checked again later.
     const calleeIsOutside = dialled ? hello.clusterId === '' : !this.#begun
     const callerIsInside = dialled ? this.#begun : hello.clusterId !== ''
     if (calleeIsOutside && callerIsInside && byAddress !== true)
@@ -286,9 +317,10 @@ export class Peering implements Network, TransportHandlers {
     const { membership, isSettled } = this.#node.consensus
     const { members, removed } = membership
     if (!Object.hasOwn(members, id)) {
-      // The cluster admitted every node that has its id. This node may be behind, and the peer may lead (4.1:
-      // "a server accepts AppendEntries requests from a leader that is not part of the server's latest
-      // configuration").
+      // The peer is not in this node's membership, but it has the cluster's id, so the cluster has admitted it at some
+      // time. This node may just be behind, and the peer may even lead. So accept the peer, unless it is known to be
+      // removed. (Raft thesis, 4.1: "a server accepts AppendEntries requests from a leader that is not part of the
+      // server's latest configuration".)
       return removed.includes(id) && isSettled
         ? denial('REMOVED', `${id} was removed from the cluster`)
         : { accept: 'member' }
@@ -301,7 +333,7 @@ export class Peering implements Network, TransportHandlers {
     return { accept: 'member' }
   }
 
-  /** Addresses are data: a member's current address goes through the log, to all members (H61). */
+  /** On the leader: records a member's new address in the log, from which all members learn it (H61). */
   #readdress(id: NodeId, address: string): void {
     const { leads, consensus, changes } = this.#node
     if (!leads || consensus.membership.members[id]?.address === address) return
@@ -310,11 +342,15 @@ export class Peering implements Network, TransportHandlers {
       return info === undefined || info.address === address ? undefined : readdress(current, id, address)
     }
     const deadline = { deadlineMs: this.#node.nowMs() + READDRESS_MS }
-    // If it fails, it is requested again when the member reconnects, or this node leads again.
+    // If the change fails, it is requested again when the member reconnects, or when this node becomes leader again.
     void changes.change(request, deadline).catch(() => undefined)
   }
 
-  /** Whether the data of a member is an older copy of what it was (H44). */
+  /**
+   * Returns a refusal if the member runs on an older copy of its data (H44). Either its log lacks an entry that it has
+   * acknowledged, or another run has been started from the same data and has written since. If a power failure explains
+   * the missing entry, Raft is told of the loss instead.
+   */
   #checkData(id: NodeId, hello: Hello, before: Acknowledged | undefined): AdmissionResult | undefined {
     const { last, mayHaveLost = this.#parts.mayLoseTail } = hello
     const missing = before && this.#missingEntry(id, last, before)
@@ -330,9 +366,15 @@ export class Peering implements Network, TransportHandlers {
   }
 
   /**
-   * An entry that the member had acknowledged when it was asked for its log, and lacks: one that was committed, under any
-   * leader; or any one of this leader's term. In another term it may have lost what was not committed. `run`: the run that
-   * acknowledged it, if known.
+   * Finds an entry that the member has acknowledged, but that its log lacks. Returns the index, and the run that
+   * acknowledged the entry, if that is known.
+   *
+   * Two kinds of entry count: a committed entry, under whichever leader, and any entry that the member has acknowledged
+   * to this node in its current term as leader. Uncommitted entries from other terms do not count, because a later
+   * leader may have overwritten them.
+   *
+   * @param last the last entry of the member's log, according to its hello.
+   * @param before what the members had acknowledged when that hello was requested.
    */
   #missingEntry(
     id: NodeId,
@@ -350,7 +392,8 @@ export class Peering implements Network, TransportHandlers {
 
   message(from: NodeId, message: Message): void {
     if (!this.#begun) return
-    // Forget the refusals: the cluster works with this node's data, and a member that refused it may never connect again.
+    // If this node leads or hears from its leader, the cluster has accepted its data. Forget all refusals then, because
+    // a member that has refused the data may never connect again to withdraw its refusal.
     if (this.#dataRefusals.size > 0 && (this.#node.leads || from === this.#node.status().leader))
       this.#dataRefusals.clear()
     this.#node.receive(from, message)
@@ -371,13 +414,20 @@ export class Peering implements Network, TransportHandlers {
     this.#parts.report(notice)
   }
 
-  /** Forgets the refusals of `peer` and of non-members. Those of other members stay: `peer` may know less about this node. */
+  /**
+   * Forgets the refusal by `peer`, and refusals by nodes that are not members. Refusals by other members stay, because
+   * those members may know more about this node's data than `peer` does.
+   */
   #forgetRefusals(peer: NodeId): void {
     for (const id of this.#dataRefusals.keys())
       if (id === peer || !Object.hasOwn(this.#node.consensus.membership.members, id))
         this.#dataRefusals.delete(id)
   }
 
+  /**
+   * Answers a call. A guest may only make the calls for joining, and ask for its "standing": whether it is still a
+   * member.
+   */
   async answer(from: Caller, request: Uint8Array): Promise<Uint8Array> {
     if (isOfKind('join', request)) return this.#answerJoinRequest(request)
     if (isOfKind('standing', request))
@@ -387,7 +437,10 @@ export class Peering implements Network, TransportHandlers {
     return isOfKind('history', request) ? this.#learnHistory(request) : this.#node.answer(request)
   }
 
-  /** Members that turn out to be older copies were admitted before this node knew: they are checked again. */
+  /**
+   * Takes in the leader's records of the members' data. They may show that a member which this node has admitted
+   * already is an older copy. Reconnecting makes that member pass `admit` again.
+   */
   #learnHistory(bytes: Uint8Array): Uint8Array {
     try {
       const { members } = this.#node.consensus.membership
