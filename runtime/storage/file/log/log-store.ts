@@ -88,12 +88,12 @@ export class FileLog implements LogStore {
   /** The entries of the batch that was encoded last. */
   #spans: RecordSpan[] = []
   #hardState: HardState = { term: 0, votedFor: null }
-  #next: Index = 1
+  #nextIndex: Index = 1
   /** The call in progress. */
   #busy: Promise<void> | undefined
   /** An append has failed, and may have left part of its data after the end. */
-  #refused = false
-  #marked = false
+  #writeFailed = false
+  #hasClosingMark = false
   /**
    * The log ends with a closing mark or an idle mark: all of it is on stable storage. The next batch is fsynced in every mode.
    * So if such a mark ends the log after a power failure, nothing was acknowledged after it.
@@ -130,7 +130,7 @@ export class FileLog implements LogStore {
       const { image } = log
       if (!isBehind(image, snapshotIndex, snapshotTerm)) await check?.(image.entries)
       this.#hardState = image.hardState
-      this.#next = image.next
+      this.#nextIndex = image.next
       this.#positions = log.positions
       const cut = await this.#resume(log)
       this.#atRest = log.isMarked
@@ -192,12 +192,12 @@ export class FileLog implements LogStore {
         ? this.#write(current, chain, batch.mustSync)
         : this.#rollAndWrite(batch, true)
     return done
-      .catch((error: unknown) => this.#retreat(error, batch))
+      .catch((error: unknown) => this.#retryIfDiskFull(error, batch))
       .then(
         () => this.#appended(batch),
         (error: unknown) => {
           this.#busy = undefined
-          this.#refused = true
+          this.#writeFailed = true
           throw this.#fail(error, 'append to')
         },
       )
@@ -209,14 +209,14 @@ export class FileLog implements LogStore {
     this.#planSync()
     this.#options.space.wrote(this.#writer.length, this.#current!.sparse)
     if (truncateFrom !== undefined) {
-      this.#next = truncateFrom
+      this.#nextIndex = truncateFrom
       this.#positions.truncate(truncateFrom)
     }
     for (const [at, { index }] of entries.entries())
       this.#positions.add(this.#current!, index, this.#spans[at]!)
     const last = entries.at(-1)
     if (last !== undefined) {
-      this.#next = last.index + 1
+      this.#nextIndex = last.index + 1
       this.#current!.maxIndex = Math.max(this.#current!.maxIndex, last.index)
     }
     if (hardState !== undefined) this.#hardState = hardState
@@ -231,7 +231,7 @@ export class FileLog implements LogStore {
   }
 
   #hasEnoughEntries({ header }: OpenSegment): boolean {
-    return this.#next - header.firstIndex >= SEGMENT_ENTRIES && this.#options.space.hasSegmentToSpare
+    return this.#nextIndex - header.firstIndex >= SEGMENT_ENTRIES && this.#options.space.hasSegmentToSpare
   }
 
   #fits(current: OpenSegment): boolean {
@@ -242,7 +242,7 @@ export class FileLog implements LogStore {
    * The disk is full, and the segment was sparse. The partial batch was never acknowledged, and the header of the next segment
    * records that this one ended before it. So the batch goes into the next segment, whose space is allocated.
    */
-  #retreat(error: unknown, batch: LogBatch): Promise<void> {
+  #retryIfDiskFull(error: unknown, batch: LogBatch): Promise<void> {
     if (!isDiskFull(error) || this.#current?.sparse !== true) throw error
     this.#options.space.foundFull()
     return this.#rollAndWrite(batch, false)
@@ -285,7 +285,7 @@ export class FileLog implements LogStore {
   /** Appends a mark which states that the whole log is on stable storage. The next append waits for it. */
   #markIdle(): void {
     const current = this.#current
-    if (current === undefined || this.#busy !== undefined || this.#failure !== undefined || this.#refused)
+    if (current === undefined || this.#busy !== undefined || this.#failure !== undefined || this.#writeFailed)
       return
     this.#writer.truncate(0)
     const chain = writeIdleMark(this.#writer, frameOf(current), this.#options.runId)
@@ -295,7 +295,7 @@ export class FileLog implements LogStore {
       this.#options.space.wrote(this.#writer.length, current.sparse)
     }
     const failed = (error: unknown): void => {
-      this.#refused = true
+      this.#writeFailed = true
       this.#fail(error, 'append to')
     }
     this.#markingIdle = this.#write(current, chain, true)
@@ -324,7 +324,7 @@ export class FileLog implements LogStore {
     if (old.durable < old.end) await syncSegment(old)
     const link = { end: old.end, chain: old.chain }
     await this.#withSpare(bytes, sparse, (spare) => this.#makeSegment(spare, link))
-    this.#refused = false
+    this.#writeFailed = false
     this.#older.push({ path: old.path, maxIndex: old.maxIndex, bytes: old.end })
     await sealSegment(old, this.#writer)
     await old.file.close()
@@ -350,7 +350,7 @@ export class FileLog implements LogStore {
     const header = {
       salt: Math.floor(entropy.random() * 2 ** 32),
       sequence: (this.#current?.header.sequence ?? 0) + 1,
-      firstIndex: this.#next,
+      firstIndex: this.#nextIndex,
       previous,
       clusterId,
       incarnation,
@@ -445,7 +445,7 @@ export class FileLog implements LogStore {
     const old = this.#current!
     await this.#settleSync()
     await this.#withSpare(BATCH_OVERHEAD_BYTES, true, (spare) => {
-      this.#next = firstIndex
+      this.#nextIndex = firstIndex
       this.#hardState = hardState
       return this.#makeSegment(spare, undefined)
     })
@@ -462,7 +462,7 @@ export class FileLog implements LogStore {
     const current = this.#current
     this.#current = undefined
     if (current === undefined) return
-    if (!clean || this.#failure !== undefined || this.#refused) {
+    if (!clean || this.#failure !== undefined || this.#writeFailed) {
       await this.#settleSync().catch(() => undefined)
       await current.file.close()
       return
@@ -472,7 +472,7 @@ export class FileLog implements LogStore {
       this.#writer.truncate(0)
       const chain = writeClose(this.#writer, frameOf(current), this.#options.runId)
       await this.#write(current, chain, true)
-      this.#marked = true
+      this.#hasClosingMark = true
       await current.file.close()
     })
   }
@@ -494,7 +494,7 @@ export class FileLog implements LogStore {
 
   /** The log was closed, with this run's closing mark. */
   get isMarked(): boolean {
-    return this.#marked
+    return this.#hasClosingMark
   }
 
   // -------------------------------------------------------------------------------------------- failing

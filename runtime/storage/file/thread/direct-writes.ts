@@ -45,10 +45,10 @@ export class DirectWrites {
       write: (buffer, length, position, done) => {
         let startedMs = clock.monotonicMs()
         const ended = (error: Error | null, written: number): void => {
-          this.#note(error === null && length <= SMALL_BYTES, startedMs)
+          this.#recordWrite(error === null && length <= SMALL_BYTES, startedMs)
           done(error, written)
         }
-        if (!this.#isDirect(length, startedMs)) return file.write(buffer, length, position, ended)
+        if (!this.#mayWriteDirectly(length, startedMs)) return file.write(buffer, length, position, ended)
         // At the end of this pass of the event loop, so that its reads and answers do not wait for the disk.
         clock.soon(() => {
           if (isClosed) return file.write(buffer, length, position, ended)
@@ -80,11 +80,11 @@ export class DirectWrites {
     }
   }
 
-  #isDirect(bytes: number, nowMs: number): boolean {
+  #mayWriteDirectly(bytes: number, nowMs: number): boolean {
     return bytes <= SMALL_BYTES && this.#averageMs <= FAST_MS && nowMs - this.#lastSmallAtMs < PAUSE_MS
   }
 
-  #note(isSmall: boolean, startedMs: number): void {
+  #recordWrite(isSmall: boolean, startedMs: number): void {
     const nowMs = this.#clock.monotonicMs()
     this.#lastSmallAtMs = isSmall ? nowMs : -Infinity
     if (isSmall) this.#averageMs += (nowMs - startedMs - this.#averageMs) * WEIGHT
