@@ -125,6 +125,35 @@ describe('the change log on a disk', () => {
     assert.deepEqual(await kept.revisions(), upTo(900, oldest + 1))
   })
 
+  test('a failed write of a large block leaves nothing that a restart takes for that block', async () => {
+    const disk = new CrashDisk()
+    const puts = entriesOf(12, 1_000_000)
+    // The last six puts share an entry, and so a block, which is too large to be written together with others.
+    const large = { ...puts[6]!, data: Buffer.concat(puts.slice(6).map(({ data }) => data)) }
+    const entries = [...puts.slice(0, 6), large]
+    const storage = await openOn(disk)
+    const first = new Kept(storage.changes)
+    await first.log.recover({ machine: first.machine, snapshot: START, entries })
+    first.apply(entries.slice(0, 6))
+    await first.saved()
+    const failedIn: string[] = []
+    disk.faults.write = (path, bytes) => {
+      if (bytes < 5 * MiB) return undefined
+      // More data lowers the size limit of the files, so the second attempt begins a new file. Then the process ends.
+      if (failedIn.push(path) === 1) storage.log.expectSnapshot!(450 * MiB, false)
+      else disk.crash()
+      throw errorWith('ENOSPC', 'no space')
+    }
+    first.apply(entries.slice(6))
+    first.log.close()
+    await Promise.race([first.log.flush(), disk.crashed])
+    assert.equal(new Set(failedIn).size, 2, 'the attempts went to different files')
+    const second = await keptOn(disk.processCrash(), entries)
+    second.apply(entries)
+    assert.deepEqual(await second.revisions(0), upTo(12))
+    assert.equal(second.log.range.oldest, 0)
+  })
+
   test('blocks that were changed on disk are reported as compacted, not returned', async () => {
     const disk = new CrashDisk()
     const entries = entriesOf(900, 1000)
