@@ -1,12 +1,21 @@
 /**
- * Allocates disk space before the node accepts commands that need it (H37): the next segment, written and fsynced in advance; a
- * reserve for hard state, no-ops and expiries; and ballast, which is released for a snapshot if the volume is full.
+ * Lets a node survive a full disk (H37 in docs/internals/hazards.md). A failed write to the Raft log can stop the node,
+ * so this class allocates space in advance, and tells the node when it has to refuse new commands (the writes that
+ * callers ask for). It keeps three files of zeros:
  *
- * While one of these files cannot be created, the volume counts as full: `hasRoom` returns false before a command is appended,
- * and creation is retried with increasing delays until there is space. All of this runs in the background, one file at a time,
- * in pieces. Only a full disk and the deletion of these files are not fatal.
+ * - The next segment. A segment is one file of the Raft log. The log takes this file when its current segment ends.
+ * - The reserve, a small segment that the log gets when the volume is full. It has room for what must be written even
+ *   then: Raft's term and vote, a new leader's no-op entry, and expiries.
+ * - The ballast, which is deleted when a snapshot finds the volume full. Only a snapshot lets the log shrink.
  *
- * This class measures the volume and creates the files. `planVolume` decides all sizes.
+ * The first two are called spare files. While one of the three files cannot be created, the volume counts as full.
+ * `hasRoom` then accepts at most what fits into space that is allocated already, and creation is retried with
+ * increasing delays. The files are created in the background, one at a time. A full disk, or the deletion of one of
+ * these files, is survived. Any other error in that work fails the storage.
+ *
+ * This class measures the volume and creates the files. `planVolume` computes the sizes and limits, the "plan", from
+ * these measurements. The Raft log, the snapshots and the change log (the history of changes to keys) share one
+ * `Space`, and report to it what they write.
  */
 import { dirname, join } from 'node:path'
 
@@ -34,12 +43,18 @@ const PIECE_BYTES = MiB
 const MEASURE_BYTES = 4 * MiB
 /** From this size on, writing a batch to a sparse file is not slower. */
 const LARGE_BATCH_BYTES = 128 * 1024
-/** On a full volume, entries leave this much space for term and vote, but at most a quarter of the reserve. */
+/**
+ * On a full volume, log entries must leave `HARD_STATE_BYTES` free for term and vote, or a quarter of the size of the
+ * reserve if that is less.
+ */
 const HARD_STATE_BYTES = 64 * 1024
 const HARD_STATE_SHARE = 4
-/** Without writes, the volume is measured at these intervals: the shorter one if the data has over half of its quota. */
+/**
+ * How often the volume is measured while nothing is written. `near` applies if the data takes over half of its quota,
+ * which is the most data that the volume can hold.
+ */
 const MEASURE_MS = { near: 1000, far: 10_000 } as const
-/** With this much free space beside two more snapshots, it does not matter what other files take. */
+/** If two more snapshots would still leave this much free, the space that other files take is not measured. */
 const AMPLE_BYTES = 2048 * MiB
 /**
  * Some file systems report a size of 0, such as ramfs or a tmpfs without a limit. They are planned as if they had this
@@ -59,16 +74,17 @@ export interface Spare {
 
 export interface SpaceOptions {
   readonly disk: Disk
-  /** For the calls of `take`, which an append waits for. */
+  /** The same disk, for the calls of `take`, because an append waits for them. */
   readonly urgentDisk: Disk
   readonly dir: string
   readonly clock: Clock
-  /** Largest segment. */
+  /** The largest size of a segment. */
   readonly segmentBytes: number
-  /** Called once, for any error except a full disk. */
+  /** Called at most once, when the background work fails for another reason than a full disk or a deleted file. */
   readonly failed: (error: ConcordError) => void
 }
 
+/** A file that has to be created. `done` registers it once it exists. */
 interface Missing {
   readonly path: string
   readonly bytes: number
@@ -80,32 +96,38 @@ const wholePages = (bytes: number): number => Math.ceil(bytes / PAGE_BYTES) * PA
 export class Space {
   readonly #options: SpaceOptions
   readonly #ballastPath: string
+  /** The spare file for the next segment, if it is ready. */
   #next: Spare | undefined
   #reserve: Spare | undefined
-  /** Only `#update` changes it. */
+  /** The input of the plan. Only `#update` changes it, and discards the cached `#plan` as it does. */
   readonly #use: Readonly<VolumeUse>
   #plan: VolumePlan | undefined
   /** The ballast was released for the running snapshot, and is not created again before that ends. */
   #isBallastInUse = false
-  /** Minimum size of the next segment, and the preferred size if the volume allows it. */
+  /** The least size of the next segment, as a waiting `take` has asked for it. Reset when that segment is taken. */
   #needBytes = 0
+  /** The preferred size of the next segment, if the volume allows it. */
   #wishBytes = SMALL_SEGMENT_BYTES
-  /** The last measurement of the other files on the volume. */
+  /** The last measurement of the space that the other files on the volume take, such as those of other programs. */
   #others = { bytes: Infinity, atMs: -Infinity }
   /** Bytes written since the volume was measured. */
   #writtenBytes = 0
-  /** All bytes that were written into free space. A measurement may miss those that are written while it runs. */
+  /**
+   * A running total of the bytes written into free space. A measurement may miss the bytes that are written while it
+   * runs, so `#measure` subtracts what this total has gained meanwhile.
+   */
   #takenBytes = 0
   /** Calls of `deleteSnapshots` in progress. */
   #deletions = 0
   #sparesMade = 0
-  /** Spare files that were too small. */
+  /** Spare files that a larger file has replaced, and that are still to be deleted. */
   readonly #discarded: string[] = []
   #broken: ConcordError | undefined
   #closed = false
   #working: Promise<void> | undefined
   #retry: Timer | undefined
   readonly #backoff = new Backoff(RETRY_FIRST_MS, RETRY_LAST_MS)
+  /** Wakes the call of `take` that waits for the background work. */
   #wake: (() => void) | undefined
   #zeros: Buffer | undefined
 
@@ -144,7 +166,10 @@ export class Space {
     this.#update({ hasReserve: spare !== undefined })
   }
 
-  /** Finds the spare files of an earlier run, and deletes those that are not needed. */
+  /**
+   * Finds the spare files and the ballast that an earlier start has left, and deletes the spare files that are not
+   * needed.
+   */
   async open(): Promise<void> {
     const { disk, dir } = this.#options
     await this.#measure()
@@ -179,7 +204,11 @@ export class Space {
 
   // ---------------------------------------------------------------------------------------------- measuring
 
-  /** @param afterDeletion what changes together with the free space. */
+  /**
+   * Measures the free space. While snapshots are being deleted, only the measurement of `deleteSnapshots` may raise it.
+   *
+   * @param afterDeletion values that `deleteSnapshots` wants changed in the same step as the free space.
+   */
   async #measure(afterDeletion?: Partial<VolumeUse>): Promise<void> {
     const takenBytes = this.#takenBytes
     this.#writtenBytes = 0
@@ -191,13 +220,16 @@ export class Space {
     this.#update({ ...volume, freeBytes, ...afterDeletion })
   }
 
-  /** False on a disk that no other process can change. */
+  /** Whether the other files were last measured at least `ms` ago. False on a disk that no other process can change. */
   #areOthersOlderThan(ms: number): boolean {
     const { disk, clock } = this.#options
     return disk.stat !== undefined && clock.monotonicMs() - this.#others.atMs >= ms
   }
 
-  /** A file of the store that is being deleted looks like another's, so the smaller of two measurements counts. */
+  /**
+   * Measures the space that other files take: the used space minus the files of this store. A file of the store that is
+   * just being deleted would be mistaken for another file, so the smaller of the last two measurements counts.
+   */
   async #measureOthers(): Promise<void> {
     const { disk, dir, clock } = this.#options
     let bytes = 0
@@ -211,7 +243,7 @@ export class Space {
     this.#others = { bytes, atMs: clock.monotonicMs() }
   }
 
-  /** See `LogStore.volumeQuota`. */
+  /** Returns the plan, which has the quota, and starts a measurement if one is due. See `LogStore.volumeQuota`. */
   quota(): VolumePlan {
     const isNear = 2 * this.#use.nextSnapshotBytes > this.plan.quotaBesideOthersBytes
     if (this.#areOthersOlderThan(isNear ? MEASURE_MS.near : MEASURE_MS.far)) this.work()
@@ -225,10 +257,11 @@ export class Space {
   }
 
   /**
-   * Runs `remove`, which deletes older snapshots or an incomplete one. Their space passes to the next snapshot in one step, so
-   * that it is never offered to the log.
+   * Runs `remove`, which deletes older snapshots or an incomplete snapshot. The next snapshot needs the space that this
+   * frees. So the free space and the state of the snapshots are updated in one step, and the log is never offered that
+   * space in between.
    *
-   * @param obsoleteSnapshotBytes of the files that are kept for their readers.
+   * @param obsoleteSnapshotBytes the size of the older snapshots that stay on disk because they are still being read.
    */
   async deleteSnapshots(
     remove: () => Promise<void>,
@@ -238,7 +271,7 @@ export class Space {
     this.#deletions++
     try {
       await remove()
-      // `work` reports a volume that cannot be measured.
+      // Ignore a failed measurement here. `work` measures again, and reports the error.
       await this.#measure(after).catch(() => this.#update(after))
     } finally {
       this.#deletions--
@@ -251,7 +284,10 @@ export class Space {
     return Math.max(Math.min(this.#wishBytes, spareBytes), this.#needBytes, smallSegmentBytes)
   }
 
-  /** See `LogStore.expectSnapshot`. */
+  /**
+   * Notes how large a snapshot of the present data would be, and whether a snapshot is being written. Once that
+   * snapshot has ended, a ballast that was released for it can be created again.
+   */
   expectSnapshot(bytes: number, isRunning: boolean): void {
     if (bytes !== this.#use.nextSnapshotBytes || isRunning !== this.#use.isSnapshotRunning)
       this.#update({ nextSnapshotBytes: bytes, isSnapshotRunning: isRunning })
@@ -266,22 +302,28 @@ export class Space {
     this.#update({ writtenSnapshotBytes: fileBytes })
   }
 
-  /** `bytes` is the size of the current segment: the next one will be twice as large. */
+  /** Notes that the log has opened a segment of `bytes`. The next segment should be twice as large. */
   segmentOpened(bytes: number): void {
     this.#wishBytes = bytes * 2
   }
 
-  /** A segment has ended with only `bytes` in it, for the number of its entries: the next ones need not be much larger. */
+  /**
+   * Notes that a segment has reached its limit of entries with only `bytes` in it. The next segment need not be much
+   * larger than that.
+   */
   segmentEndedEarly(bytes: number): void {
     this.#wishBytes = wholePages(withSlack(bytes))
   }
 
-  /** The next segment is prepared, and giving up the rest of the current one takes no space that is needed. */
+  /**
+   * Whether the log can afford to end its segment early: the next segment is ready, and more than a whole segment of
+   * space is available.
+   */
   get hasSegmentToSpare(): boolean {
     return this.#next !== undefined && this.plan.batchBytes > this.plan.segmentBytes
   }
 
-  /** `bytes` is the size of the last snapshot, which the ballast follows. */
+  /** Notes the size of the newest snapshot, on which the size of the ballast depends. */
   snapshotTaken(bytes: number): void {
     this.#update({ lastSnapshotBytes: bytes })
     this.work()
@@ -290,8 +332,8 @@ export class Space {
   // ---------------------------------------------------------------------------------------------- asking
 
   /**
-   * Whether a batch of this size can be accepted; `left` is the space left in the current segment. Unless the volume is known to
-   * be full, a spare file that is still being created counts.
+   * Whether the log can accept a batch (one append) of `bytes`. `left` is the space left in the current segment. Unless
+   * the volume is known to be full, free space counts too, even if no spare file has been made from it yet.
    */
   hasRoom(bytes: number, left: number): boolean {
     if (bytes > this.plan.besideSnapshotBytes) return false
@@ -300,8 +342,12 @@ export class Space {
   }
 
   /**
-   * The space for new commands, and for entries that were accepted elsewhere, in batches of any size. Only a part of the free
-   * space counts, because each segment may leave some unused at its end.
+   * Returns how much the log can take, in batches of any size. `commandBytes` is the space for new commands.
+   * `entryBytes` is the space for entries that must be written, such as entries that a leader has already accepted, and
+   * includes the reserve. -1 means no space at all.
+   *
+   * Only a part of the free space counts, because each segment may leave some space unused at its end. `left` is the
+   * space left in the current segment.
    */
   room(left: number): LogRoom {
     if (this.#closed) return { commandBytes: -1, entryBytes: -1 }
@@ -312,6 +358,7 @@ export class Space {
     }
     const kept = Math.min(HARD_STATE_BYTES, this.plan.smallSegmentBytes / HARD_STATE_SHARE)
     if (this.#reserve === undefined) return { commandBytes: -1, entryBytes: freeBytes - kept }
+    // New commands are accepted only while both the reserve and the ballast exist.
     const isWhole = this.#use.ballastBytes > 0
     return {
       commandBytes: isWhole ? freeBytes : -1,
@@ -319,7 +366,7 @@ export class Space {
     }
   }
 
-  /** The values of the last measurement; this call starts the next one. */
+  /** Returns the values of the last measurement, and starts the next measurement. */
   usage(): { readonly snapshotBytes: number; readonly freeBytes: number; readonly totalBytes: number } {
     this.work()
     const { lastSnapshotBytes, freeBytes, totalBytes } = this.#use
@@ -327,13 +374,19 @@ export class Space {
     return { snapshotBytes: lastSnapshotBytes, freeBytes: Math.max(0, freeBytes), totalBytes }
   }
 
-  /** Free space for a change log whose files have `heldBytes`. */
+  /**
+   * Returns how much the change log may add, given that its files have `heldBytes`. Up to the size of one segment it
+   * gets space more readily, because even watches that keep up need that much.
+   */
   roomForChanges(heldBytes: number): number {
     const { segmentBytes, firstChangesBytes, moreChangesBytes } = this.plan
     return heldBytes < segmentBytes ? firstChangesBytes : moreChangesBytes
   }
 
-  /** Files were deleted. If space is short, resolves when it has been measured again. */
+  /**
+   * Notes that files were deleted, and starts a measurement. If space is short, waits for that measurement, so that the
+   * next write of the caller sees the freed space.
+   */
   async freed(): Promise<void> {
     const isTight = this.plan.moreChangesBytes < this.plan.segmentBytes
     if (isTight) await this.#working
@@ -341,7 +394,7 @@ export class Space {
     if (isTight) await this.#working
   }
 
-  /** Bytes were written; `sparse`: into space that was not allocated before. */
+  /** Notes that `bytes` were written. `sparse` is true if they went into space that was not allocated before. */
   wrote(bytes: number, sparse: boolean): void {
     if (sparse) this.#took(bytes)
     this.#writtenBytes += bytes
@@ -354,17 +407,25 @@ export class Space {
     this.#retryLater()
   }
 
+  /** Asks the background work for a next segment of at least `bytes`. */
   #require(bytes: number): void {
     this.#needBytes = Math.min(MAX_SEGMENT_BYTES, Math.max(this.#needBytes, wholePages(bytes)))
     this.work()
   }
 
   /**
-   * Returns a file for a segment of at least `bytes`: the next segment, the reserve if the volume is full, or a new file, for
-   * which the call waits. Rejects with `STORAGE_FULL` if the volume is full and no existing file is large enough: a waiting call
-   * would block smaller ones. With `sparse`, returns a sparse file instead of waiting, and also for large batches, for which
-   * allocating the space with the write is faster than writing it in advance. The caller renames the file. Rejects if the store
-   * is closed or has failed.
+   * Returns a spare file for a segment of at least `bytes`. The caller renames the file. The choices are, in this
+   * order:
+   *
+   * - A new sparse file, if `sparse` allows it and the volume has enough free space. It is chosen if the next segment
+   *   is missing or too small, to avoid a wait. It is also chosen for a large batch, because allocating the space with
+   *   the write is then faster than writing zeros in advance.
+   * - The next segment.
+   * - The reserve, if the volume is full.
+   * - A new file of zeros, for which the call waits.
+   *
+   * On a full volume the call rejects with `STORAGE_FULL` instead of waiting, because it would hold up smaller batches
+   * that still fit. It also rejects instead of waiting if the store is closed or has failed.
    */
   async take(bytes: number, sparse: boolean): Promise<Spare> {
     for (;;) {
@@ -406,7 +467,9 @@ export class Space {
     return spare
   }
 
-  /** The file of the first segment of a log. Rejects with `STORAGE_FULL` instead of waiting. */
+  /**
+   * Returns a spare file for the first segment of a new log. Rejects with `STORAGE_FULL` instead of waiting for space.
+   */
   async takeFirst(): Promise<Spare> {
     const found = this.#next ?? this.#reserve
     if (found !== undefined) {
@@ -424,9 +487,13 @@ export class Space {
     return { path, bytes }
   }
 
-  /** Deletes the ballast, so that a snapshot can use its space. False if no space can have become free. */
+  /**
+   * Deletes the ballast, so that a snapshot or a write of the identity file can use its space. Returns false if no
+   * space can have become free, so that another attempt to write would be useless.
+   */
   async releaseBallast(): Promise<boolean> {
-    // A ballast that is being created already takes space. If it cannot be completed, its file is deleted.
+    // Wait for the background work, which may be creating the ballast. That file takes space already. Either it is
+    // completed and deleted below, or the background work deletes it for lack of space.
     const working = this.#working
     this.#isBallastInUse = this.#use.isSnapshotRunning
     await working
@@ -467,7 +534,10 @@ export class Space {
     this.work()
   }
 
-  /** Creates missing files, after one was used or space may have been freed. */
+  /**
+   * Starts the background work, unless it is running: measures the volume, and creates the missing files. Called when a
+   * file was used up, when space may have been freed, and when a new measurement is due.
+   */
   work(): void {
     if (this.#closed || this.#broken !== undefined || this.#working !== undefined) return
     this.#cancelRetry()
@@ -494,11 +564,13 @@ export class Space {
     } catch (error) {
       if (isDiskFull(error)) {
         this.#update({ isFull: true })
-        // Callers that still wait for a large segment request it again; for others a small one is better than none.
+        // Forget the requested size. A caller that still needs a large segment asks again. For all other callers, a
+        // small segment is better than none.
         this.#needBytes = 0
         this.#retryLater()
       } else if (errorCode(error) === 'ENOENT' && this.#options.disk.stat !== undefined) {
-        // Another process has deleted a file without data. A loss of data is found by the watchdog.
+        // Another process has deleted a file that holds no data, so try again. If data was deleted too, the watchdog
+        // (watchdog.ts) finds that out.
         this.#retryLater()
       } else if (!this.#closed) {
         this.#broken = storageFailed('allocate space in', this.#options.dir, error)
@@ -507,7 +579,7 @@ export class Space {
     }
   }
 
-  /** Frees the space that a larger snapshot has reserved. Truncation needs no free space, and no fsync. */
+  /** Shrinks a ballast that is larger than the plan now wants. Truncation needs no free space, and no fsync. */
   async #shrinkBallast(): Promise<void> {
     const bytes = this.plan.ballastBytes
     this.#update({ ballastBytes: bytes })
@@ -538,7 +610,7 @@ export class Space {
     wake?.()
   }
 
-  /** The most important missing file. */
+  /** Returns the file to create next: first the reserve, then the ballast, then the next segment. */
   #missing(): Missing | undefined {
     if (this.#reserve === undefined) {
       const spare = { path: this.#newSparePath(), bytes: this.plan.smallSegmentBytes }
@@ -561,7 +633,7 @@ export class Space {
     return undefined
   }
 
-  /** Always a new name: a caller may still be renaming an earlier file. */
+  /** Returns a name that has not been used before, because the log may still be renaming an earlier spare file. */
   #newSparePath(): string {
     return join(logDir(this.#options.dir), spareName(++this.#sparesMade))
   }
@@ -590,7 +662,7 @@ export class Space {
     return true
   }
 
-  /** Waits for the work in progress, and ends all waits. Spare files remain for the next run. */
+  /** Waits for the background work, and makes a waiting `take` reject. The spare files stay for the next start. */
   async close(): Promise<void> {
     this.#closed = true
     this.#cancelRetry()

@@ -1,5 +1,19 @@
 /**
- * Opens a data directory with its lock, identity, log and snapshots. Code outside this folder imports only this file.
+ * Opens the data directory of a node. `openFileStorage` locks the directory, and puts together the stores in it: the
+ * Raft log, the snapshots, the change log (the history of changes to keys) and the record of what is committed. It also
+ * sets up `Space`, which reserves disk space, and the watchdog, which notices when files are deleted under the running
+ * node.
+ *
+ * This file itself keeps the identity up to date. The identity is a small record that says which member of which
+ * cluster the directory belongs to. It includes the incarnation, an id that is created with the directory, so that a
+ * member with a new directory is not mistaken for its former self.
+ *
+ * The last run is stored with the identity. A run is one start of a node on the directory. Its record has the fsync
+ * mode and the boot id of the operating system, and says whether the run closed the log cleanly. From these, the next
+ * run can tell whether a power failure may have lost acknowledged writes (see `dirtyRelaxed`).
+ *
+ * If the volume is full, some changes of the identity may be deferred: they take effect in memory at once, and are
+ * written when there is space.
  */
 import fs from 'node:fs'
 
@@ -41,19 +55,22 @@ export type { FsyncMode, Repairable, RepairListener }
 
 const DEFAULT_SEGMENT_BYTES = 64 * 1024 * 1024
 const DEFAULT_INTERVAL_MS = 100
-/** How often a deferred change of the identity is tried again. */
+/** The pause before a deferred change of the identity is written again. */
 const DEFERRED_RETRY_MS = 5000
 
-/** The disk and the machine, which tests can replace. */
+/** What the storage needs from the disk and the operating system. Tests replace it with a simulated disk. */
 export interface StorageHost {
   readonly disk: Disk
-  /** The same disk for the calls that a write or a vote waits for. Absent: they use `disk`, too. */
+  /**
+   * Returns a second way to the same disk, with a thread of its own, for the calls that a write or a vote waits for. If
+   * this method is absent, those calls use `disk` too.
+   */
   urgentDisk?(fsync: FsyncMode, direct?: DirectWrites): ThreadDisk
   lock(dir: string, mayBlock?: boolean): Promise<DirectoryLock>
   prepare(dir: string): Promise<void>
   /** Resolves symbolic links. Absent on a disk that has none. */
   realPath?(dir: string): Promise<string>
-  /** See runtime/system/boot.ts. */
+  /** Identifies the current boot of the operating system. See runtime/system/boot.ts. */
   bootId(clock: Clock): string
 }
 
@@ -77,29 +94,39 @@ export interface FileStorageOptions {
   readonly fsync?: FsyncMode | undefined
   /** Only with `interval`; default 100. */
   readonly fsyncIntervalMs?: number | undefined
-  /** Largest segment; smaller ones are used on small volumes and while the log is young. Default 64 MiB. */
+  /**
+   * The largest size of a segment (one file of the Raft log). Default 64 MiB. Segments are smaller on small volumes,
+   * and while the log is young.
+   */
   readonly segmentBytes?: number | undefined
   readonly host?: StorageHost | undefined
-  /** See `lockDirectory`. Default true. */
+  /**
+   * Whether locking may block the thread, to wait for a process that asks for the lock at the same time. Default true.
+   */
   readonly mayBlock?: boolean | undefined
   /** Small writes may block the event loop while the disk is fast: see `DirectWrites`. Default false. */
   readonly writesDirectly?: boolean | undefined
-  /** For a node without followers: see `Expected.dropsCoveredData`. Default false. */
+  /**
+   * Makes recovery drop the data of log entries that the snapshot covers. Meant for a node without followers, which
+   * would never send them. Default false.
+   */
   readonly dropsCoveredData?: boolean | undefined
 }
 
 export interface FileStorage {
   /** The real path of the directory. Links are resolved once: a deployment may remove or change them later. */
   readonly dir: string
-  /** The identity as it is on disk, with the changes that a full volume has deferred. */
+  /** The current identity: what is on disk, plus any changes that were deferred because the volume is full. */
   readonly identity: IdentityStore
-  /** Ids of this run, fsynced when `log.recover` resolves, and of the previous one. */
+  /** The id of this run. It is on stable storage when `log.recover` resolves. */
   readonly runId: string
   readonly previousRunId: string | null
   /**
-   * Acknowledged writes may be lost: this node ran with an `fsync` other than `always`, and the machine went down while the log
-   * was neither closed nor idle. Grant no vote until the node has caught up with a leader, then call `settle`. Remains true
-   * across restarts until then. Valid when `log.recover` has resolved.
+   * True if this node may have lost writes that it had acknowledged. That is the case if it ran with a relaxed fsync
+   * mode (any but `always`), and the computer went down while the log was neither closed nor marked as idle.
+   *
+   * The node must then grant no vote until it has caught up with a leader, and must call `settle` afterwards. Until
+   * that call, the value stays true across restarts. It is valid once `log.recover` has resolved.
    */
   readonly dirtyRelaxed: boolean
   readonly log: LogStore
@@ -108,20 +135,29 @@ export interface FileStorage {
   readonly changes: ChangeStore
   /** Uses no space until something is written. */
   readonly commits: CommitStore
-  /** This node has caught up with a leader, or an operator has accepted the loss. A full volume defers the write. */
+  /**
+   * Clears `dirtyRelaxed`. Call it when this node has caught up with a leader, or when an operator has accepted the
+   * loss. If the volume is full, the write is deferred.
+   */
   settle(): Promise<void>
-  /** Deletes the data of the previous incarnation, once the cluster has admitted this one. A failure leaves the node running. */
+  /**
+   * Deletes the old data that a removed member has set aside in order to join again as a new incarnation. Call it once
+   * the cluster has admitted the new incarnation. A failure leaves the node running.
+   */
   deleteFormerData(): Promise<void>
   /** Rejects with `STORAGE_FAILED`, and fails the log, if `dir` no longer leads to the files of this node. */
   readonly verify: () => Promise<void>
   /**
-   * From now on, the log fails within seconds if files with data are deleted, moved or replaced. Other files of the storage,
-   * and those of `others`, are created again. Call it once, after the recovery. Does nothing on a simulated disk.
+   * Starts the watchdog. From now on, the log fails within seconds if files with data are deleted, moved or replaced.
+   * Files without data, such as lock files, are created again instead. `others` adds more files of that kind.
+   *
+   * Call it once, after the recovery. It does nothing on a simulated disk.
    */
   watch(others: readonly Repairable[], onRepair: RepairListener): void
   /**
-   * Closes the log and the snapshots, and releases the directory. Records a `clean` stop unless a write has failed.
-   * Rejects with `STORAGE_FAILED` after that if files were lost since the last check of `watch`.
+   * Closes the stores, and unlocks the directory. If `clean` is true and no write has failed, records that this run
+   * stopped cleanly. If files were lost since the last check of the watchdog, still closes everything, and then rejects
+   * with `STORAGE_FAILED`.
    */
   close(clean: boolean): Promise<void>
 }
@@ -129,10 +165,15 @@ export interface FileStorage {
 /**
  * Opens or creates a data directory.
  *
- * @throws `DIRECTORY_LOCKED` - names the pid, or says "already open in this process". `IDENTITY_MISMATCH` - the data of another
- *   member. `DIVERGED` - the data was set aside. `CORRUPTED` - names file and offset. `INVALID_OPTION` - other users may write
- *   to the directory. `STORAGE_FULL`. `STORAGE_FAILED` - the path is a file, a permission is missing, or the disk has failed;
- *   not applied. The first two change nothing.
+ * @throws `DIRECTORY_LOCKED` - The directory is in use, and was not changed. The message names the pid, or says
+ *   "already open in this process".
+ * @throws `IDENTITY_MISMATCH` - The data belongs to another member, and was not changed.
+ * @throws `DIVERGED` - The data was set aside, so that no node may start with it.
+ * @throws `CORRUPTED` - A file is damaged. The error names the file and the offset.
+ * @throws `INVALID_OPTION` - Other users may write to the directory.
+ * @throws `STORAGE_FULL` - The volume has no space.
+ * @throws `STORAGE_FAILED` - The path is a file, a permission is missing, or the disk has failed. The outcome is
+ *   `not-applied`.
  */
 export async function openFileStorage(options: FileStorageOptions): Promise<FileStorage> {
   const { host = thisMachine } = options
@@ -178,7 +219,7 @@ class OpenStorage implements FileStorage {
   #content: IdentityFile
   /** Sizes and times of the identity files when they were last found to be this node's. */
   #identityStamp = ''
-  /** Writes of the identity, one after another. */
+  /** The last write of the identity. Each write waits for the write before it. */
   #writing: Promise<void> = Promise.resolve()
   /** The next attempt to write a change for which the volume had no space. */
   #deferred: Timer | undefined
@@ -221,7 +262,8 @@ class OpenStorage implements FileStorage {
     this.#space = space
     this.snapshots = new FileSnapshots({ disk, dir, space, owner })
     this.changes = new FileChanges({ disk, dir, space, owner })
-    // Its writes do not wait for a file descriptor: they are repeated anyway.
+    // The commit file gets no `RetryingDisk`, which would wait for a free file descriptor. Its writes are repeated
+    // anyway.
     this.commits = new CommitFile(verifying(host.disk), dir, owner)
     this.log = new FileLog({
       disk,
@@ -242,7 +284,7 @@ class OpenStorage implements FileStorage {
     })
   }
 
-  /** Always returns the current identity. */
+  /** Returns a view of the identity. Fields that can change are getters, because each write replaces `#content`. */
   #liveIdentity(): IdentityStore {
     const now = (): Identity => this.#content.identity
     return {
@@ -297,11 +339,14 @@ class OpenStorage implements FileStorage {
     await this.commits.open()
   }
 
-  /** Records this run before the log can grow: the log is then no longer the one that the last run closed. */
+  /**
+   * Records this run with the identity. This must precede the first append, after which the record that the last run
+   * closed the log would no longer describe the log.
+   */
   async #beginRun(fsync: FsyncMode): Promise<void> {
     await this.#lock.confirm?.()
     const run: Run = { id: this.runId, bootId: this.#host.bootId(this.#options.clock), fsync, closed: false }
-    // Decided by the last run that could have written: the one that is still recorded.
+    // Whether writes may be lost depends on the last run that could have written. `content` still describes that run.
     const lost = (content: IdentityFile): boolean => mayHaveLost(content, run.bootId, this.log.isIdle)
     await this.#replace((content) => ({ run, hasLog: true, dirtyRelaxed: lost(content) }))
     if (this.dirtyRelaxed) this.commits.forgetEntry()
@@ -320,7 +365,13 @@ class OpenStorage implements FileStorage {
     return (this.#deleting ??= this.verify().then(() => deleteFormerData(this.#host.disk, this.dir, name)))
   }
 
-  /** Every write has the whole content, so it includes the changes that were deferred. */
+  /**
+   * Applies `change` to the stored record, and writes the result after all earlier writes. Each write contains the
+   * whole record, so it also stores the changes that were deferred.
+   *
+   * With `mayDefer`, a full volume only defers the write. Any other failure fails the log, and makes all later calls
+   * reject too.
+   */
   #replace(
     change: (content: IdentityFile) => Partial<IdentityFile>,
     { mayDefer = false } = {},
@@ -346,7 +397,10 @@ class OpenStorage implements FileStorage {
     if (!this.#isClosing) this.#replace(() => ({}), { mayDefer: true }).catch(() => undefined)
   }
 
-  /** A node must be able to start on a full volume: the ballast is released for the identity if necessary. */
+  /**
+   * Writes the identity. A node must be able to start on a full volume. So if space is lacking, this deletes the
+   * ballast (a file that only holds space in reserve), and tries again.
+   */
   async #write(content: IdentityFile): Promise<void> {
     const disk = this.#urgentDisk
     try {
@@ -375,7 +429,10 @@ class OpenStorage implements FileStorage {
     this.#watchdog?.start([...own, ...others], onRepair)
   }
 
-  /** Whether an identity file is missing. One of another node or another run is a loss. */
+  /**
+   * Returns whether one of the two identity files is missing, and has to be written again. If the files are damaged, or
+   * were written by another node or another run, fails the storage and throws.
+   */
   async #lacksIdentity(): Promise<boolean> {
     const { dir } = this
     const writing = this.#writing
@@ -388,7 +445,7 @@ class OpenStorage implements FileStorage {
       if (ConcordError.is(error)) return null
       throw error
     })
-    // During a write the two files may not match each other.
+    // Draw no conclusion if a write has begun meanwhile, because the two files may then not match each other.
     if (content === undefined || writing !== this.#writing) return false
     if (content?.run?.id !== this.runId) throw this.#watchdog!.lose(identityPath(dir), 'was replaced')
     this.#identityStamp = stamp
@@ -399,7 +456,8 @@ class OpenStorage implements FileStorage {
     this.#isClosing = true
     this.#disk.end()
     this.#urgentDisk.end()
-    // Before the closing mark, which must not go into a segment that was overwritten.
+    // Run the last check of the watchdog first. The record that marks a clean stop must not go into a log file that
+    // another program has overwritten.
     const loss = await this.#watchdog?.stop()
     try {
       await this.log.close(clean)

@@ -1,9 +1,21 @@
 /**
- * The log on disk: batches are appended to segments, with one write in flight, and are durable when the promise resolves.
+ * Stores the Raft log in files. storage.ts creates the `FileLog`, and the node calls it through `LogStore`.
  *
- * A batch is one positioned write into preallocated space, on a descriptor opened with O_DSYNC: one system call,
- * where write and fdatasync would be two (measured: docs/internals). Any disk error is final (H34): after a failed fsync, the
- * contents of the disk are unknown.
+ * The log is a sequence of files, called segments. The node appends one batch at a time. A batch holds new entries, and
+ * possibly a new hard state (Raft's term and vote). When a batch does not fit into the current segment, the log rolls:
+ * it turns a spare file from `Space` into the next segment. A spare file is either filled with zeros in advance, or
+ * sparse, which means that its space is allocated only when it is written.
+ *
+ * With `fsync: 'always'`, a batch is durable when `append` resolves. On Linux it costs one positioned write on a
+ * descriptor opened with O_DSYNC, where write and fdatasync would be two system calls (for measurements, see
+ * docs/internals). In the other modes, `append` normally resolves before the fsync.
+ *
+ * A mark is a record which says that all of the log before it is on stable storage. A clean stop writes a closing mark.
+ * With `fsync: 'interval'`, a pause in the writes leads to an idle mark. After a power failure, a mark at the end of
+ * the log shows that no acknowledged write was lost.
+ *
+ * A disk error is final, because the contents of the disk are unknown after a failed fsync (H34 in
+ * docs/internals/hazards.md). The exception is a lack of space for a new segment, or in a sparse segment.
  */
 import { assert } from '../../../../core/base/assert.ts'
 import { Writer } from '../../../../core/codec/bytes.ts'
@@ -32,21 +44,22 @@ import type { DataFile } from '../watchdog.ts'
 
 export type FsyncMode = 'always' | 'interval' | 'never'
 
-/** Space of a batch in addition to its entries: frames, a hard state, and the head of a new segment. */
+/** The space that a batch needs beside its entries: record headers, a hard state, and the start of a new segment. */
 const BATCH_OVERHEAD_BYTES = 2048
 /** A writer whose buffer has grown beyond this for a large batch is replaced. */
 const KEEP_WRITER_BYTES = 16 * 1024 * 1024
 
 /**
- * A segment ends after this many entries, even if it has room. A start reads all entries of the segments that are left, also
- * those that a snapshot covers, and a large segment holds a million small ones.
+ * A segment ends after this many entries even if it has room, provided that the volume can afford it. This keeps
+ * startup fast. A start reads every entry of the remaining segments, including the entries that a snapshot covers, and
+ * a large segment could hold a million small entries.
  */
 const SEGMENT_ENTRIES = 16_384
 
 export interface LogOptions {
-  /** For recovery and compaction. */
+  /** The disk for work that no append waits for, such as recovery and compaction. */
   readonly disk: Disk
-  /** For the calls that an append waits for. */
+  /** The same disk, for the calls that an append waits for. */
   readonly urgentDisk: Disk
   readonly dir: string
   readonly clock: Clock
@@ -54,17 +67,25 @@ export interface LogOptions {
   readonly space: Space
   readonly fsync: FsyncMode
   readonly fsyncIntervalMs: number
-  /** Called for each segment: the cluster id may become known later. */
+  /**
+   * Returns the ids of the cluster and of the data directory, for the header of a segment. It is a function because the
+   * cluster id may become known later.
+   */
   readonly owner: () => { readonly clusterId: string; readonly incarnation: string }
+  /** The id of this start of the node. It goes into the marks. */
   readonly runId: string
+  /** An earlier start has created the log, so a missing log means that the directory is damaged. */
   readonly hasLog: boolean
-  /** See `Expected.dropsCoveredData`. */
+  /** Makes recovery drop the data of the entries that the snapshot covers. See `Expected.dropsCoveredData`. */
   readonly dropsCoveredData?: boolean | undefined
-  /** The run that closed the log cleanly, if the last one did. */
+  /** The `runId` of the previous start, if that start closed the log cleanly. Otherwise null. */
   readonly closedBy: string | null
-  /** Snapshots that exist but cannot be read: errors name them if the log does not cover their contents. */
+  /** Returns the snapshots that exist but cannot be read. If the log lacks their entries, the error names them. */
   readonly unreadableSnapshots: () => readonly Damage[]
-  /** Recovery is complete, and the first append may follow: from now on, the last stop no longer counts as clean. */
+  /**
+   * Called at the end of recovery, before the first append. The callee records that the log is no longer as the last
+   * stop left it.
+   */
   readonly recovered: () => Promise<void>
 }
 
@@ -83,20 +104,25 @@ export class FileLog implements LogStore {
   #current: OpenSegment | undefined
   /** The current segment, kept after the log is closed. */
   #last: OpenSegment | undefined
+  /** The segments before the current segment, oldest first. */
   #older: ClosedSegment[] = []
+  /** Where each entry lies on disk, for `readEntries`. */
   #positions = new EntryPositions()
-  /** The entries of the batch that was encoded last. */
+  /** Where the record of each entry lies, for the batch that was encoded last. */
   #spans: RecordSpan[] = []
   #hardState: HardState = { term: 0, votedFor: null }
   #nextIndex: Index = 1
-  /** The call in progress. */
+  /** The `append` or `reset` in progress. Only one may run at a time. */
   #busy: Promise<void> | undefined
-  /** An append has failed, and may have left part of its data after the end. */
+  /**
+   * A write has failed, and may have left part of its data after the end of the current segment. While this is true, no
+   * mark is written. A roll clears it.
+   */
   #writeFailed = false
   #hasClosingMark = false
   /**
-   * The log ends with a closing mark or an idle mark: all of it is on stable storage. The next batch is fsynced in every mode.
-   * So if such a mark ends the log after a power failure, nothing was acknowledged after it.
+   * The log ends with an idle mark, or with the closing mark of an earlier start. While this is true, the next batch is
+   * fsynced in every mode. So if a mark ends the log after a power failure, nothing was acknowledged after that mark.
    */
   #atRest = false
   /** The write of an idle mark, in progress. Never rejects. */
@@ -135,7 +161,8 @@ export class FileLog implements LogStore {
       const cut = await this.#resume(log)
       this.#atRest = log.isMarked
       await this.#remove(log.leftovers.map(({ path }) => path))
-      // A snapshot from the leader became durable, but the log was not yet reset to its index (Figure 5.3).
+      // The node stopped after a snapshot from the leader had become durable, but before the log was reset to the index
+      // of that snapshot. Do the reset now (Figure 5.3 of the Raft dissertation).
       if (isBehind(image, snapshotIndex, snapshotTerm)) {
         image.entries = []
         await this.#beginAfresh(snapshotIndex + 1, image.hardState)
@@ -148,7 +175,9 @@ export class FileLog implements LogStore {
     })
   }
 
-  /** Opens the last segment for appending, or creates the first one. */
+  /**
+   * Opens the last segment for appending, or creates the first segment. Returns the torn end that it removed, if any.
+   */
   async #resume(log: ReadLog): Promise<RecoveredLog['cut']> {
     const { urgentDisk: disk, space } = this.#options
     const newest = log.segments.at(-1)
@@ -203,6 +232,7 @@ export class FileLog implements LogStore {
       )
   }
 
+  /** Updates the state in memory after a batch has been written. */
   #appended({ entries, truncateFrom, hardState }: LogBatch): void {
     this.#busy = undefined
     this.#atRest = false
@@ -223,7 +253,10 @@ export class FileLog implements LogStore {
     if (this.#writer.buffer.length > KEEP_WRITER_BYTES) this.#writer = new Writer()
   }
 
-  /** Encodes the batch into the writer. Returns the chain after it. */
+  /**
+   * Encodes the batch into `#writer`, for the end of `current`. Returns the chain (the running checksum of the segment)
+   * as it will be after the batch.
+   */
   #encode(current: OpenSegment, batch: LogBatch): number {
     this.#writer.truncate(0)
     this.#spans = []
@@ -239,8 +272,11 @@ export class FileLog implements LogStore {
   }
 
   /**
-   * The disk is full, and the segment was sparse. The partial batch was never acknowledged, and the header of the next segment
-   * records that this one ended before it. So the batch goes into the next segment, whose space is allocated.
+   * If a write to a sparse segment has found the disk full, writes the batch again, into a new segment whose space is
+   * allocated. Rethrows any other error.
+   *
+   * A part of the batch may stay in the old segment. That does no harm: the batch was never acknowledged, and the
+   * header of the new segment records that the old segment ended before it.
    */
   #retryIfDiskFull(error: unknown, batch: LogBatch): Promise<void> {
     if (!isDiskFull(error) || this.#current?.sparse !== true) throw error
@@ -256,7 +292,10 @@ export class FileLog implements LogStore {
     await this.#write(current, chain, batch.mustSync)
   }
 
-  /** Appends the contents of the writer to the segment, in one write. */
+  /**
+   * Appends the contents of `#writer` to the segment, in one write. With `always`, the file was opened so that each
+   * write is durable. In the other modes, this fsyncs only if `mustSync` is set or the log ended with a mark.
+   */
   #write(current: OpenSegment, chain: number, mustSync: boolean): Promise<void> {
     const { fsync } = this.#options
     const { buffer, length } = this.#writer
@@ -282,7 +321,7 @@ export class FileLog implements LogStore {
     if (this.#options.fsync === 'interval') this.#background.schedule(this.#current!)
   }
 
-  /** Appends a mark which states that the whole log is on stable storage. The next append waits for it. */
+  /** Appends an idle mark, unless the log is busy, has failed or has no room. The next append waits for the mark. */
   #markIdle(): void {
     const current = this.#current
     if (current === undefined || this.#busy !== undefined || this.#failure !== undefined || this.#writeFailed)
@@ -307,7 +346,7 @@ export class FileLog implements LogStore {
     return this.#options.fsync === 'always'
   }
 
-  /** Ends fsyncs in the background, so that the file can be closed. */
+  /** Stops the background fsyncs and waits for an idle mark that is being written, so that the file can be closed. */
   async #settleSync(): Promise<void> {
     await this.#background.settle()
     await this.#markingIdle
@@ -316,7 +355,10 @@ export class FileLog implements LogStore {
 
   // ------------------------------------------------------------------------------------------- segments
 
-  /** Begins a new segment. The old one is made durable first, and sealed when the new one is durable. */
+  /**
+   * Begins a new segment of at least `bytes`. The old segment is made durable first. Once the new segment is durable,
+   * the old segment gets a seal, a record which says that another segment follows.
+   */
   async #roll(bytes: number, sparse: boolean): Promise<void> {
     const old = this.#current!
     const { space } = this.#options
@@ -332,7 +374,10 @@ export class FileLog implements LogStore {
     space.work()
   }
 
-  /** Calls `use` with a file for a segment; again with an allocated one if a sparse one has found the disk full. */
+  /**
+   * Calls `use` with a spare file for a new segment. If `sparse` allowed a sparse file and the disk turns out to be
+   * full, tries once more with a file whose space is allocated.
+   */
   async #withSpare(bytes: number, sparse: boolean, use: (spare: Spare) => Promise<void>): Promise<void> {
     const { space } = this.#options
     try {
@@ -363,6 +408,7 @@ export class FileLog implements LogStore {
 
   hasRoom(bytes: number): boolean {
     const current = this.#current
+    // A failed log claims to have room, so that the next append reports the real error instead of a full disk.
     if (this.#failure !== undefined) return true
     if (current === undefined || this.isOutOfFiles) return false
     return this.#options.space.hasRoom(bytes + BATCH_OVERHEAD_BYTES, this.#leftIn(current))
@@ -422,7 +468,10 @@ export class FileLog implements LogStore {
     this.#options.space.work()
   }
 
-  /** Oldest first: after a crash, the log begins later or after a gap, which recovery accepts. */
+  /**
+   * Deletes segments, oldest first. After a crash in between, the log begins later or after a gap. Recovery accepts
+   * both.
+   */
   async #remove(paths: readonly string[], disk = this.#options.disk): Promise<void> {
     if (paths.length === 0) return
     this.#positions.forget(paths)
@@ -440,7 +489,10 @@ export class FileLog implements LogStore {
     this.#options.space.work()
   }
 
-  /** Creates a segment without a predecessor, and deletes all others only when it is durable. */
+  /**
+   * Replaces the log by an empty log that begins at `firstIndex`. Deletes the old segments only when the new segment is
+   * durable.
+   */
   async #beginAfresh(firstIndex: Index, hardState: HardState): Promise<void> {
     const old = this.#current!
     await this.#settleSync()
@@ -455,7 +507,10 @@ export class FileLog implements LogStore {
     await this.#remove(paths, this.#options.urgentDisk)
   }
 
-  /** Ends all waits for space, and completes a write in progress first. */
+  /**
+   * Ends all waits for space, lets a write in progress finish, and closes the segment. Writes the closing mark first if
+   * `clean` is true and no write has failed.
+   */
   async close(clean: boolean): Promise<void> {
     await this.#options.space.close()
     await this.#busy?.catch(() => undefined)
@@ -477,7 +532,7 @@ export class FileLog implements LogStore {
     })
   }
 
-  /** Undefined before the recovery. */
+  /** The newest segment, for the watchdog that checks whether the files still exist. Undefined before the recovery. */
   get lastSegment(): OpenSegment | undefined {
     return this.#last
   }
@@ -487,19 +542,25 @@ export class FileLog implements LogStore {
     return this.#older
   }
 
-  /** The log ends with an idle mark or a closing mark: nothing that was acknowledged is missing. */
+  /**
+   * Whether the log ends with an idle mark, or with the closing mark of an earlier start. If so, nothing that was
+   * acknowledged is missing.
+   */
   get isIdle(): boolean {
     return this.#atRest
   }
 
-  /** The log was closed, with this run's closing mark. */
+  /** Whether `close` has written the closing mark. */
   get isMarked(): boolean {
     return this.#hasClosingMark
   }
 
   // -------------------------------------------------------------------------------------------- failing
 
-  /** Marks the log as failed: all later calls reject with the same error. */
+  /**
+   * Fails the log because of an error elsewhere in the storage. Later writes reject with the same error. A
+   * `ConcordError` with a code other than `STORAGE_FAILED` is only returned, and does not fail the log.
+   */
   fail(error: unknown): ConcordError {
     return this.#fail(error, 'write')
   }
@@ -514,6 +575,7 @@ export class FileLog implements LogStore {
     return failure
   }
 
+  /** Calls `run` unless the log has failed, and passes an error of `run` to `#fail`. */
   async #guarded<T>(action: string, run: () => Promise<T>): Promise<T> {
     if (this.#failure !== undefined) throw this.#failure
     try {

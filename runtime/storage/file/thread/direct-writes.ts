@@ -1,21 +1,30 @@
 /**
- * Small writes on the event loop itself, for a single node whose thread runs no application. On a fast disk, the two hops
- * between threads take a third of a put. A write blocks the loop, so it is made here only while the latest writes show that the
- * disk is fast; all others go to the disk thread, and are timed, too.
+ * Speeds up small writes to the Raft log by making them synchronously, on the event loop.
+ *
+ * Normally a worker thread, the disk thread, makes these writes. On a fast disk, the hops to that thread and back take
+ * a third of the time of a put. A direct write saves both hops, but blocks the event loop. So this class is used only
+ * for a node that has no other cluster members, and on whose thread no application code runs.
+ *
+ * Even then, a write is direct only if it is small and the latest writes show that the disk is fast. All other writes
+ * go to the disk thread. They are timed too, so that the class notices when the disk has become fast. thread-disk.ts
+ * wraps its files with `over`.
  */
 import fs from 'node:fs'
 import type { Clock } from '../../../../core/ports.ts'
 import { type DiskFile, HAS_DSYNC, openFlags } from '../disk.ts'
 
-/** A larger batch comes from many callers, whose next batch is prepared while the disk thread writes this one. */
+/**
+ * The largest direct write. A larger write comes from many callers at once. It is better left to the disk thread,
+ * because the event loop can prepare the next write meanwhile.
+ */
 const SMALL_BYTES = 4096
-/** The highest average time of a small write on a disk that counts as fast. */
+/** The disk counts as fast while the moving average of the time of a small write is at most this. */
 const FAST_MS = 1
 /** The share of the latest write in that average. */
 const WEIGHT = 1 / 8
 /** The average before the first write: a disk counts as fast after about twenty fast writes. */
 const FIRST_MS = 10
-/** The disk may have begun to hang during a pause of this length, so the disk thread makes the next write. */
+/** After a pause of this length, the disk thread makes the next write, because the disk may have begun to hang. */
 const PAUSE_MS = 250
 
 export class DirectWrites {
@@ -29,8 +38,11 @@ export class DirectWrites {
   }
 
   /**
-   * The same file, with a second descriptor for the event loop: Deno does not share descriptors between threads, and those of
-   * a disk thread are closed when it ends. Returns `file` itself if there can be no second one.
+   * Wraps `file`, so that its small writes are direct while the disk is fast.
+   *
+   * Direct writes use a second descriptor, for two reasons: Deno does not share descriptors between threads, and the
+   * descriptors of a disk thread are closed when that thread ends. Returns `file` itself if the second descriptor
+   * cannot be opened.
    */
   over(file: DiskFile, path: string, durable: boolean): DiskFile {
     let fd: number
@@ -49,7 +61,8 @@ export class DirectWrites {
           done(error, written)
         }
         if (!this.#mayWriteDirectly(length, startedMs)) return file.write(buffer, length, position, ended)
-        // At the end of this pass of the event loop, so that its reads and answers do not wait for the disk.
+        // Write at the end of this iteration of the event loop, so that the reads and answers of this iteration do not
+        // wait for the disk.
         clock.soon(() => {
           if (isClosed) return file.write(buffer, length, position, ended)
           startedMs = clock.monotonicMs()
@@ -71,7 +84,8 @@ export class DirectWrites {
         const wasOpen = !isClosed
         isClosed = true
         try {
-          // This one first: closing the last descriptor of a deleted file frees its space, which takes time.
+          // Close the second descriptor first. Closing the last descriptor of a deleted file frees its space, which
+          // takes time and should not block the event loop.
           if (wasOpen) fs.closeSync(fd)
         } finally {
           await file.close()
