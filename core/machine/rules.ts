@@ -78,7 +78,7 @@ export function refusalOf(
     // Removing the expired keys may have moved values.
     if (rules.observers.length > 0) ({ changes, last } = predict(space, ruled, add))
   }
-  return objection(run, rules.observers, changes)
+  return consultObservers(run, rules.observers, changes)
 }
 
 const NONE: readonly DecodedOp[] = []
@@ -112,7 +112,7 @@ function predict(
     const { key } = op
     const previous = last.has(key) ? last.get(key) : currentValue(space, key)
     if (previous === undefined && (op.op === 'delete' || op.op === 'touch')) continue
-    const next = after(op, previous, add)
+    const next = valueAfter(op, previous, add)
     changes.push({ type: op.op === 'increment' ? 'put' : op.op, key, previous, next })
     last.set(key, next)
   }
@@ -124,7 +124,7 @@ function currentValue(space: Keyspace, key: string): Encoded | undefined {
   return slot < 0 ? undefined : encodedAt(space, slot)
 }
 
-function after(
+function valueAfter(
   op: DecodedOp & { readonly op: 'put' | 'delete' | 'touch' | 'increment' },
   previous: Encoded | undefined,
   add: Add,
@@ -172,7 +172,7 @@ function expireAll(run: Run, slots: ReadonlySet<number>): void {
   machine.revision = revision
 }
 
-function objection(
+function consultObservers(
   run: Run,
   observers: readonly Observer[],
   changes: readonly PredictedChange[],

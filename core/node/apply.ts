@@ -21,7 +21,7 @@ import type { Installed } from './snapshots.ts'
 import { unusableStateError } from './state-errors.ts'
 
 /** Maximum time on a restore or the backlog before yielding to the event loop. */
-const SLICE_MS = 4
+const TIME_SLICE_MS = 4
 /** So much of the log is replayed at once, in about one slice. */
 const DIRECT_REPLAY_BYTES = 16 * 1024
 /** With a larger backlog, new writes are refused. Replayed entries do not count. */
@@ -105,11 +105,11 @@ export class Applier {
     if (isBusy || isLongReplay) {
       this.#backlog.push({ entry, atMs: currentAtMs })
       if (!isReplay) this.#backlogBytes += entry.data.length
-      if (!isBusy) this.#scheduleSlice()
+      if (!isBusy) this.#scheduleTimeSlice()
       return
     }
     this.#applyOrBeginRestore(entry, currentAtMs)
-    if (this.#restore !== undefined) this.#scheduleSlice()
+    if (this.#restore !== undefined) this.#scheduleTimeSlice()
   }
 
   /** Committed entries wait to be applied. */
@@ -263,22 +263,22 @@ export class Applier {
     this.#backlogBytes = 0
   }
 
-  #scheduleSlice(): void {
+  #scheduleTimeSlice(): void {
     const generation = this.#generation
     this.#node.ports.clock.soon(() => {
       if (generation !== this.#generation) return
       try {
-        this.#runSlice()
+        this.#runTimeSlice()
       } catch (error) {
         this.#node.fail(error as Error)
       }
     })
   }
 
-  #runSlice(): void {
+  #runTimeSlice(): void {
     const node = this.#node
     const generation = this.#generation
-    const slice = new TimeSlice(node.ports.clock, SLICE_MS)
+    const slice = new TimeSlice(node.ports.clock, TIME_SLICE_MS)
     let awaited: Promise<unknown> | void = undefined
     do {
       if (this.#restore === undefined) this.#takeFromBacklog()
@@ -286,7 +286,7 @@ export class Applier {
       if (generation !== this.#generation) return
     } while (awaited === undefined && this.isBusy && !slice.isOver)
     if (awaited !== undefined) void this.#continueAfter(awaited)
-    else if (this.isBusy) this.#scheduleSlice()
+    else if (this.isBusy) this.#scheduleTimeSlice()
     node.reader.advance()
     node.schedule()
   }
@@ -295,7 +295,7 @@ export class Applier {
     const generation = this.#generation
     try {
       await awaited
-      if (generation === this.#generation) this.#scheduleSlice()
+      if (generation === this.#generation) this.#scheduleTimeSlice()
     } catch (error) {
       if (generation === this.#generation) this.#node.fail(error as Error)
     }

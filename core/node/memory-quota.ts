@@ -61,7 +61,7 @@ export class MemoryQuota {
   readonly #node: NodeState
   readonly #onLevel: (level: MemoryLevel, status: MemoryStatus) => void
   /** The growth of the examined commands that are not applied yet. */
-  readonly #reserved = noUse()
+  readonly #pending = noUse()
   readonly #reserves: PluginReserves
   #others: readonly MemberLimits[] = []
   #smallest: MemoryLimits
@@ -109,7 +109,7 @@ export class MemoryQuota {
     const { bytes, heapBytes } = growthBy(this.#node.machine, command)
     const growth = { bytes: Math.max(0, bytes), heapBytes: Math.max(0, heapBytes) }
     if (growth.bytes === 0 && growth.heapBytes === 0) return undefined
-    const after = addUse(addUse({ ...this.#use }, this.#reserved), growth)
+    const after = addUse(addUse({ ...this.#use }, this.#pending), growth)
     const exceeds =
       (growth.bytes > 0 && after.bytes > this.#smallest.quotaBytes) ||
       (growth.heapBytes > 0 && after.heapBytes > this.#smallest.heapQuotaBytes)
@@ -119,7 +119,7 @@ export class MemoryQuota {
       (reserve !== undefined && this.#reserves.hasRoom(reserve, growth, after, this.#smallest))
     if (exceeds && !isExempt()) throw memoryFull('this write', this.#statusWith(after))
     const totals =
-      reserve === undefined ? [this.#reserved] : [this.#reserved, this.#reserves.pendingIn(reserve)]
+      reserve === undefined ? [this.#pending] : [this.#pending, this.#reserves.pendingIn(reserve)]
     for (const total of totals) addUse(total, growth)
     return () => {
       for (const total of totals) addUse(total, growth, -1)

@@ -39,7 +39,7 @@ const INTERNAL_TIMEOUT_MS = 5000
 /**
  * Implements `ReplicatedLog.propose`.
  *
- * @param mayUseReserve for commands of the node itself: the limits of the queue, the disk and the memory do not apply,
+ * @param isInternal for commands of the node itself: the limits of the queue, the disk and the memory do not apply,
  *   and the answer is not delayed.
  */
 export function propose<R>(
@@ -47,12 +47,12 @@ export function propose<R>(
   encode: (writer: Writer) => void,
   deadline: CallDeadline,
   map: ((result: CommandResult) => R) | undefined,
-  mayUseReserve: boolean,
+  isInternal: boolean,
   observer?: Observer,
 ): Promise<R> {
   const { proposals, memory, commandRefusal } = node
   if (commandRefusal !== undefined) return rejected(commandRefusal, observer)
-  if (!mayUseReserve) {
+  if (!isInternal) {
     const refusal = proposals.isFull ? overloadedError() : backlogRefusal(node)
     if (refusal !== undefined) return rejected(refusal, observer)
   }
@@ -64,7 +64,7 @@ export function propose<R>(
     if (error instanceof PostponedProposal) return relay(error.instead(), observer) as Promise<R>
     return rejected(error, observer)
   }
-  if (mayUseReserve) return addWaiter(node, start, deadline, map, observer)
+  if (isInternal) return addWaiter(node, start, deadline, map, observer)
   // Checked after encoding, because the command itself may be larger than the free space.
   if (!node.hasSpaceFor(proposals.queuedBytes)) {
     writer.truncate(start)
@@ -349,7 +349,7 @@ export class Proposals {
   /** The entry was applied: its waiters get their results. Returns true at a new term, when waiting commands may proceed. */
   settle({ index, term }: EntryId, results: readonly CommandResult[]): boolean {
     this.#appliedIndex = index
-    const isNewTerm = this.#reach(term)
+    const isNewTerm = this.#reachTerm(term)
     const batch = this.#placed[this.#head]
     if (batch?.index === index && batch.term === term) deliver(this.#finishHead(), results, this.tally)
     return isNewTerm
@@ -359,10 +359,10 @@ export class Proposals {
   skipTo({ index, term }: EntryId): boolean {
     this.#appliedIndex = this.#skippedIndex = index
     this.#dropPassed()
-    return this.#reach(term)
+    return this.#reachTerm(term)
   }
 
-  #reach(term: Term): boolean {
+  #reachTerm(term: Term): boolean {
     if (term <= this.#appliedTerm) return false
     this.#appliedTerm = term
     this.#dropPassed()
