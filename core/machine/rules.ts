@@ -1,6 +1,17 @@
 /**
- * Rules over the users' keys: unique indexes that are in force, and slices that observe changes. The effects of a
- * command are computed before any of them is applied, so that a refusal leaves nothing changed.
+ * Decides whether a command may change the users' keys, before anything of the command is applied. There are two kinds
+ * of rules:
+ *
+ * - A unique index forbids two keys to have the same index key, for example the same email address in their values.
+ * - An observer is a slice (a plugin's part of the state machine) that sees each change of the keys below its prefixes.
+ *   It may refuse the change, and may write keys of its own along with it.
+ *
+ * A refused command must leave no changes behind, even if only its last operation breaks a rule. So this file first
+ * predicts all changes of the command, and checks the prediction. The writes of observers are held back until every
+ * rule has accepted it. `checkRules` in ops.ts is the caller.
+ *
+ * A key is "due" if its TTL has ended but it has not been removed yet. A slot is the position of a key in its keyspace.
+ * A `Run` is the context in which a command is applied, and includes the machine.
  */
 import { Encoded, type Stored, encodedOf, storedOf } from '../codec/index.ts'
 import type { DecodedOp } from './commands/command.ts'
@@ -21,40 +32,45 @@ export interface PredictedChange {
   readonly next: Encoded | undefined
 }
 
-/** A slice that observes changes. */
+/** A slice that observes changes of the users' keys. slices/slice-observer.ts implements this. */
 export interface Observer {
   readonly plugin: string
-  /** Whether it gets the changes of this key. */
+  /** Whether the observer wants to see the changes of this key. */
   observes(key: string): boolean
-  /** Returns the refusal of the change, or undefined. `settle` keeps the writes of the slice, `forget` discards them. */
+  /** Shows the observer a predicted change, and returns its refusal, if any. What the observer writes is held back. */
   foresee(run: Run, change: PredictedChange): Refused | undefined
-  /** The same, once all changes of the command have been foreseen. */
+  /** Gives the observer a second chance to refuse a change, after `foresee` has shown it all changes of the command. */
   check(run: Run, change: PredictedChange): Refused | undefined
+  /** Applies the writes that were held back, because the command is accepted. */
   settle(run: Run): void
+  /** Discards the writes that were held back, because the command is refused. */
   forget(): void
-  /** A key expires, which cannot be refused. */
+  /** Tells the observer that a key expires. An expiry cannot be refused. */
   expiring(run: Run, key: string, previous: Encoded, revision: number): void
 }
 
-/** Undefined in a machine without rules. */
+/** The rules that are in force. If there are none, `machine.rules` is undefined. */
 export interface Rules {
   /** Unique indexes by name. */
   readonly uniques: readonly (readonly [name: string, unique: UniqueIndex])[]
   readonly observers: readonly Observer[]
 }
 
-/** Replaces some of the rules. */
+/** Replaces the unique indexes, the observers, or both. */
 export function setRules(machine: Machine, part: Partial<Rules>): void {
   const { uniques = [], observers = [] } = { ...machine.rules, ...part }
   machine.rules = uniques.length + observers.length === 0 ? undefined : { uniques, observers }
 }
 
-/** The result of an increment. `current` is undefined when the key is absent. */
+/** Computes the result of an increment. `current` is undefined when the key is absent. */
 export type Add = (current: Stored | undefined, by: number | bigint) => number | bigint
 
 /**
- * Checks a command against all rules. None of its keys may be due, and the command must be possible. Afterwards it
- * must be applied, at the next revision.
+ * Checks the operations of a command against all rules, and returns the refusal if there is one.
+ *
+ * The caller must have removed the command's due keys, and checked that its increments are possible. If there is no
+ * refusal, the caller must apply the command at the next revision, because the observers have already written their own
+ * keys at that revision.
  */
 export function refusalOf(
   run: Run,
@@ -75,7 +91,7 @@ export function refusalOf(
   }
   if (due.size > 0) {
     expireAll(run, due)
-    // Removing the expired keys may have moved values.
+    // Predict again: the predicted values point into the keyspace's memory, where the removal may have moved them.
     if (rules.observers.length > 0) ({ changes, last } = predict(space, ruled, add))
   }
   return consultObservers(run, rules.observers, changes)
@@ -87,7 +103,7 @@ const isRuled = ({ uniques, observers }: Rules, { key }: DecodedOp): boolean =>
   uniques.some(([, { definition }]) => key.startsWith(definition.prefix)) ||
   observers.some((observer) => observer.observes(key))
 
-/** Shortcut for most commands: whether this one certainly breaks no rule. */
+/** A shortcut for the usual command with one operation. True if it certainly breaks no rule, false if unsure. */
 function isFree(space: Keyspace, { uniques, observers }: Rules, op: DecodedOp): boolean {
   const { key } = op
   for (const observer of observers) if (observer.observes(key)) return false
@@ -99,7 +115,7 @@ function isFree(space: Keyspace, { uniques, observers }: Rules, op: DecodedOp): 
   return true
 }
 
-/** The changes in order, and the final value of each key. */
+/** Computes, without applying anything, the `changes` that the operations would make, and each key's `last` value. */
 function predict(
   space: Keyspace,
   ops: readonly DecodedOp[],
@@ -133,14 +149,16 @@ function valueAfter(
   if (op.op === 'delete') return undefined
   if (op.op === 'touch') return previous
   const sum = encodedOf(add(previous === undefined ? undefined : storedOf(previous), op.by))
-  // The bytes are valid only until the next call of `encodedOf`.
+  // Copy the bytes, because the next call of `encodedOf` overwrites them.
   return new Encoded(Buffer.from(sum.buffer.subarray(sum.from, sum.to)), 0, sum.bytes)
 }
 
 /**
- * Checks the final values of the keys, because a command may move a value from one key to another.
+ * Returns a refusal if the command would give two keys the same index key. Only the final values count, because a
+ * command may move a value from one key to another, for example to swap the email addresses of two users.
  *
- * @param due collects the slots of keys that would be in conflict if they were not due.
+ * @param due collects the slots of due keys that hold an index key which the command needs. They are no conflict, but
+ *   the caller must remove them.
  */
 function notUnique(
   { machine: { users, clusterTime } }: Run,
@@ -164,7 +182,7 @@ function notUnique(
   return undefined
 }
 
-/** Expired keys no longer hold their index keys. They are removed first, at a revision of their own. */
+/** Removes due keys, to free their index keys for the command. The removal gets a revision of its own. */
 function expireAll(run: Run, slots: ReadonlySet<number>): void {
   const { machine } = run
   const revision = nextRevision(run)
@@ -172,6 +190,7 @@ function expireAll(run: Run, slots: ReadonlySet<number>): void {
   machine.revision = revision
 }
 
+/** Shows the changes to the observers, and returns the first refusal. Keeps their writes only if there is none. */
 function consultObservers(
   run: Run,
   observers: readonly Observer[],

@@ -1,11 +1,18 @@
 /**
- * Applies committed entries, in the order of the log; nothing else changes the machine. Then the callers of their
- * commands get their results, and watchers get the changes.
+ * Applies committed log entries to the machine, the node's copy of the replicated state, in the order of the log.
+ * Nothing else changes the machine. After each entry, the callers of its commands get their results, and watchers get
+ * the changes. The node's loop, under Raft or on PostgreSQL, passes each committed entry to `add`.
  *
- * An entry is applied in the turn in which it is committed, unless it restores a backup. A restore of a million keys
- * takes seconds, so it runs a few milliseconds at a time. Until it is done, later entries wait in a backlog, and reads
- * get the state from before it. The replay of a long log after a restart passes through the backlog, too;
- * its keys are sorted, and a snapshot is taken, only afterwards, while the node serves calls.
+ * An entry is normally applied at once. Two kinds of work would block the event loop for too long, so they run in time
+ * slices of a few milliseconds, while later entries wait in a backlog:
+ *
+ * - The restore of a backup, which takes seconds for a million keys. Until it is done, reads get the state from before
+ *   it.
+ * - A long replay. The replay is the part of the log that the node found at its start, and now applies again. To serve
+ *   calls sooner, the node sorts the replayed keys and takes a snapshot only after a long replay has ended.
+ *
+ * A "slice" without "time" is something else: a plugin's part of the machine. The change log is the history of changes
+ * that watches read.
  */
 import { assert } from '../base/assert.ts'
 import { TimeSlice } from '../base/time.ts'
@@ -22,11 +29,11 @@ import { unusableStateError } from './state-errors.ts'
 
 /** Maximum time on a restore or the backlog before yielding to the event loop. */
 const TIME_SLICE_MS = 4
-/** So much of the log is replayed at once, in about one slice. */
+/** This much of a replay is applied at once, which takes about one time slice. The rest goes through the backlog. */
 const DIRECT_REPLAY_BYTES = 16 * 1024
 /** With a larger backlog, new writes are refused. Replayed entries do not count. */
 const MAX_BACKLOG_BYTES = 64 * 1024 * 1024
-/** How much faster than this node's clock a leader's may run. */
+/** A leader's clock is assumed to run at most this many times as fast as this node's clock. */
 const CLOCK_RATE_MAX = 1.01
 
 interface Committed {
@@ -43,19 +50,25 @@ export class Applier {
   readonly replay: Replay
   readonly #node: NodeState
   readonly #startedMs: number
+  /** Which calls of slices in the replayed entries had failed or succeeded before the restart. */
   readonly #history: SliceHistory | undefined
   readonly #applyEvent: TelemetryEvent<TelemetryEvents['operation.apply']>
+  /** The restore in progress. Its entry precedes all entries of the backlog. */
   #restore: Restore | undefined
-  /** The backlog is `#next` in reverse, then `#backlog`: `shift` would copy a long array for each entry. */
+  /**
+   * The backlog is a queue made of two arrays, because `shift` would copy a long array for each entry. New entries are
+   * pushed onto `#backlog`. The oldest entry is popped from `#next`, which is refilled with `#backlog` in reverse.
+   */
   #next: Committed[] = []
   #backlog: Committed[] = []
+  /** The size of the entries in both arrays, without replayed entries. */
   #backlogBytes = 0
   #replayedBytes = 0
   #compactedRevision: number
-  /** Raised when the backlog is cleared, so that a slice which was scheduled before does not run. */
+  /** Raised when the backlog is cleared, so that a time slice which was scheduled before does not run. */
   #generation = 0
 
-  /** @param lacksLostEntries see `Replay`. */
+  /** @param lacksLostEntries tells whether entries that were lost in a power failure may still be missing. */
   constructor(node: NodeState, start: NodeStart, lacksLostEntries?: () => boolean) {
     this.#node = node
     this.replay = new Replay(
@@ -69,11 +82,12 @@ export class Applier {
     this.#applyEvent = node.ports.telemetry.event('operation.apply')
   }
 
-  /** Everything that this node had in its log when it started is applied. */
+  /** Whether everything that this node had in its log when it started has been applied. */
   get hasAppliedOwnLog(): boolean {
     return this.replay.isOver
   }
 
+  /** The last index of the replay. */
   get #recoveredIndex(): number {
     return this.replay.lastIndex
   }
@@ -82,7 +96,7 @@ export class Applier {
     return this.#backlogBytes > MAX_BACKLOG_BYTES
   }
 
-  /** While committed entries wait: how long ago the machine was last known to be up to date, in ms. Otherwise 0. */
+  /** How long ago the machine was last known to be up to date, in ms. It is 0 if no committed entry waits. */
   get behindMs(): number {
     const oldest = this.#restore ?? this.#next.at(-1) ?? this.#backlog[0]
     return oldest === undefined ? 0 : this.#node.nowMs() - oldest.atMs
@@ -91,8 +105,9 @@ export class Applier {
   /**
    * Applies a committed entry, or adds it to the backlog.
    *
-   * @param currentAtMs when the entries before it were last known to be all that is committed, in monotonic time; -Infinity:
-   *   never. The entry itself may be much older, if this node is catching up.
+   * @param currentAtMs the last monotonic time at which this node knew that nothing was committed beyond the entries
+   *   before this one, or -Infinity if it never knew. The present time would be wrong, because a node that is catching
+   *   up receives entries long after their commit.
    * @throws an error that must stop this node: an entry that cannot be applied cannot be skipped.
    */
   add(entry: CommittedEntry, currentAtMs: number): void {
@@ -112,7 +127,7 @@ export class Applier {
     if (this.#restore !== undefined) this.#scheduleTimeSlice()
   }
 
-  /** Committed entries wait to be applied. */
+  /** Whether committed entries wait to be applied. */
   get isBusy(): boolean {
     return this.#restore !== undefined || this.#backlog.length > 0 || this.#next.length > 0
   }
@@ -123,7 +138,11 @@ export class Applier {
     else this.#restore = { entry, atMs, steps }
   }
 
-  /** @param restored the new state, if the entry restores a backup. */
+  /**
+   * Applies one entry, and informs the parts of the node that follow the state.
+   *
+   * @param restored the outcome of the finished restore, if the entry restores a backup.
+   */
   #apply(entry: Entry, restored?: Restored): void {
     const node = this.#node
     const { events, snapshots } = node
@@ -145,7 +164,7 @@ export class Applier {
     snapshots.count(index, {
       bytes: entry.data.length,
       commands: results.length,
-      // A restore copies the state.
+      // A restore copies the whole state, so every user's key counts towards the cost of replaying it.
       changes: applied.effects + (restored === undefined ? 0 : node.machine.users.count),
       sliceCalls: applied.sliceCalls,
     })
@@ -164,7 +183,9 @@ export class Applier {
       events.restored?.({ ...restored.result, index, replay }, restored.isSkip)
   }
 
-  /** Puts off what the first call after a start does not need. */
+  /**
+   * Puts off snapshots and the sorting of keys until the replay is over. The first call after a start needs neither.
+   */
   #deferWork(): void {
     this.#node.snapshots.awaitsReplay = true
     deferSorting(this.#node.machine.users)
@@ -176,7 +197,7 @@ export class Applier {
     this.#sortLater()
   }
 
-  /** Uses a timer, which does not keep the process alive. */
+  /** Sorts the replayed keys in the background, a portion at a time. The timer does not keep the process alive. */
   #sortLater(): void {
     const node = this.#node
     node.ports.clock.after(1, () => {
@@ -184,7 +205,10 @@ export class Applier {
     })
   }
 
-  /** A restart would bring the deleted values back from the last snapshot, so a compaction of the history makes one due. */
+  /**
+   * Tells the change log up to which revision the history is compacted (deleted). A new compaction also makes a
+   * snapshot due, because a restart from the previous snapshot would bring the deleted values back.
+   */
   #noteCompaction(index: number): void {
     const { machine, ports, snapshots } = this.#node
     const revision = compactedRevision(machine)
@@ -200,7 +224,8 @@ export class Applier {
     restored: Restored['result'] | undefined,
   ): ReturnType<typeof apply> {
     const { machine, ports } = this.#node
-    // Listeners may keep the changes, which decode their values from the entry on access.
+    // A change decodes its value from the entry's bytes on access, and listeners may keep the change. So copy the bytes
+    // if they are in pooled memory, which will be reused.
     const lasting = wantsChanges && isPooled(entry.data) ? { ...entry, data: Buffer.from(entry.data) } : entry
     try {
       return apply(machine, lasting, wantsChanges, recorder, restored, this.#historyOf(entry))
@@ -233,6 +258,8 @@ export class Applier {
     const node = this.#node
     this.clearBacklog()
     assert(installed !== undefined, `the snapshot at ${meta.index} was loaded before it counted as received`)
+    // If this ends the replay, streams "from now" begin at the revision passed here. They must not miss a write made
+    // since the start, so the snapshot's revision is used only if the snapshot is older than the start.
     this.replay.installed(meta, (this.#predatesStart(meta) ? installed : node).machine.revision)
     node.machine = installed.machine
     this.#compactedRevision = compactedRevision(installed.machine)
@@ -245,7 +272,10 @@ export class Applier {
     node.events.installed(installed)
   }
 
-  /** Whether the last entry of a snapshot was appended before this node started. */
+  /**
+   * Whether the last entry of a snapshot was appended before this node started. Compares the entry's age, by the clock
+   * with which leaders stamp entries, with this node's uptime.
+   */
   #predatesStart({ clusterTime }: SnapshotMeta): boolean {
     const node = this.#node
     return node.clusterTimeNow() - clusterTime > (node.nowMs() - this.#startedMs) * CLOCK_RATE_MAX
@@ -253,7 +283,9 @@ export class Applier {
 
   // ---------------------------------------------------------------------- a restore, and the backlog
 
-  /** Cancels the restore and drops the entries behind it: a newer state replaces the machine, or the node stops. */
+  /**
+   * Cancels the restore and drops the backlog. Called when a snapshot replaces the machine, and when the node stops.
+   */
   clearBacklog(): void {
     this.#generation++
     this.#restore?.steps.return(undefined as never)
@@ -301,7 +333,9 @@ export class Applier {
     }
   }
 
-  /** Returns what the next step must wait for. */
+  /**
+   * Runs one step of the restore, and applies its entry after the last. Returns a promise if the next step must wait.
+   */
   #stepRestore({ entry, steps }: Restore): Promise<unknown> | void {
     let step: ReturnType<RestoreSteps['next']>
     try {

@@ -1,10 +1,18 @@
 /**
- * Keeps the state within the memory and the volume of the smallest member. Every member holds all data, so each node refuses
- * the commands of its own callers that would exceed that quota, before they are proposed. Nothing is refused when the log
- * is applied: a member with too much data still starts, reads and deletes.
+ * Keeps the data small enough for the smallest member. Every member holds all data in memory, and in snapshots on its
+ * volume (the disk of its data directory). So the lowest quota of any member applies to the whole cluster. There are
+ * two quotas: `quotaBytes` for all data, which memory or the volume sets, and `heapQuotaBytes` for the part on the
+ * JavaScript heap.
  *
- * The quotas come from the members' status reports, not from the log: a member that restarts with more memory needs
- * no write to say so, and members of earlier versions, which report none, can take part. COMPAT(wire, 1d2f6fa6)
+ * Each node checks the commands of its own callers before it proposes them (proposals.ts), and refuses a command that
+ * would exceed a quota. Nothing is refused when the log is applied, so a member with too much data still starts, reads
+ * and deletes. Plugins may exceed the quota by a small allowance, called a reserve (plugin-reserves.ts).
+ *
+ * The functions at the end of the file check larger changes, such as the restore of a backup. A backup is first staged,
+ * which means that its bytes are stored as temporary keys of a plugin.
+ *
+ * The quotas come from the members' status reports, not from the log. So a member that restarts with more memory needs
+ * no write to say so, and members of earlier versions, which report no quota, can take part. COMPAT(wire, 1d2f6fa6)
  */
 import { ConcordError } from '../errors.ts'
 import {
@@ -22,22 +30,35 @@ import type { MemoryLimits, MemoryStatus } from '../api/types.ts'
 import type { NodeState } from './node-state.ts'
 import { PluginReserves, coveredByReserves, volumeReserveOf } from './plugin-reserves.ts'
 
-/** `full` begins before 100 %, because the last bytes stay free when every write is larger than they are. */
+/**
+ * How near the data is to the quota. `full` begins before 100 %, because the last bytes stay free when every write is
+ * larger than they are.
+ */
 export type MemoryLevel = 'ok' | 'high' | 'full'
 
 const HIGH_SHARE = 0.8
 const FULL_SHARE = 0.99
-/** A level is left only this far below its share, so that use around a threshold does not fill the node's log. */
+/**
+ * Use must fall this far below a level's threshold before the level drops: `high` begins at 80 %, and ends below 78 %.
+ * Otherwise use that hovers around a threshold would flood the node's log with messages.
+ */
 const HYSTERESIS = 0.02
 /**
- * Commands are examined only when the queued ones times this exceed the free memory. A command adds at most about 16
- * times its size, so those that pass unexamined take at most an eighth of what is free.
+ * Working out what a command adds is costly, so it is skipped while the queued commands are smaller than the free
+ * memory divided by this factor. A command adds at most about 16 times its size, so the commands that pass unexamined
+ * take at most an eighth of what is free.
  */
 const UNEXAMINED_FACTOR = 128
-/** For the writes that several nodes had accepted when a store became full, and for the errors of an estimate. */
+/**
+ * The share by which a store is assumed to exceed its quota at most, apart from reserves. Several nodes may accept
+ * writes at the moment when the store becomes full, and sizes are only estimated.
+ */
 const OVERSHOOT_SHARE = 1 / 100
 
-/** Beyond the quota of a volume no snapshot fits, so staged data stays in the log, which by default may have 512 MiB. */
+/**
+ * How far a staged backup may take the data beyond the quota of a volume. No snapshot fits then, so the staged data
+ * stays in the log, which by default may have 512 MiB.
+ */
 const STAGED_LOG_BYTES = 384 * 1024 * 1024
 
 export const NO_MEMORY_LIMITS: MemoryLimits = {
@@ -53,21 +74,28 @@ export interface MemberLimits {
 }
 
 export class MemoryQuota {
-  /** What this node reports. Other files on its volume do not count: one member's full disk must not stop the others' writes. */
+  /**
+   * The limits that this node reports to the other members. They ignore unrelated files on its volume, because one
+   * member's full disk must not stop the writes of the others.
+   */
   own: MemoryLimits
-  /** The limits for this node's callers, in which those files count. */
+  /** This node's limits for its own callers. Unlike `own`, they take the unrelated files on its volume into account. */
   #local: MemoryLimits
+  /** This node's limits by memory alone, without its volume. */
   readonly #ofMemory: MemoryLimits
   readonly #node: NodeState
   readonly #onLevel: (level: MemoryLevel, status: MemoryStatus) => void
-  /** The growth of the examined commands that are not applied yet. */
+  /** How much the commands that passed `reserve` will add. A command counts until it is applied or given up. */
   readonly #pending = noUse()
   readonly #reserves: PluginReserves
   #others: readonly MemberLimits[] = []
+  /** The limits in force: for each, the minimum over `#local` and `#others`. `setOthers` recomputes them. */
   #smallest: MemoryLimits
   #level: MemoryLevel = 'ok'
+  /** The size of the data at the log index `#measuredAtIndex`. `#measure` sets both, together with `#freeBytes`. */
   #use = noUse()
   #measuredAtIndex = -1
+  /** What `#use` leaves free, under the quota that has fewer bytes left. Negative beyond that quota. */
   #freeBytes = 0
 
   constructor(
@@ -92,15 +120,19 @@ export class MemoryQuota {
     return this.#smallest.capacityBytes - this.#use.bytes
   }
 
-  /** Whether commands of this size in total fit, whatever they are. Called for every command. */
+  /**
+   * Whether commands of this total size fit, whatever they contain, so that `reserve` can be skipped. Called for every
+   * command. It also brings the measurement up to date, on which `reserve` relies.
+   */
   isFarFromQuota(queuedBytes: number): boolean {
     if (this.#node.machine.appliedIndex !== this.#measuredAtIndex) this.#measure()
     return queuedBytes * UNEXAMINED_FACTOR < this.#freeBytes
   }
 
   /**
-   * Sets aside the memory that an encoded command would add. Returns the function that releases it, to be called when
-   * the command has been applied or given up; undefined when it adds nothing.
+   * Checks that an encoded command fits, and sets aside the memory that it would add. Returns a function that releases
+   * this memory, to be called when the command has been applied or given up. Returns undefined if the command adds
+   * nothing.
    *
    * @throws `MEMORY_FULL`
    */
@@ -126,10 +158,13 @@ export class MemoryQuota {
     }
   }
 
+  /** Updates this node's limits from the current size of its volume. */
   #followVolume(): void {
     const volume = this.#node.ports.log?.volumeQuota?.()
     if (volume === undefined) return
-    // An earlier version would delete kept versions if `quotaBytes` fell, so each receiver takes the minimum. COMPAT(wire, 426ee756)
+    // Report the volume's quota in a field of its own, and keep `quotaBytes` at the memory limit. Each receiver takes
+    // the minimum itself. An earlier version would delete the old versions of keys that it keeps if `quotaBytes` fell.
+    // COMPAT(wire, 426ee756)
     this.own = { ...onVolume(this.#ofMemory, volume.quotaBytes), ...this.#ofMemory }
     const local = onVolume(this.#ofMemory, volume.quotaBesideOthersBytes)
     if (local.volumeQuotaBytes === this.#local.volumeQuotaBytes) return
@@ -158,6 +193,7 @@ export class MemoryQuota {
     this.#freeBytes = Math.min(quotaBytes - this.#use.bytes, heapQuotaBytes - this.#use.heapBytes)
   }
 
+  /** Takes the limits that the other members have reported, and recomputes the limits in force. */
   setOthers(others: readonly MemberLimits[]): void {
     this.#others = others
     const all = [this.#local, ...others.map(({ limits }) => limits)]
@@ -185,20 +221,26 @@ export class MemoryQuota {
   }
 }
 
-/** Adds the quota of a volume to limits by memory. Some network file systems report exabytes. */
+/**
+ * Combines limits by memory with the quota of a volume. Ignores a quota that is no safe integer: Infinity stands for
+ * "no volume", and some network file systems report exabytes.
+ */
 function onVolume(limits: MemoryLimits, volumeQuotaBytes: number): MemoryLimits {
   if (!Number.isSafeInteger(volumeQuotaBytes)) return limits
   const quotaBytes = Math.min(limits.quotaBytes, volumeQuotaBytes)
   return { ...limits, quotaBytes, memoryQuotaBytes: limits.quotaBytes, volumeQuotaBytes }
 }
 
-/** A restore replaces the data, and checks the size of its result itself. */
+/**
+ * Whether a command stages a part of a backup. The quota does not apply to it, because the restore will replace the
+ * data, and checks the size of its result itself.
+ */
 const isStaged = (command: Command): boolean =>
   command.header.space !== USERS && command.kind === 'put' && command.key.startsWith(STAGED_PREFIX)
 
 type Used = Pick<MemoryStatus, 'usedBytes' | 'heapUsedBytes'>
 
-/** Of the two quotas, the used share of the fuller one: 1 when it is reached. */
+/** The used share of whichever of the two quotas is fuller. It is 1 when that quota is reached. */
 const usedShare = (used: Used, limits: MemoryLimits): number =>
   Math.max(used.usedBytes / limits.quotaBytes, used.heapUsedBytes / limits.heapQuotaBytes)
 
@@ -213,7 +255,7 @@ const isHeapFuller = (status: MemoryStatus): boolean =>
 const isOfVolume = (status: MemoryStatus): boolean =>
   status.quotaBytes === status.volumeQuotaBytes && !isHeapFuller(status)
 
-/** `41 MiB of the 48 MiB that n2 has for data`, about the fuller of the two quotas. */
+/** Describes the use of the fuller quota, for example as `41 MiB of the 48 MiB that n2 has for data`. */
 export function describeMemory(status: MemoryStatus): string {
   const { usedBytes, quotaBytes, heapUsedBytes, heapQuotaBytes, limitedBy } = status
   return isHeapFuller(status)
@@ -229,7 +271,7 @@ function remedyFor(status: MemoryStatus): string {
     : `delete keys, or give ${status.limitedBy} more memory (limits.memoryBytes)`
 }
 
-/** For the node's log and `status().unsafe`; undefined below 80 % of the quota. */
+/** Returns the warning for the node's log and for `status().unsafe`, or undefined below 80 % of the quota. */
 export function memoryQuotaWarning(status: MemoryStatus): string | undefined {
   const level = levelAt(usedShare(status, status))
   if (level === 'ok') return undefined
@@ -245,9 +287,11 @@ function memoryFull(what: string, after: MemoryStatus): ConcordError {
 }
 
 /**
- * What a store under these quotas by memory can grow to, so that it can restore its own backup.
+ * Raises the memory quotas to what a store can really grow to, through the reserves of plugins and `OVERSHOOT_SHARE`. A
+ * restore is checked against these limits, so that a full store can restore its own backup. The volume is left to
+ * `checkFitsVolume`.
  *
- * @param ofPlugins the parts of the data that have a reserve each.
+ * @param ofPlugins the size of each part of the data that has a reserve of its own.
  */
 export function withReserves(status: MemoryStatus, ofPlugins: Iterable<MemoryUse>): MemoryStatus {
   const { bytes, heapBytes } = coveredByReserves(ofPlugins, status)
@@ -260,8 +304,9 @@ export function withReserves(status: MemoryStatus, ofPlugins: Iterable<MemoryUse
 }
 
 /**
- * The limits for data that a cluster has held before: as at a start, a configured quota does not apply. They are what a store
- * can grow to under the default quotas, which the memory of the members determines.
+ * Like `withReserves`, for a backup that becomes the first state of a new cluster. A cluster has held that data before,
+ * so a configured quota does not apply, just as it does not when a node starts. The limits are what a store can grow to
+ * under the default quotas, which depend on the memory of the members.
  */
 export function withLimitsOfHost(status: MemoryStatus, ofPlugins: Iterable<MemoryUse>): MemoryStatus {
   const limits = withReserves(
@@ -272,9 +317,10 @@ export function withLimitsOfHost(status: MemoryStatus, ofPlugins: Iterable<Memor
 }
 
 /**
- * Checks a change that is too large for `reserve` to judge by its command.
+ * Checks that a change fits whose size `reserve` cannot tell from its command, such as a restore or a new index.
  *
- * @param after the use when it is complete.
+ * @param what names the change in the error.
+ * @param after the use when the change is complete.
  * @param peak the use while it runs, which may exceed a configured quota as long as the process can hold it.
  * @throws `MEMORY_FULL`
  */
@@ -287,18 +333,19 @@ export function checkFits(what: string, status: MemoryStatus, after: MemoryUse, 
 }
 
 /**
- * Checks that a restore leaves the smallest volume room for a snapshot. Until that is taken, the volume holds the old data and the
- * staged backup.
+ * Checks that a restore leaves the smallest volume room for a snapshot. Until that snapshot is taken, the volume also
+ * holds the old data and the staged backup.
  *
- * @param heldBytes the old data and the staged backup.
- * @param afterBytes the data afterwards, whether the restore succeeds or not.
+ * @param heldBytes the size of the old data and the staged backup.
+ * @param afterBytes the size of the data afterwards, whether the restore succeeds or not.
  * @throws `MEMORY_FULL`
  */
 export function checkFitsVolume(status: MemoryStatus, heldBytes: number, afterBytes: number): void {
   const { limitedBy: _, ...details } = status
   const { volumeQuotaBytes: quotaBytes = Infinity } = status
-  // The reserve lets a store at its quota restore a small backup.
+  // Allow one reserve beyond the quota, so that a store at its quota can restore a small backup.
   const mostBytes = quotaBytes + volumeReserveOf(quotaBytes)
+  // The quota leaves room for two copies of the data, so what is on the volume at the same time counts by half.
   const usedBytes = Math.max(afterBytes, (heldBytes + afterBytes) / 2, heldBytes - STAGED_LOG_BYTES)
   if (usedBytes <= mostBytes) return
   const text =

@@ -1,11 +1,17 @@
 /**
- * Slows down callers that write faster than snapshots are taken, so that the log does not reach the size at which writes
- * are refused (H76), or faster than the change log is written, which would lose the history and end all watches.
+ * Slows down callers that write faster than the node's background work can follow. If snapshots fall behind, the log
+ * reaches the size at which writes are refused (H76 in docs/internals/hazards.md). If the change log, the history that
+ * watches read, is not written fast enough, that history is lost and all watches end.
  *
- * A command is applied as usual, and only its answer is delayed. So writes keep their order, a small one never waits behind
- * a large one, and a delay cannot leave an outcome unknown. The delay is proportional to the size of the command, and grows
- * exponentially with the larger of the two lags: it reaches the rate that they allow, whatever the disk and the number of
- * callers, and needs no report of progress from the process that takes the snapshot.
+ * proposals.ts passes the answers to callers' commands through `pace`. A command is applied as usual, and only its
+ * answer is delayed, which slows a caller that awaits its writes. So writes keep their order, a small write never waits
+ * behind a large one, and a delay cannot leave an outcome unknown.
+ *
+ * A lag says how far the background work is behind, from 0 (not at all) to 1 (at its limit). The delay is proportional
+ * to the size of the command, and grows exponentially with the largest lag. A command of 1 MB is answered after about 3
+ * ms at a lag of 0.25, after 100 ms at 0.5, and after 3 s at 0.75. The lag therefore rises only until the callers write
+ * as fast as the background work allows, whatever the disk and the number of callers. This needs no report of progress
+ * from the process that takes the snapshot.
  */
 import { addAbortListener, removeAbortListener } from '../base/abort-listeners.ts'
 import type { Deadline } from '../base/time.ts'
@@ -18,9 +24,11 @@ const FREE_LAG = 0.25
 const SLOWEST_BYTES_PER_MS = 10
 /** How often the delay doubles from a lag of 0 to 1. At `FREE_LAG`, a caller may write 330 MB per second. */
 const DOUBLINGS = 20
-/** The share of its time after which a call is answered at the latest. The rest is for the way to a client. */
+/**
+ * A delay ends at the latest after this share of the call's time limit. The rest is for the answer to reach a client.
+ */
 const DEADLINE_SHARE = 0.5
-/** Timers are not more exact. */
+/** If the expected delay is shorter, the answer is not delayed, because timers are not more exact. */
 const MIN_DELAY_MS = 1
 /** How long the lag that a leader has reported applies. */
 const LEADER_LAG_MS = 5000
@@ -29,7 +37,7 @@ type PacedNode = Pick<NodeState, 'snapshots' | 'memory' | 'proposals' | 'ports' 
 
 export class Pacing {
   readonly #node: PacedNode
-  /** For each delayed answer, the function that gives it now. */
+  /** For each delayed answer, a function that ends its delay at once. */
   readonly #delayed = new Set<() => void>()
   #leaderLag = 0
   #leaderLagUntilMs = -Infinity
@@ -38,25 +46,37 @@ export class Pacing {
     this.#node = node
   }
 
-  /** The lag of this node's snapshots or change log, from 0 to 1. Snapshots count only if waiting for them helps. */
+  /**
+   * This node's largest lag, from 0 to 1. Snapshots count only while they advance, because slower writes do not help a
+   * snapshot that has failed or is stuck.
+   */
   get ownLag(): number {
     const { snapshots, memory } = this.#node
     return Math.max(snapshots.isAdvancing ? snapshots.lag(memory.spareBytes) : 0, this.#diskLag)
   }
 
-  /** The lag of the change log, or of a snapshot on a volume that has little space beside it. */
+  /**
+   * The larger of two lags: how full the change log's write queue is, and how near the log is to taking the disk space
+   * that a running snapshot needs.
+   */
   get #diskLag(): number {
     const { changeLog, log } = this.#node.ports
     return Math.max(changeLog?.backlog ?? 0, log?.spaceLag ?? 0)
   }
 
-  /** The leader refuses forwarded commands by its own log, so its lag slows down the callers of this node, too. */
+  /**
+   * Notes the lag that the leader has reported. A follower forwards its commands to the leader, which refuses them if
+   * its own log is too long. So the leader's lag must slow down this node's callers, too.
+   */
   leaderReported(lag: number): void {
     this.#leaderLag = lag
     this.#leaderLagUntilMs = this.#node.nowMs() + LEADER_LAG_MS
   }
 
-  /** Returns the answer to a command of `bytes` that has just been queued, delayed if there is a lag. Errors are not delayed. */
+  /**
+   * Takes the promised answer to a command of `bytes` that has just been queued, and delays it if there is a lag.
+   * Errors are not delayed.
+   */
   pace<R>(answer: Promise<R>, bytes: number, deadline: Deadline): Promise<R> {
     const { snapshots, memory, proposals } = this.#node
     const snapshotLag = snapshots.lag(memory.spareBytes, proposals.queuedBytes)
@@ -64,11 +84,12 @@ export class Pacing {
     return delayMsOf(bytes, expectedLag) < MIN_DELAY_MS ? answer : this.#delay(answer, bytes, deadline)
   }
 
-  /** Gives all delayed answers now: a snapshot has ended, or the node stops. */
+  /** Ends all delays now. Called when a snapshot has ended or was installed, and when the node drains or stops. */
   release(): void {
     for (const giveAnswer of this.#delayed) giveAnswer()
   }
 
+  /** Awaits the answer, and computes the delay from the lag at that moment. The time already spent counts as delay. */
   async #delay<R>(answer: Promise<R>, bytes: number, { deadlineMs, signal }: Deadline): Promise<R> {
     const node = this.#node
     const startedMs = node.nowMs()
@@ -83,7 +104,7 @@ export class Pacing {
     return result
   }
 
-  /** A signal ends the wait without an error, because the command has been applied. */
+  /** Waits for `delayMs`. An abort ends the wait without an error, because the command has already been applied. */
   #wait(delayMs: number, signal: AbortSignal | undefined): Promise<void> {
     const { clock } = this.#node.ports
     return new Promise((resolve) => {

@@ -1,6 +1,15 @@
 /**
- * What plugins may store at the memory quota: revocations, backups and locks need writes. A plugin has one reserve for its space,
- * and one for its records among the users' keys, so that a flood in the one leaves room in the other.
+ * Lets plugins write a little even when the store has reached its memory quota. Otherwise a full store could not revoke
+ * a token, take a backup or grant a lock. memory-quota.ts asks this file before it refuses a command.
+ *
+ * The allowance is called a reserve. It is normally 1/32 of the quota, and at least 1 MiB. A plugin has two reserves,
+ * so that a flood of writes to one leaves room in the other:
+ *
+ * - One is for its space, the separate keyspace that belongs to the plugin. With a quota of 64 MiB, a plugin can write
+ *   to its space in a full store as long as the whole space stays within 2 MiB.
+ * - One is for its records: keys that the plugin keeps among the users' keys, such as the entries of a lock's queue.
+ *
+ * The quota can also come from the size of a volume, the disk that holds a member's log and snapshots.
  */
 import type { MemoryLimits } from '../api/types.ts'
 import { openEncoded } from '../codec/decode-value.ts'
@@ -21,7 +30,10 @@ import type { NodeState } from './node-state.ts'
 
 const RESERVE_SHARE = 1 / 32
 const MIN_RESERVE_BYTES = 1024 * 1024
-/** Beyond the quota of a volume, reserves take the space of the log, which does not grow with the volume. */
+/**
+ * Caps how far a reserve may exceed the quota of a volume. The excess takes disk space that is meant for the log, and
+ * that space does not grow with the volume.
+ */
 const MAX_VOLUME_RESERVE_BYTES = 8 * MIN_RESERVE_BYTES
 
 /** How far one reserve may take a store beyond this quota of its volume. */
@@ -40,7 +52,7 @@ const reserveOf = ({ quotaBytes, heapQuotaBytes, volumeQuotaBytes = Infinity }: 
 const fits = (use: MemoryUse, room: MemoryUse): boolean =>
   use.bytes <= room.bytes && use.heapBytes <= room.heapBytes
 
-/** How far these uses, of which each has its own reserve, may have taken a store beyond its quota. */
+/** Returns how far plugins may have taken a store beyond its quota: the sum of `uses`, each capped at one reserve. */
 export function coveredByReserves(uses: Iterable<MemoryUse>, limits: MemoryLimits): MemoryUse {
   const reserve = reserveOf(limits)
   const covered = noUse()
@@ -57,12 +69,12 @@ export function usesOfPluginSpaces(machine: Machine): Map<number, MemoryUse> {
   return new Map(spaces.map((space) => [space.id, memoryUseOfSpace(space)]))
 }
 
-/** A reserve: the id of a plugin's space, or the name of the plugin whose records it is for. */
+/** Identifies a reserve: by the id of the space for a plugin's space, and by the plugin's name for its records. */
 export type Reserve = number | string
 
 export class PluginReserves {
   readonly #node: Pick<NodeState, 'machine' | 'limits'>
-  /** The growth of the commands that are not applied yet. */
+  /** By reserve, how much its commands that are not applied yet will add. */
   readonly #pending = new Map<Reserve, MemoryUse>()
   /** The use below the prefixes of each plugin's records, at the applied index `#scannedAtIndex`. */
   readonly #scanned = new Map<string, MemoryUse>()
@@ -76,7 +88,10 @@ export class PluginReserves {
     return this.#node.limits.records ?? []
   }
 
-  /** The reserve that a command may use; undefined if it writes a value of the application. */
+  /**
+   * Returns the reserve that a command may use. A command on the users' keys has one only if all values that it writes
+   * are records of the same plugin.
+   */
   of(command: Command): Reserve | undefined {
     if (command.header.space !== USERS) return command.header.space
     const plugins = new Set<string | undefined>()
@@ -89,26 +104,33 @@ export class PluginReserves {
     return plugins.size === 1 ? [...plugins][0] : undefined
   }
 
-  /** The growth of the reserve's commands that are not applied yet. The caller keeps it up to date. */
+  /** Returns the running total of what the reserve's unapplied commands will add. The caller updates it in place. */
   pendingIn(reserve: Reserve): MemoryUse {
     if (!this.#pending.has(reserve)) this.#pending.set(reserve, noUse())
     return this.#pending.get(reserve)!
   }
 
-  /** @param after the use of the whole store with this growth, and with all that is pending. */
+  /**
+   * Whether a command that adds `growth` still fits into its reserve.
+   *
+   * @param after the use of the whole store, including this command and all pending commands.
+   */
   hasRoom(reserve: Reserve, growth: MemoryUse, after: MemoryUse, limits: MemoryLimits): boolean {
     const spaces = usesOfPluginSpaces(this.#node.machine)
     for (const [id, use] of spaces) addUse(use, this.pendingIn(id))
     const room = reserveOf(limits)
     if (typeof reserve === 'number') return fits(addUse(spaces.get(reserve) ?? noUse(), growth), room)
-    // Nothing counts the size of the records, so they may take the store one reserve beyond what all else can.
+    // No counter tracks the size of a plugin's records, so judge by the whole store. The records may take it one
+    // reserve beyond the quota plus what the spaces of plugins have taken from their reserves.
     addUse(room, { bytes: limits.quotaBytes, heapBytes: limits.heapQuotaBytes })
     if (fits(after, addUse(room, coveredByReserves(spaces.values(), limits)))) return true
-    // The store is further beyond its quota, which may have been lowered. The smallest reserve can be measured by a short scan.
+    // The store is even larger than that, perhaps because its quota was lowered. Measure the records by a scan after
+    // all, but allow only the smallest reserve, so that the scan stays short.
     const used = addUse(addUse({ ...this.#belowPrefixesOf(reserve) }, this.pendingIn(reserve)), growth)
     return used.bytes <= MIN_RESERVE_BYTES
   }
 
+  /** Measures the keys below the prefixes of a plugin's records. The scan stops once it is past `MIN_RESERVE_BYTES`. */
   #belowPrefixesOf(plugin: string): MemoryUse {
     const { users, appliedIndex } = this.#node.machine
     if (appliedIndex !== this.#scannedAtIndex) this.#scanned.clear()

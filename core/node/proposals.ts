@@ -1,12 +1,21 @@
 /**
- * Accepts commands for the log, and knows which caller waits for which. A command is checked against the limits and
- * encoded once, into the open batch; a refused command changes nothing. A turn takes the batches, appends them as
- * entries, on this node or on the leader, and records the (index, term) of each. A waiter is answered when its entry
- * is applied on this node, or when its deadline passes.
+ * Takes the commands of this node's callers to the log, and gives each caller its result. `propose` checks a command
+ * against the node's limits, and encodes it once. A command that it refuses changes nothing. A waiter stands for the
+ * caller of one command, and is "settled" once that caller has been answered or has given up.
  *
- * The outcome is exact: a command that is in no entry yet is removed from its batch when its caller gives up,
- * so it never takes effect. One that is in an entry may still take effect, and the error says so (H71). Batches whose
- * entries a new leader has dropped wait for the log again, ahead of the newer ones.
+ * Commands are grouped into batches, and each batch becomes one log entry. A batch passes through four stages:
+ *
+ * 1. Open: new commands are appended to it.
+ * 2. Sealed: it is complete, and waits for the next turn (one pass of the node's loop).
+ * 3. Taken: the loop is appending it to the log, or forwarding it to the leader. From here on it may take effect.
+ * 4. Placed: the index and term of its entry are known. When this node applies that entry, the waiters get their
+ * results.
+ *
+ * If a caller's deadline passes or its signal aborts, the error says whether the command may still take effect (H71 in
+ * docs/internals/hazards.md). In stages 1 and 2 the command is removed from its batch, so the outcome is `not-applied`.
+ * In stages 3 and 4 the outcome is `unknown`.
+ *
+ * If a new leader drops the entries of placed batches, these batches return to stage 2, ahead of the newer batches.
  */
 import { addAbortListener, removeAbortListener } from '../base/abort-listeners.ts'
 import { Writer } from '../codec/bytes.ts'
@@ -37,10 +46,10 @@ import {
 const INTERNAL_TIMEOUT_MS = 5000
 
 /**
- * Implements `ReplicatedLog.propose`.
+ * Checks and queues a command, and resolves with its result. Implements `ReplicatedLog.propose`.
  *
- * @param isInternal for commands of the node itself: the limits of the queue, the disk and the memory do not apply,
- *   and the answer is not delayed.
+ * @param isInternal true for a command of the node itself. The limits of the queue, the disk and the memory then do not
+ *   apply, and pacing.ts does not delay the answer.
  */
 export function propose<R>(
   node: NodeState,
@@ -95,7 +104,10 @@ export function proposeInternal<R>(
   return propose<R>(node, encode, { deadlineMs: node.nowMs() + timeoutMs }, undefined, true)
 }
 
-/** Proposes a command of the node itself that belongs to writes which it has accepted, even while the node drains. */
+/**
+ * Like `proposeInternal`, but also works while the node drains (refuses new commands before it closes). This is for a
+ * command that completes the handling of writes which the node has already accepted.
+ */
 export async function proposeFollowUp(
   node: NodeState,
   encode: (writer: Writer) => void,
@@ -129,7 +141,10 @@ function addWaiter<R>(
   return promise
 }
 
-/** The listener is removed when the call ends: a signal may be used for a million calls. */
+/**
+ * Rejects the waiter when the signal aborts. The listener is removed when the call ends, because one signal may be used
+ * for a million calls.
+ */
 function abortBy(signal: AbortSignal, proposals: Proposals, waiter: Waiter): void {
   const abort = (): void => {
     if (waiter.settled) return
@@ -138,7 +153,7 @@ function abortBy(signal: AbortSignal, proposals: Proposals, waiter: Waiter): voi
   }
   if (signal.aborted) return abort()
   addAbortListener(signal, abort)
-  // Cheaper than `finally`, which makes three more promises: every write of a client has a signal.
+  // Wrap `resolve`, because `finally` would make three more promises, and every write of a client has a signal.
   const { resolve } = waiter
   waiter.resolve = (result) => {
     removeAbortListener(signal, abort)
@@ -161,7 +176,7 @@ export function failProposals(proposals: Proposals, cause: Error): void {
   )
 }
 
-/** The error for new writes while snapshots or a restore are too far behind the log. */
+/** Returns the error for new writes if snapshots or the applying of entries have fallen too far behind the log. */
 export function backlogRefusal({ snapshots, memory, applier }: NodeState): ConcordError | undefined {
   return applier.isBacklogFull ? overloadedError() : snapshots.refusal(memory.spareBytes)
 }
@@ -182,10 +197,10 @@ export function noSpaceError({ ports }: NodeState): ConcordError {
   return new ConcordError('STORAGE_FULL', text)
 }
 
-/** Commands that are, or will be, one entry: the waiters' bytes one after another. */
+/** The commands of one entry. `data` holds them one after another, in the order of `waiters`. */
 interface Batch extends Awaiting {
   data: Uint8Array
-  /** Ends the hold on `data`, when the batch will not be sent again. */
+  /** Allows the memory of `data` to be reused (command-slabs.ts). Called when these bytes will not be sent again. */
   readonly release: Release
 }
 
@@ -200,34 +215,48 @@ export interface TakenBatches {
   readonly datas: readonly Uint8Array[]
 }
 
-/** So that an entry of many tiny commands is still applied in a few milliseconds. */
+/** The most commands in one entry, so that an entry of many tiny commands is still applied in a few milliseconds. */
 const MAX_COMMANDS = 4096
 
 export interface ProposalLimits {
-  /** An entry closes when it has grown to this; a larger command is an entry of its own. */
+  /** A batch is sealed when it has grown to this size. A larger command becomes an entry of its own. */
   readonly entryBytes: number
-  /** Bound of all that is encoded and not yet applied. */
+  /** New commands are refused while the commands that are encoded but not yet applied take this many bytes. */
   readonly queueBytes: number
 }
 
-/** The commands of this node's callers, from their encoding until they are applied. */
+/**
+ * The commands of this node's callers, from their encoding until they are applied. Each command is in exactly one
+ * stage: `#gathering`, `#sealed`, `#taken`, or `#placed` from `#head` on.
+ */
 export class Proposals {
-  /** The next command is encoded here, then `add`ed; a caller whose encoding fails truncates it again. */
+  /**
+   * Holds the bytes of the open batch. Encode the next command at its end, and then either call `add` or truncate the
+   * writer again.
+   */
   readonly writer: Writer
   readonly slabs: CommandSlabs
-  /** Since the start of the node. */
+  /** Counts the outcomes of commands since the start of the node. */
   readonly tally = new Tally()
   readonly #limits: ProposalLimits
+  /** The waiters of the open batch. */
   #gathering: Waiter[] = []
+  /** The earliest deadline in `#gathering`. */
   #earliestMs = Infinity
+  /** In the order in which they are to enter the log. */
   #sealed: Batch[] = []
   readonly #taken = new Map<TakenBatches, readonly Batch[]>()
   #appliedIndex: Index = 0
   #appliedTerm: Term = 0
-  /** The results of entries up to here are not known, because of a snapshot. */
+  /** This node does not know the results of the entries up to this index, because it installed a snapshot instead. */
   #skippedIndex: Index = 0
+  /**
+   * A queue in the order of placing. The batches before the position `#head` are finished, and are cut off now and
+   * then.
+   */
   #placed: Placed[] = []
   #head = 0
+  /** The total size of the sealed, taken and unfinished placed batches. The open batch is not included. */
   #queuedBytes = 0
 
   constructor(limits: ProposalLimits) {
@@ -240,7 +269,7 @@ export class Proposals {
     return this.#gathering.length > 0 || this.#sealed.length > 0
   }
 
-  /** No caller waits. An entry may still be committed after all its callers have been answered. */
+  /** Whether no caller waits. An entry may still be committed after all its callers have been answered. */
   get isIdle(): boolean {
     if (this.hasUnplaced) return false
     for (let at = this.#head; at < this.#placed.length; at++) if (isAwaited(this.#placed[at]!)) return false
@@ -248,7 +277,7 @@ export class Proposals {
     return true
   }
 
-  /** Commands whose caller still waits. */
+  /** The number of commands whose caller still waits. */
   get awaitedCount(): number {
     let count = 0
     for (const waiters of this.#waiterLists()) for (const { settled } of waiters) if (!settled) count++
@@ -260,12 +289,12 @@ export class Proposals {
     return this.#taken.get(taken)?.some(isAwaited) === true
   }
 
-  /** Encoded and not yet applied. */
+  /** The size of all commands that are encoded and not yet applied. */
   get queuedBytes(): number {
     return this.#queuedBytes + this.writer.length
   }
 
-  /** Commands of callers that are not applied yet, those whose caller has left included. */
+  /** The number of commands that are not applied yet, even if their caller has given up. */
   get count(): number {
     let count = 0
     for (const waiters of this.#waiterLists()) count += waiters.length
@@ -284,7 +313,7 @@ export class Proposals {
   }
 
   /**
-   * Adds the command that was encoded into `writer` from `start` on, preceded by its length, for `waiter`.
+   * Adds the command that was encoded into `writer` from `start` on to the open batch, and prefixes it with its length.
    */
   add(start: number, waiter: Waiter): void {
     this.writer.insertVarint(start, this.writer.length - start)
@@ -297,8 +326,9 @@ export class Proposals {
   }
 
   /**
-   * Takes the commands that are in no entry yet, up to `maxBytes` or one batch that is larger; undefined when
-   * all of them were withdrawn. The caller reports the outcome by `place`, `requeue` or `failUnknown`.
+   * Seals the open batch, and takes the oldest sealed batches: up to `maxBytes`, but at least one. Returns undefined if
+   * no command is left to send. The caller must report what became of the batches by `place`, `requeue` or
+   * `failUnknown`.
    */
   take(maxBytes = Infinity): TakenBatches | undefined {
     this.#seal()
@@ -314,30 +344,33 @@ export class Proposals {
   }
 
   /**
-   * Whether batches are in entries of a term before `term` that this node has not applied. They may have to be sent again,
-   * so newer commands wait for them.
+   * Whether a placed batch from a term before `term` is still unapplied. A new leader may have dropped its entry, and
+   * it would then have to be sent again. So newer commands must wait, to keep their order.
    */
   hasPlacedBefore(term: Term): boolean {
     return (this.#placed[this.#head]?.term ?? term) < term
   }
 
-  /** The leader has appended them at these positions, which are after those of all earlier batches. */
+  /**
+   * Records the positions at which the leader has appended taken batches. These follow those of all earlier batches.
+   */
   place(taken: TakenBatches, ids: readonly EntryId[]): void {
     for (const [position, batch] of this.#endTaking(taken).entries()) {
       const { index, term } = ids[position] as EntryId
       this.#placed.push({ ...batch, index, term })
     }
-    // If a snapshot has hidden the first entry, the others may have been applied without being recognised.
+    // If an installed snapshot covers the first entry, this node may have applied the following entries before it knew
+    // that they were its own. Their results are gone, so treat everything applied so far as skipped.
     if (ids[0]!.index <= this.#skippedIndex) this.#skippedIndex = this.#appliedIndex
     this.#dropPassed()
   }
 
-  /** They are certainly in no log that can be committed: they wait for the next leader. */
+  /** Returns taken batches to the front of the queue. They must certainly be in no log that can be committed. */
   requeue(taken: TakenBatches): void {
     this.#putBack(this.#endTaking(taken))
   }
 
-  /** It will never be known whether they are in a log: their callers get this error. */
+  /** Gives up taken batches for which it will never be known whether they are in a log. Their callers get `error`. */
   failUnknown(taken: TakenBatches, error: (hasRequestId: boolean) => Error): void {
     for (const { data, waiters, release } of this.#endTaking(taken)) {
       release()
@@ -346,7 +379,10 @@ export class Proposals {
     }
   }
 
-  /** The entry was applied: its waiters get their results. Returns true at a new term, when waiting commands may proceed. */
+  /**
+   * Called for each applied entry. If the entry is one of this node's batches, its waiters get their results. Returns
+   * true if the entry begins a new term, because commands that `hasPlacedBefore` held back may then proceed.
+   */
   settle({ index, term }: EntryId, results: readonly CommandResult[]): boolean {
     this.#appliedIndex = index
     const isNewTerm = this.#reachTerm(term)
@@ -355,7 +391,10 @@ export class Proposals {
     return isNewTerm
   }
 
-  /** A snapshot brought this node to this entry: the outcome of those up to there is not known here. Returns as `settle` does. */
+  /**
+   * Called when the node has installed a snapshot that ends at this entry. Rejects the placed batches up to there,
+   * because their results are not known on this node. Returns true at a new term, as `settle` does.
+   */
   skipTo({ index, term }: EntryId): boolean {
     this.#appliedIndex = this.#skippedIndex = index
     this.#dropPassed()
@@ -369,7 +408,10 @@ export class Proposals {
     return true
   }
 
-  /** Removes the batches that this node will not apply: those in a snapshot, and those of terms that the log has left. */
+  /**
+   * Removes the placed batches that this node will not apply. A batch that an installed snapshot covers is rejected. A
+   * batch from a term before that of the last applied entry was dropped by a new leader, and is normally sent again.
+   */
   #dropPassed(): void {
     while ((this.#placed[this.#head]?.index ?? Infinity) <= this.#skippedIndex)
       rejectAll(this.#finishHead(), skippedBySnapshot, this.tally)
@@ -378,11 +420,14 @@ export class Proposals {
       this.#putBack(this.#placed.splice(this.#head))
       return
     }
-    // Newer commands are with a leader that may append them in any term, so these would lose their order. COMPAT(wire, e3792eb9)
+    // Newer commands have already gone to a leader that may append them in any term. If the dropped batches were sent
+    // again, they would land behind these commands, so reject them instead. COMPAT(wire, e3792eb9)
     while (this.hasPlacedBefore(this.#appliedTerm)) rejectAll(this.#finishHead(), overwritten, this.tally)
   }
 
-  /** Answers callers whose deadline has passed: with `unsent` if their command is in no entry, else with `sent`. */
+  /**
+   * Rejects the callers whose deadline has passed: with `sent` if their batch is taken or placed, else with `unsent`.
+   */
   expire(nowMs: number, unsent: () => ConcordError, sent = timedOut): void {
     for (let at = this.#head; at < this.#placed.length; at++) {
       expireIn(this.#placed[at] as Placed, nowMs, sent, this.tally)
@@ -396,9 +441,9 @@ export class Proposals {
   }
 
   /**
-   * The caller gives up. True: the command was in no entry, and now never will be. False: it may still take
-   * effect. The command is only marked here, because this may be called while another command is being
-   * encoded.
+   * Notes that a caller gives up. Returns true if its command is in no entry, and now never will be. Returns false if
+   * the command may still take effect. The command is only marked here, and `#prune` removes it later, because this may
+   * be called while another command is being encoded.
    */
   withdraw(waiter: Waiter): boolean {
     waiter.settled = true
@@ -406,7 +451,9 @@ export class Proposals {
     return !waiter.placed
   }
 
-  /** The node stops: commands in the log may have taken effect, the others have not. */
+  /**
+   * Rejects all callers because the node stops: with `unknown` if their batch is taken or placed, else with `refused`.
+   */
   failAll(refused: () => Error, unknown: (hasRequestId: boolean) => Error): void {
     this.#seal()
     for (const batch of this.#sealed) rejectAll(batch.waiters, refused, this.tally)
@@ -426,7 +473,9 @@ export class Proposals {
     if (this.#gathering.length > 0) this.#close(this.writer.take())
   }
 
-  /** The last command would make the entry too large: it opens the next one. */
+  /**
+   * Seals the open batch without its last command, which begins at `start` and does not fit. That opens the next batch.
+   */
   #sealBefore(start: number): void {
     const data = this.writer.take()
     if (this.#gathering.length > 0) this.#close(data.subarray(0, start))
@@ -470,7 +519,9 @@ export class Proposals {
     )
   }
 
-  /** None when the node has stopped meanwhile: then all callers have been answered. */
+  /**
+   * Removes batches from `#taken`, and returns them. Returns none if `failAll` has answered their callers meanwhile.
+   */
   #endTaking(taken: TakenBatches): readonly Batch[] {
     const batches = this.#taken.get(taken) ?? []
     this.#taken.delete(taken)

@@ -1,6 +1,18 @@
 /**
- * Reads that wait: for a ReadIndex round (6.4), for this node's state to reach an index or a revision, or for
- * work that they share with other reads. A read that need not wait is never added here.
+ * Keeps the reads that cannot be answered yet, and ends each when its condition holds, its deadline passes or its
+ * signal aborts. A read that need not wait is never added here. core/raft-node/read.ts and runtime/postgres/reader.ts
+ * use this.
+ *
+ * A linearizable read must see every write that was committed before it began. So it first needs a read point: a log
+ * index that is confirmed to include all these writes. Under Raft, the leader confirms the point, if necessary by a
+ * round of heartbeats (ReadIndex, section 6.4 of the Raft dissertation). The read may proceed once this node has
+ * applied the log up to that index.
+ *
+ * There are three ways to wait:
+ *
+ * - `start` waits for `confirm` to supply a point, and then for `advance` to reach it.
+ * - `until` already has a point, and waits for `advance` to reach it and a minimum revision.
+ * - `during` waits for work that several reads may share, such as the deletion of expired keys.
  */
 import { lateRejection } from '../base/late-rejection.ts'
 import { AbortError, ConcordError } from '../errors.ts'
@@ -9,37 +21,42 @@ import { addAbortListener, removeAbortListener } from '../base/abort-listeners.t
 
 /** The moment at which a linearizable read holds. */
 export interface ReadPoint {
-  /** Everything up to here must be applied before the machine is read. */
+  /** The log must be applied up to this index before the state is read. */
   readonly index: number
-  /** The leader's cluster time: keys that are due by then must not be visible. */
+  /** The time on the leader's clock for TTLs. A key whose TTL has ended by then must not be visible. */
   readonly clusterTime: number
 }
 
 const NONE: readonly number[] = []
 
-/** A read point that no state reaches. */
+/** A read point that no state reaches. `during` uses it, so that the applied index alone does not end its wait. */
 const NEVER: ReadPoint = { index: Infinity, clusterTime: Infinity }
 
-/** Reads that may wait at once: each holds a few hundred bytes. */
+/** How many reads may wait at once. Each takes a few hundred bytes. */
 const MAX_WAITING = 65_536
 
 interface Waiting {
   readonly resolve: (point: ReadPoint | Promise<never>) => void
   readonly deadlineMs: number
-  /** How the leader is to confirm it; undefined for what needs no confirmation. */
+  /** The consistency with which the leader must confirm the read. Undefined if it needs no confirmation. */
   readonly level: 'leader' | 'strong' | undefined
-  /** The read is on another node, which uses its own machine: it only needs the point. */
+  /**
+   * Whether another node has asked for the point. That node reads its own state, so this node's state does not matter.
+   */
   readonly isForPeer: boolean
-  /** Known once the round is confirmed; until then the read waits for the leader. */
+  /** Undefined until the read is confirmed. */
   point: ReadPoint | undefined
   readonly minRevision: number
-  /** Whether this node's state has what the read waits for, whatever its point says. */
+  /** An extra condition. If it returns true, `advance` ends the wait even though the point is not reached. */
   readonly isReached: (() => boolean) | undefined
 }
 
 export class ReadWaiters {
   readonly #waiting = new Map<number, Waiting>()
-  /** Reads that wait for a chance to be confirmed. */
+  /**
+   * The ids of reads whose confirmation cannot be requested yet, as when no leader is known. They are in `#waiting`
+   * too.
+   */
   readonly #held = new Set<number>()
   #nextId = 1
 
@@ -52,9 +69,10 @@ export class ReadWaiters {
   }
 
   /**
-   * A read that needs a round; the id goes to Raft as `{ type: 'read', id }`.
+   * Adds a read that needs confirmation. The caller requests that with the returned id (under Raft as `{ type: 'read',
+   * id }`), and passes the answer to `confirm`.
    *
-   * @param isForPeer the point is answered as soon as it is confirmed, whether or not it is applied here.
+   * @param isForPeer resolve `point` as soon as it is confirmed, whether or not this node has applied it.
    */
   start(
     level: 'leader' | 'strong',
@@ -70,15 +88,15 @@ export class ReadWaiters {
     return this.#waiting.get(id)?.level
   }
 
-  /** Waits until this node has applied a point, or reached a revision. */
+  /** Waits until this node has applied the log up to `point`, and has also reached `minRevision`. */
   until(point: ReadPoint, minRevision: number, deadline: CallDeadline): Promise<ReadPoint> {
     return this.#wait(this.#nextId++, deadline, { point, minRevision })
   }
 
   /**
-   * Waits for work that other reads may wait for too: each as long as its own deadline lasts.
+   * Waits for work that other reads may wait for too. Each read gives up at its own deadline, without ending the work.
    *
-   * @param isReached whether this node's state shows already what the work is for.
+   * @param isReached ends the wait early, once this node's state shows the result of the work.
    */
   async during(work: Promise<void>, deadline: CallDeadline, isReached?: () => boolean): Promise<void> {
     const id = this.#nextId++
@@ -95,7 +113,7 @@ export class ReadWaiters {
     await read
   }
 
-  /** The round of read `id` is confirmed at `point`. */
+  /** Gives read `id` its confirmed point. A peer's read is answered now, and any other read waits for `advance`. */
   confirm(id: number, point: ReadPoint): void {
     const read = this.#waiting.get(id)
     if (read === undefined) return
@@ -106,8 +124,8 @@ export class ReadWaiters {
   }
 
   /**
-   * This node no longer leads: refuses a peer's read, and the peer sends it to the next leader itself. Returns false
-   * for any other read.
+   * Rejects another node's read because this node no longer leads. That node then asks the next leader itself. Returns
+   * false, and does nothing, for any other read.
    */
   rejectPeerRead(id: number): boolean {
     const read = this.#waiting.get(id)
@@ -129,7 +147,7 @@ export class ReadWaiters {
     return this.#held.size > 0
   }
 
-  /** The reads that are held, to be requested now. */
+  /** Returns the ids of the held reads, and stops holding them. The caller must now request their confirmation. */
   takeHeld(): readonly number[] {
     if (this.#held.size === 0) return NONE
     const held = [...this.#held]
@@ -137,7 +155,7 @@ export class ReadWaiters {
     return held
   }
 
-  /** This node's state has advanced. */
+  /** Resolves the reads for which this node's state is now recent enough. */
   advance(appliedIndex: number, revision: number): void {
     if (this.#waiting.size === 0) return
     for (const [id, { point, minRevision, isReached, resolve }] of this.#waiting) {
@@ -148,7 +166,11 @@ export class ReadWaiters {
     }
   }
 
-  /** @param noLeader the error for reads that no leader has confirmed. */
+  /**
+   * Rejects the reads whose deadline has passed.
+   *
+   * @param noLeader creates the error for a read that no leader has confirmed.
+   */
   expire(nowMs: number, noLeader: () => ConcordError): void {
     for (const [id, read] of this.#waiting) {
       if (read.deadlineMs > nowMs) continue
@@ -191,7 +213,7 @@ export class ReadWaiters {
     return signal === undefined ? reached : this.#abortable(id, reached, signal)
   }
 
-  /** A caller that gives up makes room at once; a later confirmation of the read is ignored. */
+  /** Rejects and removes the read as soon as its signal aborts. A later confirmation of the read is ignored. */
   #abortable(id: number, read: Promise<ReadPoint>, signal: AbortSignal): Promise<ReadPoint> {
     const abort = (): void => {
       const waiting = this.#waiting.get(id)

@@ -1,10 +1,20 @@
 /**
- * A restore replaces keys with those of a backup. The records have been stored in the command's space before, part by
- * part, so the command itself is small, and is one entry of the log.
+ * Replaces keys with the keys of a backup, at one entry of the log, so that every member ends up with the same state.
  *
- * A restore takes too long for one turn, and a refusal in the middle must leave nothing changed. So it runs in steps
- * on a copy of the machine, which replaces the machine when the restore is complete. For watchers and conditions
- * every restored key is a new one, with the revision of the restore.
+ * The machine is the replicated state. Its keys are divided into spaces: one for the users' keys, and others that
+ * belong to plugins. A backup may be too large for one entry, so its bytes are first staged: stored in numbered parts,
+ * as ordinary keys of a plugin's space. The restore command then carries only a small plan, which names the parts and
+ * says what to replace. Together the parts form a snapshot, which is a series of frames with one record for each key.
+ *
+ * A restore takes too long to run without a pause, and a refusal in the middle must leave nothing changed. So it is a
+ * generator that works in short steps on a copy of the machine. core/node/apply.ts drives the steps, and switches to
+ * the copy when the restore is complete. All changes get one new revision, so watchers and conditional writes see every
+ * restored key as a new key.
+ *
+ * A slice is a plugin's part of the machine. Some slices are observers: they see each change of the users' keys, and
+ * may refuse it or derive keys of their own from it. An observer normally keeps its keys, and sees the restore as
+ * deletions and puts. If the plan restores the observer's keys too, these already match the restored users' keys. The
+ * observer is then suspended during the restore, so that it does not count the same data twice.
  */
 import { MalformedError, Reader } from '../../codec/bytes.ts'
 import { openStored, isBytes } from '../../codec/index.ts'
@@ -31,34 +41,45 @@ import { snapshotLoader } from '../snapshot/loader.ts'
 import { snapshotSource } from '../snapshot/source.ts'
 import { type Run, deleteKey, expireKey, nextRevision, putKey } from '../write.ts'
 
-/** Number of keys in a step: about a tenth of a millisecond without rules. */
+/** How many keys one step handles. That takes about a tenth of a millisecond without unique indexes and observers. */
 const STEP_KEYS = 128
 /** Number of bytes that are copied in a step. */
 const COPY_BYTES = 64 * 1024
 
 type RestoreCommand = Command & { readonly kind: 'restore' }
 
-/** The result of a restore, and the machine to which the entry must then be applied. */
+/**
+ * The result of a restore, and the machine with which to go on: the copy, or the original after a refusal. The caller
+ * must still apply the entry to that machine.
+ */
 export interface Restored {
   readonly machine: Machine
   readonly result: RestoreDone | Refused
-  /** The users' keys that start with this were replaced. Undefined: none has changed. */
+  /** The users' keys that start with this prefix were replaced. Undefined if no user's key has changed. */
   readonly prefix?: string | undefined
-  /** Whether the restore has only skipped revisions. */
+  /** Whether the plan had no keys to restore, so that the restore could only move the revision forward. */
   readonly isSkip?: boolean
-  /** As in `Applied`. */
+  /** The calls of slices that failed during the restore. */
   readonly sliceFailures?: readonly SliceFailure[] | undefined
 }
 
-/** The values of `applyVersion` that introduced restores, and restores that continue the revisions of another cluster. */
+/**
+ * The `applyVersion` that introduced restores. That setting is the version of the rules by which all members apply the
+ * log.
+ */
 export const RESTORE_VERSION = 2
+/** The `applyVersion` that introduced `RestorePlan.revision`, which continues the revisions of another cluster. */
 export const CONTINUED_REVISIONS_VERSION = 3
 /** The `applyVersion` that introduced `RestorePlan.observers`. */
 export const RESTORED_OBSERVERS_VERSION = 5
 
 /**
- * `free`, only if `canFreeParts`: the restore takes the parts out of the machine. After a refusal, the caller must replace a
- * machine that has `hashWithParts` by a saved copy.
+ * What happens to the staged parts while the restore runs.
+ *
+ * - `keep`: they stay in the original machine.
+ * - `free`: they are taken out of the original machine, and each is freed once it has been read. This is allowed only
+ *   if `canFreeParts` returns true. If the restore is then refused, the original lacks its parts, which its field
+ *   `hashWithParts` shows. The caller must replace it with a copy that was saved before.
  */
 type PartsMode = 'keep' | 'free'
 
@@ -71,7 +92,7 @@ export function canFreeParts(machine: Machine, entry: Entry): boolean {
   return staging !== undefined && isPlan(plan) && shouldTakeParts(machine, staging, plan)
 }
 
-/** The steps of the restore in an entry; undefined when it has none, and can be applied directly. */
+/** Returns the steps of the restore in an entry. Returns undefined if there is none, so the entry needs no steps. */
 export function restoringIn(
   machine: Machine,
   entry: Entry,
@@ -83,7 +104,10 @@ export function restoringIn(
   return command === undefined ? undefined : restoring(machine, entry, command, history, mode)
 }
 
-/** Runs in steps of at most a few milliseconds. Between them the machine can be read, but nothing may be applied to it. */
+/**
+ * Copies the machine and restores into the copy, in steps of at most a few milliseconds. Between the steps the original
+ * machine can be read, but no entry may be applied to it.
+ */
 export function* restoring(
   machine: Machine,
   entry: Entry,
@@ -119,9 +143,10 @@ export function* restoring(
 }
 
 /**
- * Copies the machine for a restore. Spaces that the restore only empties are not copied, which saves their memory.
+ * Copies the machine in steps, by writing a snapshot of it and loading that snapshot at the same time. To save memory,
+ * a space that the restore would only empty is left empty in the copy.
  *
- * @param replaced `RestorePlan.spaces`.
+ * @param replaced `RestorePlan.spaces`, in which a negative id means "empty this space".
  */
 export function* copied(machine: Machine, replaced: RestorePlan['spaces'] = {}): Generator<void, Machine> {
   const spaces = new Map(machine.spaces)
@@ -141,7 +166,12 @@ export function* copied(machine: Machine, replaced: RestorePlan['spaces'] = {}):
   }
 }
 
-/** Changes the machine of the run, also when it refuses. */
+/**
+ * Carries out a plan directly on `run.machine`. A refusal can leave that machine half changed, so it must be a copy.
+ *
+ * @param run the context in which the command is applied: the machine, the entry and the command's header.
+ * @param staging the space that holds the staged parts.
+ */
 export function* restorePlanned(
   run: Run,
   plan: RestorePlan,
@@ -172,22 +202,26 @@ export function* restorePlanned(
   return { removed, restored, expired, revision: machine.revision }
 }
 
+/** One restore in progress. `restorePlanned` calls its phases in order. */
 class Restore {
   removed = 0
   restored = 0
-  /** Keys that were left out because their TTL had ended. */
+  /** How many users' keys of the backup were left out because their TTL had ended. */
   expired = 0
   readonly #run: Run
   readonly #plan: RestorePlan
   readonly #staging: Keyspace
-  /** Revision of all its changes. */
+  /** The revision that all changes of this restore get. */
   readonly revision: number
   readonly #indexes: RestoredIndexes
-  /** The spaces to restore, by their ids in the records. */
+  /** The spaces to restore, by the id that each has in the backup. Only keys that start with `prefix` are replaced. */
   readonly #spaces: ReadonlyMap<number, { readonly space: Keyspace; readonly prefix: string }>
-  /** Slices whose keys come from the backup, where they match the users' keys: they must not see these as changes. */
+  /** The observers whose own keys come from the backup. They must not see the restore as changes. */
   readonly #suspended: readonly Observer[]
-  /** The expired records of users in each frame, if a slice is suspended. */
+  /**
+   * The encoded records of the users' keys that had expired, one buffer for each frame. Collected only if an observer
+   * is suspended, for `resumeObservers`.
+   */
   readonly #leftOut: Buffer[] = []
 
   constructor(run: Run, plan: RestorePlan, staging: Keyspace) {
@@ -210,6 +244,7 @@ class Restore {
     this.#spaces = new Map([...users, ...plugins])
   }
 
+  /** Removes the existing keys that the backup replaces. A key whose TTL has ended expires instead of being deleted. */
   *remove(): Generator<void> {
     const run = this.#run
     for (const { space, prefix } of this.#spaces.values()) {
@@ -235,12 +270,16 @@ class Restore {
     }
   }
 
+  /** Adds the keys of the backup, and creates those of its indexes that this cluster lacks and can use. */
   *add(readPart: PartReader): Generator<void> {
     for (const frame of this.#frames(readPart)) yield* this.#addFrame(frame)
     this.#indexes.finish()
   }
 
-  /** The restored keys of suspended slices still account for the users' keys that were left out: these expire now. */
+  /**
+   * Puts the suspended observers back, and tells them that the keys in `#leftOut` expire. Their restored data still
+   * accounts for these keys. For example, a restored count of 10 keys is too high if 2 of the keys were left out.
+   */
   *resumeObservers(): Generator<void> {
     if (this.#suspended.length === 0) return
     observeChanges(this.#run.machine)
@@ -257,7 +296,10 @@ class Restore {
     }
   }
 
-  /** The settings of this cluster stay, but the restored keys of a slice may have been derived from others. */
+  /**
+   * Runs `configure` of each slice that has settings and whose space was restored. The slice keeps this cluster's
+   * settings, but its restored keys may have been derived from different settings.
+   */
   configureSlices(): void {
     const { machine } = this.#run
     const { revision } = machine
@@ -266,12 +308,15 @@ class Restore {
       if (active?.settings === undefined) continue
       runConfigure(this.#run, space, active)
       this.#stopIfFailed()
-      // All changes of a restore have one revision, which the machine takes at the end.
+      // Undo any advance of the revision. All changes of a restore share one, which the machine takes at the end.
       machine.revision = revision
     }
   }
 
-  /** An expiry goes on without a slice that fails, but a restore that the slice cannot follow is refused. */
+  /**
+   * Refuses the restore if the code of a slice has failed. The failure must be checked here, because an expiry simply
+   * goes on without a slice that fails.
+   */
   #stopIfFailed(): void {
     const failure = this.#run.sliceFailures?.[0]
     if (failure !== undefined) throw new Stopped(new Failed(failure).refusal)
@@ -291,6 +336,7 @@ class Restore {
   *#addFrame(frame: Reader): Generator<void> {
     if (frame.u8() !== RECORDS) return
     const id = frame.varint()
+    // This space holds the machine's own records, among them the definitions of indexes.
     if (id === FACTS) return this.#indexes.add(frame)
     const target = this.#spaces.get(id)
     if (target === undefined) return
@@ -309,7 +355,7 @@ class Restore {
     yield
   }
 
-  /** What is left of a record's TTL; 0 if it has none, undefined if it has ended. */
+  /** Returns what is left of a record's TTL in ms. Returns 0 if it has no TTL, and undefined if the TTL has ended. */
   #ttlMsOf(deadline: number): number | undefined {
     if (deadline === 0) return 0
     const ttlMs = deadline - this.#plan.clusterTime - this.#plan.elapsedMs
@@ -340,7 +386,7 @@ class Restore {
     this.#stopIfFailed()
   }
 
-  /** Deletes the staged records, so that a second command with the same plan is refused. */
+  /** Deletes the staged parts, so that a second command with the same plan is refused. */
   removeParts(): void {
     const { staged, parts } = this.#plan
     for (let part = 0; part < parts; part++) {
@@ -350,7 +396,10 @@ class Restore {
   }
 }
 
-/** Removes the observers that the plan names from the rules, and returns them. */
+/**
+ * Removes from the machine's rules the observers whose keys the plan restores, and returns them. This happens only in a
+ * restore of all users' keys.
+ */
 function suspendObservers(machine: Machine, { observers = [], prefix, spaces }: RestorePlan): Observer[] {
   if (machine.settings.applyVersion < RESTORED_OBSERVERS_VERSION || prefix !== '') return []
   const all = machine.rules?.observers ?? []
@@ -359,13 +408,13 @@ function suspendObservers(machine: Machine, { observers = [], prefix, spaces }: 
   return suspended
 }
 
-/** Whether the keys of a space may be derived from the users' keys. */
+/** Whether a space belongs to an active observer, so that its keys may be derived from the users' keys. */
 function isDerived({ active, slices }: Machine, space: number): boolean {
   const slice = active.get(space)
   return slice !== undefined && slices.get(slice.name)?.change !== undefined
 }
 
-/** Ends the restore with a refusal; the copy is discarded. */
+/** Thrown to end the restore with a refusal. `restorePlanned` catches it. */
 class Stopped extends Error {
   readonly refused: Refused
 

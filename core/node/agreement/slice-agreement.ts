@@ -1,14 +1,22 @@
 /**
- * Puts the settings of slices into effect, by the rule of agreement.ts: when every member has confirmed that its config
- * requests the same. The command that carries them also activates the slice, which therefore never runs without them.
+ * Makes sure that all members run a plugin with the same settings. A slice is a plugin's part of the replicated state
+ * machine. If each member took the slice's settings from its own config, the members could apply the same log
+ * differently. So a config only requests settings, and the settings in effect come from a command in the log. This file
+ * proposes that command once every member has confirmed that its config requests the same. An objection is a member's
+ * "no", or its failure to answer.
  *
- * The members are the nodes of a cluster, or the processes on PostgreSQL. The processes that share a node are asked too
- * (member-queries.ts).
+ * The members are the nodes of a cluster, or the processes on PostgreSQL. If several processes share one node, each has
+ * a config, so they are asked too. member-queries.ts arranges that, and owns this class.
  *
- * A plugin that every member must run is activated in the same way (core/host/every-member.ts).
+ * A slice passes through these states:
  *
- * Members can turn an active slice off again while it is unused (core/machine/slices/unused-slices.ts). So it is checked once
- * more before its first command.
+ * - Active: the command with the settings also activates the slice, which therefore never runs without them.
+ * - Used: some slices run no code before their first command. Until then a member may still turn the plugin off
+ *   (core/machine/slices/unused-slices.ts). So `markUsed` asks the members once more before that first command.
+ * - Retired: the slice was active, and has been removed from the state.
+ *
+ * A plugin can declare that every member must run it (core/host/every-member.ts). It is activated in the same way. The
+ * writes that it would change wait in `confirmEveryMember` until it is known whether all members have the plugin.
  */
 import { within } from '../../base/deadline.ts'
 import { isTransient, retry } from '../../base/retry.ts'
@@ -30,7 +38,7 @@ import { ROUND_MS, type SettingsAgreement } from './agreement.ts'
 import { type Objection, type OtherMembers, throwIfSliceMissing } from './support-check.ts'
 
 const NOT_YET = 'the cluster uses other values until every member has the same'
-/** For one attempt to mark a slice as used. Calls that have time left make another one. */
+/** The time limit of one attempt to mark a slice as used. A call that has time left then makes another attempt. */
 const FIRST_USE_MS = 5000
 
 export class SliceAgreement {
@@ -38,17 +46,20 @@ export class SliceAgreement {
   readonly #others: Pick<OtherMembers, 'objections'>
   readonly #agreement: SettingsAgreement
   readonly #wanted: ReadonlyMap<string, string>
-  /** Slices that were active in this run. If one is not any more, it was retired, and only a command brings it back. */
+  /**
+   * The slices that this node has seen active since it started. If one of them is no longer active, it was retired. It
+   * is then activated again only for a command that needs it.
+   */
   readonly #wereActive = new Set<string>()
-  /** Slices whose `configure` has failed: another attempt would only repeat the failure on every member. */
+  /** The slices whose `configure` has failed. `agree` skips them, because it would fail again on every member. */
   readonly #failed = new Set<string>()
-  /** Inactive plugins that every member must run, and that a member has reported as missing. */
+  /** The plugins that every member must run, and whose first activation a member has answered with "no". */
   readonly #lacked = new Set<string>()
-  /** The attempt that all waiting writes share. */
+  /** The running call of `agree` that all writes share while they wait in `confirmEveryMember`. */
   #attempt: Promise<void> | undefined
-  /** The attempt that the first commands of a slice share, by slice. */
+  /** By slice, the running attempt to mark it as used. All commands that wait for the mark share that attempt. */
   readonly #firstUses = new Map<string, Promise<void>>()
-  /** The last reason that was reported, by slice. */
+  /** By slice, the last reported reason why its settings are not in effect. It is kept to avoid repeating a report. */
   readonly #reported = new Map<string, string>()
   #askedAtMs = -Infinity
   #asking = false
@@ -66,27 +77,35 @@ export class SliceAgreement {
     this.#wanted = wanted
   }
 
-  /** Called at every tick. The leader asks the members about settings that are not in effect; a follower only reports them. */
+  /**
+   * Starts `agree` in the background if some requested settings are not in effect, at most once in `ROUND_MS`. Called
+   * at every tick of the node's timer. This is normally the leader's job, and a follower only reports the difference.
+   */
   maybeAgree(): void {
     if (this.#wanted.size === 0) return
     const pending = this.#pending()
     const node = this.#node
     if (pending.length === 0 || this.#asking || node.nowMs() - this.#askedAtMs < ROUND_MS) return
-    // Every member asks early who lacks a plugin: that member may be down when the first write needs the answer.
+    // A follower asks too if it does not know yet whether all members have a plugin that all must run. It asks early,
+    // because a member that lacks the plugin may be down when the first write needs the answer.
     if (!node.leads && !pending.some((name) => this.#isUndecided(name)))
       return this.#reportAsFollower(pending)
     this.#asking = true
     this.#askedAtMs = node.nowMs()
     void this.agree({ deadlineMs: node.nowMs() + ROUND_MS })
-      // Reported by `agree`, or the leadership has changed.
+      // Either `agree` has reported the error already, or the leadership has changed.
       .catch(() => undefined)
       .finally(() => (this.#asking = false))
   }
 
-  /** Tries once for each slice whose settings are not in effect. Rejects with the first error, after it has tried all. */
+  /**
+   * Tries once to put the requested settings of each slice into effect. Tries all slices before it rejects with the
+   * first error.
+   */
   async agree(deadline: CallDeadline): Promise<void> {
     if (this.#pending().length === 0) return
-    // The state may be that of a replay, in which the settings only seem to differ.
+    // Catch up first. A node that still replays its log has an old state, in which the settings may only seem to
+    // differ.
     await this.#node.readPoint('strong', 0, deadline)
     const attempts = this.#pending().map((name) =>
       this.#configure(name, false, deadline).catch((error: Error) => {
@@ -99,8 +118,9 @@ export class SliceAgreement {
   }
 
   /**
-   * Activates a slice that has settings, for a command that needs this version. For other slices it only raises the apply
-   * version.
+   * Prepares for a command that needs this version of a slice. If the slice has settings and is not yet active in a
+   * sufficient version, this activates it. Otherwise it only raises the cluster's apply version (the version of the
+   * rules for applying the log) to what the slice needs.
    *
    * @throws `SLICE_MISSING`, `NOT_READY` - a member has other options, or could not be asked. `PLUGIN_FAILED`.
    */
@@ -112,7 +132,8 @@ export class SliceAgreement {
   }
 
   /**
-   * Ends the time in which members can do without an active slice. Does nothing for one that they need already.
+   * Records in the log that an active slice is about to get its first command. From then on, no member can do without
+   * the plugin. Does nothing if the members already need it.
    *
    * @throws `SLICE_MISSING` - a member has turned the plugin off. `NOT_READY`, `TIMEOUT`.
    */
@@ -138,6 +159,7 @@ export class SliceAgreement {
     )
   }
 
+  /** Checks that the members still have the plugin, and proposes the mark: an empty keyspace with a special name. */
   async #askAndMarkUsed(name: string, version: number): Promise<void> {
     const node = this.#node
     const deadline = { deadlineMs: node.nowMs() + FIRST_USE_MS }
@@ -149,14 +171,17 @@ export class SliceAgreement {
         deadline.deadlineMs - node.nowMs(),
       )
       .catch((cause: unknown) => {
-        // Whatever has become of the mark, the caller's own command was not proposed.
+        // Do not pass on the outcome "unknown". It concerns the mark, and the caller's own command was not proposed.
         if (!ConcordError.is(cause) || cause.outcome !== 'unknown') throw cause
         const text = `plugin "${name}": its first use could not be recorded: ${cause.message}`
         throw new ConcordError('NOT_READY', text, { cause, details: { plugin: name } })
       })
   }
 
-  /** See `ManagedLog.confirmEveryMember`. */
+  /**
+   * Returns whether a plugin that every member must run is active, after trying to activate it. Returns false if a
+   * member has said "no", or if the plugin was retired. See `ManagedLog.confirmEveryMember`.
+   */
   async confirmEveryMember(name: string, deadline: CallDeadline): Promise<boolean> {
     const node = this.#node
     await node.readPoint('leader', 0, deadline)
@@ -180,12 +205,12 @@ export class SliceAgreement {
     return activeSlice(node.machine, name) !== undefined
   }
 
-  /** Every member must run this plugin, and it is not known yet whether they do. */
+  /** Whether every member must run this plugin, and it is not known yet whether they all do. */
   #isUndecided(name: string): boolean {
     return this.#isInactive(name) && !this.#lacked.has(name) && !this.isRetired(name)
   }
 
-  /** Every member must run this plugin, and it is not active. */
+  /** Whether every member must run this plugin, and it is not active. */
   #isInactive(name: string): boolean {
     return needsEveryMember(this.#wanted.get(name)!) && activeSlice(this.#node.machine, name) === undefined
   }
@@ -208,11 +233,17 @@ export class SliceAgreement {
     if (settings.applyVersion < applyVersion) await this.#agreement.raise({ applyVersion }, deadline)
   }
 
+  /**
+   * Asks the members whether they have the slice and request the same settings. If all do, proposes the settings.
+   *
+   * @param isForCommand a command waits for the slice, so it may be activated even if it was retired.
+   */
   async #configure(name: string, isForCommand: boolean, deadline: CallDeadline): Promise<void> {
     const node = this.#node
     const version = this.#baseVersionOf(name)
     const settings = this.#wanted.get(name)!
-    // First the question that every version of Concord understands, so that the error names a missing plugin.
+    // First ask only whether the members have the plugin. Every version of Concord understands that question, so the
+    // error can name a missing plugin.
     const lacking = await this.#others.objections({ kind: 'slice', name, version }, deadline)
     this.#checkEveryMember(name, lacking)
     throwIfSliceMissing(name, version, lacking)
@@ -230,7 +261,8 @@ export class SliceAgreement {
       })
     }
     await this.#raiseApplyVersion(name, deadline)
-    // Without the mark, an active slice may have been used under a version of Concord that does not record that.
+    // Add `ONLY_COMMANDS_MARK` only to a slice that is new or known to be unused. Any other active slice may have been
+    // used under a version of Concord that does not record the first use, and the mark would make it look unused.
     const active = activeSlice(node.machine, name)
     const text = active === undefined || isUnused(node.machine, active) ? this.#marked(name) : settings
     try {
@@ -246,7 +278,10 @@ export class SliceAgreement {
     this.#reported.delete(name)
   }
 
-  /** The wanted settings, marked if the slice's code runs only for commands. Members compare them without the mark. */
+  /**
+   * Returns the requested settings. If the slice's code runs only for its commands, and the machine cannot tell so
+   * already, `ONLY_COMMANDS_MARK` is appended. Members compare their settings without that mark.
+   */
   #marked(name: string): string {
     const slice = this.#node.machine.slices.get(name)!
     const settings = this.#wanted.get(name)!
@@ -272,6 +307,7 @@ export class SliceAgreement {
     return pending
   }
 
+  /** The version in which a slice becomes active, unless a command needs a higher one. */
   #baseVersionOf(name: string): number {
     const { version, baseVersion } = this.#node.machine.slices.get(name)!
     return baseVersion ?? version
@@ -281,6 +317,9 @@ export class SliceAgreement {
     return this.#wereActive.has(name) && activeSlice(this.#node.machine, name) === undefined
   }
 
+  /**
+   * Once the node is ready, reports each active slice for which its config requests something other than the state has.
+   */
   #reportAsFollower(pending: readonly string[]): void {
     const node = this.#node
     const differing = pending.filter((name) => this.#wereActive.has(name) && !this.#reported.has(name))

@@ -1,6 +1,15 @@
 /**
- * A value or a slice enters the log only when every member supports it: the questions for that, and how a member
- * answers them.
+ * The questions that a node asks the other members before it uses a feature, and how a member answers them.
+ *
+ * Members can run different versions of Concord, with different plugins and configs. A member stops if it meets a log
+ * entry that it cannot apply. So a setting or a slice (a plugin's part of the replicated state machine) enters the log
+ * only when every member supports it. An objection is a member's "no", or its failure to answer.
+ *
+ * A slice is active once the log has introduced it, and retired once the log has removed it again. The setting
+ * `applyVersion` is the version of the rules by which all members apply the log.
+ *
+ * This file sends nothing. agreement.ts, slice-agreement.ts and member-queries.ts ask the questions through
+ * `OtherMembers`, and the member that is asked computes its answer with `objectionTo`.
  */
 import type { MemberState, MemberStatus } from '../../api/types.ts'
 import { ConcordError } from '../../errors.ts'
@@ -14,13 +23,13 @@ export type SupportQuestion =
   /** Whether the member supports these settings, and has them in its config. */
   | { readonly kind: 'settings'; readonly values: SettingValues }
   /**
-   * Whether the member has this slice, at this version or above. `isFirstUse`: the slice is active but unused, so all members
-   * have had it, and some may have turned it off since.
+   * Whether the member has this slice, at this version or above. `isFirstUse` is set before the first command of a
+   * slice that is already active. All members have had the plugin then, but some may have turned it off since.
    */
   | { readonly kind: 'slice'; readonly name: string; readonly version: number; readonly isFirstUse?: true }
   /**
-   * Whether the config of the member requests these settings for a slice. `isForCommand`: a command waits for them, which
-   * also brings a retired slice back.
+   * Whether the member's config requests these settings for a slice. `isForCommand` is set if a command waits for the
+   * slice. Only then does a member agree to bring back a slice that it has seen retired.
    */
   | {
       readonly kind: 'sliceSettings'
@@ -51,7 +60,7 @@ export interface Support {
     readonly version: number
     /** Absent for a slice without settings. */
     readonly settings?: string | undefined
-    /** It was retired while the member ran. */
+    /** Whether the slice was retired since the member started. */
     readonly isRetired: boolean
   }[]
 }
@@ -64,7 +73,7 @@ export interface Objection {
   readonly isAnswer: boolean
 }
 
-/** Why a member with this support does not agree; empty when it does. */
+/** Answers a question for the member that `support` describes. Returns the reason for a "no", or `''` for a "yes". */
 export function objectionTo(support: Support, question: SupportQuestion): string {
   if (question.kind === 'settings') return objectionToSettings(support, question.values)
   const slice = support.slices.find(({ name }) => name === question.name)
@@ -86,8 +95,9 @@ function objectionToSettings({ bounds, settings }: Support, values: SettingValue
 }
 
 /**
- * Whether the versions that a member has confirmed answer the question with yes. They never answer a question about options,
- * because a member is often down while its config is being changed.
+ * Whether the versions that a member has confirmed earlier already answer the question with "yes", so that the member
+ * need not be asked. This works only for the version of a slice and for `applyVersion`. A question about options needs
+ * a fresh answer, because a member that is down may be having its config changed.
  */
 export function isConfirmedBy(versions: ConfirmedVersions, question: Question): boolean {
   if (question.kind === 'slice')
@@ -97,7 +107,11 @@ export function isConfirmedBy(versions: ConfirmedVersions, question: Question): 
   return Object.keys(others).length === 0 && applyVersion <= versions.applyVersion
 }
 
-/** @throws `SLICE_MISSING`, `NOT_READY` - a member has objected, or could not be asked. Nothing was done. */
+/**
+ * Throws if there is an objection to a slice. Prefers to report a member's "no" over another member's silence.
+ *
+ * @throws `SLICE_MISSING`, `NOT_READY` - a member has objected, or could not be asked. Nothing was done.
+ */
 export function throwIfSliceMissing(name: string, version: number, found: readonly Objection[]): void {
   const objection = found.find(({ isAnswer }) => isAnswer) ?? found[0]
   if (objection === undefined) return
