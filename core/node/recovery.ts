@@ -12,7 +12,7 @@ import type { Entry, SnapshotMeta } from '../raft/index.ts'
 import { unusableStateError } from './state-errors.ts'
 
 /** Maximum time before yielding to the event loop. */
-const SLICE_MS = 5
+const TIME_SLICE_MS = 5
 /** Bytes loaded between two checks of the clock: about a millisecond for small records. */
 const PIECE_BYTES = 64 * 1024
 
@@ -77,11 +77,11 @@ function* checkEntries(entries: readonly Entry[], snapshotIndex: number): Genera
 
 /** Runs the steps, and yields to the event loop between them when it is time to. */
 export async function inSteps<R>(steps: Iterator<void, R>, clock: Clock): Promise<R> {
-  const slice = new TimeSlice(clock, SLICE_MS)
+  const timeSlice = new TimeSlice(clock, TIME_SLICE_MS)
   for (;;) {
     const step = steps.next()
     if (step.done === true) return step.value
-    if (slice.isOver) await slice.next()
+    if (timeSlice.isOver) await timeSlice.next()
   }
 }
 
@@ -106,11 +106,11 @@ export async function loadMachine(
 ): Promise<Machine> {
   const loader = snapshotLoader(slices)
   try {
-    const slice = new TimeSlice(clock, SLICE_MS)
+    const timeSlice = new TimeSlice(clock, TIME_SLICE_MS)
     for await (const chunk of chunks) {
       for (let at = 0; at < chunk.length; at += PIECE_BYTES) {
         loader.push(chunk.subarray(at, at + PIECE_BYTES))
-        if (slice.isOver) await slice.next()
+        if (timeSlice.isOver) await timeSlice.next()
       }
     }
     return loader.finish()

@@ -56,7 +56,7 @@ export class Ticker {
   #running = false
   /** A late tick is pending: it runs after the input that has accumulated. */
   #isDeferred = false
-  #count = 0
+  #stallCount = 0
   #worstMs = 0
   /** The latest ones, oldest first. */
   readonly #gaps: Gap[] = []
@@ -67,7 +67,7 @@ export class Ticker {
   }
 
   get stalls(): { readonly count: number; readonly worstMs: number } {
-    return { count: this.#count, worstMs: this.#worstMs }
+    return { count: this.#stallCount, worstMs: this.#worstMs }
   }
 
   /**
@@ -149,7 +149,7 @@ export class Ticker {
     this.#deferTick()
     const stallMs = Math.max(lateMs, mayHaveStalled ? workedMs : 0)
     if (stallMs <= STALL_MS) return
-    this.#count++
+    this.#stallCount++
     this.#worstMs = Math.max(this.#worstMs, stallMs)
     this.#owner.stall(stallMs)
   }

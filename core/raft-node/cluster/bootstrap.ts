@@ -245,14 +245,14 @@ export class ClusterBootstrap {
       if (this.#stopped || ours !== '' || founding?.id !== previous?.id) return
       const own = this.#clusterOfFounder(founding, seen)
       if (own !== undefined) return this.#enterCluster(own)
-      if (!this.#seesCluster && founding !== null && !this.#isOwn(founding))
+      if (!this.#seesCluster && founding !== null && !this.#isCoordinator(founding))
         return this.#awaitCoordinator(founding, search)
       const members = seen.filter((node) => this.#canAdmit(node))
       if (members.length > 0) return this.#join(members)
       const other = seen.find(({ clusterId }) => clusterId !== null)
       const obstacle = this.#obstacle() ?? (other && `a member of another cluster than that of ${other.name}`)
       if (obstacle !== undefined) return this.#report(obstacle)
-      await this.#bootstrap(founding, search)
+      await this.#tryToFound(founding, search)
     })
   }
 
@@ -286,7 +286,7 @@ export class ClusterBootstrap {
     return this.#parts.call(address, request, { deadlineMs: clock.monotonicMs() + ANSWER_MS })
   }
 
-  #isOwn({ by }: Founding): boolean {
+  #isCoordinator({ by }: Founding): boolean {
     return isSame(by, this.#parts.self)
   }
 
@@ -310,7 +310,7 @@ export class ClusterBootstrap {
     return (await this.#search.doubt()) === undefined
   }
 
-  async #bootstrap(held: Founding | null, search: Search): Promise<void> {
+  async #tryToFound(held: Founding | null, search: Search): Promise<void> {
     const { self, identity, entropy, clock } = this.#parts
     const members = this.#founders(search)
     if (members === undefined) return
