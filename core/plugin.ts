@@ -1,12 +1,19 @@
 /**
- * All that a plugin may import: `concord-kv/plugin`. First `definePlugin`, then the contract between a plugin and
- * its node, then helpers that a plugin may use or ignore.
+ * The module `concord-kv/plugin`, which has everything of Concord that a plugin may import. The file begins with
+ * `optionsSchema` and `definePlugin`. Then it exports the contract, which is the types and functions through which a
+ * plugin and its node work together. Last come helpers, which a plugin may use or ignore.
  *
- * A plugin extends a node in up to four places, which its definition shows: before a call and after a change, through
- * the hooks that it taps in `setup`; in the state machine, through its `slice`; and outside, through the service that it
- * returns, its `commands`, and its `methods` in the caller's process. The guide is docs/plugins.md.
+ * A plugin can extend a node in four places, and its definition shows which of them it uses:
+ * - Before a call, with hook functions that it registers in `setup`. They can check or change the call.
+ * - After a change, also with hook functions. They observe what has been applied.
+ * - In the replicated state machine, with its `slice`: code that applies the plugin's own writes on every member.
+ * - Towards its users, with the service that `setup` returns, its `commands` for the command line, and its `methods`,
+ *   which run in the caller's process.
+ *
+ * A name that ends in "Tap" is the type of a hook function. The guide is docs/plugins.md.
  */
-// Every export here is public for ever. A helper that only built-in plugins need stays in core/base/, which they may import.
+// Every export here is public for ever. So a helper that only built-in plugins need is not exported here. It stays in
+// core/base/, from which built-in plugins may import directly.
 import './base/supported-node.cts'
 import { checkDefinition } from './host/definition.ts'
 import type { CallRequest } from './api/hook-events.ts'

@@ -1,9 +1,10 @@
 /**
- * What Concord needs from its environment: a clock, randomness, a log, a snapshot store, a transport to its peers.
- * Types only.
+ * Collects the "ports": the interfaces through which Concord uses its environment. They include a clock, randomness,
+ * the storage for the log and for snapshots, and the transport to other nodes. They have nothing to do with TCP ports.
+ * This file exports only types, and the real implementations are in runtime/.
  *
- * Code in core/ accesses time, randomness, disk and network only through these interfaces. This makes the simulator,
- * the test kit for users and `concord dev` possible, which replace them.
+ * Code in core/ reaches time, randomness, the disk and the network only through these interfaces. So the simulator, the
+ * test kit for users and `concord dev` can run the same code with other implementations, such as a network in memory.
  */
 export type * from './ports/system.ts'
 export type * from './ports/identity.ts'

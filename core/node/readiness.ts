@@ -1,6 +1,16 @@
 /**
- * Whether a node is ready, as one value. `status().ready`, `waitsFor`, the event `ready`, the probes and `db.ready()` all follow
- * from it, and so do the state that a member reports to the others, and the metrics.
+ * Decides whether a node is ready to serve calls, and if not, what it waits for.
+ *
+ * Many places report readiness: `status().ready` and `waitsFor`, the event `ready`, the health probes, `db.ready()`,
+ * the metrics, and the state that a member reports to the other members. They must not contradict each other, so they
+ * all derive from one value, `Readiness.state`.
+ *
+ * That value is not stored. Each read computes it from the node's present condition, and gets the first obstacle that
+ * applies. For example, a restarted member is `no-leader` until it knows a leader, then `catching-up` until it has
+ * applied the writes that were committed before its start, and then `ready`. It becomes `lagging` if it later falls
+ * behind for too long.
+ *
+ * Each node has one `Readiness`. The node calls `update`, which wakes the callers that wait for readiness.
  */
 import type { ReadinessState } from '../api/types.ts'
 import { within } from '../base/deadline.ts'
@@ -10,9 +20,14 @@ import type { Lag } from './lag.ts'
 import type { ManagedMembership } from './managed-membership.ts'
 import type { CallDeadline } from './replicated-log.ts'
 
+/** The facts about a node from which its readiness is computed. */
 interface ReadyingNode {
   readonly ports: {
     readonly clock: Clock
+    /**
+     * `waitsFor` names what the node awaits from other nodes, such as a cluster to join. `isBelowFloor` is true while
+     * the node's next revisions may already have been used by another cluster of the same name.
+     */
     readonly network?: { readonly waitsFor: string | undefined; readonly isBelowFloor?: boolean }
   }
   /** Why all calls are refused; undefined while the node runs. */
@@ -22,13 +37,21 @@ interface ReadyingNode {
   readonly hasLeader: boolean
   /** Everything that was committed before the node started is applied. */
   readonly hasCaughtUp: boolean
+  /** `lag.awaited` is set while the node has fallen behind the log, and says what the node waits for. */
   readonly lag: Pick<Lag, 'awaited'>
+  /**
+   * Present if a plugin, such as `autopilot`, adds and removes the members. The node is then not ready until a leader
+   * has confirmed that the node votes or could be given a vote.
+   */
   readonly managed?: Pick<ManagedMembership, 'isConfirmed' | 'isLeaving' | 'waitsFor'> | undefined
 }
 
-/** Lets the runtime delay readiness, and tells it when the node is first ready. */
+/** Implemented by the code that opens the node. That code can delay readiness, and learns when it is first reached. */
 export interface ReadinessOwner {
-  /** Returns the text for `waitsFor`, while the replicated state lacks something without which calls are refused. */
+  /**
+   * Returns a text for `waitsFor` if calls must be refused because something is still missing from the replicated
+   * state. Returns undefined if nothing is missing.
+   */
   awaitedState(): string | undefined
   /** Called once, when the node is ready for the first time. */
   onFirstReady(): void
@@ -61,7 +84,7 @@ export class Readiness {
     return this.#wasReady
   }
 
-  /** The fields of a status. */
+  /** The fields about readiness in the result of `status()`. */
   get status(): {
     readonly readiness: ReadinessState
     readonly ready: boolean
@@ -79,7 +102,10 @@ export class Readiness {
     return state === 'awaiting-vote' ? this.#node.managed?.waitsFor : undefined
   }
 
-  /** Called after every turn, and whenever else the state may have changed. */
+  /**
+   * Tells the owner if the node is ready for the first time, and wakes the callers of `wait` if their wait is over. The
+   * node calls this after each round of its main loop, and whenever else the state may have changed.
+   */
   update(): void {
     if (this.#wasReady && this.#waiting.size === 0) return
     const { state } = this
@@ -90,7 +116,11 @@ export class Readiness {
     if (endsWait(state)) for (const resolve of this.#waiting) resolve()
   }
 
-  /** @throws `NOT_READY` - not by the deadline, or the node is leaving. `STOPPED`, `AbortError`. */
+  /**
+   * Resolves when the node is ready.
+   *
+   * @throws `NOT_READY` - the deadline has passed, or the node is leaving its cluster. `STOPPED`, `AbortError`.
+   */
   async wait(deadline: CallDeadline): Promise<void> {
     this.update()
     while (!endsWait(this.state)) {
@@ -105,7 +135,7 @@ export class Readiness {
     if (this.state !== 'ready') throw this.#node.refusal ?? this.notReady()
   }
 
-  /** The error for a caller whose time is up. */
+  /** Builds the error for a caller that cannot wait any longer. The message says what the node is waiting for. */
   notReady(cause?: Error): ConcordError {
     const { readiness, waitsFor } = this.status
     const texts: Partial<Record<ReadinessState, string>> = {
@@ -119,5 +149,6 @@ export class Readiness {
   }
 }
 
+/** Whether `wait` ends in this state. There is no point in waiting for a node that is leaving or has stopped. */
 const endsWait = (state: ReadinessState): boolean =>
   state === 'ready' || state === 'leaving' || state === 'stopped'

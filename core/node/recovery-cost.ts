@@ -1,22 +1,30 @@
 /**
- * Estimates how long a recovery takes: loading a snapshot of the present data, and replaying a part of the log. The estimates
- * depend only on counts, so they are the same on a busy machine, in a simulation, and in all processes of a store.
+ * Estimates how long a restart would take, so that snapshots.ts can decide whether a new snapshot is worth its cost.
  *
- * The prices are CPU times in µs on one core of a small server; only their ratios need to hold on another machine.
+ * A node recovers its state in two parts. It loads the last snapshot, and then replays (applies again) the log entries
+ * after that snapshot. This file estimates the time to replay those entries, and the time to load a snapshot of the
+ * present data. For example, an entry of 100 bytes with one put adds 10 + 0.3 + 0.5 + 0.7 = 11.5 µs to the replay.
+ *
+ * The estimates multiply counts by fixed prices, and never measure time. So they are the same on a busy computer, in a
+ * simulation, and in all processes of a store. The prices below are CPU times in µs on one core of a small server. On
+ * another computer, only their ratios need to hold.
  */
 import { type Machine, memoryUse } from '../machine/index.ts'
 
 const ENTRY_US = 10
 const COMMAND_US = 0.5
 const CHANGE_US = 0.7
-/** Decodes the command and the values, runs the plugin's code, and encodes what it stores. */
+/**
+ * The price of a command for a slice, which is a plugin's part of the state machine. It includes decoding the command
+ * and the values, running the plugin's code, and encoding what the plugin stores.
+ */
 const SLICE_CALL_US = 10
 const LOADED_RECORD_US = 1
-/** To read, check and copy one byte of a file. */
+/** The price of reading, checking and copying one byte of a file. */
 export const FILE_BYTE_US = 0.003
-/** What an entry takes beside its data: framing on disk, its record in memory. */
+/** The space that an entry needs besides its data: its framing on disk, and its record in memory. */
 const ENTRY_OVERHEAD_BYTES = 100
-/** The totals are noted whenever the cost has grown by this much. */
+/** A new `Mark` is added whenever the estimated replay time has grown by this much. */
 const MARK_US = 1000
 
 /** What applying one entry has done. */
@@ -28,7 +36,10 @@ export interface EntryWork {
   readonly sliceCalls: number
 }
 
-/** The totals of the entries that were counted up to an index. */
+/**
+ * The running totals, in bytes and in replay time, as they were after the entry `index`. Marks are needed because a
+ * snapshot covers the log only up to some earlier entry, so the totals at that entry must be subtracted.
+ */
 interface Mark {
   readonly index: number
   readonly bytes: number
@@ -37,10 +48,16 @@ interface Mark {
 
 export class RecoveryCost {
   readonly #byteUs: number
+  /**
+   * The last entry that was counted. `#bytes` and `#us` are running totals up to it, which a snapshot does not reset.
+   */
   #index = 0
   #bytes = 0
   #us = 0
-  /** In the order of the log. The index of another process's snapshot becomes known only after later entries were counted. */
+  /**
+   * Oldest first. Marks are added regularly, and not only when this node begins a snapshot. Another process may take
+   * the snapshot, and this node learns its index only after it has counted later entries.
+   */
   #marks: Mark[] = []
   /** The totals at the last snapshot. */
   #covered = { bytes: 0, us: 0 }
@@ -50,6 +67,7 @@ export class RecoveryCost {
     this.#byteUs = byteUs
   }
 
+  /** Adds an entry that has just been applied to the totals. */
   count(index: number, { bytes, commands, changes, sliceCalls }: EntryWork): void {
     this.#index = index
     this.#bytes += bytes + ENTRY_OVERHEAD_BYTES
@@ -86,9 +104,12 @@ export class RecoveryCost {
   }
 
   /**
-   * A snapshot covers the log up to `index`.
+   * Records that a snapshot covers the log up to `index`, so that these entries no longer count for `logBytes` and
+   * `replayUs`. Also works out how many of the covered entries are worth keeping for members that are behind.
    *
-   * @returns the index from which the entries up to the snapshot take about `keptUs` to replay; 0 if all of them take less.
+   * @param keptUs how long the kept entries may take to replay.
+   * @returns the index after which to keep entries. The entries from there to `index` take about `keptUs` to replay.
+   *   The result is 0 if the whole log takes less.
    */
   coverThrough(index: number, keptUs: number): number {
     const { bytes, us } =
@@ -97,7 +118,8 @@ export class RecoveryCost {
         : (this.#marks.findLast((mark) => mark.index <= index) ?? this.#covered)
     if (bytes > this.#covered.bytes) this.#covered = { bytes, us }
     const oldest = this.#marks.findLastIndex((mark) => us - mark.us >= keptUs)
-    // Entries from before the start were not counted, but none costs less than this.
+    // There are no marks for entries from before this node's start. But every entry costs at least `ENTRY_US`, which
+    // limits the number of entries that fit into `keptUs`.
     const byCount = index - Math.ceil(keptUs / ENTRY_US)
     const keepAfter = Math.max(0, byCount, this.#marks[oldest]?.index ?? 0)
     this.#marks = this.#marks.slice(Math.max(0, oldest))

@@ -1,6 +1,16 @@
 /**
- * Loads the data on disk: the newest snapshot becomes the machine, and the entries after it are returned, to
- * be committed and applied again. In steps, so that a large state does not block the event loop.
+ * Rebuilds a node's state from its disk when the node starts.
+ *
+ * `recover` loads the newest snapshot into a new machine, which is the replicated state in memory. It also reads the
+ * log entries after the snapshot, but does not apply them, because some may never have been committed. The caller
+ * (runtime/open/replicated-log/raft-log.ts) passes them to Raft, and they are applied once Raft reports them as
+ * committed.
+ *
+ * The node shares its event loop with the application. So the work is done in steps of a few milliseconds, and a large
+ * state does not block that loop.
+ *
+ * A "slice" is a plugin's part of the machine. A snapshot can be loaded only with the code of the slices that it uses.
+ * `TimeSlice` is unrelated: it measures how long the present step has run.
  */
 import { TimeSlice } from '../base/time.ts'
 import type { NodeChangeLog } from '../changes/change-log.ts'
@@ -22,24 +32,26 @@ export interface RecoveryPorts {
   readonly snapshots: SnapshotStore
   /** See `NodePorts.dataDir`. */
   readonly dataDir?: string | undefined
-  /** Absent when no plugin reads it. */
+  /** The change log, which is the history of changes that watches read. Absent when no plugin reads it. */
   readonly changeLog?: Pick<NodeChangeLog, 'recover'> | undefined
 }
 
 export interface Recovery extends RecoveredLog {
   readonly machine: Machine
-  /** The state of `machine`, which `entries` follow. */
+  /** The position in the log to which `machine` corresponds. The log continues from there with `entries`. */
   readonly snapshot: SnapshotMeta
-  /** The snapshot that the machine began with. */
+  /** Figures about the snapshot that was loaded. Undefined if there was none, and the machine began empty. */
   readonly loaded:
     | { readonly index: number; readonly sizeBytes: number; readonly durationMs: number }
     | undefined
 }
 
 /**
- * @param founding the state at index 0, when there is no snapshot yet.
- * @throws `CORRUPTED` naming file and offset; `STORAGE_FAILED`; `SLICE_MISSING` when the state was made
- *   with a plugin that this node does not have; `UNSUPPORTED` when a newer version has written it.
+ * Loads the newest snapshot, and reads the log after it.
+ *
+ * @param founding describes the beginning of the log, at index 0. It is used if there is no snapshot yet.
+ * @throws `CORRUPTED` naming file and offset; `STORAGE_FAILED`; `SLICE_MISSING` when the state was made with a plugin
+ *   that this node does not have; `UNSUPPORTED` when a newer version has written it.
  */
 export async function recover(
   founding: SnapshotMeta,
@@ -56,12 +68,15 @@ export async function recover(
     inSteps(checkEntries(found, snapshot.index), ports.clock),
   )
   await ports.changeLog?.recover({ machine, snapshot, entries: log.entries })
-  // A crash may have left an older snapshot, whose space the next one needs.
+  // A crash may have left an older snapshot behind. Delete it, because the next snapshot needs the space.
   await ports.snapshots.prune()
   return { ...log, machine, snapshot, loaded }
 }
 
-/** Refuses the log of a newer version before this node adds to it. Damage is reported when its entry is applied. */
+/**
+ * Throws `UNSUPPORTED` if a newer version of Concord has written an entry that this version cannot apply. That must be
+ * found before this node adds to the log. A damaged entry is ignored here, and reported when it is applied.
+ */
 function* checkEntries(entries: readonly Entry[], snapshotIndex: number): Generator<void, void> {
   for (const { index, kind, data } of entries) {
     if (index <= snapshotIndex || kind !== 'commands') continue
@@ -75,7 +90,9 @@ function* checkEntries(entries: readonly Entry[], snapshotIndex: number): Genera
   }
 }
 
-/** Runs the steps, and yields to the event loop between them when it is time to. */
+/**
+ * Runs an iterator to its end, and returns its result. Yields to the event loop after every `TIME_SLICE_MS` of work.
+ */
 export async function inSteps<R>(steps: Iterator<void, R>, clock: Clock): Promise<R> {
   const timeSlice = new TimeSlice(clock, TIME_SLICE_MS)
   for (;;) {

@@ -1,6 +1,19 @@
 /**
- * The interface of the replicated log: propose, read barrier and status for the store, and the life cycle for the code
- * that opens a node. Neither needs anything else, so the log need not be that of Raft.
+ * The interface between the store, which offers calls such as `put` and `get`, and the node that replicates them.
+ *
+ * The store needs three things: to propose a command, to know when it may read the local state, and the status.
+ * `ReplicatedLog` offers these. `ManagedLog` adds starting and stopping, for the code that opens a node. Neither
+ * depends on how the log is kept, so there is one implementation with Raft (core/raft-node/node.ts) and one with
+ * PostgreSQL (runtime/postgres/node.ts).
+ *
+ * Terms used below:
+ * - A command is one encoded write. Several commands share an entry of the log.
+ * - The machine is the state that results from applying the entries. Each node has its own copy.
+ * - A revision numbers a change of that state.
+ * - A slice is a plugin's part of the machine. It is "active" once it is part of the replicated state, and "retired"
+ *   once it has been taken out again.
+ * - The apply version numbers the rules by which entries are applied. All members must use the same rules.
+ * - Cluster time is the clock with which entries are stamped. A key is "due" when its TTL has ended by that clock.
  */
 import type { Writer } from '../codec/bytes.ts'
 import type { CommandResult, RightsRevision, Machine } from '../machine/index.ts'
@@ -19,39 +32,50 @@ import type { Observer } from './waiters.ts'
 export interface CallDeadline extends Deadline {
   /** If set, a retry is safe, even when the outcome is unknown. */
   readonly requestId?: string | undefined
-  /** Its command is accepted at the memory quota. */
+  /** The call's command frees memory, so it is accepted even when the memory quota is reached. */
   readonly freesMemory?: boolean | undefined
 }
 
-/** A call, and the state that authorized it: the node that carries it out checks whether that still holds. */
+/**
+ * A call whose permissions have been checked. `rights` names the key that granted them, such as the record of the
+ * caller's token, and that key's revision. The node that carries out the call checks that the key is unchanged.
+ */
 export interface AuthorizedCall extends CallDeadline {
   readonly rights?: RightsRevision | undefined
 }
 
 export interface ReplicatedLog {
-  /** This node's applied state: read-only, and only valid within one tick. */
+  /** This node's applied state. Do not change it, and do not keep it across an `await`: it may be replaced. */
   readonly machine: Machine
-  /** Every call is refused from now on. */
+  /** The node has stopped, and refuses every call from now on. */
   readonly isStopped: boolean
-  /** Why it has stopped. */
+  /** Why the node has stopped. */
   readonly stopCause?: Error | undefined
   /**
-   * For a log that skips revisions after a failure of its storage: from this time on (ms since 1970 UTC), it skips at most
-   * 1000 for each ms that passes.
+   * Present if the log skips revisions after a failure of its storage, as the log in PostgreSQL does. It bounds these
+   * skips: counted from this time (ms since 1970 UTC), the log skips at most 1000 revisions for each ms that passes.
    */
   readonly skipsSinceMs?: number | undefined
-  /** Absent for a log that takes no calls before it has replayed its entries. */
+  /**
+   * How far the node has got in applying its stored entries again after a start. Absent for a log that takes no calls
+   * until it has finished that.
+   */
   readonly replay?: ReplayProgress | undefined
-  /** Absent when no plugin reads it. No user's key has changed after the revision `lastChange`. */
+  /**
+   * The change log, which is the history that watches read. No user's key has changed after the revision `lastChange`.
+   * Absent when no plugin reads the change log.
+   */
   readonly changeLog?: { readonly lastChange: number } | undefined
   nowMs(): number
   /**
-   * Encodes one command at the end of the entry that is being collected, and resolves with its result,
-   * mapped, once it is applied on this node. If `encode` throws, the call rejects, and nothing is proposed;
-   * see also `PostponedProposal`.
+   * Proposes one command. `encode` writes the command at the end of the entry that is being collected. Once this node
+   * has applied the command, the promise resolves with the result, converted by `map`.
+   *
+   * If `encode` throws, nothing is proposed and the call rejects, unless `encode` has thrown a `PostponedProposal`.
    *
    * @param observer receives the outcome of the command once, also when it is refused.
-   * @throws `STOPPED`, `OVERLOADED`, `STORAGE_FULL`, `MEMORY_FULL` - nothing was applied. Later: see `Store`.
+   * @throws `STOPPED`, `OVERLOADED`, `STORAGE_FULL`, `MEMORY_FULL` - nothing was applied. `Store` lists the errors that
+   *   can occur after the command was accepted.
    */
   propose<R>(
     encode: (writer: Writer) => void,
@@ -59,31 +83,35 @@ export interface ReplicatedLog {
     map?: (result: CommandResult) => R,
     observer?: Observer,
   ): Promise<R>
-  /** Whether this machine may be read right now, within this tick, at this level; if not, ask `readPoint`. */
-  canReadNow(consistency: Consistency): boolean
   /**
-   * Cluster time in ms, as far as this node knows: keys that are due by then must not be visible to a read
-   * now.
+   * Whether `machine` may be read at this consistency without waiting. The answer holds only for a synchronous read
+   * that follows at once. If it is false, await `readPoint`.
    */
+  canReadNow(consistency: Consistency): boolean
+  /** The cluster time in ms, as far as this node knows it. A read must not return keys that are due by this time. */
   clusterTimeNow(): number
-  /** Waits until this machine may be read, at this level and revision. */
+  /** Waits until `machine` may be read at this consistency, and has reached at least `minRevision`. */
   readPoint(consistency: Consistency, minRevision: number, deadline: CallDeadline): Promise<ReadPoint>
   /**
-   * The log confirms reads, but accepts no entries. Reads then hide due keys without expiring them: the cluster time of
-   * their read point is the log's own, so no later entry has an earlier one.
+   * True while the log confirms reads, but accepts no entries. A read then cannot expire a due key, and only hides it.
+   * That is safe because the read gets its cluster time from the log itself. No later entry has an earlier time, so the
+   * key stays due.
    */
   readonly isReadOnly?: boolean | undefined
-  /** Expires, with their own changes, keys that are due at the cluster time of a read; or finds that the log is read-only. */
+  /**
+   * Expires keys that a read has found to be due, each with a change of its own. Also resolves, without expiring them,
+   * if the log turns out to be read-only.
+   */
   expireDue(keys: readonly DueKey[], deadline: CallDeadline): Promise<void>
-  /** Waits for the work of a caller's function or a plugin, but no longer than the caller does. */
+  /** Waits for `work`, such as a caller's function or a plugin's hook, until the call's deadline or its abort. */
   within<R>(work: PromiseLike<R>, deadline: CallDeadline): Promise<R>
   /** Yields to timers, sockets and the disk. For callers that read a great many keys. */
   pause(): Promise<void>
   status(): LogStatus
   /**
-   * Carries out an operation on the cluster, on its leader.
+   * Has the leader carry out an operation on the cluster, such as removing a member.
    *
-   * @throws `RIGHTS_CHANGED` - the leader's state is not the one that authorized it.
+   * @throws `RIGHTS_CHANGED` - in the leader's state, the permissions have changed since the call was authorized.
    */
   operate(operation: AdminRequest, call: AuthorizedCall): Promise<AdminResult>
   /** The current members; `status().members` may be some seconds older. */
@@ -91,27 +119,28 @@ export interface ReplicatedLog {
   /** The status of all members; one that does not answer soon is reported as such. */
   memberStates(deadline: CallDeadline): Promise<MemberStatus[]>
   /**
-   * Resolves when every member has confirmed that it has this slice, at this version or above: only then may
-   * it become part of the state, since a member without it could not continue. A slice with settings becomes
-   * part of the state by this call. A member that is down counts with what it has confirmed in its last known run.
+   * Resolves when every member has confirmed that it has this slice, at this version or above. Only then may the slice
+   * become active, because a member without its code could not go on applying the log. If the slice has settings, this
+   * call also activates it. For a member that is down, what it confirmed since its last known start still counts.
    *
-   * @throws `SLICE_MISSING`, `NOT_READY` - a member lacks it, has other settings, or could not be asked.
+   * @throws `SLICE_MISSING`, `NOT_READY` - a member lacks the slice, has other settings, or could not be asked.
    */
   confirmSlice(name: string, version: number, deadline: CallDeadline): Promise<void>
   /**
-   * Resolves when every member has confirmed that it supports these rules for applying the log, or the cluster has them already.
+   * Resolves when every member has confirmed that it supports this apply version, or when the cluster already uses it.
    * Changes nothing.
    *
-   * @throws `UNSUPPORTED`, `NOT_READY` - a member lacks them, or could not be asked.
+   * @throws `UNSUPPORTED`, `NOT_READY` - a member does not support it, or could not be asked.
    */
   confirmApplyVersion(applyVersion: number, deadline: CallDeadline): Promise<void>
   /**
-   * Like `confirmApplyVersion`, and puts the rules into effect: from then on no node that lacks them can take part.
+   * Like `confirmApplyVersion`, but also puts the version into effect. From then on, a node that does not support it
+   * cannot take part.
    */
   raiseApplyVersion(applyVersion: number, deadline: CallDeadline): Promise<void>
   /**
-   * Waits until the members can start without the slices that have been retired. Resolves before the deadline, with the
-   * names of those that have not confirmed it.
+   * Waits until the members could restart without the code of the retired slices. Resolves before the deadline, with
+   * the names of the members that have not confirmed this.
    */
   confirmRetirement(deadline: CallDeadline): Promise<string[]>
   /** Takes a snapshot of the machine, and drops the log behind it. */
@@ -123,16 +152,18 @@ export interface ManagedLog extends ReplicatedLog {
   start(): void
   readonly readiness: Readiness
   /**
-   * Puts the settings that this node's config has for slices into effect, unless they are, and activates these slices.
+   * Puts the settings of slices from this node's config into effect, if they are not in effect yet, and activates these
+   * slices.
    *
    * @throws like `confirmSlice`. `PLUGIN_FAILED` - the `configure` of a slice has failed.
    */
   configureSlices(deadline: CallDeadline): Promise<void>
   /**
-   * Whether a plugin that every member must run is active, by a current state; activates it if it can. False: a member has
-   * answered that it lacks the plugin, or the plugin was retired.
+   * Finds out whether a plugin that every member must run is active, and activates it if possible. It first waits until
+   * this node's state is current. Resolves with false if a member has answered that it lacks the plugin, or if the
+   * plugin was retired.
    *
-   * @throws `NOT_READY` - neither is known, because a member does not answer. The errors of `readPoint`.
+   * @throws `NOT_READY` - the answer is not known, because a member does not respond. The errors of `readPoint`.
    */
   confirmEveryMember(plugin: string, deadline: CallDeadline): Promise<boolean>
   /** Present if a plugin manages the members of this node's cluster. */
@@ -147,18 +178,21 @@ export interface ManagedLog extends ReplicatedLog {
   stop(error?: Error): Promise<void>
   /** How long ago this node's state was known to be up to date with a leader that has a quorum, in ms. */
   contactMs(): number
-  /** The part of `contactMs` in which this process could listen: without the stalls of its event loop. */
+  /** `contactMs` minus the time in which this process's event loop was blocked, and so could not hear from anyone. */
   silenceMs(): number
   /** For metrics. */
   figures(): LogFigures
-  /** The volume of the log is full: new commands are refused while it is. */
+  /** True while the volume that holds the log is full. New commands are refused meanwhile. */
   readonly isFull: boolean
   /**
-   * A power failure may have lost acknowledged writes, and no leader has sent them again yet: this node does
-   * not vote until then.
+   * True if a power failure may have cut acknowledged writes off the end of this node's log, and no leader has sent
+   * them again yet. The node does not vote meanwhile.
    */
   readonly isTailInDoubt: boolean
-  /** Settings of the system that holds the log which can lose acknowledged writes, for `status().unsafe`. */
+  /**
+   * The settings of the underlying system, such as the database, that can lose acknowledged writes. Reported in
+   * `status().unsafe`.
+   */
   readonly unsafe?: readonly string[]
 }
 
@@ -184,8 +218,8 @@ export interface LogStatus extends Pick<
 }
 
 /**
- * Thrown by the `encode` of a proposal when its command has to wait for something before it can be proposed, such as its
- * values being compressed: nothing is proposed, and `instead` gives what answers the caller.
+ * Thrown by the `encode` function of `propose` if the command cannot be proposed yet, for example because its values
+ * must be compressed first. `propose` then proposes nothing. It calls `instead`, and the caller gets that result.
  */
 export class PostponedProposal {
   readonly instead: () => Promise<unknown>

@@ -1,7 +1,16 @@
 /**
- * Restores into an empty store within the memory of the result. The restore frees each staged part once it has read it.
- * A refusal must leave the parts in the state, so the node first takes a snapshot, and loads it if the restore is refused.
- * Without a snapshot, as on a full volume, the restore keeps the parts. The resulting state is the same either way.
+ * Lets a node restore a backup into an empty store without holding the data in memory twice.
+ *
+ * A backup is first written into the machine (the replicated state) in pieces, the "staged parts". One log entry then
+ * orders the restore, which builds the keys from these parts. That takes long, so the restore is a generator, and
+ * apply.ts runs it step by step.
+ *
+ * To save memory, the restore can free each part as soon as it has read that part. But a restore may be refused
+ * halfway, and a refusal must leave the state unchanged, including the parts. So the node first takes a snapshot, and
+ * loads that snapshot again if the restore is refused.
+ *
+ * If no snapshot can be taken, for example on a full volume, the restore keeps the parts while it runs. The resulting
+ * state is the same either way.
  */
 import { type Restored, type SliceHistory, canFreeParts, restoringIn } from '../machine/index.ts'
 import type { SnapshotReader, SnapshotStore } from '../ports.ts'
@@ -9,10 +18,15 @@ import type { Entry } from '../raft/index.ts'
 import type { NodeState } from './node-state.ts'
 import { loadMachine } from './recovery.ts'
 
-/** A step that yields a promise continues when that has resolved. A rejection must stop the node. */
+/**
+ * The steps of a restore. If a step yields a promise, the caller must wait for that promise before it runs the next
+ * step. If the promise rejects, the caller must stop the node.
+ */
 export type RestoreSteps = Generator<Promise<unknown> | void, Restored>
 
-/** Undefined when the entry has no restore, and can be applied directly. */
+/**
+ * Returns the steps of the restore in `entry`. Returns undefined if the entry has none, and can be applied directly.
+ */
 export function restoreSteps(
   node: NodeState,
   entry: Entry,
@@ -26,6 +40,7 @@ export function restoreSteps(
     : steps
 }
 
+/** Takes a snapshot, and then runs the restore in the mode that frees the parts. */
 function* afterSnapshot(
   node: NodeState,
   store: SnapshotStore,
@@ -34,16 +49,19 @@ function* afterSnapshot(
 ): RestoreSteps {
   const { machine } = node
   const { appliedIndex, retiredIndex, retiredSlices, calledSlices } = machine
-  // Keep the snapshot open, so that one from the leader does not get it deleted.
+  // Open the snapshot now, and keep it open. Otherwise it could be deleted when a newer one arrives from the leader.
   const opening: Promise<SnapshotReader | undefined> = node.snapshots
     .coverApplied()
     .then(() => store.latest())
     .catch(() => undefined)
   try {
     const saved = yield* resultOf(opening)
+    // Without a snapshot of exactly this state there is no way back, so the restore must keep the parts.
     if (saved?.meta.index !== appliedIndex) return yield* restoringIn(machine, entry, history)!
     const restored = yield* restoringIn(machine, entry, history, 'free')!
     if (restored.machine.hashWithParts === undefined) return restored
+    // `hashWithParts` is set, so the restore was refused after it had taken the parts out of the machine. Load the
+    // snapshot, and carry over the fields that snapshots do not contain.
     const slices = [...machine.slices.values(), ...machine.unmarked.values()]
     const loaded = yield* resultOf(loadMachine(saved.chunks(), appliedIndex, slices, node.ports))
     return { ...restored, machine: Object.assign(loaded, { retiredIndex, retiredSlices, calledSlices }) }
@@ -52,6 +70,7 @@ function* afterSnapshot(
   }
 }
 
+/** The `await` of these generators: `yield* resultOf(promise)` gives the value of the promise. */
 function* resultOf<T>(promise: Promise<T>): Generator<Promise<unknown>, T> {
   let result!: T
   yield promise.then((value) => (result = value))

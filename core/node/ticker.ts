@@ -1,11 +1,17 @@
 /**
- * Turns the clock into ticks, and detects stalls of the event loop: a tick that comes much too late is a
- * stall, whatever caused it (a long synchronous task, the garbage collector, a debugger).
+ * Gives a node its regular timer, the "tick", on which the node checks the timeouts of Raft and the deadlines of calls.
+ * A tick comes every 50 ms, or sooner if the owner (the node) has an earlier deadline.
  *
- * While a caller waits for the node, the next tick keeps the process alive: it may produce the answer. It
- * does so until it has fired, since another call may follow at once.
+ * The ticks also reveal stalls, which are periods in which the event loop was blocked. A tick that comes more than 200
+ * ms late counts as a stall, whatever caused it: a long synchronous task, the garbage collector, or a debugger. The
+ * node needs to know its stalls so that it does not blame other members for a silence in which it was not listening.
  *
- * A node without work rests: it sleeps until its next deadline, but no longer than a stall lasts, so that it misses none.
+ * A node without work "rests", so that an idle process wakes up less often. It then sleeps until the time that the
+ * owner names, but at most for about 200 ms, so that it still notices stalls.
+ *
+ * The timer keeps the process alive if a caller is waiting for the node, because the next tick may produce the answer.
+ * It goes on doing so until it has fired, even if the caller was answered earlier, because another call may follow at
+ * once.
  */
 import { untilBeat } from '../base/time.ts'
 import type { Clock, Timer } from '../ports.ts'
@@ -13,16 +19,22 @@ import type { Clock, Timer } from '../ports.ts'
 /** The longest time between two ticks, unless the node rests: it bounds how late a deadline of a call is noticed. */
 const TICK_MS = 50
 const MIN_TICK_MS = 1
-/** Delays above this are reported. */
+/** A delay above this is reported as a stall. */
 const STALL_MS = 200
-/** A node does not rest if its event loop has worked for longer since the last tick: that work would be taken for a stall. */
+/**
+ * A node does not rest if its event loop has worked for longer than this between the last two ticks. After a rest, the
+ * length of a stall is estimated from the time worked, so ordinary work would be mistaken for a stall.
+ */
 const BUSY_MS = 10
-/** Nor if it has worked for a larger share of that time: a tick may follow the last one after a millisecond. */
+/**
+ * Nor does a node rest if its event loop has worked for more than this share of the time between the last two ticks.
+ * `BUSY_MS` alone is not enough, because two ticks may be only a millisecond apart.
+ */
 const BUSY_SHARE = BUSY_MS / TICK_MS
-/** So many late ticks are remembered for `stalledMsSince`. */
+/** The number of late ticks that are remembered for `stalledMsSince`. */
 const MAX_GAPS = 64
 
-/** A period, in monotonic time, in which a tick was overdue. */
+/** The period, in monotonic time, from when a tick was due until it had run. Recorded only if it exceeds `TICK_MS`. */
 interface Gap {
   readonly fromMs: number
   readonly toMs: number
@@ -31,12 +43,15 @@ interface Gap {
 interface TickerOwner {
   /** Monotonic time at which Raft needs its next tick. */
   deadlineMs(): number
-  /** Monotonic time until which the node needs no tick, not even for `deadlineMs`. Absent or past: it does not rest. */
+  /**
+   * The monotonic time until which the node needs no tick, even if `deadlineMs` is earlier. If this method is absent,
+   * or the time has passed, the node does not rest.
+   */
   restsUntilMs?(): number
   /** Whether a call waits for this node. */
   isAwaited(): boolean
   tick(): void
-  /** The event loop was blocked. */
+  /** Reports that the event loop was blocked for this long. */
   stall(durationMs: number): void
 }
 
@@ -44,21 +59,25 @@ export class Ticker {
   readonly #clock: Clock
   readonly #owner: TickerOwner
   #timer: Timer | undefined
+  /**
+   * When the next tick is due. While a tick is deferred or running, this is still the time at which that tick was due.
+   */
   #dueMs = Infinity
   #keepsAlive = false
+  /** The pending timer was set for later than usual, because the node rests. */
   #isResting = false
-  /** The node has rested since the last tick. */
+  /** The node has rested at some time since the last tick. Stays true if `reschedule` ends the rest. */
   #hasRested = false
   /** The time of the last tick, and `Clock.busyMs` at that time. */
   #last = { atMs: 0, busyMs: 0 }
   /** The event loop was busy before the last tick, or there has been none yet. */
   #wasBusy = true
   #running = false
-  /** A late tick is pending: it runs after the input that has accumulated. */
+  /** The timer has fired late, and the tick waits until the accumulated input has been read. See `#deferTick`. */
   #isDeferred = false
   #stallCount = 0
   #worstMs = 0
-  /** The latest ones, oldest first. */
+  /** The last `MAX_GAPS` gaps, oldest first. */
   readonly #gaps: Gap[] = []
 
   constructor(clock: Clock, owner: TickerOwner) {
@@ -81,7 +100,10 @@ export class Ticker {
     )
   }
 
-  /** The earliest time at which a message that was read at `readMs` may have arrived: it may have waited out a stall in its socket. */
+  /**
+   * Returns the earliest time at which a message that was read at `readMs` may have arrived. If the message was read
+   * during or just after a stall, it may have been waiting in its socket since the stall began.
+   */
   earliestArrivalMs(readMs: number): number {
     const stall = this.#gapsUntilNow.find(
       ({ fromMs, toMs }) => toMs - fromMs > STALL_MS && readMs >= fromMs && readMs <= toMs + TICK_MS,
@@ -89,6 +111,7 @@ export class Ticker {
     return stall?.fromMs ?? readMs
   }
 
+  /** The recorded gaps, plus the present one if the next tick is overdue. */
   get #gapsUntilNow(): readonly Gap[] {
     const nowMs = this.#clock.monotonicMs()
     const isOverdue = this.#running && nowMs - this.#dueMs > TICK_MS
@@ -101,7 +124,10 @@ export class Ticker {
     this.#arm(Infinity)
   }
 
-  /** Raft's deadline may have come nearer, or a caller has begun to wait. */
+  /**
+   * Sets the timer again if the tick is now needed sooner, or if the timer must now keep the process alive. Call this
+   * when Raft's deadline may have changed, or a caller has begun to wait.
+   */
   reschedule(): void {
     if (!this.#running || this.#isDeferred) return
     const neededMs = this.#isResting ? this.#restsUntilMs() : this.#owner.deadlineMs()
@@ -114,9 +140,11 @@ export class Ticker {
     this.#cancel()
   }
 
-  /** A rescheduled tick never comes later than before. */
+  /**
+   * Sets the timer for the next tick, at `latestMs` or earlier. `reschedule` uses that limit never to postpone a tick.
+   */
   #arm(latestMs: number): void {
-    // A turn of the tick that has just fired may have armed one already.
+    // A timer may be set even right after a tick, because the owner may have called `reschedule` during that tick.
     this.#cancel()
     const now = this.#clock.monotonicMs()
     const soonestMs = now + MIN_TICK_MS
@@ -141,11 +169,12 @@ export class Ticker {
     const workedMs = busyMs - this.#last.busyMs
     this.#wasBusy = workedMs > Math.min(BUSY_MS, (atMs - this.#last.atMs) * BUSY_SHARE)
     this.#last = { atMs, busyMs }
-    // A stall may have begun long before the tick of a resting node was due.
+    // During a rest, a stall may have begun long before the tick was due, so `lateMs` shows only its end. The time that
+    // the event loop has worked is then the better measure.
     const mayHaveStalled = this.#hasRested && lateMs > TICK_MS
     this.#isResting = this.#hasRested = false
     if (lateMs <= STALL_MS && !mayHaveStalled) return this.#tick()
-    // Armed before the owner is notified: a listener may throw, and the ticks go on.
+    // Schedule the tick before the owner is told of the stall, so that the ticks go on even if a listener throws.
     this.#deferTick()
     const stallMs = Math.max(lateMs, mayHaveStalled ? workedMs : 0)
     if (stallMs <= STALL_MS) return
@@ -155,8 +184,9 @@ export class Ticker {
   }
 
   /**
-   * Messages that arrived during the stall wait in the sockets, and are better evidence than the clock: one
-   * round of the event loop reads them before a timer is checked (H08).
+   * Runs a late tick only after the event loop has read the sockets once. Messages that arrived during the stall, such
+   * as the leader's heartbeats, are still waiting there. If the timeouts were checked first, the node could wrongly
+   * take the leader for dead (H08 in docs/internals/hazards.md).
    */
   #deferTick(): void {
     this.#isDeferred = true

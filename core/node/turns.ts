@@ -1,8 +1,18 @@
 /**
- * Decides when the loop runs a turn. One pass of the event loop may contain many milliseconds of the application's work,
- * so a turn runs early: at the end of the callback that requested it. The early turns of one pass are limited. Further
- * requests share one turn at the end of the pass, which groups the commands from many sockets, and lets timers and I/O
- * run between the puts of a caller that never has to wait for a disk.
+ * Decides when a node runs a "turn", which is one round of its main loop. In a turn, the node hands the commands that
+ * it has collected to the log, and handles what the disk and its peers have reported. Each node has one `Turns`, and
+ * calls `request` whenever it has work.
+ *
+ * A "pass" is one iteration of the event loop. The simple solution would be one turn at the end of each pass
+ * (`Clock.soon`). But in a busy application a pass may take many milliseconds, which a write would wait at each of
+ * its steps. So a turn can run "early": right after the callback that requested it (`Clock.endOfTick`).
+ *
+ * Each pass has only a few early turns, and all further requests share one turn at the end of the pass. This has two
+ * reasons. Commands from many sockets are then grouped into one log entry. And timers and I/O can run between the puts
+ * of a caller that never has to wait for a disk.
+ *
+ * For example, suppose that three callbacks each make a put in one pass, and that the load was light before. The first
+ * put gets an early turn, and the other two share the turn at the end of the pass.
  */
 import type { Clock } from '../ports.ts'
 
@@ -10,24 +20,29 @@ import type { Clock } from '../ports.ts'
 export type TurnCause = 'call' | 'event'
 
 /**
- * Calls get one early turn in a pass, and none after a pass in which this many callbacks have made calls: it would spend an
- * entry and an fsync on the first of many.
+ * Calls normally get one early turn in each pass. They get none if at least this many callbacks made calls in the last
+ * pass that had any. Under such a load, the early turn would spend a log entry and an fsync on the first of many calls.
  */
 const MANY_CALLBACKS = 4
-/** Early turns for events in one pass: enough for the log, and for two connections to each of four peers. */
+/** The early turns for events in one pass: enough for the log, and two connections to each of four peers. */
 const EVENT_TURNS = 9
 
 export class Turns {
   readonly #clock: Pick<Clock, 'soon' | 'endOfTick' | 'after'>
   readonly #turn: () => void
+  /** The early turn for calls is still available in this pass. */
   #hasCallTurn = true
   #eventTurnsLeft = EVENT_TURNS
-  /** Callbacks that have made calls: in this pass, and in the last pass that had any. */
+  /** The number of callbacks that have made calls in this pass. Counting stops at `MANY_CALLBACKS`. */
   #callbacks = 0
+  /** The same number for the last pass that had any calls. */
   #callbacksBefore = 0
+  /** A turn has been requested, and none has begun since. */
   #isRequested = false
+  /** A request has been granted an early turn, which `#onEndOfTick` is to run. */
   #isEarly = false
   #isPaused = false
+  /** These two say that `#onEndOfTick` or `#onEndOfPass` is already scheduled, so that neither is scheduled twice. */
   #awaitsEndOfTick = false
   #awaitsEndOfPass = false
 
@@ -36,12 +51,16 @@ export class Turns {
     this.#turn = turn
   }
 
-  /** Requests a turn: an early one if this pass has one left. It runs before anything that is passed to `soon` later. */
+  /**
+   * Requests a turn, which is an early one if this pass has one left. Unless turns are paused, the turn runs before any
+   * function that is passed to `Clock.soon` after this call.
+   */
   request(cause: TurnCause): void {
     this.#requestByEndOfPass()
     this.#isEarly ||= this.#takeEarlyTurn(cause)
     if (this.#awaitsEndOfTick) return
-    // Calls without an early turn wait for the end of the tick only so that their callback is counted once.
+    // A call may schedule `#onEndOfTick` even without an early turn. Until that runs, further calls return at the line
+    // above, so a callback that makes many calls is counted only once.
     const isCounted = cause === 'call' && this.#callbacks < MANY_CALLBACKS
     if (isCounted) this.#callbacks++
     else if (!this.#isEarly) return
@@ -49,20 +68,28 @@ export class Turns {
     this.#clock.endOfTick?.(this.#onEndOfTick)
   }
 
-  /** Runs the turn for an event at once, if this pass has an early turn left. Not to be called during a turn. */
+  /**
+   * Runs the turn for an event at once if this pass has an early turn left, and otherwise requests one for the end of
+   * the pass. Must not be called during a turn.
+   */
   runOrRequest(): void {
     if (!this.#isPaused && this.#takeEarlyTurn('event')) this.run()
     else this.#requestByEndOfPass()
   }
 
-  /** A turn has left work undone, so as not to block the event loop: the next one runs at the end of the pass. */
+  /**
+   * Called by a turn that has left work undone so as not to block the event loop. Requests a turn for the end of the
+   * pass, and cancels the remaining early turns of this pass.
+   */
   continueLater(): void {
     this.#isEarly = this.#hasCallTurn = false
     this.#eventTurnsLeft = 0
     this.#requestByEndOfPass()
   }
 
-  /** Serves no request for this long, which leaves the event loop to I/O in the background. `run` is not affected. */
+  /**
+   * Holds back requested turns for `forMs`, so that background I/O gets the event loop. `run` still works meanwhile.
+   */
   pause(forMs: number): void {
     if (this.#isPaused) return
     this.#isPaused = true
@@ -86,7 +113,11 @@ export class Turns {
     return hasTurn
   }
 
-  /** Also beside an early turn: it renews the limits, and runs the turn if fake timers have replaced `process.nextTick`. */
+  /**
+   * Requests a turn for the end of the pass. This is done even if the request gets an early turn, for two reasons.
+   * `#onEndOfPass` renews the limits for the next pass. It also runs the turn if the early one never comes, because a
+   * test's fake timers have replaced `process.nextTick`.
+   */
   #requestByEndOfPass(): void {
     this.#isRequested = true
     if (this.#awaitsEndOfPass) return
@@ -94,7 +125,8 @@ export class Turns {
     this.#clock.soon(this.#onEndOfPass)
   }
 
-  // Fields, because with closures in the methods, every proposal would allocate a context for them.
+  // These callbacks are fields, and so are created once. If the methods above created them as closures, every proposed
+  // command would allocate a closure context.
 
   readonly #onEndOfTick = (): void => {
     const isEarly = this.#isEarly

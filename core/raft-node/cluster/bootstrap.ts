@@ -1,18 +1,27 @@
 /**
- * How a node without a cluster gets into one: it founds one with all the other nodes that it knows of, or
- * joins one that exists. One configuration can never produce two clusters, for founding needs every founder,
- * and each gives one acceptance at a time, durably, and withdraws it only when the coordinator that asked for
- * it has durably given up.
+ * Gets a node that has no cluster into one. The node either joins a cluster that exists, or founds a new one together
+ * with other new nodes. The danger is that nodes with one configuration found two clusters, each with its own data.
  *
- * The founder whose name sorts first coordinates: it stores {id, members}, asks the others to accept it, and
- * when all have, the cluster exists. A node that misses the announcement learns of it from the others. A
- * coordinator that sees a name sort before its own gives up its attempt.
+ * `run` works in rounds. In each round, the node asks all addresses that it knows who is there (node-search.ts), and
+ * then takes the next step. Requests of other nodes arrive through core/raft-node/peers/peering.ts, which passes them
+ * to `accept`, `founded` and `admitted`.
  *
- * With `lookUp`, any number of nodes found one cluster. The coordinator needs a list of all instances that has itself,
- * and an acceptance from each of them: those that are not founders are witnesses, and join afterwards. Of two
- * coordinators, the one with the newer list has the other one in it, so both cannot succeed. The list also shows that a
- * coordinator is gone, which ends the acceptances that it got. Both decisions need a list that is whole, and newer than
- * every node in it: see `NodeSearch.doubt`.
+ * The "founders" are the first voters of a new cluster, and a "founding" is one attempt to found it: an id and a list
+ * of founders. The founder whose name sorts first is the "coordinator". For example, with the founders n1, n2 and n3,
+ * node n1 stores a founding, and asks n2 and n3 to accept it. Once both have, the cluster exists, and n1 announces
+ * that. A node that misses the announcement learns of the cluster in a later round. A coordinator gives up its attempt
+ * if it finds a founder whose name sorts before its own.
+ *
+ * Two foundings that share a node cannot both succeed. A founding needs every founder, and a node holds only one
+ * acceptance at a time. It stores the acceptance in its "identity", the durable record of who it is and where it
+ * belongs. It withdraws the acceptance only when the coordinator has durably given up, or is known to be gone. A node
+ * is identified by its name and its "incarnation", an id that is generated with its data directory.
+ *
+ * With `lookUp`, DNS lists all running instances, and any number of them end up in one cluster. The coordinator then
+ * needs a list that includes itself, and an acceptance from every instance on it. The instances that are not founders
+ * are "witnesses", and join afterwards. If there are two coordinators, the one with the newer list finds the other on
+ * it and needs its acceptance, so they cannot both succeed. The list can also show that a coordinator is gone. Both
+ * decisions need a list that is complete, and newer than every node on it. `NodeSearch.doubt` checks that.
  */
 import { ConcordError } from '../../errors.ts'
 import { descriptorOf } from '../../node/initial-state.ts'
@@ -31,10 +40,12 @@ import { NodeSearch, type Search, type SearchResult } from './node-search.ts'
 const ROUND_MS = 250
 /** A node that does not answer within this time is taken to be absent. */
 const ANSWER_MS = 1000
-/** Every answer of DNS is taken to list each instance that has been running for this long. */
+/** We assume that every answer of DNS lists an instance once that instance has been running for this long. */
 export const LIST_LAG_MS = 30_000
 
-/** The founders: the nodes with these names, or the first `count` nodes that are found. */
+/**
+ * Says who the founders are: the nodes with these names, or the first `count` by name among the nodes that are found.
+ */
 export type BootstrapPlan =
   | { readonly kind: 'members'; readonly names: readonly string[] }
   | { readonly kind: 'expect'; readonly count: number }
@@ -47,32 +58,38 @@ export interface BootstrapPorts {
   readonly plan: BootstrapPlan
   /** Addresses at which other nodes may be found; this node's own may be among them. */
   candidates(): readonly string[]
-  /** See `Discovery.lookUp`. Only with the plan `expect`, whose count is then a minimum. */
+  /**
+   * Asks DNS for the addresses of all instances (see `Discovery.lookUp`). Given only with the plan `expect`, whose
+   * `count` is then the least number of instances that must be running.
+   */
   readonly lookUp?: Discovery['lookUp']
   readonly maxAgeMs?: Discovery['maxAgeMs']
-  /** Whether this node asks the other members when one does not admit it. Default false. */
+  /** Whether this node tries the other members in the same round if one member does not admit it. Default false. */
   readonly asksAllMembers?: boolean | undefined
-  /** Whether this node joins as a new incarnation when it finds that it was removed (runtime/open/managed/removal-watch.ts). Default false. */
+  /**
+   * Whether this node joins again as a new incarnation when it finds that it was removed from its cluster.
+   * runtime/open/managed/removal-watch.ts does that. Default false.
+   */
   readonly rejoins?: boolean | undefined
   call(address: string, request: Uint8Array, deadline: CallDeadline): Promise<Uint8Array>
   /** Receives the reason why the node belongs to no cluster yet, whenever that reason changes. */
   waitsFor(problem: string): void
-  /** The cluster has an active member with this node's name: this node sends no more requests to join. */
+  /** Called if the cluster already has an active member with this node's name. This node then stops asking to join. */
   nameTaken(problem: string): void
 }
 
 /** Restricts the clusters that a node founds and joins. */
 export interface FoundingRule {
-  /** See `Founding.awaitsState`; for the foundings that this node coordinates. */
+  /** If set, a cluster whose founding this node coordinates serves no call until its first state has been restored. */
   readonly awaitsState?: true | undefined
   /**
-   * Why this node takes part in no founding now, in words that complete "waits for"; undefined if it may. Called in each
-   * round that finds no cluster, and before each acceptance.
+   * Returns why this node must not take part in a founding now, in words that complete "waits for". Returns undefined
+   * if it may. Called in a round that finds no cluster to join, and before this node accepts a founding.
    */
   obstacle(): string | undefined
   /** The only cluster that this node may join. */
   readonly clusterId?: string | undefined
-  /** Awaited when this node is to belong to a cluster, before its identity records that. */
+  /** Called and awaited just before this node records in its identity that it belongs to the cluster. */
   beforeEntering?(founding: Founding): Promise<void>
 }
 
@@ -84,19 +101,29 @@ export class ClusterBootstrap {
   readonly #search: NodeSearch
   readonly #rules: FoundingRule[] = []
   lastSearch: SearchResult = { answered: [], silent: [] }
-  /** Serializes changes of the identity, so that an answer and a round do not interleave. */
+  /**
+   * The last task of `#exclusively`. Changes of the identity run one at a time, so that the answer to another node's
+   * request cannot interleave with the decision of a round.
+   */
   #changing: Promise<unknown> = Promise.resolve()
   /** Why this node belongs to no cluster yet, in words that complete "waits for"; undefined before the first round. */
   problem: string | undefined
-  /** A member of a cluster has answered in the last round. */
+  /**
+   * A member of some cluster has answered in the last round. Set only with `lookUp`. This node then accepts no
+   * founding.
+   */
   #seesCluster = false
-  /** The founding that this node holds, and a monotonic time at which it did. */
+  /** The id of an accepted founding, and a monotonic time by which this node had accepted it. See `#hasAllFounders`. */
   #held: { readonly id: string; readonly sinceMs: number } | undefined
   /** The errors that explain the problem. */
   #causes: readonly string[] = []
   #stopped = false
-  /** Another node has this node's name: this node must not take its place while that one restarts. */
+  /**
+   * A member of the cluster has this node's name, so no more rounds are run. If this node went on asking, it could take
+   * that member's place while the member restarts.
+   */
   #isNameTaken = false
+  /** Ends the current `#pause` early. */
   #wake: () => void = () => {}
 
   constructor(parts: BootstrapPorts) {
@@ -111,12 +138,15 @@ export class ClusterBootstrap {
     })
   }
 
-  /** Adds a rule; before this node listens for peers. */
+  /** Adds a rule. Must be called before this node listens for peers. */
   restrict(rule: FoundingRule): void {
     this.#rules.push(rule)
   }
 
-  /** Resolves, once this node belongs to a cluster, with how that was founded; undefined when stopped before. */
+  /**
+   * Runs rounds until this node belongs to a cluster, and resolves with the founding of that cluster. Resolves with
+   * undefined if `stop` is called first.
+   */
   async run(): Promise<Founding | undefined> {
     while (!this.#stopped) {
       const { clusterId, founding } = this.#parts.identity
@@ -132,28 +162,38 @@ export class ClusterBootstrap {
     this.#wake()
   }
 
-  /** Whether this node is a founder that can learn from the list of instances that the other founders are gone. */
+  /**
+   * Whether `stepBack` makes sense for this node. It must be a founder, and it needs `lookUp`, because only the list of
+   * instances can show that the other founders are gone.
+   */
   get mayStepBack(): boolean {
     const { identity, self, lookUp } = this.#parts
     return lookUp !== undefined && identity.founding !== null && isFounder(self, identity.founding)
   }
 
   /**
-   * Makes a founder a node that has only accepted the founding, as if it had missed the announcement. Only for one that
-   * has taken no part in consensus. `run` then enters the same cluster again, unless too many of its founders are gone.
+   * Takes this founder out of its new cluster again, but keeps its acceptance, as if it had missed the announcement.
+   * This is the way out if the other founders have vanished before the first election. `run` then enters the same
+   * cluster again, unless too many founders are gone. Allowed only if this node has taken no part in Raft yet.
    */
   stepBack(): Promise<void> {
     this.problem = undefined
     return this.#exclusively(() => this.#parts.identity.update({ clusterId: '' }))
   }
 
-  /** For a node that belongs to a cluster. Resolves with true after the time, and with false when it is stopped. */
+  /**
+   * Sleeps for `delayMs`, and resolves with true. Resolves with false as soon as `stop` is called. Use it only while
+   * the node belongs to a cluster, because it shares `#wake` with the pauses of `run`.
+   */
   async wait(delayMs: number): Promise<boolean> {
     if (!this.#stopped) await this.#pause(delayMs)
     return !this.#stopped
   }
 
-  /** The problem with its causes, which change too often for the log. */
+  /**
+   * `problem` together with the errors that cause it, for the status. The log gets only `problem`, because the errors
+   * change too often.
+   */
   get waitsFor(): string | undefined {
     if (this.problem === undefined || this.#causes.length === 0) return this.problem
     return `${this.problem} (${this.#causes.slice(0, MAX_CAUSES).join('; ')})`
@@ -161,6 +201,7 @@ export class ClusterBootstrap {
 
   // ------------------------------------------------------------------------------------ answering
 
+  /** Answers another node that asks who is at this address. */
   describe(): NodeInfo {
     const { self, identity, lookUp } = this.#parts
     const info = { ...self, founding: identity.founding, clusterId: identity.clusterId || null }
@@ -168,8 +209,12 @@ export class ClusterBootstrap {
   }
 
   /**
-   * @param witness the node that is asked, if that is not among the founders: an address may lead to another by now.
-   * @throws `NOT_READY` saying why it is not accepted; nothing has changed then.
+   * Handles a coordinator's request to accept its founding, and stores the acceptance. An acceptance of another
+   * founding is replaced only by a later attempt of the same coordinator.
+   *
+   * @param witness given if this node is asked as a witness. It names the node that the coordinator means, because the
+   *   address may belong to another node by now.
+   * @throws `NOT_READY` saying why the founding is not accepted. Nothing has changed then.
    */
   accept(founding: Founding, witness?: NodeDescriptor): Promise<void> {
     return this.#exclusively(async () => {
@@ -192,7 +237,7 @@ export class ClusterBootstrap {
     })
   }
 
-  /** All founders have accepted. */
+  /** Handles the coordinator's announcement that all founders have accepted: this node enters the new cluster. */
   founded(founding: Founding): Promise<void> {
     return this.#exclusively(async () => {
       const { identity, self } = this.#parts
@@ -204,7 +249,7 @@ export class ClusterBootstrap {
     })
   }
 
-  /** An existing cluster has admitted this node, at the request of an operator. */
+  /** Handles the news that an existing cluster has admitted this node at an operator's request: this node enters it. */
   admitted(founding: Founding): Promise<void> {
     return this.#exclusively(async () => {
       const { identity, self } = this.#parts
@@ -226,11 +271,15 @@ export class ClusterBootstrap {
 
   // --------------------------------------------------------------------- requests to the other nodes
 
+  /**
+   * Asks who is there, and then takes the first step that applies: enter a cluster of which this node is a founder,
+   * wait for the coordinator whose founding it has accepted, join a cluster, or try to found one.
+   */
   async #round(): Promise<void> {
     const { identity, self, lookUp } = this.#parts
     const previous = identity.founding
     const isListed = lookUp !== undefined
-    // DNS may not list the founders yet.
+    // Also ask the founders of the founding that this node holds, because DNS may not list them yet.
     const founders = isListed ? (previous?.members.map(({ address }) => address) ?? []) : []
     const search = await this.#search.run(
       founders,
@@ -241,7 +290,7 @@ export class ClusterBootstrap {
     this.#seesCluster = isListed && seen.some(({ clusterId }) => clusterId !== null)
     await this.#exclusively(async () => {
       const { clusterId: ours, founding } = identity
-      // What was accepted meanwhile is newer than the answers.
+      // If this node has entered a cluster or accepted a founding during the search, the answers are out of date.
       if (this.#stopped || ours !== '' || founding?.id !== previous?.id) return
       const own = this.#clusterOfFounder(founding, seen)
       if (own !== undefined) return this.#enterCluster(own)
@@ -256,12 +305,16 @@ export class ClusterBootstrap {
     })
   }
 
-  /** The founding of an existing cluster that this node enters as a founder, for which it needs no leader. */
+  /**
+   * Looks for an existing cluster of which this node is a founder, and returns its founding. A founder is a member from
+   * the beginning, so it can enter without being admitted by a leader.
+   */
   #clusterOfFounder(held: Founding | null, seen: readonly NodeInfo[]): Founding | undefined {
     const { self, lookUp } = this.#parts
     if (lookUp === undefined)
       return held !== null && seen.some(({ clusterId }) => clusterId === held.id) ? held : undefined
-    // Not without a majority: founders that are too few for an election would keep each other in the cluster for ever.
+    // Enter only if a majority of the founders is present. Otherwise, founders that are too few for an election would
+    // keep each other in the cluster for ever: each one that steps back would see another, and enter again.
     const hasMajority = (founding: Founding): boolean =>
       2 * [self, ...seen].filter((node) => isFounder(node, founding)).length > founding.members.length
     return seen
@@ -269,6 +322,7 @@ export class ClusterBootstrap {
       .find((founding) => isFounder(self, founding) && hasMajority(founding))
   }
 
+  /** Whether the given node is a member of a cluster that this node may join. */
   #canAdmit({ clusterId }: NodeInfo): boolean {
     return clusterId !== null && this.#mayJoin(clusterId)
   }
@@ -291,8 +345,8 @@ export class ClusterBootstrap {
   }
 
   /**
-   * Withdraws this node's acceptance if the coordinator has durably given up the attempt, or is gone; until then it
-   * stands.
+   * Withdraws this node's acceptance if the coordinator has durably given up the attempt, or is gone. Otherwise the
+   * acceptance stands, and this node reports that it waits for the coordinator.
    */
   async #awaitCoordinator({ id, by }: Founding, search: Search): Promise<void> {
     const coordinator = search.seen.find((node) => isSame(node, by))
@@ -302,7 +356,11 @@ export class ClusterBootstrap {
     this.#report(`${by.name}/${by.incarnation}, with which this node has accepted to found a cluster`)
   }
 
-  /** Whether every founder that still runs has answered. They ran when this node accepted, so DNS lists them by now. */
+  /**
+   * Whether every founder that still runs has answered in this round, so that a silent coordinator must be gone. This
+   * can be known only with `lookUp`. The founders were running when this node accepted, so after `LIST_LAG_MS` DNS
+   * lists all that still run. It is then enough that every listed instance has answered.
+   */
   async #hasAllFounders(id: string, { startedMs, gap }: Search): Promise<boolean> {
     if (this.#held?.id !== id) this.#held = { id, sinceMs: startedMs }
     const isLongAgo = startedMs - this.#held.sinceMs >= LIST_LAG_MS
@@ -310,12 +368,17 @@ export class ClusterBootstrap {
     return (await this.#search.doubt()) === undefined
   }
 
+  /**
+   * Tries to found a cluster, if enough founders are there and this node is their coordinator. `held` is this node's
+   * own earlier attempt, which is continued if the founders are still the same.
+   */
   async #tryToFound(held: Founding | null, search: Search): Promise<void> {
     const { self, identity, entropy, clock } = this.#parts
     const members = this.#founders(search)
     if (members === undefined) return
     if (members[0]!.name !== self.name) {
-      // Another node is to coordinate: nodes that have accepted this attempt are free when they learn it.
+      // Another node is to coordinate, so give up this node's attempt. The nodes that have accepted the attempt see
+      // that in their next round, and withdraw their acceptances.
       if (held !== null) await identity.update({ founding: null })
       return this.#report(this.#search.cacheDoubt() ?? `${members[0]!.name} to found a cluster`)
     }
@@ -333,7 +396,7 @@ export class ClusterBootstrap {
           foundedAt: clock.wallMs(),
           ...(this.#rules.some(({ awaitsState }) => awaitsState) && { awaitsState: true as const }),
         }
-    // From here on an earlier attempt is withdrawn: no node can find it here any more.
+    // Storing the new attempt also gives up the earlier one, because other nodes no longer find it here.
     if (!isHeld) await identity.update({ founding })
     const others = members.filter(({ incarnation }) => incarnation !== self.incarnation)
     const witnesses =
@@ -352,7 +415,7 @@ export class ClusterBootstrap {
     for (const { address } of others) void this.#notify(address, { kind: 'founded', founding })
   }
 
-  /** Resolves with the reason if the node does not accept. */
+  /** Asks a node to accept a founding. Resolves with undefined if it does, and otherwise with the reason. */
   #requestAcceptance({ name, address }: NodeDescriptor, request: JoinRequest): Promise<string | undefined> {
     return this.#ask(address, encodeJoinRequest(request))
       .then((answer) => {
@@ -362,12 +425,12 @@ export class ClusterBootstrap {
       .catch((error: Error) => `${name} at ${address}: ${error.message}`)
   }
 
-  /** A node that misses the message gets the same from its next round of requests. */
+  /** Sends a message, and ignores a failure. A node that misses the message learns the same in its next round. */
   async #notify(address: string, request: JoinRequest): Promise<void> {
     await this.#ask(address, encodeJoinRequest(request)).catch(() => undefined)
   }
 
-  /** The founders in the order of their names, when all are there; else reports which are missing. */
+  /** Returns the founders, sorted by name. If they cannot be chosen yet, reports why and returns undefined. */
   #founders({ seen, errors, gap }: Search): NodeDescriptor[] | undefined {
     const { self, plan, lookUp } = this.#parts
     if (gap !== undefined) return this.#report(gap, errors)
@@ -383,7 +446,8 @@ export class ClusterBootstrap {
       return all.filter(({ name }) => plan.names.includes(name))
     }
     const { count } = plan
-    // Without a promise from every node, only the overlap of any two groups of founders prevents a second cluster.
+    // Unless every node can be a witness, a second cluster is prevented only if any two groups of founders share a
+    // node. That needs fewer than twice `count` nodes. With a count of 3, six nodes could form two separate groups.
     const canAllPromise = lookUp !== undefined && seen.every(({ canWitness }) => canWitness)
     if (!canAllPromise && all.length >= 2 * count) {
       return this.#report(
@@ -396,10 +460,12 @@ export class ClusterBootstrap {
     return all.slice(0, count)
   }
 
+  /** Asks members of an existing cluster to admit this node. */
   async #join(members: readonly NodeInfo[]): Promise<void> {
     const { identity, lookUp, asksAllMembers } = this.#parts
-    // An attempt of this node that can no longer complete. With a list the acceptance is kept: a later list may be
-    // older than this cluster, and must not lead to another one.
+    // A cluster exists, so this node's own attempt can no longer complete, and is given up. With `lookUp`, the stored
+    // founding is kept instead. A later answer of DNS may be a cached one from before this cluster existed, and must
+    // not lead to a second cluster.
     if (identity.founding !== null && lookUp === undefined) await identity.update({ founding: null })
     const problems: string[] = []
     for (const member of asksAllMembers ? members : members.slice(0, 1)) {
@@ -410,7 +476,10 @@ export class ClusterBootstrap {
     this.#report(problems[0]!, problems.slice(1))
   }
 
-  /** Resolves with the reason if a later request may succeed. */
+  /**
+   * Asks one member to admit this node, and enters the cluster if it does. Resolves with the reason if the request has
+   * failed but is worth repeating. Resolves with undefined if this node has entered, or if its name is taken.
+   */
   async #requestAdmission({ name, address, founding }: NodeInfo): Promise<string | undefined> {
     const { self, rejoins } = this.#parts
     try {
@@ -421,7 +490,8 @@ export class ClusterBootstrap {
       await this.#enterCluster(decodeJoin(answer).founding)
       return undefined
     } catch (error) {
-      // The answer to an earlier request was lost. As a member, this node learns of its removal like any other.
+      // The cluster admitted this node at an earlier request, whose answer was lost, and has removed it since. Enter
+      // the cluster anyway. This node then learns of its removal like any other member, and joins as a new incarnation.
       if (ConcordError.is(error) && error.code === 'NODE_REMOVED' && rejoins === true && founding !== null) {
         await this.#enterCluster(founding)
         return undefined
@@ -439,6 +509,7 @@ export class ClusterBootstrap {
 
   // ------------------------------------------------------------------------------------ helpers
 
+  /** Records why this node has no cluster yet, and passes the reason on if it has changed. */
   #report(problem: string, causes: readonly string[] = []): undefined {
     this.#causes = causes
     if (problem !== this.problem) this.#parts.waitsFor(problem)
@@ -451,7 +522,7 @@ export class ClusterBootstrap {
     return done
   }
 
-  /** Nodes that look for each other interfere least when they are out of step. */
+  /** A random factor for the pause between rounds. Nodes that look for each other interfere least when out of step. */
   #jitter(): number {
     return 0.75 + 0.5 * this.#parts.entropy.random()
   }
@@ -478,7 +549,7 @@ const nameOf = ({ name, incarnation }: NodeDescriptor): Named => ({ name, incarn
 
 const notReady = (why: string): ConcordError => new ConcordError('NOT_READY', why, { retryable: true })
 
-/** Why this node would not found a cluster like that; undefined when it would. */
+/** Checks a founding against this node's name and plan. Returns why it does not fit, or undefined if it does. */
 function problemWith(
   founding: Founding,
   self: NodeDescriptor,
