@@ -103,8 +103,8 @@ export function* recoverLog(
         'the entries between are missing',
     )
   }
-  const hasLed = first.index <= snapshot.index
-  if (hasLed) {
+  const overlapsSnapshot = first.index <= snapshot.index
+  if (overlapsSnapshot) {
     const last = entries.at(-1)!
     const atSnapshot = entries[snapshot.index - first.index]
     if (last.index < snapshot.index || atSnapshot?.term !== snapshot.term) return { log, stale: true }
@@ -112,7 +112,7 @@ export function* recoverLog(
     log.releasedIndex = first.index
     if (first.index === 1) log.termStarts.push(startOf(first))
   }
-  for (let at = hasLed ? 1 : 0; at < entries.length; at += STEP_ENTRIES) {
+  for (let at = overlapsSnapshot ? 1 : 0; at < entries.length; at += STEP_ENTRIES) {
     append(log, entries.slice(at, at + STEP_ENTRIES))
     yield
   }

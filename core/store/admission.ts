@@ -54,7 +54,7 @@ export class Admission {
   /** See `ReplicatedLog.replay`. */
   readonly replay: ReplicatedLog['replay']
   /** Refusals that are based on the applied state: a more recent state may lead to another decision. */
-  readonly #byState = new WeakSet<object>()
+  readonly #stateRefusals = new WeakSet<object>()
   /** A plugin taps `authorize`. */
   readonly authorizes: boolean
   /** No plugin taps `authorize` or `write`. Known once the hooks are sealed. */
@@ -145,7 +145,7 @@ export class Admission {
   ): boolean {
     const request = requestOf(operation, [access], call)
     try {
-      this.#runTaps(request)
+      this.#runAuthorizeTaps(request)
       return true
     } catch (error) {
       if (request.decidedBy === undefined) throw error
@@ -171,7 +171,7 @@ export class Admission {
     try {
       return this.admit(operation, access, call)
     } catch (error) {
-      if (!this.#byState.has(error as object) || (isEventual && !isAfterStall(error))) throw error
+      if (!this.#stateRefusals.has(error as object) || (isEventual && !isAfterStall(error))) throw error
       const late = log.readPoint('leader', 0, call).then(() => this.#admitRefreshed(operation, access, call))
       // The caller may fail for another reason before it awaits this promise.
       late.catch(() => undefined)
@@ -222,7 +222,7 @@ export class Admission {
     const operation = keys.key === undefined ? 'entries' : 'get'
     const request = requestOf(operation, [{ permission: 'read', ...keys }], call, true)
     try {
-      this.#runTaps(request)
+      this.#runAuthorizeTaps(request)
       return request.visible === undefined
     } catch {
       return false
@@ -230,7 +230,7 @@ export class Admission {
   }
 
   /** Calls the `authorize` taps. Throws the error that refuses the call. */
-  #runTaps(request: CallRequest): void {
+  #runAuthorizeTaps(request: CallRequest): void {
     try {
       this.#hooks.authorize.call(request)
     } catch (error) {
@@ -246,9 +246,9 @@ export class Admission {
 
   #authorize(request: CallRequest): Admitted {
     try {
-      this.#runTaps(request)
+      this.#runAuthorizeTaps(request)
     } catch (error) {
-      if (request.decidedBy !== undefined) this.#byState.add(error as object)
+      if (request.decidedBy !== undefined) this.#stateRefusals.add(error as object)
       throw error
     }
     const { decidedBy } = request
