@@ -1,14 +1,28 @@
 /**
- * The log since the snapshot, in memory, without the data of released entries (read-back.ts). This file owns
- * the entries, the index up to which they are durable, and the memberships in them, because truncating the log
- * must roll back all of these together. Sections 3.5, 3.8, 5.1 and Figure 5.3 of the thesis.
+ * The Raft log as a node holds it in memory. Truncating the log must roll back several things together: the entries,
+ * the record of what is on disk, and the memberships (lists of the cluster's members) that the entries contain. So this
+ * file owns all of them. It does no I/O. The other files of this folder call it.
  *
- * 1. base.index <= snapshot.index; entries are contiguous from base.index + 1, terms never decrease.
- * 2. durableIndex <= max(stagedIndex, snapshot.index); stagedIndex <= lastIndex.
- * 3. memberships[0] is the snapshot's; the others are the membership entries above it, ascending.
- * 4. Entries at or below the snapshot are committed and never truncated.
- * 5. base.index <= releasedIndex <= stagedIndex; released entries are committed.
- * 6. termStarts has the start of every term above the base, and of the latest ones before, as far as they are known.
+ * An entry normally passes through these stages:
+ * - appended: It is only in memory.
+ * - staged: It has been handed out to be written to disk (persist.ts).
+ * - durable: It survives a crash.
+ * - released: Its data has been dropped from memory, and is read back from disk if needed (read-back.ts).
+ * - compacted: A snapshot covers it, and it has been dropped altogether. The last such entry is the log's base.
+ *
+ * Some entries that the snapshot covers are usually kept for slow followers. For example, with a snapshot at index 100
+ * and the base at 80, `entries` begins with entry 81.
+ *
+ * Invariants:
+ * 1. base.index <= snapshot.index. The entries follow the base without a gap, and their terms never decrease.
+ * 2. durableIndex <= max(stagedIndex, snapshot.index), and stagedIndex <= lastIndex.
+ * 3. memberships[0] is the snapshot's membership. The others come from the entries after the snapshot, oldest first.
+ * 4. Entries at or below the snapshot's index are committed, and are never truncated.
+ * 5. base.index <= releasedIndex <= stagedIndex. Released entries are committed.
+ * 6. termStarts has the start of every term that begins after the base, and of the latest earlier terms, if known.
+ *
+ * See sections 3.5, 3.8, 5.1 and Figure 5.3 of the Raft thesis. Marks such as H16 name the known failure that a rule
+ * prevents. They are listed in docs/internals/hazards.md.
  */
 import { assert, AssertionError } from '../base/assert.ts'
 import { startAt, startOf, startsThrough } from './term-starts.ts'
@@ -20,23 +34,27 @@ export interface MembershipRecord {
 }
 
 export interface Log {
-  /** The newest durable snapshot; index 0 is the founding state. */
+  /** The newest durable snapshot. One with index 0 stands for the state with which the cluster was created. */
   snapshot: SnapshotMeta
   /** The entry just before the first one in memory. */
   base: EntryId
   readonly entries: Entry[]
-  /** Cumulative bytes of all entries so far, up to and including `entries[i]`: differences are sizes. */
+  /** A running total of the entries' sizes: `ends[i]` includes `entries[i]`. The size of a range is a difference. */
   readonly ends: number[]
+  /** The running total up to and including the base. */
   baseEnd: number
-  /** The data of entries up to here is only on disk: in `entries` it is empty, and `ends` keeps its size. */
+  /** The entries up to here are released. Their `data` is empty, but `ends` still counts their full size. */
   releasedIndex: Index
   /** Entries up to here survive a crash, in the log or in the snapshot. */
   durableIndex: Index
-  /** Entries up to here have been passed to the disk. */
+  /** Entries up to here have been handed out to be written. The write may still be in progress. */
   stagedIndex: Index
-  /** Entries that the disk still has from here on are no longer in the log; null: none. */
+  /**
+   * The next write must truncate the log on disk from this index on, to match the log in memory. Null if it need not.
+   */
   truncateFrom: Index | null
   readonly memberships: MembershipRecord[]
+  /** The first entry of each term, oldest first. Nodes compare these to detect that their histories differ. */
   termStarts: TermStart[]
 }
 
@@ -45,7 +63,7 @@ export const NO_DATA: Uint8Array = new Uint8Array(0)
 /** Approximate size of an entry beyond its data: header, object, array slots. */
 const ENTRY_OVERHEAD_BYTES = 96
 
-/** Approximate size of each member and each tombstone of a membership: an id, a name, an address. */
+/** Approximate sizes of a member (id, name and address), and of a tombstone (the record of a removed member). */
 const MEMBER_BYTES = 128
 const TOMBSTONE_BYTES = 48
 
@@ -82,13 +100,15 @@ export interface RecoveredEntries {
   readonly stale: boolean
 }
 
-/** Entries per step when a node starts: about two milliseconds. */
+/** How many entries `recoverLog` appends before it yields. That takes about two milliseconds. */
 const STEP_ENTRIES = 4096
 
 /**
- * Rebuilds the log from the data on disk, in steps, by the rule of Figure 5.3: entries are kept only if they
- * include the snapshot's last entry or directly follow it. This also repairs a crash between installing a
- * snapshot and dropping the log. Throws when entries between the snapshot and the log are missing (H49).
+ * Rebuilds the log from the data on disk when a node starts. It yields between steps, because the log may be long.
+ *
+ * By the rule of Figure 5.3, the entries are kept only if they include the snapshot's last entry or directly follow it.
+ * This also repairs a crash that came after a snapshot was installed and before the old log was dropped. Throws if
+ * entries between the snapshot and the log are missing (H49).
  */
 export function* recoverLog(
   snapshot: SnapshotMeta,
@@ -135,14 +155,17 @@ export function lastStamp(log: Log): Pick<Entry, 'term' | 'clusterTime' | 'wallT
   return entries.length > 0 ? entries[entries.length - 1]! : log.snapshot
 }
 
-/** Never 0 for an unknown term: a compacted entry has a term, it is just not in memory any more (H20). */
+/**
+ * Returns the term of an entry, or the reason why it is unknown. An unknown term is never given as 0, because a
+ * compacted entry does have a term, which is just no longer in memory (H20).
+ */
 export function termAt(log: Log, index: Index): Term | 'compacted' | 'missing' {
   if (index < log.base.index) return 'compacted'
   if (index === log.base.index) return log.base.term
   return log.entries[index - log.base.index - 1]?.term ?? 'missing'
 }
 
-/** 3.6.1: their last entry has a later term, or the same term and at least the same index. */
+/** Whether a candidate's log, which ends with the entry `theirs`, is at least as up to date as this log (3.6.1). */
 export function isUpToDate(log: Log, theirs: EntryId): boolean {
   const ours = lastId(log)
   return theirs.term > ours.term || (theirs.term === ours.term && theirs.index >= ours.index)
@@ -172,8 +195,8 @@ function misplaced(entry: Entry, previous: EntryId): never {
 }
 
 /**
- * Drops the entries from `from` on. Nothing else shortens the log at its end, so everything that points into
- * the log is lowered here (H16): the durable and the staged index, and the memberships (H56).
+ * Drops the entries from `from` on, and rolls back everything that refers to them: the durable and staged indexes
+ * (H16), the memberships (H56) and the term starts.
  */
 export function truncate(log: Log, from: Index): void {
   assert(from > log.snapshot.index && from > log.base.index, `truncating a snapshot's entry ${from}`)
@@ -190,8 +213,9 @@ export function truncate(log: Log, from: Index): void {
 }
 
 /**
- * Takes the starts of compacted terms from another list of the same history: a leader's, or that of an earlier run. A list
- * that does not reach the term of the base is ignored.
+ * Takes the starts of the terms up to the base from `starts`, since the log no longer has those entries. The list must
+ * describe the same history: it comes from the leader, or was saved before this node restarted. It is ignored if it
+ * does not include the term of the base.
  */
 export function adoptTermStarts(log: Log, starts: readonly TermStart[]): void {
   const { index, term } = log.base
@@ -200,8 +224,8 @@ export function adoptTermStarts(log: Log, starts: readonly TermStart[]): void {
 }
 
 /**
- * Bytes of the entries above `after`, up to and including `through`; entries that are not in memory count as
- * 0.
+ * Returns the size of the entries above `after`, up to and including `through`. Released entries count with their full
+ * size, and compacted entries count as 0.
  */
 export function bytesBetween(log: Log, after: Index, through: Index): number {
   return Math.max(0, endAt(log, through) - endAt(log, after))
@@ -230,9 +254,11 @@ export function slice(log: Log, from: Index, through: Index, maxBytes: number): 
 }
 
 /**
- * The last entry at or before `index` whose term is at most `term`; index 0 when there is none in memory.
- * Both sides of a refused AppendEntries use it to skip whole terms instead of single entries (end of 3.5). A
- * binary search, since terms never decrease along the log.
+ * Finds the last entry at or before `index` whose term is at most `term`. Returns index 0 if memory has no such entry.
+ *
+ * When a follower refuses an AppendEntries, both it and the leader use this to look for the point where their logs
+ * agree. They can then skip whole terms instead of single entries (end of 3.5). A binary search works because terms
+ * never decrease along the log.
  */
 export function lastAtOrBefore(log: Log, index: Index, term: Term): EntryId {
   let low = 0
@@ -246,8 +272,9 @@ export function lastAtOrBefore(log: Log, index: Index, term: Term): EntryId {
   return log.base.index <= index && log.base.term <= term ? log.base : { index: 0, term: 0 }
 }
 
+/** Returns the newest membership in the log. It is in effect even before it is committed. */
 export function effectiveMembership(log: Log): MembershipRecord {
-  // Not `at`, which calls into V8's runtime: every read gets here.
+  // Every read gets here, so avoid `.at(-1)`, which calls into V8's runtime.
   return log.memberships[log.memberships.length - 1]!
 }
 
@@ -259,7 +286,8 @@ export function committedMembership(log: Log, commitIndex: Index): MembershipRec
 }
 
 /**
- * The membership at `index`, which must be at or above the snapshot: part of a snapshot taken there (H52).
+ * Returns the membership that was in effect at `index`, for a new snapshot at that index (H52). The index must not be
+ * below that of the current snapshot.
  */
 export function membershipAt(log: Log, index: Index): Membership {
   assert(index >= log.snapshot.index, `no membership is known at ${index}, before the snapshot`)
@@ -275,10 +303,7 @@ export function adoptSnapshot(log: Log, meta: SnapshotMeta): void {
   log.durableIndex = Math.max(log.durableIndex, meta.index)
 }
 
-/**
- * Drops entries up to `index` from memory. The snapshot must cover them, and they must have been passed to
- * the disk.
- */
+/** Drops the entries up to `index` from memory. The snapshot must cover them, and they must have been staged. */
 export function compact(log: Log, index: Index): void {
   assert(index <= log.snapshot.index && index <= log.stagedIndex, `compacting ${index} too early`)
   const count = index - log.base.index
@@ -289,7 +314,7 @@ export function compact(log: Log, index: Index): void {
   log.ends.splice(0, count)
   log.base = { index, term }
   log.releasedIndex = Math.max(log.releasedIndex, index)
-  // Bounds the list.
+  // Adopting the log's own list drops the oldest term starts, so that the list stays bounded.
   adoptTermStarts(log, log.termStarts)
 }
 
@@ -301,11 +326,12 @@ export function release(log: Log, through: Index): void {
   }
 }
 
-/** Drops the whole log, which then continues after a snapshot that it does not connect to (Figure 5.3). */
+/** Empties the log, and lets it continue after a received snapshot whose last entry it does not have (Figure 5.3). */
 export function restart(log: Log, meta: SnapshotMeta): void {
   Object.assign(log, createLog(meta))
 }
 
+/** One write to the log on disk: first the truncation, if any, and then the entries. */
 export interface Staged {
   readonly truncateFrom: Index | null
   readonly entries: readonly Entry[]
@@ -320,8 +346,8 @@ export function canStage(log: Log, roomBytes: number): boolean {
 }
 
 /**
- * Takes the next entries to write, and marks them as staged: up to `maxBytes`, but at least one entry. Never
- * more than `roomBytes`, which may leave none.
+ * Takes the next entries to write, and marks them as staged. `maxBytes` is a soft limit, which a single large entry may
+ * exceed. `roomBytes`, the free space on the disk, is a hard limit, so the result may have no entries.
  */
 export function stage(log: Log, maxBytes: number, roomBytes = Infinity): Staged {
   const { truncateFrom } = log
@@ -339,18 +365,19 @@ function firstUnstaged(log: Log): Index {
 }
 
 /**
- * Reverts a write that was refused: nothing behind `stagedIndex` was written, and nothing was truncated from
- * `truncateFrom` on.
+ * Undoes `stage` after the disk has refused the write, so that nothing was written or truncated. `stagedIndex` is the
+ * value from before that write, and `truncateFrom` is the truncation that the write should have made.
  */
 export function unstage(log: Log, stagedIndex: Index, truncateFrom: Index | null): void {
-  // Truncated in the meantime: entries that never reached the disk need not be truncated there.
+  // The log may have been truncated again during the write. That matters to the disk only if it removed entries that
+  // the disk has, which are those up to `stagedIndex`.
   const cut = log.truncateFrom !== null && log.truncateFrom <= stagedIndex ? log.truncateFrom : Infinity
   const from = Math.min(cut, truncateFrom ?? Infinity)
   log.truncateFrom = from === Infinity ? null : from
   log.stagedIndex = Math.min(log.stagedIndex, stagedIndex)
 }
 
-/** The last entry that fits into `roomBytes`, together with all others that are not on disk yet. */
+/** Returns the highest index up to which the entries that are not durable yet fit into `roomBytes`. */
 export function lastWithin(log: Log, roomBytes: number): Index {
   let through = lastIndex(log)
   while (through > log.durableIndex && bytesBetween(log, log.durableIndex, through) > roomBytes) through--
@@ -358,10 +385,12 @@ export function lastWithin(log: Log, roomBytes: number): Index {
 }
 
 /**
- * The last staged write is on disk, up to `writtenIndex`. This counts only up to the staged index, which is
- * lowered when the log is truncated, and raised only by the next write: entries that were replaced in the
- * meantime still have to be truncated on disk, even if identical ones have been appended again (H17). Returns
- * whether the durable index rose.
+ * Records that the write in progress has reached the disk, up to `writtenIndex`. Returns whether the durable index
+ * rose.
+ *
+ * The log may have been truncated during the write, which lowers the staged index until the next write. So only entries
+ * up to the staged index count as durable. The next write will truncate the others on disk, even if identical entries
+ * have been appended again meanwhile (H17).
  */
 export function markDurable(log: Log, writtenIndex: Index): boolean {
   const index = Math.min(writtenIndex, log.stagedIndex)

@@ -1,8 +1,18 @@
 /**
- * The whole state of one node's consensus, and how it is created from the data on disk. The other files of
- * this folder are functions over it. Code outside the folder does not see its fields.
+ * Defines all the state that one node needs for Raft, and builds it from the data on disk when the node starts. The
+ * other files of this folder are functions over this state. Code outside the folder does not see its fields.
  *
- * Volatile state is rebuilt as Figure 3.1 says: commitIndex and appliedIndex start at the snapshot.
+ * This folder does no I/O and reads no clock. The code around it, the driver, works in turns. In each turn it passes in
+ * inputs (messages, timer ticks, results from the disk), and then calls `takeReady`. That returns a `Ready`, which
+ * lists what the driver has to send, write, read and apply.
+ *
+ * Other terms used here:
+ * - The hard state is what must be on disk besides the log, above all the term and the vote.
+ * - Cluster time is a clock that each leader continues from the previous leader. Keys expire by it (clock.ts).
+ * - A lease is a period in which a leader may answer reads without asking the voters, because they have promised not to
+ *   vote for another node (read.ts).
+ *
+ * Numbers such as 4.2.3 are sections of the Raft thesis. Marks such as H53 refer to docs/internals/hazards.md.
  */
 import { assert } from '../base/assert.ts'
 import { estimateFromWallClock } from './clock.ts'
@@ -45,17 +55,18 @@ export interface Out {
   removed: Removal | null
 }
 
-/** An incoming snapshot. It outlives roles and terms (H53). */
+/** A snapshot that this node is receiving. It is kept outside the role, so that it can survive a new term (H53). */
 export interface Install {
   /** The node that sends it. */
   readonly from: NodeId
   readonly meta: SnapshotMeta
-  /** The sender's; empty if it has sent none. */
+  /** The first entry of each term in the sender's log (term-starts.ts). Empty if the sender has sent none. */
   readonly termStarts: readonly TermStart[]
-  /** Bytes accepted, and how many of these are written. */
+  /** How many bytes have been accepted. */
   offset: number
+  /** How many of the accepted bytes have been written. */
   writtenOffset: number
-  /** The last chunk was accepted: `snapshotReceived` or `snapshotRejected` will follow. */
+  /** The last chunk has been accepted. The input `snapshotReceived` or `snapshotRejected` will follow. */
   finishing: boolean
 }
 
@@ -65,7 +76,7 @@ export interface Persisting {
   readonly hardState: HardState
   /** Last index of the log on disk when the write is done. */
   readonly lastIndex: Index
-  /** Null: only term and vote are written. */
+  /** What to restore if the disk refuses the write. Null if only the hard state is being written. */
   readonly before: {
     readonly stagedIndex: Index
     readonly truncateFrom: Index | null
@@ -75,9 +86,9 @@ export interface Persisting {
 
 /** Free space on the disk, in bytes: see `LogRoom` in core/ports/log-store.ts. */
 export interface Room {
-  /** For new commands. */
+  /** The space that new commands may use. */
   readonly commandBytes: number
-  /** For entries that must be written; term and vote have space of their own. */
+  /** The space for entries that must be written. It includes a reserve, but not the space kept for the hard state. */
   readonly entryBytes: number
 }
 
@@ -87,62 +98,75 @@ export interface RaftState {
   time: Time
   term: Term
   votedFor: NodeId | null
-  /** Term and vote that are durable. */
+  /** The hard state that is on disk. It lags behind `term` and `votedFor` until they have been written. */
   durable: HardState
   role: Role
   readonly log: Log
   commitIndex: Index
-  /** An earlier run knew the entries up to here as committed. They are applied only when a leader confirms it. */
+  /**
+   * Before its restart, this node knew that the entries up to here were committed. This serves to detect a leader with
+   * a different history. The entries are still applied only when a leader confirms that they are committed.
+   */
   readonly recordedCommitIndex: Index
   /**
    * Entries up to here were passed to the driver to be applied; snapshotIndex <= appliedIndex <= commitIndex.
    */
   appliedIndex: Index
   /**
-   * Cluster time at a reading of this node's monotonic clock; null when it has not heard from a leader since
-   * it started.
+   * Relates cluster time to this node's monotonic clock. Null until the node has heard from a leader since it started.
    */
   clock: Anchor | null
   /**
-   * Cluster time estimated by this node's wall clock, which tells how long the node was down; null when the disk
-   * had no mark.
+   * Cluster time as estimated at the start from the saved `wallMark`. The estimate uses the wall clock, because only
+   * that clock tells how long the node was down. Null if the disk had no mark.
    */
   wallEstimate: Anchor | null
   /**
-   * Offset between this node's wall clock and cluster time. Written to disk together with entries of the
-   * leader that it comes from.
+   * The offset between this node's wall clock and cluster time, as learned from a leader. It is written to disk
+   * together with that leader's entries.
    */
   wallMark: WallMark | undefined
   /** State of the generator that draws election timeouts. */
   random: number
   electionDeadlineMs: number
   /**
-   * When a message from a leader was last accepted: the protection of leaders, and leases, count from here
-   * (4.2.3).
+   * When this node last accepted a message from a leader. It refuses votes for a while after that, which protects a
+   * working leader and its lease (4.2.3).
    */
   leaderHeardAtMs: number
+  /** How recently this node's applied state was up to date with a leader. */
   contact: Contact
-  /** No vote before this time: after a restart, a node does not know which lease it had confirmed (6.4.1). */
+  /**
+   * The node does not vote before this time. Before its restart, it may have promised a leader a lease that is still
+   * running (6.4.1).
+   */
   votesFromMs: number
-  /** See `setAbstaining`. */
+  /** The node neither campaigns nor votes, except when a leader hands over its leadership. Set by `setAbstaining`. */
   abstains: boolean
+  /** The node does not campaign when its election timer runs out. Also set by `setAbstaining`. */
   staysFollower: boolean
-  /** Until then the leader is assumed to be dead, because the connection to it was lost. */
+  /** Until this time the leader is assumed to be dead, because the connection to it was lost. */
   leaderLostUntilMs: number
+  /** Numbers this node's pre-votes, the trial polls that it holds before a real election. */
   preVoteRound: number
   install: Install | null
+  /**
+   * The end of the log may lack entries that this node had acknowledged, for example after a power failure. The node
+   * neither votes nor campaigns until it has caught up with a leader.
+   */
   tailInDoubt: boolean
   /**
-   * The successor that this node told to take over before it stepped down. The transfer is settled when the
-   * next leader is known.
+   * The node to which this node was handing its leadership when it stepped down. It is remembered so that the result of
+   * the transfer can be reported once the next leader is known.
    */
   successor: NodeId | null
   /** This node was removed from the cluster, for good. */
   removal: Removal | null
+  /** Counts the ticks that were late by more than an election timeout, which means that this node was paused. */
   stallCount: number
   /**
-   * This node was last paused until then: no input for more than an election timeout, and its election timer had
-   * expired.
+   * When this node last resumed after a pause. A pause counts if no input came for more than an election timeout, and
+   * the election timer expired.
    */
   resumedAtMs: number
   /** Leases that expired while this node led. */
@@ -153,17 +177,21 @@ export interface RaftState {
   persistSequence: number
   /** The write in progress. */
   persisting: Persisting | null
-  /** The last write was refused for lack of space. */
+  /** Set if the last write was refused for lack of space. `hadMore` means that it was not limited to the hard state. */
   refusal: { readonly atMs: number; readonly hadMore: boolean } | null
   /** Free space on the disk. */
   room: Room
-  /** The log on disk must be dropped before anything else is written. */
+  /** If set, the next write to the log must first drop the log on disk, which then continues after this snapshot. */
   resetTo: SnapshotMeta | null
-  /** Followers for which entries are being read from the disk. Outlives roles and terms, as the reads do. */
+  /**
+   * The followers for which entries are being read back from the disk (read-back.ts). The set is not part of the
+   * leader's role, because a read can finish after the role or the term has changed.
+   */
   readonly readingFor: Set<NodeId>
   out: Out
   /** There was an input or a proposal since the last `takeReady`. */
   touched: boolean
+  /** What the driver was last told about the leadership, so that a `Ready` reports only changes. */
   reportedLeadership: Leadership
 }
 
@@ -182,7 +210,10 @@ export function emptyOut(): Out {
   }
 }
 
-/** In steps, since the log on disk may be long. */
+/**
+ * Builds the state of a starting node from the data on disk. It yields between steps, because the log may be long. As
+ * in Figure 3.1, `commitIndex` and `appliedIndex` are not restored. They start at the snapshot's index.
+ */
 export function* recoverRaft(
   config: RaftConfig,
   recovered: Recovered,
@@ -197,8 +228,9 @@ export function* recoverRaft(
   if (hardState.term < lastTerm) {
     throw new Error(`the log has an entry of term ${lastTerm}, but the saved term is ${hardState.term}`)
   }
-  // A received snapshot may have become durable before the term in which it arrived. No vote of that term can
-  // have been sent, since it would have been saved together with the term.
+  // The node may have crashed after it saved a received snapshot, but before it saved the term in which the snapshot
+  // arrived. It then starts in the snapshot's term, without a vote. It cannot have sent a vote in that term, because a
+  // vote is saved together with its term before it is sent.
   const isBehind = hardState.term < snapshot.term
   const { membership } = effectiveMembership(log)
   const alone = isSoleVoter(membership, config.id)

@@ -1,8 +1,12 @@
 /**
- * Releases the data of entries that are applied and on disk, and reads it back for a follower that is far behind.
+ * Keeps the Raft log from filling the memory. Once an entry is applied and on disk, its data is needed only for a
+ * follower that lags behind. So the data of older entries is "released": it is dropped from memory, while the entry's
+ * index, term and size stay. If a follower needs released entries, the leader reads them back from the disk.
  *
- * replication.ts requests a read in `Ready`, and the core gets the result as an input. Released entries are committed, so a result is
- * valid whatever has happened since the request; it is sent only if the follower still needs exactly these entries.
+ * This folder does no I/O itself. replication.ts asks for the read in a `Ready`, the list of work that the surrounding
+ * code carries out after each turn (one batch of inputs). The result comes back later, in `onEntriesRead`. Released
+ * entries are committed and so never change, which keeps the result valid whatever has happened since the request. It
+ * is sent only if the follower still needs exactly these entries.
  */
 import { bytesBetween, release, termAt } from './log.ts'
 import type { RaftState } from './raft.ts'
@@ -10,11 +14,12 @@ import { sendRead } from './replication.ts'
 import { compactLog } from './snapshot.ts'
 import type { Entry, Index, NodeId } from './types.ts'
 
-/** Once a turn: releases entries that are followed by at least `cacheBytes` of applied ones. */
+/** Releases each written entry that is followed by at least `cacheBytes` of applied entries. Called once a turn. */
 export function releaseApplied(raft: RaftState): void {
   const { log, appliedIndex, persisting } = raft
   const { cacheBytes = Infinity } = raft.config
-  // Not `durableIndex`: a received snapshot makes entries durable that still have to be written to the log.
+  // An entry can be read back only if it is in the log on disk. `durableIndex` does not tell that, because it also
+  // covers entries that are durable only as part of a received snapshot.
   const writtenIndex = Math.min(log.stagedIndex, persisting?.before?.stagedIndex ?? Infinity)
   const limit = Math.min(appliedIndex, writtenIndex)
   let through = log.releasedIndex
@@ -22,6 +27,7 @@ export function releaseApplied(raft: RaftState): void {
   release(log, through)
 }
 
+/** Handles the entries that were read back for the follower `to`. The list is empty if the read has failed. */
 export function onEntriesRead(raft: RaftState, to: NodeId, from: Index, entries: readonly Entry[]): void {
   const { log, role } = raft
   raft.readingFor.delete(to)
@@ -29,7 +35,8 @@ export function onEntriesRead(raft: RaftState, to: NodeId, from: Index, entries:
   if (isIntact(raft, from, entries)) {
     if (role.kind === 'leader' && role.peers.has(to)) sendRead(raft, role, role.peers.get(to)!, entries)
   } else if (from <= log.snapshot.index) {
-    // The follower gets the snapshot instead. Until one covers the entries, they are requested again.
+    // The read has failed, but the snapshot covers the entry `from`. Compact the log, so that the follower gets the
+    // snapshot instead. As long as no snapshot covers that entry, the read is simply requested again.
     compactLog(raft, log.snapshot.index)
   }
 }

@@ -1,14 +1,24 @@
 /**
- * Reads without an entry in the log (6.4): rounds of heartbeats, ReadIndex, and the leader's lease (6.4.1).
+ * Lets a leader answer linearizable reads (which see every write that finished before they began) without adding an
+ * entry to the log. The danger is that another node has become leader unnoticed, so that this node's state is stale.
+ * There are two ways to rule that out. Numbers such as 6.4 are sections of the Raft thesis, and marks such as H26 refer
+ * to docs/internals/hazards.md.
  *
- * A round is identified by (term, counter): the term is in every message and must match exactly, and the
- * counter restarts with each leader. A response confirms its own round and earlier ones, never a later one
- * (H26). All reads of a turn share a round; each keeps the commitIndex of its own arrival (H27).
+ * The first way is ReadIndex (6.4). The leader notes its commit index when a read arrives (H27), and then sends a round
+ * of heartbeats, one to each follower. The round is confirmed when a quorum has responded. The read may then be
+ * answered once the noted index is applied. All reads that arrive in one turn (one batch of inputs) share a round.
  *
- * The lease starts at the clock reading before the confirmed round was sent, and ends before any quorum can
- * vote for another node. Each response says for how long the voter grants no votes; the voter adds driftMs to
- * that. So the lease is never longer than a quorum of the voters has promised, whatever this node's own
- * config says.
+ * Each leader numbers its rounds from 1, and a response counts only if its term matches exactly. A response to round 7
+ * confirms round 7 and all earlier rounds, but never round 8 (H26).
+ *
+ * The second way is the lease (6.4.1). In each response, a voter promises to grant no votes for some time. While the
+ * promises of a quorum hold, no other leader can be elected, so `leaseRead` needs no messages. The lease counts from
+ * just before the confirmed round was sent. If a round is sent at 1000 ms and a quorum promises 400 ms, the lease ends
+ * at 1400 ms, however late the responses arrive. A voter waits `driftMs` longer than it has promised, to allow for
+ * clock drift. The lease is never longer than a quorum has promised, whatever the leader's own config says.
+ *
+ * A leader uses neither way until it is "established", which means that an entry of its own term is committed. Before
+ * that, it does not know how much of its log is committed.
  */
 import { clusterTimeNow } from './clock.ts'
 import { effectiveMembership, termAt } from './log.ts'
@@ -23,9 +33,10 @@ import { isEstablished, leaderOf, countLapse } from './role.ts'
 import type { Leader } from './role.ts'
 import type { EntryId, Index, NodeId, Time } from './types.ts'
 
-/** Limit of unconfirmed rounds. Reads that arrive beyond it wait for the next heartbeat. */
+/** While this many rounds are unconfirmed, reads start no further round. They can still join the next heartbeat. */
 const ROUNDS_MAX = 64
 
+/** Queues a read on the leader. Any other node refuses it, and names the leader if it knows one. */
 export function read(raft: RaftState, id: number): void {
   if (raft.role.kind !== 'leader') {
     raft.out.refusedReads.push({ id, leader: leaderOf(raft) })
@@ -35,9 +46,7 @@ export function read(raft: RaftState, id: number): void {
   raft.role.reads.push({ id, index, clusterTime: clusterTimeNow(raft, raft.time), round: null })
 }
 
-/**
- * Once a turn, when an entry of this term is committed: starts one round for all reads that have none yet.
- */
+/** Starts one round for all reads that have none yet, if the leader is established. Called once a turn. */
 export function confirmReads(raft: RaftState, leader: Leader): void {
   if (!isEstablished(raft)) return
   const waiting = leader.reads.at(-1)
@@ -59,6 +68,7 @@ export function beginRound(raft: RaftState, leader: Leader): void {
   settleRounds(raft, leader)
 }
 
+/** Assigns the new round to the reads that have none. They are at the end of the queue. */
 function joinRound(raft: RaftState, leader: Leader): void {
   for (let i = leader.reads.length - 1; i >= 0 && leader.reads[i]!.round === null; i--) {
     const pending = leader.reads[i]!
@@ -67,6 +77,11 @@ function joinRound(raft: RaftState, leader: Leader): void {
   }
 }
 
+/**
+ * Sends an AppendEntries without entries. If the leader is still probing (searching for the point where the two logs
+ * agree), the heartbeat repeats the probe's question. If entries are in flight, `mark` records how far they go, so that
+ * the response reveals whether they were lost.
+ */
 function sendHeartbeat(raft: RaftState, leader: Leader, peer: Peer): void {
   const { progress } = peer
   const prev = progress.kind === 'probe' ? entryBefore(raft, progress.nextIndex) : provenEntry(raft, peer)
@@ -88,7 +103,8 @@ function sendHeartbeat(raft: RaftState, leader: Leader, peer: Peer): void {
 }
 
 /**
- * The entry that a message starting at `nextIndex` names as the preceding one; 0 and 0 when it is compacted.
+ * Returns the index and term of the entry before `nextIndex`, for a message's `prevIndex` and `prevTerm`. Both are 0 if
+ * that entry has been compacted away.
  */
 export function entryBefore(raft: RaftState, nextIndex: Index): EntryId {
   const term = termAt(raft.log, nextIndex - 1)
@@ -96,14 +112,14 @@ export function entryBefore(raft: RaftState, nextIndex: Index): EntryId {
 }
 
 /**
- * The last entry that the follower is known to have: a message that names it lets the follower commit up to
- * it.
+ * Returns the last entry that the follower is known to have. A message that names it as the preceding entry lets the
+ * follower advance its commit index as far as that entry.
  */
 export function provenEntry(raft: RaftState, peer: Peer): EntryId {
   return entryBefore(raft, peer.matchIndex + 1)
 }
 
-/** A follower has responded to a round of this term. */
+/** Records a follower's response to a round of this term, together with its promise not to vote. */
 export function answerRound(
   raft: RaftState,
   leader: Leader,
@@ -117,8 +133,8 @@ export function answerRound(
 }
 
 /**
- * Renews the lease and answers reads up to the round that a quorum (of both halves of a joint membership) has
- * confirmed.
+ * Finds the newest round that a quorum has confirmed, renews the lease from it, and answers the reads up to that round.
+ * During a joint change of membership, this takes a quorum of both the old and the new voters.
  */
 function settleRounds(raft: RaftState, leader: Leader): void {
   const ackedRound = (id: NodeId) =>
@@ -131,7 +147,10 @@ function settleRounds(raft: RaftState, leader: Leader): void {
   for (const { id, index, clusterTime } of done) raft.out.reads.push({ id, index: index!, clusterTime })
 }
 
-/** The promise in a response to a later round counts, too: it lasts even longer. */
+/**
+ * Starts the lease at `time`, the clock reading from just before `round` was sent. If a follower has already responded
+ * to a later round, that promise counts too, because it began later still.
+ */
 function takeLease(raft: RaftState, leader: Leader, { round, time }: Leader['samples'][number]): void {
   const promiseMs = (id: NodeId) => {
     if (id === raft.config.id) return raft.config.leaseMs
@@ -150,7 +169,10 @@ function takeLease(raft: RaftState, leader: Leader, { round, time }: Leader['sam
 export const wallClockJumpMs = (from: Time, to: Time): number =>
   to.wallMs - from.wallMs - (to.monotonicMs - from.monotonicMs)
 
-/** This node was paused: messages sent before the pause prove nothing about the present (H08, H28). */
+/**
+ * Gives up the lease, and prevents the rounds in flight from renewing it. Called when this node was paused or its wall
+ * clock jumped, because messages that were sent before then prove nothing about the present (H08, H28).
+ */
 export function voidLease(raft: RaftState, leader: Leader): void {
   countLapse(raft, leader)
   leader.leaseFrom = null
@@ -158,8 +180,9 @@ export function voidLease(raft: RaftState, leader: Leader): void {
 }
 
 /**
- * The index at which a read is linearizable at `time`, given bounded clock drift; undefined without a lease.
- * To be called again just before the answer is sent.
+ * Returns the index at which a read is linearizable at `time`, provided that clock drift is bounded. Returns undefined
+ * if this node holds no lease. The only voter of a cluster needs none. Call this again just before the answer is sent,
+ * because the lease may have ended meanwhile.
  */
 export function leaseRead(raft: RaftState, time: Time): Index | undefined {
   const { role, config } = raft

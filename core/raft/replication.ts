@@ -1,9 +1,21 @@
 /**
- * The leader's side of replication (3.5), and commitment (3.6.2).
+ * The leader's side of log replication: it appends new entries, sends them to the followers, and commits them once a
+ * quorum has them on disk. Numbers such as 3.5 are sections of the Raft thesis, and marks such as H12 refer to
+ * docs/internals/hazards.md.
  *
- * Proposals are not sent at once: once a turn each follower gets what its progress allows, so that the
- * entries of a turn travel together. Entries are sent while the leader's own disk is still writing them
- * (10.2.1). The leader's own copy counts only up to its durable index, like that of every other voter (H12).
+ * A new entry is not sent at once. `takeReady` calls `replicate` at the end of each turn (one batch of inputs and
+ * proposals), so the entries of a turn travel together. They are sent while the leader's own disk is still writing them
+ * (10.2.1). That is safe because the leader, like every other voter, counts towards a quorum only with the entries that
+ * are durable on its disk (H12).
+ *
+ * What a follower is sent (3.5) depends on the kind of its `progress`:
+ * - probe: The leader is searching for the point where the two logs agree, with one message at a time.
+ * - replicate: The logs agree. Entries are sent without waiting for responses, up to a limit called the window.
+ * - snapshot: The follower needs entries that were compacted away, so snapshot.ts sends it a snapshot.
+ *
+ * The log's base is the last entry that was compacted away. An entry is "released" if its data is only on disk, and has
+ * to be read back before it can be sent (read-back.ts). "Room" is the free disk space that followers report in their
+ * responses.
  */
 import { assert } from '../base/assert.ts'
 import { clusterTimeNow } from './clock.ts'
@@ -33,7 +45,7 @@ import type { Entry, EntryId, EntryKind, Index, Membership, NodeId } from './typ
 /** Most entries in flight to one follower, whatever their size. */
 const INFLIGHT_ENTRIES_MAX = 4096
 
-/** Approximate bytes in flight to a follower without free space. */
+/** The window for a follower whose disk is full, in approximate bytes. */
 const FULL_WINDOW_BYTES = 64 * 1024
 
 interface Content {
@@ -55,8 +67,9 @@ export function appendOwn(raft: RaftState, leader: Leader, contents: readonly Co
   append(log, entries)
   leader.quiet.isUsed = true
   if (entries.some((entry) => entry.membership !== undefined)) {
-    // The new voters have promised nothing yet, or less: the lease starts anew with the next round that they
-    // confirm.
+    // Give up the lease, which lets the leader answer reads without asking the voters (read.ts). It rests on promises
+    // of the old voters, and the new voters may have promised less or nothing. The next round of heartbeats that they
+    // confirm starts a new lease.
     leader.leaseFrom = null
     addNewPeers(raft, leader)
   }
@@ -92,8 +105,8 @@ export function replicate(raft: RaftState, leader: Leader): void {
 
 function stream(raft: RaftState, leader: Leader, peer: Peer, progress: Replicate): void {
   const { log, config } = raft
-  // A follower without free space gets only enough entries to show when it has space again; an expiry uses
-  // the reserve of its disk.
+  // A follower with a full disk gets only a small window, which is enough to show when it has space again. It may also
+  // still be able to write an entry that expires keys, because its disk keeps a reserve for such entries.
   const windowBytes = peer.room.bytes > 0 ? config.inflightBytes : FULL_WINDOW_BYTES
   const hasWindow = () =>
     bytesBetween(log, peer.matchIndex, progress.nextIndex - 1) < windowBytes &&
@@ -101,7 +114,7 @@ function stream(raft: RaftState, leader: Leader, peer: Peer, progress: Replicate
   while (progress.nextIndex <= lastIndex(log) && hasWindow()) {
     if (!sendNext(raft, leader, peer, progress)) break
   }
-  // An idle follower has no other way to learn that its entries are committed.
+  // If no entries have carried the new commit index, send an empty message to tell the follower what is committed.
   if (peer.sentCommitIndex < Math.min(raft.commitIndex, peer.matchIndex)) {
     sendAppend(raft, leader, peer, provenEntry(raft, peer), [])
   }
@@ -117,7 +130,7 @@ function sendNext(raft: RaftState, leader: Leader, peer: Peer, progress: Probe |
   return !isReleased
 }
 
-/** Requests one message of released entries, unless a read for this follower is in progress. */
+/** Asks for as many released entries as fit into one message, unless a read for this follower is in progress. */
 function requestEntries(raft: RaftState, to: NodeId, from: Index): void {
   const { log, config, readingFor } = raft
   if (readingFor.has(to)) return
@@ -170,7 +183,10 @@ function sendAppend(
   })
 }
 
-/** A response from a follower in this term. */
+/**
+ * Handles a follower's response in this term. Its `matchIndex` says how much is durable, and counts for commitment. Its
+ * `receivedIndex` says how much has arrived, and decides what is sent next.
+ */
 export function onAppendEntriesResult(
   raft: RaftState,
   leader: Leader,
@@ -194,22 +210,25 @@ export function onAppendEntriesResult(
   answerRound(raft, leader, peer, message)
 }
 
-/** Free space for new commands on the peer's disk, behind everything in this leader's log. */
+/** Returns the room for new commands that the peer will have left once it has written all of this leader's log. */
 export function roomOf(raft: RaftState, { room }: Peer): number {
   if (room.bytes === ROOM_MAX_BYTES) return Infinity
   return room.bytes - bytesBetween(raft.log, room.index, lastIndex(raft.log))
 }
 
 /**
- * Free space for new commands on the disks of a quorum, in bytes, without this node's own disk; Infinity if
- * it does not lead.
+ * Returns how many bytes of new commands a quorum has room for. This node's own disk counts as unlimited here. Returns
+ * Infinity if this node does not lead.
  */
 export function quorumRoomBytes(raft: RaftState): number {
   const { role } = raft
   return role.kind === 'leader' && isRoomLimited(role) ? limitedRoom(raft, role) : Infinity
 }
 
-/** Whether a follower has reported a limit. Called for each proposal, so it creates no closure, unlike `limitedRoom`. */
+/**
+ * Whether any follower has reported limited room. This runs for each proposal, so it is kept apart from `limitedRoom`,
+ * which allocates a closure.
+ */
 function isRoomLimited({ peers }: Leader): boolean {
   if (peers.size === 0) return false
   for (const { room } of peers.values()) if (room.bytes !== ROOM_MAX_BYTES) return true
@@ -225,23 +244,27 @@ function limitedRoom(raft: RaftState, { peers }: Leader): number {
   return quorumValue(effectiveMembership(raft.log).membership, room)
 }
 
-/** The last index at which this log can agree with that of a follower that suggested (index, term). */
+/**
+ * Returns the last index at which this log can agree with that of a follower that has refused entries. The hint is the
+ * follower's own last entry that might match.
+ */
 function lastCommonIndex(raft: RaftState, hintIndex: Index, hintTerm: number): Index {
   const ours = lastAtOrBefore(raft.log, hintIndex, hintTerm)
-  // Compacted entries are committed: the logs agree somewhere below the base, and the follower needs the
-  // snapshot.
+  // Index 0 means that no entry in memory can match. The logs can then agree only below the base, so return an index
+  // there, which leads to a snapshot for the follower.
   return ours.index === 0 ? Math.min(hintIndex, raft.log.base.index - 1) : ours.index
 }
 
-/** The log reaches back to the follower's last matching entry, so it no longer needs a snapshot. */
+/** Ends a snapshot transfer if the log still has all entries that the follower lacks. */
 export function resumeFromLog(raft: RaftState, peer: Peer): void {
   if (peer.progress.kind !== 'snapshot' || peer.matchIndex < raft.log.base.index) return
   becomeProbe(peer, peer.matchIndex + 1)
 }
 
 /**
- * 3.6.2: an entry of this term is committed when it is durable on a quorum. This also commits all earlier
- * entries, which are never committed by counting (Figure 3.7, H13).
+ * Commits the newest entry that is durable on a quorum, if it is of this term (3.6.2). That commits all earlier entries
+ * too. An entry of an earlier term is never committed by counting its copies, because another leader could still
+ * overwrite it (Figure 3.7, H13).
  */
 export function advanceCommit(raft: RaftState, leader: Leader): void {
   const { log, config } = raft

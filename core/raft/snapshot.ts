@@ -1,11 +1,19 @@
 /**
- * Snapshots (chapter 5): log compaction, and InstallSnapshot in chunks (Figure 5.3).
+ * Keeps the Raft log from growing forever, and helps followers that have fallen too far behind. A snapshot is a copy of
+ * the state machine at one index of the log. Once it is on disk, the entries up to that index can be dropped
+ * ("compacted"). A follower that needs dropped entries is sent the snapshot instead. This file has three parts:
+ * compaction, the leader's side of such a transfer, and the follower's side.
  *
- * The core requests reads and writes of snapshots in `Ready`, and gets the results as inputs. The leader
- * keeps a window of chunks in flight; the follower acknowledges what it has written. Lost data is sent again
- * from the follower's offset, so a transfer resumes where it stopped, even if its sender leads again in a
- * later term. Another leader starts from the beginning: the snapshots of two nodes at the same index hold the
- * same state, but their frame boundaries depend on what was written while they were taken.
+ * This folder does no I/O itself. It asks for reads and writes through `raft.out`, which the surrounding code takes
+ * after each turn (one batch of inputs). The results come back as inputs, such as `onChunkRead` and `onChunkWritten`.
+ *
+ * A snapshot travels in chunks. The leader sends a limited number of bytes ahead (the window), and the follower reports
+ * the offset up to which it has written. Lost chunks are sent again from the follower's offset. So a transfer resumes
+ * where it stopped, even if its sender loses the leadership and regains it in a later term. A different leader has to
+ * start from the beginning, because two nodes' snapshots of the same index hold the same state but not the same bytes.
+ * Their division into frames depends on what was written while they were taken.
+ *
+ * See chapter 5 and Figure 5.3 of the Raft thesis. Marks such as H10 refer to docs/internals/hazards.md.
  */
 import { assert } from '../base/assert.ts'
 import { clusterTimeNow } from './clock.ts'
@@ -29,16 +37,16 @@ import { advanceCommit, resumeFromLog } from './replication.ts'
 import type { Follower, Leader } from './role.ts'
 import type { EntryId, Index, NodeId, SnapshotMeta } from './types.ts'
 
-/** Small enough that a heartbeat behind one is not late on a slow link (H10). */
+/** Small enough that a heartbeat that is queued behind a chunk still arrives in time on a slow link (H10). */
 const CHUNK_BYTES = 64 * 1024
 /** Most bytes sent to one follower and not yet written there. */
 const WINDOW_BYTES = 16 * CHUNK_BYTES
-/** Factor by which more than `retainBytes` is kept for a follower that responds and still needs it. */
+/** For a follower that responds and still needs old entries, the leader keeps up to this many times `retainBytes`. */
 const RETAIN_FACTOR = 4
 
 // ------------------------------------------------------------------------------------ compaction
 
-/** Metadata for a snapshot of the machine at `index` (5.1, H52). */
+/** Returns the metadata for a snapshot of the state machine at `index` (5.1, H52). */
 export function snapshotMeta(raft: RaftState, index: Index): SnapshotMeta {
   const { log } = raft
   assert(index >= log.snapshot.index && index <= raft.appliedIndex, `no snapshot can be taken at ${index}`)
@@ -47,6 +55,7 @@ export function snapshotMeta(raft: RaftState, index: Index): SnapshotMeta {
   return { index, term, clusterTime, wallTime, membership: membershipAt(log, index) }
 }
 
+/** Records that a snapshot is durable, and compacts the log. See `compactLog` for `dropThrough` and `keepAfter`. */
 export function onSnapshotTaken(
   raft: RaftState,
   meta: SnapshotMeta,
@@ -60,8 +69,8 @@ export function onSnapshotTaken(
 }
 
 /**
- * Index of the oldest snapshot that a responding follower is receiving; Infinity if there is none. The follower needs the
- * entries after it: if they were dropped during each transfer, it would never catch up.
+ * Returns the index of the oldest snapshot that a responding follower is receiving, or Infinity if there is none. The
+ * follower will need the entries after that index. If they were dropped during each transfer, it would never catch up.
  */
 function oldestTransfer({ config, role, time }: RaftState): Index {
   if (role.kind !== 'leader') return Infinity
@@ -73,6 +82,13 @@ function oldestTransfer({ config, role, time }: RaftState): Index {
   return oldest
 }
 
+/**
+ * Drops old entries that the snapshot covers, but keeps some for slow followers (see `compactionTarget`). Entries that
+ * have not been handed to the disk yet always stay.
+ *
+ * @param dropThrough entries up to here are dropped even if a follower needs them.
+ * @param keepAfter entries up to here are kept only if a responding follower needs them.
+ */
 export function compactLog(raft: RaftState, dropThrough: Index = 0, keepAfter: Index = 0): void {
   const { log } = raft
   const target = Math.min(Math.max(compactionTarget(raft, keepAfter), dropThrough), log.stagedIndex)
@@ -82,8 +98,9 @@ export function compactLog(raft: RaftState, dropThrough: Index = 0, keepAfter: I
 }
 
 /**
- * Keeps `retainBytes` of entries below the snapshot's index, but none up to `keepAfter`; and more for followers that are only
- * a little behind.
+ * Returns the index up to which the log should be compacted. Normally the last `retainBytes` of entries before the
+ * snapshot stay, except for those up to `keepAfter`. A leader keeps more if a responding follower still needs them, but
+ * at most `RETAIN_FACTOR` times `retainBytes`.
  */
 function compactionTarget(raft: RaftState, keepAfter: Index): Index {
   const { log, config, role, time } = raft
@@ -101,8 +118,8 @@ function compactionTarget(raft: RaftState, keepAfter: Index): Index {
 }
 
 /**
- * The first index from which at most `bytes` lead up to the snapshot. A binary search, since sizes are
- * cumulative.
+ * Returns the lowest index for which the entries after it, up to the snapshot, take at most `bytes`. A binary search
+ * works because the log keeps a running total of the sizes.
  */
 function indexBytesBehind({ log }: RaftState, bytes: number): Index {
   let low = log.base.index
@@ -157,8 +174,9 @@ export function onChunkRead(raft: RaftState, chunk: ChunkRead): void {
 }
 
 /**
- * Starts again with the newest snapshot. If that is the one that failed, waits for `rewindStalled`: a store may fail
- * immediately. A newer one is read at once, before it is replaced in turn.
+ * Restarts a transfer with the newest snapshot, after a chunk could not be read. If there is a newer snapshot, it is
+ * read at once, before it is replaced in turn. Otherwise the same read might fail again immediately, in a tight loop.
+ * So `reading` stays set, which pauses the transfer until `rewindStalled` clears it.
  */
 export function onReadFailed(raft: RaftState, to: NodeId, index: Index): void {
   if (transferTo(raft, to, index) === undefined) return
@@ -173,8 +191,8 @@ function transferTo(raft: RaftState, to: NodeId, index: Index): Snapshot | undef
 }
 
 /**
- * The follower responds to heartbeats, but its offset has not moved for an election timeout: something was
- * lost.
+ * Resends from the last acknowledged offset if that offset has not moved for an election timeout. This is called when
+ * the follower responds, so the follower is alive, and something must have been lost.
  */
 export function rewindStalled(raft: RaftState, peer: Peer): void {
   const { progress } = peer
@@ -209,8 +227,8 @@ export function onInstallSnapshotResult(
 }
 
 function moveOffset(progress: Snapshot, { offset, gap }: InstallSnapshotResult, nowMs: number): void {
-  // A chunk is missing; or the follower has more than was sent in this term, because this node has led
-  // before.
+  // Continue from the follower's offset if it has missed a chunk. Do the same if it has more than was sent in this
+  // term, which happens if this node began the transfer in an earlier term.
   if (gap || offset > progress.sentOffset) continueFrom(progress, offset, nowMs)
   if (offset <= progress.ackedOffset) return
   progress.ackedOffset = offset
@@ -219,6 +237,10 @@ function moveOffset(progress: Snapshot, { offset, gap }: InstallSnapshotResult, 
 
 // ------------------------------------------------------------------------------- the follower's side
 
+/**
+ * Handles one chunk from the leader. A chunk at the expected offset is passed on to be written. If it is out of order,
+ * the leader is told this node's offset, and whether chunks are missing (`gap`).
+ */
 export function onInstallSnapshot(raft: RaftState, from: NodeId, message: InstallSnapshot): void {
   const role = followLeader(raft, from, message)
   const { meta, offset, data, done, termStarts = [] } = message
@@ -240,13 +262,15 @@ export function onInstallSnapshot(raft: RaftState, from: NodeId, message: Instal
 
 const idOf = ({ index, term }: EntryId): EntryId => ({ index, term })
 
+/** Only the first chunk carries the whole metadata. Later chunks name the snapshot by its index and term. */
 const isWhole = (meta: SnapshotMeta | EntryId): meta is SnapshotMeta => Object.hasOwn(meta, 'membership')
 
 const isSame = (a: EntryId, b: EntryId) => a.index === b.index && a.term === b.term
 
 /**
- * Everything committed here is in the leader's log, so an older snapshot is never installed; but the leader
- * gets an answer (H48).
+ * Answers a snapshot that ends at or below this node's commit index. Such a snapshot is never installed, but the leader
+ * must learn that it can stop sending (H48). Everything committed here is also in the leader's log, so the answer may
+ * report that the logs match up to the commit index, as far as that is durable.
  */
 function reportNotNeeded(raft: RaftState, role: Follower, index: Index): void {
   role.receivedIndex = Math.max(role.receivedIndex, raft.commitIndex)
@@ -261,7 +285,7 @@ function sendProgress(raft: RaftState, to: NodeId, snapshotIndex: Index, offset:
   send(raft, to, { type: 'installSnapshotResult', term, snapshotIndex, offset, gap, matchIndex })
 }
 
-/** Whether the sender of this snapshot leads, in this term or again, and expects progress reports. */
+/** Whether the sender of this snapshot is the current leader, and so expects progress reports. */
 function isAwaited(raft: RaftState, install: Install): boolean {
   return raft.role.kind === 'follower' && raft.role.leader === install.from
 }
@@ -280,25 +304,30 @@ export function onSnapshotRejected(raft: RaftState, index: Index): void {
   if (isAwaited(raft, install)) sendProgress(raft, install.from, index, 0, true)
 }
 
-/** The snapshot is complete and durable. What follows depends only on our log, not on the current leader. */
+/**
+ * Installs a received snapshot that is now complete and durable. A snapshot holds only committed state, so this does
+ * not depend on whether its sender is still the leader.
+ */
 export function onSnapshotReceived(raft: RaftState, index: Index): void {
   const { install } = raft
   if (install?.meta.index !== index || !install.finishing) return
   raft.install = null
-  // Entries that are committed by now may not be applied yet, and are about to be dropped.
+  // The log may have caught up during the transfer. Compare with the applied index, not the commit index: compaction
+  // may drop the entries up to the snapshot, so any that are not applied yet must take effect through the snapshot.
   if (index > raft.appliedIndex) installSnapshot(raft, install)
   else onSnapshotTaken(raft, install.meta)
   const { role } = raft
   if (role.kind !== 'follower' || role.leader === null) return
-  // Committed, so it is in the log of the current leader.
+  // The snapshot's entries are committed, so the current leader has them too, whoever sent the snapshot.
   role.receivedIndex = Math.max(role.receivedIndex, index)
   sendProgress(raft, role.leader, index, install.offset, false)
   sendOwedResult(raft, role)
 }
 
 /**
- * Figure 5.3, 6 to 8: "If existing log entry has same index and term as lastIndex and lastTerm, discard log up
- * through lastIndex (but retain any following entries) and reply. Discard the entire log. Reset state machine"
+ * Makes the snapshot this node's state (Figure 5.3, steps 6 to 8). If the log has the snapshot's last entry, the
+ * entries after it are kept. Otherwise the whole log is dropped. In both cases `out.installed` tells the surrounding
+ * code to replace the state machine.
  */
 function installSnapshot(raft: RaftState, { meta, termStarts }: Install): void {
   if (termAt(raft.log, meta.index) === meta.term) {

@@ -1,13 +1,23 @@
 /**
- * Ends open streams whose callers would be refused now. A token can expire, and a node can lose its leader, without any
- * change of the state, so one timer authorizes all streams again at an interval. It runs only while a stream is open.
+ * Ends an open stream, such as a watch, when its caller loses the right to it. A call is authorized when it begins, but
+ * a stream can stay open for days.
+ *
+ * Reacting to changes of the stored state would not be enough, because a token can expire, and a node can lose its
+ * leader, without any such change. So one timer authorizes all open streams again every `RECHECK_MS`. It does so
+ * through `Admission`, which runs the plugins' `authorize` hooks. The timer runs only while a stream is being
+ * monitored.
+ *
+ * The code that opens a stream calls `start`, and passes the `Admitted` that the first authorization returned.
  */
 import { ConcordError } from '../errors.ts'
 import type { CallRequest } from '../api/hook-events.ts'
 import type { Clock, Timer } from '../ports.ts'
 import type { Admission, Admitted } from './admission.ts'
 
-/** Two checks fit into a second, with time to spare for a busy event loop. */
+/**
+ * The interval between checks. A retryable refusal ends a stream only at the second check in a row. Two checks fit into
+ * a second, with time to spare for a busy event loop.
+ */
 export const RECHECK_MS = 300
 
 export interface MonitoredStream {
@@ -15,9 +25,9 @@ export interface MonitoredStream {
   end(error: unknown): void
 }
 
-/** The entry of one stream in the monitor. */
+/** The handle through which a stream's owner controls its monitoring. */
 export interface Monitoring {
-  /** Adds an authorization on which the stream depends. */
+  /** Adds an authorized call to be checked again. The stream ends if any of its calls is refused. */
   add(admitted: Admitted): void
   /** Must be called when the stream has ended. */
   stop(): void
@@ -42,7 +52,9 @@ export class AccessMonitor {
   #timer: Timer | undefined
   #isClosed = false
 
-  /** @param nodeRefusal for a node that may begin to refuse all callers: returns the error once it does. */
+  /**
+   * @param nodeRefusal is given if the node may begin to refuse all callers. It returns the error once the node does.
+   */
   constructor(clock: Clock, admission: Admission, nodeRefusal?: () => Error | undefined) {
     this.#clock = clock
     this.#admission = admission
@@ -67,10 +79,10 @@ export class AccessMonitor {
     for (const monitored of this.#all) this.#remove(monitored)
   }
 
-  /** Separate from `start`, so that the closures cannot reference the stream. */
+  /** Separate from `start`, so that these closures cannot keep the stream from being garbage-collected. */
   #monitoringOf(monitored: Monitored): Monitoring {
     return {
-      // Plugins may cache what they derive from frozen options, such as the hash of the token.
+      // Freeze the options, so that a plugin can cache what it derives from them, such as the hash of the token.
       add: ({ request }) =>
         void monitored.requests.push({ ...request, options: Object.freeze({ ...request.options }) }),
       stop: () => this.#remove(monitored),
@@ -100,7 +112,7 @@ export class AccessMonitor {
       for (const request of monitored.requests) this.#admission.reauthorize(request)
       monitored.hasFailed = false
     } catch (error) {
-      // A retryable refusal may be over by the next check, as during an election.
+      // Tolerate one retryable refusal, because it may be over by the next check, as during an election.
       if (!monitored.hasFailed && ConcordError.is(error) && error.retryable) {
         monitored.hasFailed = true
         return

@@ -1,6 +1,23 @@
 /**
- * Admits calls: runs the taps of plugins that authorize calls, and that rewrite the values of writes and reads.
- * The fast paths skip it when `hasNoWriteTaps` or `hasNoReadTaps` is set.
+ * Decides whether a call of the store may run ("admits" it), and lets plugins rewrite the values that it writes and
+ * reads. Core has no access rules of its own. It runs the functions that plugins have registered on the hooks
+ * `authorize`, `write` and `read`. Such a function is called a tap. The store's reads and writes and the operations of
+ * plugins come through here. Fast paths skip the taps when `hasNoWriteTaps` or `hasNoReadTaps` is set.
+ *
+ * The difficulty is that a tap decides by this node's state (its state machine, or "machine"), which may lag behind the
+ * cluster. So an `authorize` tap names, in `decidedBy`, the key on which it based its decision, such as the record of a
+ * token. That key is in the plugin's space, a set of keys that is separate from the users' keys. The key together with
+ * its current revision is the call's "rights revision".
+ *
+ * - The state may allow too much. So a write carries its rights revision in the header of its command. If the token's
+ *   record had revision 7 at the admission and has 9 when the command is applied, the write is refused and authorized
+ *   again. A linearizable read calls `recheck` once the state is known to be current.
+ * - The state may allow too little, for example if the token was just created on another node. `admitOrRefresh` then
+ *   waits for a current state, and tries again.
+ *
+ * `log.readPoint` is what waits until the state is current. The "actor" is the caller's name, as set by a tap. A
+ * "stall" is a pause of this process, after which the node cannot tell at first whether it is still in contact with a
+ * leader.
  */
 import { PostponedWrites } from './write/postponed-writes.ts'
 import { Writer } from '../codec/bytes.ts'
@@ -39,10 +56,13 @@ const HELD_BYTES = 64 * 1024 * 1024
 /** At most this many headers are cached, one for each actor. */
 const MAX_HEADERS = 1000
 
-/** Operators need these calls on a node that cannot replay its log, because it finds no leader. They reveal no keys or values. */
+/**
+ * These calls are allowed even before a restarted node has replayed its log. Operators need them when the replay is
+ * stuck because the node finds no leader. They reveal no keys or values.
+ */
 const NODE_STATUS_CALLS: ReadonlySet<string> = new Set(['status', 'members'])
 
-/** An admitted call, and the rights revision that admitted it, for the command that results. */
+/** An admitted call with its rights revision. `rights` is undefined if no stored record stands behind the decision. */
 export interface Admitted {
   readonly request: CallRequest
   readonly rights: RightsRevision | undefined
@@ -51,23 +71,25 @@ export interface Admitted {
 export class Admission {
   readonly #hooks: Hooks
   readonly #machine: () => Machine
-  /** See `ReplicatedLog.replay`. */
+  /** Tells how far the node is with applying its log again after a restart. */
   readonly replay: ReplicatedLog['replay']
-  /** Refusals that are based on the applied state: a more recent state may lead to another decision. */
+  /** The errors of refusals that were based on this node's state. A more recent state may lead to another decision. */
   readonly #stateRefusals = new WeakSet<object>()
   /** A plugin taps `authorize`. */
   readonly authorizes: boolean
   /** No plugin taps `authorize` or `write`. Known once the hooks are sealed. */
   readonly hasNoWriteTaps: boolean
-  /** The order of writes that are not ready yet. */
+  /** Keeps the order of writes that cannot be proposed at once, for example because they wait for a `write` tap. */
   readonly postponedWrites: PostponedWrites
-  /** The order of writes that were admitted by rights that may change. */
+  /** Keeps later writes from overtaking a write that has to be authorized again because its rights have changed. */
   readonly rightsOrder: RightsOrder
-  /** Reused to encode commands without a header. */
+  /** A buffer that is reused to encode commands. */
   readonly scratch = new Writer()
   /** A plugin taps `write`. */
   readonly hasWriteHooks: boolean
-  /** Undefined unless a plugin taps `read`. */
+  /**
+   * Refuses writes, such as increments, that cannot work on a value that taps transform. Set if a plugin taps `read`.
+   */
   readonly #transformed: TransformedWrites | undefined
   /** A plugin taps `trace`. */
   readonly #traces: boolean
@@ -81,15 +103,15 @@ export class Admission {
   readonly hasNoReadTaps: boolean
   /** No plugin taps `authorize`, `write` or `read`. */
   readonly hasNoTaps: boolean
-  /** The latest rights revision, and the revision of the store for which it was made: most calls between two changes share it. */
+  /** Caches the last result of `#rightsNow`. Most calls between two changes of the store can reuse it. */
   #latest: Latest | undefined
-  /** Headers by actor, for one rights revision. */
+  /** The cache of `headerOf`, by actor. All its headers have the rights revision `#headersUnder`. */
   readonly #headers = new Map<string | undefined, Header>()
   #headersUnder: RightsRevision | undefined
 
   /**
-   * @param machine this node's applied state, as it is now.
-   * @param limitBytes bound of the memory of writes that wait here, and, separately, of those that wait for their turn.
+   * @param machine returns this node's current state machine.
+   * @param limitBytes bounds the memory of the writes that wait in `postponedWrites`, and separately in `rightsOrder`.
    */
   constructor(
     hooks: Hooks,
@@ -114,7 +136,10 @@ export class Admission {
     this.hasNoTaps = this.hasNoWriteTaps && this.hasNoReadTaps
   }
 
-  /** See `touchesNonRecord` of `call.finished`. */
+  /**
+   * Whether one of the writes sets the TTL of an application's value under a prefix where a plugin keeps its `records`.
+   * The event `call.finished` reports this.
+   */
   touchesNonRecord(writes: readonly Write[]): boolean {
     return writes.some(this.#hooks.records.touchesNonRecord)
   }
@@ -135,8 +160,9 @@ export class Admission {
   }
 
   /**
-   * Like `admit`, for a read that completes within this tick and therefore needs no rights revision. False: this node's state refuses
-   * it, and `admitOrRefresh` has to check whether that state is current.
+   * Like `admit`, for a read that completes synchronously and therefore needs no rights revision. Returns false if the
+   * refusal is based on this node's state. That state may be out of date, so the caller must go on to `admitOrRefresh`.
+   * Any other refusal is thrown.
    */
   admitsNow(
     operation: string,
@@ -156,10 +182,12 @@ export class Admission {
   }
 
   /**
-   * Like `admit`, but if this node's state refuses the call, it is authorized again on a current one: a token may just have
-   * been created on another node. For calls whose result waits for such a state anyway.
+   * Like `admit`, but if this node's state refuses the call, waits for a current state and authorizes it again. The
+   * token may just have been created on another node. This is meant for calls that would wait for a current state
+   * anyway.
    *
-   * @param isEventual the call does not: it waits only if a stall of this process is all that refuses it.
+   * @param isEventual marks an `eventual` read, which would not wait anyway. It gets the second try only if it was
+   *   refused because of a stall.
    */
   admitOrRefresh(
     log: Pick<ReplicatedLog, 'readPoint'>,
@@ -179,7 +207,10 @@ export class Admission {
     }
   }
 
-  /** The state is at least as new as the call, so a further stall does not matter. */
+  /**
+   * The second try of `admitOrRefresh`. The state is now at least as new as the call, so a further stall does not
+   * matter. If a tap refuses because of one, the call is presented as a recheck, which a stall does not refuse.
+   */
   #admitRefreshed(operation: string, access: readonly Access[], call: Call): Admitted {
     try {
       return this.admit(operation, access, call)
@@ -190,8 +221,8 @@ export class Admission {
   }
 
   /**
-   * Authorizes a call again if its rights revision has changed on this node since: for a call that has waited for the
-   * moment at which the answer is decided. Throws if it is refused now.
+   * Authorizes a call again if the key that decided it has changed on this node since. This is for a call that has
+   * waited, for example for a current state. Throws if the call is refused now.
    */
   recheck(admitted: Admitted): Admitted {
     const { request, rights } = admitted
@@ -207,7 +238,10 @@ export class Admission {
     return this.#authorize(requestOf(request.operation, request.access, request, true))
   }
 
-  /** Authorizes the caller of a running call without any permission; undefined if even that is refused. */
+  /**
+   * Finds out who the caller of a running call is, by authorizing a request that needs no permission. Returns undefined
+   * if even that is refused.
+   */
   identify(operation: string, call: Pick<Call, 'options' | 'caller'>): Admitted | undefined {
     try {
       return this.#authorize(requestOf(operation, [], call, true))
@@ -239,7 +273,10 @@ export class Admission {
     if (this.#isDecidedByOlderState(request)) throw notReplayed()
   }
 
-  /** The state may still have a token whose revocation this node had applied before it stopped, or lack a new one. */
+  /**
+   * Whether the decision used a state that may be older than this node's state before its restart. Such a state may
+   * still have a token whose revocation the node had already applied, or may lack a new token.
+   */
   #isDecidedByOlderState({ decidedBy, operation }: CallRequest): boolean {
     return decidedBy !== undefined && this.replay?.mayBeOlder === true && !NODE_STATUS_CALLS.has(operation)
   }
@@ -253,7 +290,8 @@ export class Admission {
     }
     const { decidedBy } = request
     if (decidedBy === undefined) return { request, rights: undefined }
-    // Check the operation too: it may need more permissions than its step, and the step's rights revision stands for both.
+    // If this call is made by a plugin's operation whose own check was deferred, check that operation too. It may need
+    // more permissions than this call, and the rights revision returned here has to vouch for both.
     deferredCheckIn(request.options)?.recheck()
     return { request, rights: this.#rightsNow(decidedBy) }
   }
@@ -274,8 +312,8 @@ export class Admission {
   }
 
   /**
-   * The header of a command without request id and trace: one object for all writes of an actor between two changes
-   * of rights.
+   * Returns the header for a command that has no request id, trace or guard. The writes of an actor share one header
+   * object for as long as the rights revision stays the same.
    */
   headerOf(actor: string | undefined, rights: RightsRevision): Header {
     if (this.#headersUnder !== rights) this.#headers.clear()
@@ -288,7 +326,7 @@ export class Admission {
     return header
   }
 
-  /** The trace that is stored with a write in the log: that of its call, unless a plugin returns another one. */
+  /** Returns the trace context to store with a write in the log. A `trace` tap can override the call's own context. */
   traceOf(operation: string, { caller, options, record }: Call): string | undefined {
     const given = this.#traces
       ? this.#hooks.trace.call({ call: record?.call, operation, options, caller })
@@ -296,18 +334,22 @@ export class Admission {
     return given ?? record?.trace
   }
 
-  /** How the values of a write are compressed; undefined: they are not. */
+  /** Returns the compressor for the values of a write, or undefined if they are not to be compressed. */
   compressorOf({ options }: Call): PackingCompressor | undefined {
     return this.compresses ? this.#hooks.compress.call(options) : undefined
   }
 
-  /** Whether `runWriteHooks` has to see these writes. A `read` tap alone can rule an increment out. */
+  /**
+   * Whether these writes must pass through `runWriteHooks`. Even without a `write` tap, an increment must do so if a
+   * `read` tap concerns its key. The increment may have to be refused, because it would work on the stored value and
+   * not on the value that callers read.
+   */
   needsWriteHooks(writes: readonly Write[]): boolean {
     if (this.hasWriteHooks) return true
     return this.hasReadHooks && writes.some(({ op, key }) => op === 'increment' && this.tapsKey(key))
   }
 
-  /** The writes after the taps of plugins, in the same order; a promise only if a tap is asynchronous. */
+  /** Passes writes through the `write` taps, keeping their order. Returns a promise only if a tap is asynchronous. */
   runWriteHooks(
     request: CallRequest,
     writes: readonly Write[],
@@ -317,7 +359,10 @@ export class Admission {
     return rewritten instanceof Promise ? rewritten.then((late) => late.writes) : rewritten.writes
   }
 
-  /** See `OperationCall.beforeWriteHooks`. */
+  /**
+   * Turns a stored value back into the value that must be written to store it again. That can differ from what a caller
+   * reads, because a `read` tap may mask a part. See `OperationCall.beforeWriteHooks`.
+   */
   async beforeWriteHooks(
     {
       key,
@@ -343,13 +388,13 @@ export class Admission {
     return this.hasReadHooks && this.readTaps.concernsKey(key)
   }
 
-  /** The value of a record, after the `read` taps. */
+  /** Decodes the value of a record, and passes it through the `read` taps. */
   runReadHooks(record: Pick<RecordView, 'key' | 'revision' | 'value'>, request: CallRequest): unknown {
     const value = openStored(record.value)
     return this.afterReadHooks(value, record, request)
   }
 
-  /** The same for a value that has been decoded. */
+  /** Passes a decoded value through the `read` taps. */
   afterReadHooks(
     value: unknown,
     { key, revision }: Pick<RecordView, 'key' | 'revision'>,
@@ -360,7 +405,10 @@ export class Admission {
   }
 }
 
-/** Checks a call against a linearizable read of the permissions: for calls that cannot be refused when they are applied. */
+/**
+ * Admits a call, and checks it again on a current state if a stored record decided it. This is for calls whose effect
+ * cannot be refused later, as a write can when it is applied.
+ */
 export function admitLinearizably(
   log: Pick<ReplicatedLog, 'readPoint'>,
   admission: Admission,
@@ -424,7 +472,9 @@ function requestOf(
   }
   const memory = memoryIn(options) ?? memoryIn(call)
   if (memory === undefined) return request
-  // Beside the options: a hook may pass those to a read of its own, and must get decoded values from it.
+  // A call from another process can carry a share of the node's memory for reads, in which its values stay encoded.
+  // Move that share from the options to the request. A hook may pass the options to a read of its own, and must get
+  // decoded values from that read.
   return Object.assign(request, { options: { ...options, [MEMORY]: undefined }, [MEMORY]: memory })
 }
 

@@ -1,7 +1,15 @@
 /**
- * Validates the options of a call, fills in defaults, and converts the seconds of the public API to
- * milliseconds. A misspelt option or a wrong type is refused, naming the option, what was found and what
- * was expected.
+ * Checks the options of a store call, so that a mistake is refused instead of silently ignored. The error for a
+ * misspelt option or a wrong type names the option, what was found and what was expected. In-process stores and remote
+ * clients both use this file.
+ *
+ * `checkCall` turns the options into a `Call`, which the rest of the store passes around. A value comes from the call's
+ * own options if it is there, otherwise from the defaults of its store (set by `db.with`, see `checkDefaults`), and
+ * otherwise from the `CallRules`. The second half of the file checks TTLs and the items of batches, and converts the
+ * seconds of the public API to milliseconds.
+ *
+ * Plugins can declare further options, such as `token`, the caller's access token. A plugin is "off" if it is not
+ * enabled on this node. A "guard" lets a write succeed only while a certain key, such as that of a lock, still exists.
  */
 import { TOKEN_HOLDER } from '../base/private/token-holder.ts'
 import { type LimitsRequest, REPORT_LIMITS } from '../base/private/call-limits.ts'
@@ -44,7 +52,7 @@ export const OPTIONS = {
   /** The defaults of `with`. */
   with: new Set([...CALL_OPTIONS, 'consistency', 'guard']),
   txnFunction: new Set([...CALL_OPTIONS, 'guard']),
-  /** Ignores a default `consistency`: a node without a leader has to report its status. */
+  /** `status` ignores a default `consistency`, because a node without a leader must still report its status. */
   status: new Set([...CALL_OPTIONS, 'consistency']),
   read: new Set(READ_OPTIONS),
   entries: new Set([...READ_OPTIONS, 'prefix', 'after', 'keysOnly']),
@@ -69,7 +77,7 @@ export type CopiedOptions = Omit<
 
 /** A validated call. */
 export interface Call {
-  /** Monotonic milliseconds. */
+  /** When the call times out, in milliseconds of the monotonic clock. */
   readonly deadlineMs: number
   readonly signal: AbortSignal | undefined
   readonly consistency: Consistency
@@ -77,43 +85,47 @@ export interface Call {
   readonly ownConsistency?: Consistency | undefined
   readonly minRevision: number
   readonly requestId: string | undefined
-  /** Those of the call and of its store; reads ignore them. */
+  /** The guards of the call and of its store, combined. Reads ignore them. */
   readonly guard?: Guards | undefined
   /** Who uses the store. */
   readonly caller: Caller
-  /** Distinguishes this call from another with the same request id, if its command does not. */
+  /** Tells a retry from a different call with the same request id, where comparing the encoded commands would not. */
   readonly fingerprint?: string | undefined
   /** The options of the caller, merged over the store's defaults. */
   readonly options: CopiedOptions
-  /** For the events of calls; undefined while they have no listeners. */
+  /** Collects what events such as `call.finished` report about the call. Undefined while they have no listeners. */
   readonly record?: CallRecord | undefined
-  /** See `CallRequest`. */
+  /** The call will change nothing. The `authorize` hooks are told so in `CallRequest`. */
   readonly isDryRun?: boolean | undefined
-  /** Orders a call that reads before it commits. It is set if the call has earlier calls to wait for. */
+  /** Set for a call that reads before it commits, if it has earlier calls to wait for. */
   readonly order?: OptimisticOrder | undefined
 }
 
-/** Orders the reads and commits of a transaction function, or of a write with a condition on the value. */
+/**
+ * Keeps a call that first reads and then commits from overtaking calls that were made before it. Such a call is a
+ * transaction function, or a write with a condition on the value.
+ */
 export interface OptimisticOrder {
   /** The waits before a read and before the commit. Each returns undefined if there is nothing to wait for. */
   waitToRead?(keys: readonly Key[]): Promise<void> | undefined
   waitToCommit(request: TxnRequest): Promise<void> | undefined
-  /** Returns the result for the caller. */
+  /** Is told of each commit that has been started, with its pending result. Returns the promise to await instead. */
   proposed?<R>(result: Promise<R>): Promise<R>
 }
 
-/** A call that events report, before its options are validated. */
+/** What is known of a call before its options are validated, if events are to report the call. */
 export interface ReportedStart {
   readonly record: CallRecord
   /** When it was made, if that is known: monotonic milliseconds. */
   readonly startedMs?: number | undefined
 }
 
+/** What holds for all calls of a store: the clock, the fallback values, and which options plugins add. */
 export interface CallRules {
   readonly nowMs: () => number
   readonly timeoutMs: number
   readonly consistency: Consistency
-  /** Options that plugins which are on declare: the option -> its plugin. */
+  /** Maps each option that an enabled plugin declares to the name of that plugin. */
   readonly pluginOptions: ReadonlyMap<string, string>
   /** Who uses the store. Default: the application. */
   readonly caller?: Caller | undefined
@@ -132,7 +144,7 @@ export const isIgnoredToken = (rules: CallRules, option: string): boolean =>
 
 /** What is known of plugins that are off, for errors that name them. Plain data, which a node sends to its clients. */
 export interface OffPlugins {
-  /** Options that they declare: the option -> its plugin. */
+  /** Maps each option that such a plugin declares to the name of the plugin. */
   readonly options: Readonly<Record<string, string>>
   /** Plugins whose options are unknown, because their code is not loaded. */
   readonly silent: readonly string[]
@@ -140,6 +152,7 @@ export interface OffPlugins {
   readonly operations?: Readonly<Record<string, PluginMethod>> | undefined
 }
 
+/** Validates the options of a call, and fills in the defaults. `allowed` is usually one of the sets in `OPTIONS`. */
 export function checkCall(
   rules: CallRules,
   defaults: StoreDefaults,
@@ -170,7 +183,8 @@ function checkGiven(
 ): Call {
   for (const name of Object.keys(given)) {
     if (rules.pluginOptions.has(name)) {
-      // The store's own options are primitives, or are copied where they are checked.
+      // Copy a plugin's option deeply, so that the caller cannot change it later. The built-in options need no copy
+      // here: they are primitives, or are copied where they are checked.
       if (typeof given[name] === 'object')
         (given as Record<string, unknown>)[name] = copyArgument(given[name])
       continue
@@ -178,7 +192,8 @@ function checkGiven(
     if (allowed.has(name)) continue
     if (!isIgnoredToken(rules, name)) throw unknownOption(name, allowed, rules.off)
     if (given[name] === undefined) continue
-    // A fencing token in this place would leave the write unguarded.
+    // A number is probably a lock's fencing token, mistaken for this option. Ignoring it would leave the write
+    // unprotected.
     if (typeof given[name] === 'number')
       throw invalidOption(name, given[name], 'a string; a lock protects a write by its guard')
     rules.onIgnoredToken?.()
@@ -206,11 +221,12 @@ function checkGiven(
 }
 
 /**
- * Options over the defaults of their store. `undefined` never removes the token or the guard: a wrapper that passes on an
- * optional argument would gain rights, or write without its lock.
+ * Merges the options of a call over the defaults of its store. An explicit `undefined` never removes the default token
+ * or guard. Otherwise a wrapper that passes on an optional argument could gain rights, or write without its lock.
  */
 export function mergeOptions(defaults: StoreDefaults, given: object | undefined): CopiedOptions {
-  // The options of a refused call may be a text, of which spreading would make a field of each character.
+  // This also runs for calls with invalid options. If `given` is a string, spreading it would add a field per
+  // character.
   const merged: Record<string, unknown> = { ...defaults, ...(typeof given === 'object' ? given : undefined) }
   const { token, guard } = defaults as CopiedOptions
   if (token !== undefined && merged['token'] === undefined) merged['token'] = token
@@ -218,7 +234,10 @@ export function mergeOptions(defaults: StoreDefaults, given: object | undefined)
   return merged
 }
 
-/** A plugin may declare a call option `guard` of its own: it gets the values that have no `createRevision`. */
+/**
+ * Validates the option `guard`. A plugin may declare an option of the same name. In that case a value without
+ * `createRevision` is taken to be the plugin's, and is no guard.
+ */
 function guardIn({ pluginOptions }: CallRules, given: unknown): Guards | undefined {
   if (given === undefined) return undefined
   return pluginOptions.has('guard') && !('createRevision' in Object(given)) ? undefined : checkGuard(given)
@@ -230,7 +249,10 @@ function copyOf(options: object, allowed: ReadonlySet<string>): CopiedOptions {
   throw new ConcordError('INVALID_OPTION', `options: found ${describe(options)}, expected an object${advice}`)
 }
 
-/** A hint for a positional ttl, amount or prefix, as other stores take them, and for Redis's `'EX', 60`. */
+/**
+ * Returns a hint for a caller who has passed a TTL, an amount or a prefix in place of the options, as other stores take
+ * them. It also recognizes Redis's `'EX', 60`.
+ */
 function asOption(given: unknown, allowed: ReadonlySet<string>): string {
   if (typeof given === 'number') {
     const meant = ['by', 'ttl'].find((name) => allowed.has(name))
@@ -267,7 +289,9 @@ function unknownOption(
   )
 }
 
-/** Other stores take the condition of a write as an option of `set`. */
+/**
+ * Returns a hint to use `putIf` if a plain write was given a condition, which other stores take as an option of `set`.
+ */
 function ofConditionalWrite(name: string, allowed: ReadonlySet<string>): string {
   const option = OPTIONS.putIf.has(name) ? name : optionElsewhere(name)
   const isCondition = option !== undefined && OPTIONS.putIf.has(option) && !OPTIONS.put.has(option)
@@ -276,7 +300,7 @@ function ofConditionalWrite(name: string, allowed: ReadonlySet<string>): string 
     : ''
 }
 
-/** Appends a sentence to one that has no full stop. */
+/** Puts a full stop before a hint, if there is one, to end the message to which the hint is appended. */
 const dot = (sentence: string): string => (sentence === '' ? '' : `.${sentence}`)
 
 const ownerOf = (option: string, off: OffPlugins | undefined): string | undefined =>
@@ -305,10 +329,18 @@ function isSignal(given: unknown): boolean {
 export const invalidOption = (option: string, found: unknown, expected: string): ConcordError =>
   invalidArgument(option, found, expected, { code: 'INVALID_OPTION' })
 
-/** For `invalidArgument` and `checkFields`: the errors about the store's arguments have no details of their own. */
+/**
+ * Pass this to `invalidArgument` or `checkFields` to get an error without `details`, as for the store's own arguments.
+ */
 export const NO_DETAILS = { details: null } as const
 
-/** The defaults of the store that `with(given)` derives from one with the defaults `current`: copied and checked once. */
+/**
+ * Returns the defaults for `store.with(given)`, where `current` are the defaults of `store`. They are copied and
+ * checked here, once, instead of in every call.
+ *
+ * Two internal requests also arrive through `with`. `REPORT_LIMITS` asks for the store's default timeout and signal,
+ * and `NO_GUARD` removes the store's guards.
+ */
 export function checkDefaults(rules: CallRules, current: StoreDefaults, given: StoreDefaults): StoreDefaults {
   const report = (given as LimitsRequest | undefined)?.[REPORT_LIMITS]
   if (report !== undefined) {
@@ -323,9 +355,11 @@ export function checkDefaults(rules: CallRules, current: StoreDefaults, given: S
   const { options } = checkCall(rules, outer, given, OPTIONS.with)
   // `checkCall` has copied the options already.
   const merged = current === NO_DEFAULTS && given !== undefined ? options : mergeOptions(current, options)
-  // A store that is made from the options of a call keeps the holder of that call.
+  // Give the token a holder, an object under which the plugin `auth` caches the token's lookup. If the store is made
+  // from the options of a call that has a holder already, it keeps that holder.
   if ('token' in options && !(TOKEN_HOLDER in options)) Object.assign(merged, { [TOKEN_HOLDER]: {} })
-  // The store was made for a caller whose token is missing, and must not count as the application, which may be trusted.
+  // `with({ token: undefined })` makes a store for a caller who has presented no token. Store null for it. Otherwise
+  // its calls would count as the application's own, which may be trusted without a token.
   const isTokenMissing =
     'token' in merged && merged['token'] === undefined && rules.pluginOptions.has('token')
   return isTokenMissing ? ({ ...merged, token: null } as object) : merged
@@ -334,7 +368,7 @@ export function checkDefaults(rules: CallRules, current: StoreDefaults, given: S
 /** Whether this option `ttl`, which may be invalid, asks for an expiry. */
 export const isExpiring = (ttl: unknown): boolean => ttl !== undefined && ttl !== null && ttl !== Infinity
 
-/** Milliseconds of a TTL in seconds; undefined for none. */
+/** Validates a TTL in seconds, and converts it to milliseconds. Returns undefined if it asks for no expiry. */
 export function checkTtl(ttl: unknown): number | undefined {
   if (!isExpiring(ttl)) return undefined
   if (typeof ttl === 'number' && ttl > 0 && ttl <= MAX_TTL_SECONDS) return Math.max(1, Math.round(ttl * 1000))
@@ -349,7 +383,7 @@ export function checkTouchTtl(ttl: unknown): number {
 }
 
 function invalidTtl(ttl: unknown): ConcordError {
-  // `put` takes an object, `touch` does not.
+  // `put` takes `{ ttl: 60 }`, but `touch` takes the bare number. Give a hint to a caller who has mixed them up.
   const inside = (ttl as { readonly ttl?: unknown } | null | undefined)?.ttl
   const hint = typeof inside === 'number' ? ` Write ${inside}.` : numberHint(ttl, 'seconds')
   const expected = `seconds, more than 0 and at most ${MAX_TTL_SECONDS}`
@@ -376,7 +410,12 @@ export function checkCount({ length }: readonly unknown[], what: string, limit: 
   throw new ConcordError('BATCH_TOO_LARGE', text, { details: { found: length, limit } })
 }
 
-/** Throws `BATCH_TOO_LARGE` or `INVALID_ARGUMENT`; errors inside an item name its position. */
+/**
+ * Checks that `list` is an array of at most `limit` items, and maps it through `check`. A `ConcordError` from `check`
+ * is rethrown with the position of the item.
+ *
+ * @throws `BATCH_TOO_LARGE`, `INVALID_ARGUMENT`
+ */
 export function checkList<Item, Out>(
   list: readonly Item[],
   what: string,
@@ -404,16 +443,19 @@ const PUT_FIELDS = ['key', 'value', 'ttl']
 const ENTRY_FIELDS = [...PUT_FIELDS, 'revision', 'createRevision', 'version']
 const TOUCH_FIELDS = ['key', 'ttl']
 
-/** `checkFields`, which allocates nothing for a valid item: neither its name nor a list of its fields. */
+/** Refuses unknown fields, like `checkFields`, but builds no label and no list of fields for a valid item. */
 function checkItemFields(item: object, known: readonly string[], index: number): void {
   for (const name in item) if (!known.includes(name)) checkFields(item, known, `items[${index}]`, NO_DETAILS)
 }
 
-/** Refuses misspelt fields, too: a key whose time to live was ignored would never expire. */
+/**
+ * Checks one item of a batch of puts. A misspelt field is refused, because an ignored `ttl` would keep a key forever.
+ */
 export function checkPutItem(item: PutItem, index: number): { key: Key; value: unknown; ttl: unknown } {
   if (typeof item !== 'object' || item === null || !('key' in item) || !('value' in item))
     throw invalidArgument(`items[${index}]`, item, '{ key, value, ttl? }', NO_DETAILS)
-  // Only a whole entry may have a `revision`: in any other item it was meant as a condition.
+  // An entry that was read from the store may be written back as it is, and is recognized by its `createRevision`. In
+  // any other item, `revision` was probably meant as a condition, so it is refused instead of ignored.
   checkItemFields(item, 'createRevision' in item ? ENTRY_FIELDS : PUT_FIELDS, index)
   return { key: checkKey(item.key), value: item.value, ttl: item.ttl }
 }
@@ -425,19 +467,24 @@ export function checkTouchItem(item: TouchItem, index: number): { key: Key; ttlM
   return { key: checkKey(item.key), ttlMs: checkTouchTtl(item.ttl) }
 }
 
-/** A read that waits for a leader gets its error within a tick after its deadline; this leaves more time than that. */
+/**
+ * How much `withGrace` adds to a deadline. A read that waits for a leader fails up to one tick of the node's timer
+ * after its deadline, and this is longer than that.
+ */
 export const GRACE_MS = 100
 
 /**
- * For code that waits around calls with the same deadline: the calls' own errors come first, and are more
- * precise.
+ * Returns the call with a slightly later deadline, for code that waits for inner calls with the original deadline. The
+ * inner calls then time out first, and the caller gets their errors, which are more precise.
  */
 export const withGrace = <C extends { readonly deadlineMs: number }>(call: C): C => ({
   ...call,
   deadlineMs: call.deadlineMs + GRACE_MS,
 })
 
-/** For calls that do not wait on the log, which would notice their signal. */
+/**
+ * Throws if the call's signal has aborted. A wait on the log notices the signal by itself, so this is for other paths.
+ */
 export function throwIfAborted({ signal }: Pick<Call, 'signal'>): void {
   if (signal?.aborted === true) throw new AbortError(signal.reason, 'not-applied')
 }

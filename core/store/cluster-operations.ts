@@ -1,4 +1,16 @@
-/** `db.status` and `db.cluster`: the calls about the node and its cluster. Each is authorized first. */
+/**
+ * Implements `db.status` and the methods of `db.cluster`, such as adding a member or transferring the leadership. Each
+ * method is declared as a `StoreOperation`: its name, parameters and options, and a `run` function. store-methods.ts
+ * combines this list with the operations on keys.
+ *
+ * This file checks the arguments, and has each call authorized ("admitted"). Most of the real work is done by `log`,
+ * the node's replicated log. Calls that only report need the permission `read`, and the others need `admin`.
+ *
+ * This node's state may lag behind a revoked token, so an `admin` call is authorized on a state that is confirmed to be
+ * current (`log.readPoint` waits for that). The calls that go through `operate`, and `cluster.retire`, also carry
+ * `rights`: the revision of the record, such as a token's, that allowed the call. If that record changes before the
+ * call takes effect, the call is authorized again.
+ */
 import { type Call, NO_DETAILS, OPTIONS, throwIfAborted, withGrace } from './call-options.ts'
 import type { Status } from '../api/types.ts'
 import { describe, invalidArgument } from '../base/arguments.ts'
@@ -15,6 +27,7 @@ import { cannotBeGuarded } from './write/guard.ts'
 const ADMIN = [{ permission: 'admin' }] as const
 const READ = [{ permission: 'read' }] as const
 
+/** Requires the permission `admin`. Refuses a guard (a condition on a key), which these calls cannot honour. */
 function admit({ log, admission }: Backend, name: string, call: Call): Admitted | Promise<Admitted> {
   if (call.guard !== undefined) throw cannotBeGuarded(`cluster.${name}`)
   return admitLinearizably(log, admission, name, ADMIN, call)
@@ -48,7 +61,10 @@ const ofMember = (name: string, kind: 'remove' | 'promote' | 'demote'): StoreOpe
       void (await operate(backend, name, { kind, member: checkMember(member) }, call)),
   })
 
-/** A copy, like the lists of members: parts of it belong to the node and to its plugins. */
+/**
+ * Returns the status, restricted to the keys that the caller may read. It is a copy, because parts of the original
+ * belong to the node and its plugins, and the caller must not be able to change them.
+ */
 function statusFor({ log, status }: Backend, { request: { visiblePrefixes } }: Admitted): Status {
   if (visiblePrefixes === undefined) return copyArgument(status({ mayReadAllKeys: true }))
   return restrictedStatus(copyArgument(status({ mayReadAllKeys: false })), log.machine.users, visiblePrefixes)
@@ -175,8 +191,9 @@ export const clusterOperations: readonly StoreOperation[] = [
 ]
 
 /**
- * The leader, or the machine, checks whether the attempt is still authorized. If the rights have changed, the call is
- * authorized again on the current state.
+ * Runs `attempt`, and repeats it whenever it fails because the caller's rights have changed since the authorization.
+ * The leader or the state machine detects that. Before each repeat, the call is authorized again on a current state,
+ * which throws if it is no longer allowed.
  */
 async function withCurrentRights<R>(
   { log, admission }: Backend,
@@ -197,7 +214,8 @@ async function withCurrentRights<R>(
 }
 
 /**
- * The work continues when its caller gives up. A retry finds it done, or joins it, so a retry is always safe.
+ * Starts `work`, and waits for it until the call times out or is aborted. The work may continue after that, so the
+ * error has the outcome `unknown`. A retry is safe, because it finds the work done or joins it.
  */
 async function continueInBackground<R>(
   log: ReplicatedLog,

@@ -1,6 +1,18 @@
 /**
- * Checks the permissions of an operation with `isStoreOnly` where its answer is decided. Such a call starts on this node's state,
- * which may lack a revocation. Its first write or linearizable read settles that, without a round trip for the check alone.
+ * Saves a round trip through the cluster when a plugin's operation (a method that the plugin adds to the store) is
+ * authorized. This node's state may lag, and so may still accept a token that was just revoked. An operation therefore
+ * normally waits for a read point before it starts, which is the moment at which the node's state is confirmed to be
+ * current.
+ *
+ * An operation that declares `isStoreOnly` changes nothing except through the store, so it can start at once and be
+ * checked later. A `DeferredCheck` travels in the options of the store calls that the operation makes, and is settled
+ * in one of three ways:
+ * - A write is refused when it is applied if the caller's permissions have changed. So a write that succeeds proves
+ *   them.
+ * - A linearizable read waits for a read point anyway, and `readPointOf` repeats the check there.
+ * - If the operation has done neither, `finish` makes up for it before the caller gets the result.
+ *
+ * core/host/operations/admitted-call.ts creates the check. `Admission` runs the `authorize` hooks for it.
  */
 import type { ReadPoint } from '../node/read-waiters.ts'
 import type { ReplicatedLog } from '../node/replicated-log.ts'
@@ -12,7 +24,7 @@ const CHECK = Symbol('deferredCheck')
 export class DeferredCheck {
   readonly #admission: Admission
   #admitted: Admitted
-  /** This node's state has been current since the call began. */
+  /** This node's state has been confirmed as current at some moment since the call began. */
   #isCurrent = false
   /** A write of the call has been applied under these permissions. It is too late to refuse the call then. */
   #hasWritten = false
@@ -42,14 +54,17 @@ export class DeferredCheck {
     return deferredCheckIn(this.#admitted.request.options)
   }
 
-  /** Throws if this node's state refuses the operation now. */
+  /**
+   * Throws if the caller's permissions have changed on this node, and no longer allow the operation. Does nothing once
+   * the operation has written.
+   */
   recheck(): void {
     if (!this.#hasWritten) this.#admitted = this.#admission.recheck(this.#admitted)
   }
 
   /**
-   * Completes the check before the caller is answered. Waits only if `run` has answered from this node's state alone. Throws
-   * or rejects like `recheck`.
+   * Completes the check before the caller is answered. It waits for a read point only if no write or read has settled
+   * the check, and the state cannot be read at once with this `consistency`. Throws or rejects like `recheck`.
    */
   finish(log: ReplicatedLog, consistency: Call['consistency'], call: Call): Promise<void> | undefined {
     if (!this.#hasWritten && !this.#isCurrent && !log.canReadNow(consistency))
@@ -66,7 +81,10 @@ export class DeferredCheck {
 export const deferredCheckIn = (options: object): DeferredCheck | undefined =>
   (options as { readonly [CHECK]?: DeferredCheck })[CHECK]
 
-/** Waits for the read point of a call, which also serves the check of its operation. */
+/**
+ * Waits for the read point of a store call. If the call belongs to an operation with a deferred check, that check is
+ * repeated there. An `eventual` read does not count, because it does not confirm that the state is current.
+ */
 export function readPointOf(
   log: ReplicatedLog,
   call: Call,
