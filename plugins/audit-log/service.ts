@@ -121,16 +121,16 @@ export class AuditLog {
         'the node ended while its audit log could not be written: entries since then may be missing',
       )
       this.recorder.add({ ...OWN, operation: 'audit.lost' }, undefined, { metadata: jsonOf(run) })
-      return this.#synced()
+      return this.#untilSynced()
     })
     const record = (operation: string, facts: object): Promise<void> => {
       this.recorder.add({ ...OWN, operation }, undefined, { metadata: jsonOf(facts) })
-      return this.#synced()
+      return this.#untilSynced()
     }
     this.#succession = new Succession(ctx, {
       dir,
       incarnation,
-      written: () => this.#written(),
+      written: () => this.#untilWritten(),
       record: (previous) => record('audit.chain', { incarnation, previous }),
     })
     this.formerMembers = new FormerMembers(ctx, (forgotten) => record('audit.forgotten', forgotten))
@@ -161,7 +161,7 @@ export class AuditLog {
       dir,
       config.anchorMs,
       async () => {
-        await this.#written()
+        await this.#untilWritten()
         return this.#queue.end
       },
       () => this.#queue.sync(),
@@ -239,12 +239,12 @@ export class AuditLog {
   }
 
   async *query(filter: AuditFilter, limit: number): AsyncGenerator<AuditEntry> {
-    await this.#written()
+    await this.#untilWritten()
     yield* newestFirst(this.dir, filter, limit)
   }
 
   async *export(filter: AuditFilter, format: 'jsonl' | 'csv'): AsyncGenerator<string> {
-    await this.#written()
+    await this.#untilWritten()
     yield* exported(this.dir, filter, format)
   }
 
@@ -257,7 +257,7 @@ export class AuditLog {
     // First, because it drops the key record of a predecessor.
     const anchor = await this.#anchors.newest()
     const keyUses = await this.#keys.all()
-    await this.#written()
+    await this.#untilWritten()
     const { head: own } = this.#queue.end
     const { key, oldKeys } = this.#config
     const check = (head: Head | undefined): Promise<AuditReport> =>
@@ -265,7 +265,7 @@ export class AuditLog {
     let report = await check(anchor)
     if (report.result === 'incomplete') {
       // The last entry was probably still being written.
-      await this.#written()
+      await this.#untilWritten()
       report = await check(anchor)
     }
     // Without its newest files, the rest of the log is a valid chain.
@@ -274,7 +274,7 @@ export class AuditLog {
     for (const head of [isCut ? own : undefined, known])
       if (head !== undefined && report.result !== 'altered') report = await check(head)
     // The caller may keep the head as an anchor.
-    await this.#synced()
+    await this.#untilSynced()
     return report
   }
 
@@ -335,14 +335,14 @@ export class AuditLog {
   }
 
   /** Resolves when all entries so far are in the files, or cannot be written. */
-  async #written(): Promise<void> {
+  async #untilWritten(): Promise<void> {
     this.recorder.flush()
     await this.#queue.written()
   }
 
   /** Resolves when all entries so far are on disk, or cannot be written. */
-  async #synced(): Promise<void> {
-    await this.#written()
+  async #untilSynced(): Promise<void> {
+    await this.#untilWritten()
     if (this.#queue.failure === undefined) await this.#queue.sync().catch(() => undefined) // the queue logs the reason
   }
 

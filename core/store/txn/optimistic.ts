@@ -250,14 +250,14 @@ class Attempt implements Transaction {
   }
 
   get<T = unknown>(key: Key): Promise<T | undefined> {
-    return this.#call('read', () => this.#reader([key], ([value]) => value as T | undefined))
+    return this.#call('read', () => this.#beginRead([key], ([value]) => value as T | undefined))
   }
 
   getMany<T = unknown>(keys: readonly Key[]): Promise<(T | undefined)[]> {
-    return this.#call('read', () => this.#reader(keys, (values) => values as (T | undefined)[]))
+    return this.#call('read', () => this.#beginRead(keys, (values) => values as (T | undefined)[]))
   }
 
-  #reader<R>(keys: readonly Key[], resultOf: (values: unknown[]) => R): () => Promise<R> {
+  #beginRead<R>(keys: readonly Key[], resultOf: (values: unknown[]) => R): () => Promise<R> {
     const checked = keys.map(checkKey)
     const values = checked.map((key) => this.#valueOf(key))
     for (const key of checked) this.#wanted.add(key)

@@ -95,14 +95,14 @@ export class RevocableWrite<R> implements Observer {
   }
 
   instead(refused: ErrorCode, details: Details): Promise<R> | undefined {
-    if (refused === 'RIGHTS_CHANGED') return this.#again()
+    if (refused === 'RIGHTS_CHANGED') return this.#proposeAgain()
     const error = hiddenViolation(this.#admission, this.#admitted.request, refused, details)
     if (error === undefined) return undefined
     this.#end()
     return Promise.resolve(lateRejection(error)) as Promise<R>
   }
 
-  #again(): Promise<R> {
+  #proposeAgain(): Promise<R> {
     const result = this.#admission.rightsOrder.retry(
       (turn) => this.#log.within(turn, this.#command.call),
       () => {

@@ -142,13 +142,13 @@ export class LogWriter {
    */
   append(entries: readonly Entry[] = [], pause?: () => void): void {
     if (entries.length > 0) this.#waiting.lists.push(entries)
-    this.#prepare()
+    this.#openLog()
     if (this.#open?.isInDoubt === true) this.sync()
     // Without a file, success would not show that the log can be written.
     if (this.#open === undefined && this.#waiting.lists.length === 0) this.#startFile(0)
-    this.#write(this.#removals)
+    this.#writeBacklog(this.#removals)
     try {
-      this.#write(this.#waiting, pause)
+      this.#writeBacklog(this.#waiting, pause)
     } catch (error) {
       // A large batch may have exceeded `maxBytes`. Removing the oldest files then makes room for the rest of it.
       if (isFull(error) && this.#trim(this.#newestMs).length > 0) return this.append()
@@ -157,7 +157,7 @@ export class LogWriter {
     this.#trim(this.#newestMs)
   }
 
-  #write(backlog: Backlog, pause?: () => void): void {
+  #writeBacklog(backlog: Backlog, pause?: () => void): void {
     const lines = this.#lines
     lines.clear()
     let head = this.#head
@@ -206,7 +206,7 @@ export class LogWriter {
 
   /** Removes the files of this log whose retention period has expired, and those beyond `maxBytes`. */
   cleanup(nowMs: number): Removed {
-    this.#prepare()
+    this.#openLog()
     const oldest = oldestKept(nowMs, this.#options.retentionDays)
     const isExpired = ({ day }: LogFile): boolean => day < oldest
     const expired = this.#files().some(isExpired) ? this.#closedFiles().filter(isExpired) : []
@@ -218,10 +218,10 @@ export class LogWriter {
 
   /** Removes the oldest files until the others take at most `bytes`. @param user the caller, for the entries. */
   prune(bytes: number, nowMs: number, user?: string): Removed {
-    this.#prepare()
+    this.#openLog()
     // If the disk has no room even for an empty file, the older files are still removed.
     if (this.bytes > bytes) unlessFull(() => this.#startFile(nowMs))
-    return { removed: this.#keepClosed(bytes - this.bytes, nowMs, user) }
+    return { removed: this.#shrinkClosed(bytes - this.bytes, nowMs, user) }
   }
 
   /** Applies `maxBytes` once for each new file, and leaves space for that file to fill. Returns the removed names. */
@@ -232,7 +232,7 @@ export class LogWriter {
     // The entries about a removal may start another file.
     while (this.#trimmedAt !== this.#last) {
       this.#trimmedAt = this.#last
-      const names = this.#keepClosed(maxBytes - this.#rotateBytes - LAST_ENTRY_BYTES, nowMs)
+      const names = this.#shrinkClosed(maxBytes - this.#rotateBytes - LAST_ENTRY_BYTES, nowMs)
       if (names.length === 0) break
       removed.push(...names)
     }
@@ -240,7 +240,7 @@ export class LogWriter {
   }
 
   /** Reduces the closed files to `bytes`. Each gets its own entry, so the log verifies after a crash between two removals. */
-  #keepClosed(bytes: number, nowMs: number, user?: string): string[] {
+  #shrinkClosed(bytes: number, nowMs: number, user?: string): string[] {
     const groups = filesBeyond(this.#closedFiles(), bytes).map((file) => [file])
     return groups.length === 0 ? [] : this.#remove(groups, nowMs, user)
   }
@@ -254,9 +254,9 @@ export class LogWriter {
       ownEntry('audit.removed', nowMs, { metadata: describeRemoval(files) }, user),
     )
     // Earlier entries keep their place in the order if they fit.
-    const writeEarlier = (): boolean => unlessFull(() => this.#write(this.#waiting))
+    const writeEarlier = (): boolean => unlessFull(() => this.#writeBacklog(this.#waiting))
     const record = (): void => {
-      this.#write(this.#removals)
+      this.#writeBacklog(this.#removals)
       this.sync()
     }
     writeEarlier()
@@ -303,7 +303,7 @@ export class LogWriter {
   }
 
   /** Opens the log at the end of its chain. A partial entry that a crash has left there is cut off. */
-  #prepare(): void {
+  #openLog(): void {
     if (this.#lock?.error !== undefined) throw lockError(this.#lock)
     if (this.#json !== undefined) return
     const { nowMs, resumption, incarnation } = this.#options
