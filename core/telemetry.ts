@@ -1,9 +1,20 @@
 /**
- * Telemetry of a node: the catalogue of all events with their payloads, and the emitter.
+ * Lets plugins and monitoring code observe what a node does, such as calls, writes to its log and snapshots. Most of
+ * this file is `TelemetryEvents`, the catalogue of core's events with their payloads. The emitter is at the end.
  *
- * Each node has its own emitter. The same events are published on `node:diagnostics_channel`, which the whole process
- * shares: the channel is `concord.<event>`, and each message names its node. No payload contains a value, a token or
- * a secret. Building a payload has a cost, so emitting code checks `isWanted` first.
+ * Each node has its own emitter, which `createTelemetry` makes when the node opens. Plugins subscribe to it through
+ * `ctx.telemetry`. The same events are also published on `node:diagnostics_channel`, in the channel `concord.<event>`.
+ * All nodes of a process share those channels, so each message names its node.
+ *
+ * No payload contains a stored value, a token or a secret. Building a payload has a cost, so the code that emits an
+ * event first checks `isWanted`.
+ *
+ * Terms in the catalogue:
+ *
+ * - A command is the encoded form of a write. An entry of the Raft log holds a batch of commands.
+ * - A turn is one round of the node's work, in which it hands the commands that it has gathered to the log.
+ * - A slice is a plugin's part of the replicated state machine.
+ * - A stream is a call that returns its records one by one, such as a watch.
  */
 import { channel, type Channel } from 'node:diagnostics_channel'
 import type { ErrorCode } from './errors.ts'
@@ -284,30 +295,35 @@ export interface PluginTelemetry {
 /** One event as core emits it. */
 export interface CoreEvent<P> extends TelemetryEvent<P> {
   /**
-   * Calls each listener once with all payloads, for events that occur many at a time. Listeners may keep the array, so it must
-   * not change afterwards. The running time of listeners is measured, and reading the clock for each event would cost as much
-   * as all the rest.
+   * Emits many events of this kind at once. Each listener is called once, with all payloads. This exists because the
+   * running time of plugins' listeners is measured, and reading the clock for each event would cost as much as all the
+   * other work. Listeners may keep the array, so it must not change afterwards.
    *
-   * @param atMs a reading of the monotonic clock that was just taken.
+   * @param atMs the present time on the monotonic clock, which the caller has just read.
    */
   emitAll(payloads: readonly P[], atMs: number): void
 }
 
 /**
- * A listener whose running time is measured.
+ * A listener that measures its own running time. Each listener passes its end time on as the start time of the next,
+ * which saves a reading of the clock.
  *
- * @param atMs a reading of the monotonic clock that was just taken, or NaN.
- * @returns a reading taken after the last event.
+ * @param atMs the present time on the monotonic clock, or NaN if the clock has not just been read.
+ * @returns the time after the last event was handled.
  */
 export type TimedListener<P> = (payloads: readonly P[], atMs: number) => number
 
+/** A node's emitter, as core uses it. Plugins get `PluginTelemetry` instead. */
 export interface Telemetry {
   /** The tracer of the plugin that traces calls. */
   tracer: Tracer | undefined
   event<E extends TelemetryName>(name: E): CoreEvent<TelemetryEvents[E]>
-  /** `fn` must not throw: functions of plugins are wrapped first. Returns a function that unsubscribes. */
+  /**
+   * Subscribes `fn`, and returns a function that unsubscribes. Nothing here catches errors, so `fn` must not throw. A
+   * plugin's function has to be wrapped first.
+   */
   on<E extends TelemetryName>(name: E, fn: (payload: TelemetryEvents[E]) => void): () => void
-  /** Like `on`, for a plugin's function that has been wrapped. */
+  /** Like `on`, for a plugin's listener that has been wrapped to catch its errors and measure its running time. */
   onTimed<E extends TelemetryName>(name: E, fn: TimedListener<TelemetryEvents[E]>): () => void
 }
 
@@ -336,6 +352,7 @@ type Listener = TimedListener<object>
 class Emitter implements CoreEvent<object> {
   readonly #node: string
   readonly #channel: Channel
+  /** The array is replaced, never changed, so a listener can unsubscribe while `emitAll` iterates. */
   #listeners: readonly Listener[] = []
 
   constructor(name: string, node: string) {
@@ -359,6 +376,7 @@ class Emitter implements CoreEvent<object> {
   }
 
   add(listener: Listener): () => void {
+    // The wrapper gives each subscription its own identity, even if the same function is added twice.
     const entry: Listener = (payloads, atMs) => listener(payloads, atMs)
     this.#listeners = [...this.#listeners, entry]
     return () => {

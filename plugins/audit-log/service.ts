@@ -1,4 +1,23 @@
-/** The audit log of one node, on which the operations of `db.audit` work. */
+/**
+ * The audit log of one node, which records who did what in files on that node. `AuditLog` creates the parts of the
+ * plugin and connects them. index.ts feeds it with the node's events, and the operations of `db.audit` call its
+ * methods.
+ *
+ * An entry passes three stations. The `Recorder` makes entries from events, and collects them in batches. The
+ * `LogQueue` sends the batches to the writer, and tracks whether they get written. The writer, normally on a thread of
+ * its own, appends them to the files. Entries that do not fit into the queue, or whose file disappears, are counted as
+ * losses.
+ *
+ * The other parts make tampering visible. These are their terms:
+ *
+ * - The chain: each entry contains the hash of the entry before it, so a changed entry breaks the chain.
+ * - The head is the sequence number and the hash of the newest entry.
+ * - An anchor is a head that the node has saved in the replicated store. If the log is cut off after entry 90, its
+ *   chain is still valid, but an anchor for entry 100 shows the loss.
+ * - The key record, also in the store, says from which entry on each signing key was used.
+ * - An incarnation is an id that changes whenever the node starts without its earlier data. A new incarnation may begin
+ *   a new chain. `Succession` then drops the anchor and the key record of its predecessor.
+ */
 import { stat } from 'node:fs/promises'
 import { OneAtATime } from '../../core/base/one-at-a-time.ts'
 import { toJson, type ConcordError, type Context, type TelemetryEvents } from '../../core/plugin.ts'
@@ -40,21 +59,25 @@ export class AuditLog {
   readonly #losses: Losses
   readonly recorder: Recorder
   readonly refusedRequests: RefusedRequests
-  /** Counted apart, so that a flood of them does not displace the entries of refused requests. */
+  /**
+   * Limits the entries for calls that a rate limit has refused. These calls are counted separately, so that a flood of
+   * them does not displace the entries of `refusedRequests`.
+   */
   readonly refusedLimits: RefusedRequests
-  /** Each reads the whole log. */
+  /** Makes equal calls of `verify` wait and share their work, because each verification reads the whole log. */
   readonly #verifications = new OneAtATime()
   readonly #anchors: Anchors
   readonly #keys: KeyRecord
   readonly #members: MemberReports
   readonly #succession: Succession
   readonly formerMembers: FormerMembers
+  /** True from the first check of the log in `begin` until `close`. */
   #isReady = false
   #cleanupTimer: unknown
 
   /**
-   * @param guard holds the lock of `dir`; undefined on a simulated node.
-   * @param catchUp see `RecorderOptions`.
+   * @param guard holds the lock of `dir`. Undefined on a simulated node, which locks nothing.
+   * @param catchUp records the calls that have ended, but whose events have not been delivered to the plugin yet.
    */
   constructor(
     ctx: Context,
@@ -71,7 +94,9 @@ export class AuditLog {
     this.#guard = guard
     const sync = ({ answers: 'always', interval: SYNC_MS, never: 0 } as const)[config.sync]
     const { rotateBytes, retentionDays, plainKeys, key, deadlineMs, queueBytes: limitBytes } = config
-    // A node in memory is a new incarnation at each start, which must not excuse the loss of a log in a directory of its own.
+    // Use the incarnation only if the log begins and ends with the node's data. A node in memory is a new incarnation
+    // at each start, but its log survives in a configured `dir`. If such a node could begin a new chain at each start,
+    // nobody would notice that its log was deleted.
     const hasOwnLog = node.storage === 'file' || (node.storage === 'memory' && config.dir === undefined)
     const incarnation = hasOwnLog ? node.incarnation : undefined
     const start = {
@@ -109,12 +134,13 @@ export class AuditLog {
       },
       onLost: (count) => {
         this.#losses.add(count)
-        // After the writer's answer, which may report that the log cannot be written.
+        // Let the queue first handle the rest of the writer's answer, which may say that the log cannot be written.
         clock.soon(() => {
           if (this.#isReady && this.#queue.failure === undefined) this.recorder.recordLosses()
         })
       },
     })
+    // The callback runs if the store shows that the node's previous process ended while it could not write its log.
     const flag = new FailureFlag(ctx, (run) => {
       log.error(
         run,
@@ -169,12 +195,15 @@ export class AuditLog {
     )
   }
 
-  /** The error with which `failClosed` refuses writes; undefined while the log can be written. */
+  /**
+   * The error with which the option `failClosed` refuses writes to the store. Undefined as long as the log can be
+   * written and the queue has room.
+   */
   get refusal(): ConcordError | undefined {
     return this.#queue.failure !== undefined || this.#queue.isFull ? this.#queue.refusal() : undefined
   }
 
-  /** For `db.status()`. */
+  /** The state of the log, as `db.status()` shows it. */
   get report(): object {
     const { end, failure, warning } = this.#queue
     const { head, file = null } = end
@@ -192,7 +221,7 @@ export class AuditLog {
     }
   }
 
-  /** Checks immediately whether the log can be written. The node starts even if it cannot. */
+  /** Checks whether the log can be written, and starts the periodic work. The node starts even if the check fails. */
   async begin(): Promise<void> {
     await this.#queue.request({ kind: 'check' }).catch(() => undefined)
     this.#isReady = true
@@ -220,19 +249,28 @@ export class AuditLog {
     this.#losses.close()
   }
 
-  /** Includes changes that the cluster makes itself, without a call. */
+  /**
+   * Records a change of the cluster's members. This includes changes that the cluster makes by itself, without a call.
+   */
   membersChanged({ voters, learners }: TelemetryEvents['members.change']): void {
     const kind = { ...OWN, operation: 'audit.members' }
     this.recorder.add(kind, undefined, { metadata: jsonOf({ voters, learners }) })
   }
 
-  /** The application has changed tokens or roles through `db.plugin('auth')`, not through a call of the store. */
+  /**
+   * Records that the application has changed tokens or roles through `db.plugin('auth')`. Such a change is not a call
+   * of the store, so it needs an entry of its own.
+   */
   changed({ operation, target, by }: TelemetryEvents['auth.changed']): void {
     const kind = { ...OWN, operation, user: by, via: 'application', target }
     this.recorder.addTraced(kind, undefined, undefined)
   }
 
-  /** @throws `INVALID_ARGUMENT` - see `manualEntry`. */
+  /**
+   * Adds an entry that the application has supplied.
+   *
+   * @throws `INVALID_ARGUMENT` - see `manualEntry`.
+   */
   log(entry: ManualEntry, actor: string | undefined): void {
     const { kind, key, extra } = manualEntry(entry, actor)
     this.recorder.addTraced(kind, key, extra)
@@ -248,13 +286,17 @@ export class AuditLog {
     yield* exported(this.dir, filter, format)
   }
 
-  /** @param known an earlier head, with which the log is compared in addition to its anchor. */
+  /**
+   * Checks the chain in the files, and compares it with the node's anchor.
+   *
+   * @param known a head that the caller has kept from earlier. The log is compared with that head, too.
+   */
   verify(known?: Head): Promise<AuditReport> {
     return this.#verifications.share(JSON.stringify(known ?? null), () => this.#verify(known))
   }
 
   async #verify(known: Head | undefined): Promise<AuditReport> {
-    // First, because it drops the key record of a predecessor.
+    // Get the anchor before the key record, because `newest` also drops the key record of an earlier incarnation.
     const anchor = await this.#anchors.newest()
     const keyUses = await this.#keys.all()
     await this.#untilWritten()
@@ -268,12 +310,13 @@ export class AuditLog {
       await this.#untilWritten()
       report = await check(anchor)
     }
-    // Without its newest files, the rest of the log is a valid chain.
+    // If the newest files were deleted, the rest of the log is still a valid chain. So also check that the files reach
+    // `own`, the head that the writer has reported.
     const { seq, hash } = report.head
     const isCut = seq < own.seq || (seq === own.seq && hash !== own.hash)
     for (const head of [isCut ? own : undefined, known])
       if (head !== undefined && report.result !== 'altered') report = await check(head)
-    // The caller may keep the head as an anchor.
+    // The caller may keep the reported head for a later `verify`, so its entry must survive a power failure.
     await this.#untilSynced()
     return report
   }
@@ -301,19 +344,21 @@ export class AuditLog {
     }
   }
 
-  /** The entry of this call is the first one in the new file. */
+  /** Starts a new file. The audit entry for this very call is the first entry in that file. */
   async rotate(): Promise<{ readonly file: string | null }> {
     this.recorder.flush()
     const { file = null } = await this.#queue.request({ kind: 'rotate', nowMs: this.#ctx.clock.wallMs() })
     return { file }
   }
 
+  /** Removes the files that are older than `retentionDays`, or exceed `maxBytes`. */
   async cleanup(): Promise<{ readonly removed: readonly string[] }> {
     this.recorder.flush()
     const { removed } = await this.#queue.request({ kind: 'cleanup', nowMs: this.#ctx.clock.wallMs() })
     return removed ?? { removed: [] }
   }
 
+  /** Removes the oldest files until the log takes at most `maxBytes`. */
   async prune(maxBytes: number, user: string | undefined): Promise<{ readonly removed: readonly string[] }> {
     this.recorder.flush()
     const { removed } = await this.#queue.request({
@@ -325,6 +370,7 @@ export class AuditLog {
     return removed ?? { removed: [] }
   }
 
+  /** Accepts a log that no longer matches its anchor, and stores a new anchor. An operator calls this after a loss. */
   accept(): Promise<void> {
     return this.#anchors.accept()
   }
@@ -340,7 +386,7 @@ export class AuditLog {
     await this.#queue.written()
   }
 
-  /** Resolves when all entries so far are on disk, or cannot be written. */
+  /** Like `#untilWritten`, but also waits for an fsync, so that the entries survive a power failure. */
   async #untilSynced(): Promise<void> {
     await this.#untilWritten()
     if (this.#queue.failure === undefined) await this.#queue.sync().catch(() => undefined) // the queue logs the reason
@@ -358,11 +404,12 @@ const MAX_TEXT = 1024
 const MAX_METADATA = 16_384
 
 /**
- * Manual entries, written by the application. Since any caller may write them, their size is limited.
+ * Validates an entry that the application supplies to `db.audit.log`, and converts it for the `Recorder`. Any caller
+ * may write such entries, so their size is limited.
  *
  * @param actor the caller, as `token:ID`.
  * @throws `INVALID_ARGUMENT` - a text is longer than 1024 characters, or `metadata` is longer than 16,384 characters as
- * JSON, or cannot be converted to JSON.
+ *   JSON, or cannot be converted to JSON.
  */
 export function manualEntry(
   { operation, key, user, result = 'ok', metadata }: ManualEntry,
@@ -387,7 +434,7 @@ function metadataOf(metadata: unknown): string | undefined {
   return json
 }
 
-/** Undefined for functions, symbols and circular references. */
+/** Returns the value as JSON, or undefined for a function, a symbol, or a value with circular references. */
 function jsonIn(value: unknown): string | undefined {
   if (typeof value === 'function' || typeof value === 'symbol') return undefined
   try {

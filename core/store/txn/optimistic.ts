@@ -1,12 +1,23 @@
 /**
- * Optimistic concurrency for what only the caller's process can evaluate: `expected`, `condition` and transaction
- * functions. They are evaluated here on a linearizable read, and committed if the revisions are unchanged;
- * otherwise they are evaluated again. So the log never contains functions or expected values.
+ * Runs transaction functions, and writes with the option `expected` or `condition`. A function exists only in the
+ * caller's process, so the cluster cannot evaluate it. This file therefore uses optimistic concurrency: it reads the
+ * current values, evaluates the function or the expected value here, and commits the writes only if the keys that it
+ * read still have the same revisions. Otherwise it starts again. So the replicated log never contains a function or an
+ * expected value.
  *
- * Calls of one store that change the same keys wait for each other (key-locks.ts). Only a run of a transaction function
- * shows which keys it changes, so the first run takes its locks at the commit. If it has to wait there, it runs again.
+ * A run is one execution of a transaction function. For example, a run reads `stock` at revision 7 and puts a new
+ * value. If another caller has meanwhile written `stock` at revision 9, the commit fails, and the function runs again.
+ * All reads of a run must show the store at one moment, the run's snapshot. A run is stale once it has noticed that a
+ * key which it read has changed. It is interrupted if it then needs a key that may have had another value at the
+ * snapshot (read-set.ts).
  *
- * Works with any store, embedded or remote: it only reads and commits data.
+ * To avoid many reruns, calls of one store that change the same keys also wait for each other's locks (key-locks.ts).
+ * The locks only save work. It is the comparison of revisions that keeps transactions correct. Only a run shows which
+ * keys a function changes, so the first run takes its locks just before the commit. If it has to wait for a lock there,
+ * the function runs again.
+ *
+ * The code reaches the store through `OptimisticStore`. So it serves both a store inside the node's process (txn.ts,
+ * conditional.ts) and a client in another process (runtime/client/remote-transactions.ts).
  */
 import { nameKeyIn } from '../../base/arguments.ts'
 import { discardPromise } from '../../base/guards.ts'
@@ -34,28 +45,34 @@ import type {
 
 export type TxnFunction<R = unknown> = (tx: Transaction) => R | Promise<R>
 
-/** What optimistic calls need of a store; the implementation knows the call's deadline, signal and token. */
+/** The store, as one call uses it. The implementation already knows the call's deadline, signal and token. */
 export interface OptimisticStore {
   /**
    * Reads `keys` linearizably, and checks at the same moment whether the `earlier` keys still have their revisions.
    *
-   * @param owner of the locks, if the node is to lock the keys for the transaction, too.
+   * @param owner stands for the transaction as a holder of locks. A client uses it to have its node lock the keys, too.
    */
   read(keys: readonly Key[], earlier: readonly KeyRevision[], owner: LockOwner): Promise<ComparedRead>
   /** The most earlier keys that `read` accepts, if there is a limit. */
   readonly maxCompared?: number
   commit(request: TxnRequest, owner: LockOwner): Promise<TxnResult>
-  /** Waits for the caller's own function, until the call ends. */
+  /** Waits for the result of the transaction function. Rejects if the call is aborted or times out first. */
   within<R>(work: PromiseLike<R>): Promise<R>
-  /** Waits for a lock, outside of that function: until the deadline, to the millisecond. */
+  /**
+   * Waits for a lock while the transaction function is not running. Unlike `within`, it gives up exactly at the
+   * deadline, without a grace period.
+   */
   untilLocked(lock: Promise<void>): Promise<void>
   /** Milliseconds until the deadline. */
   leftMs(): number
-  /** The reason, other than contention, why a call does not end in time, if there is one: a missing leader. */
+  /**
+   * Called when a call that competed for a key has missed its deadline. If the real cause was a missing leader,
+   * resolves with the error to throw instead of `CONFLICT`. Otherwise resolves with undefined.
+   */
   obstacle(error: ConcordError): Promise<unknown>
   /** The locks of all transactions that may conflict here. */
   readonly locks: KeyLocks
-  /** The call has ended, and the node may forget it. */
+  /** Called when the call has ended, so that a client can tell its node to forget the transaction. */
   ended?(): void
 }
 
@@ -126,7 +143,10 @@ export function withLock<R>(
   })
 }
 
-/** Runs a call as an owner of locks, and releases them at its end. Throws `CONFLICT` when contention made it miss its deadline. */
+/**
+ * Runs `call` with a new `LockOwner`, and releases the owner's locks afterwards. If the call has missed its deadline
+ * because others competed for a key, throws `CONFLICT` instead of the timeout.
+ */
 async function withLockOwner<R>(
   store: Pick<OptimisticStore, 'locks' | 'obstacle' | 'ended'>,
   call: (owner: LockOwner) => Promise<R>,
@@ -152,7 +172,7 @@ function checkTime(store: Pick<OptimisticStore, 'leftMs'>, owner: LockOwner): vo
   if (store.leftMs() < MIN_COMMIT_MS && owner.contended !== undefined) throw conflict(owner.contended)
 }
 
-/** Codes of a missed deadline. A read on a follower that misses it fails with `NO_LEADER`. */
+/** The codes with which a missed deadline is reported. A read on a follower reports it as `NO_LEADER`. */
 const DEADLINE_CODES: ReadonlySet<ErrorCode> = new Set(['TIMEOUT', 'NO_LEADER', 'CONFLICT'])
 
 const isMissedDeadline = (error: unknown): error is ConcordError =>
@@ -166,9 +186,9 @@ export const conflict = (key: Key, cause?: unknown): ConcordError =>
   )
 
 /**
- * Runs a transaction function until everything that it read is unchanged at its commit.
+ * Runs a transaction function again and again, until a run commits with everything that it read unchanged.
  *
- * @param record counts the runs.
+ * @param record its field `attempts` is increased for each run, for telemetry.
  */
 export async function runTransaction<R>(
   store: OptimisticStore,
@@ -188,7 +208,7 @@ export async function runTransaction<R>(
   })
 }
 
-/** Undefined when something that the function has read has changed. */
+/** Runs the function once and commits. Returns the function's result, or undefined if it has to run again. */
 async function runOnce<R>(
   store: OptimisticStore,
   attempt: Attempt,
@@ -210,8 +230,8 @@ const endsCall = (error: unknown): boolean =>
   error instanceof AbortError || (ConcordError.is(error) && error.code === 'TIMEOUT')
 
 /**
- * Interrupts a run that needs a key which does not fit its snapshot (read-set.ts). Users see this error only if it escapes from
- * the function as an unhandled rejection, so the message is written for that case.
+ * Thrown into a transaction function to interrupt a run that needs a key which does not fit its snapshot. Users see
+ * this error only if it escapes from the function as an unhandled rejection, so the message is written for that case.
  */
 const RERUN = new Error(
   'Concord interrupted a transaction function in order to run it again, because a key that it had read has changed. ' +
@@ -220,28 +240,45 @@ const RERUN = new Error(
     'See "Transactions" in docs/api.md.',
 )
 
-/** Up to this many earlier keys, comparing them in every read costs less than the risk of a second request. */
+/**
+ * As long as a run has read at most this many keys, each further read also compares their revisions. With more keys, a
+ * read first tries without the comparison, at the risk of needing a second request (see `#readAll`).
+ */
 const ALWAYS_COMPARED = 32
 
 /**
- * One run of a transaction function: what it has read so far, and what it will write. Calls take effect in the order in which
- * they were made, whenever the function awaits them.
+ * One run of a transaction function. This is the object `tx` that the function gets. It remembers what the run has
+ * read, and collects its writes until the commit.
+ *
+ * In this class, a "call" is a call of a method of `tx`. Calls take effect in the order in which the function made
+ * them, no matter when it awaits them.
  */
 class Attempt implements Transaction {
   readonly #store: OptimisticStore
   readonly #owner: LockOwner
   readonly #read = new ReadSet()
-  /** The keys of the calls that wait for their turn. The first of those calls reads them all in one request. */
+  /** The keys that queued calls will need. The next call that executes reads them all in one request. */
   readonly #wanted = new Set<Key>()
-  /** Values that the transaction has written, for its own later reads. A sum is known once its increment has had its turn. */
+  /**
+   * The values that this run has written, so that its later reads see them. Each value is wrapped in a function,
+   * because the sum of an increment is known only once that call has executed.
+   */
   readonly #written = new Map<Key, () => unknown>()
+  /** The writes for the commit, in the order of their calls. */
   readonly #writes: TxnOperation[] = []
-  /** Errors of calls. The first that the function has not handled rejects the transaction. */
+  /**
+   * The errors of failed calls. `commit` throws the first error that the function has not handled. An error without a
+   * `promise` always counts as unhandled.
+   */
   readonly #failures: { readonly error: unknown; readonly promise?: TrackedPromise<unknown> }[] = []
   /** Whether a call has needed a key that does not fit the snapshot. The function must then run again. */
   isInterrupted = false
   /** Resolves when all calls so far have ended. */
   #calls: Promise<unknown> = Promise.resolve()
+  /**
+   * The stage is `returned` when the function has returned, although calls that it did not await may still be
+   * executing. It is `failed` after `end`. New calls are accepted only in the stage `running`.
+   */
   #stage: 'running' | 'returned' | 'committing' | 'failed' = 'running'
 
   constructor(store: OptimisticStore, owner: LockOwner) {
@@ -257,6 +294,10 @@ class Attempt implements Transaction {
     return this.#call('read', () => this.#beginRead(keys, (values) => values as (T | undefined)[]))
   }
 
+  /**
+   * The `begin` step of a read (see `#call`). It notes now which of the run's own writes the read must see. The
+   * function that it returns fetches the keys from the store, and builds the result.
+   */
   #beginRead<R>(keys: readonly Key[], resultOf: (values: unknown[]) => R): () => Promise<R> {
     const checked = keys.map(checkKey)
     const values = checked.map((key) => this.#valueOf(key))
@@ -310,12 +351,18 @@ class Attempt implements Transaction {
     })
   }
 
-  /** A function that has returned needs no `RERUN`, which would be an unhandled rejection in `keys.forEach(async …)`. */
+  /**
+   * Whether calls must throw `RERUN` to stop the function. A function that has already returned need not be stopped.
+   * The error would then only cause an unhandled rejection in code such as `keys.forEach(async …)`.
+   */
   get #mustStop(): boolean {
     return this.isInterrupted && this.#stage !== 'returned'
   }
 
-  /** The transaction goes on without a write only if that was refused for good, and the function can still react. */
+  /**
+   * Handles a failed increment. If the refusal is permanent and the function is still running, the function can catch
+   * the error and go on, so the write is just left out. In any other case the run must not commit.
+   */
   #dropWrite(write: TxnOperation, error: unknown): void {
     if (isRefusal(error) && this.#stage === 'running') this.#writes.splice(this.#writes.lastIndexOf(write), 1)
     else this.#failures.push({ error })
@@ -329,12 +376,15 @@ class Attempt implements Transaction {
     return value
   }
 
-  /** The function has thrown, or the call no longer waits for it. */
+  /** Marks the run as failed: the function has thrown, or the transaction has timed out or was aborted. */
   end(): void {
     this.#stage = 'failed'
   }
 
-  /** Locks the keys that this run has read. Undefined if that needs no wait. */
+  /**
+   * Locks the keys that this run has read, exclusively if the run also writes them. Returns a promise only if it has to
+   * wait for a lock.
+   */
   lock(): Promise<void> | undefined {
     const keys = this.#read.revisions.map(({ key }) => key)
     const written = keys.filter((key) => this.#written.has(key))
@@ -342,7 +392,9 @@ class Attempt implements Transaction {
     return lock && this.#store.untilLocked(lock)
   }
 
-  /** True when the writes happened, or there were none; false when it has to run again. */
+  /**
+   * Commits the writes. Returns true if they were applied or there were none, and false if the function must run again.
+   */
   async commit(): Promise<boolean> {
     const failure = this.#failures.find(({ promise }) => promise?.isHandled !== true)
     if (failure !== undefined) throw failure.error
@@ -350,7 +402,10 @@ class Attempt implements Transaction {
     // A run that writes nothing has seen one moment of the store, so its result is right even if the run is stale.
     if (this.#writes.length === 0) return true
     if (this.#read.isStale) return false
-    // A later run locks only if it writes a new key. If it waited for a revoked lock, a slow function would never commit.
+    // The first run takes its locks here. A later run has taken locks before, and asks again only if it writes a key
+    // that it has read and that was not known to be written. The reason is that a slow function can lose its locks to
+    // waiting transactions. If it had to wait for those locks here, it would run again, lose them again, and never
+    // commit.
     const isNew = ({ key }: TxnOperation): boolean => this.#read.has(key) && !this.#owner.written.has(key)
     const lock = !this.#owner.isLocking || this.#writes.some(isNew) ? this.lock() : undefined
     if (lock !== undefined) return lock.then(() => false)
@@ -363,8 +418,8 @@ class Attempt implements Transaction {
   }
 
   /**
-   * Makes a call: `begin` runs at once, and the function that it returns after all earlier calls. Two concurrent reads could
-   * see different revisions.
+   * Queues a call of `tx`. `begin` runs at once, and returns a function that runs when all earlier calls have ended.
+   * Calls execute one at a time, because two concurrent reads could see different revisions of the store.
    */
   #call<R>(kind: 'read' | 'write', begin: () => () => Promise<R>): Promise<R> {
     try {
@@ -377,14 +432,17 @@ class Attempt implements Transaction {
     }
   }
 
-  /** Once the commit has begun, the transaction can no longer report an error. */
+  /**
+   * Records the rejection of a call's promise, so that `commit` can throw the error if the function has not handled it.
+   * Once the commit has begun, it is too late for that, and the rejection is left to Node.js.
+   */
   readonly #track: RejectionTracker = (promise, error) => {
     if (this.#stage === 'committing') return false
     this.#failures.push({ promise, error })
     return true
   }
 
-  /** Whether the run may see these keys. If not, it counts as interrupted. */
+  /** Returns whether all these keys fit the run's snapshot. If one does not, marks the run as interrupted. */
   #checkSnapshot(keys: readonly Key[]): boolean {
     const fits = keys.every((key) => this.#read.isInSnapshot(key))
     if (!fits) this.isInterrupted = true
@@ -396,7 +454,8 @@ class Attempt implements Transaction {
     const wanted = [...this.#wanted]
     this.#wanted.clear()
     if (wanted.length > keys.length) {
-      // A refusal such as `FORBIDDEN` may concern only another call's key. So each call then reads its own keys.
+      // Ignore a refusal of the combined read. An error such as `FORBIDDEN` may concern only another call's key, so
+      // each call then reads its own keys.
       await this.#readAll(wanted).catch((error: unknown) => {
         if (!isRefusal(error)) throw error
       })
@@ -415,9 +474,12 @@ class Attempt implements Transaction {
     }
     const read = (compared: readonly KeyRevision[]): Promise<ComparedRead> =>
       this.#owner.during(this.#store.read(fresh, compared, this.#owner))
-    // The snapshot of a stale run no longer moves, so there is nothing left to check.
+    // The earlier keys are compared to find out whether the snapshot can move forward to this read. The snapshot of a
+    // stale run no longer moves, so a stale run compares nothing.
     const earlier = this.#read.isStale ? [] : this.#read.revisions
-    // Beyond `maxCompared` the node refuses the check. It must then do so every time, and not only when keys have changed.
+    // With many earlier keys, first try a read without the comparison. Do not try that beyond `maxCompared`, where the
+    // node refuses the comparison. Otherwise a transaction that is too large would fail only when keys happen to
+    // change, instead of every time.
     const maySkipCheck =
       earlier.length > ALWAYS_COMPARED && earlier.length <= (this.#store.maxCompared ?? Infinity)
     if (maySkipCheck && this.#read.addUnchecked(fresh, await read([]))) return
@@ -426,11 +488,15 @@ class Attempt implements Transaction {
     this.#read.add(fresh, found)
   }
 
-  /** The value that `key` has after the calls so far. It can be asked for when those have ended and the key has been read. */
+  /**
+   * Returns a function that gives the value of `key` as the calls so far leave it. Use that function only when those
+   * calls have ended and the key has been read.
+   */
   #valueOf(key: Key): () => unknown {
     return this.#written.get(key) ?? (() => this.#read.valueOf(key))
   }
 
+  /** Throws if the run accepts no more calls, because it was interrupted or has ended. */
   #checkOpen(kind: 'read' | 'write'): void {
     if (this.#mustStop) throw RERUN
     if (this.#stage === 'running') return
@@ -455,7 +521,7 @@ function copyFor(key: Key, value: Value): Value {
   }
 }
 
-/** Computes the sum like the machine, which computes it again when the transaction is applied. */
+/** Computes the result of an increment as the state machine will when it applies the transaction. */
 function sumOf(key: Key, current: unknown, by: number | bigint): number | bigint {
   const zero = typeof by === 'bigint' ? 0n : 0
   const base = current === undefined ? zero : current

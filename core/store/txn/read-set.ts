@@ -1,6 +1,8 @@
 /**
- * Lets one run of a transaction function see the store at a single moment, although it reads its keys one after the other and
- * the store keeps no old versions for it.
+ * Lets one run (one execution) of a transaction function see the store at a single moment, although it reads its keys
+ * one after the other and the store keeps no old versions for it. optimistic.ts keeps one `ReadSet` for each run.
+ *
+ * The revision of the store is a counter that grows with its changes. A key's revision is that of its last write.
  *
  * That moment is the run's snapshot. Each read also checks the revisions of the keys that the run has read before. If none has
  * changed, the snapshot moves forward to this read. Otherwise the run is stale, and the snapshot stays where it was.
@@ -33,11 +35,13 @@ export interface ComparedRead {
 export class ReadSet {
   /** Every key that the run has read, in the order of the reads. */
   readonly revisions: KeyRevision[] = []
-  /** Whether a read has found that an earlier key has changed. The run can then no longer commit. */
+  /** Whether a read has found that an earlier key has changed. The run can then no longer commit any write. */
   isStale = false
+  /** What the run has read for each key of `revisions`. The entry is undefined for an absent key. */
   readonly #entries = new Map<Key, Entry | undefined>()
   /** The keys that may have had another value at the snapshot. Empty unless the run is stale. */
   readonly #newer = new Set<Key>()
+  /** The revision of the store at the snapshot. It no longer changes once the run is stale. */
   #snapshot: Revision = 0
 
   has(key: Key): boolean {
@@ -53,7 +57,11 @@ export class ReadSet {
     return this.has(key) && !this.#newer.has(key)
   }
 
-  /** Records a read that has not checked the earlier keys, but only if all its keys fit the snapshot. Returns whether they do. */
+  /**
+   * Tries to record a read that has not compared the earlier keys. That is possible only if all new keys fit the
+   * present snapshot, which then stays where it is. Otherwise returns false, and the caller has to read again with the
+   * comparison.
+   */
   addUnchecked(keys: readonly Key[], found: ComparedRead): boolean {
     // If the store is still at the revision of the snapshot, an absent key fits, too.
     const fits = found.revision === this.#snapshot || found.entries.every((entry) => this.#isOld(entry))
@@ -73,6 +81,7 @@ export class ReadSet {
     }
   }
 
+  /** Whether the key exists, and was last written at or before the snapshot. */
   #isOld(entry: Entry | undefined): boolean {
     return entry !== undefined && entry.revision <= this.#snapshot
   }

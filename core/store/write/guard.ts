@@ -1,7 +1,17 @@
 /**
- * The guards of a write, before it is proposed; `apply` decides whether they hold. Members of earlier versions cannot decode
- * guards, so the first write of a cluster with one raises its apply version, and so does the first with several.
- * COMPAT(wire, a02cb9ec)
+ * Validates and prepares the guards of a write. A guard makes a write depend on another key, usually a lock: the write
+ * takes effect only if that key still exists, and was created at the given revision. With the guard `{ key:
+ * 'locks/report', createRevision: 1041 }`, a process that has lost this lock can no longer write.
+ *
+ * A write can have several guards: its own, and those that its store has as defaults from `store.with({ guard })`. The
+ * type `Guards` is the first guard, with any others in its field `outerGuards`.
+ *
+ * This file does the work before the write is proposed to the replicated log, mainly for call-options.ts and write.ts.
+ * Whether the guards hold is decided later, when the state machine applies the write.
+ *
+ * Members of earlier versions cannot decode guards. So a guarded write may first have to raise the cluster's apply
+ * version, the setting that says which features commands may use. One guard needs version 6, and several guards on one
+ * write need version 7. COMPAT(wire, a02cb9ec)
  */
 import type { Access } from '../../api/hook-events.ts'
 import type { Store } from '../../api/store.ts'
@@ -22,10 +32,14 @@ import { requireApplyVersion } from './apply-version.ts'
 
 const AS_OPTION = { code: 'INVALID_OPTION' } as const
 
-/** Returns a copy. Other fields are ignored, so that an `Entry` is a guard. */
+/**
+ * Validates the option `guard`, and returns a copy. Unknown fields are ignored, so that a caller can pass an `Entry` as
+ * a guard.
+ */
 export function checkGuard(given: unknown): Guards {
   const own = checkOne(given)
-  // Combined guards are checked again: as the default of a store, and by the node of a client.
+  // `given` may be the result of `combineGuards`. That result is validated again when it becomes the default of a
+  // store, and when a client sends it to its node.
   const { outerGuards } = given as Guards
   return Array.isArray(outerGuards) ? fromList([own, ...outerGuards.map(checkOne)]) : own
 }
@@ -44,7 +58,11 @@ function checkOne(given: unknown): Guard {
   return Object.freeze({ key, createRevision })
 }
 
-/** The guards of both, each once. @throws `INVALID_OPTION` - they are too many. */
+/**
+ * Merges the guards of a call (`inner`) with the guards of its store (`outer`), and drops duplicates.
+ *
+ * @throws `INVALID_OPTION` - there are more than `MAX_GUARDS`.
+ */
 export function combineGuards(inner: Guards | undefined, outer: Guards | undefined): Guards | undefined {
   if (inner === undefined || outer === undefined) return inner ?? outer
   return fromList([...listGuards(inner), ...listGuards(outer)])
@@ -60,14 +78,15 @@ function fromList(all: readonly Guard[]): Guards {
   return outerGuards.length === 0 ? own! : Object.freeze({ ...own!, outerGuards: Object.freeze(outerGuards) })
 }
 
-/** As the `guard` of `with`, it removes the guards of the store. */
+/** `store.with({ guard: NO_GUARD })` removes the store's guards, instead of adding one. */
 export const NO_GUARD = Symbol('noGuard')
 
+/** Caches the results of `withoutGuards`. */
 const unguarded = new WeakMap<Store, Store>()
 
 /**
- * The same store, with all its defaults except its guards. It is for a method that removes what it has created, such as the key
- * of a lock: that must succeed after the guard of its caller has ended.
+ * Returns a store with the same defaults, but without guards. A method uses it to remove what it has created, such as
+ * the key of a lock. That cleanup must succeed even if the caller's guard no longer holds.
  */
 export function withoutGuards(store: Store): Store {
   if (!unguarded.has(store)) unguarded.set(store, store.with({ guard: NO_GUARD as never }))
@@ -75,7 +94,8 @@ export function withoutGuards(store: Store): Store {
 }
 
 /**
- * Reads a guard from its text form in URLs and on the command line, `CREATE_REVISION:KEY`. Undefined for undefined.
+ * Parses the form `CREATE_REVISION:KEY`, which a guard has in URLs and on the command line. Returns undefined if there
+ * is no text.
  *
  * @throws `INVALID_OPTION` - the text has another form.
  */
@@ -87,13 +107,19 @@ export function parseGuard(text: string | undefined): Guard | undefined {
   return checkGuard({ key, createRevision: Number(createRevision) })
 }
 
-/** The result of a guarded write reveals whether the guard's key exists. */
+/**
+ * Adds the permission `read` for each guard's key to the permissions that a write needs. The caller needs it because
+ * the result of a guarded write reveals whether that key exists.
+ */
 export const withGuardAccess = (access: readonly Access[], guard: Guards | undefined): readonly Access[] =>
   guard === undefined
     ? access
     : [...access, ...listGuards(guard).map(({ key }) => ({ permission: 'read', key }) as const)]
 
-/** For a change that `apply` does not decide: it must not run as if it were guarded. */
+/**
+ * The error for an operation that was given a guard but cannot honour it, such as a change that the state machine does
+ * not decide. Running the operation anyway would let the caller believe that it was guarded.
+ */
 export const cannotBeGuarded = (operation: string): ConcordError =>
   new ConcordError('INVALID_OPTION', `${operation} cannot have a guard; call it on a store without one`, {
     details: { option: 'guard' },
@@ -106,7 +132,10 @@ const versionFor = ({ outerGuards }: Guards): number =>
 export const mustEnableGuards = (log: ReplicatedLog, guard: Guards | undefined): boolean =>
   guard !== undefined && log.machine.settings.applyVersion < versionFor(guard)
 
-/** Raises the apply version for the guards of a call that has some. Throws like `requireApplyVersion`. */
+/**
+ * Raises the apply version as far as the call's guards need. The call must have a guard. Throws like
+ * `requireApplyVersion`.
+ */
 export function enableGuards(log: ReplicatedLog, call: CallDeadline & Pick<Header, 'guard'>): Promise<void> {
   const version = versionFor(call.guard!)
   const feature = version === GUARD_VERSION ? 'guards' : 'several guards on one write'

@@ -1,47 +1,63 @@
 /**
- * Keeps the order of writes that cannot be proposed at once: they wait for a `write` tap, for compression, for the check of a
- * token, or for an answer of every member. All writes are prepared concurrently; only their proposals wait.
+ * Keeps a caller's writes in order when some of them cannot be proposed (handed to the replicated log) at once. Suppose
+ * that a caller puts a large value and then deletes the same key, without awaiting the put. While the value is being
+ * compressed, the delete must not overtake it.
  *
- *   a later write of the same caller   is proposed
- *   overlaps a postponed write         after that write, and is itself postponed until then
- *   is a message                       after all postponed writes, except those that a tap has delayed for a second
- *   touches everything                 like a message, because all later writes wait for it
- *   any other                          at once
+ * A write is postponed while it waits for a plugin's `write` hook, for compression, for the check of its token, or for
+ * an answer from every member of the cluster. All writes do this preparation concurrently. Only their proposals wait
+ * for each other, and a write that has to wait for another counts as postponed too. The rules for a later write are:
  *
- * Each caller has its own lane, so a client with invalid tokens delays no other client, and a tap may write any key through
- * the store of its plugin while an application's write waits for it.
+ * - If it overlaps a postponed write, it waits for that write. Two writes overlap if they touch (read or write) the
+ *   same key, and at least one of them writes it.
+ * - A message, which is the write behind `db.publish`, waits for all postponed writes. But it stops waiting for a write
+ *   that a hook function has delayed for a second.
+ * - A write that counts as touching every key waits like a message. It needs the same time limit, because all later
+ *   writes wait for it.
+ * - Any other write is proposed at once.
+ *
+ * These rules apply only within a lane, which holds the postponed writes of one caller. So a client with invalid tokens
+ * delays no other client. And a hook function can write any key through its plugin's store, even while the
+ * application's write of that key waits for the hook function.
+ *
+ * A node has one `PostponedWrites`, and write.ts is its main user. In the names below, a "tap" is a hook function.
  */
 import { ConcordError } from '../../errors.ts'
 import { type Call, withGrace } from '../call-options.ts'
 import type { Backend } from '../operation.ts'
 import { type Claim, Overlaps, type Touches, isFree } from '../order/overlaps.ts'
 
-/** How long a tap may delay messages. The limit exists because the tap may be waiting for a message of its own. */
+/**
+ * How long a write that is stuck in a hook function may delay later messages. Without a limit, a hook function that
+ * publishes a message and awaits it could wait for itself.
+ */
 const TAP_PATIENCE_MS = 1000
 
 /** Memory of a postponed write, besides its keys and values. */
 export const HELD_CALL_BYTES = 512
 
-/** A write, as far as its order depends on it. */
+/** What this file needs to know about a write to put it in order. */
 export interface PendingWrite {
   readonly call: Call
   /** Returns what the write touches. It is computed on demand, because most writes find nothing to wait for. */
   readonly touches: () => Touches
   readonly isMessage?: boolean
-  /** Whether the write still waits for a tap or for its admission. */
+  /** Whether the write still waits for a hook function or for its authorization. */
   readonly isInTap?: (() => boolean) | undefined
 }
 
 /** The store on which a write is made. */
 type Origin = Pick<Backend, 'log' | 'clock' | 'lane'>
 
-/** The postponed writes of one caller. */
+/**
+ * The postponed writes of one caller. Each write registers a "hold" in both `Overlaps`. A later write waits for an
+ * earlier write by waiting until that hold is released.
+ */
 class Lane {
-  /** One hold for each write, until it is proposed or has failed. */
+  /** One hold for each write, on the keys that it touches. It is released when the write is proposed or has failed. */
   readonly unproposed = new Overlaps()
-  /** One hold for each of those writes that messages still wait for. */
+  /** One hold for each write that messages still wait for. It can be released early, at `TAP_PATIENCE_MS`. */
   readonly beforeMessages = new Overlaps()
-  /** The number of writes that were still in their tap at the time limit. */
+  /** The number of unproposed writes that were still in a hook function, or not yet authorized, at their time limit. */
   overdue = 0
 }
 
@@ -62,7 +78,7 @@ export class PostponedWrites {
     return this.#lanes.size === 0
   }
 
-  /** Whether a write waits in this `Backend.lane`. */
+  /** Whether the caller that has this `Backend.lane` has any postponed writes. */
   hasWritesIn(lane: object): boolean {
     return this.#lanes.has(lane)
   }
@@ -76,11 +92,13 @@ export class PostponedWrites {
   }
 
   /**
-   * Calls `go` with the result of `prepare`, after the earlier writes that this one must follow; at once, if there is nothing
-   * to wait for. The deadline of the call ends the wait.
+   * Calls `prepare` at once. Then calls `go` with its result, as soon as that result is ready and the earlier writes
+   * that this write must follow have been proposed or have failed. If there is nothing to wait for, `go` is called
+   * synchronously. The wait ends with an error when the call times out.
    *
-   * @param bytes memory that the write uses until it is proposed.
-   * @throws `OVERLOADED` - too much waits already; `prepare` was not called.
+   * @param bytes the memory that the write uses until it is proposed.
+   * @param go proposes the write.
+   * @throws `OVERLOADED` - the waiting writes use too much memory already. `prepare` was not called.
    */
   inOrder<P, R>(
     origin: Origin,
@@ -99,7 +117,10 @@ export class PostponedWrites {
     return gone.then(({ answer }) => answer)
   }
 
-  /** Resolves when `go` has been called. Its result is wrapped in an object, because an async function would await it. */
+  /**
+   * Waits for the write's turn, and resolves as soon as `go` has been called. The promise from `go` is wrapped in an
+   * object. Otherwise this async function would resolve only when the write has been applied.
+   */
   async #postpone<P, R>(
     origin: Origin,
     write: PendingWrite,
@@ -118,7 +139,9 @@ export class PostponedWrites {
     const hold = unproposed.hold(touches)
     const messagesHold = beforeMessages.hold([])
     let isOverdue = false
-    // A tap delays no message on the store of a plugin, because taps themselves publish through that store.
+    // At the time limit, let messages pass this write if it is still in a hook function. Also let them pass if it waits
+    // for an earlier write while the lane has an overdue write, because it may be stuck behind that write. On a
+    // plugin's store the limit is 0, because hook functions themselves publish through that store.
     const timer = clock.after(call.caller === 'plugin' ? 0 : TAP_PATIENCE_MS, () => {
       isOverdue = write.isInTap?.() === true
       if (isOverdue) lane.overdue++
@@ -142,13 +165,16 @@ export class PostponedWrites {
   }
 }
 
-/** Returns the key of the caller's lane. A store without a lane serves many callers, which only their tokens tell apart. */
+/**
+ * Returns the key of the caller's lane in `#lanes`. A store without a `lane` serves many callers. They are then told
+ * apart by their kind and their token.
+ */
 const laneKey = ({ lane }: Origin, { caller, options }: Call): unknown =>
   lane ?? `${caller} ${String(options.token)}`
 
 /**
- * Waits for the holds that overlap `touches`. `free` resolves when the overlapping holds are released. Both fields are
- * undefined if there are none.
+ * Begins to wait for the holds that overlap `touches`. `free` resolves when all those holds are released, and releasing
+ * `claim` cancels the wait. Both fields are undefined if no hold overlaps.
  */
 function waitIn(
   holds: Overlaps,

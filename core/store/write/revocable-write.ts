@@ -1,6 +1,19 @@
 /**
- * A write that was admitted by rights that may change before it is applied. If they do, it is refused, authorized
- * again by the state that this node has applied by then, and proposed again, with the caller's original input.
+ * Makes sure that a write cannot slip through after its caller's permissions were revoked. A node admits (authorizes) a
+ * write by the permissions that it has applied so far. But a revocation may already be in the replicated log, ahead of
+ * the write.
+ *
+ * So the header of the write's command carries a rights revision. This is the revision of a key that the authorizing
+ * plugin, such as `auth`, changes when permissions change. If the key has another revision when the command is applied,
+ * the state machine refuses the command with `RIGHTS_CHANGED`. This file then authorizes the write again, by the state
+ * that the node has applied by then. If the write is still allowed, it is proposed again with the caller's original
+ * input.
+ *
+ * For example, a put is admitted at rights revision 40, and another user's token is revoked at revision 41. The put is
+ * refused, admitted again at revision 41, and applied. Its caller notices only a delay.
+ *
+ * The callers are write.ts and, for the writes of a plugin to its own space (its private keys),
+ * core/host/state/space-proposals.ts. rights-order.ts keeps later writes from overtaking a refused write.
  */
 import { lateRejection } from '../../base/late-rejection.ts'
 import type { Writer } from '../../codec/bytes.ts'
@@ -15,10 +28,10 @@ import { type CommandResult, type RightsRevision, type Header, USERS } from '../
 import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import type { Observer } from '../../node/waiters.ts'
 
-/** Encodes the command; may be called several times. */
+/** Encodes the command with the given header. It is called again for each new proposal, whose header may differ. */
 export type EncodeUnder = (writer: Writer, header: Header) => void
 
-/** Converts the result of the machine to that of the caller. */
+/** Converts the state machine's result to the result that the caller gets. */
 export type MapResult<R> = (done: CommandResult, request: CallRequest) => R
 
 type Details = Readonly<Record<string, unknown>>
@@ -33,7 +46,8 @@ export interface RevocableCommand<R> {
 }
 
 /**
- * Proposes a command after the writes that older rights have admitted.
+ * Proposes a command, and proposes it again whenever it is refused because rights have changed. If writes that were
+ * admitted by older rights are still in progress, the command first waits for them.
  *
  * @param bytes returns the memory that the command holds while it waits.
  */
@@ -52,11 +66,16 @@ export function proposeRevocably<R>(
   )
 }
 
+/**
+ * One write, through all its proposals. As the `Observer` of each proposal, it learns the outcome before the caller
+ * does. If the command was refused, `instead` can give the caller another answer.
+ */
 export class RevocableWrite<R> implements Observer {
   readonly #log: ReplicatedLog
   readonly #admission: Admission
   readonly #command: RevocableCommand<R>
   #admitted: Admitted
+  /** True exactly while `RightsOrder` counts this write as in progress, between its `begin` and its `end`. */
   #isInProgress = false
 
   constructor(log: ReplicatedLog, admission: Admission, admitted: Admitted, command: RevocableCommand<R>) {
@@ -66,7 +85,10 @@ export class RevocableWrite<R> implements Observer {
     this.#command = command
   }
 
-  /** The write counts as in progress until it completes or is refused. */
+  /**
+   * Proposes the command with the rights revision that admitted it last. `RightsOrder` counts the write as in progress
+   * until it completes or is refused.
+   */
   propose(): Promise<R> {
     const { request, rights } = this.#admitted
     const { encode, call, map, isOfPlugin } = this.#command
@@ -86,6 +108,7 @@ export class RevocableWrite<R> implements Observer {
   }
 
   done(): void {
+    // If a plugin's operation made this write, the write has also confirmed the permissions of that operation.
     deferredCheckIn(this.#command.call.options)?.markWritten()
     this.#end()
   }
@@ -96,12 +119,14 @@ export class RevocableWrite<R> implements Observer {
 
   instead(refused: ErrorCode, details: Details): Promise<R> | undefined {
     if (refused === 'RIGHTS_CHANGED') return this.#proposeAgain()
+    // The error of a unique index names the other key with that value. Hide that key if the caller may not read it.
     const error = hiddenViolation(this.#admission, this.#admitted.request, refused, details)
     if (error === undefined) return undefined
     this.#end()
     return Promise.resolve(lateRejection(error)) as Promise<R>
   }
 
+  /** Waits for the other writes in progress, authorizes this write again, and proposes it if it is still allowed. */
   #proposeAgain(): Promise<R> {
     const result = this.#admission.rightsOrder.retry(
       (turn) => this.#log.within(turn, this.#command.call),
@@ -114,7 +139,10 @@ export class RevocableWrite<R> implements Observer {
     return result
   }
 
-  /** Called twice if the result cannot be delivered. */
+  /**
+   * Tells `RightsOrder` that the write is no longer in progress. A second call does nothing. That matters because
+   * `failed` follows `done` if the result cannot be delivered.
+   */
   #end(): void {
     if (!this.#isInProgress) return
     this.#isInProgress = false
@@ -122,7 +150,10 @@ export class RevocableWrite<R> implements Observer {
   }
 }
 
-/** Observes a write that a plugin has authorized without a rights revision: its refusal must not name unreadable keys either. */
+/**
+ * Observes a write that a plugin has authorized without a rights revision. Such a write is not authorized again. The
+ * only job here is to keep the error of a unique index from naming a key that the caller may not read.
+ */
 export class AuthorizedWrite implements Observer {
   readonly #admission: Admission
   readonly #request: CallRequest
@@ -142,6 +173,7 @@ export class AuthorizedWrite implements Observer {
   }
 }
 
+/** The header of a command on the application's keys that has none of the optional fields. */
 export const PLAIN_HEADER: Header = { space: USERS }
 
 export function headerOf(

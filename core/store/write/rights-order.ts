@@ -1,9 +1,18 @@
 /**
- * Keeps the order of writes while rights change. A write is admitted by the rights that this node knows, and
- * refused when it is applied if they have changed by then; it is authorized and proposed again. Later writes
- * must not overtake it meanwhile: a write that was admitted by newer rights waits until all writes that were
- * admitted by older ones have completed. Refused writes wait for that too, and go first. If each were proposed again at once,
- * a further change could refuse an earlier one and admit a later one.
+ * Keeps writes in order while permissions ("rights") change. A node admits (authorizes) a write by the rights that it
+ * knows, and notes their version, the rights revision, in the command. If the rights have changed by the time the
+ * command is applied, it is refused. revocable-write.ts then authorizes the write again, and proposes it again to the
+ * replicated log.
+ *
+ * That could reorder writes. Suppose that write A is admitted at rights revision 40, the rights change, and write B is
+ * admitted at revision 41. A is refused and proposed again, so it would be applied after B.
+ *
+ * To prevent this, B waits until no write that was admitted by older rights is in progress. A write is in progress from
+ * its proposal until it completes or is refused. Refused writes wait for the same moment. Then all are proposed
+ * together, the refused writes first. If each refused write were proposed again at once, a further change of rights
+ * could refuse an earlier write once more, and let a later write through.
+ *
+ * A node has one `RightsOrder`, which all its callers share.
  */
 import { inMicrotask } from '../../base/deferred.ts'
 import { ConcordError } from '../../errors.ts'
@@ -13,14 +22,18 @@ import { asPromise } from './postponed-writes.ts'
 /** Memory of a waiting write, besides its command. */
 const WAITING_BYTES = 512
 
+/** Waits for `turn`, but rejects if the write's call times out or is aborted first. */
 type WithDeadline = (turn: Promise<void>) => Promise<void>
 
 export class RightsOrder {
   readonly #limitBytes: number
   /** The rights revision that admitted the writes in progress. */
   #rights: RightsRevision | undefined
+  /** The number of calls of `begin` whose `end` has not been called yet. */
   #inProgress = 0
+  /** For each refused write, the function that proposes it again. In the order of the refusals. */
   readonly #refused = new Set<() => void>()
+  /** For each write that waits for its first proposal, the function that proposes it. Oldest first. */
   readonly #waiting = new Set<() => void>()
   #waitingBytes = 0
 
@@ -29,7 +42,7 @@ export class RightsOrder {
     this.#limitBytes = limitBytes
   }
 
-  /** Whether no earlier call would be overtaken. */
+  /** Whether a write that was admitted by `rights` may be proposed now, without overtaking an earlier write. */
   isTurnOf(rights: RightsRevision | undefined): boolean {
     return !this.#hasWaiting && (this.#inProgress === 0 || same(rights, this.#rights))
   }
@@ -45,9 +58,10 @@ export class RightsOrder {
   }
 
   /**
-   * Calls `go` as soon as no earlier call would be overtaken; never, if `deadline` ends first.
+   * Queues a write for which `isTurnOf` was false, and calls `go` when its turn has come. If `deadline` rejects first,
+   * `go` is not called.
    *
-   * @throws `OVERLOADED` - too much waits already.
+   * @throws `OVERLOADED` - the waiting writes use too much memory already.
    */
   inTurn<R>(bytes: number, deadline: WithDeadline, go: () => Promise<R>): Promise<R> {
     const held = bytes + WAITING_BYTES
@@ -56,8 +70,9 @@ export class RightsOrder {
   }
 
   /**
-   * Like `inTurn`, for a refused write; call it before the write's `end`. Refused writes need no bound of their own, because
-   * that of the writes in progress covers them.
+   * Like `inTurn`, but for a refused write. Call it before the write's `end`, because `end` starts only a queue that is
+   * not empty. Refused writes need no memory limit of their own, because the limit on writes in progress has covered
+   * them.
    */
   retry<R>(deadline: WithDeadline, go: () => Promise<R>): Promise<R> {
     return this.#waitIn(this.#refused, 0, deadline, go)
@@ -80,7 +95,7 @@ export class RightsOrder {
     try {
       await deadline(turn)
     } catch (error) {
-      // Once it has started, its own result reports the outcome.
+      // If `go` has been called already, ignore the deadline. The result of `go` tells what became of the write.
       if (begun === undefined) throw error
     } finally {
       queue.delete(begin)
@@ -89,12 +104,18 @@ export class RightsOrder {
     return begun!
   }
 
-  /** A write has completed. Called while results are delivered, when nothing may be proposed. */
+  /**
+   * Counts a write as no longer in progress. After the last such write, the queued writes start. They start in a
+   * microtask, because `end` is called while the node delivers results, and nothing may be proposed during that.
+   */
   end(): void {
     if (--this.#inProgress === 0 && this.#hasWaiting) inMicrotask(() => this.#beginWaiting())
   }
 
-  /** Starts all waiting writes in order: the same state authorizes them. */
+  /**
+   * Starts all queued writes in order. They need not wait for each other, because this loop is synchronous, so the same
+   * rights authorize all of them.
+   */
   #beginWaiting(): void {
     const waiting = [...this.#refused, ...this.#waiting]
     this.#refused.clear()

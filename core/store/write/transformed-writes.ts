@@ -1,6 +1,18 @@
 /**
- * Refuses writes for which `apply` would work on another value than the caller means: a plugin changes the value in a `write`
- * tap and changes it back in a `read` tap, and an index, a slice or an increment would use what is stored.
+ * Refuses writes that would give wrong results because a plugin transforms the stored value. A plugin can change a
+ * value in its `write` hook and change it back in its `read` hook, for example to encrypt it. Callers never see the
+ * stored form. But the state machine runs no hooks, so it works on the stored form in three places:
+ *
+ * - An index on the field `email` would hold the encrypted addresses.
+ * - A slice (a plugin's part of the state machine) that observes the key would see the encrypted value.
+ * - An increment would try to add to the encrypted number.
+ *
+ * This file detects such cases by a trial: it runs the `read` hooks on the value that would be stored. If they return
+ * something that differs for the index, the slice or the increment, the write fails with `UNSUPPORTED`. A change that
+ * no `read` hook undoes, such as turning an address into lower case, is allowed, because callers then read what is
+ * stored.
+ *
+ * `Admission` runs the `write` hooks through this file whenever a plugin has a `read` hook.
  */
 import type { CallRequest, Write, WriteRequest } from '../../api/hook-events.ts'
 import type { Key } from '../../api/types.ts'
@@ -25,12 +37,13 @@ import {
 export interface Dependent {
   /** `SLICE/NAME` of an index, or the name of a slice. */
   readonly id: string
+  /** Whether two values are the same for this index or slice. An index compares only what it indexes. */
   readonly isSame: IsSame
-  /** For the error. */
+  /** Names the index or the slice in the `details` of the error. */
   readonly details: { readonly index: string } | { readonly slice: string }
 }
 
-/** For a node that has `read` taps. */
+/** Runs the `write` hooks and checks their result. A node needs it only if a plugin has a `read` hook. */
 export class TransformedWrites {
   readonly #hooks: Hooks
   readonly #machine: () => Machine
@@ -41,12 +54,13 @@ export class TransformedWrites {
   }
 
   /**
-   * Calls the `write` taps, and checks their result. Returns a promise only if a tap is asynchronous.
+   * Calls the `write` hooks, and checks each put and increment in their result. Returns a promise only if a hook
+   * function is asynchronous.
    *
-   * @throws `UNSUPPORTED` - names the plugin.
+   * @throws `UNSUPPORTED` - the error names the plugin that transforms the value.
    */
   callWrite(request: WriteRequest): MaybeLate<WriteRequest> {
-    // Copied, because a tap may change a value in place.
+    // Copy the caller's values for the later comparison, because a hook function may change a value in place.
     const given = request.writes.map((write) =>
       write.op === 'put' && this.#dependentsOf(write.key).length > 0 ? copyArgument(write.value) : undefined,
     )
@@ -54,7 +68,7 @@ export class TransformedWrites {
       const checks: Promise<void>[] = []
       const add = (check: MaybeLate<void>): void => {
         if (!(check instanceof Promise)) return
-        // A later check may throw before this one is awaited.
+        // Avoid an unhandled rejection: a later check may throw before this promise is awaited.
         check.catch(() => undefined)
         checks.push(check)
       }
@@ -68,6 +82,7 @@ export class TransformedWrites {
     })
   }
 
+  /** The indexes and slices to check for this key. There are none if no `read` hook applies to the key. */
   #dependentsOf(key: Key): Dependent[] {
     return this.#hooks.read.concernsKey(key) ? dependentsOf(this.#machine(), key) : []
   }
@@ -84,7 +99,10 @@ export class TransformedWrites {
     })
   }
 
-  /** The plugin for which callers would get another value than `stored`, which the `write` taps made of `given`. */
+  /**
+   * Returns the plugin whose `read` hook would give callers another value than `stored`, or undefined if there is none.
+   * `given` is the caller's value, and `stored` is what the `write` hooks have made of it.
+   */
   #transformerOf(
     request: CallRequest,
     key: Key,
@@ -93,12 +111,16 @@ export class TransformedWrites {
     isSame: IsSame,
   ): MaybeLate<string | undefined> {
     const read = tryRead(this.#hooks.read, { key, revision: 0, value: stored }, request, isSame)
-    // If the change is its own, such a plugin may undo it for other callers than the one that writes.
+    // The trial proves nothing about a `read` hook that threw, or that looked at who the caller is. It may still undo
+    // the change for other callers. So its plugin counts as transforming if its own `write` hook changes the value.
     const undecided = [...read.failed, ...read.callerDependent]
     return read.transformer ?? changerAmong(this.#hooks, undecided, { key, value: given }, request, isSame)
   }
 
-  /** No tap sees the sum, so this tries how a number would be stored at that key, and read. */
+  /**
+   * Refuses an increment if a plugin transforms numbers at this key. The state machine computes the sum, so no `write`
+   * hook ever sees it. The check therefore passes the number 1 through the hooks, as if it were put and then read.
+   */
   #checkIncrement(request: CallRequest, { key, by }: Write & { op: 'increment' }): MaybeLate<void> {
     const readers = this.#hooks.read.tapsOf(key).map(({ plugin }) => plugin)
     const value = typeof by === 'bigint' ? 1n : 1
@@ -113,6 +135,10 @@ export class TransformedWrites {
   }
 }
 
+/**
+ * Returns the indexes that cover `key`, and the slices that observe it. A slice that has declared with `storedValues`
+ * that it can work on stored values is left out.
+ */
 export function dependentsOf({ indexes, rules, slices }: Machine, key: Key): Dependent[] {
   const found: Dependent[] = []
   for (const [id, { definition }] of indexes) {
@@ -128,6 +154,7 @@ export function dependentsOf({ indexes, rules, slices }: Machine, key: Key): Dep
   return found
 }
 
+/** The error for a value that `plugin` transforms, although an index or a slice depends on the stored form. */
 export function refusedBelow({ details }: Dependent, plugin: string, key: Key): ConcordError {
   const why =
     'index' in details

@@ -1,10 +1,30 @@
 /**
- * The path of a write: `write` authorizes it and runs the hooks of plugins; `propose` builds its header, and encodes the
- * command once, directly into the log entry that is being filled. `put` is the fast path through both steps.
+ * Takes a write from a call of the store to the replicated log. The writes of one call become one command. The command
+ * has a header, with facts such as the caller and the request id, and is proposed: handed to the log, so that every
+ * member's state machine applies it.
  *
- * A command that cannot be proposed at once is encoded without its header (bare-command.ts), and later writes that
- * overlap it wait for it (postponed-writes.ts). A write whose permissions may change before it is applied has a rights revision
- * (revocable-write.ts).
+ * The normal path has three steps:
+ *
+ * - `write` works out which permissions the call needs.
+ * - `attempt` has the call admitted, which means authorized by plugins. If there are `write` hooks, or the call has to
+ *   wait for something, it goes on through `writeInOrder`.
+ * - `propose` builds the header, and encodes the command once, directly into the log entry that is being filled.
+ *
+ * `put` has a fast path that skips these steps. It serves the common case: no plugin authorizes or rewrites writes, the
+ * call has no request id, and there is nothing to wait for. The callers of this file are kv.ts, key-operations.ts and
+ * the transactions in txn/.
+ *
+ * Some commands cannot go into the log at once, or may have to go there twice. They are encoded without a header, as a
+ * "bare" command (bare-command.ts), and get the header when they are proposed. There are three main reasons:
+ *
+ * - A large value is being compressed. The write is then postponed, and later writes of the same caller that touch its
+ *   keys wait for it (postponed-writes.ts).
+ * - A value contains a `Buffer`, and the members must first be asked whether they support that (buffer-rules.ts). This
+ *   write is postponed too.
+ * - The write was admitted with a rights revision, the version of the permissions that allowed it. If the permissions
+ *   change before the write is applied, it is authorized and proposed again (revocable-write.ts).
+ *
+ * A fingerprint is a hash of a call that has a request id. It tells a retry from another call with the same id.
  */
 import type { Access, CallRequest, Write } from '../../api/hook-events.ts'
 import { channelOfWrites } from '../../base/message-keys.ts'
@@ -49,7 +69,10 @@ const HELD_WRITE_BYTES = 64
 const TEXT_HEAD_BYTES = 8
 
 const NO_ACCESS: readonly Access[] = []
-/** What every message touches. Messages thus overlap each other, and keep their order however long a tap takes. */
+/**
+ * For the order of postponed writes, every message of `db.publish` counts as writing this one range. So messages always
+ * wait for earlier messages, however long a hook function takes.
+ */
 const MESSAGES = [{ space: 'messages', prefix: '' }] as const
 
 /** Checks a put and proposes it. Throws if it is invalid or refused. */
@@ -70,7 +93,7 @@ export function put(
   return call.record === undefined ? relay(result, observer) : observe(result, observer)
 }
 
-/** `propose` for one put, without the objects that hooks need. */
+/** The fast path of `put`. It does the work of `propose`, without creating the objects that hooks would need. */
 function proposePut(
   backend: Backend,
   call: Call,
@@ -105,9 +128,10 @@ function proposePut(
 /**
  * Authorizes the writes of a call, and proposes them as one command. Throws if the call is refused.
  *
- * @param reads permissions to read that the call needs in addition to those of its writes.
- * @param checkLimits throws or rejects if the call exceeds a limit. It runs here so that a retry still gets its first result
- *   after the limit was lowered.
+ * @param reads the read permissions that the call needs, in addition to the permissions for its writes.
+ * @param checkLimits throws or rejects if the call exceeds a limit. The caller leaves this check to `write` for the
+ *   sake of retries: if the first attempt with a request id was applied, a retry must get that result, even if the
+ *   limit has been lowered since.
  */
 export function write<R>(
   backend: Backend,
@@ -130,6 +154,7 @@ export function write<R>(
   return orFirstResult(backend, requested, call, (own) => checkLimits?.() ?? attempt(backend, requested, own))
 }
 
+/** Authorizes the call. Proposes it at once if it needs no hooks and has nothing to wait for. */
 function attempt<R>(backend: Backend, requested: RequestedWrite<R>, call: Call): Promise<R> {
   const { log, admission } = backend
   const { operation, writes, reads, access } = requested
@@ -145,6 +170,7 @@ function attempt<R>(backend: Backend, requested: RequestedWrite<R>, call: Call):
     : writeInOrder(backend, admitted, call, requested)
 }
 
+/** Describes a write for `PostponedWrites`, which decides from that which earlier writes it must follow. */
 function pendingOf(
   writes: readonly Write[],
   reads: readonly Access[],
@@ -160,7 +186,10 @@ function pendingOf(
   }
 }
 
-/** Only an authorized caller may raise the apply version. */
+/**
+ * Waits for the authorization, and then enables guards in the cluster (guard.ts). The order matters, because enabling
+ * guards raises the cluster's apply version, and only an authorized caller may cause that.
+ */
 function afterEnablingGuards(
   { log }: Backend,
   admitting: Admitted | Promise<Admitted>,
@@ -170,7 +199,7 @@ function afterEnablingGuards(
     await enableGuards(log, call)
     return admitted
   })
-  // The write may fail for another reason before it awaits this promise.
+  // Avoid an unhandled rejection: the write may fail for another reason before it awaits this promise.
   late.catch(() => undefined)
   return late
 }
@@ -179,11 +208,14 @@ function afterEnablingGuards(
 interface Prepared {
   readonly admitted: Admitted
   readonly writes: readonly Write[]
-  /** The encoded command, if encoding it might have had to wait. */
+  /** The encoded command. It is set if the write was encoded in advance, in case of compression or a `Buffer`. */
   readonly bare?: BareCommand | undefined
 }
 
-/** Waits for the authorization, for the `write` hooks, and for the postponed writes that this one must follow. */
+/**
+ * The slow path. Waits for the authorization, runs the `write` hooks, and compresses the values. Then proposes the
+ * write, after the postponed writes that it must follow.
+ */
 function writeInOrder<R>(
   backend: Backend,
   admitting: Admitted | Promise<Admitted>,
@@ -193,7 +225,8 @@ function writeInOrder<R>(
   const { admission, buffers } = backend
   const { postponedWrites } = admission
   const { operation, writes: given, reads, encode, map } = requested
-  // Copied and fingerprinted now: the caller may change its objects later, and a hook may rewrite each attempt differently.
+  // Copy the values now, because the caller may change its objects while the write waits. Take the fingerprint before
+  // the hooks run, because a hook may rewrite a retry differently from the first attempt.
   const { own, bytes: valueBytes } = copyWrites(given)
   const call = admission.hasWriteHooks
     ? { ...original, fingerprint: original.fingerprint ?? fingerprintOf(original, [operation, own]) }
@@ -205,7 +238,9 @@ function writeInOrder<R>(
   let isInTap = true
   const compress = (admitted: Admitted, writes: readonly Write[]): Prepared | Promise<Prepared> => {
     isInTap = false
-    // A `Buffer` must be found now: a write that was postponed a second time would lose its place.
+    // If other writes are postponed, encode now to find out whether a value has a `Buffer` that the members must be
+    // asked about. If only `propose` found it, this write would be postponed a second time, and lose its place in the
+    // order.
     const mayAskMembers = !postponedWrites.isIdle && buffers.mustAsk
     if (!admission.compresses && !mayAskMembers) return { admitted, writes }
     const bare = encodeBare(backend, writes, call, encode)
@@ -265,6 +300,8 @@ function propose<R>(
     }
     return log.propose<R>(encodeCommand, call, mapped, observerOf(admission, request))
   }
+  // The write has a rights revision, so it may have to be proposed again. Small primitive values can simply be encoded
+  // again then, and need no bare command.
   if (admission.rightsOrder.isTurnOf(rights) && writes.every((each) => canEncodeLater(each, compressor))) {
     const again: EncodeUnder = (writer, header) => encode(writer, header, writes, maxValueBytes(backend))
     return new RevocableWrite(log, admission, admitted, { encode: again, call, map }).propose()
@@ -282,6 +319,7 @@ function propose<R>(
 
 // ------------------------------------------------------------------------------------ bare commands
 
+/** Like `propose`, for a command that is already encoded and lacks only its header. */
 function proposeBare<R>(
   backend: Backend,
   admitted: Admitted,
@@ -331,7 +369,11 @@ interface EncodedCommand {
   readonly request?: CallRequest
 }
 
-/** Whether the last command in the writer can be proposed as it is. Its size is known at no cost only after encoding. */
+/**
+ * Whether the command that was just encoded, from `start` on, can be proposed as it is. Otherwise it needs `reencode`,
+ * because it has a `Buffer` that needs more work, or is large enough for compression. This is checked after encoding,
+ * when the size is known at no extra cost.
+ */
 function isFinal(
   { buffers }: Backend,
   writer: Writer,
@@ -344,9 +386,11 @@ function isFinal(
 }
 
 /**
- * Replaces a command that has a `Buffer`, or large values to compress.
+ * Replaces the command that was just encoded, if it has a `Buffer` that needs more work or large values to compress.
+ * Leaves the command in place if nothing gets compressed after all.
  *
- * @throws `PostponedProposal` - the replacement is not ready yet, and is proposed when it is.
+ * @throws `PostponedProposal` - the replacement is not ready yet. The log catches this and proposes nothing now. The
+ *   caller gets the result of the replacement, which is proposed when it is ready.
  */
 function reencode(backend: Backend, encoded: EncodedCommand): void {
   const { writer, start, header, writes, reads, call, encode, compressor, map, request } = encoded
@@ -383,10 +427,12 @@ export const writeAccess = ({ op, key }: Write): Access => ({
   key,
 })
 
+/** Returns the permissions that a call needs for its writes and reads. */
 function accessOf(writes: readonly Write[], reads: readonly Access[]): readonly Access[] {
   const isOne = writes.length === 1 && reads.length === 0
   if (isOne) return [writeAccess(writes[0]!)]
-  // Grants apply to the name of a message's channel.
+  // A message is written as a put and a delete of an internal key. The caller needs the permission for the name of the
+  // message's channel, not for that key.
   const channel = channelOfWrites(writes)
   return [
     ...(channel === undefined ? writes.map(writeAccess) : [{ permission: 'write', key: channel } as const]),
@@ -394,7 +440,10 @@ function accessOf(writes: readonly Write[], reads: readonly Access[]): readonly 
   ]
 }
 
-/** Whether a write contains no object of the caller, and is too small to be compressed. A character takes up to three bytes. */
+/**
+ * Whether a write can be encoded later without being copied now. Its value must be a primitive, which the caller cannot
+ * change, and must be too small for compression. A character of a string takes up to three bytes.
+ */
 function canEncodeLater(one: Write, compressor: PackingCompressor | undefined): boolean {
   if (one.op !== 'put') return true
   const { value } = one

@@ -1,6 +1,21 @@
 /**
- * Writes the log files, with synchronous calls, on a thread of its own. Entries that could not be written are kept, and
- * written before any newer ones. A partly written entry is removed, so that no other entry is appended to it.
+ * Appends the entries of the audit log to its files, starts new files, and removes old ones. All I/O is synchronous,
+ * because the writer normally has a thread of its own, where writer-handler.ts calls it. The command line also uses it,
+ * to prune the log of a stopped node.
+ *
+ * Each entry is one line of JSON, with a sequence number and the hash of the entry before it. So the entries form a
+ * chain across all files. The head is the sequence number and the hash of the newest entry. Entries go to the current
+ * file, and the older files are called closed. A new file begins each day, and when the current file has reached its
+ * size limit.
+ *
+ * The chain has to stay verifiable whatever happens to the disk:
+ *
+ * - If a write fails, its entries stay in a backlog, and are written before newer entries at the next attempt.
+ * - A partly written entry is cut off, so that the next entry does not continue its line.
+ * - When old files are removed, an entry `audit.removed` says where the chain now begins. Otherwise the removal would
+ *   look like tampering.
+ * - The node locks the directory, because two writers would break the chain. The writer throws if it finds that another
+ *   process has replaced the directory or changed the current file.
  */
 import { readdirSync, statSync, writeSync } from 'node:fs'
 import { START, type Head } from '../chain/chain.ts'
@@ -26,7 +41,7 @@ export interface WriterOptions {
   /** Undefined on a simulated node, which locks nothing: the writer then creates the directory itself. */
   readonly lock?: LockResult | undefined
   readonly node: string
-  /** For the entry of each start. */
+  /** An id that changes when the node starts without its earlier data. It is recorded in the entry `audit.start`. */
   readonly incarnation?: string | undefined
   readonly rotateBytes: number
   readonly retentionDays: number
@@ -36,13 +51,16 @@ export interface WriterOptions {
   readonly key: string | undefined
   /** Time at which the log is opened, in milliseconds since 1970. */
   readonly nowMs: number
-  /** True if a command has opened the log. An entry `audit.start` is then written only if a partial entry was cut off. */
+  /**
+   * True if the command line has opened the log of a stopped node. An entry `audit.start` is then written only if a
+   * partial entry was cut off.
+   */
   readonly isNodeStopped?: boolean | undefined
   /** State of the previous writer, if its thread ended unexpectedly. */
   readonly resumption?: Resumption | undefined
 }
 
-/** Number of entries between two pauses. Their lines take about 0.1 ms. */
+/** The number of entries between two calls of `pause` (see `append`). Building their lines takes about 0.1 ms. */
 const PAUSE_ENTRIES = 64
 
 /** Error codes of a full disk and an exhausted quota. */
@@ -50,7 +68,7 @@ const FULL: ReadonlySet<string | undefined> = new Set(['ENOSPC', 'EDQUOT'])
 
 /** With `maxBytes`, the log is split into at least this many files, so that a removal takes only a small part of it. */
 const MIN_FILES = 8
-/** Bytes allowed for the last entry of a file, which may exceed the size for rotation. */
+/** A file can exceed its size limit by its last entry. `#trim` reserves this many bytes for that entry. */
 const LAST_ENTRY_BYTES = 2048
 
 /** Entries that wait to be written. `from` is the index of the first unwritten entry in the first list. */
@@ -70,23 +88,36 @@ export class LogWriter {
   readonly #writeSync: WriteSync
   readonly #digest: Digest
   readonly #lines = new LineBuffer()
+  /**
+   * Turns entries into JSON. It is undefined until `#openLog` has succeeded, so it also shows whether the log is open.
+   */
   #json: EntryJson | undefined
+  /** The newest entry in the files. While writing, it advances only after the lines have been written successfully. */
   #head: Head = START
+  /** The current file. If it is set, it is the file `#last`. If it is undefined, the next entry starts a new file. */
   #open: OpenFile | undefined
-  /** The newest file, even if opening its successor failed. */
+  /** The newest file. It stays set when that file is no longer open, or when the next file could not be created. */
   #last: LogFile | undefined
+  /** Knows which entries each file has, so that they can be counted as lost if the file disappears. */
   readonly #inventory = new Inventory()
   #lock: LockResult | undefined
-  /** Id of the directory in which the log was last continued. */
+  /** The device and inode of the directory at the last successful `#checkDirectory`. */
   #directoryId: string | undefined
   readonly #waiting: Backlog = { lists: [], from: 0 }
-  /** Entries about removed files. They are written before `#waiting`, because the log does not verify without them. */
+  /**
+   * Unwritten `audit.removed` entries. `append` writes them before `#waiting`, because the log does not verify without
+   * them.
+   */
   readonly #removals: Backlog = { lists: [], from: 0 }
+  /** Keeps the log from taking the disk space that the store needs. */
   readonly room: Room
   readonly #rotateBytes: number
   /** The file that was current when `maxBytes` was last applied. */
   #trimmedAt: LogFile | undefined
-  /** Time of the newest entry. The writer has no clock, because that of a simulated node is not the system's. */
+  /**
+   * The time of the newest entry, which serves as the present time. The writer does not read the system's clock,
+   * because a simulated node has a clock of its own.
+   */
   #newestMs: number
 
   /** @param write called instead of `fs.writeSync`. */
@@ -120,12 +151,17 @@ export class LogWriter {
     return this.#open?.isSynced !== false
   }
 
-  /** Returns the number of entries that were written, and were found missing since the last call. */
+  /** Returns how many written entries have been found missing from the files since the last call. */
   takeLost(): number {
     return this.#inventory.takeLost()
   }
 
-  /** Counts the entries of files that are gone. Throws if the current file is affected; `append` then starts a new one. */
+  /**
+   * Looks for files that another process has removed, and counts their entries as lost. Throws if the current file was
+   * removed or changed. `append` then starts a new file.
+   *
+   * @param lock the result of the node's latest attempt to lock the directory.
+   */
   check(lock: LockResult | undefined = this.#lock): void {
     this.#lock = lock
     if (this.#json === undefined) return
@@ -135,16 +171,17 @@ export class LogWriter {
   }
 
   /**
-   * Writes the waiting entries, and `entries`. Throws if the disk reports an error; the entries are kept then,
-   * and the next call tries again.
+   * Writes the backlog, and then `entries`. Throws if the disk reports an error. The unwritten entries then stay in the
+   * backlog, and the next call tries again.
    *
-   * @param pause called after every 64 entries.
+   * @param pause called after every 64 entries, so that this thread can leave the CPU to the node for a moment.
    */
   append(entries: readonly Entry[] = [], pause?: () => void): void {
     if (entries.length > 0) this.#waiting.lists.push(entries)
     this.#openLog()
     if (this.#open?.isInDoubt === true) this.sync()
-    // Without a file, success would not show that the log can be written.
+    // A call without entries tests whether the log can be written. If no file is open, create one, or the test would
+    // prove nothing.
     if (this.#open === undefined && this.#waiting.lists.length === 0) this.#startFile(0)
     this.#writeBacklog(this.#removals)
     try {
@@ -157,6 +194,10 @@ export class LogWriter {
     this.#trim(this.#newestMs)
   }
 
+  /**
+   * Writes a backlog in chunks of lines, and starts new files where needed. The backlog advances only past lines that
+   * have been written, so after an error the next call continues at the right entry.
+   */
   #writeBacklog(backlog: Backlog, pause?: () => void): void {
     const lines = this.#lines
     lines.clear()
@@ -164,6 +205,7 @@ export class LogWriter {
     const flush = (): void => {
       if (lines.length === 0) return
       this.#checkOpenFile()
+      // Entries about removals may exceed the log's share of the disk, because removing files is how space is freed.
       if (backlog !== this.#removals) this.room.check(lines.length)
       this.#open!.write(lines.bytes)
       this.room.wrote(lines.length)
@@ -216,7 +258,12 @@ export class LogWriter {
     return { removed: [...removed, ...this.#trim(nowMs)] }
   }
 
-  /** Removes the oldest files until the others take at most `bytes`. @param user the caller, for the entries. */
+  /**
+   * Removes the oldest files until the others take at most `bytes`. If the current file alone is larger, a new file is
+   * started first, so that the large file can be removed too.
+   *
+   * @param user the caller, who is named in the `audit.removed` entries.
+   */
   prune(bytes: number, nowMs: number, user?: string): Removed {
     this.#openLog()
     // If the disk has no room even for an empty file, the older files are still removed.
@@ -224,12 +271,15 @@ export class LogWriter {
     return { removed: this.#shrinkClosed(bytes - this.bytes, nowMs, user) }
   }
 
-  /** Applies `maxBytes` once for each new file, and leaves space for that file to fill. Returns the removed names. */
+  /**
+   * Enforces `maxBytes`, and returns the names of the removed files. It removes enough old files that the current file
+   * can grow to its full size, so it needs to act only once for each new file.
+   */
   #trim(nowMs: number): string[] {
     const { maxBytes } = this.#options
     const removed: string[] = []
     if (maxBytes === undefined) return removed
-    // The entries about a removal may start another file.
+    // This is a loop because writing the `audit.removed` entries may itself start another file.
     while (this.#trimmedAt !== this.#last) {
       this.#trimmedAt = this.#last
       const names = this.#shrinkClosed(maxBytes - this.#rotateBytes - LAST_ENTRY_BYTES, nowMs)
@@ -239,21 +289,27 @@ export class LogWriter {
     return removed
   }
 
-  /** Reduces the closed files to `bytes`. Each gets its own entry, so the log verifies after a crash between two removals. */
+  /**
+   * Removes the oldest closed files until the rest take at most `bytes`. Each file gets its own `audit.removed` entry,
+   * so that the log still verifies after a crash between two removals.
+   */
   #shrinkClosed(bytes: number, nowMs: number, user?: string): string[] {
     const groups = filesBeyond(this.#closedFiles(), bytes).map((file) => [file])
     return groups.length === 0 ? [] : this.#remove(groups, nowMs, user)
   }
 
   /**
-   * Writes an entry for each group of files, removes the files, and returns their names. A file is removed first only while the
-   * disk has no room for the entries. A file that another program has open stays until the next call, with all later ones.
+   * Removes files, with one `audit.removed` entry for each group, and returns the names of the removed files.
+   *
+   * Normally the entries are written and synced first. If the disk is too full for that, files are removed one by one
+   * until the entries fit. If a file cannot be removed because another program has it open, as on Windows, that file
+   * and all later files stay until the next call.
    */
   #remove(groups: readonly (readonly LogFile[])[], nowMs: number, user?: string): string[] {
     const entries = groups.map((files) =>
       ownEntry('audit.removed', nowMs, { metadata: describeRemoval(files) }, user),
     )
-    // Earlier entries keep their place in the order if they fit.
+    // Entries that are already waiting happened before this removal, so write them first if the disk has room.
     const writeEarlier = (): boolean => unlessFull(() => this.#writeBacklog(this.#waiting))
     const record = (): void => {
       this.#writeBacklog(this.#removals)
@@ -302,7 +358,10 @@ export class LogWriter {
     }
   }
 
-  /** Opens the log at the end of its chain. A partial entry that a crash has left there is cut off. */
+  /**
+   * Opens the log at the end of its chain, unless it is open already. A partial entry that a crash has left there is
+   * cut off. Throws if the node could not lock the directory.
+   */
   #openLog(): void {
     if (this.#lock?.error !== undefined) throw lockError(this.#lock)
     if (this.#json !== undefined) return
@@ -330,7 +389,11 @@ export class LogWriter {
     this.#waiting.lists.unshift([ownEntry('audit.start', nowMs, { metadata }), ...left])
   }
 
-  /** Reads the key of the pseudonyms again, since it may have been destroyed. */
+  /**
+   * Checks the directory, and returns a new `EntryJson`. Unless `plainKeys` is set, entries show pseudonyms in place of
+   * the store's keys. The secret for these pseudonyms is a file in the directory. It is read again each time, because
+   * an operator may have destroyed it.
+   */
   #openDirectory(): EntryJson {
     const { dir, node, plainKeys } = this.#options
     if (this.#lock === undefined) makeLogDirectory(dir)
@@ -338,7 +401,10 @@ export class LogWriter {
     return new EntryJson(node, plainKeys ? undefined : openPseudonyms(dir))
   }
 
-  /** Throws unless the path leads to the locked directory, and that contains no other log. */
+  /**
+   * Throws unless `dir` is still the directory that the node has locked. If the node has locked a new directory at that
+   * path since the log was opened, also throws if the new directory contains a different log.
+   */
   #checkDirectory(): void {
     const { dir } = this.#options
     const lock = this.#lock
@@ -359,14 +425,15 @@ export class LogWriter {
   #needsNewFile(atMs: number, moreBytes: number): boolean {
     const open = this.#open
     if (open === undefined) return true
-    // If the clock was set back, writing does not return to an older file.
+    // An entry from before the file's day needs no new file. So if the clock was set back, writing does not return to
+    // an older file.
     return open.bytes + moreBytes >= this.#rotateBytes || atMs >= open.endsMs
   }
 
   #startFile(atMs: number): void {
     const today = dayOf(atMs)
     const day = this.#last !== undefined && this.#last.day > today ? this.#last.day : today
-    // A failed fsync can only be repeated while the file is open.
+    // Sync the old file before leaving it, because a failed fsync can be repeated only while the file is open.
     this.sync()
     const before = this.#open
     this.#json = this.#openDirectory()
@@ -376,7 +443,10 @@ export class LogWriter {
     before?.close()
   }
 
-  /** Throws if another process has changed the current file, which is then not used any more. */
+  /**
+   * Throws if another process has changed, moved or removed the current file. The file is then closed, and its missing
+   * entries are counted as lost.
+   */
   #checkOpenFile(): void {
     const open = this.#open
     if (open === undefined || open.isOwn) return
@@ -427,7 +497,12 @@ export interface Resumption {
   readonly batches: readonly Batch[]
 }
 
-/** Returns the entries that are not in the log yet. @param head of the log when the next writer opens it. */
+/**
+ * Returns the entries that the previous writer was sent, but has not written. If it last confirmed entry 100, the log
+ * now ends at 107, and `ownEntries` is 1, then the first 6 entries of the batches count as written.
+ *
+ * @param head the head of the log when the next writer opens it.
+ */
 export function unwritten({ after, ownEntries, batches }: Resumption, { seq }: Head): Entry[] {
   // If in doubt, an entry is written twice rather than lost.
   const written = after === undefined ? 0 : Math.max(0, seq - after - ownEntries)
