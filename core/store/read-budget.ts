@@ -105,7 +105,7 @@ export class ReadBudget {
     if (counted === 0) share.holders.delete(holder)
     else share.holders.add(holder)
     if (growth < 0) this.yieldLead(holder)
-    else if (this.#isOverdrawn(share)) this.#watch()
+    else if (this.#isOverdrawn(share)) this.#startTicking()
   }
 
   /** The holder has stopped growing. */
@@ -152,7 +152,7 @@ export class ReadBudget {
     addAbortListener(signal, abort)
     queues.set(client, queue.add(waiter))
     this.#wakeSoon()
-    this.#watch()
+    this.#startTicking()
     return promise
   }
 
@@ -234,7 +234,7 @@ export class ReadBudget {
     largest.end()
   }
 
-  #watch(): void {
+  #startTicking(): void {
     if (this.#timer !== undefined) return
     const tick = (): void => {
       this.#timer = undefined
@@ -248,7 +248,7 @@ export class ReadBudget {
         this.#evict(share)
       }
       this.#wakeSoon()
-      this.#watch()
+      this.#startTicking()
     }
     this.#timer = this.#clock.after(TICK_MS, tick, { keepAlive: true })
   }
