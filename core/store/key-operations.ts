@@ -1,4 +1,23 @@
-/** The store's calls on keys. */
+/**
+ * Declares the store's calls on keys: `put`, `get`, `delete`, `txn`, `putMany` and so on. A call must behave alike on a
+ * node in this process and through a client, so each call is declared only once, here. store-methods.ts turns the
+ * declarations into the methods of `db`, kv.ts runs them on a node, and the socket protocol derives its requests from
+ * them.
+ *
+ * A declaration is a `StoreOperation`, which has these fields:
+ *
+ *   params, result    what kind of data the arguments and the result hold, so that the protocol can encode them
+ *   options           the names of the options that the call accepts
+ *   effect            whether the call reads or writes
+ *   check             validates the arguments in a client, before they are sent
+ *   run               validates the arguments on the node, and executes the call
+ *   keys              finds the call's keys, for events and for keeping a caller's writes in order
+ *   event, describe   the call's own telemetry event, and the function that builds its data
+ *
+ * `run` gets the `backend`, which holds the parts of the node, and the `call`, which holds the checked options and the
+ * deadline. A write becomes a command in the replicated log. The machine is the state machine that applies these
+ * commands. A request id is an option that makes a write safe to retry: the retry gets the result of the first attempt.
+ */
 import { secondsLeft, toIncrement, toMany } from './results.ts'
 import {
   type Call,
@@ -34,6 +53,7 @@ import type {
 } from '../api/types.ts'
 import { encodeOne, put as runPut, write } from './write/write.ts'
 
+/** The kind of a parameter that is a key, so that a declaration can say `params: { key }`. */
 const key = 'data'
 const ofKey = (name: Key): object => ({ key: name })
 const ofRead = (name: Key, _: unknown, consistency: Consistency): object => ({ key: name, consistency })
@@ -45,21 +65,28 @@ const ofCondition = (name: Key, options: Call['options']): object => ({
   hasCondition: 'condition' in options,
   hasExpected: 'expected' in options,
 })
-/** Keys for the events of calls. The arguments may be invalid: they are not validated yet. */
+/** `keyIn` and `keysIn` find the keys of a call. They accept anything, because the arguments are not validated yet. */
 const keyIn = (found: unknown): Key | undefined => (typeof found === 'string' ? found : undefined)
 const keysIn = (list: readonly unknown[]): readonly Key[] | undefined =>
   Array.isArray(list) ? list.flatMap((item) => keyIn(item) ?? keyIn(Object(item)['key']) ?? []) : undefined
 const checkKeys = (_: unknown, keys: readonly Key[]): void =>
   void checkList(keys, 'keys', Infinity, (one) => checkKey(one))
 
-/** The cluster's setting, which the machine checks again when it applies the command. */
+/**
+ * The most items that one call may have. It is a setting of the cluster, and the machine checks it again when it
+ * applies the command.
+ */
 const batchLimit = ({ log }: Backend): number => log.machine.settings.batch
 
-/** No limit for a call with a request id, whose first attempt may have had a higher one. `writeBatch` checks it later. */
+/**
+ * The limit to apply while the items of a write are validated. A call with a request id gets no limit here. It may be a
+ * retry, which must get its first result even if the limit has been lowered since. `writeBatch` still checks the limit
+ * before anything is written.
+ */
 const writeLimit = (backend: Backend, call: Call): number =>
   call.requestId === undefined ? batchLimit(backend) : Infinity
 
-/** One command, however many writes it has. The results have their order, duplicates included. */
+/** Commits all `writes` as one command. Returns one result for each write, in order, even if a key occurs twice. */
 const writeBatch = (
   backend: Backend,
   name: string,
@@ -114,7 +141,10 @@ export const getEntry = storeOperation<Key>({
   describe: ofRead,
 })
 
-/** `txn` with a function, which only its caller can run: never on the wire. */
+/**
+ * The form of `txn` that takes a function. The function runs in the caller's process, so this call is never sent over a
+ * socket.
+ */
 export const runTxn = storeOperation<(tx: Transaction) => unknown>({
   name: 'txn',
   params: { run: 'data' },
@@ -126,6 +156,7 @@ export const runTxn = storeOperation<(tx: Transaction) => unknown>({
   describe: (_, __, ___, { attempts }) => ({ attempts }),
 })
 
+/** The form of `txn` that takes plain data: comparisons, and the operations to run if they hold or fail. */
 export const txn = storeOperation<TxnRequest>({
   name: 'txn',
   params: { request: 'request' },
@@ -195,7 +226,8 @@ export const keyOperations: readonly StoreOperation[] = [
     run: (backend, call, name) => {
       const { by, ttl } = call.options
       const change = { op: 'increment', key: checkKey(name), by: checkBy(by), ttlMs: checkTtl(ttl) } as const
-      // The result in the log does not have the revision of `current`.
+      // A failed increment returns the key's value as `current`, which must pass through the `read` hooks. The
+      // machine's result does not say which revision that value has, so the hooks get the revision 0.
       const map: MapResult<IncrementResult> = (done, request) =>
         toIncrement(done, (value) =>
           resultValue(backend.admission, { key: name, revision: 0, value }, request),
@@ -311,10 +343,12 @@ const conditionalName = (change: TxnOperation): string =>
   Object(change)['op'] === 'delete' ? 'deleteIf' : 'putIf'
 
 /**
- * For clients that check the condition of a `putIf` or `deleteIf` themselves; they are not methods of the store. `recall`
- * returns the result of an earlier attempt with the same request id (undefined if it has not taken effect); `commitJudged`
- * writes if the key still has the revision that was checked (0 for an absent key). Events report both under the name of the
- * method that the user has called.
+ * Two requests for a client that evaluates the condition of a `putIf` or `deleteIf` itself, because a function cannot
+ * be sent to the node. They are not methods of the store.
+ *
+ * `recall` returns the result of an earlier attempt with the same request id, or undefined if no attempt has taken
+ * effect. `commitJudged` writes if the key still has the revision at which the client found the condition true (0 for
+ * an absent key). Events report both requests under the name of the method that the user has called.
  */
 export const valueConditionOperations: readonly StoreOperation[] = [
   storeOperation<TxnOperation>({
@@ -339,12 +373,18 @@ export const valueConditionOperations: readonly StoreOperation[] = [
   }),
 ]
 
-/** `txn` for the reads of such a client, by the name of the method that it executes. */
+/**
+ * A client that evaluates a condition itself reads the key with a `txn` request. These variants of `txn` make events
+ * report that read as part of `putIf` or `deleteIf`. The map's keys are those two names.
+ */
 export const conditionReads: ReadonlyMap<unknown, StoreOperation> = new Map(
   ['putIf', 'deleteIf'].map((name) => [name, { ...txn, reportedAs: () => ({ name, effect: 'read' }) }]),
 )
 
-/** A transaction with nothing but `get` is a read. The request has not been checked yet. */
+/**
+ * Whether a transaction may write. It is a read if both branches hold nothing but `get`. The request is not validated
+ * yet, so it may be anything.
+ */
 export function isWritingTxn(request: unknown): boolean {
   const { success, failure } = Object(request) as Partial<TxnRequest>
   return hasWrite(success) || hasWrite(failure)

@@ -1,25 +1,48 @@
 /**
- * One budget for the memory that the reads of a node hold at a time: answers until they have left the socket, pages,
- * sorted matches, batches of watches. Each call that reads has a `ReadMemory`, which asks for room before it reads and then
- * counts what it has read. So the budget is exceeded by one answer at most, and no answer is too large for it.
+ * Keeps many large reads at once from exhausting a node's memory. All reads share one budget, `limits.readBytes`. It
+ * covers answers that have not left the socket yet, pages of iterators, sorted matches of queries, and batches of
+ * watches.
  *
- * While it is used up, calls wait: those of one client in their order, and the clients in turn. Four rules keep them moving.
- * No holder counts for more than half of the budget. Streams and single answers wait apart, and each kind counts for a third
- * at most against the other: the reader of a stream often needs an answer before it reads on. If holders wait for more room,
- * the largest continues alone. Holders whose readers do not read are evicted.
+ * A "holder" is a call or a connection that holds such memory, through a `ReadMemory` (read-memory.ts). It asks for
+ * room before it reads, and afterwards counts what it has read. Any room at all is enough. So the last answer may
+ * exceed the budget, and no answer is too large for it. The "reader" is whoever consumes a holder's result. A holder is
+ * "parked" while it waits for its reader.
+ *
+ * While the budget is used up, calls wait. The clients take turns, and the calls of each client keep their order. Four
+ * rules keep the waiting calls from being stuck:
+ *
+ * 1. No holder counts for more than half of the budget, however much it holds.
+ * 2. Streams and single answers wait in separate queues, and each kind counts for at most a third of the budget against
+ *    the other kind. With a budget of 90 MB, streams that hold 80 MB still leave 60 MB for answers. This matters
+ *    because the reader of a stream often needs an answer before it reads on.
+ * 3. If the memory is held by holders that themselves wait for more, the largest of them becomes the "lead". It alone
+ *    continues beyond the budget, so that it can finish and release its memory.
+ * 4. A parked holder whose reader does not read is evicted: its result is ended with the error `OVERLOADED`.
  */
 import { assert } from '../base/assert.ts'
 import type { Clock, Deadline, Timer } from '../base/time.ts'
 import { AbortError, ConcordError } from '../errors.ts'
 import { addAbortListener, removeAbortListener } from '../base/abort-listeners.ts'
 
-/** A holder of at most this much is not counted, and never waits: the limits on requests bound such holders. */
+/**
+ * A holder of at most this many bytes is not counted, and never waits. The limits on the number of requests bound the
+ * memory of such holders.
+ */
 export const SMALL_BYTES = 4096
-/** Calls for this much are woken in one pass of the event loop. They have counted their bytes before the next. */
+/**
+ * One pass of the event loop wakes waiting calls until they expect to read this many bytes together. They have counted
+ * what they read before the next pass decides whether there is room for more.
+ */
 const PASS_BYTES = 1024 * 1024
-/** Less than half, so that room is left beside readers that pause, which may keep half of the budget. */
+/**
+ * The most that streams count against answers, and answers against streams. Parked holders may keep half of the budget
+ * without being evicted. This share is less than the other half, so that some room is left even then.
+ */
 const OTHER_KIND_SHARE = 1 / 3
-/** Time is counted in ticks: after the node's own event loop was blocked, its readers have had no chance to read. */
+/**
+ * Time is counted in ticks of a timer, not read from the clock. If the node's own event loop was blocked, readers have
+ * had no chance to read, and that time must not count against them.
+ */
 const TICK_MS = 250
 /** While others wait, a reader that reads nothing for 3 s is evicted. */
 const IDLE_TICKS = 12
@@ -28,35 +51,43 @@ const STALLED_TICKS = 120
 
 /** What the budget knows of a call or a connection. */
 export interface Holder {
-  /** Holders with the same client share one place in the order. */
+  /** Identifies the client. The holders of one client wait in one queue, and so share that client's turns. */
   readonly client: unknown
-  /** It holds memory from one page to the next. Must not change while it is counted, or waits. */
+  /**
+   * Whether the holder is a stream, which keeps memory from one page to the next. Must not change while the holder is
+   * counted or waits.
+   */
   readonly isStream: boolean
-  /** Its part of `heldBytes`. Written by the budget. */
+  /** The holder's part of `heldBytes`. Only the budget writes it. */
   countedBytes: number
-  /** The tick since which it waits for its reader; undefined while the node works on it. */
+  /** The tick at which the holder was parked. Undefined while the node is working on its result. */
   parkedAtTick: number | undefined
-  /** Its client reads nothing else before it, so evicting it helps only other clients. */
+  /**
+   * Whether the client must read this result before it can read any other. Evicting the holder then helps only other
+   * clients.
+   */
   readonly blocksClient: boolean
-  /** Ends what it holds memory for. */
+  /** Ends the response or stream for which the holder keeps memory. */
   evict(error: ConcordError): void
 }
 
 interface Waiter {
   readonly holder: Holder
   readonly bytes: number
-  /** Removes it from its queue, and ends the wait. */
+  /** Removes the waiter from its queue, and resolves its promise, or rejects it with `error`. */
   readonly end: (error?: Error) => void
 }
 
 /** The holders of one kind: streams, or single answers. */
 class Share {
+  /** Invariant: this is the sum of `countedBytes` over `holders`, and each of those holders counts for more than 0. */
   heldBytes = 0
   readonly holders = new Set<Holder>()
-  /** By client, in the order of their turns. None is empty. */
+  /** The waiting calls of each client. The client whose turn is next comes first. Invariant: no set is empty. */
   readonly queues = new Map<unknown, Set<Waiter>>()
   /** The holder that continues beyond the budget, and the tick at which it last asked for room. */
   lead: { readonly holder: Holder; tick: number } | undefined
+  /** The last tick at which `#wake` found room for waiting calls, or at which no call was waiting. */
   grantedAtTick = 0
 }
 
@@ -68,10 +99,13 @@ export class ReadBudget {
   readonly #shares = [this.#answers, this.#streams]
   #isWaking = false
   #timer: Timer | undefined
-  /** Advances only while memory is wanted. */
+  /** The number of ticks so far. It advances only while a call waits, or the budget is overdrawn. */
   #tick = 0
 
-  /** @param limitBytes may change with the memory that the data leaves. */
+  /**
+   * @param limitBytes returns the size of the budget, which may change with the memory that the stored data leaves
+   *   free.
+   */
   constructor(clock: Clock, limitBytes: () => number) {
     this.#clock = clock
     this.#limitBytes = limitBytes
@@ -94,7 +128,7 @@ export class ReadBudget {
     return this.#isFull(this.#answers)
   }
 
-  /** Sets what a holder holds. */
+  /** Records that a holder now holds `bytes` in total. */
   count(holder: Holder, bytes: number): void {
     const counted = bytes <= SMALL_BYTES ? 0 : Math.min(bytes, Math.ceil(this.limitBytes / 2))
     const growth = counted - holder.countedBytes
@@ -108,7 +142,7 @@ export class ReadBudget {
     else if (this.#isOverdrawn(share)) this.#startTicking()
   }
 
-  /** The holder has stopped growing. */
+  /** Records that the holder has stopped growing. If it was the lead, another holder may now become the lead. */
   yieldLead(holder: Holder): void {
     const share = this.#shareOf(holder)
     if (share.lead?.holder === holder) share.lead = undefined
@@ -124,10 +158,10 @@ export class ReadBudget {
   }
 
   /**
-   * Resolves when it is the holder's turn.
+   * Queues the holder, and resolves when it may read.
    *
-   * @param bytes about what it will read.
-   * @throws `OVERLOADED` - at the deadline. `AbortError`.
+   * @param bytes an estimate of how much it will read.
+   * @throws `OVERLOADED` - the deadline has passed. `AbortError` - the signal has aborted.
    */
   wait(holder: Holder, bytes: number, { deadlineMs, signal }: Deadline): Promise<void> {
     if (signal?.aborted === true) return Promise.reject(new AbortError(signal.reason, 'not-applied'))
@@ -156,6 +190,7 @@ export class ReadBudget {
     return promise
   }
 
+  /** Refuses a write that would return values, if the budget for answers is overdrawn (see `#isOverdrawn`). */
   throwIfOverdrawn(): void {
     if (this.#isOverdrawn(this.#answers)) throw this.#overloaded('this write would return more')
   }
@@ -177,7 +212,7 @@ export class ReadBudget {
     return isStream ? this.#streams : this.#answers
   }
 
-  /** Negative beyond the budget. */
+  /** The room that is left for one kind of holder. It is negative if the budget is exceeded. */
   #roomBytes({ heldBytes }: Share): number {
     const { limitBytes } = this
     return limitBytes - heldBytes - Math.min(this.heldBytes - heldBytes, limitBytes * OTHER_KIND_SHARE)
@@ -187,7 +222,10 @@ export class ReadBudget {
     return share.heldBytes > 0 && this.#roomBytes(share) <= 0
   }
 
-  /** Small answers and those of writes never wait, but add up for clients that do not read them. */
+  /**
+   * Whether more than twice the budget is in use. Small answers and the answers of writes never wait for room, so they
+   * can pile up for a client that does not read them. Eviction then begins even if no call waits.
+   */
   #isOverdrawn(share: Share): boolean {
     return this.#roomBytes(share) < -this.limitBytes
   }
@@ -201,6 +239,10 @@ export class ReadBudget {
     })
   }
 
+  /**
+   * Wakes as many waiting calls as there is room for, one from each client in turn. Without room, it tries to choose a
+   * lead.
+   */
   #wake(share: Share): void {
     const { queues } = share
     const roomBytes = Math.min(PASS_BYTES, this.#roomBytes(share))
@@ -216,7 +258,11 @@ export class ReadBudget {
     this.#wakeSoon()
   }
 
-  /** Holders that wait for more release nothing until one of them has finished. */
+  /**
+   * Breaks a deadlock among holders that wait for more room, none of which releases anything before it has finished.
+   * The largest of them becomes the lead, and continues. No lead is chosen if the budget would be full even without
+   * these holders, because then other holders have to release memory first.
+   */
   #chooseLead(share: Share): void {
     if (share.lead !== undefined) return
     let largest: Waiter | undefined
@@ -234,6 +280,7 @@ export class ReadBudget {
     largest.end()
   }
 
+  /** Starts the timer that counts ticks and evicts holders. It stops when no call waits and nothing is overdrawn. */
   #startTicking(): void {
     if (this.#timer !== undefined) return
     const tick = (): void => {
@@ -243,7 +290,7 @@ export class ReadBudget {
       if (wanted.length === 0) return
       this.#tick++
       for (const share of wanted) {
-        // A watch asks again only when a key changes.
+        // Drop a lead that has stopped asking for room. A watch, for example, asks again only when a key changes.
         if (share.lead !== undefined && this.#tick - share.lead.tick > 1) share.lead = undefined
         this.#evict(share)
       }
@@ -253,7 +300,11 @@ export class ReadBudget {
     this.#timer = this.#clock.after(TICK_MS, tick, { keepAlive: true })
   }
 
-  /** The largest first, until readers that pause hold half of the budget at most. */
+  /**
+   * Evicts parked holders, the largest first, until the parked holders keep at most half of the budget. A holder is
+   * evicted only if its reader has been idle for `IDLE_TICKS`, or if no call has got room for `STALLED_TICKS`. An idle
+   * holder is spared if it blocks its client, and no other client waits, unless the budget is overdrawn.
+   */
   #evict(share: Share): void {
     const isStalled = this.#tick - share.grantedAtTick >= STALLED_TICKS
     const isAlone = share.queues.size === 1 && !this.#isOverdrawn(share)

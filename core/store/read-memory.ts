@@ -1,7 +1,17 @@
 /**
- * The part of the node's read budget (read-budget.ts) that one call holds, and the form in which it holds values. For a caller
- * in another process they stay encoded until they are written to its socket: decoded, they would take many times their size,
- * and take it on the heap.
+ * Counts the memory that one call holds for its result. All reads of a node share one budget (read-budget.ts), so that
+ * many large reads at once cannot exhaust the memory. A `ReadMemory` is one call's account with that budget. The call
+ * waits for room with `wait`, reads, and passes each value through one of the `keep` methods, which count it. `close`
+ * releases everything.
+ *
+ * The `keep` methods also choose the form in which a value is held. For a caller in another process, values stay
+ * encoded until they are written to its socket. Decoded, they would take many times their size, and take it on the
+ * JavaScript heap.
+ *
+ * A gateway, such as the socket server or the HTTP plugin, creates the `ReadMemory` for a request. It passes the object
+ * to the store in the call's options, under the symbol `MEMORY`. An operation of a plugin gets one even without a
+ * gateway. The methods that plugins may use are documented on `ResultMemory` and `ResponseMemory`, and the fields that
+ * the budget uses on `Holder`.
  */
 import type { ResponseMemory } from '../api/operations.ts'
 import type { Deadline } from '../base/time.ts'
@@ -11,16 +21,26 @@ import { AbortError, ConcordError } from '../errors.ts'
 import type { RecordedChange } from '../machine/recorded.ts'
 import { type Holder, type ReadBudget, SMALL_BYTES } from './read-budget.ts'
 
-/** In the global registry, because a plugin may import another copy of this package. */
+/**
+ * The key of the `ReadMemory` in a call's options. It comes from `Symbol.for`, because a plugin may import another copy
+ * of this package.
+ */
 export const MEMORY = Symbol.for('concord.readMemory')
 
-/** The memory in the options of a call, or in the request that hooks get, if its gateway has put one there. */
+/** Returns the `ReadMemory` in a call's options, or in the request that hooks get. Undefined if the call has none. */
 export const memoryIn = (options: unknown): ReadMemory | undefined =>
   (options as { readonly [MEMORY]?: ReadMemory } | null | undefined)?.[MEMORY]
 
-/** Heap for each encoded byte of a decoded value: an empty array takes 2 bytes encoded, and 32 decoded. */
+/**
+ * The bytes of heap that a decoded value is assumed to take for each encoded byte. An empty array, for example, takes 2
+ * bytes encoded and 32 decoded.
+ */
 const DECODED_FACTOR = 16
-/** Twice the largest answer of `getMany`. Limits of results count compressed bytes, and hooks return uncompressed ones. */
+/**
+ * The most that a result may hold once `keep` has encoded its values again, unless the whole budget is larger. It is
+ * twice the largest answer of `getMany`. The other limits on results are not enough, because they count compressed
+ * bytes, while hooks return uncompressed values.
+ */
 const MAX_REENCODED_BYTES = 128 * 1024 * 1024
 const NO_DEADLINE: Deadline = { deadlineMs: Infinity }
 const CLOSED = new Error('the call is over')
@@ -31,21 +51,28 @@ scratch.keepsBuffers = true
 export class ReadMemory implements ResponseMemory, Holder {
   readonly #budget: ReadBudget
   readonly client: unknown
-  /** False: the caller needs decoded values. */
+  /** Whether values are kept encoded. False if the caller needs them decoded. */
   readonly isEncoded: boolean
+  /**
+   * Only an `open` memory is counted in the budget. A `closed` memory belongs to a call that is over, and gets no more
+   * room. A `detached` memory always has room.
+   */
   #state: 'open' | 'closed' | 'detached' = 'open'
   isStream = false
-  /** Its reader is in another process, and works through a page for any time. It ends the stream when it drops it. */
+  /**
+   * Whether a client in another process reads this stream page by page. It may take any time over a page, and it closes
+   * the stream when it drops it. So a long pause does not mean that the stream was abandoned.
+   */
   isReadInPages = false
   blocksClient = false
   bytes = 0
   countedBytes = 0
   parkedAtTick: number | undefined
   #onEvicted: ((error: ConcordError) => void) | undefined
-  /** For waits without a deadline of their own. */
+  /** The deadline of a `wait` that is given none. */
   deadline = NO_DEADLINE
 
-  /** @param client see `Holder`. */
+  /** @param client identifies the client. The calls of one client wait for room in one queue. */
   constructor(budget: ReadBudget, client: unknown, isEncoded: boolean) {
     this.#budget = budget
     this.client = client
@@ -56,7 +83,7 @@ export class ReadMemory implements ResponseMemory, Holder {
     return { [MEMORY]: this }
   }
 
-  /** The call returns a stream. */
+  /** Marks the call as a stream, and moves the bytes that it holds to the streams' part of the budget. */
   beginStream(): void {
     if (this.isStream) return
     const { bytes } = this
@@ -84,21 +111,22 @@ export class ReadMemory implements ResponseMemory, Holder {
   }
 
   /**
-   * For the values that a write will return. It cannot wait for room, because later writes would pass it.
+   * Counts the values that a write will return, such as those of a `get` in a transaction. A write cannot wait for
+   * room, because later writes would overtake it. So it is refused instead if the budget is far exceeded.
    *
-   * @throws `OVERLOADED` - the budget is exceeded by its size.
+   * @throws `OVERLOADED` - `bytes` is more than `SMALL_BYTES`, and more than twice the budget is in use.
    */
   reserve(bytes: number): void {
     if (bytes > SMALL_BYTES) this.#budget.throwIfOverdrawn()
     this.hold(bytes)
   }
 
-  /** The memory that values of this encoded size take in the form that the caller gets. */
+  /** Estimates the memory that values of this encoded size take in the form that the caller gets. */
   weigh(bytes: number): number {
     return this.isEncoded ? bytes : bytes * DECODED_FACTOR
   }
 
-  /** A stored value in the form that the caller gets, counted. */
+  /** Counts a stored value, and returns it in the form that the caller gets: as it is stored, or decoded. */
   keepStored(stored: Stored): unknown {
     const bytes = uncompressedBytes(stored)
     this.hold(stored instanceof Packed ? this.weigh(bytes) : bytes)
@@ -151,16 +179,19 @@ export class ReadMemory implements ResponseMemory, Holder {
     this.#budget.forget(this, CLOSED)
   }
 
-  /** The result belongs to the application in this process now, and is no longer counted. */
+  /** Stops counting, because the result now belongs to the application in this process. */
   detach(): void {
     this.close()
     this.#state = 'detached'
   }
 }
 
-/** Undefined for a value that cannot be encoded: its gateway reports that, or can send it as JSON. */
+/**
+ * Encodes a value. Returns undefined if that fails, and the value then stays decoded. The gateway will either report
+ * the error, or be able to send the value as JSON.
+ */
 function packedOf(value: unknown): Packed | undefined {
-  // A getter of a value may read in the middle of that value.
+  // Encoding a value runs its getters. A getter may read from the store, and so get here while `scratch` is in use.
   if (scratch.busy) return undefined
   try {
     encodeValue(scratch, value)

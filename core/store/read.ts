@@ -1,7 +1,19 @@
 /**
- * The path of a read: authorizes it, waits for the read point that its consistency requires, then reads the keys of
- * this node's machine, all in one tick. If a linearizable read finds a key due, the key is first expired by a
- * change with its own revision; `eventual` reads only hide it.
+ * Reads keys and ranges from this node's copy of the data. It serves `get`, `getMany`, `entries`, `db.local` and the
+ * reads of transactions, and is called mainly by key-operations.ts and kv.ts. A read has four steps:
+ *
+ * 1. It is admitted: the `authorize` hooks of plugins check the caller's permissions.
+ * 2. It waits for its read point, the moment at which this node has applied enough of the log for the consistency that
+ *    the call asks for. The read point also gives the cluster time, the clock by which keys expire.
+ * 3. It deals with due keys, whose TTL has ended but which are still stored. A linearizable read first has them expired
+ *    through the log, as a change with its own revision. An `eventual` read only hides them.
+ * 4. It takes all its values from one state of the data, and passes them through the `read` hooks of plugins. A small
+ *    result is built synchronously. A large result or a range is read in steps from a view, a snapshot that later
+ *    writes do not change.
+ *
+ * The "machine" is the state machine that holds the data, and `users` is its table of the application's keys. A "slot"
+ * is a key's position in that table, or -1 for an absent key. A call may have a `ReadMemory`, which counts its result
+ * against the node's memory budget for reads. Such a call may also have to wait for room in that budget.
  */
 import type { Access, CallRequest } from '../api/hook-events.ts'
 import type { LocalReads } from '../api/store.ts'
@@ -38,8 +50,9 @@ import { type ViewRevision, noteRevision } from './scan/view-revision.ts'
 import type { ComparedRead, KeyRevision } from './txn/read-set.ts'
 
 /**
- * Number of entries that are copied from a view at once: few at first, for readers that need no more, then twice as many
- * each time. A step ends earlier when its values have this many bytes.
+ * How many entries `readEntries` copies from its view in one step. The first step is small, because many readers need
+ * only a few entries. Each further step is twice as large, up to `most`. A step ends early when its values reach
+ * `bytes`.
  */
 const ENTRIES_STEP = { first: 4, most: 256, bytes: 256 * 1024 } as const
 
@@ -50,7 +63,10 @@ export const readAccess = (key: Key): Access => ({ permission: 'read', key })
 /** Converts a record that exists to the result of a read, at the cluster time of the read. */
 type Convert<R> = (backend: Backend, record: RecordView, clusterTime: number, request: CallRequest) => R
 
-/** The value of a record as its caller gets it: after the read hooks, and in the form that its memory keeps. */
+/**
+ * Returns a record's value as the caller gets it, after the `read` hooks. If the call has a `ReadMemory`, the value is
+ * counted there, and may be returned encoded.
+ */
 export function resultValue(
   admission: Admission,
   record: Pick<RecordView, 'key' | 'revision' | 'value'>,
@@ -68,7 +84,7 @@ export const valueOf: Convert<unknown> = ({ admission }, record, _, request) =>
 export const entryOf: Convert<Entry> = ({ admission }, record, clusterTime, request) =>
   toEntry(record, clusterTime, resultValue(admission, record, request))
 
-/** An entry in the result of a command, at the cluster time of the machine. */
+/** Converts a record in the result of a write to an entry. Its remaining TTL counts from the machine's cluster time. */
 export const appliedEntry = (backend: Backend, record: RecordView, request: CallRequest): Entry =>
   entryOf(backend, record, backend.log.machine.clusterTime, request)
 
@@ -84,7 +100,7 @@ export function slotNow({ log }: Backend, key: Key, consistency: Consistency): n
   return dueAt(users, slot, log.clusterTimeNow()) ? undefined : slot
 }
 
-/** The entry in a slot that `slotNow` has just found, when no `read` tap concerns its key. */
+/** Returns the entry in a slot that `slotNow` has just found. It runs no `read` hooks, so none may apply to the key. */
 export function entryAt({ log }: Backend, slot: number, memory?: ReadMemory): Entry {
   const record = recordAt(log.machine.users, slot)
   const value = memory === undefined ? openStored(record.value) : memory.keepStored(record.value)
@@ -99,7 +115,10 @@ export function slotFor(backend: Backend, key: Key, call: Call): number | undefi
   return memory.hasRoom(openedBytesAt(backend.log.machine.users, slot)) ? slot : undefined
 }
 
-/** Like `readMany` for one key, and without waiting if possible. Throws if the call is invalid or refused. */
+/**
+ * Reads one key, without waiting if possible. Unlike `readMany`, it may throw synchronously if the call is invalid or
+ * refused.
+ */
 export function readOne<R>(
   backend: Backend,
   operation: string,
@@ -125,7 +144,8 @@ export function readOne<R>(
 const first = <R>(results: readonly R[]): R | undefined => results[0]
 
 /**
- * All keys in one consistent view, as recent as the consistency requires; `undefined` for absent ones.
+ * Reads all keys from one state of the data, as recent as the call's consistency requires. An absent key gives
+ * undefined.
  *
  * @throws `BATCH_TOO_LARGE` - the values have too many bytes for one result.
  */
@@ -140,8 +160,9 @@ export async function readMany<R>(
 }
 
 /**
- * Reads the entries of `keys`, and checks the revisions of the `compared` keys at the same moment. The caller must be permitted to
- * read both. The values of the compared keys are not decoded, and do not count towards the size of the result.
+ * Reads the entries of `keys`, and checks the revisions of the `compared` keys at the same moment. The caller must be
+ * permitted to read both. The values of the compared keys are not decoded, and do not count towards the size of the
+ * result.
  *
  * @throws like `readMany`.
  */
@@ -168,7 +189,12 @@ export async function readAndCompare(
   return { entries, revision, changed }
 }
 
-/** @param comparison has the keys that are read or compared, and a function that is called at the moment of the read. */
+/**
+ * Performs the steps 2 to 4 of a read (see the top of this file), once `admitting` has resolved.
+ *
+ * @param comparison is given by `readAndCompare`. Its `allKeys` are expired if they are due, and its `compare` is
+ *   called on the same state from which the values are read.
+ */
 async function readAdmitted<R>(
   backend: Backend,
   admitting: Admitted | Promise<Admitted>,
@@ -182,7 +208,7 @@ async function readAdmitted<R>(
   const { clusterTime } = await readPointOf(log, call)
   const memory = memoryIn(call.options)
   let bytes = 0
-  // Again after each wait for room, during which the values may have been replaced.
+  // Repeat after each wait for room, because the values may have been replaced by larger ones, or by due ones.
   for (let grantedBytes = 0; ; grantedBytes = bytes) {
     if (call.consistency !== 'eventual')
       await expireKeys(backend, comparison?.allKeys ?? keys, clusterTime, call)
@@ -204,7 +230,7 @@ async function readAdmitted<R>(
   }
   // The caller's permissions may be revoked between two steps.
   const resume = (): void => void ({ request } = admission.recheck(admitted))
-  // Reserved, because other reads ask for room between the steps.
+  // Count the whole result in advance. Otherwise other reads, which run between the steps, would take the same room.
   const reservedBytes = memory?.weigh(bytes) ?? 0
   memory?.hold(reservedBytes)
   return readInSteps(backend, keys, call, resume, (record) => {
@@ -213,7 +239,10 @@ async function readAdmitted<R>(
   }).finally(() => memory?.hold(-reservedBytes))
 }
 
-/** Throws, or rejects with, the error that refuses the read. A read of this node's own state is authorized by that state. */
+/**
+ * Authorizes a read. Throws, or rejects with, the error that refuses it. If this node's state refuses a linearizable
+ * read, the check is repeated on an up-to-date state. An `eventual` read is normally judged by this node's state alone.
+ */
 export function admitRead(
   { log, admission }: Backend,
   operation: string,
@@ -231,8 +260,8 @@ function liveRecord({ log }: Backend, key: Key, clusterTime: number): RecordView
 }
 
 /**
- * `db.local`: synchronous reads of this node's applied state. Without taps of plugins, `get` costs one look-up in a map: no
- * promise, entry or call object is created.
+ * Creates `db.local`, which reads this node's copy of the data synchronously. If no hook applies and the key has no
+ * TTL, `get` only looks the key up and decodes its value. It creates no promise, entry or call object.
  *
  * @param check creates a call without options, or throws the error that refuses it.
  * @param isRefused whether `check` would throw.
@@ -260,7 +289,10 @@ export function localReads(backend: Backend, check: () => Call, isRefused: () =>
 
 // ------------------------------------------------------------------------------------ ranges
 
-/** Authorizes a read of the keys with a prefix, or of those that its caller may see, and waits for its read point. */
+/**
+ * Prepares the read of a range: authorizes it, waits for its read point, and expires due keys unless the read is
+ * `eventual`. A caller may be admitted for only some keys with the prefix. The request's `visible` then tells which.
+ */
 export async function admitRange(
   backend: Backend,
   prefix: string,
@@ -272,7 +304,12 @@ export async function admitRange(
   return { admitted, clusterTime }
 }
 
-/** @param call `prefix`, `after` and `keysOnly` are among its options. */
+/**
+ * Yields the entries of `db.entries`, in key order and from one view. The options `prefix`, `after` and `keysOnly` come
+ * from `call`. It pauses regularly, so that a long range does not block the event loop.
+ *
+ * @param viewRevision receives the revision of the view.
+ */
 export async function* readEntries(
   backend: Backend,
   call: Call,
@@ -286,7 +323,8 @@ export async function* readEntries(
   const patienceMs = call.deadlineMs - clock.monotonicMs()
   const { admitted, clusterTime } = await admitRange(backend, prefix, call)
   let current = admission.recheck(admitted)
-  // No variable holds the machine: this frame would keep it in memory as long as the reader keeps the generator.
+  // Do not keep the machine in a variable here. A restore may replace it, and the variable would keep the old machine
+  // in memory for as long as the reader keeps this generator.
   const view = openRange(backend, prefix, after, viewRevision)
   const slice = new TimeSlice(clock, STEP_MS)
   const pause = (): Promise<void> => slice.next().then(() => throwIfAborted(call))
@@ -308,7 +346,7 @@ export async function* readEntries(
         const bytes = memory === undefined || keysOnly ? 0 : uncompressedBytes(record.value)
         if (memory?.hasRoom(bytes) === false)
           await memory.wait(bytes, { deadlineMs: clock.monotonicMs() + patienceMs, signal: call.signal })
-        // Before each record: the reader may be slow, and its permissions may be revoked meanwhile.
+        // Check the permissions before each record, because they may be revoked while a slow reader iterates.
         reader.throwIfRefused()
         current = admission.recheck(current)
         view.used()
@@ -350,7 +388,10 @@ function openRange(backend: Backend, prefix: string, after: Key | undefined, at:
   return openView(machine, { prefix, after, budget: backend.iterators })
 }
 
-/** Releases the view of an iterator whose caller is refused, and keeps the error for its next read. */
+/**
+ * Lets the `AccessMonitor` end an iterator whose caller has lost its permissions. The view is released at once, and the
+ * error is thrown at the iterator's next read.
+ */
 class MonitoredView implements MonitoredStream {
   readonly #view: View
   #refusal: unknown
@@ -374,8 +415,11 @@ class MonitoredView implements MonitoredStream {
 type DueKey = { readonly space: number; readonly key: Key }
 
 /**
- * A key may have been written again while its expiry was awaited, and be due again. It is not hidden before that
- * expiry is in the log: a later leader, whose time may be a little behind, would show it again.
+ * Expires the due keys among `keys` through the log. It loops because a key may be written again during the wait, and
+ * be due again.
+ *
+ * Merely hiding a due key would not be linearizable. The clock of a later leader may be a little behind, and that
+ * leader would show the key again.
  */
 async function expireKeys(
   backend: Backend,
@@ -399,7 +443,7 @@ function dueAmong({ log }: Backend, keys: readonly Key[], clusterTime: number): 
   return [...new Set(due)].map((key) => ({ space: USERS, key }))
 }
 
-/** Expires all due keys before an iterator starts, which would only hide them. */
+/** Expires all due keys before an iterator starts. The iterator itself would only hide them (see `expireKeys`). */
 async function expireAll(backend: Backend, clusterTime: number, call: Call): Promise<void> {
   for (;;) {
     // A restore, or a snapshot of the leader, may have replaced the machine in the meantime.
@@ -409,7 +453,10 @@ async function expireAll(backend: Backend, clusterTime: number, call: Call): Pro
   }
 }
 
-/** If the expiry fails with an unknown outcome, the read still has the outcome `not-applied`. */
+/**
+ * Writes the expiry of these keys to the log. If that write fails with an unknown outcome, the error is changed to
+ * `not-applied`, because the caller has only asked for a read, and can safely retry it.
+ */
 async function expire({ log }: Backend, due: readonly DueKey[], call: Call): Promise<void> {
   if (due.length === 0) return
   try {

@@ -1,22 +1,35 @@
 /**
- * Finds the calls that overlap a later one: they touch the same key, and at least one of them writes it.
+ * Lets a call wait for exactly those earlier calls that overlap it. Two calls overlap if they touch the same key, and
+ * at least one of them writes it. A call may also touch a whole prefix. call-order.ts and write/postponed-writes.ts use
+ * this to keep a caller's writes in order without delaying unrelated calls.
  *
- * A call holds what it touches, and a later call waits until all holds that overlap it are released. Both join queues, of
- * which there is one for readers and one for writers:
+ * A call registers what it touches as a "hold". A later call registers a "wait", which ends when the overlapping holds
+ * that existed at that moment are released. Holds and waits are both called claims.
  *
- *   k + key      the holds of this key
- *   p + prefix   the holds of this prefix
- *   b + prefix   the holds of anything that begins with this prefix
+ * Comparing each wait with each hold would be too slow in a burst. So claims join queues, which are found by name. A
+ * name consists of a kind, a mode (`r` for holds that read, `w` for holds that write) and a path. The path is a key or
+ * a prefix, preceded by its space: the application's keys, or the separate keys of one plugin. The kinds are:
  *
- * A wait leaves a queue when it is the first in it, so the cost of a call does not depend on how many others it overlaps. Holds
- * join their queues only once a wait needs them: most are released before that.
+ *   k + key      the holds on exactly this key
+ *   p + prefix   the holds on exactly this prefix
+ *   b + prefix   the holds on any key or prefix that begins with this prefix
+ *
+ * A wait joins the back of each queue whose holds overlap it. For example, a wait that reads the key "a/1" joins the
+ * queue `k` of the writers of "a/1", and the queue `p` of the writers of "a/", if these queues exist. The wait leaves a
+ * queue when it reaches the front, and it is free when it has left them all. So the cost of a call does not depend on
+ * how many other calls it overlaps.
+ *
+ * A hold joins its queues only when a wait has to search them, because most holds are released before that.
  */
 import type { Touched } from '../../api/operations.ts'
 import type { Key } from '../../api/types.ts'
 import { assert } from '../../base/assert.ts'
 import { type Linked, LinkedList } from '../../base/linked-list.ts'
 
-/** What a call reads or writes. A string is a written key of the application, and undefined stands for everything. */
+/**
+ * What a call reads or writes. A string stands for a key of the application that the call writes. Undefined stands for
+ * everything, so such a call overlaps every other call.
+ */
 export type Touches = readonly (Key | Touched)[] | undefined
 
 /** A key (`k`) or prefix (`p`) that is read or written. Its path begins with the name of its space. */
@@ -33,7 +46,7 @@ interface QueueItem extends Linked<QueueItem> {
 
 /** A hold or a wait. */
 export class Claim implements Linked<Claim> {
-  /** The neighbours of a hold in the list of all holds. A wait has none. */
+  /** A hold's neighbours in the list of all holds. A wait is not in that list. */
   earlier: Claim | undefined
   later: Claim | undefined
   /** The places that the claim has taken in queues. Undefined before it joins one, and after its release. */
@@ -60,7 +73,10 @@ const EVERYTHING: readonly Range[] = [{ path: '', kind: 'p', mode: 'w' }]
 /** The range of a call that touches nothing. It overlaps only `EVERYTHING`. */
 const NOTHING: readonly Range[] = [{ path: '', kind: 'k', mode: 'r' }]
 const CONFLICTING_MODES = { r: ['w'], w: ['w', 'r'] } as const
-/** The key of `#indexedUpTo` for the queues `k` and `p`, which use whole paths. The other keys are lengths, for the queues `b`. */
+/**
+ * Takes the place of a length in `#index` and `#indexedUpTo`, and stands for the queues `k` and `p`, whose names hold
+ * whole paths. A real length stands for the queues `b` whose prefixes have that length.
+ */
 const WHOLE_PATH = -1
 
 export class Overlaps {
@@ -68,9 +84,15 @@ export class Overlaps {
   readonly #holds = new LinkedList<Claim>()
   /** The queues by their names. Invariant: no queue is empty, and each begins with a hold. */
   readonly #queues = new Map<string, LinkedList<QueueItem>>()
-  /** A hold's number for each length of a path. Invariant: exactly the holds up to it have been indexed for that length. */
+  /**
+   * Records how far `#index` has come. It maps a length to the number of the latest hold at the last run for that
+   * length. Invariant: the holds up to that number have joined the queues for that length, and later holds have not.
+   */
   readonly #indexedUpTo = new Map<number, number>()
-  /** The lengths of the paths of all queues `p`. It may also have those of removed queues. */
+  /**
+   * The lengths of the paths of all queues `p`. A search cuts its own path to each of these lengths to find the held
+   * prefixes that cover it. The set may still have the lengths of removed queues.
+   */
   readonly #prefixLengths = new Set<number>()
   /** The number of the latest hold. */
   #count = 0
@@ -91,7 +113,10 @@ export class Overlaps {
     return !this.isEmpty && this.#overlappingQueues(touches).length > 0
   }
 
-  /** Calls `onFree` once the current overlapping holds are released. Undefined if there are none. */
+  /**
+   * Adds a wait, and calls `onFree` when the holds that overlap it now are all released. If no hold overlaps it, this
+   * returns undefined and never calls `onFree`.
+   */
   wait(touches: Touches, onFree: () => void): Claim | undefined {
     if (this.isEmpty) return undefined
     const wait = new Claim(0, touches, onFree)
@@ -118,6 +143,7 @@ export class Overlaps {
     for (const { onFree } of freed) onFree!()
   }
 
+  /** Returns the names of the queues whose holds overlap these touches. It first lets new holds join those queues. */
   #overlappingQueues(touches: Touches): string[] {
     const found: string[] = []
     const look = (queue: string): unknown => this.#queues.has(queue) && found.push(queue)
@@ -133,7 +159,10 @@ export class Overlaps {
     return found
   }
 
-  /** Adds the new holds to the queues for one length. */
+  /**
+   * Lets the holds that were added since the last run for this length join their queues `b`, or `k` and `p` for
+   * `WHOLE_PATH`.
+   */
   #index(length: number): void {
     const upTo = this.#indexedUpTo.get(length) ?? 0
     this.#indexedUpTo.set(length, this.#count)
@@ -156,6 +185,10 @@ export class Overlaps {
     ;(claim.items ??= []).push(item)
   }
 
+  /**
+   * Removes an item from its queue, along with the waits that then reach the front. Adds those that are now free to
+   * `freed`.
+   */
   #leave(item: QueueItem, freed: Claim[]): void {
     const queue = this.#queues.get(item.queue)
     if (queue === undefined) return
