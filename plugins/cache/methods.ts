@@ -1,4 +1,16 @@
-/** The calls of a `Cache`, which run in the caller's process. Clients load only this module and caller/. */
+/**
+ * The methods of the object that `db.cache(name)` returns: `get`, `set`, `getOrSet` and so on. They run in the caller's
+ * process, which may be a client of a remote node. They check their arguments, call the node's operations (`db.caches`,
+ * carried out by items.ts), and deal with outages. Clients load only this module and caller/.
+ *
+ * A read returns a ticket, which tells the revision of the store at that moment. After a miss, the caller loads the
+ * value, say from its database, and passes the ticket to its set. The node refuses that set if the key was invalidated
+ * meanwhile. An empty ticket means that the loaded value cannot be stored.
+ *
+ * If a removal (a delete, an invalidation or a clear) fails during an outage, the process keeps it in a backlog and
+ * repeats it in the background. Each such attempt is a round. Until a round succeeds, the store may still hold the
+ * removed values, so reads here treat them as misses.
+ */
 import { EVERY_TAG } from '../../core/base/cache-tags.ts'
 import { limitsOf } from '../../core/base/private/call-limits.ts'
 import { asFallback } from '../../core/base/private/fallback-methods.ts'
@@ -23,7 +35,10 @@ type Read = Awaited<ReturnType<CacheOperations['get']>>
 const NO_TICKET: Read = { ticket: '' }
 const NO_DEFAULTS: CacheDefaults = {}
 
-/** Carries the error of a user's `load` past `errorOfCall`. */
+/**
+ * Wraps an error of the user's `load` function, so that `cache` rethrows it unchanged. Other errors are reworded by
+ * `errorOfCall`.
+ */
 class LoadFailure extends Error {}
 
 const keyedInput = ({ name }: CacheCall, key: unknown, options: unknown): Input =>
@@ -32,9 +47,11 @@ const keyedInput = ({ name }: CacheCall, key: unknown, options: unknown): Input 
 const ttlFor = ({ defaults }: CacheCall, given: unknown): number | undefined =>
   ttlOf(given === undefined ? defaults.ttl : given)
 
+/** Returns which kind of outage affects a read. A node can answer `eventual` reads even while it has no leader. */
 const kindOf = ({ consistency }: Input): 'reads' | 'localReads' =>
   consistency === 'eventual' ? 'localReads' : 'reads'
 
+/** Reads a key at the node. Returns a miss without a ticket if a removal in a backlog may concern the key. */
 async function read(call: CacheCall, input: Input): Promise<Read> {
   if (input.tags !== undefined && input.tags.length > MAX_CACHED_TAGS) return missWithTicket(call, input)
   const { ctx, caller } = call
@@ -58,13 +75,17 @@ async function missWithTicket(call: CacheCall, input: Input): Promise<Read> {
   return found === NO_TICKET ? found : { ticket: found.ticket }
 }
 
-/** Like `read`, but an unreachable store is a miss, and a store without any item gives a ticket. */
+/**
+ * Reads for a caller that will load the value after a miss. Unlike in `read`, an unreachable store counts as a miss. A
+ * store in which no cache was ever written has no ticket to give, so this function then asks for one with
+ * `caches.begin`.
+ */
 async function readForLoad(call: CacheCall, input: Input): Promise<Read> {
   const found = (await attempt(call, kindOf(input), () => read(call, input))) ?? NO_TICKET
   if (found === NO_TICKET || found.ticket !== '') return found
   const { key: _key, tags: _tags, ...options } = input
   const begin = (): Promise<Read> => call.ctx.store.caches.begin(options)
-  // A caller that may only read still gets its miss.
+  // `begin` is a write. Ignore its failure, so that a caller that may only read still gets its miss.
   return (await attempt(call, 'writes', begin).catch(() => undefined)) ?? NO_TICKET
 }
 
@@ -96,17 +117,20 @@ async function getOrSet(call: CacheCall, key: unknown, load: unknown, options: u
   const found = await readForLoad(call, input)
   if (found.value !== undefined) return found.value
   const { signal = limitsOf(ctx.store).signal, ...shared } = input
+  // Concurrent calls can share one load if they have the same rights, cache, key and tags.
   const id = JSON.stringify([callerKey(ctx.store), input.token, input.name, input.key, input.tags])
   const loading = caller.loads.share(id, countAtCall, found, async () => {
     const value = await runLoad(load as () => unknown)
     try {
       if (value !== undefined) await storeValue(call, { ...shared, ttl, ticket: found.ticket }, value)
     } catch (error) {
-      // The value is returned even if the first caller's store was aborted, which concerns no other caller, or if the token may only read.
+      // Return the value even if it could not be stored for one of two reasons. The caller that began the load was
+      // aborted, which must not fail the callers that share the load. Or the auth token may only read.
       if (!(error instanceof AbortError) && !hasCode(error, 'FORBIDDEN')) throw error
     }
     return value
   })
+  // The signal ends only this caller's wait, not the shared load. The deadline is the longest that a timer allows.
   return signal === undefined
     ? loading
     : withDeadline(ctx.clock, 2 ** 31 - 1, loading, () => loading, { signal, keepAlive: false })
@@ -130,6 +154,7 @@ async function deleteKey(call: CacheCall, key: unknown, options: unknown): Promi
 async function invalidate(call: CacheCall, options: unknown): Promise<void> {
   const { tags, ...input } = inputOf(call.name, undefined, options)
   if (tags === undefined) throw invalidArgument('tags', tags, 'an array of strings')
+  // With this many tags, clear the whole cache instead. `EVERY_TAG` records that every tag counts as invalidated.
   if (tags.length > BACKLOG.tags) {
     await Promise.all([invalidate(call, { ...input, tags: [EVERY_TAG] }), clear(call, input)])
     return
@@ -162,11 +187,13 @@ async function keys(call: CacheCall, options: unknown): Promise<string[]> {
   for (let after: string | undefined; ;) {
     const range = { prefix, after, consistency: input.consistency ?? 'leader' }
     const readPage = async (each: Input): ReturnType<CacheOperations['keys']> => {
-      // Waits for the backlog instead of omitting keys, because a caller may want to delete all that are listed.
+      // The store may still list keys whose removal is in the backlog. Wait for those removals instead of omitting
+      // keys, because a caller may want to delete all keys that are listed.
       const round = call.caller.removals.flush(call.name)
       const list = (): ReturnType<CacheOperations['keys']> =>
         call.ctx.store.caches.keys({ ...each, ...range })
-      // The first listing gives the store's own error at its own deadline.
+      // The result of this first listing is discarded. It runs so that an outage rejects with the store's own error, at
+      // the store's own deadline.
       if (round !== undefined) await Promise.all([list(), awaitRound(call, each, round)])
       return list()
     }

@@ -1,28 +1,48 @@
 /**
- * The records of all caches in the plugin's space. Their keys, shapes and counted sizes are a stored format.
+ * Defines how the caches are stored. All caches live in the plugin's space, its private part of the key-value store. A
+ * record is one entry there, and a cached item consists of several records. table.ts writes these records, and items.ts
+ * reads them. Their keys, shapes and counted sizes are a stored format.
  *
- *   state                        `State`
- *   outdated                     the slice was retired, and may have missed invalidations, so all caches must be cleared
- *   c/NAME                       `Totals` of a cache. `clear` deletes it, so the next item begins a new generation
- *   m/REF                        an `Item`. REF is GENERATION/ID
- *   v/REF or w/REF               its value, with its TTL: see `valueKey`
- *   o/SERIAL                     REF, oldest first
- *   x/DEADLINE SERIAL            REF, by the end of its TTL
- *   t/GENERATION/TAG/SERIAL      REF, by tag
- *   s/PREFIX                     a sweep: the items below `m/GENERATION/` or a tag are invalid, up to this serial number
- *   i/NAME KIND ID, j/SERIAL     the latest `Invalidation` of a key, a tag or a cache; and those keys, oldest first
+ *   ID             The key of an item, shortened if it is long: see `idOf`.
+ *   SERIAL         A rising number that each new item and each invalidation gets.
+ *   GENERATION     Identifies the items that one cache has got since it was last cleared or empty.
+ *   REF            GENERATION/ID, which identifies an item.
+ *   ticket         Tells the revision of the store at which a caller began to load a value, say from its database.
+ *   invalidation   The revision at which a key, a tag or a cache was last invalidated. If the key was invalidated at
+ *                  revision 105, a value with a ticket of revision 100 is outdated, and is not stored.
+ *   sweep          Marks many stored items as invalid at once. The items are removed later, a few at a time.
  *
- * wide-items.ts describes how an item with more than 256 tags uses these records, and tag-history.ts has further ones.
+ * The keys of the records, and what each record holds:
  *
- * Sweeps make stored items invalid at once. Invalidations refuse values whose load began earlier.
+ *   state                        The `State`, which all caches share.
+ *   outdated                     Present if invalidations may have been missed while the cluster did not apply the
+ *                                cache's commands. All caches must then be cleared.
+ *   c/NAME                       The `Totals` of a cache. `clear` deletes them, so a new generation begins.
+ *   m/REF                        An `Item`, which describes a cached value.
+ *   v/REF or w/REF               The value itself, with its TTL: see `valueKey`.
+ *   o/SERIAL                     A REF. This index lists the items from the oldest to the newest.
+ *   x/DEADLINE SERIAL            A REF. This index lists the items by the end of their TTL.
+ *   t/GENERATION/TAG/SERIAL      A REF. This index lists the items by tag.
+ *   s/PREFIX                     A sweep, which holds a SERIAL. PREFIX is `m/GENERATION/` or a tag's prefix in `t/`.
+ *                                The items below PREFIX are invalid, up to and including that SERIAL.
+ *   i/NAME KIND ID               The latest `Invalidation` of a key, a tag or a cache.
+ *   j/SERIAL                     The key of an invalidation. This index lists them from the oldest to the newest.
+ *
+ * wide-items.ts describes how an item with more than 256 tags uses these records. tag-history.ts adds further records.
  */
 import { createHash } from 'node:crypto'
 import type { Revision } from '../../core/plugin.ts'
 
 export type State = readonly [
-  /** The epoch to which tickets belong. It differs after a restore, and between stores. */
+  /**
+   * A number that each ticket carries. A ticket of another epoch is refused. The epoch differs after a restore, and
+   * between stores.
+   */
   epoch: number,
-  /** The revision up to which invalidations are forgotten. Everything counts as invalidated at this revision. */
+  /**
+   * The revision up to which invalidations have been forgotten to save room. To be safe, every key counts as
+   * invalidated at this revision, so an older ticket is refused.
+   */
   floor: Revision,
   serial: number,
   bytes: number,
@@ -31,7 +51,7 @@ export type State = readonly [
   /** Like `floor`, for tags alone. */
   tagFloor: Revision,
 ]
-/** The positions in a `State`. `TOTALS`, `ITEM` and `INVALIDATION` name those of the other tuples. */
+/** The positions of the fields in a `State`. `TOTALS`, `ITEM` and `INVALIDATION` do the same for the other tuples. */
 export const STATE = {
   epoch: 0,
   floor: 1,
@@ -47,17 +67,20 @@ export const TOTALS = { generation: 0, items: 1, bytes: 2 } as const
 
 export type Item = readonly [
   serial: number,
-  /** The revision at which the load of the value began. */
+  /** The revision at which the load of the value began. For a set without a ticket, the revision of that set. */
   loadedAt: Revision,
   /** The total size of its records. */
   bytes: number,
-  /** When the item expires; 0 without a TTL. It is in cluster time, which is safe because no backup has this space. */
+  /**
+   * When the item expires, by the cluster's own clock, or 0 without a TTL. The time would be wrong on another cluster's
+   * clock, but it never gets there, because backups leave out the cache.
+   */
   deadline: number,
   name: string,
   tags: readonly string[],
   /** The key of the item; null if it equals the id. */
   key: string | null,
-  /** See `byteKindsOf`. */
+  /** Tells which byte arrays in the value were Buffers: see `byteKindsOf`. */
   byteKinds: string,
   /** Whether it was stored with a ticket. */
   isLoaded: boolean,
@@ -77,7 +100,7 @@ export const ITEM = {
 export type Invalidation = readonly [revision: Revision, serial: number]
 export const INVALIDATION = { revision: 0, serial: 1 } as const
 
-/** The space in a slice, or the local state of a node. */
+/** Something to read records from: the space while a command is applied, or a node's local copy of the space. */
 export interface Records {
   get<T>(key: string): T | undefined
 }
@@ -104,8 +127,8 @@ export const KEPT_LENGTH = 160
 export const MAX_ID_LENGTH = KEPT_LENGTH + 64
 
 /**
- * Returns the id of a key or tag, for use in the keys of records. Only hashed ids have `MAX_ID_LENGTH`, so no short text
- * collides with one.
+ * Returns the id of a key or tag, for use in the keys of records. A short text is its own id. A long text is cut, and
+ * its hash is appended. Only these hashed ids reach `MAX_ID_LENGTH`, so no short text collides with one.
  */
 export const idOf = (text: string): string =>
   text.length < MAX_ID_LENGTH
@@ -116,10 +139,13 @@ export const refOf = (generation: number, id: string): string => `${generation}/
 export const generationIn = (ref: string): number => Number.parseInt(ref, 10)
 export const idIn = (ref: string): string => ref.slice(ref.indexOf('/') + 1)
 
-/** Items up to this size are read without waiting for the read budget. */
+/** Items up to this size are read at once. A read of a larger item may have to wait for memory. */
 export const SMALL_BYTES = 4096
 
-/** Returns the key of an item's value. A value below `v/` is small and has no Buffer, so a read can return it without its `Item`. */
+/**
+ * Returns the key of the record that holds an item's value. A value goes below `v/` if it is small and contains no
+ * Buffer. A read can return such a value without looking up the size and the `byteKinds` in its `Item`.
+ */
 export function valueKey(ref: string, item: Item): string {
   const isSmall = item[ITEM.bytes] <= SMALL_BYTES && !item[ITEM.byteKinds].includes('b')
   return (isSmall ? PREFIX.smallValue : PREFIX.otherValue) + ref
@@ -130,11 +156,16 @@ export const sortable = (number: number): string => String(number).padStart(16, 
 export const tagPrefix = (generation: number, tag: string): string =>
   `${PREFIX.byTag}${generation}/${tag.length}:${tag}/`
 
-/** Returns the key of an `Invalidation`. The kind `write` cancels one `set` whose answer was lost. */
+/**
+ * Returns the key of an `Invalidation`. The kind `all` stands for the whole cache. The kind `write` cancels one `set`
+ * whose answer was lost: if that set still arrives, it is refused.
+ */
 export const invalidationKey = (name: string, kind: 'key' | 'tag' | 'all' | 'write', id = ''): string =>
   `${PREFIX.invalidation}${name}\n${kind} ${id}`
 
-/** The cache and the tag in the key of an `Invalidation`; undefined if it is not that of a tag. */
+/**
+ * Reads the cache's name and the tag from the key of an `Invalidation`. Returns undefined for other kinds than `tag`.
+ */
 export function tagIn(invalidation: string): Readonly<Record<'name' | 'tag', string>> | undefined {
   const [, name, tag] = /^i\/([^\n]*)\ntag (.*)/s.exec(invalidation) ?? []
   return name === undefined ? undefined : { name, tag: tag! }
@@ -150,7 +181,7 @@ export const textBytes = (text: string): number => {
 export const recordBytes = (key: string, valueBytes: number): number =>
   112 + textBytes(key) + valueBytes + (valueBytes > 32_000 ? 200 : 0)
 
-/** The revision of the latest of these invalidations, or the floor. */
+/** Returns the highest revision among the invalidations with these keys, but at least `floor`. */
 export function latestOf(records: Records, floor: Revision, keys: readonly string[]): Revision {
   let latest = floor
   for (const key of keys)
@@ -158,14 +189,14 @@ export function latestOf(records: Records, floor: Revision, keys: readonly strin
   return latest
 }
 
-/** The invalidations that concern an item. */
+/** Returns the keys of the invalidations that concern an item: for its cache, its key, and each of its tags. */
 export const invalidationsOf = (name: string, id: string, tags: readonly string[]): string[] => [
   invalidationKey(name, 'all'),
   invalidationKey(name, 'key', id),
   ...tags.map((tag) => invalidationKey(name, 'tag', tag)),
 ]
 
-/** Whether one of the item's tags was invalidated, and its sweep has not reached the item yet. */
+/** Whether the item is invalid because one of its tags was invalidated, although the sweep has not removed it yet. */
 export const awaitsSweep = (records: Records, generation: number, item: Item): boolean =>
   item[ITEM.tags].some(
     (tag) => (records.get<number>(PREFIX.sweep + tagPrefix(generation, tag)) ?? 0) >= item[ITEM.serial],

@@ -1,6 +1,17 @@
 /**
- * The commands of the cache. Each carries the budget that its node has computed, so members may have different options and
- * quotas, and still evict the same items.
+ * The cache's slice, which is its part of the replicated state machine. Every member of the cluster applies the same
+ * commands from the log, in the same order, and must reach the same result. This file checks each command and decides
+ * what it does. `Table` changes the records. items.ts and budget.ts create the commands.
+ *
+ * Each command carries the budget, the number of bytes that all caches together may take, as the proposing node has
+ * computed it. So members may have different options and memory quotas, and still evict the same items.
+ *
+ * The main rule is that an outdated value must not be stored. A caller that misses gets a ticket with the store's
+ * current revision, say 100, and begins to load the value. If the key is deleted at revision 105, the slice records
+ * that revision as an invalidation. The caller's later set with the ticket 100 is then refused.
+ *
+ * To keep the event loop responsive, a command removes only a limited number of records, called one step. Invalidating
+ * a tag or clearing a cache therefore only begins a sweep: it marks the items as invalid, and they are removed later.
  */
 import { MAX_TTL_SECONDS } from '../../core/base/time.ts'
 import type { Revision, Slice, SliceSpace } from '../../core/plugin.ts'
@@ -16,14 +27,17 @@ import {
 } from './records.ts'
 import { type NewItem, Table } from './table.ts'
 
-/** The moment at which the load of a value began. */
+/** The moment at which the load of a value began. A ticket is valid only in its epoch, which `newEpoch` ends. */
 export type Ticket = readonly [epoch: number, revision: Revision]
 export const TICKET = { epoch: 0, revision: 1 } as const
 
 export interface SetChange extends NewItem {
   readonly op: 'set'
   readonly ticket: Ticket | null
-  /** The id of this set. A `delete` with the same id that is applied first cancels it. */
+  /**
+   * The id of this set. A caller that got no answer sends a `delete` with the same id. If that delete is applied first,
+   * the set is refused.
+   */
   readonly writeId: string | null
 }
 
@@ -33,6 +47,7 @@ export type Change =
   | { readonly op: 'deleteMany'; readonly name: string; readonly ids: readonly string[] }
   | { readonly op: 'invalidate'; readonly name: string; readonly tags: readonly string[] }
   | { readonly op: 'clear'; readonly name: string }
+  /** Removes one step of invalid and expired items. */
   | { readonly op: 'trim' }
   /** Makes all tickets invalid. */
   | { readonly op: 'newEpoch' }
@@ -40,8 +55,12 @@ export type Change =
 export type Command = readonly [budget: number, change: Change]
 
 /**
- * Whether an item was stored or deleted; the ticket for another attempt of a `set` that needs more room; or how many
- * keys an unfinished `deleteMany` has passed.
+ * The result of a change.
+ *
+ * - A boolean tells whether a `set` has stored its item, or whether a `delete` has found a valid item. Other changes
+ *   answer true when they are done. A malformed command answers false.
+ * - A ticket means that a `set` needs more room than one step could free. The set can be repeated with this ticket.
+ * - A number means that a `deleteMany` is unfinished, and tells how many of its ids it has dealt with.
  */
 export type Outcome = boolean | Ticket | number
 export type Answer = readonly [outcome: Outcome, evicted: number]
@@ -55,6 +74,7 @@ export const slice: Slice<Command, Answer> = {
     if (!isCount(budget) || !isChange(change)) return [false, 0]
     const table = new Table(space, meta, budget)
     const outcome = applyChange(space, table, change)
+    // Evict if the caches exceed the budget, which may be lower than that of the previous command.
     table.makeRoom(0)
     table.save()
     return [outcome, table.evicted]
@@ -77,7 +97,8 @@ function applyChange(space: SliceSpace, table: Table, change: Change): Outcome {
       )
     }
     case 'deleteMany':
-      // One invalidation of the whole cache replaces one for each key.
+      // Record one invalidation for the whole cache instead of one for each key. This refuses the running loads of
+      // other keys too, but leaves their stored items valid.
       table.recordInvalidation(invalidationKey(change.name, 'all'))
       for (const [at, id] of change.ids.entries()) {
         if (table.isStepOver && at > 0) return at
@@ -119,7 +140,8 @@ function set(space: SliceSpace, table: Table, change: SetChange): Outcome {
   }
   const added = table.put(change, ticket?.[TICKET.revision], found)
   if (added === 'done') return true
-  // No item shows that the key has changed, so an earlier load could store the old value.
+  // The key has changed, but no item was stored whose revision would show that. Record an invalidation, or a load that
+  // began earlier could store the old value.
   if (ticket === null) table.recordInvalidation(invalidationKey(name, 'key', id))
   return added === 'again' && (ticket ?? [table.epoch, table.revision])
 }
