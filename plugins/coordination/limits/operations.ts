@@ -1,4 +1,18 @@
-/** The operations of rate limits. They check their input, and propose at most one command of the slice. */
+/**
+ * Declares the operations of rate limits. From each declaration, Concord derives a method of `db.limits`, an HTTP route
+ * (`route`) and a command of the command line (`verb`). The function `run` executes on the node that receives the call.
+ *
+ * A rate limit allows a number of units in a window of time, and a counter holds the units that a key has used.
+ * Counters change through commands in the replicated log, which every member applies in the slice, this plugin's part
+ * of the state machine (slice.ts). So `run` mostly checks the input, and builds a command. Two helpers stand between
+ * `run` and the log:
+ *
+ * - `Refusals` answers a call that is over its limit with a read, which saves the write.
+ * - `CounterQuota` checks that there is memory for a new counter. A command that needs no new counter skips this check,
+ *   and is proposed with `ADDS_NOTHING`.
+ *
+ * `limits.list` and `limits.resetPrefix` work on many keys, and are implemented in by-prefix.ts.
+ */
 import {
   type Access,
   invalidArgument,
@@ -32,8 +46,9 @@ const accessToPrefix =
   ({ prefix }: { readonly prefix: string }): readonly Access[] => [{ permission, prefix: `limits/${prefix}` }]
 
 /**
- * Whether a call gives back more than one unit, which amounts to a reset. One unit is routine: express-rate-limit gives one back
- * for each request that it skips.
+ * Whether a call gives back more than one unit. The audit log treats ordinary counting like a read (see `isCount`), but
+ * such a call amounts to a reset, so it is treated as a write. Giving back one unit is routine: express-rate-limit does
+ * that for each request that it skips.
  */
 const isLikeReset = (units: number): boolean => units < -1
 
@@ -126,6 +141,7 @@ export const limitOperations = {
       if (cost < 0) return refusals.free(name, () => call.propose<LimitResult>(plain, ADDS_NOTHING))
       const blockMs = blockFor > 0 ? Math.max(1, Math.round(blockFor * 1000)) : 0
       const holdMs = algorithm === 'fixed-window' ? 0 : Math.ceil(hold * 1000)
+      // Leave out the trailing fields that are not needed. A longer command needs a newer version of the slice.
       const command: Take =
         holdMs > 0 ? [...plain, blockMs, holdMs] : blockMs > 0 ? [...plain, blockMs] : plain
       return refusals.take(call, command, () => limits.take(call, command, whenFull))
@@ -192,7 +208,8 @@ export const limitOperations = {
       const command = ['count', name, mode, Math.round((ttl ?? 0) * 1000), by] as const
       if (!mayCreate(command))
         return call.propose<LimitCountResult>(command, { ...ADDS_NOTHING, version: BLOCKS_VERSION })
-      // A caller that blocks a key with `set` must learn that the block was not stored.
+      // The mode `set` throws if there is no room, whatever the config says. A caller may use `set` to block a key, and
+      // must learn that the block was not stored.
       return call.service.limits.take(call, command, mode === 'set' ? 'error' : undefined)
     },
   }),

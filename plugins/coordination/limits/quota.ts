@@ -1,6 +1,15 @@
 /**
- * Keeps the counters within their share of the memory quota. Like the quota itself, the node that receives a call decides
- * this before it proposes: `apply` does not depend on it, so members may have different options and versions.
+ * Keeps the counters of rate limits from filling the store. Each new key, such as an IP address, needs a new counter,
+ * so a flood of keys could use up the memory quota, the limit on the size of the store's data. Counters may therefore
+ * take only a share of that quota (`limitsMemoryShare`). If a new counter does not fit, the option `whenFull` decides
+ * whether the call fails, is allowed or is refused. Existing counters keep working.
+ *
+ * operations.ts passes each command that may create a counter through `CounterQuota`. The node that receives the call
+ * decides before it proposes the command to the replicated log, as it does for the quota itself. Applying a command
+ * does not depend on the share, so members may have different options and versions.
+ *
+ * Looking up the counter for every call would be wasteful while there is plenty of room. So each measurement of the
+ * free memory grants an allowance of bytes. Calls pass without a look-up until they could have used up that allowance.
  */
 import {
   ConcordError,
@@ -20,12 +29,12 @@ type Counting = Take | CountCommand
 type Counted = LimitResult | LimitCountResult
 type Memory = ReturnType<Context['space']['local']['memory']>
 
-/** Such a command adds no counter, so it is accepted at the memory quota. */
+/** The options for proposing a command that adds no counter. The store accepts the command even at its memory quota. */
 export const ADDS_NOTHING = { freesMemory: true } as const
 
-/** More than a new counter takes, on the heap or in total. */
+/** Returns an upper bound of the bytes that a new counter takes, on the heap or in total. */
 const bytesFor = (key: string): number => 192 + 2 * key.length
-/** Between two measurements, calls that could add this much pass without a look-up of their counter. */
+/** The allowance is at most this many bytes, and at most `ALLOWANCE_SHARE_OF_FREE` of the free memory. */
 const MAX_ALLOWANCE_BYTES = 64 * 1024
 const ALLOWANCE_SHARE_OF_FREE = 1 / 16
 
@@ -34,11 +43,15 @@ export class CounterQuota {
   readonly #config: CoordinationConfig
   readonly #overflows: Counter<'result'>
   readonly #warnings: LogThrottle
-  /** The names of new counters that are proposed, and not applied yet. */
+  /**
+   * The names of the new counters that are proposed but not applied yet, so that measurements do not show them. Calls
+   * that passed on the allowance are not listed. `#pendingBytes` is the sum of `bytesFor` over these counters.
+   */
   readonly #pending = new Set<string>()
   #pendingBytes = 0
+  /** What is left of the allowance. */
   #allowanceBytes = 0
-  /** What was left of the share at `#measuredAt`, a revision of the store. */
+  /** How much of the counters' share was free at `#measuredAt`, a revision of the store. */
   #freeBytes = 0
   #measuredAt = -1
 
@@ -51,7 +64,7 @@ export class CounterQuota {
       help: 'Calls of a rate limit at this node whose new counter had no room, by what whenFull made of them.',
       labels: ['result'],
     })
-    // From 0 on, so that an increase includes the first call.
+    // Publish each series with the value 0, so that monitoring sees the first overflow as an increase.
     ctx.onReady(() => {
       for (const result of ['error', 'allow', 'refuse']) this.#overflows.add(0, { result })
     })
@@ -89,6 +102,10 @@ export class CounterQuota {
     })
   }
 
+  /**
+   * Measures the free memory and grants a new allowance, unless the store is unchanged since the last measurement. The
+   * allowance respects both the counters' share and the quota of the whole store.
+   */
   #measure(): void {
     const { local } = this.#ctx.space
     const revision = local.storeRevision()
@@ -101,7 +118,10 @@ export class CounterQuota {
     this.#allowanceBytes = Math.min(MAX_ALLOWANCE_BYTES, freeBytes * ALLOWANCE_SHARE_OF_FREE)
   }
 
-  /** The node may still refuse the command, by the quota of the whole store. */
+  /**
+   * Proposes a command whose counter would fit into the share. The node may still refuse the command because the whole
+   * store is full, and then `#withoutRoom` answers.
+   */
   #proposeNew(
     call: Proposer,
     command: Counting,
@@ -115,7 +135,12 @@ export class CounterQuota {
     })
   }
 
-  /** @param refusal by the quota of the whole store. */
+  /**
+   * Answers a call for which there is no room for a new counter. If the counter turns out to exist, the call is counted
+   * after all. Otherwise `whenFull` decides.
+   *
+   * @param refusal the node's error, if it was the quota of the whole store that refused the command.
+   */
   async #withoutRoom(
     call: Proposer,
     command: Counting,
@@ -123,9 +148,11 @@ export class CounterQuota {
     refusal?: ConcordError,
   ): Promise<Counted> {
     this.#allowanceBytes = 0
-    // A member that restarts with more memory raises the quota without a new revision.
+    // Measure again at the next call, even at the same revision. A member that restarts with more memory raises the
+    // quota without a new revision.
     this.#measuredAt = -1
-    // Another node may have created the counter, and this one may not have applied that yet.
+    // Another node may have created the counter, and this node may not have applied that yet. So read with the
+    // consistency `leader`.
     const existing = await call.space.getEntry(nameOf(command), { consistency: 'leader' })
     if (existing !== undefined) return proposeExisting(call, command)
 
@@ -155,22 +182,36 @@ export class CounterQuota {
 const nameOf = (command: Counting): string =>
   command[0] === 'count' ? countName(command[1]) : counterName(command[1], command[0], command[3])
 
-/** Undefined for a command of the first version. */
+/**
+ * Returns the option that names the version of the slice (the state machine in slice.ts) that a command needs. The
+ * seventh field of a command is `holdMs`, and the sixth is `blockMs`. Returns undefined if version 1 is enough.
+ */
 function versionOf(command: Counting): { readonly version: number } | undefined {
   if (command.length > 6) return { version: HOLDS_VERSION }
   return command.length > 5 || command[0] === 'count' ? { version: BLOCKS_VERSION } : undefined
 }
 
-/** The counter may end before the command is applied; the new one then takes its place. */
+/**
+ * Proposes a command for a counter that exists or is being created, without a check of the quota. The counter may
+ * expire before the command is applied. The command then creates a new counter, which only takes the old one's place.
+ */
 const proposeExisting = (call: Proposer, command: Counting): Promise<Counted> =>
   call.propose<Counted>(command, { ...ADDS_NOTHING, ...versionOf(command) })
 
-/** `share` refers to the quota by memory. Where the volume allows less, counters may take half of that, or a larger share. */
+/**
+ * Returns how many bytes the counters may take. Normally that is `share` of the quota that the memory allows.
+ *
+ * A small disk can make the store's actual quota, `quotaBytes`, lower than that. The counters then get at most half of
+ * the actual quota, or `share` of it if `share` is more than half.
+ */
 const shareOfQuota = (
   { quotaBytes, memoryQuotaBytes = quotaBytes }: Memory['store'],
   share: number,
 ): number => Math.min(memoryQuotaBytes * share, quotaBytes * Math.max(share, 1 / 2))
 
-/** Of the fuller of the two quotas. */
+/**
+ * Returns how many bytes of `share` are still free. There is a quota for all data and one for the JavaScript heap, and
+ * the one with less room counts.
+ */
 const freeBytesOf = ({ usedBytes, heapUsedBytes, store }: Memory, share: number): number =>
   Math.min(shareOfQuota(store, share) - usedBytes, store.heapQuotaBytes * share - heapUsedBytes)

@@ -1,6 +1,19 @@
 /**
- * The counters of rate limits, in the replicated state. One command reads a counter, decides, and writes it together with its
- * TTL, so no count is carried into the next window, and every counter has an end.
+ * Counts the calls of rate limits. This is a slice, a plugin's part of the replicated state machine: every member
+ * applies the same commands from the log, in the same order, and must reach the same result. operations.ts builds the
+ * commands.
+ *
+ * A limit allows a number of units in a window of time, and a counter holds the units that a key has used. One command
+ * reads the counter, decides, and writes the counter together with its TTL. Because that is one atomic step, no count
+ * is carried into the next window, and no counter is left without an expiry.
+ *
+ * A command can ask for two extras:
+ *
+ * - A block (`blockMs`) is a penalty. Once a call is refused, further calls on the counter are refused for that long.
+ * - A hold (`holdMs`) is for units that are taken in advance, and will be used within that time. They count for longer.
+ *
+ * algorithms.ts has the arithmetic, and records.ts has the stored form of a counter. refusals.ts uses `mayRefuse` and
+ * `refusalOf` to refuse a call with a read instead of a command.
  */
 import type { Slice, SliceSpace } from '../../../core/plugin.ts'
 import { ALGORITHMS, type Algorithm } from './algorithms.ts'
@@ -16,7 +29,7 @@ import {
 } from './records.ts'
 import type { LimitAlgorithm, LimitCountResult, LimitResult } from './types.ts'
 
-/** Lists, which take less space in the log and less time to decode than objects. */
+/** Commands are arrays, because arrays take less space in the log and less time to decode than objects. */
 export type LimitCommand = Take | CountCommand | readonly [kind: 'reset', key: string]
 export type Take = readonly [
   kind: LimitAlgorithm,
@@ -31,19 +44,26 @@ export type Take = readonly [
 /** A `reset` answers whether the key had a counter. */
 export type LimitAnswer = LimitResult | LimitCountResult | boolean | undefined
 
-/** The version of the slice that has blocks and `limits.count`. A store is raised to it by its first call that needs one. */
+/**
+ * The version of the slice that adds blocks and `limits.count`. A store moves up to this version with the first call
+ * that uses one of the two.
+ */
 export const BLOCKS_VERSION = 2
-/** The version that counts held units of sliding windows and token buckets. */
+/** The version of the slice that adds holds, which sliding windows and token buckets support. */
 export const HOLDS_VERSION = 3
 
-/** A map, because each decoded kind is a new string: as the name of a property, it makes V8 discard the optimized code. */
+/**
+ * The algorithms by name. This is a map, because the name in each decoded command is a new string. Using such a string
+ * as the name of a property makes V8 discard the optimized code.
+ */
 const BY_KIND: ReadonlyMap<string, Algorithm> = new Map(Object.entries(ALGORITHMS))
 
 export const slice: Slice<LimitCommand, LimitAnswer> = {
   version: HOLDS_VERSION,
   baseVersion: 1,
   applyVersion: 6,
-  // A slice with settings becomes active as soon as all members have it. Limits and guards then need only a quorum.
+  // The settings are empty, but a slice that has settings becomes active as soon as all members have it. From then on,
+  // rate limits need only a quorum. So do guarded writes, which need the `applyVersion` above.
   // runtime/open/unmarked-slices.ts relies on these settings, and on version 1 having no `change` or `configure`.
   settings: () => ({}),
   apply(space, command, { clusterTime }) {
@@ -51,7 +71,8 @@ export const slice: Slice<LimitCommand, LimitAnswer> = {
     const known = command as LimitCommand
     if (known[0] === 'reset') return reset(space, known[1])
     if (known[0] === 'count') return count(space, known, clusterTime)
-    // Converted like the name of a property, as members of earlier versions do. COMPAT(data, a02cb9ec)
+    // COMPAT(data, a02cb9ec): members of earlier versions use the kind as the name of a property, which converts it to
+    // a string. Convert it here too, so that all members reach the same result.
     const kind: unknown = known[0]
     const algorithm = BY_KIND.get(String(kind))
     return algorithm === undefined ? undefined : take(space, algorithm, known, clusterTime)
@@ -59,9 +80,11 @@ export const slice: Slice<LimitCommand, LimitAnswer> = {
 }
 
 function take(space: SliceSpace, algorithm: Algorithm, command: Take, clusterTime: number): LimitResult {
-  // Each algorithm and window has its own counter: callers that disagree on them cannot reset each other's counts.
+  // A key has a separate counter for each algorithm and window, so that callers that disagree on these options cannot
+  // reset each other's counts.
   const name = counterName(command[1], command[0], command[3])
-  // Cluster time has fractions. Deadlines are set to whole milliseconds.
+  // The cluster's clock has fractions of a millisecond, but the algorithms use whole milliseconds. So TTLs are counted
+  // from the start of the current millisecond: add the fraction when reading a TTL, and subtract it when writing one.
   const fractionMs = clusterTime % 1
   const stored = space.get<Stored>(name)
   const ttlMs = stored === undefined ? 0 : Math.round(space.ttlMs(name)! + fractionMs)
@@ -72,14 +95,21 @@ function take(space: SliceSpace, algorithm: Algorithm, command: Take, clusterTim
   })
 }
 
-/** Whether the counter was full or blocked when it was written. Time only frees units, so any other counter admits the call. */
+/**
+ * Whether the counter might refuse the call, because it was blocked (its first number is negative) or too full for the
+ * call when it was written. The passing of time only frees units, so any other counter admits the call.
+ */
 export function mayRefuse(stored: Stored | undefined, { 0: kind, 2: limit, 4: cost }: Take): boolean {
   return stored !== undefined && (stored[0] < 0 || BY_KIND.get(kind)!.used(stored.slice(1)) > limit - cost)
 }
 
-/** The answer of the command, if it would be a refusal that changes nothing. */
+/**
+ * Works out the command's answer without applying the command. Returns that answer if it is a refusal that changes
+ * nothing. Returns undefined if the call would be allowed or would begin a block, because both need a write.
+ */
 export function refusalOf(stored: Stored, ttlMs: number, command: Take): LimitResult | undefined {
-  // A read rounds the TTL up, and the command may round it down.
+  // A read rounds the remaining TTL up, so `ttlMs` can exceed the TTL with which the counter was written. Cap it at
+  // that TTL, or the elapsed time would be negative.
   const found = readRecord(
     stored,
     Math.min(ttlMs, stored[0] < 0 ? Math.max(-stored[0], stored[1]) : stored[0]),
@@ -89,7 +119,12 @@ export function refusalOf(stored: Stored, ttlMs: number, command: Take): LimitRe
   return result.ok || isChange ? undefined : result
 }
 
-/** @param write gets the new record, and how long it is needed. Not called if nothing changes. */
+/**
+ * Decides whether a call is allowed, and returns its answer.
+ *
+ * @param write gets the counter's new record, and for how long the record must be kept. It is not called if nothing
+ *   changes.
+ */
 function decide(
   algorithm: Algorithm,
   found: CounterRecord,
@@ -99,7 +134,7 @@ function decide(
   const rate = { limit, windowMs }
   let counter = found.leftMs === 0 ? [] : algorithm.advance(found.counter, found.elapsedMs, rate)
 
-  // A read is answered like a call with the cost 1.
+  // A cost of 0 only checks the limit. It counts nothing, but is answered like a call with a cost of 1.
   const wanted = cost === 0 ? 1 : cost
   const fits = cost < 0 || algorithm.used(counter) <= limit - wanted
   const ok = cost < 0 || (fits && found.blockedMs === 0)

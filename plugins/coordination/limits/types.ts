@@ -1,4 +1,10 @@
-/** The types of rate limits, and the methods that they add to the store. */
+/**
+ * The public types of rate limits, and the methods that the plugin `coordination` adds to the store for them.
+ *
+ * A rate limit allows a number of units in a window of time, such as 5 logins in 60 seconds. A call normally uses one
+ * unit. The units that a key has used are kept in a counter in the store, so all processes share the limit.
+ * operations.ts defines the operations behind these methods, and slice.ts does the counting.
+ */
 import type { CallOptions, WriteOptions } from '../../../core/plugin.ts'
 
 /**

@@ -1,4 +1,14 @@
-/** Waits for a lock, and turns each way of not getting it into its own error. */
+/**
+ * Waits for a lock, and turns each way of not getting it into its own error. `db.lock`, `db.elect` and the HTTP route
+ * that acquires a lock all use `acquire`.
+ *
+ * Each lock has a queue. A caller joins it by writing a ticket, which is a key with a TTL, and the tickets at the front
+ * hold the lock. A `Claim` is the object that looks after one ticket and renews its TTL. A ticket is lost if its key is
+ * removed, or if it cannot be renewed in time.
+ *
+ * A waiter that loses its ticket normally joins again with a new claim, at the end of the queue. It gives up instead if
+ * a renewal was refused for good, if it chose the ticket's id itself, or after `MAX_EARLY_LOSSES`.
+ */
 import { keepAlive } from '../../../core/base/keep-alive.ts'
 import { addAbortListener, removeAbortListener } from '../../../core/base/abort-listeners.ts'
 import { AbortError, ConcordError, type Clock } from '../../../core/plugin.ts'
@@ -6,7 +16,10 @@ import { isRepeatable } from '../renewal.ts'
 import { Claim, type ClaimContext } from './claim.ts'
 import type { LockRequest } from './input.ts'
 
-/** Tickets in a row that may be lost before their creation is confirmed: the TTL is too short for this cluster then. */
+/**
+ * `acquire` gives up after this many tickets in a row that were already lost when their creation was confirmed. The TTL
+ * is then too short for the time that a write takes in this cluster.
+ */
 const MAX_EARLY_LOSSES = 3
 
 /** Settles as `work` does, unless the signal aborts first. */
@@ -65,6 +78,7 @@ export async function acquire(
   }
 }
 
+/** Waits until the claim holds the lock, its ticket is lost, or the deadline passes. Rejects if the signal aborts. */
 async function waitForTurn(
   claim: Claim,
   clock: Clock,
@@ -80,7 +94,12 @@ async function waitForTurn(
   await abortable(ended.promise, signal).finally(() => clock.cancel(timer))
 }
 
-/** @param releaseError without a quorum the holder may be gone, so that error is the answer. */
+/**
+ * Returns the error for a caller that did not get the lock, although its ticket was not lost.
+ *
+ * @param releaseError the error with which the removal of the ticket failed, if it did. It is returned instead of
+ *   `LOCK_HELD`. The cluster may have no quorum, and then the holder that was seen may be gone already.
+ */
 function refusalOf({ answer, permitsFound }: Claim, request: LockRequest, releaseError: unknown): unknown {
   const { name, permits, waitMs } = request
   const subject = `the lock ${JSON.stringify(name)}`

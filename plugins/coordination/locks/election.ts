@@ -1,4 +1,16 @@
-/** `db.elect`: a candidate holds the lock of the election's name for as long as it can, and queues again after a loss. */
+/**
+ * Implements `db.elect`, which picks one leader among the processes that ask for it. This is a leader for the
+ * application's own work, and has nothing to do with the leader of Raft.
+ *
+ * An election is a lock with the election's name. Each candidate waits in the lock's queue, with a ticket that a
+ * `Claim` keeps alive (see claim.ts). The candidate that holds the lock is the leader, and its `onLeader` function is
+ * called. It leads until it loses the lock, `onLeader` fails, or the candidacy is closed. It keeps leading if
+ * `onLeader` merely returns. Unless the candidacy is closed, the candidate then joins the queue again.
+ *
+ * A run is one call of `onLeader`. When a leadership ends, the run's signal aborts, but the run may take a while to
+ * stop. The candidate waits for up to the lock's TTL before it releases the lock. A handle (one opened store or client)
+ * never begins a run while its previous run for the same election is unfinished.
+ */
 import { keepAlive } from '../../../core/base/keep-alive.ts'
 import { addAbortListener, removeAbortListener } from '../../../core/base/abort-listeners.ts'
 import {
@@ -17,7 +29,7 @@ import { checkElectOptions, type LockRequest, lockRequest } from './input.ts'
 import { release } from './lock.ts'
 import type { Candidacy, ElectOptions } from './types.ts'
 
-/** The calls of `onLeader` that have not settled, by the signal of a store's handle and the name of the election. */
+/** The unfinished runs of each handle, by the name of the election. A handle is identified by its `ctx.signal`. */
 const runsByHandle = new WeakMap<AbortSignal, Map<string, Promise<void>>>()
 
 function runsOf({ signal }: MethodContext): Map<string, Promise<void>> {
@@ -51,8 +63,9 @@ class Candidate {
   readonly #started = Promise.withResolvers<void>()
   readonly #ended: Promise<void>
   #isStarted = false
+  /** The claim that holds the lock, while this candidate leads. */
   #leading: Claim | undefined
-  /** The release of the last ticket that was not elected. */
+  /** The release of the last ticket whose wait failed or was aborted. `close` waits for it. */
   #leaving: Promise<unknown> | undefined
 
   constructor(ctx: MethodContext, request: LockRequest, options: ElectOptions) {
@@ -62,6 +75,10 @@ class Candidate {
     this.#ended = untraced(() => this.#run())
   }
 
+  /**
+   * Resolves when the candidate has joined the queue, or has failed with an error that is worth a retry. Rejects after
+   * any other first error, or if the candidacy is closed before that.
+   */
   get started(): Promise<void> {
     return this.#started.promise
   }
@@ -94,7 +111,10 @@ class Candidate {
     }
   }
 
-  /** Returns when the candidacy is closed. Throws if its first attempt is refused for good. */
+  /**
+   * Acquires the lock and leads, over and over, until the candidacy is closed. Throws if the first attempt fails with
+   * an error that is not worth a retry. Other errors are retried after a pause, and the first of a series is reported.
+   */
   async #campaign(): Promise<void> {
     const { signal } = this.#closing
     const backoff = new Backoff(100, 2000)
@@ -113,7 +133,8 @@ class Candidate {
     while (!signal.aborted) {
       try {
         const claim = await acquire(this.#ctx, this.#request, hooks)
-        // While another candidacy of this process is still in `onLeader`, the next process is the better leader.
+        // Another candidacy of this handle may still be in `onLeader` for this election. Then pass the lock on, because
+        // the next process in the queue can lead at once.
         const isBusy = runsOf(this.#ctx).has(this.#request.name)
         if (isBusy) await release(claim)
         const hasSucceeded = isBusy || (await this.#lead(claim))
@@ -124,7 +145,7 @@ class Candidate {
         }
       } catch (error) {
         if (signal.aborted) return
-        // The signal that the store has from `with` ends the candidacy, too.
+        // The abort came from a signal that was given to `db.with`. That signal ends the candidacy, too.
         if (error instanceof AbortError) return this.#closing.abort(error.cause)
         if (!this.#isStarted && !isRepeatable(error)) throw error
         if (!isFailing) this.#report(error, 'cannot stand for the election; trying again')
@@ -135,7 +156,7 @@ class Candidate {
     }
   }
 
-  /** Resolves when no `onLeader` of this election runs in this process, or the candidacy is closed. */
+  /** Resolves when this handle's current run for the election has ended, or the candidacy is closed. */
   async #untilIdle(): Promise<void> {
     const { signal } = this.#closing
     const run = runsOf(this.#ctx).get(this.#request.name)
@@ -146,7 +167,10 @@ class Candidate {
     removeAbortListener(signal, resolve)
   }
 
-  /** One leadership, from its start to its end. False if `onLeader` has failed. */
+  /**
+   * Carries out one leadership: calls `onLeader`, waits until the leadership ends, and releases the lock. Resolves with
+   * false if `onLeader` has failed, or if the store has closed and `onLeader` did not stop in time.
+   */
   async #lead(claim: Claim): Promise<boolean> {
     const { clock, log, signal: closed } = this.#ctx
     const { name, ttl } = this.#request
@@ -165,7 +189,7 @@ class Candidate {
     if (signals.some((signal) => signal.aborted)) resign()
     let hasFailed = false
     const work = async (): Promise<void> => {
-      // `await db.elect(…)` returns first, so that `onLeader` can use the candidacy.
+      // Let `await db.elect(…)` return first, so that `onLeader` can use the candidacy that it returns.
       await new Promise<void>((resolve) => clock.soon(resolve))
       try {
         if (this.#leading === claim && claim.loss === undefined) {
@@ -173,7 +197,7 @@ class Candidate {
         }
       } catch (error) {
         const { aborted, reason } = leadership.signal
-        // A function that passes its signal on ends with that signal's reason.
+        // This is no failure: an `onLeader` that passes its signal to other calls rejects with the signal's reason.
         if (aborted && (error === reason || (error as Error | undefined)?.cause === reason)) return
         hasFailed = true
         end(lockLost(name, 'onLeader has failed', error))
@@ -187,7 +211,7 @@ class Candidate {
     await ended.promise
     for (const signal of signals) removeAbortListener(signal, resign)
     const isOverdue = await withDeadline(clock, ttl * 1000, run, () => true, { keepAlive: false })
-    // A closing store gives `onLeader` its `shutdownMs`, and then releases the lock itself.
+    // Leave the release to the closing store, which first waits for `onLeader` for up to `shutdownMs`.
     if (isOverdue === true && closed.aborted) return false
     if (isOverdue === true) {
       const text = `onLeader has not ended ${ttl} s after its signal aborted; this process does not lead again until it has`
