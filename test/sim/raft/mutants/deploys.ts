@@ -195,7 +195,7 @@ export const deployMutants: readonly Mutant[] = [
   tested(
     'A36',
     'claims an end without verifying the last backup',
-    [DECIDE, "return doubtOf(head, 'its last backup', question)", 'return undefined'],
+    [DECIDE, "return requireIntact(head, 'its last backup', question)", 'return undefined'],
     [TOTAL_STOP, /gives up its data for a damaged last backup/],
   ),
   tested(
@@ -398,7 +398,7 @@ export const deployMutants: readonly Mutant[] = [
   tested(
     'A68',
     'lets a cluster that was given up delete what a founder would restore',
-    [DECIDE, 'choice.chosen !== own.cluster', 'false'],
+    [DECIDE, 'choice.chosen !== heir.cluster', 'false'],
     ENUMERATION,
   ),
 ]
