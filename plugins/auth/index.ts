@@ -1,6 +1,15 @@
 /**
- * Access control. Tokens are replicated as hashes. They are checked when a call arrives, on every interface, and
- * again when its result is decided. A node that has lost contact to the leader refuses all tokens.
+ * The plugin `auth`, which controls who may do what. A caller presents an access token, which is a secret string. A
+ * token gets permissions on key prefixes, either directly (its "grants") or through named roles.
+ *
+ * Tokens and roles are records in the plugin's space, a replicated key space that is separate from the application's
+ * keys. Only a hash of each secret is stored. The token of a call is checked when the call arrives, on every interface,
+ * and again when the call's result is decided. A node that has lost contact with the leader would not learn of a
+ * revocation, so by default it refuses tokens, except for a few status calls.
+ *
+ * This file declares the public types and connects the parts. `setup` registers the `Authorizer`, which checks the
+ * calls, and returns the service behind `db.plugin('auth')`. The "bootstrap token" is the cluster's first admin token,
+ * which is created only once.
  */
 import { OneAtATime } from '../../core/base/one-at-a-time.ts'
 import { type Context, definePlugin, type Permission, type PluginSpace } from '../../core/plugin.ts'
@@ -247,7 +256,8 @@ export const auth = definePlugin({
     const retries = new Retries(ctx)
     const use = new TokenUse(ctx, retries)
     const known = new KnownTokens(ctx.space.local)
-    // Ends for good, because a restore may remove the record of the bootstrap.
+    // True until this node knows that the bootstrap token has been created. The record `BOOTSTRAP` alone is not enough:
+    // a restore may remove that record, and the node must not begin to wait again.
     let isCreatingToken = config.bootstrapToken !== undefined
     const awaitsFirstToken = (): boolean => isCreatingToken && ctx.space.local.get(BOOTSTRAP) === undefined
     const shared: Shared = {
@@ -276,7 +286,10 @@ export const auth = definePlugin({
   },
 })
 
-/** What the services of all callers on a node have in common. */
+/**
+ * Each caller gets a service object of its own from `serviceOn`. These parts exist once per node, and all services
+ * share them.
+ */
 interface Shared {
   readonly known: KnownTokens
   readonly changes: Changes
@@ -285,7 +298,10 @@ interface Shared {
   readonly awaitsFirstToken: () => boolean
 }
 
-/** The service, which reads and writes tokens and roles as `caller`. */
+/**
+ * Creates the service for one caller, which is the application or one call of an operation such as `tokens.create`. The
+ * service reads and writes tokens and roles as that caller.
+ */
 function serviceOn(
   ctx: Context,
   caller: Caller,
@@ -298,7 +314,10 @@ function serviceOn(
     const epoch = await space.getEntry(EPOCH)
     return (await mustFindToken(new Draft(space, epoch?.revision ?? 0), given)).record
   }
-  /** Catches up with the caller's consistency and deadline, and then shares one scan with the listings that wait. */
+  /**
+   * Lists tokens or roles. It first reads one key with the caller's consistency and deadline, so that this node's data
+   * is recent enough for the caller. Then all waiting listings with the same `key` share one run of `list`.
+   */
   const listed = async <R>(key: string, list: (space: PluginSpace) => Promise<R>): Promise<R> => {
     await space.get(EPOCH)
     return await listings.share(key, () => list(ctx.space))

@@ -1,20 +1,43 @@
 /**
- * The policy: a pure function from what the leader knows to its next step. It first chooses the voters that the cluster
- * should have, and reaches them in one joint change. Then a leaving leader hands over, and last, silent learners are removed.
+ * Decides which members of a cluster should vote, so that the cluster keeps its quorum while instances come and go, as
+ * in a deploy. A voter counts towards the quorum. A learner only receives the log.
+ *
+ * `nextStep` is a pure function from what the leader knows to its next step. controller.ts calls it on the leader, and
+ * carries out one step at a time. The steps come in this order:
+ *
+ *   1. Choose the voters that the cluster should have, and promote and demote members in one membership change.
+ *   2. If the leader itself is leaving, transfer leadership to another voter.
+ *   3. Remove the learners that have been silent for too long.
+ *
+ * For example, A, B and C vote, D is a learner that has caught up, and C announces its shutdown. One step promotes D
+ * and demotes C. Once C has stopped and stayed silent, a later step removes it.
+ *
+ *   healthy   The member is the leader itself, or it answers and keeps up with the log.
+ *   leaving   The member has announced that it is shutting down.
+ *   lost      The member is not healthy, and has not answered for `failoverMs`.
+ *   new       The member has not yet been ready for `promoteAfterMs` without interruption.
+ *   pinned    An operator has chosen the member as a voter.
+ *   zone      The member's `node.zone`, such as a data centre. Members in one zone may fail together.
  */
 import type { ManagedMember } from '../../core/plugin.ts'
 
 /** A member, with what the leader has observed of it over time. */
 export interface ObservedMember extends ManagedMember {
-  /** The part of `silentMs` during which this leader ran: its own stall is no failure of the member. */
+  /**
+   * For how long the member has not answered. Unlike `silentMs`, this leaves out the time in which the leader's own
+   * process was stalled, because that is no failure of the member.
+   */
   readonly missedMs: number
   /** For how long this leader has known that the member is leaving, in ms; 0 if it is not. */
   readonly leavingMs: number
-  /** The part of `readyMs` since this leader has last missed the member for a second, up to its last answer. */
+  /**
+   * For how long the member had been ready without interruption when it last answered. Unlike `readyMs`, this count
+   * starts again whenever `missedMs` reaches a second.
+   */
   readonly stableMs: number
 }
 
-/** What the leader knows. The membership is settled. */
+/** What the leader knows at a moment when no change of the membership is in progress. */
 export interface Situation {
   /** Voters, then learners; each from the oldest to the newest. */
   readonly members: readonly ObservedMember[]
@@ -49,17 +72,26 @@ export interface Step {
 
 type Members = readonly ObservedMember[]
 
-/** Every voter costs the leader a write that it waits for, and more than two failures at once are rare. */
+/**
+ * The default number of voters in a large cluster. Five voters tolerate two failures, and more at once are rare. Each
+ * further voter would cost the leader one more write to wait for.
+ */
 const MOST_VOTERS = 5
 /** A member that is not caught up counts as running if it has answered within this time. */
 export const ANSWERS_WITHIN_MS = 1000
 /** A new leader needs this long to learn who is leaving, and in which zones the members are. */
 const LEARNING_MS = 1000
-/** The longest time that a leaving voter keeps its vote for a learner that is still catching up. */
+/** The longest time for which a leaving voter keeps its vote while its replacement is still catching up. */
 const SUCCESSOR_WAIT_MS = 2000
-/** Above this number of members, lost learners are removed at once: a cluster admits at most 64. */
+/**
+ * With more members than this, the removal of lost learners does not wait for `removeAfterMs`. A cluster admits at most
+ * 64 members, and must keep room for new ones.
+ */
 const CROWDED_MEMBERS = 32
-/** A member that is removed after a shorter silence takes that for an operator's act, and stops instead of joining again. */
+/**
+ * The shortest silence after which a learner is removed, unless it is dispensable (see `isDispensable`). A member that
+ * is removed sooner assumes that an operator has removed it, and stops instead of joining again.
+ */
 const MIN_REMOVAL_MS = 3000
 /** A reason names at most this many members. */
 const NAMED_MEMBERS = 5
@@ -76,7 +108,7 @@ export const answers = (member: ManagedMember): boolean =>
 const isLost = (member: ObservedMember, timing: Timing): boolean =>
   !isHealthy(member) && member.missedMs >= timing.failoverMs
 
-/** A new member may belong to a release that is about to crash. */
+/** Whether the member has yet to prove itself. A new member may run a faulty release, and be about to crash. */
 const isNew = (member: ObservedMember, timing: Timing): boolean => member.stableMs < timing.promoteAfterMs
 
 const isNewLearner = (member: ObservedMember, timing: Timing): boolean =>
@@ -84,7 +116,7 @@ const isNewLearner = (member: ObservedMember, timing: Timing): boolean =>
 
 export const majorityOf = (voters: number): number => Math.floor(voters / 2) + 1
 
-/** How many more of these voters may fail at once; negative if those that answer are no majority. */
+/** How many more of these voters may fail at once. Negative if the voters that answer are not a majority. */
 function margin(voters: readonly ManagedMember[]): number {
   return voters.filter(answers).length - majorityOf(voters.length)
 }
@@ -94,7 +126,11 @@ export function failuresTolerated(members: readonly ManagedMember[]): number {
   return Math.max(0, margin(members.filter(isVoter)))
 }
 
-/** The number of votes for so many instances. Four tolerate no more failures than three, but two keep each write on two disks. */
+/**
+ * Returns how many of `instances` members should vote. With too few members for `wanted`, an even number is rounded
+ * down: four voters tolerate no more failures than three. Two is the exception, because two voters keep each write on
+ * two disks.
+ */
 function votesFor(instances: number, wanted: number = MOST_VOTERS): number {
   if (instances >= wanted) return wanted
   return instances > 2 && instances % 2 === 0 ? instances - 1 : instances
@@ -112,12 +148,16 @@ function staying(members: Members, timing: Timing): Members {
 
 const isPinned = (member: ManagedMember): boolean => isVoter(member) && member.operatorChoice === 'voter'
 
+/** Like `votesFor`, but with at least one vote for each pinned voter. */
 const votesAmong = (members: Members, wanted: number | undefined): number =>
   Math.max(votesFor(members.length, wanted), members.filter(isPinned).length)
 
 /**
- * The number of votes that these candidates get now. New learners take over the votes that exist, and add none, except a third:
- * two voters tolerate no failure, and remain a majority if the third one crashes.
+ * Returns how many of the candidates should vote right now. A new learner may take over an existing vote, but does not
+ * increase the number of votes, because it may yet crash.
+ *
+ * The exception is the step from two voters to three. Two voters tolerate no failure, and they are still a majority if
+ * the third voter crashes.
  */
 function votesNow(candidates: Members, { members, wantedVoters }: Situation, timing: Timing): number {
   const existing = members.filter(isVoter).length
@@ -141,22 +181,27 @@ export function nextStep(situation: Situation, timing: Timing): Step | undefined
 
 // ------------------------------------------------------------------------------------------------ votes
 
+/** Returns the step that moves votes or transfers leadership. Returns undefined if none is needed or possible now. */
 function votesStep(situation: Situation, timing: Timing): Step | undefined {
   const { members, wantedVoters, leadsMs } = situation
   const voters = members.filter(isVoter)
   const stay = staying(members, timing)
-  // Core replaces a voter by a later incarnation of the same name.
+  // A learner can be chosen once it has caught up. A learner with the name of a voter is left out: it is the same node
+  // with a new data directory, and Concord's core replaces that voter by itself.
   const eligible = stay.filter(
     (member) => isVoter(member) || (member.isCaughtUp && !voters.some(({ name }) => name === member.name)),
   )
   const count = votesNow(eligible, situation, timing)
   const departing = voters.filter((voter) => !stay.includes(voter))
 
+  // Before the number of votes shrinks, wait if learners that are still catching up would allow more votes. A departing
+  // voter must still answer for that, and is kept waiting only for `waitMs`.
   const waitMs = Math.min(SUCCESSOR_WAIT_MS, timing.leaveMs / 4)
   const canWait = departing.every((voter) => voter.isLeaving && answers(voter) && voter.leavingMs < waitMs)
   if (count < voters.length && count < votesNow(stay, situation, timing) && canWait) return undefined
 
   const chosen = choose(eligible, count, leadsMs >= LEARNING_MS, timing)
+  // A leaving leader keeps its vote for now. It transfers leadership once the other votes are in place.
   const leavingLeader = departing.filter((voter) => voter.isSelf)
   const target = [...chosen, ...leavingLeader, ...thirdVoter(chosen, departing, wantedVoters)]
   const promote = target.filter((member) => !isVoter(member))
@@ -165,7 +210,8 @@ function votesStep(situation: Situation, timing: Timing): Step | undefined {
     return leavingLeader.length > 0 ? transferStep(chosen, leadsMs) : undefined
 
   if (margin(target) < 0) return undefined
-  // Nothing forces this change, so it takes a vote only from a leader that knows its members, and leaves only healthy voters.
+  // If no voter is departing, nothing forces a demotion. So demote only if this leader has had time to learn about the
+  // members, and all voters after the change are healthy.
   const isOptional = departing.length === 0 && demote.length > 0
   if (isOptional && (leadsMs < LEARNING_MS || !target.every(isHealthy))) return undefined
 
@@ -174,14 +220,21 @@ function votesStep(situation: Situation, timing: Timing): Step | undefined {
   return { ...NO_CHANGE, kind, promote, demote, reason }
 }
 
-/** If only two voters would remain, a lost one keeps its vote: two voters tolerate no failure either, and it may return. */
+/**
+ * If only two voters were chosen, returns the lost voter that was heard last, so that it keeps its vote. Demoting it
+ * would gain nothing, because two voters tolerate no failure either, and the lost voter may return.
+ */
 function thirdVoter(chosen: Members, departing: Members, wanted: number = MOST_VOTERS): Members {
   if (chosen.length !== 2 || wanted < 3 || !chosen.every(answers)) return []
   const lost = departing.filter((voter) => !voter.isLeaving)
   return lost.toSorted((a, b) => a.silentMs - b.silentMs).slice(0, 1)
 }
 
-/** As few votes as possible move, unless moving more leaves fewer of them in the fullest zone. Zones are no reason to choose a new member. */
+/**
+ * Chooses `count` voters. It compares two selections: `kept` moves as few votes as possible, and `spread` distributes
+ * the votes over the zones. `spread` wins only if it has fewer votes in its fullest zone. A new member is never chosen
+ * just to improve that distribution.
+ */
 function choose(eligible: Members, count: number, knowsZones: boolean, timing: Timing): Members {
   const kept = pick(eligible, count, (member, inZone) => [
     Number(!isVoter(member)),
@@ -197,10 +250,11 @@ function choose(eligible: Members, count: number, knowsZones: boolean, timing: T
 }
 
 /**
- * Takes the voters that an operator chose, the leader, and then one by one the member with the lowest cost. Among equals it
- * takes the newest: a deploy ends the oldest.
+ * Takes the pinned voters and the leader. Then adds the member with the lowest cost, one by one, until it has `count`
+ * members. Among equal costs it takes the newest member, because a deploy stops the oldest instances.
  *
- * @param cost is compared from left to right. `inZone`: how many of those taken are in the member's zone.
+ * @param cost returns a list of numbers. Two lists are compared from left to right, and the first difference decides.
+ *   `inZone` is the number of members already taken that are in the same zone.
  */
 function pick(
   eligible: Members,
@@ -221,16 +275,17 @@ function isLower(a: readonly number[], b: readonly number[]): boolean {
   return at >= 0 && a[at]! < b[at]!
 }
 
-/** Members without a zone count as one zone: they may all be in the same. */
+/** Counts the members in a zone. Members without a zone count as one zone, because they may all be in the same. */
 const countInZone = (members: Members, zone: string | undefined): number =>
   members.filter((member) => member.zone === zone).length
 
 const inFullestZone = (members: Members): number =>
   Math.max(0, ...members.map(({ zone }) => countInZone(members, zone)))
 
-/** Leadership goes to the newest voter, so that it moves once in a deploy. */
+/** Transfers leadership, preferably to the newest healthy voter, so that it moves only once during a deploy. */
 function transferStep(stayingVoters: Members, leadsMs: number): Step | undefined {
-  // A voter that this leader has not heard yet may be leaving too, and would hand leadership back at once.
+  // Fall back on a voter that answers but is not caught up, though only after `LEARNING_MS`. A voter from which this
+  // leader has not heard yet may be leaving too, and would hand leadership back at once.
   const lagging = leadsMs >= LEARNING_MS ? stayingVoters.findLast(answers) : undefined
   const successor = stayingVoters.findLast(isHealthy) ?? lagging
   return successor && { ...NO_CHANGE, kind: 'transfer', successor, reason: 'the leader is leaving' }
@@ -257,15 +312,22 @@ function stateOf(member: ObservedMember): string {
 
 // ---------------------------------------------------------------------------------------------- removal
 
-/** A learner that an operator has demoted is kept for a restart, because its removal would erase that choice. */
+/**
+ * Whether a lost learner can be removed without waiting for `removeAfterMs`, because it has announced its shutdown. A
+ * learner that an operator has demoted is kept in case it restarts, because its removal would erase that choice.
+ */
 const isDispensable = (learner: ManagedMember): boolean =>
   learner.isLeaving && learner.operatorChoice !== 'learner'
 
-/** A removed node has to fetch all data again, so a learner that may return is removed late. */
+/**
+ * Returns the step that removes lost learners, if any are due. A learner that may return gets a long time to do so,
+ * because a removed node has to fetch all data again.
+ */
 function removalStep(members: Members, timing: Timing): Step | undefined {
   const isCrowded = members.length > CROWDED_MEMBERS
   const removeAfterMs = Math.max(MIN_REMOVAL_MS, isCrowded ? 0 : timing.removeAfterMs)
-  // A learner whose disk stalls does not answer, but it runs and asks.
+  // A learner whose disk stalls does not answer the leader. But it still asks every second whether it is a member,
+  // which shows that it runs.
   const hasAsked = ({ askedMs = Infinity }: ManagedMember): boolean => askedMs < removeAfterMs
   const remove = members.filter(
     (member) =>

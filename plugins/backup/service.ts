@@ -1,4 +1,21 @@
-/** The backups of one cluster in one storage place, and the service that offers them to the application. */
+/**
+ * Creates, lists, verifies, restores and deletes the backups of a cluster. The class `Backups` does this work for the
+ * plugin's operations, its commands and its schedule. `serviceOf` wraps it as the service behind `db.plugin('backup')`,
+ * and reports the calls for the audit log.
+ *
+ *   place       Where backups are stored: a directory, an S3 bucket, or a custom implementation.
+ *   spool       Temporary files on this node's disk. A backup passes through it when it is made or restored.
+ *   journal     A replicated note of each unfinished write to the place. It proves that a partial file is ours.
+ *   catalogue   Lists and verifies the backups in a place. A verdict is the remembered result of a verification.
+ *   retention   The rules `keepCount` and `keepDays`, by which a cleanup deletes old backups.
+ *
+ * There are two special kinds of backup. With the option `afterChangeMs`, the leader makes a "recent" backup when the
+ * data has changed. When a whole cluster stops in order, its last voter makes a "last" backup.
+ *
+ * A new cluster can begin by restoring a backup, at its "founding". It gets a new cluster id, and the clusters whose
+ * data it continues are its "former clusters". The history has "forked" if two clusters of the same name each have
+ * writes that the other lacks.
+ */
 import { createReadStream } from 'node:fs'
 import { stat } from 'node:fs/promises'
 import { OneAtATime } from '../../core/base/one-at-a-time.ts'
@@ -37,30 +54,40 @@ import { backupFile } from './format/write-file.ts'
 import { PART_BYTES } from './targets/s3-place.ts'
 import { WriteJournal } from './targets/write-journal.ts'
 
-/** The copy of a backup that is restored leaves the rest of the free space to the node's log. */
+/**
+ * A restore copies the backup into the spool. The copy may take this share of the free disk space, which leaves the
+ * rest for the node's log.
+ */
 const RESTORE_DISK_SHARE = 0.9
 
-/** Plugins whose keys are not part of a backup: anchors of the nodes' audit logs, and the notes of this plugin. */
+/**
+ * The plugins whose keys are left out of a backup. Their keys only describe the nodes' audit logs, or are this plugin's
+ * own notes.
+ */
 export const LEFT_OUT = ['audit-log', 'backup']
 
-/** Members that support this `applyVersion` can read backups with a stretched key. */
+/** From this `applyVersion` on, a member can read backups whose key is derived from a passphrase with scrypt. */
 const APPLY_VERSION_WITH_SCRYPT = 5
 
-/** The shared verdicts have room for this many, beside the first and a renewed one of each kept backup. */
+/** The members share two verdicts for each kept backup (the first and a renewed one), and this many more. */
 const SPARE_VERDICTS = 20
 
 const UNAUTHENTICATED = 'is not encrypted, although a key is configured: nothing proves who wrote it'
 
 interface CleanupRequest extends Retention {
-  /** Id of the cluster whose backups are deleted. Default: this one, and those that it has restored at founding. */
+  /** The id of the cluster whose backups are deleted. Default: this cluster and its former clusters. */
   readonly cluster?: string | undefined
 }
 
-/** The key that holds the `SavedState` of the latest scheduled or requested backup. It is written only with `afterChangeMs`. */
+/**
+ * The key that holds the `SavedState` of the latest scheduled or requested backup. It is written only if
+ * `afterChangeMs` is set. The leader reads it to notice that such a backup is newer than its latest recent backup, and
+ * has other data.
+ */
 export const SAVED_KEY = 'saved'
 
 export interface SavedState {
-  /** See `StateReading.hash`. */
+  /** The hash of the data in the backup: see `StateReading.hash`. */
   readonly hash: string
   readonly revision: number
 }
@@ -69,6 +96,7 @@ export interface Written extends SavedState, Pick<Header, 'clusterTime'> {
   readonly info: BackupInfo
 }
 
+/** Who makes a backup, and which kind of backup it is. */
 interface Creator extends Caller, Pick<Header, 'isLast' | 'isRecent'> {
   /** Wraps the bytes of the file, to measure the work of making them. */
   readonly measure?: (file: AsyncIterable<Uint8Array>) => AsyncIterable<Uint8Array>
@@ -91,16 +119,22 @@ export interface Cleaned {
   readonly removed: readonly string[]
 }
 
-/** See forks.ts. */
+/** Reports a fork of the history, and ends it with an operator's choice. forks.ts implements it. */
 export interface Forks {
   readonly dataDir: string | undefined
   /** Whether this node serves calls. */
   isReady(): boolean
-  /** Like `ctx.state.keepWith`, and reports forks from then on. */
+  /**
+   * Passes the keeper, which decides what data a cluster starts with, to `ctx.state.keepWith`. If that accepts the
+   * keeper, forks are reported from then on.
+   */
   keepWith(keeper: StateKeeper): boolean
-  /** Describes the fork, if there is one: see `forkIn`. Also gives undefined if no new cluster would restore a backup. */
+  /**
+   * Returns a description of the fork, or undefined if there is none. Unless `keepWith` has succeeded, it always
+   * returns undefined, because no new cluster would restore a backup by itself.
+   */
   check(signal: AbortSignal): Promise<string | undefined>
-  /** See `lossesOf`. */
+  /** Describes what would be lost if this choice were made: see `lossesOf`. */
   losses(request: {
     readonly chosen: string
     readonly over?: string | undefined
@@ -124,15 +158,19 @@ export interface BackupService extends Pick<Backups, 'place'> {
   ): Promise<Received>
   cleanup(given?: CleanupRequest, by?: Partial<Caller>): Promise<Cleaned>
   /**
-   * Ends a fork of the history, like `concord backup choose`: the cluster with this id continues, and the writes that only
-   * other clusters of its name have are given up. Deletes nothing, and needs no leader.
+   * Ends a fork of the history, like `concord backup choose`. The cluster with this id continues, and the writes that
+   * only other clusters of its name have are given up. Deletes nothing, and needs no leader.
    *
-   * @param over the id of one of those; needed if the chosen cluster has no backup, or another has gone on from its newest.
-   * @throws `INVALID_ARGUMENT` - `over` is missing or has no backup, or neither this node nor a backup of its cluster name knows
-   *   `cluster`. The errors of the backup destination.
+   * @param over the id of one of the clusters to give up. It is needed if the chosen cluster has no backup, or if
+   *   another cluster has gone on from the chosen cluster's newest backup.
+   * @throws `INVALID_ARGUMENT` - `over` is missing or has no backup, or neither this node nor a backup of its cluster
+   *   name knows `cluster`. It also throws the errors of the backup destination.
    */
   choose(cluster: string, over?: string): Promise<Choice>
-  /** For the plugin's operations and verbs, whose calls the host reports. */
+  /**
+   * The same backups, without reports. The plugin's operations and commands use this, because Concord already reports
+   * their calls.
+   */
   readonly unreported: Backups
 }
 
@@ -143,7 +181,7 @@ export function serviceOf(ctx: Context, backups: Backups): BackupService {
     input: { readonly name?: string },
     work: () => Promise<R>,
   ): Promise<R> => ctx.asOperation(`backup.${operation}`, { actor: by?.actor, input }, work)
-  // Requests are copied, because they are read long after the call.
+  // The request objects are copied, because they are read long after the call, and the caller may change them.
   return {
     unreported: backups,
     place: backups.place,
@@ -167,22 +205,27 @@ export class Backups {
   readonly place: BackupPlace
   readonly evidence: EvidencePlace
   readonly forks: Forks
-  /** The config has `atFounding: 'drill'`, and the place refuses all changes. */
+  /** True if the config has `atFounding: 'drill'`, to rehearse a restore. The place then refuses all changes. */
   readonly isDrill: boolean
   readonly #keyring: Keyring
   readonly #journal: WriteJournal
   readonly #configured: Destination
   readonly #restorer: Restorer
-  /** Listings and cleanups read the header of every backup, so a burst of them must not run side by side. */
+  /**
+   * Runs listings one at a time, and likewise the cleanups of a place. Each reads the header of every backup, so a
+   * burst of them must not run side by side.
+   */
   readonly #turns = new OneAtATime()
-  /** See `removeOld`. */
+  /** The names of the backups that earlier cleanups failed to delete. `removeOld` tries them last. */
   readonly #undeleted = new Set<string>()
   #isApplyingRetention = false
   readonly outcomes: Outcomes
-  /** Uploads in parts. */
+  /** Receives the backup files that callers upload in several parts. */
   readonly parts: PartUploads
   readonly temporary: TemporaryFiles
-  /** Set during `setup`, if the last voter makes a backup. */
+  /**
+   * Estimates how long a last backup would take. Set during `setup`, if a last backup is made when the cluster stops.
+   */
   saveTime: SaveTime | undefined
 
   constructor(ctx: Context, config: BackupConfig, place: BackupPlace) {
@@ -205,7 +248,10 @@ export class Backups {
     this.outcomes = new Outcomes(ctx, place.name)
   }
 
-  /** Deletes leftover files, and records the last successful backup, so that its age is known after a restart. */
+  /**
+   * Deletes leftover files in the spool. Then finds the newest good backup in the place, so that the age of that backup
+   * is known after a restart.
+   */
   async begin(): Promise<void> {
     await this.spool.removeLeftovers()
     const nowMs = this.#ctx.clock.wallMs()
@@ -214,7 +260,8 @@ export class Backups {
     const { clusterId } = await this.#ctx.store.status()
     const own = [clusterId, ...(originOf(this.#ctx)?.formerClusters ?? [])]
     const good = all.filter(({ problem, cluster }) => problem === null && own.includes(cluster!))
-    // A time in the future comes from a wall clock that was wrong, and would hide for long that backups fail.
+    // Ignore a time in the future, which comes from a wall clock that was wrong. It would make the newest backup look
+    // fresh for a long time, even while backups fail.
     const newest = good
       .filter(({ name }) => !isRecentName(name))
       .map(({ createdAt }) => Date.parse(createdAt))
@@ -223,10 +270,10 @@ export class Backups {
   }
 
   /**
-   * The destination for the option `path` of one call; without it, that of the config. The journal is not used for a `path`:
-   * its records prove nothing about another directory.
+   * Returns the destination for a call with the option `path`, or the configured destination if there is no `path`.
+   * Writes to a `path` bypass the journal, because its notes are about the configured place.
    *
-   * @param signal of the call.
+   * @param signal the signal of the call.
    * @throws `INVALID_ARGUMENT` - the path is not that of a directory.
    */
   async destinationOf(path: string | undefined, signal: AbortSignal): Promise<Destination> {
@@ -243,6 +290,8 @@ export class Backups {
   }
 
   /**
+   * Takes the backup lock, and makes a backup.
+   *
    * @param isTemporary the backup is kept only for one download, and not in the storage place.
    * @throws `CONFLICT` - another backup is running.
    */
@@ -252,13 +301,13 @@ export class Backups {
         this.createLocked({ ...caller, signal }, isTemporary, to),
       )
     } catch (error) {
-      // The caller gets the error; the log is where an alert sends the operator.
+      // Log the error although the caller gets it too, because an operator who follows an alert looks in the log.
       if (!isCancelled(caller)) this.#ctx.log.warn({ err: error, by: caller.actor }, 'no backup was created')
       throw error
     }
   }
 
-  /** For callers that already hold the backup lock. */
+  /** Makes a backup, and records its success or failure. The caller must already hold the backup lock. */
   async createLocked(caller: Creator, isTemporary = false, to = this.#configured): Promise<BackupInfo> {
     const { clock, log, space } = this.#ctx
     try {
@@ -279,15 +328,22 @@ export class Backups {
     }
   }
 
-  /** Stretches a passphrase ahead of time, which would otherwise delay the first recent backup of a new leader. */
+  /**
+   * Derives the encryption key from the passphrase in advance. That is slow, and would otherwise delay the first recent
+   * backup of a new leader.
+   */
   async prepareKey(): Promise<void> {
     await this.#keyring.newCipher(await this.#scryptClusterId({ isRecent: true }))
   }
 
-  /** Makes a recent backup, without the lock. It is not counted in `outcomes`, where it would hide that scheduled backups fail. */
+  /**
+   * Makes a recent backup, without the lock. It is not counted in `outcomes`, because its success would hide that
+   * scheduled backups fail.
+   */
   createRecent(creator: Pick<Creator, 'signal' | 'measure' | 'progress'>): Promise<Written> {
     const write: BackupPlace['write'] = async (name, file, signal) => {
-      // The journal costs two replicated writes, so it is used only where no listing shows what a killed write has left.
+      // The journal costs two replicated writes. So use it only where a killed write may leave something that no
+      // listing shows: in a custom place, or in an S3 upload of several parts.
       const { place, s3 } = this.#config
       const needsJournal = place !== undefined || (s3 !== undefined && (await stat(file)).size > PART_BYTES)
       await (needsJournal ? this.#journal : this.place).write(name, file, signal)
@@ -295,6 +351,7 @@ export class Backups {
     return this.#write({ ...creator, isRecent: true }, { write })
   }
 
+  /** Reads the store's data, writes it as a backup file into the spool, and passes the finished file to `writer`. */
   async #write(creator: Creator, writer: Destination['writer']): Promise<Written> {
     const { signal, progress, isLast, isRecent, measure } = creator
     const { state, clock, node } = this.#ctx
@@ -357,13 +414,17 @@ export class Backups {
   }
 
   /**
-   * The cluster id that salts scrypt; undefined for a random key, and while a member could not read the result. A member
-   * that does not respond is ignored: during an upgrade it is the one being replaced, and an outage must not weaken backups.
+   * Returns the cluster id with which scrypt is salted when it derives the key from a passphrase. Returns undefined if
+   * scrypt is not to be used: the key is random instead of a passphrase, or a member could not read such a backup.
+   *
+   * A member that does not respond is ignored. During an upgrade it is the member that is being replaced, and an outage
+   * must not weaken the encryption of backups.
    */
   async #scryptClusterId({ isRecent }: Pick<Header, 'isRecent'>): Promise<string | undefined> {
     if (!this.#keyring.hasPassphrase) return undefined
     const { store, log } = this.#ctx
-    // A recent backup must not wait for a lost member, and every version that has its option can read it.
+    // Do not ask the members for a recent backup, which must not wait for a lost member. Every version that has the
+    // option `afterChangeMs` can read the result.
     const older = (isRecent === true ? [] : await store.cluster.status()).filter(
       ({ state }) => state !== null && (state.maxApplyVersion ?? 0) < APPLY_VERSION_WITH_SCRYPT,
     )
@@ -385,7 +446,10 @@ export class Backups {
     return report
   }
 
-  /** Never rejects: a verdict that is not shared costs another member one download. */
+  /**
+   * Stores this node's verdicts for the other members. Never rejects, because a verdict that is not shared only costs
+   * another member one download.
+   */
   async #shareVerdicts(): Promise<void> {
     const { space, log, signal } = this.#ctx
     const count = 2 * this.#config.keepCount + SPARE_VERDICTS
@@ -394,7 +458,10 @@ export class Backups {
     })
   }
 
-  /** Why a new cluster could not restore this backup; null if it could. Reads the whole file. */
+  /**
+   * Returns why a new cluster could not restore this backup, or null if it could. Reads the whole file, unless the
+   * backup counts as verified already.
+   */
   async problemWith(name: string): Promise<string | null> {
     const { catalogue } = this.#configured
     const found = (await catalogue.list()).find(({ info }) => info.name === name)
@@ -405,7 +472,10 @@ export class Backups {
     return catalogue.isVerified(file) ? null : (await catalogue.verify(file, this.#ctx.signal)).problem
   }
 
-  /** See `Restorer.restore`. */
+  /**
+   * Restores a backup into the running store. The backup is a temporary file that was uploaded for this purpose, or is
+   * first copied from the place into the spool. `Restorer.restore` does the rest.
+   */
   async restore(
     request: RestoreRequest,
     store: Store,
@@ -432,7 +502,7 @@ export class Backups {
     return this.spool.with(content, caller.signal, restoreFrom)
   }
 
-  /** See `Restorer.restoreFirst`. */
+  /** Restores a backup as the first data of a new cluster: see `Restorer.restoreFirst`. */
   restoreFirst(
     name: string,
     call: FoundingCall,
@@ -441,13 +511,17 @@ export class Backups {
   ): Promise<void> {
     const content = withinFreeSpace(this.place.read(name), this.spool.dir, RESTORE_DISK_SHARE)
     return this.spool.with(content, call.signal, async (file) => {
-      // No operator has chosen this file, and it brings its own tokens.
+      // Refuse a file that may be forged, where `restore` only warns. No operator has chosen this file, and its access
+      // tokens would become the tokens of the cluster.
       if (await this.#isUnauthenticated(file)) throw new Error(`it ${UNAUTHENTICATED}`)
       await this.#restorer.restoreFirst(file, call, origin, after)
     })
   }
 
-  /** Only encryption authenticates a backup: any writer to the place can forge one without it. */
+  /**
+   * Whether the file is not encrypted although a key is configured. Only encryption proves who wrote a backup: anyone
+   * who can write to the place can forge an unencrypted one.
+   */
   async #isUnauthenticated(file: string): Promise<boolean> {
     if (this.#config.key === undefined) return false
     const content = createReadStream(file)
@@ -462,7 +536,7 @@ export class Backups {
     return [warning]
   }
 
-  /** The unchanged bytes of the file. */
+  /** Returns a backup file for a download, exactly as it is stored. */
   async contentOf(name: string): Promise<Download> {
     const temporaryBytes = this.temporary.sizeOf(name)
     if (temporaryBytes !== undefined) return { sizeBytes: temporaryBytes, content: this.temporary.read(name) }
@@ -470,7 +544,7 @@ export class Backups {
     return { sizeBytes, content: this.place.read(name) }
   }
 
-  /** See `receive` in transfers.ts. */
+  /** Receives an uploaded backup file, and stores it once it is complete and verified. */
   receive(
     name: string,
     content: AsyncIterable<Uint8Array>,
@@ -483,8 +557,11 @@ export class Backups {
   }
 
   /**
+   * Deletes the backups that the retention rules do not keep.
+   *
    * @param select narrows the backups that the rules count and delete.
-   * @param intervalMs of the schedule, for a run that may leave work to the next one.
+   * @param intervalMs the time until the next scheduled cleanup. If it is given, this cleanup may leave some of its
+   *   verifications to the next one.
    */
   async cleanup(
     given: CleanupRequest = {},
@@ -530,7 +607,7 @@ export class Backups {
     try {
       selection = await selectOld(catalogue, managed.filter(select), rules, { nowMs, signal, intervalMs })
     } finally {
-      // Also after a failed download, so that the earlier ones are not repeated.
+      // Share the verdicts even if a download has failed, so that the downloads before it are not repeated.
       if (isConfigured) await this.#shareVerdicts()
     }
     const { names, reports } = selection
@@ -544,7 +621,10 @@ export class Backups {
     return { removed }
   }
 
-  /** The backups that `cluster` may delete: its own, and with `origin` those of the history that it continues. */
+  /**
+   * Returns the backups that retention may count and delete for `cluster`: its own, and, if `origin` is given, the
+   * backups that it inherits from its former clusters. The backup that `fallbackOf` names is left out.
+   */
   async #managedAmong(
     all: readonly Listed[],
     cluster: string,
@@ -575,7 +655,8 @@ export class Backups {
   }
 
   /**
-   * Runs after each scheduled backup. Does nothing while the previous run continues.
+   * Runs a cleanup after a scheduled backup. Does nothing if the latest run on this node has failed (see `Outcomes`),
+   * or while the previous call is still at work.
    *
    * @param intervalMs the time until the next scheduled backup.
    */
@@ -589,11 +670,14 @@ export class Backups {
     }
   }
 
-  /** Applies the rules to last backups alone: without a schedule, one that was requested stays until `cleanup`. */
+  /**
+   * Applies the retention rules to last backups only. Without a schedule, a backup that someone has requested stays
+   * until `cleanup` is called.
+   */
   async removeOldLastBackups(): Promise<void> {
     await this.cleanup({}, this.#ctx.signal, this.#configured, ({ header }) => header?.isLast === true)
   }
 
-  /** Yields to other work for this many ms, while a caller waits. */
+  /** Sleeps for `ms`, so that other work can run. The timer keeps the process alive, because a caller is waiting. */
   pause = (ms = 0): Promise<void> => sleep(this.#ctx.clock, ms, { keepAlive: true })
 }

@@ -1,4 +1,15 @@
-/** Sends requests to S3 through the AWS SDK: each with a deadline, and with errors that name the bucket and the cause. */
+/**
+ * Sends the requests of the backup plugin to Amazon S3, or to a compatible service, through the AWS SDK. s3-place.ts
+ * builds on this file to store backups in a bucket. This file adds what the SDK does not do by itself:
+ *
+ *   - Every request has a deadline, so that a service that does not answer cannot block backups for ever.
+ *   - Errors become `ConcordError`s that name the "place" (the backup destination) and the cause.
+ *   - If the bucket is in another region than expected, that region is remembered for later requests.
+ *   - An upload in several parts stops at its first failure, or when it is aborted.
+ *
+ * The SDK is an optional package, so it is imported only by `S3Requests.open`. In the comments, `s3.client` and
+ * `s3.upload` are options of the plugin, whose fields are passed on to the SDK's client and to its uploads.
+ */
 import type { Readable } from 'node:stream'
 import { isUint8Array } from 'node:util/types'
 import type * as OfS3 from '@aws-sdk/client-s3'
@@ -19,11 +30,14 @@ import { createHash } from 'node:crypto'
 const TIMEOUT_MS = 30_000
 /** S3 may need several minutes to assemble the parts of an upload, so that request gets a multiple of the time. */
 const COMPLETE_FACTOR = 20
-/** Number of parts that are uploaded at the same time. They share the uplink, so each gets the time of all. */
+/**
+ * The number of parts that are uploaded at the same time. They share the bandwidth, so the deadline of each part allows
+ * for the bytes of all of them.
+ */
 const PARALLEL_PARTS = 4
 /** Fields of `s3.upload` that every request gets. */
 const BUCKET_FIELDS = ['ExpectedBucketOwner', 'RequestPayer']
-/** Fields of `s3.upload` without which an object with SSE-C cannot be read. */
+/** The fields of `s3.upload` for encryption with the customer's own key (SSE-C). Downloads need them too. */
 const CUSTOMER_KEY_FIELDS = ['SSECustomerAlgorithm', 'SSECustomerKey', 'SSECustomerKeyMD5']
 /** The errors besides redirects by which a service refuses the region of a request. */
 const WRONG_REGION = new Set(['AuthorizationHeaderMalformed', 'IllegalLocationConstraintException'])
@@ -61,12 +75,16 @@ export class S3Requests {
   readonly #timeouts: PlaceTimeouts
   readonly #uploadFields: Fields
   readonly #followsRegion: boolean
-  /** The client reads it for each request. */
+  /** The bucket's region, as far as it is known. The client reads it for each request, so a change applies at once. */
   #region: string
 
   /**
-   * @throws `PLUGIN_FAILED` - the SDK is not installed. `CONFIG_INVALID` - a bucket or an endpoint that cannot exist, or a
-   * field of `client` or `upload` that Concord sets.
+   * Checks the options, loads the SDK, and creates the client.
+   *
+   * @param place the name of the destination, for error messages.
+   * @throws `PLUGIN_FAILED` - the SDK is not installed.
+   * @throws `CONFIG_INVALID` - the bucket or the endpoint cannot exist, or `s3.client` or `s3.upload` has a field
+   *   that Concord sets itself.
    */
   static async open(place: string, options: S3Options, lifetime: Lifetime): Promise<S3Requests> {
     const { bucket } = options
@@ -104,12 +122,14 @@ export class S3Requests {
         requestChecksumCalculation: 'WHEN_REQUIRED' as const,
         responseChecksumValidation: 'WHEN_REQUIRED' as const,
       }),
-      // The SDK sends a large body with this header through a new agent, without those options, such as `ca`.
+      // The SDK sends a large body with the header `Expect: 100-continue`, and uses a new HTTP agent for it. That agent
+      // would lack the configured agent options, such as `ca`, so turn the header off.
       ...(hasAgentOptions(settings.client) && { expectContinueHeader: false }),
       ...settings.client,
       forcePathStyle,
       region: () => Promise.resolve(this.#region),
-      // The SDK would not remember the region, and so send every request twice.
+      // `#sendToRegion` follows redirects instead. The SDK would not remember the region, and so would send every
+      // request twice.
       followRegionRedirects: false,
     })
     this.#client = client
@@ -119,8 +139,10 @@ export class S3Requests {
   }
 
   /**
+   * Sends one request, with a deadline that grows with the size of the request's body.
+   *
    * The deadline covers the search for credentials, the retries of the SDK, a redirect to another region, and the body
-   * of any response but that of `GetObject`, which `download` reads.
+   * of the response. The exception is the response body of `GetObject`, which `download` reads afterwards.
    *
    * @throws `STORAGE_FAILED`, and `NOT_READY` for an archived object.
    */
@@ -137,7 +159,7 @@ export class S3Requests {
     return this.#timeouts.run('a request', factor * this.#timeoutMs, send, signal) as Promise<Output>
   }
 
-  /** The bytes of an object. @throws as `send`. */
+  /** Streams the bytes of an object. It throws the same errors as `send`. */
   async *download(
     name: string,
     input: OfS3.GetObjectCommandInput,
@@ -147,7 +169,8 @@ export class S3Requests {
     const key = picked(this.#uploadFields, CUSTOMER_KEY_FIELDS)
     const { Body } = await get(key).catch((error: unknown) => {
       if (!('SSECustomerKey' in key) || statusOf(error) !== 400) throw error
-      // S3 refuses the key for an object that was stored without one.
+      // S3 refuses the encryption key if the object was stored without one, so try again without the key. If that fails
+      // too, report the first error.
       return get({}).catch(() => Promise.reject(error as Error))
     })
     try {
@@ -167,7 +190,9 @@ export class S3Requests {
       failed.reject(error)
       failure.abort(error)
     }
-    // `Upload` passes no signal to its requests, and sends the remaining parts after one has failed.
+    // The SDK's `Upload` passes no signal to its requests, and sends the remaining parts after one has failed. So it
+    // gets a stand-in client, whose requests all abort at the first failure. Only the request that discards the
+    // unfinished upload is still sent then.
     const send = (command: Command): Promise<unknown> => {
       if (command instanceof this.s3.AbortMultipartUploadCommand) return this.send(command)
       return this.send(command, failure.signal).catch((error: unknown) => {
@@ -190,7 +215,10 @@ export class S3Requests {
     }
   }
 
-  /** If the service names another region for the bucket, repeats the request there once. Later requests go there at once. */
+  /**
+   * Sends a request. If the service answers that the bucket is in another region, repeats the request there once. Later
+   * requests go straight to that region.
+   */
   async #sendToRegion(command: OfS3.GetObjectCommand, abortSignal: AbortSignal): Promise<unknown> {
     const tried = this.#region
     try {
@@ -203,10 +231,12 @@ export class S3Requests {
     }
   }
 
+  /** Turns an error of the SDK into a `ConcordError`, with a hint for a wrong clock, scheme or region. */
   #translated(error: S3Error): Error {
     if (error.name === 'AbortError' || ConcordError.is(error)) return error
     const { name, message, code, $response } = error
-    // A listing does not show the archive tiers of Intelligent-Tiering.
+    // The object is archived. With the storage class Intelligent-Tiering a listing does not show that, so it is only
+    // noticed here.
     if (name === 'InvalidObjectState') {
       const problem = 'the object is in an archive tier: restore it there first'
       return new ConcordError('NOT_READY', `${this.#place}: ${problem}`, {
@@ -228,7 +258,10 @@ export class S3Requests {
 export const statusOf = (error: unknown): number | undefined =>
   ((error as Error).cause as S3Error | undefined)?.$metadata?.httpStatusCode
 
-/** The region of the bucket, if the error says that the request went to another. It may become part of a host name. */
+/**
+ * Returns the bucket's region if the error says that the request went to the wrong region. The text is checked
+ * strictly, because it comes from the response and may become part of a host name.
+ */
 function regionIn({ name, Region, $metadata, $response }: S3Error): string | undefined {
   if (!REDIRECTS.has($metadata?.httpStatusCode) && !WRONG_REGION.has(name)) return undefined
   const region = $response?.headers?.['x-amz-bucket-region'] ?? Region
@@ -237,7 +270,7 @@ function regionIn({ name, Region, $metadata, $response }: S3Error): string | und
     : undefined
 }
 
-/** With `https://` unless it has a scheme. */
+/** Returns the endpoint as a URL. Adds `https://` if the option has no scheme. */
 function endpointOf({ endpoint }: S3Options): string | undefined {
   if (endpoint === undefined) return undefined
   const url = /^https?:\/\//.test(endpoint) ? endpoint : `https://${endpoint}`
@@ -260,11 +293,18 @@ async function load(): Promise<Sdk> {
   }
 }
 
-/** From variables or the files of AWS. Other services rarely use the region, but the SDK requires one. */
+/**
+ * Finds the region in the environment variables or the config files of AWS, and falls back on `us-east-1`. Services
+ * other than Amazon's rarely use the region, but the SDK requires one.
+ */
 const regionOf = ({ S3Client }: typeof OfS3, client: Fields): Promise<string> =>
   new S3Client(picked(client, ['profile'])).config.region().catch(() => 'us-east-1')
 
-/** @param date header of the response, by the clock of the service. */
+/**
+ * Describes how far this machine's clock is off, for an error message.
+ *
+ * @param date the `Date` header of the response, which shows the clock of the service.
+ */
 function clockDifference(nowMs: number, date = ''): string {
   const seconds = Math.round((nowMs - Date.parse(date)) / 1000)
   if (Number.isNaN(seconds)) return `; the clock of this machine says ${new Date(nowMs).toISOString()}`
@@ -282,7 +322,10 @@ function addToEveryRequest(client: OfS3.S3Client, fields: Fields): void {
 /** Number of bytes hashed in one turn of the event loop. */
 const MD5_STEP_BYTES = 1024 * 1024
 
-/** For services other than Amazon S3: a bucket with Object Lock requires a checksum, and all of them support this one. */
+/**
+ * Adds the header `Content-MD5` to requests whose body is a buffer. This is for services other than Amazon S3. A bucket
+ * with Object Lock requires a checksum, and MD5 is the one that all these services support.
+ */
 function addContentMd5(client: OfS3.S3Client, clock: Clock): void {
   client.middlewareStack.add(
     (next) => async (args) => {

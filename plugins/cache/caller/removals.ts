@@ -1,4 +1,16 @@
-/** The failed removals of one node or client. They are repeated in the background, and until then reads of this process miss. */
+/**
+ * Keeps a cache from serving old values after a removal has failed. A removal is a delete of keys, an invalidation of
+ * tags, or a clear. Suppose that the application updates a user, and `cache.delete('user:1')` fails because the store
+ * is unreachable. When the store returns, it still has the old value.
+ *
+ * So writes.ts hands the failed removal to `Removals`, of which each node or client has one. The removal goes into a
+ * backlog (`RemovalBacklog`), which repeats it in the background. Until it has been applied, the reads of this process
+ * that it may concern count as misses. There is one backlog for each cache and access token, because a removal must be
+ * repeated with the permissions of its caller.
+ *
+ * The store answers each read with a "ticket", a string of the form `EPOCH.REVISION`. The epoch is a number that
+ * differs between stores, so this file uses it to tell whether two clients talk to the same store.
+ */
 import { limitsOf } from '../../../core/base/private/call-limits.ts'
 import { BACKLOG, type Removal, RemovalBacklog } from '../../../core/base/removal-backlog.ts'
 import {
@@ -14,7 +26,10 @@ import { hasCode, isUnavailable } from '../error-kinds.ts'
 import type { Input } from './input.ts'
 import type { Outage } from './outage.ts'
 
-/** Maximum number of backlogs, each for one cache and one token. Beyond it, a token gets a single backlog that clears all caches. */
+/**
+ * The maximum number of backlogs that are for one cache and one token. Beyond it, a token gets a single further
+ * backlog, which clears all caches.
+ */
 const MAX_BACKLOGS = 1024
 const MIN_TIMEOUT_MS = 5000
 /** How long `close()` waits for the last attempt. */
@@ -27,14 +42,19 @@ interface Pending {
   readonly backlog: RemovalBacklog
 }
 
-/** The `Removals` of each process that have a backlog. A process, real or simulated, has one clock. */
+/**
+ * For each process, its `Removals` objects that have a backlog. The clock stands for the process, because each process
+ * has one clock, even when a simulation runs several in one real process.
+ */
 const byProcess = new WeakMap<Clock, Set<Removals>>()
 
 export class Removals {
-  /** The latest ticket that the store has given. Its epoch tells this store from others in the process. */
+  /** The ticket of the latest read. Its epoch distinguishes this store from other stores that the process uses. */
   lastTicket = ''
+  /** Tracks whether the store answers writes. It learns from each attempt of a backlog. */
   readonly #writes: Outage
   readonly #ofProcess: Set<Removals>
+  /** The backlogs that still have work. This object is in `#ofProcess` exactly while this map is not empty. */
   readonly #pending = new Map<string, Pending>()
 
   constructor(clock: Clock, writes: Outage) {
@@ -44,8 +64,11 @@ export class Removals {
   }
 
   /**
-   * Must be called before a read. Returns a function that takes the ticket of the answer, and tells whether the answer may be stale;
-   * undefined if no removal is pending. The removals of the other clients and handles of the process count, too.
+   * Returns a function that tells, from the ticket of a read's answer, whether that answer may be stale. Returns
+   * undefined if the process has no pending removal. The removals of the process's other clients of the same store
+   * count too.
+   *
+   * Call this before the read. A removal may be applied, and leave its backlog, while the old value is on its way.
    */
   staleTest({ name, key }: Input): ((ticket: string) => boolean) | undefined {
     if (this.#ofProcess.size === 0) return undefined
@@ -55,7 +78,7 @@ export class Removals {
     return (ticket) => owners.some(({ lastTicket }) => ticket.startsWith(lastTicket.split('.')[0]!))
   }
 
-  /** Settles with the next attempt to apply the removals of a cache; undefined if there are none. */
+  /** Waits for the next attempt to apply the pending removals of a cache. Returns undefined if there are none. */
   flush(name: string): Promise<unknown> | undefined {
     const backlogs = this.#backlogsOf(name)
     return backlogs.length === 0 ? undefined : Promise.all(backlogs.map((backlog) => backlog.flush()))
@@ -70,12 +93,14 @@ export class Removals {
     const store = storeOf(ctx.store, input)
     const id = JSON.stringify([callerKey(store), input.name])
     if (!this.#pending.has(id) && this.#pending.size >= MAX_BACKLOGS) {
-      // From twice the limit on, all further tokens share one backlog, which has the rights of the first of them.
+      // There are too many backlogs, so clear all caches instead, with one backlog for each token. From twice the limit
+      // on, all further tokens share one backlog, which has the permissions of the first of them.
       const owner = this.#pending.size < 2 * MAX_BACKLOGS ? callerKey(store) : ''
       return this.#backlog(ctx, store, owner, undefined).add(CLEAR)
     }
     const backlog = this.#backlog(ctx, store, id, input.name)
     const sent = backlog.add(removal)
+    // If all backlogs together take too much memory, replace this backlog's keys and tags with a clear of its cache.
     let bytes = 0
     for (const each of this.#pending.values()) bytes += each.backlog.bytes
     return bytes > BACKLOG.bytes ? backlog.add(CLEAR) : sent
@@ -87,6 +112,10 @@ export class Removals {
       .map(({ backlog }) => backlog)
   }
 
+  /**
+   * Returns the backlog with this id, and creates it if necessary. A backlog gives up at an error that is not
+   * temporary. When the store closes, the backlog makes one last attempt.
+   */
   #backlog(ctx: MethodContext, store: Store, id: string, name: string | undefined): RemovalBacklog {
     if (this.#pending.has(id)) return this.#pending.get(id)!.backlog
     const closed = new AbortController()
@@ -132,7 +161,7 @@ export class Removals {
   }
 }
 
-/** The store with those options of a call that can decide its rights, such as the token. */
+/** Returns the store, bound to the options of a call that can affect its permissions, such as the token. */
 export function storeOf(store: Store, input: Input): Store {
   const options = Object.entries(input).filter(([name, value]) => value !== undefined && !NEUTRAL.has(name))
   return options.length === 0 ? store : store.with(Object.fromEntries(options))
@@ -161,12 +190,14 @@ async function apply(
     if (removal.op === 'cancel')
       return await caches.delete({ ...call, key: removal.key, writeId: removal.writeId })
   } catch (error) {
-    // One key that no request can carry must not end the other removals.
+    // If a key is too large for any request, clear the whole cache instead. Throwing would make the backlog give up its
+    // other removals too.
     if (!hasCode(error, 'VALUE_TOO_LARGE', 'BATCH_TOO_LARGE')) throw error
   }
   return caches.clear(call)
 }
 
+/** Clears every cache that the caller is permitted to clear. */
 async function clearAll({ caches }: Store, options: CallOptions): Promise<void> {
   for (const { name } of (await caches.list({ ...options, consistency: 'leader' } as CallOptions)).caches) {
     await caches.clear({ name, ...options }).catch((error: unknown) => {

@@ -1,4 +1,19 @@
-/** Stores and removes items. What a failed call should have removed goes into the backlog of its caller. */
+/**
+ * Sends a cache's writes from the calling process to the store. A cache may fail to store a value, but it must not go
+ * on serving an old one. So if a delete or a plain set fails because the store is unavailable, the removal of the old value
+ * goes into a backlog, which repeats it in the background (removals.ts). methods.ts calls this file.
+ *
+ * There are two kinds of set:
+ *
+ *   - A set without a ticket replaces the key's value. If the new value is not stored, the old value must be deleted.
+ *   - A set with a ticket, as from `getOrSet`, stores a copy of data that was loaded after a miss. The ticket names the
+ *     moment of that miss, so that the store can refuse the value if the key was invalidated since. An empty ticket
+ *     means that the read gave no usable answer, and then nothing is sent.
+ *
+ * The "weight" of a set is its size in bytes, plus an allowance for the work that it causes. In a "burst", the
+ * unfinished sets of one node or client reach a maximum weight, and further sets are skipped. With the option
+ * `queuesBursts`, sets wait in a queue instead. Later writes to the same cache wait behind them, to keep the order.
+ */
 import { limitsOf } from '../../../core/base/private/call-limits.ts'
 import type { Removal } from '../../../core/base/removal-backlog.ts'
 import { heldBytes } from '../../../core/base/to-array.ts'
@@ -10,8 +25,9 @@ import { hasCode, isRefusalOfTags, isUnavailable } from '../error-kinds.ts'
 import { storable } from './values.ts'
 
 /**
- * Runs `work`, after which items must be gone. If it fails or is not waited for, their `removal` is repeated in the background.
- * Resolves with undefined if `onError` has taken the failure.
+ * Runs `work`, a write that deletes or replaces items. If the store is unavailable, or the call stops waiting for the
+ * answer, the old items may still exist. Then `removal` is added to the backlog. Resolves with undefined if the failure
+ * was passed to the cache's `onError` instead of being thrown.
  */
 async function removing<R>(
   call: CacheCall,
@@ -33,7 +49,7 @@ async function removing<R>(
   return undefined
 }
 
-/** Like `removing`, after the queued sets of the cache. */
+/** Runs `removing` as soon as the cache's queued writes have started. */
 export function removeItems<R>(
   call: CacheCall,
   input: Input,
@@ -44,7 +60,7 @@ export function removeItems<R>(
   return call.caller.queue.inOrder(call.name, weightOf(0), () => removing(call, input, () => removal, work))
 }
 
-/** Resolves with whether the value was stored. */
+/** Stores a value, in order with the cache's queued writes. Resolves with whether the value was stored. */
 export function storeValue(call: CacheCall, input: Input, given: unknown): Promise<boolean> {
   const { queue } = call.caller
   const value = storable(given)
@@ -55,7 +71,10 @@ export function storeValue(call: CacheCall, input: Input, given: unknown): Promi
   return queue.inOrder(call.name, weight, set)
 }
 
-/** Whether reads or writes have a known outage. A write must then neither wait for the queue nor pass it, so the whole queue is started. */
+/**
+ * Whether the store is known not to answer reads or writes. During such an outage a write must not wait for the queue,
+ * but must not overtake the queued writes either. So the callers of this function start the whole queue.
+ */
 const isOutageKnown = ({ caller }: CacheCall): boolean => caller.reads.isKnown || caller.writes.isKnown
 
 async function storeNow(call: CacheCall, input: Input, value: unknown, weight: number): Promise<boolean> {
@@ -71,7 +90,8 @@ async function storeNow(call: CacheCall, input: Input, value: unknown, weight: n
     writeId === undefined ? { op: 'delete', keys: [key] } : { op: 'cancel', key, writeId }
   let result: SetResult | undefined
   try {
-    // A value with a ticket is only a copy of its source, so the earlier one stays valid if it is not stored.
+    // A set with a ticket needs no removal if it fails. Its value is only a copy of the source, which has not been
+    // changed by this call, so the key's earlier value stays valid.
     if (ticket === undefined) result = await removing(call, input, removal, work)
     else if (ticket !== '') result = await attempt(call, 'writes', work)
   } catch (error) {
@@ -84,10 +104,16 @@ async function storeNow(call: CacheCall, input: Input, value: unknown, weight: n
   return result === true
 }
 
-/** The result of a set: whether the node has stored the value, or the reason why it gave no answer. The node counts its own refusals. */
+/**
+ * The result of a set. A boolean is the node's answer to whether it has stored the value. Otherwise the result is the
+ * reason why there is no such answer. Only these reasons are counted here, because the node counts its own refusals.
+ */
 type SetResult = boolean | UncachedReason
 
-/** Skips a set of a burst. Without a ticket, the key's earlier value is deleted through the backlog, which needs few calls for many keys. */
+/**
+ * Skips a set during a burst. If the set has no ticket, the key's earlier value must still be deleted. That goes
+ * through the backlog, which deletes many keys with few calls.
+ */
 async function skipInBurst(call: CacheCall, input: Input): Promise<SetResult> {
   const removal: Removal = { op: 'delete', keys: [input.key] }
   if (input.ticket === undefined)
@@ -97,6 +123,11 @@ async function skipInBurst(call: CacheCall, input: Input): Promise<SetResult> {
   return 'burst'
 }
 
+/**
+ * Sends one set. If the store rejects it for its size or its tags, deletes the key's earlier value instead.
+ *
+ * @param writeId the id of this set. A delete with the same id cancels the set, in case the set arrives later.
+ */
 async function send(
   call: CacheCall,
   input: Input,
@@ -119,7 +150,9 @@ async function send(
     const timeoutMs = input.timeoutMs ?? limitsOf(ctx.store).timeoutMs
     const leftMs = Math.floor(startedMs + timeoutMs - ctx.clock.monotonicMs())
     if (leftMs < 1 || input.ticket !== undefined) throw error
-    // The set is not repeated, because it could then follow a later invalidation. Deleting is always safe, and cancels the lost attempt.
+    // The store was unavailable, and the set may or may not have arrived. Do not repeat it, because the repetition
+    // could be applied after a later invalidation. Delete the key instead: that is always safe, and cancels the lost
+    // set.
     await deleteEarlier(call, { ...input, timeoutMs: leftMs }, writeId).catch(() => Promise.reject(error))
     return reason
   } finally {
@@ -141,6 +174,7 @@ function reasonOf(error: unknown): UncachedReason | undefined {
   return isUnavailable(error) ? 'unavailable' : undefined
 }
 
+/** Deletes the value that the key had before a set which was not stored. Retries while the store is unavailable. */
 function deleteEarlier(call: CacheCall, input: Input, writeId?: string): Promise<unknown> {
   const { ttl: _ttl, tags: _tags, ticket: _ticket, ...options } = input
   return repeated(call, options, (each) => call.ctx.store.caches.delete({ ...each, writeId }))
