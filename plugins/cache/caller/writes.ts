@@ -1,7 +1,7 @@
 /**
  * Sends a cache's writes from the calling process to the store. A cache may fail to store a value, but it must not go
- * on serving an old one. So if a delete or a plain set fails because the store is unavailable, the removal of the old value
- * goes into a backlog, which repeats it in the background (removals.ts). methods.ts calls this file.
+ * on serving an old one. So if a delete or a plain set fails because the store is unavailable, the removal of the old
+ * value goes into a backlog, which repeats it in the background (removals.ts). methods.ts calls this file.
  *
  * There are two kinds of set:
  *
