@@ -74,7 +74,7 @@ export function stepOf(plan: Plan, own: ProcessState, { state, run }: Stored): S
   const releases = run !== undefined && (run.value.id === own.nextId || run.value.id === own.ended?.id)
   const isBusy = run !== undefined && !releases
   let record = withoutClaim(
-    withLoss(withoutWrongResume(recordIn(plan, own, state), own.nowMs), isBusy),
+    withLoss(withoutWrongResume(startingRecord(plan, own, state), own.nowMs), isBusy),
     own.nextId,
   )
   if (own.ended !== undefined) record = withEnd(record, own.ended)
@@ -123,7 +123,7 @@ function withClaim(record: ScheduleRecord, next: Attempt, plan: Plan, own: Proce
   }
 }
 
-function recordIn(plan: Plan, own: ProcessState, state: Stored['state']): ScheduleRecord {
+function startingRecord(plan: Plan, own: ProcessState, state: Stored['state']): ScheduleRecord {
   const { cron, timeZone, timetable } = plan
   const planned = { cron, timeZone, nextMs: timetable.next(own.nowMs) ?? null }
   const id = own.recordId ?? own.nextId
@@ -218,19 +218,19 @@ function withPassedTimes(record: ScheduleRecord, plan: Plan, own: ProcessState):
   const missed = gap.filter((time) => !isInPause(record, time))
   const inPause = gap.length - missed.length
   // Times that another process has counted as missed, and that this one runs after all.
-  const isOwn = (time: number): boolean =>
+  const runsHere = (time: number): boolean =>
     added.includes(time) || (time > nowMs && timetable.next(time - 1) === time)
-  const stillMissed = missedBefore.filter((time) => !isOwn(time))
+  const stillMissed = missedBefore.filter((time) => !runsHere(time))
   const takenBack = missedBefore.length - stillMissed.length
   const listed = [...stillMissed, ...missed].sort((a, b) => a - b).slice(-MAX_COUNTED)
 
   const hasPassed = (byMs: number): boolean => nextMs === null || nextMs <= nowMs - byMs
   // The expression of the process that started last stays while it is in use: in a deploy that is the new release's.
-  const mayPlan =
+  const setsNext =
     own.isNew || (isSame ? added.length + takenBack > 0 || hasPassed(0) : hasPassed(ABANDONED_MS))
   const result: ScheduleRecord = {
     ...record,
-    ...(mayPlan && { cron, timeZone, nextMs: timetable.next(nowMs) ?? null }),
+    ...(setsNext && { cron, timeZone, nextMs: timetable.next(nowMs) ?? null }),
     ...(missed.length + missedBefore.length > 0 && {
       missed: listed.filter((time, at) => time > nowMs - LISTED_MS || at === listed.length - 1),
       missedCount: missedCount + missed.length - takenBack,

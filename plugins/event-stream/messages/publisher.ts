@@ -134,7 +134,7 @@ class Publisher {
     this.#pending.add(pending)
     this.#unsent.add(pending)
     this.#pendingBytes += pending.bytes
-    if (isHeld) this.#watch(pending)
+    if (isHeld) this.#watchLimits(pending)
     if (!this.#isGathering) {
       this.#isGathering = true
       void Promise.resolve().then(() => {
@@ -218,7 +218,7 @@ class Publisher {
   #sendAgain(pending: Pending): void {
     pending.isInFlight = false
     this.#recovery ??= 'now'
-    if (this.#pending.has(pending)) this.#watch(pending)
+    if (this.#pending.has(pending)) this.#watchLimits(pending)
   }
 
   #recover(): void {
@@ -228,12 +228,12 @@ class Publisher {
       this.#sendAll()
     }
     if (this.#recovery === 'now' || this.#pending.size === 0) return resume()
-    for (const pending of this.#pending) this.#watch(pending)
+    for (const pending of this.#pending) this.#watchLimits(pending)
     this.#ctx.clock.after(this.#backoff.next(), resume)
   }
 
   /** The first attempt of most messages is their only one, and its call ends at their deadline or signal. */
-  #watch(pending: Pending): void {
+  #watchLimits(pending: Pending): void {
     if (pending.stopWatching !== undefined) return
     const { clock } = this.#ctx
     const { timeoutMs, signal } = limitsOf(pending.store)

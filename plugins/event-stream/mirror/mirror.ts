@@ -215,7 +215,7 @@ class LiveMirror<T> implements Mirror<T> {
     const { prefix, heartbeatMs, call } = this.#settings
     let canResume = false
     let mark: string | undefined
-    let isOwnError = false
+    let isCollecting = false
     const read = async (signal: AbortSignal): Promise<void> => {
       if (this.#hasRestarted) {
         canResume = this.#hasRestarted = false
@@ -229,9 +229,9 @@ class LiveMirror<T> implements Mirror<T> {
         this.#noteTime(batch)
         if (batch.snapshot === 'begin') snapshot = newUpdate(true)
         const update = snapshot ?? newUpdate<T>(false)
-        isOwnError = true
+        isCollecting = true
         await this.#content.collect(update, batch)
-        isOwnError = false
+        isCollecting = false
         if (signal.aborted) return
         if (batch.snapshot === 'end') snapshot = undefined
         if (snapshot !== undefined) continue
@@ -242,7 +242,7 @@ class LiveMirror<T> implements Mirror<T> {
       }
     }
     const onError = (error: unknown): Reaction => {
-      if (isOwnError || !isTemporary(error)) throw error
+      if (isCollecting || !isTemporary(error)) throw error
       // In a client, only the end of the watch reports a restart.
       if (error.code === 'STOPPED' && error.details?.['reason'] !== undefined) this.#hasRestarted = true
       else if (this.#revision === -1) throw error
