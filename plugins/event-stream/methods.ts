@@ -1,4 +1,12 @@
-/** The methods that the plugin adds to every store, on a node in this process and through `connect`. */
+/**
+ * The public types of `db.watch`, `db.publish` and `db.subscribe`. The plugin `event-stream` adds these methods to
+ * every store, whether its node runs in this process or is reached through `connect`.
+ *
+ * A watch follows the changes of keys, and is implemented in watch.ts. Publishing and subscribing pass messages that
+ * are not stored as keys, and are implemented in the folder `messages`. Both rely on the node's record of recent
+ * changes. A reader's place in that record is a "revision", the store's counter of writes, so a reader can stop and
+ * resume later.
+ */
 import type { CallOptions, Change, Consistency, Guard, Key, Revision, Value } from '../../core/plugin.ts'
 
 /** One entry of the option `selections`, with which a single watch follows several sets of keys. */

@@ -1,4 +1,28 @@
-/** What a process changes in the record of a schedule when it looks at it. Pure: `runner.ts` reads, and writes the result. */
+/**
+ * Decides what a process does next for a schedule (`db.schedule`). Many processes may open the same schedule, but only
+ * one of them should run the job for each "planned time", a time that the cron expression names.
+ *
+ * The processes agree through two keys in the store. The "record" holds the schedule's state. The "run key" has a TTL,
+ * and exists while a job runs. In one "step", a process reads both keys, computes a new record, and writes it if nobody
+ * has changed the record meanwhile. This file is the computation, and does no I/O. `runner.ts` reads, calls `stepOf`,
+ * and writes.
+ *
+ * A planned time normally goes through these stages:
+ *
+ * 1. The first process that sees the time pass adds it to the record's list `waiting`. It also adds the time to
+ *    `noted`, so that no other process queues it again.
+ * 2. When no job is running, a process "claims" the time. It takes the time out of `waiting`, creates the run key in
+ *    the same transaction, and then calls the job.
+ * 3. A later step of that process records how the run has ended, and deletes the run key.
+ *
+ * A time is "missed" if no process had the schedule open when it passed. It is "skipped" if it passed while the
+ * schedule was paused, or if more times were waiting than the option `backlog` allows. A run is "lost" if its run key
+ * is gone and no end was recorded. An "attempt" is one try to run the job for a time. The record lists in `attempts`
+ * the runs that may be retried or were requested by hand.
+ *
+ * The rest of this file deals with wrong clocks, writes whose answer was lost, and stores that have gone back to older
+ * data.
+ */
 import type { Timetable } from '../../../core/plugin.ts'
 import { THIS_PROCESS } from '../locks/process.ts'
 import { startable, waitOf, withSettledAttempts } from './attempts.ts'
@@ -15,13 +39,20 @@ import {
   withLoss,
 } from './record.ts'
 
-/** For this long the record lists a missed time, so that a process which was cut off can take it back. */
+/**
+ * The record lists a missed time for this long. A process that was only cut off from the store can then still run the
+ * time, and take it out of the count of missed times.
+ */
 const LISTED_MS = 3_600_000
-/** If the record's next time is overdue by this much, no process has its expression any more. */
+/**
+ * If the record's next time is overdue by this much, we assume that no process uses the record's cron expression any
+ * more. A process with another expression may then replace it.
+ */
 const ABANDONED_MS = 60_000
-/** A resume that is further in the future was dated by a wrong clock, and must not prolong the pause. */
+/** If the end of the last pause is dated more than this far in the future, a wrong clock has set the date. */
 const MAX_SKEW_MS = 60_000
 
+/** The options with which this process has opened the schedule. Other processes may have different options. */
 export interface Plan {
   readonly cron: string
   readonly timeZone: string
@@ -32,37 +63,45 @@ export interface Plan {
   readonly retryDelayMs: number
 }
 
-/** What a process knows when it looks at the record. */
+/** What a process knows at the start of a step. The functions below call it `own`. */
 export interface ProcessState {
   readonly nowMs: number
-  /** The process has handled its planned times until this one. */
+  /** The process has dealt with its planned times up to and including this moment. */
   readonly handledMs: number
-  /** Its planned times after `handledMs` and until now. */
+  /** The planned times that have passed since `handledMs`, oldest first. */
   readonly due: readonly number[]
-  /** Its clock has jumped ahead since its last step. */
+  /** The process's clock has jumped ahead since its last step. */
   readonly hasJumped: boolean
-  /** It has not yet completed a step. */
+  /** The process has not yet completed a step for this schedule. */
   readonly isNew: boolean
-  /** `noted` as it last saw it. */
+  /** The record's `noted` after the process's last step. It is put back if the record was deleted or restored. */
   readonly noted: readonly Span[]
-  /** Planned times whose job it has called, or whose end it has seen in the record. */
+  /** The planned times that the process knows to have run: it has called the job, or seen the end in the record. */
   readonly ran: ReadonlySet<number>
-  /** The id for its next run. No job has been called under it, but a claim with it may have been applied. */
+  /**
+   * The id for the process's next run. No job has been called under this id. The store may have a claim with it
+   * nevertheless, for example if the answer to an earlier write was lost.
+   */
   readonly nextId: string
+  /** False if the process is running the job already, or if the schedule is closed or has been replaced. */
   readonly mayStart: boolean
-  /** False if a later schedule of this process has replaced this one, with its expression. */
+  /**
+   * Whether the process may add its planned times to the record. False if it has opened the same schedule again through
+   * another store handle, as after a hot reload. The newer cron expression then applies.
+   */
   readonly mayPlan: boolean
-  /** The `id` of the record as it last saw it. */
+  /** The record's `id` after the process's last step. */
   readonly recordId: string | undefined
-  /** A run of its own whose end is not yet recorded. */
+  /** A run of this process that has ended, and whose end is not yet recorded. */
   readonly ended: StoredRun | undefined
 }
 
+/** The result of a step: the new record, and what `runner.ts` has to do or log besides writing it. */
 export interface Step {
   readonly record: ScheduleRecord
   /** The run that this step claims. */
   readonly claimed: StoredRun | undefined
-  /** The run's key belongs to this process, which has no further use for it. */
+  /** The run key must be deleted. It belongs to this process, whose run has ended or was never started. */
   readonly releases: boolean
   /** The number of planned times and retries that this step drops from a full backlog. */
   readonly skipped: number
@@ -70,9 +109,12 @@ export interface Step {
   readonly missed: readonly number[]
 }
 
+/** Computes one step. Brings the record up to date, and then claims the next run if this process may start one. */
 export function stepOf(plan: Plan, own: ProcessState, { state, run }: Stored): Step {
   const releases = run !== undefined && (run.value.id === own.nextId || run.value.id === own.ended?.id)
   const isBusy = run !== undefined && !releases
+  // If this process releases the run key, `withLoss` first counts its run as lost, too. `withoutClaim` or `withEnd`
+  // then corrects that.
   let record = withoutClaim(
     withLoss(withoutWrongResume(startingRecord(plan, own, state), own.nowMs), isBusy),
     own.nextId,
@@ -90,7 +132,7 @@ export function stepOf(plan: Plan, own: ProcessState, { state, run }: Stored): S
   return { record, claimed: record.last!, releases, skipped, missed }
 }
 
-/** The oldest of what may start now. */
+/** Chooses what to run now: a waiting time, a retry that is due, or a request by hand. The oldest comes first. */
 function nextAttempt(record: ScheduleRecord, nowMs: number): Attempt | undefined {
   const times = record.isPaused === true ? [] : record.waiting.slice(0, 1)
   return [
@@ -99,6 +141,10 @@ function nextAttempt(record: ScheduleRecord, nowMs: number): Attempt | undefined
   ].sort((a, b) => a.plannedMs - b.plannedMs)[0]
 }
 
+/**
+ * Records that this process starts `next`. The run is also listed in `attempts` if it was there already, or may need a
+ * retry.
+ */
 function withClaim(record: ScheduleRecord, next: Attempt, plan: Plan, own: ProcessState): ScheduleRecord {
   const { plannedMs, attempt, isManual } = next
   const { attempts = [] } = record
@@ -123,6 +169,13 @@ function withClaim(record: ScheduleRecord, next: Attempt, plan: Plan, own: Proce
   }
 }
 
+/**
+ * Returns the record from which the step starts. Creates one if the store has none, and repairs one that was brought
+ * back by a restore or an import.
+ *
+ * A record keeps the `createRevision` of its key in `origin`. A restore or an import creates the key anew, so the two
+ * then differ. The first write cannot know its own revision, so it stores 0, and the next step fills in the number.
+ */
 function startingRecord(plan: Plan, own: ProcessState, state: Stored['state']): ScheduleRecord {
   const { cron, timeZone, timetable } = plan
   const planned = { cron, timeZone, nextMs: timetable.next(own.nowMs) ?? null }
@@ -135,18 +188,23 @@ function startingRecord(plan: Plan, own: ProcessState, state: Stored['state']): 
   const [value, origin] = [{ id, ...state.value }, state.createRevision]
   if (value.origin === origin) return value
   if (value.origin === 0) return { ...value, origin }
-  // The record is a copy from the past. What it has as waiting or as missed may have run since then.
+  // The record is a copy from the past. The times that it shows as waiting or upcoming may have run since then. So drop
+  // its queue and plan from now on. Keep only the runs that were requested by hand after the restore.
   const attempts = (value.attempts ?? []).filter((one) => one.origin === origin)
   const noted = joined([...value.noted, ...own.noted], own.nowMs)
   return { ...value, origin, id: own.nextId, ...planned, noted, waiting: [], attempts }
 }
 
+/** Forgets the end of the last pause if a wrong clock has dated it. Otherwise all times until then would be skipped. */
 function withoutWrongResume(record: ScheduleRecord, nowMs: number): ScheduleRecord {
   const { resumedMs = nowMs, ...rest } = record
   return resumedMs > nowMs + MAX_SKEW_MS ? rest : record
 }
 
-/** In a store that has lost its latest writes, times that have run may be waiting again, or be unknown. */
+/**
+ * Keeps the times that this process knows to have run from running again. If the store has lost its latest writes,
+ * these times may be back in `waiting` or `attempts`, or be absent from `noted`.
+ */
 function withoutRepeats(record: ScheduleRecord, { ran, nowMs }: ProcessState): ScheduleRecord {
   const unknown = [...ran].filter((time) => !isNoted(record.noted, time)).map((time): Span => [time, time])
   const noted = unknown.length === 0 ? record.noted : joined([...record.noted, ...unknown], nowMs)
@@ -157,7 +215,10 @@ function withoutRepeats(record: ScheduleRecord, { ran, nowMs }: ProcessState): S
   return { ...record, noted, waiting, ...(attempts !== undefined && { attempts }) }
 }
 
-/** Undoes a claim under which no job was called. `withLoss` has already added it to `lost`. */
+/**
+ * Undoes a claim that was written, but whose job this process never called. The time or attempt is queued again.
+ * `withLoss` must have run before, because the claim is looked up in `lost`.
+ */
 function withoutClaim(record: ScheduleRecord, id: string): ScheduleRecord {
   const unused = record.lost.find((run) => run.id === id)
   if (unused === undefined) return record
@@ -180,7 +241,10 @@ function withoutLoss(record: ScheduleRecord, id: string): ScheduleRecord {
   return { ...record, lost, counts: counted(record, 'lost', lost.length - record.lost.length) }
 }
 
-/** The run is in `lost` until its end is recorded, so a repetition changes nothing. */
+/**
+ * Records the end of this process's run, which `withLoss` has put into `lost`. Recording takes the run out of `lost`,
+ * so the end is not counted twice if the step is repeated.
+ */
 function withEnd(record: ScheduleRecord, ended: StoredRun): ScheduleRecord {
   const { id, outcome, endedMs = null } = ended
   if (outcome === 'running' || !record.lost.some((run) => run.id === id)) return record
@@ -195,11 +259,17 @@ function withEnd(record: ScheduleRecord, ended: StoredRun): ScheduleRecord {
 }
 
 interface Passed extends Pick<Step, 'record' | 'missed'> {
-  /** How many times are skipped, because they were in a pause. */
+  /** The number of times that are skipped because they passed during a pause. */
   readonly inPause: number
 }
 
-/** Accounts for the planned times that have passed on this process's clock. */
+/**
+ * Enters the planned times that have passed on this process's clock into the record. The times that the process saw
+ * pass are queued. Earlier times that no process has noted count as missed.
+ *
+ * For example, an hourly schedule's last process stops at 9:30, and a new one starts at 12:30. Then 10:00, 11:00 and
+ * 12:00 are missed. With the option `catchUp`, 12:00 is queued instead.
+ */
 function withPassedTimes(record: ScheduleRecord, plan: Plan, own: ProcessState): Passed {
   const { cron, timeZone, timetable } = plan
   const { nowMs, handledMs } = own
@@ -211,13 +281,15 @@ function withPassedTimes(record: ScheduleRecord, plan: Plan, own: ProcessState):
     if (late !== undefined && !isInPause(record, late)) due.unshift(late)
   }
   const added = due.filter((time) => !isNoted(record.noted, time))
-  // Only once for each start or jump: a process with a slower clock takes the times back.
+  // Look for missed times only once after a start or a jump of the clock. A process with a slower clock takes these
+  // times out of `missed` again (see below), so looking in every step would count them over and over.
   const gap = (own.isNew || (own.hasJumped && isSame) ? gapOf(record, plan, own, isSame) : []).filter(
     (time) => !isNoted(record.noted, time) && !added.includes(time) && !missedBefore.includes(time),
   )
   const missed = gap.filter((time) => !isInPause(record, time))
   const inPause = gap.length - missed.length
-  // Times that another process has counted as missed, and that this one runs after all.
+  // A time that was counted as missed is taken back if this process runs it after all. That is the case if the process
+  // queues the time now, or if the time is still to come on its clock.
   const runsHere = (time: number): boolean =>
     added.includes(time) || (time > nowMs && timetable.next(time - 1) === time)
   const stillMissed = missedBefore.filter((time) => !runsHere(time))
@@ -225,7 +297,9 @@ function withPassedTimes(record: ScheduleRecord, plan: Plan, own: ProcessState):
   const listed = [...stillMissed, ...missed].sort((a, b) => a - b).slice(-MAX_COUNTED)
 
   const hasPassed = (byMs: number): boolean => nextMs === null || nextMs <= nowMs - byMs
-  // The expression of the process that started last stays while it is in use: in a deploy that is the new release's.
+  // Decide whether to write this process's cron expression and next time into the record. Processes may have different
+  // expressions, as during a deploy. The process that started last wins, because it runs the new release. Older
+  // processes replace its expression only when that seems abandoned.
   const setsNext =
     own.isNew || (isSame ? added.length + takenBack > 0 || hasPassed(0) : hasPassed(ABANDONED_MS))
   const result: ScheduleRecord = {
@@ -243,8 +317,9 @@ function withPassedTimes(record: ScheduleRecord, plan: Plan, own: ProcessState):
 }
 
 /**
- * The times from the record's next one until this process began, or its clock jumped. If the record has another expression,
- * returns only its next time.
+ * Returns the times that may have been missed. They reach from the record's next time to the moment when this process
+ * opened the schedule, or to which its clock jumped. If the record has another cron expression than this process
+ * (`isSame` is false), only the record's next time is returned.
  */
 function gapOf(
   { nextMs }: ScheduleRecord,
@@ -256,10 +331,15 @@ function gapOf(
   return isSame ? latestTimes(plan.timetable, nextMs - 1, handledMs, MAX_COUNTED) : [nextMs]
 }
 
+/** Whether a time counts as paused: the schedule is paused now, or the time is not after the end of the last pause. */
 const isInPause = ({ isPaused, resumedMs = -Infinity }: ScheduleRecord, timeMs: number): boolean =>
   isPaused === true || timeMs <= resumedMs
 
-/** Notes the times, and lets them wait, except those of a pause: the process may first see the record after the resume. */
+/**
+ * Adds times to `noted` and to `waiting`, and skips the oldest if the backlog overflows. Times that passed during a
+ * pause are noted, but skipped. That holds even if the pause is over, because the process may not have seen the record
+ * until after the resume.
+ */
 function withWaiting(
   record: ScheduleRecord,
   added: readonly number[],
@@ -267,6 +347,7 @@ function withWaiting(
   nowMs: number,
 ): ScheduleRecord {
   const first = added[0]!
+  // `noted` is a list of ranges. If no planned time lies between the previous range and these times, extend that range.
   const before = record.noted.findLast(([, to]) => to < first)?.[1]
   const fromMs = before !== undefined && timetable.next(before) === first ? before : first
   const all = [...record.waiting, ...added.filter((time) => !isInPause(record, time))].sort((a, b) => a - b)

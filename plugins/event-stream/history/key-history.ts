@@ -1,6 +1,14 @@
 /**
- * Follows the changes of a key backwards through the change log. A change names the revision of the one before it, so
- * only the time before the key was created has to be searched from end to end.
+ * Finds the earlier changes of one key, for `db.history` (history.ts) and `db.revert` (revert.ts).
+ *
+ * The changes come from the change log, in which a node keeps the recent changes of all keys, in blocks. They are
+ * ordered by revision, the store's counter of writes. A "walk" searches the blocks from newer to older, and passes the
+ * key's changes to a callback.
+ *
+ * A walk can skip most blocks, because each change names the revision of the key's previous change. If the change at
+ * revision 900 names revision 200, the walk continues at 200. A change that created the key names none, but the key may
+ * have existed and been deleted earlier. So from there on, as before its first find, the walk has to search block by
+ * block.
  */
 import {
   type ChangeBatch,
@@ -20,28 +28,42 @@ export interface Walk {
   /** The newest revision to look at. */
   readonly through: Revision
   readonly signal: AbortSignal
-  /** The walk ends when it has searched this much of the change log. Default: no limit. */
+  /** The walk ends when it has searched this many bytes of the change log. Default: no limit. */
   readonly maxBytes?: number
-  /** Awaited when it is the turn of this walk. */
+  /** Lets the caller wait for memory for its results. Awaited when the walk has got its slot, before it searches. */
   readonly room?: () => Promise<void> | undefined
-  /** Gets the changes of the key at each revision, newest first. False ends the walk before this batch. */
+  /**
+   * Is called with the changes of the key at each revision, newest first. If it returns false, the walk ends, and this
+   * batch counts as not visited.
+   */
   readonly visit: (batch: ChangeBatch) => boolean
 }
 
 export interface WalkEnd {
-  /** The changes before this revision have not been visited. Null: none of them is kept. */
+  /**
+   * Where to continue: the changes before this revision have not been visited. Null if the walk can go no further back.
+   */
   readonly next: Revision | null
-  /** The oldest kept change, if it has the value that it replaced: its `previous` is all that is left of that value. */
+  /**
+   * The oldest change that the walk has found, if that change replaced a value. The walk could not reach the change
+   * that wrote the replaced value, but the value itself is still there, as `previous`.
+   */
   readonly cutOff?: LoggedChange | undefined
-  /** The walk has ended because the node could not fetch the changes up to this revision in time. */
+  /**
+   * Set if the walk has ended because this node lacks the changes up to this revision, and could not fetch them from
+   * other members in time.
+   */
   readonly missingThrough?: Revision
-  /** The walk has ended at a restore of the key, which has this revision. */
+  /** Set if the walk has ended at this revision because a restore replaced or removed the key there. */
   readonly restoredAt?: Revision
 }
 
 export class KeyHistory {
   readonly #changes: Pick<ChangeLog, 'search' | 'range'>
-  /** Like snapshots, only a few walks run at a time: each holds a block of the change log, and a page of values. */
+  /**
+   * Lets only a few walks run at a time, because each holds a block of the change log and a page of values in memory.
+   * The class is the one that limits the snapshots of watches, but the walks have their own slots.
+   */
   readonly #limiter = new SnapshotLimiter()
   #walks = 0
 
@@ -49,7 +71,11 @@ export class KeyHistory {
     this.#changes = changes
   }
 
-  /** @throws `OVERLOADED`, `STOPPED`, `AbortError` */
+  /**
+   * Waits for a free slot, and then walks.
+   *
+   * @throws `OVERLOADED`, `STOPPED`, `AbortError`
+   */
   async walk(walk: Walk): Promise<WalkEnd> {
     if (this.#walks >= MAX_WALKS)
       throw new ConcordError(
@@ -72,7 +98,8 @@ export class KeyHistory {
     let previousRevision = 0
     let searchedBytes = 0
     for (let through = newest; through > 0;) {
-      // At the end of retention the walk must finish: a later one would not find `cutOff`.
+      // Stop at `maxBytes`, unless the walk has reached the oldest end of the log anyway. It must then finish here,
+      // because a walk that continued from `next` would find no change, and so could not report `cutOff`.
       if (searchedBytes >= maxBytes && through > this.#changes.range.oldest) return { next: through + 1 }
       const found = await this.#changes.search({ key, through, signal })
       if (found === undefined) break

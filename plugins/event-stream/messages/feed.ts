@@ -1,6 +1,23 @@
 /**
- * One stream of messages, for many subscribers. It starts at the lowest of their positions, and each skips what it has got before.
- * A client resumes the stream by itself; the loop here is for the errors that end one, also on a node in this process.
+ * Reads one stream of published messages from the node, and distributes them to many subscribers (calls of
+ * `db.subscribe`) in this process. hub.ts owns the feeds, and decides which subscriber belongs to which feed.
+ *
+ * Each message has a revision, the store's counter of writes. The "position" of a subscriber or a stream is the
+ * revision up to which it has received its messages. The stream starts at the lowest position of its subscribers, and
+ * each subscriber skips what it has already. If A is at 100 and B at 120, the stream starts after 100, and only A gets
+ * message 110.
+ *
+ * A subscriber's "pattern" is the channel, or the prefix of channels, that it wants. An open stream cannot be changed.
+ * So the feed reopens the stream when a new subscriber needs other channels or older messages. If there are many
+ * patterns, the stream is "widened": it asks for a few prefixes that cover them all (cover.ts), and the feed drops the
+ * surplus.
+ *
+ * A store that has lost writes uses their revisions again, and so has "another history". To notice that, the feed
+ * passes a "mark" back to the node when it reopens the stream. A mark is a fingerprint of the last write up to a
+ * position.
+ *
+ * A client resumes a stream by itself after a lost connection. The feed's loop is for the errors that end a stream,
+ * which also happen with a node in this process.
  */
 import { decodedBytes } from '../../../core/base/to-array.ts'
 import { type Reaction, StreamLoop } from '../../../core/base/stream-loop.ts'
@@ -18,13 +35,19 @@ import type { Subscriber } from './subscriber.ts'
 
 /** Memory of a queued message, besides its content. */
 const OVERHEAD_BYTES = 128
-/** A new stream would fail in the same way. Every other error is waited out. */
+/** These errors end all subscriptions of the feed, because a new stream would fail in the same way. */
 const FINAL: ReadonlySet<ErrorCode> = new Set(['UNAUTHORIZED', 'INVALID_ARGUMENT', 'INVALID_OPTION'])
 
 export interface FeedOwner {
-  /** @param served the subscribers that have new messages in their queues. */
+  /**
+   * Called after the feed has queued the messages up to `revision`.
+   *
+   * @param served the subscribers that have new messages in their queues.
+   */
   received(feed: Feed, revision: Revision, served: ReadonlySet<Subscriber>): void
-  /** The store has lost writes, so that positions mean nothing any more. Its history now continues after `revision`. */
+  /**
+   * Called if the store has lost writes, which makes all positions meaningless. Reading must go on after `revision`.
+   */
   historyReplaced(revision: Revision): void
 }
 
@@ -34,11 +57,20 @@ export class Feed {
   readonly #store: Store
   readonly #owner: FeedOwner
   readonly #index = new ChannelIndex<Subscriber>()
-  /** The open stream, what it asks for, and the revision up to which it has served all subscribers. */
+  /**
+   * The open stream. `cover` has the patterns that it asks for, and `position` is the revision up to which it has
+   * served all subscribers.
+   *
+   * The `position` field of a subscriber is not updated for each message. The true position is the higher of the two
+   * (see `positionOf`), and is copied to the subscriber before it leaves or the stream is dropped.
+   */
   #stream: { readonly cover: ChannelIndex<true>; position: Revision } | undefined
-  /** The highest position that came with a mark, by which a node notices that it has another history. */
+  /** The highest position that came with a mark, and that mark. */
   #marked: { readonly revision: Revision; readonly mark: string } | undefined
-  /** The caller's grants are narrower than the prefixes that cover its channels. */
+  /**
+   * Set once a widened stream was refused, because the caller may be allowed to read its channels but not the prefixes
+   * that cover them. Streams then ask for the exact patterns.
+   */
   #isExact = false
   /** Whether the last stream has asked for more channels than its subscribers want. */
   #isWidened = false
@@ -58,6 +90,7 @@ export class Feed {
     return Math.max(position, this.#stream?.position ?? 0)
   }
 
+  /** Adds a subscriber. Reopens the stream if that lacks the subscriber's channels or has passed its position. */
   add(subscriber: Subscriber): void {
     const stream = this.#stream
     const isServed =
@@ -74,13 +107,18 @@ export class Feed {
     if (this.subscribers.size === 0) this.#close()
   }
 
-  /** Ends the stream, and opens the next one soon: once for all subscribers that are added together. */
+  /**
+   * Ends the stream, and opens the next one soon. The delay lets subscribers that are added together share one
+   * reopening.
+   */
   reopen(): void {
     this.#close()
     this.#loop.restartSoon()
   }
 
-  /** Like `reopen`, on a store that has another history. */
+  /**
+   * Like `reopen`, but also forgets the mark. Used when the store has another history, in which the mark is invalid.
+   */
   restart(): void {
     this.#marked = undefined
     this.reopen()
@@ -93,6 +131,7 @@ export class Feed {
     this.#stream = undefined
   }
 
+  /** Opens a stream for the current subscribers, and distributes its messages until it ends. */
   async #read(signal: AbortSignal): Promise<'done' | void> {
     if (this.subscribers.size === 0) return 'done'
     for (const subscriber of this.subscribers) subscriber.position = this.positionOf(subscriber)
@@ -117,7 +156,8 @@ export class Feed {
       signal,
     } as const
     const pubsub = pubsubOf(this.#store)
-    // The stream goes back for one subscriber. The positions of the others must still be in the node's history.
+    // The stream starts before the marked position, because some subscriber is behind. The others may have received
+    // writes that the store has lost since. So first open a stream at the mark, only to have the node check it.
     if (marked !== undefined && marked.revision > after)
       for await (const _ of pubsub.receive({ ...input, after: marked.revision, afterMark: marked.mark }))
         break
@@ -129,7 +169,7 @@ export class Feed {
     }
   }
 
-  /** Without duplicates. */
+  /** The patterns of all subscribers, without duplicates. */
   #patterns(): ChannelPattern[] {
     const all = Array.from(
       this.subscribers,
@@ -138,7 +178,10 @@ export class Feed {
     return [...new Map(all).values()]
   }
 
-  /** Queues all messages before any handler runs, since a handler may subscribe or close. */
+  /**
+   * Puts the messages of a batch into the queues of their subscribers, and then tells the hub, which runs the handlers.
+   * All queuing comes first, because a handler may subscribe or close a subscription.
+   */
   #distribute(stream: { position: Revision }, { revision, messages, isMissed }: MessageBatch): void {
     const served = new Set<Subscriber>()
     if (isMissed === true) {
@@ -167,6 +210,7 @@ export class Feed {
     this.#owner.received(this, revision, served)
   }
 
+  /** Reacts to the error that has ended the stream. Afterwards the loop opens a new one, if subscribers are left. */
   async #handle(error: Error, signal: AbortSignal): Promise<Reaction> {
     const code = ConcordError.is(error) ? error.code : undefined
     const isOtherCluster = code === 'CANNOT_CONNECT' && !(error as ConcordError).retryable
@@ -185,7 +229,9 @@ export class Feed {
     }
   }
 
-  /** Finds out which subscribers have lost their permission. */
+  /**
+   * Ends the subscribers that have lost their permission. The stream fails as a whole, so each pattern is tried alone.
+   */
   async #endForbidden(signal: AbortSignal): Promise<void> {
     const check = (subscriber: Subscriber): Promise<unknown> =>
       this.#currentRevision(subscriber.pattern, signal).catch((error: unknown) => {

@@ -1,19 +1,36 @@
 /**
- * The subscriptions of one caller in this process. Those that keep up share one stream. One whose queue is full leaves it, and
- * costs nothing until its handler has emptied the queue. It then reads on from the change log over a second stream, which all
- * that are behind share, and returns when it has caught up. So a slow subscriber holds up no other, and misses nothing.
+ * Lets the subscriptions (`db.subscribe`) of a process share streams from the node, without letting a slow subscriber
+ * hold up the others. subscribe.ts adds each new subscriber to a hub. There is one hub for each "caller", which means a
+ * store together with the token and other options that decide its rights.
+ *
+ * A hub has two "feeds" (feed.ts). Each feed reads one stream, and puts the messages into the queues of its
+ * subscribers. A subscriber's "position" is the revision (the store's counter of writes) up to which its messages have
+ * been queued.
+ *
+ * 1. The subscribers that keep up share the feed `#current`.
+ * 2. A subscriber whose queue is full is taken off its feed. It gets nothing until its handler has emptied the queue.
+ * 3. It then continues from its position, because the node keeps recent messages in its change log. If it is far behind
+ *    by now, it joins the feed `#behind`, which all such subscribers share.
+ * 4. When `#behind` has nearly caught up, its subscribers move to `#current`.
+ *
+ * So a slow subscriber misses nothing, as long as the node still keeps its messages.
  */
 import { callerKey, type MethodContext, type Revision, type Store } from '../../../core/plugin.ts'
 import { Feed, type FeedOwner } from './feed.ts'
 import type { Subscriber, SubscriberOwner } from './subscriber.ts'
 
-/** Bounds of the waiting messages of one subscriber, and of all. One record of a stream may exceed them. */
+/**
+ * The limits for the queue of one subscriber, and for all queues of a hub together. They are checked after a batch of
+ * messages has been queued, so one batch may exceed them.
+ */
 const MAX_QUEUE_BYTES = 1024 * 1024
 const MAX_QUEUES_BYTES = 32 * 1024 * 1024
-/** The first stream goes back by up to this many revisions for a subscriber. */
+/**
+ * A subscriber that is at most this many revisions behind joins `#current`, whose stream goes back for it if necessary.
+ */
 const NEAR_REVISIONS = 1000
 
-/** By `callerKey`. */
+/** The hubs of this process, by `callerKey`. A hub is removed with its last subscriber. */
 const hubs = new Map<string, Hub>()
 
 export class Hub implements SubscriberOwner, FeedOwner {
@@ -21,14 +38,15 @@ export class Hub implements SubscriberOwner, FeedOwner {
   readonly #key: string
   readonly #current: Feed
   readonly #behind: Feed
-  /** Undefined: the subscriber has left its stream. */
+  /** The feed of each subscriber. It is undefined while the subscriber works off a full queue. */
   readonly #feeds = new Map<Subscriber, Feed | undefined>()
-  /** The highest revision that this process has heard of. */
+  /** The highest revision of the store that this hub has heard of. */
   #newest: Revision = 0
 
-  /** `add` must follow. */
+  /** Returns the caller's hub, and creates it if necessary. `add` must follow, or an empty hub would stay in `hubs`. */
   static of(ctx: MethodContext, given: Store): Hub {
-    // A lazy client names its caller only in the stores that it derives once it is connected.
+    // A client that connects lazily tells who its caller is only in stores that are derived from it after it has
+    // connected. So derive one now.
     const store = given.with({})
     const key = callerKey(store)
     if (!hubs.has(key)) hubs.set(key, new Hub(key, ctx, store))
@@ -56,10 +74,12 @@ export class Hub implements SubscriberOwner, FeedOwner {
     return this.#feeds.get(subscriber)?.positionOf(subscriber) ?? subscriber.position
   }
 
+  /** Called when a subscriber has emptied its queue. If it was taken off its feed, it joins one again. */
   drained(subscriber: Subscriber): void {
     if (this.#feeds.get(subscriber) === undefined) this.#attach(subscriber)
   }
 
+  /** Runs the handlers for new messages, takes full subscribers off the feed, and moves those that have caught up. */
   received(feed: Feed, revision: Revision, served: ReadonlySet<Subscriber>): void {
     this.#newest = Math.max(this.#newest, revision)
     for (const subscriber of served) void subscriber.run()
@@ -67,7 +87,8 @@ export class Hub implements SubscriberOwner, FeedOwner {
       const isFull = subscriber.queuedBytes > MAX_QUEUE_BYTES || this.queuedBytes > MAX_QUEUES_BYTES
       if (subscriber.isIdle || !isFull) continue
       this.#detach(subscriber)
-      // It may be what has kept the stream back.
+      // The stream may have gone back only for this subscriber. A new stream starts at the lowest position of the
+      // others.
       feed.reopen()
     }
     if (feed !== this.#behind || !this.#isNear(revision)) return
@@ -77,6 +98,9 @@ export class Hub implements SubscriberOwner, FeedOwner {
     }
   }
 
+  /**
+   * The store has lost writes. Tells each subscriber that it may have missed messages, and continues after `revision`.
+   */
   historyReplaced(revision: Revision): void {
     this.#newest = revision
     for (const feed of [this.#current, this.#behind]) feed.restart()

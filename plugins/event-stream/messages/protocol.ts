@@ -1,4 +1,14 @@
-/** What the methods in the caller's process and the operations on the node tell each other. */
+/**
+ * The types, limits and checks that both sides of `db.publish` and `db.subscribe` share.
+ *
+ * The methods run in the application's process (publisher.ts, subscribe.ts, feed.ts). They call the operations
+ * `pubsub.*`, which run on the node (send.ts, receive.ts), possibly in another process.
+ *
+ * A "publisher" is the object that sends the messages of one node or client. It has a random id and numbers its
+ * messages, so that the store can recognize a message that is sent twice. The node writes each message under a special
+ * key, and deletes that key in the same transaction. The message's "revision" is the store's counter of writes at that
+ * transaction.
+ */
 import { MAX_CHANNEL_BYTES, MESSAGE_PREFIX } from '../../../core/base/message-keys.ts'
 import {
   type CallOptions,
@@ -12,11 +22,15 @@ import {
 
 /** Most messages in one call of `pubsub.send`. */
 export const MAX_BATCH = 256
-/** The store remembers a publisher's last message for twice as long. */
+/**
+ * The longest time for which a publisher retries a message. The store remembers the number of a publisher's last
+ * message for twice as long, so that it still recognizes a late repetition.
+ */
 export const MAX_RETRY_MS = 300_000
 
 export type SentMessage = readonly [number: number, channel: string, message: unknown]
 
+/** The fields of a `ConcordError`, as plain data. */
 export interface SendFailure {
   readonly code: ErrorCode
   readonly message: string
@@ -25,16 +39,21 @@ export interface SendFailure {
   readonly details: Readonly<Record<string, unknown>> | undefined
 }
 
-/** The revision of a message, or why it has none. Null: it was not applied, because the message before it was not. */
+/**
+ * The result for one message of `pubsub.send`: its revision, or the error that it got. Null means that the message was
+ * refused because the message before it has not been applied, so it has to be sent again.
+ */
 export type SendOutcome = Revision | SendFailure | null
 
-/** Channels by their names, and by the beginnings of their names. */
+/** The channels to read: those that are named in `channels`, and all whose names start with one of `prefixes`. */
 export interface ChannelSet {
   readonly channels: readonly string[]
   readonly prefixes: readonly string[]
 }
 
-/** One record of a stream of messages. */
+/**
+ * One item (a "record") of a stream of messages. It may have no messages, and only report how far the stream has got.
+ */
 export interface MessageBatch {
   /** Position from which to resume with `after`. */
   readonly revision: Revision
@@ -43,9 +62,12 @@ export interface MessageBatch {
     readonly revision: Revision
     readonly message: unknown
   }[]
-  /** The messages between the previous record and this one are no longer kept. */
+  /**
+   * Messages between the previous record and this one may have been skipped, because they are no longer kept or a
+   * plugin has refused to let them be read.
+   */
   readonly isMissed?: true
-  /** As in the batches of a watch. */
+  /** This field and the next two mean the same as in `WatchBatch`, the batch that `db.watch` delivers. */
   readonly mark?: string | undefined
   readonly leaderlessMs?: number | undefined
   readonly disconnectedMs?: number | undefined
@@ -63,10 +85,17 @@ interface Operations {
   ): AsyncIterableIterator<MessageBatch, undefined>
 }
 
-/** These operations are not in the types of the store: applications call the methods. */
+/**
+ * Returns the operations of a store. This needs a cast, because the public types leave them out: applications call
+ * `db.publish` and `db.subscribe` instead.
+ */
 export const pubsubOf = (store: Store): Operations => (store as unknown as { pubsub: Operations }).pubsub
 
-/** @throws `INVALID_ARGUMENT` */
+/**
+ * Returns `found` if it is a valid channel name or prefix. Only a prefix may be empty.
+ *
+ * @throws `INVALID_ARGUMENT`
+ */
 export function checkChannel(call: string, field: 'channel' | 'prefix', found: unknown): string {
   const least = field === 'channel' ? 1 : 0
   const isText = typeof found === 'string' && found.isWellFormed()
@@ -74,11 +103,17 @@ export function checkChannel(call: string, field: 'channel' | 'prefix', found: u
   throw invalidArgument(field, found, `a string of ${least} to ${MAX_CHANNEL_BYTES} bytes`, { prefix: call })
 }
 
+/** Matches a message's key as the text of an error quotes it. */
 const QUOTED_KEY = /(?:the )?(?:key )?"\\u0000message (?:[^"\\]|\\.)*"/g
-/** Where a message is in the input of `pubsub.send`, or in the value of its key. */
+/**
+ * Matches the path by which an error points to a message: in the input of `pubsub.send`, or in the value of its key.
+ */
 const PATH = /^value(?:\.messages\[0\]\[2\]|\[0\])/
 
-/** The error of a write, in the words of `publish`: with the channel instead of the key, and paths from the message on. */
+/**
+ * Rewords the error of a write for the caller of `db.publish`, who knows nothing of the key behind a message. The new
+ * error names the channel instead of the key, and a path such as `value[0].id` becomes `message.id`.
+ */
 export function errorOfMessage(error: ConcordError, channel: string): ConcordError {
   const text = error.message
     .replace(PATH, 'message')

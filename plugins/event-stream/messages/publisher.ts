@@ -1,8 +1,19 @@
 /**
- * `db.publish`: numbers the messages of a node or client, sends them in batches, and sends them again until they are committed.
+ * Implements `db.publish` in the application's process. Messages must be committed once each and in the order of the
+ * calls, even if the connection or the leader is lost while many of them are on their way.
  *
- * Each message names the one before it, and the slice applies only the next (slice.ts). So after any failure the publisher waits
- * for its calls in flight, and starts again at its oldest message: the slice drops those that it has already.
+ * Each node or client has one `Publisher`. It numbers the messages, and sends them in batches to the operation
+ * `pubsub.send` (send.ts). Several of these calls may be "in flight", that is, sent but not yet answered. Each message
+ * names the number of the message before it. The store refuses a message if that predecessor has not been applied, or
+ * if the message itself has been applied already (slice.ts).
+ *
+ * That makes "recovery" simple. After any failure, the publisher waits for its calls in flight, and then sends all
+ * unanswered messages again, oldest first. Suppose that messages 1 to 3 are sent, and the connection breaks after 1 was
+ * committed. The publisher sends all three again. The store applies 2 and 3, and for 1 it reports the revision of the
+ * first commit.
+ *
+ * A message is given up if its error is permanent, its time limit passes, or its signal aborts. Later messages then go
+ * on without it.
  */
 import { limitsOf } from '../../../core/base/private/call-limits.ts'
 import { codesOf } from '../../../core/base/temporary-errors.ts'
@@ -30,16 +41,19 @@ import {
 } from './protocol.ts'
 import type { PublishResult, PublishOptions } from '../methods.ts'
 
-/** Bound of the messages that are not committed yet. Each counts with its overhead. */
+/** `db.publish` throws `OVERLOADED` while the unanswered messages exceed this size, including the overhead of each. */
 const MAX_PENDING_BYTES = 64 * 1024 * 1024
 const MESSAGE_OVERHEAD_BYTES = 256
 /** A batch ends with the message that takes it beyond this size. */
 const BATCH_BYTES = 256 * 1024
-/** No further call begins while this much is in flight: all of it is sent again after a failure. */
+/** No further call begins while this much is in flight, because all of it may have to be sent again after a failure. */
 const WINDOW_BYTES = 2 * 1024 * 1024
 
 const TEMPORARY = codesOf(['noLeader', 'overloaded', 'connectionLost', 'timedOut', 'nodeUnavailable'])
-/** One message may cause these for its whole batch. */
+/**
+ * A single message can make its whole batch fail with these errors. The messages of the batch are then sent again one
+ * by one, so that only the bad message fails.
+ */
 const OF_ONE_MESSAGE: ReadonlySet<ErrorCode> = new Set([
   'FORBIDDEN',
   'INVALID_VALUE',
@@ -50,26 +64,28 @@ const OF_ONE_MESSAGE: ReadonlySet<ErrorCode> = new Set([
 
 const checkOptions = optionsCheck({ others: ['timeoutMs', 'signal', 'token', 'guard'] })
 
+/** A message whose call of `db.publish` has been neither resolved nor rejected. */
 interface Pending {
   readonly number: number
   readonly channel: string
   readonly message: Value
   readonly bytes: number
-  /** With the options of the call. */
+  /** The store, with the options of this call applied. Only messages with the same store object share a batch. */
   readonly store: Store
   readonly calledMs: number
   readonly result: PromiseWithResolvers<PublishResult>
   isInFlight: boolean
-  /** An attempt has ended with an unknown outcome. */
+  /** An attempt has failed in such a way that the message may have been committed nevertheless. */
   isInDoubt: boolean
-  /** A batch with this message was refused as a whole. */
+  /** The message must be sent in a batch of its own, because a batch with it was refused as a whole. */
   isAlone: boolean
+  /** The last temporary error. The caller gets it if the time limit passes. */
   lastError: ConcordError | undefined
-  /** Defined once the publisher itself watches the deadline and the signal. */
+  /** Cancels the timer and the abort listener that `#watchLimits` has set up. Undefined until then. */
   stopWatching: (() => void) | undefined
 }
 
-/** By the signal of `MethodContext`, which all stores of a node or client share. */
+/** The publisher of each node or client. The key is the signal of `MethodContext`, which all its stores share. */
 const publishers = new WeakMap<AbortSignal, Publisher>()
 
 export function publish(
@@ -91,16 +107,21 @@ export function publish(
 class Publisher {
   readonly #ctx: Pick<MethodContext, 'clock' | 'signal'>
   readonly #id: string
-  /** All that are not answered, oldest first. */
+  /** All unanswered messages, oldest first. `#pendingBytes` is the sum of their sizes. */
   readonly #pending = new Set<Pending>()
-  /** Those of them that have not been sent since the last failure. */
+  /** The messages of `#pending` that are still to be sent. At the end of a recovery, that is all of them. */
   #unsent = new Set<Pending>()
   readonly #backoff = new Backoff(20, 1000)
   #lastNumber = 0
+  /** The number of the last message in the batch that was sent last. */
   #lastSent = 0
   #pendingBytes = 0
+  /** The size of the batches in flight. It is 0 exactly when no call is in flight. */
   #flyingBytes = 0
-  /** After a failure nothing is sent until all calls have ended, and for `pause` a while longer. */
+  /**
+   * Set after a failure, and nothing is sent while it is set. With `now`, sending resumes as soon as no call is in
+   * flight. With `pause`, which follows a temporary error, it resumes after a further delay.
+   */
   #recovery: 'now' | 'pause' | undefined
   #isGathering = false
 
@@ -109,7 +130,11 @@ class Publisher {
     this.#id = Buffer.from(entropy.id(), 'base64url').readBigUInt64BE().toString()
   }
 
-  /** The first message is sent at once, so that it keeps its place among the caller's writes. Those right after it share a call. */
+  /**
+   * Queues a message. The first message of a burst is normally sent at once, so that it keeps its place among the
+   * caller's other writes. The messages that follow it synchronously are gathered until a microtask runs, so that they
+   * can share a call.
+   */
   add(store: Store, channel: string, message: Value): Promise<PublishResult> {
     if (this.#pendingBytes > MAX_PENDING_BYTES)
       throw new ConcordError(
@@ -151,6 +176,7 @@ class Publisher {
       void this.#send(this.#takeBatch())
   }
 
+  /** Takes the oldest unsent messages, as many as may share one call. */
   #takeBatch(): Pending[] {
     const batch: Pending[] = []
     let bytes = 0
@@ -166,7 +192,8 @@ class Publisher {
 
   async #send(batch: readonly Pending[]): Promise<void> {
     const bytes = batch.reduce((sum, pending) => sum + pending.bytes, 0)
-    // Without a call in flight, every earlier message is committed or given up.
+    // If no call is in flight, every earlier message is committed or given up. The batch then names no predecessor (0),
+    // because the store would refuse it for ever if that predecessor was given up.
     const previous = this.#flyingBytes === 0 ? 0 : this.#lastSent
     this.#lastSent = batch.at(-1)!.number
     this.#flyingBytes += bytes
@@ -196,10 +223,12 @@ class Publisher {
     if (this.#remove(pending)) pending.result.resolve({ revision: outcome })
   }
 
+  /** Handles the error of one message: sends the message again if the error is temporary, and rejects it otherwise. */
   #failed(pending: Pending, error: unknown): void {
     pending.isInFlight = false
     pending.isInDoubt ||= (error as Partial<ConcordError>).outcome !== 'not-applied'
-    // The next message must not wait for this one.
+    // Recover even if this message is given up. Later messages may name it as their predecessor, so they have to be
+    // sent again without it.
     this.#recovery ??= 'now'
     if (!ConcordError.is(error)) return this.#reject(pending, error)
     if (!this.#isTemporary(error)) return this.#reject(pending, errorOfMessage(error, pending.channel))
@@ -208,7 +237,10 @@ class Publisher {
     this.#sendAgain(pending)
   }
 
-  /** A client that cannot retry `CANNOT_CONNECT` has found another cluster. */
+  /**
+   * Whether sending again may help. It does not if the store itself was closed, or if `CANNOT_CONNECT` is not
+   * retryable, which means that the client has found another cluster.
+   */
   #isTemporary(error: ConcordError): boolean {
     if (!TEMPORARY.has(error.code)) return false
     if (error.code === 'STOPPED') return !this.#ctx.signal.aborted
@@ -221,6 +253,7 @@ class Publisher {
     if (this.#pending.has(pending)) this.#watchLimits(pending)
   }
 
+  /** Ends a recovery, at once or after a pause, and sends all unanswered messages again. No call may be in flight. */
   #recover(): void {
     const resume = (): void => {
       this.#recovery = undefined
@@ -232,7 +265,10 @@ class Publisher {
     this.#ctx.clock.after(this.#backoff.next(), resume)
   }
 
-  /** The first attempt of most messages is their only one, and its call ends at their deadline or signal. */
+  /**
+   * Rejects the message when its time limit passes or its signal aborts. This is set up only for a message that has to
+   * wait or is sent again. Most messages are sent once, and that call enforces both limits by itself.
+   */
   #watchLimits(pending: Pending): void {
     if (pending.stopWatching !== undefined) return
     const { clock } = this.#ctx
@@ -254,7 +290,7 @@ class Publisher {
       pending.result.reject(pending.isInDoubt || pending.isInFlight ? inDoubt(error) : error)
   }
 
-  /** False if it has been answered already. */
+  /** Removes a message from the queues. Returns false if the message has been resolved or rejected already. */
   #remove(pending: Pending): boolean {
     if (!this.#pending.delete(pending)) return false
     this.#unsent.delete(pending)
@@ -270,7 +306,10 @@ const notInTime = (): ConcordError =>
     retryable: true,
   })
 
-/** The last attempt had no effect, but another one may have. */
+/**
+ * Gives an error the outcome `unknown`. The error may say that nothing was applied, but another attempt, earlier or
+ * still in flight, may have committed the message.
+ */
 function inDoubt(error: unknown): unknown {
   if (error instanceof AbortError) return new AbortError(error.cause, 'unknown')
   if (!ConcordError.is(error) || error.outcome === 'unknown') return error

@@ -1,6 +1,21 @@
 /**
- * The operations that read messages: `pubsub.position` and `pubsub.receive` for `db.subscribe`, and `pubsub.subscribe` for HTTP and
- * the command line. A stream of messages is a watch of their keys, whose batches are joined.
+ * The operations with which a node delivers published messages. `db.subscribe` uses `pubsub.position` to find where a
+ * subscription starts, and `pubsub.receive` to read many channels in one stream. HTTP and the command line use
+ * `pubsub.subscribe`, which reads one channel or prefix.
+ *
+ * A message is written as a put of a special key, which the same transaction deletes again (send.ts). So it can be
+ * found only in the change log, where the node keeps recent changes by their revision (the store's counter of writes).
+ * This file reads messages with the machinery of `db.watch`: it opens a `WatchStream` that selects these puts.
+ *
+ * A stream of messages differs from a watch in two ways:
+ *
+ * - A watch yields one batch for each revision, and so for each message. Here the batches that are ready are joined
+ *   into one "record", the item that the stream yields.
+ * - A watch fails if the changes that it needs are no longer kept. Here the stream goes on after the gap, and sets
+ *   `isMissed` on its next record.
+ *
+ * A "mark" is a fingerprint of the last write up to a revision. A reader passes it back when it resumes, so that the
+ * node can tell whether the store has lost writes and used their revisions again (../marks.ts).
  */
 import { MESSAGE_PREFIX, channelOfKey } from '../../../core/base/message-keys.ts'
 import { decodedBytes } from '../../../core/base/to-array.ts'
@@ -28,9 +43,10 @@ const MAX_NAMES = 65_536
 /** A record ends with the message that takes it beyond this size. Each message counts with its overhead. */
 const RECORD_BYTES = 128 * 1024
 const MESSAGE_OVERHEAD_BYTES = 128
-/** Above the largest value, so that a watch delivers every message. */
+/** The watch's limit for one batch. It is above the largest possible value, so that no message is too large for it. */
 const MAX_BATCH_BYTES = 64 * 1024 * 1024
 
+/** The input fields of the operations that take one channel or one prefix. */
 const ONE = {
   channel: { type: 'string', optional: true, description: 'the name of the channel' },
   prefix: { type: 'string', optional: true, description: 'read all channels whose names start with this' },
@@ -69,6 +85,10 @@ export function setOf({
   return channel === undefined ? { channels: [], prefixes: [prefix!] } : { channels: [channel], prefixes: [] }
 }
 
+/**
+ * Checks the names, and returns the permissions that reading them needs. A channel is protected like a key of that
+ * name.
+ */
 function readAccess({ channels, prefixes }: ChannelSet): Access[] {
   const count = channels.length + prefixes.length
   if (count === 0 || count > MAX_NAMES)
@@ -133,8 +153,13 @@ export const subscribeOne = operation({
   run: (call: Call, input) => open(call, setOf(input), input),
 })
 
-/** @throws `REVISION_UNKNOWN` - `after` is above it. */
+/**
+ * Returns the store's newest revision, after this node has caught up with its leader.
+ *
+ * @throws `REVISION_UNKNOWN` - `after` is higher than that revision.
+ */
 async function currentRevision(call: Call, after: Revision | undefined): Promise<Revision> {
+  // The key and its value do not matter. The read only makes this node catch up.
   await call.space.get('barrier', { consistency: 'leader' })
   const { newest } = watchingOf(call.service).changes.range
   if (after === undefined || after <= newest) return newest
@@ -152,14 +177,15 @@ async function open(
 ): Promise<AsyncIterable<MessageBatch>> {
   const { after, afterMark } = options
   const { changes, node } = watchingOf(call.service)
-  // A node may only be behind its leader. One that has just started may also have missed a compaction of the history.
+  // Catch up with the leader in two cases. If `after` is ahead of this node, the node may merely be lagging. And a node
+  // that has had no contact with a leader since its start may have missed a compaction of the history.
   if (after !== undefined && (after > changes.range.newest || node.contactMs() === Infinity))
     await currentRevision(call, after)
   if (after !== undefined && afterMark !== undefined) await checkMark(changes, after, afterMark)
   return records(call, new MessageSelection(set), after ?? call.calledAt, options)
 }
 
-/** A gap ends a watch, and a new one continues after it. */
+/** Yields the records after the revision `first`. If the watch fails at a gap, a new watch continues after the gap. */
 async function* records(
   call: Call,
   selection: MessageSelection,
@@ -181,7 +207,7 @@ async function* records(
       }
       return
     } catch (error) {
-      // A message that a plugin refuses to read must not stop the later ones.
+      // If a plugin's `read` hook has refused a message, skip that message, so that it does not block the later ones.
       if (isFromReadTap(error)) after = selection.lastMatched
       else if (ConcordError.is(error) && error.code === 'COMPACTED')
         after = error.details!['oldest'] as Revision
@@ -192,6 +218,7 @@ async function* records(
   }
 }
 
+/** The start of a watch without a snapshot: one empty batch that reports the revision after which changes follow. */
 async function* beginningAt(revision: Revision): Beginning {
   yield { revision, clusterTime: 0, changes: [] }
   return revision
@@ -201,7 +228,10 @@ async function* beginningAt(revision: Revision): Beginning {
 class Joiner {
   readonly #call: Call
   readonly #watch: WatchStream
-  /** An error that came after the messages of the last record. */
+  /**
+   * An error of the watch that occurred while a record was being filled. The record is delivered first, and the
+   * following call of `next` throws the error.
+   */
   #failure: { readonly error: unknown } | undefined
 
   constructor(call: Call, watch: WatchStream) {
@@ -244,16 +274,23 @@ class Joiner {
 }
 
 let selections = 0
+/** What `match` returns for a selected change. It is empty, because a message needs no extra fields. */
 const MATCH = {}
 
-/** Selects the puts of the messages of some channels. */
+/** Tells a watch which changes to deliver: the puts of the messages in the given channels. */
 class MessageSelection implements Selected {
   readonly access = []
   readonly prefix = MESSAGE_PREFIX
   readonly keys = undefined
-  /** Equal to no other, so that `match` is called for each message. */
+  /**
+   * Watches with equal signatures share the results of `match`. This signature is unique, so that `match` is called on
+   * this object for each message, and keeps `lastMatched` up to date.
+   */
   readonly signature = `messages ${++selections}`
   readonly hasRegex = false
+  /**
+   * The revision of the last message that was selected. `records` continues after it if a plugin refuses that message.
+   */
   lastMatched: Revision = 0
   readonly #index = new ChannelIndex<true>()
 
@@ -264,7 +301,10 @@ class MessageSelection implements Selected {
 
   async compile(): Promise<void> {}
 
-  /** A restore of some keys removes no message. */
+  /**
+   * A watch fails when a prefix that overlaps its keys is restored from a backup. Such a partial restore removes no
+   * message, so no prefix overlaps.
+   */
   readonly overlaps = (): boolean => false
 
   match({ type, key, revision }: Parameters<Selected['match']>[0]): typeof MATCH | undefined {

@@ -1,4 +1,16 @@
-/** The operations that write messages: `pubsub.send` for `db.publish`, and `pubsub.publish` for HTTP and the command line. */
+/**
+ * The operations with which a node writes published messages. `db.publish` (publisher.ts) calls `pubsub.send` with
+ * batches of messages. HTTP and the command line call `pubsub.publish` with a single message.
+ *
+ * Each message is one transaction, which puts a special key and deletes it again. No key is left behind, but the put
+ * appears in the change log, the node's record of recent changes, from which subscribers read (receive.ts). The
+ * revision of the transaction becomes the revision of the message.
+ *
+ * A "publisher" is the sender in one node or client. It numbers its messages, and sends them again after a failure. The
+ * key of a message holds the publisher's id, the message's number, and the number of the message before it. The
+ * plugin's "slice", its part of the replicated state machine (slice.ts), uses these to refuse a message that is
+ * repeated or out of order. This file turns those refusals into answers for the publisher.
+ */
 import { isSliceActive } from '../../../core/base/private/active-slice.ts'
 import {
   MESSAGE_PREFIX,
@@ -21,10 +33,16 @@ import type { PublishResult } from '../methods.ts'
 
 type Call = OperationCall<EventStream>
 
-/** What every publish touches. It covers all channels, so that the messages of a caller keep their order across them. */
+/**
+ * Concord keeps a caller's calls in order if they declare that they touch the same data. Every publish declares this
+ * one range, whatever its channel, so that a caller's messages keep their order across channels.
+ */
 const MESSAGES = [{ space: 'messages', prefix: '' }] as const
+/** The id for a message of `pubsub.publish`. The slice does not check messages with the number 0. */
 const UNNUMBERED: MessageId = { publisher: '0', number: 0, previous: 0 }
-/** The revisions that the first search for repeated messages reads. Each further one reads eight times as many. */
+/**
+ * How many revisions `findRevisions` goes back in its first search. Each further search goes back eight times as far.
+ */
 const FIRST_SEARCH = 512
 
 const writeAccess = (channel: unknown): Access => ({
@@ -97,11 +115,15 @@ function checkMessages(found: unknown): readonly SentMessage[] {
   throw invalidArgument('messages', found, `1 to ${MAX_BATCH} of [number, channel, message]`)
 }
 
+/** Runs `work`, after activating the slice if necessary. An inactive slice would not check the messages. */
 function whenActive<R>(call: Call, work: () => Promise<R>): Promise<R> {
   const { space } = watchingOf(call.service).node
   return isSliceActive(space) ? work() : activate(call).then(work)
 }
 
+/**
+ * Activates the slice with an empty command. That fails with `SLICE_MISSING` if a member lacks the code of the slice.
+ */
 async function activate(call: Call): Promise<void> {
   try {
     await call.propose(null, { requestId: undefined, freesMemory: true })
@@ -116,7 +138,10 @@ async function activate(call: Call): Promise<void> {
   }
 }
 
-/** The message is in a list, so that no index of the application finds its fields. */
+/**
+ * Commits one message, and returns its revision. The message is wrapped in an array, so that the application's indexes
+ * do not find its fields.
+ */
 async function write(call: Call, id: MessageId, channel: string, message: unknown): Promise<Revision> {
   const key = messageKey(id, channel)
   const success = [
@@ -127,6 +152,13 @@ async function write(call: Call, id: MessageId, channel: string, message: unknow
   return (await call.store.txn({ success }, requestId === undefined ? undefined : { requestId })).revision
 }
 
+/**
+ * Writes a batch of messages, each in its own transaction, and returns an outcome for each. `first` is the number of
+ * the message that must precede the batch, or 0.
+ *
+ * A repeated message counts as a success, and gets the revision of its first commit. If the change log no longer has
+ * that commit, it gets the revision of the publisher's last message instead.
+ */
 async function writeAll(
   call: Call,
   publisher: string,
@@ -156,10 +188,15 @@ async function writeAll(
   })
 }
 
+/** The reason that a slice gave for refusing a write; undefined for any other result. */
 const refusalOf = (result: PromiseSettledResult<unknown>): unknown =>
   result.status === 'rejected' && ConcordError.is(result.reason) ? result.reason.details?.['why'] : undefined
 
-/** The revisions of a publisher's messages by their numbers, from `lowest` to its last one, as far as the change log has them. */
+/**
+ * Looks up in the change log at which revisions a publisher's messages were committed, and returns the revisions by
+ * message number. The search goes back from `lastRevision`, that of the publisher's last message. It ends when it has
+ * found the message with the number `lowest`, or the log has nothing older.
+ */
 async function findRevisions(
   { service, signal }: Call,
   publisher: string,

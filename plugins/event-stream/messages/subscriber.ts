@@ -1,4 +1,16 @@
-/** One subscription: the messages that wait for its handler, and the calls of the application's functions. */
+/**
+ * One subscription of `db.subscribe`. It queues the messages that have arrived, and calls the application's handler for
+ * one message at a time. If the handler returns a promise, the next message waits for it.
+ *
+ * subscribe.ts creates the subscriber. A "feed" (feed.ts), which reads one stream from the node for many subscribers,
+ * fills the queue with `push`. The subscriber's "owner" is the hub (hub.ts). The hub calls `run`, and takes the
+ * subscriber off its feed while the queue is too full.
+ *
+ * Progress is measured in revisions, the store's counter of writes. The "position" says up to which revision messages
+ * have been queued. `handledRevision` says up to which revision the handler has finished, and so where the application
+ * can resume. If the messages 10, 14 and 19 have arrived and the handler is busy with 14, the position is 19 and
+ * `handledRevision` is 10.
+ */
 import { isDate, isMap, isSet, isUint8Array } from 'node:util/types'
 import { isThenable } from '../../../core/base/guards.ts'
 import type { Log, Revision } from '../../../core/plugin.ts'
@@ -10,7 +22,7 @@ interface Functions extends Pick<SubscribeOptions, 'onMissed' | 'onError'> {
   readonly log: Log
 }
 
-/** A message, or the notice that those up to `revision` were missed. */
+/** An item of the queue: a message, or the notice that messages up to `revision` may have been missed. */
 export interface Delivery {
   readonly revision: Revision
   readonly bytes: number
@@ -21,28 +33,39 @@ export interface Delivery {
   readonly isShared: boolean
 }
 
-/** What a subscriber tells the streams of its caller. */
+/** What a subscriber needs from its hub. */
 export interface SubscriberOwner {
-  /** Bytes in the queues of all its subscribers. */
+  /** The bytes in the queues of all the hub's subscribers. Each subscriber adds and subtracts its own. */
   queuedBytes: number
-  /** The revision up to which the subscriber has got, or queued, all its messages. */
+  /** The revision up to which all of the subscriber's messages have been queued or handled. */
   positionOf(subscriber: Subscriber): Revision
+  /** Called when the subscriber has emptied its queue. */
   drained(subscriber: Subscriber): void
   remove(subscriber: Subscriber): void
 }
 
 export class Subscriber {
   readonly pattern: ChannelPattern
-  /** No message up to this revision is still to be queued. While a stream serves it, that stream may be further. */
+  /**
+   * All messages up to this revision have been queued. The field lags behind while a stream serves the subscriber, so
+   * ask the owner's `positionOf` for the true position.
+   */
   position: Revision
   queuedBytes = 0
   error: Error | undefined
   onEnd: (() => void) | undefined
   readonly #functions: Functions
   readonly #owner: SubscriberOwner
+  /**
+   * The items from the index `#head` on are unfinished, and `queuedBytes` is the sum of their sizes. An item stays
+   * until its handler has finished. The slots before `#head` are cleared.
+   */
   #queue: (Delivery | undefined)[] = []
   #head = 0
-  /** While the queue is not empty, or after the end: the revision up to which all messages have been handled. */
+  /**
+   * The revision up to which all messages have been handled. It is valid only while the queue is not empty, and after
+   * the subscription has ended. Otherwise `handledRevision` uses the position.
+   */
   #handled: Revision
   #isRunning = false
   #isEnded = false
@@ -62,14 +85,17 @@ export class Subscriber {
     return this.isIdle && !this.#isEnded ? this.#owner.positionOf(this) : this.#handled
   }
 
-  /** Queues it, before its stream moves on. `run` must follow. */
+  /**
+   * Queues a message or notice. Call it before the position advances, because it may save the position as `#handled`.
+   * `run` must follow.
+   */
   push(delivery: Delivery): void {
     this.#handled = this.handledRevision
     this.#queue.push(delivery)
     this.#count(delivery.bytes)
   }
 
-  /** Calls the functions for all that is queued, unless that is in progress. Never rejects. */
+  /** Calls the handler or `onMissed` for each queued item, unless an earlier call is still doing so. Never rejects. */
   async run(): Promise<void> {
     if (this.#isRunning) return
     this.#isRunning = true
@@ -98,6 +124,7 @@ export class Subscriber {
     return log.error({ channel: this.pattern.name, ...missed }, text)
   }
 
+  /** Removes the first item. The array is copied only when half of it is used up, so that removing stays cheap. */
   #shift({ bytes }: Delivery): void {
     this.#count(-bytes)
     this.#queue[this.#head++] = undefined
@@ -111,7 +138,11 @@ export class Subscriber {
     this.#owner.queuedBytes += bytes
   }
 
-  /** @param error why it cannot go on; undefined if it was closed. */
+  /**
+   * Ends the subscription, and drops its queue.
+   *
+   * @param error why the subscription cannot go on; undefined if it was closed.
+   */
   end(error?: Error): void {
     if (this.#isEnded) return
     this.#handled = this.handledRevision

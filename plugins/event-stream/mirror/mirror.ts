@@ -1,4 +1,22 @@
-/** `db.mirror`: follows a watch, applies its batches to the content, and keeps track of time, staleness and expiry. */
+/**
+ * Implements `db.mirror`: a map in the application's process that holds all keys with a prefix, can be read
+ * synchronously, and keeps itself up to date.
+ *
+ * The mirror opens a watch (`db.watch`), which first delivers a "snapshot" of the current keys, and then a batch for
+ * each change. content.ts holds the keys, and applies the batches to them. This file has three jobs:
+ *
+ * - It keeps the watch open. After most errors it opens a new watch, which resumes at the mirror's revision (the
+ *   store's counter of writes), or else loads a new snapshot.
+ * - It tracks how old the content may be. While nothing changes, the node sends empty batches as "heartbeats". The
+ *   mirror is "stale" if it has not been known to be current for three heartbeat intervals, by default 3 seconds.
+ * - It removes keys whose TTL has run out, even while the node is unreachable (the option `localExpiry`).
+ *
+ * The last two jobs need two clocks. Batches and the deadlines of keys are in "cluster time", the milliseconds since
+ * the cluster was created. Timers use this process's monotonic clock. `#offsetMs` converts between the two.
+ *
+ * A store that has lost writes uses their revisions again, and so has "another history". To notice that, a resumed
+ * watch passes on the "mark" of the last batch, a fingerprint of the last write up to that batch.
+ */
 import { addAbortListener, removeAbortListener } from '../../../core/base/abort-listeners.ts'
 import { type Reaction, StreamLoop } from '../../../core/base/stream-loop.ts'
 import {
@@ -22,27 +40,38 @@ import { MirrorContent, newUpdate, type Update } from './content.ts'
 import { checkListener, checkWaitOptions, type MirrorSettings, settingsOf } from './options.ts'
 import type { Mirror, MirrorChange, MirrorEvents, MirrorOptions } from './types.ts'
 
+/** The default time limits for loading the keys, and for `reached`. */
 const LOAD_MS = 60_000
 const REACH_MS = 5000
 const MAX_WAITERS = 65_536
 const STALE_HEARTBEATS = 3
-/** An expiry timer that is later than this shows that the process was paused: renewals may be waiting to be read. */
+/**
+ * If the expiry timer fires more than this late, the process was probably paused. Batches that renew keys may then be
+ * waiting to be read, so the mirror waits this long again before it removes keys.
+ */
 const PAUSE_MS = 250
-/** A search for expired keys visits all keys. Pausing 1 ms for this many keeps it at about 1 % of a core. */
+/**
+ * A search for expired keys visits all keys. The next search waits 1 ms for every this many keys, such as 200 ms for
+ * 100,000 keys. That keeps the searches at about 1 % of a core.
+ */
 const KEYS_PER_MS = 500
 /** Timers overflow after 24 days. */
 const MAX_DELAY_MS = 3_600_000
 
-/** A new watch would fail in the same way. A mirror waits out every other error, so it lists no temporary ones. */
+/**
+ * These errors end the mirror, because a new watch would fail in the same way. The mirror retries after the other codes
+ * (see `isTemporary`), so no list of temporary errors is needed.
+ */
 const FINAL: ReadonlySet<ErrorCode> = new Set([
   'UNAUTHORIZED',
   'FORBIDDEN',
   'INVALID_ARGUMENT',
   'INVALID_OPTION',
 ])
-/** The changes after the mirror's revision cannot be delivered, but a snapshot can. */
+/** After these errors the watch cannot resume at the mirror's revision, so the next watch loads a new snapshot. */
 const NEEDS_SNAPSHOT: ReadonlySet<ErrorCode> = new Set(['REVISION_UNKNOWN', 'COMPACTED', 'BATCH_TOO_LARGE'])
 
+/** A call of `reached` that waits for a revision. */
 interface Waiter {
   readonly revision: Revision
   readonly resolve: () => void
@@ -75,7 +104,7 @@ class LiveMirror<T> implements Mirror<T> {
   readonly #listeners: Listeners<MirrorEvents<T>>
   readonly #invalidLines: LogThrottle
   readonly #waiters = new Set<Waiter>()
-  /** Aborts when the mirror is closed or fails, with the error for those who wait. */
+  /** Aborts when the mirror is closed or fails. The reason is the error with which `reached` then rejects. */
   readonly #ended = new AbortController()
   #watch: Watch | undefined
   /** The node has started again since the watch was opened. */
@@ -83,22 +112,30 @@ class LiveMirror<T> implements Mirror<T> {
   readonly #stopListening: () => void
   /** -1 until the keys are loaded. */
   #revision: Revision = -1
-  /** No waiter waits for a lower revision. */
+  /** No waiter waits for a lower revision than this, so batches below it need not look at the waiters. */
   #awaitedRevision = Infinity
   #error: Error | undefined
 
-  /** Cluster time minus monotonic time. Too low by the delay of a batch, so keys never disappear early. */
+  /**
+   * Cluster time minus monotonic time. A batch takes a while to arrive, so this estimate is a little too low. Keys
+   * therefore expire slightly late rather than early.
+   */
   #offsetMs = -Infinity
-  /** The next batch replaces `#offsetMs`: the time of a restored cluster begins anew. */
+  /**
+   * The next batch must replace `#offsetMs`, even by a lower value. This is set after a restart or when the store has
+   * another history, because the cluster time may then have gone back.
+   */
   #hasOldOffset = false
-  /** The monotonic time at which the content was known to be current. */
+  /** The monotonic time at which the content was last known to be current. */
   #currentAtMs = 0
   #isReportedStale = false
   #staleTimer: Timer
   #expiryTimer: Timer
+  /** The monotonic time for which `#expiryTimer` is set; Infinity if it is not set. */
   #expiryAtMs = Infinity
+  /** The earliest monotonic time for the next search for expired keys. */
   #nextSearchMs = -Infinity
-  /** The last expiry timer was late, and has left the keys for the next one. */
+  /** The last expiry timer fired late, so it removed no keys (see `PAUSE_MS`). */
   #hasWaited = false
 
   constructor(ctx: MethodContext, settings: MirrorSettings<T>) {
@@ -210,11 +247,16 @@ class LiveMirror<T> implements Mirror<T> {
 
   // ------------------------------------------------------------------------------------ following the store
 
-  /** A client resumes a watch by itself. This loop is for the errors that end one, also on a node in this process. */
+  /**
+   * Reads the watch and applies its batches, until the mirror ends. A client resumes a watch by itself after a lost
+   * connection. This loop is for the errors that end a watch, which also happen with a node in this process.
+   */
   async #follow(): Promise<void> {
     const { prefix, heartbeatMs, call } = this.#settings
     let canResume = false
     let mark: string | undefined
+    // True while the content takes in a batch. An error at that point is the mirror's own, such as too many keys, and
+    // is final even if the same code from the watch would be temporary.
     let isCollecting = false
     const read = async (signal: AbortSignal): Promise<void> => {
       if (this.#hasRestarted) {
@@ -224,6 +266,7 @@ class LiveMirror<T> implements Mirror<T> {
       const from = canResume && { after: this.#revision, afterMark: mark }
       const options = { ...call, prefix, heartbeatMs, snapshot: true, marks: true, ...from }
       const watch = (this.#watch = this.#ctx.store.watch(options))
+      // A snapshot arrives in several batches. They are collected here, and become visible together.
       let snapshot: Update<T> | undefined
       for await (const batch of watch) {
         this.#noteTime(batch)
@@ -243,12 +286,14 @@ class LiveMirror<T> implements Mirror<T> {
     }
     const onError = (error: unknown): Reaction => {
       if (isCollecting || !isTemporary(error)) throw error
-      // In a client, only the end of the watch reports a restart.
+      // A client is not told of a restart through `onRestart`. It sees only that the watch ends with `STOPPED` and a
+      // reason. Any other error during the first load goes to the caller of `db.mirror`.
       if (error.code === 'STOPPED' && error.details?.['reason'] !== undefined) this.#hasRestarted = true
       else if (this.#revision === -1) throw error
       // Another history has its own cluster time.
       if (error.code === 'REVISION_UNKNOWN') this.#hasOldOffset = true
-      // A snapshot does not have the refused value if the key has been replaced since.
+      // If a plugin's `read` hook has refused a value, resuming would meet the same value again. A snapshot avoids it,
+      // provided that the key has been overwritten since.
       if (NEEDS_SNAPSHOT.has(error.code) || isFromReadTap(error)) canResume = false
       return { warning: 'the watch of a mirror has ended, and is opened again' }
     }
@@ -257,13 +302,20 @@ class LiveMirror<T> implements Mirror<T> {
     await loop.run(this.#ended.signal)
   }
 
-  /** The next node may know the mirror's revision from another history, so only a snapshot removes lost keys for certain. */
+  /**
+   * Called when the node restarts. Ends the watch, so that `#follow` loads a new snapshot. The restarted node may have
+   * lost writes and used the mirror's revision again, so only a snapshot is sure to remove the lost keys.
+   */
   #reload(): void {
     this.#hasRestarted = true
     this.#watch?.return?.().catch(() => undefined)
   }
 
-  /** Heartbeats have the current cluster time. Other batches have an earlier one, which is a lower bound. */
+  /**
+   * Updates `#offsetMs` from a batch. A heartbeat, which is recognized by `leaderlessMs`, has the current cluster time,
+   * so it replaces the offset. Other batches may have an earlier time, so they normally can only raise the offset. A
+   * batch that reports a lost connection only repeats an old time, and is ignored.
+   */
   #noteTime({ clusterTime, leaderlessMs, disconnectedMs = 0 }: WatchBatch): void {
     if (disconnectedMs > 0) return
     const offsetMs = clusterTime - this.#ctx.clock.monotonicMs()
@@ -272,6 +324,7 @@ class LiveMirror<T> implements Mirror<T> {
     this.#hasOldOffset = false
   }
 
+  /** Makes a collected update visible, notes how current the content is, and tells the waiters and listeners. */
   #apply(update: Update<T>, { revision, clusterTime, leaderlessMs, disconnectedMs = 0 }: WatchBatch): void {
     if (disconnectedMs > 0) return
     const changes = this.#content.commit(update, this.#expiryTime)
@@ -284,7 +337,7 @@ class LiveMirror<T> implements Mirror<T> {
     for (const refused of update.refused) {
       if (this.#listeners.emit('invalid', refused)) continue
       const count = this.#invalidLines.add()
-      // The issues may quote the value.
+      // Do not log the schema's issues, because they may quote the value.
       if (count > 0)
         this.#log.warn(
           { key: refused.key, count },
@@ -309,6 +362,7 @@ class LiveMirror<T> implements Mirror<T> {
 
   // ------------------------------------------------------------------------------------ staleness and expiry
 
+  /** Emits `stale` or `fresh` if the state has changed. While the mirror is fresh, a timer repeats the check. */
   #checkStaleness(): void {
     if (this.#ended.signal.aborted) return
     const freshForMs = this.#freshForMs
@@ -330,7 +384,9 @@ class LiveMirror<T> implements Mirror<T> {
     return this.#settings.localExpiry ? this.#ctx.clock.monotonicMs() + this.#offsetMs : -Infinity
   }
 
-  /** A timer removes expired keys, so that `get` need not read the clock. */
+  /**
+   * Sets the timer for the next search for expired keys. Because a timer removes them, `get` need not read the clock.
+   */
   #scheduleExpiry(): void {
     const { clock } = this.#ctx
     const dueMs = Math.max(this.#content.nextDeadline - this.#offsetMs, this.#nextSearchMs)
@@ -345,7 +401,8 @@ class LiveMirror<T> implements Mirror<T> {
   #expire(): void {
     const nowMs = this.#ctx.clock.monotonicMs()
     const isDue = this.#content.nextDeadline <= this.#expiryTime
-    // Only once in a row, or keys would never expire in a process whose timers are always late.
+    // If this timer is late, leave the keys for the next timer (see `PAUSE_MS`). Do that only once in a row, or keys
+    // would never expire in a process whose timers are always late.
     const shouldWait = nowMs - this.#expiryAtMs > PAUSE_MS && !this.#hasWaited
     const changes = isDue && !shouldWait ? this.#content.expire(this.#expiryTime) : []
     this.#hasWaited = shouldWait
@@ -377,10 +434,13 @@ class LiveMirror<T> implements Mirror<T> {
     this.#end(reason)
   }
 
-  /** Keys still expire afterwards, until the mirror is closed. */
+  /**
+   * Ends the mirror because of an error, and reports the error. Keys still expire afterwards, until the mirror is
+   * closed.
+   */
   #fail(error: Error): void {
     if (this.#ended.signal.aborted) return
-    // The signal of `db.with`.
+    // A signal that was given to `db.with` has aborted the watch. That closes the mirror, and is not a failure.
     if (error instanceof AbortError) return this.#close(error)
     this.#error = error
     this.#end(error)
@@ -390,6 +450,7 @@ class LiveMirror<T> implements Mirror<T> {
     if (!this.#isReportedStale) this.#listeners.emit('stale', { staleMs: this.staleMs })
   }
 
+  /** Stops following the store, and rejects the waiters. Closing and failing both do this. */
   #end(reason: unknown): void {
     this.#ended.abort(reason)
     this.#stopListening()
@@ -399,7 +460,11 @@ class LiveMirror<T> implements Mirror<T> {
   }
 }
 
-/** A client that cannot retry `CANNOT_CONNECT` has found another cluster. */
+/**
+ * Whether a new watch may succeed after this error. An error of a plugin's `read` hook counts as temporary whatever its
+ * code, because it concerns only one value. `CANNOT_CONNECT` is final if it is not retryable, which means that the
+ * client has found another cluster.
+ */
 export const isTemporary = (error: unknown): error is ConcordError =>
   ConcordError.is(error) &&
   (isFromReadTap(error) || (!FINAL.has(error.code) && (error.code !== 'CANNOT_CONNECT' || error.retryable)))
