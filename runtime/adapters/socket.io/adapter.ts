@@ -1,6 +1,19 @@
 /**
- * The adapter of one namespace. It serves the server's own sockets at the call, as Socket.IO's adapter in memory does, and sends
- * the same call to the other servers. Socket.IO's `ClusterAdapter` runs and answers the calls that arrive from them.
+ * A Socket.IO server knows only the sockets that are connected to it. This adapter makes calls such as
+ * `io.to(room).emit()` reach the sockets of all servers that share a store. Socket.IO creates one adapter for each
+ * namespace, through the factory that `createAdapter` returns.
+ *
+ * The adapter runs a call on this server's sockets at once, as Socket.IO's in-memory adapter does. It also publishes
+ * the call through the link, which is the server's connection to the others, shared by all its namespaces. When a call
+ * arrives from another server, the adapter delivers a plain event itself. It leaves the other calls to its base class,
+ * Socket.IO's `ClusterAdapter`, which runs and answers them.
+ *
+ * A command is a call that makes sockets join rooms, leave rooms or disconnect. A request is a call that the other
+ * servers answer, such as `fetchSockets`.
+ *
+ * If Socket.IO's connection state recovery is on, a client that reconnects gets its session back (its id, rooms and
+ * data), and the events that it has missed. For this, the adapter appends an offset to each recoverable event, a string
+ * that says how far the client has got. It also reports each change of a socket's rooms to `Recovery`.
  */
 import type * as Library from 'socket.io-adapter'
 import type { BroadcastOptions, ClusterMessage, ClusterResponse, Session } from 'socket.io-adapter'
@@ -44,21 +57,25 @@ const audienceOf = ({ rooms, except, flags }: BroadcastOptions): Audience => ({
   flags,
 })
 
+/** Returns the adapter class. Its base class is passed in, because `socket.io-adapter` is loaded only on demand. */
 export function adapterClass(
   library: typeof Library,
 ): new (namespace: Namespace, link: Link) => Library.Adapter {
-  /** The methods that act on this server alone. */
+  /** The methods of Socket.IO's in-memory adapter, which act only on this server's sockets. */
   const local = library.Adapter.prototype
 
   return class ConcordAdapter extends library.ClusterAdapter implements Receiver {
     readonly #namespace: Namespace
     readonly #link: Link
+    /** Undefined if connection state recovery is off. */
     readonly #recovery: Recovery | undefined
+    /** True from the end of `broadcastWithAck` until the call of `serverCount` with which Socket.IO follows it. */
     #isInBroadcastWithAck = false
 
     constructor(namespace: Namespace, link: Link) {
       super(namespace)
-      // Answers are addressed to the server, not to the namespace.
+      // The base class gives each adapter its own `uid`, to which answers are addressed. Use the server's id instead,
+      // because all namespaces share one channel for answers.
       Object.assign(this, { uid: link.id })
       this.#namespace = namespace
       this.#link = link
@@ -75,7 +92,8 @@ export function adapterClass(
 
     protected async doPublish(message: ClusterMessage): Promise<string> {
       this.#link.outbox.send(message as Message)
-      // Only events have an offset, and they do not come this way.
+      // The base class expects an offset as the result. Only events to clients need one, and `broadcast` sends them
+      // without this method.
       return ''
     }
 
@@ -87,6 +105,7 @@ export function adapterClass(
       if (message.type === 'takeover') return this.#dropSocket(message.sid)
       if (message.type !== Type.BROADCAST) return this.#run(message)
       const { opts, requestId } = message.data
+      // Skip the sockets whose clients already got this event from its sender, before they moved to this server.
       const except = [...opts.except, ...(this.#recovery?.aheadOf(envelope) ?? [])]
       if (requestId === undefined)
         this.#emit(message, { rooms: new Set(opts.rooms), except: new Set(except), flags: opts.flags ?? {} })
@@ -101,7 +120,10 @@ export function adapterClass(
       this.#recovery?.saveAll()
     }
 
-    /** Infinite if the store does not answer. */
+    /**
+     * Counts the running servers, including this server. Returns infinity if the store does not answer. Directly after
+     * `broadcastWithAck` it returns 1, for the reason given there.
+     */
     override async serverCount(): Promise<number> {
       if (this.#isInBroadcastWithAck) {
         this.#isInBroadcastWithAck = false
@@ -121,8 +143,11 @@ export function adapterClass(
     }
 
     /**
-     * Sends an event that clients acknowledge. Socket.IO then calls `serverCount()`, and waits for a count of clients from each server.
-     * Servers come and go meanwhile, so the adapter reports a single server, and the total count once the request is complete.
+     * Sends an event that clients acknowledge.
+     *
+     * Socket.IO then calls `serverCount()`, and expects one call of `countClients` for each server. But servers may
+     * start or close in the meantime, so the two numbers could differ. The adapter therefore claims that there is a
+     * single server, and calls `countClients` once, with the total, when the request is complete.
      */
     override broadcastWithAck(
       packet: Packet,
@@ -141,7 +166,7 @@ export function adapterClass(
         : this.#link.requests.ask(request, opts.flags?.timeout, onAnswer)
       asked.then(
         () => countClients(clients),
-        // Socket.IO can only end it with its own timeout.
+        // There is no way to pass the failure to Socket.IO. Its own timeout ends the broadcast.
         () => undefined,
       )
       local.broadcastWithAck.call(this, packet, opts, (count) => (clients += count), acknowledge)
@@ -189,7 +214,8 @@ export function adapterClass(
     }
 
     override addAll(sid: string, rooms: Set<string>): void {
-      // First, because a listener of `join-room` may emit to the room.
+      // Send a recovered socket its missed events before it joins the rooms. A listener of `join-room` may emit to the
+      // room, and that new event must not overtake the missed events.
       const missed = this.#recovery?.joined(sid, rooms, this.#namespace.sockets.get(sid)) ?? []
       for (const data of missed) this.#namespace.sockets.get(sid)?.packet({ type: EVENT, data })
       void super.addAll(sid, rooms)
@@ -213,7 +239,7 @@ export function adapterClass(
       const session = await this.#recovery
         ?.restore(pid, offset, (sid) => this.#dropSocket(sid))
         .catch((error: unknown) => this.#link.settings.report('a session was not recovered', error))
-      // Socket.IO's type leaves out that there may be none.
+      // The result is undefined if the session was not recovered. Socket.IO handles that, but its type does not say so.
       return session as Session
     }
 
@@ -224,30 +250,39 @@ export function adapterClass(
       return { type, uid: this.#link.id, nsp: this.#namespace.name, data }
     }
 
+    /** Lets the base class run another server's call on this server, and answer it if it is a request. */
     #run(message: Request | Command): void {
-      // The numbers of `Type` are those of Socket.IO's enum.
+      // The cast is safe, because `Type` has the same numbers as Socket.IO's enum.
       this.onMessage(message as unknown as ClusterMessage)
     }
 
-    /** Closes the earlier socket of a recovering client, which has noticed the lost connection before this server. */
+    /**
+     * Closes the old socket of a client that is recovering its session. The client may have noticed the lost connection
+     * before this server, so the old socket can still look connected here.
+     */
     #dropSocket(sid: string): void {
       this.#recovery?.forget(sid)
       this.#namespace.sockets.get(sid)?.disconnect()
     }
 
+    /** Delivers an event to this server's sockets. With recovery, it appends the offset to a recoverable event. */
     #emit(message: Broadcast, opts: BroadcastOptions): void {
       let { packet } = message.data
       const recovery = this.#recovery
       if (recovery !== undefined && isRecoverable(message)) {
         const offset = offsetOf(this.#link.position)
         packet = { ...packet, data: [...packet.data, offset] }
-        // Socket.IO's own choice of recipients, which its types call private.
+        // Record the offset for each recipient. `apply` is how Socket.IO selects them, but its types call it private.
         this['apply'](opts, ({ id }: Socket) => recovery.sent(id, offset))
       }
       local.broadcast.call(this, packet, opts)
     }
 
-    /** Sends a message to the other servers, and runs it here, also if it cannot be sent. */
+    /**
+     * Sends a message to the other servers, unless it has the flag `local`. Then runs the message on this server, even
+     * if it could not be sent. With recovery, the message is also offered to the backlog, which keeps recent messages
+     * for clients that reconnect.
+     */
     #everywhere(message: Broadcast | Command, runLocally: () => void): void {
       const { outbox, backlog, settings } = this.#link
       const sent = message.data.opts.flags?.local ? undefined : outbox.send(message)

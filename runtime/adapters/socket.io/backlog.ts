@@ -1,6 +1,20 @@
 /**
- * The recent events and commands of all namespaces, in the order in which this server has delivered them, and indexed by room.
- * Recovering clients are served from it. If one needs earlier events, the backlog is extended from the store's history, once for all.
+ * A Socket.IO client that reconnects must get the events that it has missed. The backlog keeps a server's recent
+ * messages in memory for this purpose, in the order in which the server delivered them, and indexed by room. There is
+ * one backlog for all namespaces of a server. `Link` and the adapter fill it, and `Recovery` reads it.
+ *
+ * An item is one kept message. Besides events, there are commands (which make sockets join rooms, leave rooms or
+ * disconnect) and loss notices (which say that a server could not publish a message). These two are not replayed. They
+ * are kept because a client that has missed one cannot recover.
+ *
+ * A message has a number, which its sender counts up. Once it is published, it also has a revision, its place in the
+ * store's order of writes. A server delivers its own messages at once, and learns their revisions only when it reads
+ * them back from its subscription. A position says how far a server has delivered: up to a revision, and up to a number
+ * of its own messages.
+ *
+ * The backlog is complete after the revision `#start`. If `#start` is 500 and a client has its events only up to 420,
+ * `extend` reads the messages 421 to 500 from the store's history. They stay in the backlog, so other clients need no
+ * second read.
  */
 import type { Store } from '../../../core/api/store.ts'
 import { withDeadline } from '../../../core/base/time.ts'
@@ -20,39 +34,50 @@ import {
 } from './protocol.ts'
 
 export interface Item {
+  /** The id of the sender. */
   readonly from: string
   readonly number: number
-  /** Infinite for an own message that has not been read back. */
+  /** Infinite for a message of this server that has not been read back from the store. */
   revision: number
   /** Whether only this server has the message: it was sent with `local`, or its sending has failed. */
   isLocal: boolean
   readonly isCommand: boolean
   readonly namespace: string
   readonly audience: Audience
-  /** Undefined if it cannot be replayed: it could not be encoded, or stands for a lost message. */
+  /** The encoded message. Undefined if there is nothing to replay: the encoding failed, or this is a loss notice. */
   readonly envelope: Envelope | undefined
-  /** The server's position after it delivered the message. */
+  /** This server's position after it delivered the message. For an item from the history, just its revision. */
   readonly position: Position
-  /** Rises in the order of delivery. */
+  /** The sort key for the order of delivery. It is negative for items from the history, so that they come first. */
   readonly order: number
   readonly bytes: number
   readonly addedMs: number
 }
 
 const MAX_BYTES = 64 * 1024 * 1024
-/** The memory of an item, and of each of its rooms in the index. */
+/** The estimated memory of an item without its message, and of the index entry for each of its rooms. */
 const ITEM_BYTES = 400
 const ROOM_BYTES = 100
-/** Items outlive the recovery time by this, because a server notices a lost connection only at its ping timeout. */
+/**
+ * Items are kept this much longer than the time that a client has to recover. That time begins when the server notices
+ * the lost connection, which may be only at its ping timeout.
+ */
 const GRACE_MS = 60_000
 const READ_MS = 10_000
 
 const { clock } = systemPorts
 
+/**
+ * Invariants: `#index` holds exactly the items of `#items`, and `#bytes` is the sum of their `bytes`. Each item in
+ * `#unconfirmed` is also in `#items`, and has an infinite revision.
+ */
 export class Backlog {
-  /** Rises with every new item, and every gap. */
+  /** Rises with each appended item and each `reset`. `Recovery` compares it to see whether it must select again. */
   version = 0
-  /** Own messages up to this number may be neither here nor in the store. */
+  /**
+   * This server's messages up to this number may be missing from both the backlog and the store. That happens when a
+   * message without a revision is dropped, and at a `reset`.
+   */
   lostNumber = 0
   readonly #channel: string
   readonly #keepMs: number
@@ -62,10 +87,11 @@ export class Backlog {
   /** This server's items that are still being published, by message number. */
   readonly #unconfirmed = new Map<number, Item>()
   #bytes = 0
-  /** All published items after this revision are here. */
+  /** The backlog has all published items after this revision. */
   #start = 0
-  /** `#start` cannot go below this: the history lacks earlier messages, or they do not fit. */
+  /** `extend` cannot lower `#start` below this revision, because earlier messages are lost or do not fit in memory. */
   #lowestStart = 0
+  /** The lowest revision that a caller of `extend` wants from the next read of the history. */
   #wantedStart = Infinity
   #reading: Promise<void> | undefined
 
@@ -87,7 +113,10 @@ export class Backlog {
     this.#append(item)
   }
 
-  /** Records the revision of a message of this server. Messages keep their order, so earlier ones without a revision have failed. */
+  /**
+   * Records the revision of a message of this server, which has just been read back. Messages are published in order.
+   * So an earlier message that is still unconfirmed has failed, and is marked as local.
+   */
   confirm(number: number, revision: number): void {
     if (number <= this.lostNumber) this.recordGap(revision)
     for (const item of this.#unconfirmed.values()) {
@@ -103,7 +132,10 @@ export class Backlog {
     this.#start = Math.max(this.#start, revision)
   }
 
-  /** Starts again after a gap, across which no client can recover. */
+  /**
+   * Empties the backlog after the server's subscription has skipped messages up to `revision`. No client can recover
+   * across that gap. `number` becomes the new `lostNumber`.
+   */
   reset(revision: number, number: number): void {
     this.#dropWhile(() => true)
     this.#start = this.#lowestStart = revision
@@ -116,13 +148,20 @@ export class Backlog {
     this.#dropWhile(({ addedMs }) => addedMs < oldestMs)
   }
 
+  /** Whether the backlog has all published items after `revision`. */
   reaches(revision: number): boolean {
     return revision >= this.#start
   }
 
-  /** Tries to reach back to `revision`. The channel must have a message after the present start, at which the reading ends. */
+  /**
+   * Tries to add the messages after `revision` from the store's history. Check the result with `reaches`.
+   *
+   * The read ends at the first message whose revision is at least `#start`, so the channel must have one. The caller
+   * ensures that by publishing a message first.
+   */
   async extend(db: Store, revision: number): Promise<void> {
-    // A read in progress may start after `revision`. All that wait for it share the next one.
+    // Allow two reads, because a read that is already in progress may not go back as far as `revision`. All callers
+    // that it leaves unsatisfied share the next read.
     for (
       let readings = 0;
       readings < 2 && !this.reaches(revision) && revision >= this.#lowestStart;
@@ -133,7 +172,10 @@ export class Backlog {
     }
   }
 
-  /** The items for the whole namespace or for one of `rooms` that pass `test`, in the order of delivery. */
+  /**
+   * Returns the items that pass `test` and are addressed to one of `rooms`, to the whole namespace or to all
+   * namespaces. They are in the order of delivery.
+   */
   select(namespace: string, rooms: Iterable<string>, test: (item: Item) => boolean): Item[] {
     const found = new Set<Item>()
     const keys = [undefined, ...rooms].map((room) => indexKey(namespace, room))
@@ -142,6 +184,7 @@ export class Backlog {
     return [...found].toSorted((a, b) => a.order - b.order)
   }
 
+  /** Reads the history from `#wantedStart` to `#start` with a temporary subscription, and prepends the items. */
   async #read(db: Store): Promise<void> {
     // Wait until all clients of this tick have lowered `#wantedStart`.
     await Promise.resolve()
@@ -149,6 +192,7 @@ export class Backlog {
     this.#wantedStart = Infinity
     let items: Item[] = []
     let bytes = 0
+    // Gives up the messages up to `revision`, because one of them is missing or they take too much memory.
     const skipTo = (revision: number): void => {
       start = revision
       this.#lowestStart = Math.max(this.#lowestStart, revision)
@@ -172,6 +216,7 @@ export class Backlog {
         const item = itemOf(decode(envelope), envelope, envelope, atRevision(revision), order)
         if (item !== undefined) items.push(item)
         bytes += item?.bytes ?? 0
+        // If the items are too large, give up the oldest eighth.
         if (bytes > MAX_BYTES) skipTo(items[items.length >> 3]!.revision)
       }
       finishAt(revision)
@@ -194,7 +239,8 @@ export class Backlog {
   }
 
   #prepend(read: readonly Item[], start: number): void {
-    // Items are dropped in the order of delivery, so some below the start may still be here.
+    // Avoid duplicates. Items are dropped in the order of delivery, which can differ from the order of revisions. So
+    // some items at or below `#start` may still be here.
     const kept = new Set(
       this.#items.filter((item) => item.revision <= this.#start).map((item) => item.revision),
     )
@@ -244,14 +290,14 @@ export class Backlog {
   }
 }
 
-/** The key of a room in the index, or without `room` that of the whole namespace. */
+/** Returns the index key of a room. Without `room`, returns the key for messages to the whole namespace. */
 const indexKey = (namespace: string, room?: string): string =>
   `${namespace.length} ${namespace}${room === undefined ? '' : ` ${room}`}`
 
 const indexKeys = ({ namespace, audience: { rooms } }: Item): string[] =>
   rooms.length === 0 ? [indexKey(namespace)] : rooms.map((room) => indexKey(namespace, room))
 
-/** Undefined for a message that means nothing to a recovering client. */
+/** Makes the item for a message. Returns undefined if the message does not matter to a recovering client. */
 function itemOf(
   message: Message,
   { from, number }: Pick<Envelope, 'from' | 'number'>,

@@ -1,11 +1,18 @@
 /**
- * Encodes what Socket.IO sends as its own parser does: as JSON, with binary data beside it. The store's encoding would refuse
- * class instances, and ignore `toJSON`.
+ * Encodes the messages that Socket.IO servers send each other, and their saved sessions, before they go into the store.
+ *
+ * A client should receive the same data whichever server it is connected to. The store's own encoding would break this,
+ * because it refuses class instances and ignores `toJSON`. So this file does what Socket.IO's parser does: it writes
+ * JSON, and keeps binary data in a list beside the JSON.
  */
 import { randomUUID } from 'node:crypto'
 import { isAnyArrayBuffer } from 'node:util/types'
 
-/** In `json`, the string of `marker` and an index stands for that buffer. The marker is random, so no text of a user matches it. */
+/**
+ * An encoded value. In `json`, each piece of binary data is replaced by a string: `marker`, followed by its index in
+ * `buffers`. The marker is a random UUID, so that no string of a user is mistaken for it. It is empty if there are no
+ * buffers.
+ */
 export type Encoded = { readonly json: string; readonly marker: string; readonly buffers: Uint8Array[] }
 
 type Binary = ArrayBufferLike | ArrayBufferView
@@ -13,7 +20,10 @@ type Binary = ArrayBufferLike | ArrayBufferView
 const isBinary = (value: unknown): value is Binary =>
   typeof value === 'object' && (ArrayBuffer.isView(value) || isAnyArrayBuffer(value))
 
-/** The result shares nothing with `value`. Throws what `JSON.stringify` throws, for a cycle or a bigint. */
+/**
+ * Encodes `value`. Binary data is copied, so later changes to `value` do not affect the result. Throws what
+ * `JSON.stringify` throws, for a cycle or a bigint.
+ */
 export function encode(value: object): Encoded {
   const buffers: Uint8Array[] = []
   let marker = ''
@@ -25,9 +35,11 @@ export function encode(value: object): Encoded {
     marker ||= randomUUID()
     return `${marker}${buffers.push(Buffer.from(bytes)) - 1}`
   }
-  // One copy of each object, by which `JSON.stringify` recognizes a cycle.
+  // Reuse the copy of an object. `JSON.stringify` detects a cycle by meeting the same object again, so it would miss
+  // the cycle if it got a new copy each time.
   const copies = new Map<object, object>()
-  // The replacer gets the result of `toJSON`, which for a Buffer is an array of numbers. So a Buffer is replaced in its parent.
+  // The replacer sees a value only after its `toJSON`, which turns a Buffer into a list of numbers. So binary data is
+  // replaced one level earlier, in a copy of the object or array that contains it.
   const json = JSON.stringify(value, (_name, item: unknown) => {
     if (typeof item !== 'object' || item === null || isBinary(item)) return replaced(item)
     if (!Object.values(item).some(isBinary)) return item
@@ -42,7 +54,7 @@ export function encode(value: object): Encoded {
   return { json, marker, buffers }
 }
 
-/** Binary data of any type arrives as a Buffer. */
+/** Reverses `encode`. Binary data of any type comes back as a Buffer. */
 export function decode<T>({ json, marker, buffers }: Encoded): T {
   if (buffers.length === 0) return JSON.parse(json) as T
   return JSON.parse(json, (_name, item: unknown) =>
@@ -52,6 +64,6 @@ export function decode<T>({ json, marker, buffers }: Encoded): T {
   ) as T
 }
 
-/** An upper bound of the bytes that its JSON and its buffers take in a value of the store. */
+/** An upper bound of the bytes that the JSON and the buffers of an encoded value take in the store. */
 export const encodedBytes = ({ json, buffers }: Encoded): number =>
   buffers.reduce((sum, { length }) => sum + length + 12, Buffer.byteLength(json))

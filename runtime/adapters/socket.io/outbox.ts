@@ -1,8 +1,19 @@
 /**
- * The writes and messages of one server or emitter. They reach the store in the order of their calls, also before it is open.
+ * Sends the messages and writes of one Socket.IO server to the store, in the order of the calls. Socket.IO's `emit`
+ * does not wait, and may be called before the store is open. So the outbox queues writes until then, and reports
+ * failures instead of throwing them. An emitter, which sends events from a process without a server, has an outbox too.
  *
- * `db.publish` retries a message until its deadline, and commits it once and in order. With recovery, events and commands get a
- * deadline that outlasts an outage. Other messages keep that of the store, because a late request or heartbeat is of no use.
+ * Each message is numbered and encoded, which gives its envelope. An envelope that is too large for one value of the
+ * store is published in parts.
+ *
+ * `db.publish` retries a message until its deadline, and commits it once and in order. If connection state recovery is
+ * on, clients rely on getting every recoverable event and every command (a call that makes sockets join rooms, leave
+ * rooms or disconnect). These messages therefore get a longer deadline, to outlast an outage. Other messages keep the
+ * store's normal deadline, because a late request or heartbeat is of no use.
+ *
+ * If a message on which clients rely fails all the same, that is a loss. The outbox then publishes a loss notice, which
+ * names the rooms that the message was for. The notice tells the other servers to end the sessions of the sockets in
+ * those rooms, so that no client is told that it has recovered everything.
  */
 import { randomBytes } from 'node:crypto'
 import type { Store } from '../../../core/api/store.ts'
@@ -26,15 +37,18 @@ import {
 
 export type Report = (what: string, cause: unknown) => void
 
-/** Bounds of what waits for the store to open. Afterwards the bounds of the store apply. */
+/** Limits on the writes that wait for the store to open. Once it is open, its own limits apply. */
 const MAX_WAITING = 10_000
 const MAX_WAITING_BYTES = 64 * 1024 * 1024
-/** Bound of the split messages in progress. It leaves room for small ones in the 64 MiB of `db.publish`. */
+/**
+ * Limit on the total size of the messages that are being published in parts. `db.publish` accepts 64 MiB in progress,
+ * so this leaves room for small messages.
+ */
 const MAX_SPLIT_BYTES = 48 * 1024 * 1024
 /** The longest time for which `db.publish` retries. */
 const MAX_RETRY_MS = 300_000
 const PART_BYTES = 256 * 1024
-/** The fields of an envelope or a part, besides its content. */
+/** The bytes allowed for the fields of an envelope or a part, in addition to its content. */
 const OVERHEAD_BYTES = 256
 
 /** A message with its number. It has no envelope if it cannot be encoded. */
@@ -59,11 +73,15 @@ type NoticeListener = (notice: Message, sent: NumberedMessage) => void
 
 export class Outbox {
   readonly id = randomBytes(8).toString('hex')
-  /** The store's `limits.valueBytes`, as far as it is known. */
+  /** The store's `limits.valueBytes`. It is a guess until the store's status or a refused message tells the limit. */
   valueBytes = 1024 * 1024
   lastNumber = 0
   #isClosing = false
-  /** The losses by their effect. They are merged separately, so that a burst of events does not widen the audience of a command. */
+  /**
+   * The losses that wait for their notices, by what they end for the affected sockets. Each `Losses` merges the rooms
+   * of its losses. They are kept apart so that a lost command, which closes connections, does not also close those in
+   * the rooms of a burst of refused events.
+   */
   readonly #losses: Record<LossEffect, Losses> = {
     sessions: new Losses((namespace, rooms) => this.#sendNotice(namespace, rooms, 'sessions')),
     connections: new Losses((namespace, rooms) => this.#sendNotice(namespace, rooms, 'connections')),
@@ -73,9 +91,12 @@ export class Outbox {
   readonly #report: Report
   readonly #onNotice: NoticeListener | undefined
   readonly #retries = new AbortController()
-  /** The store with the longer deadline. It is made once, because only messages of the same store share a batch. */
+  /**
+   * A view of the store with the longer deadline. It is made once, because `db.publish` batches only messages that are
+   * sent through the same view.
+   */
   #retrying: Store | undefined
-  /** The store's own deadline. Set with `#retrying`. */
+  /** The store's normal timeout. It is 0 until `#retrying` is set. */
   #timeoutMs = 0
   readonly #writes = new Set<Promise<unknown>>()
   /** Returns the store, or throws why it did not open. Undefined while it is opening. */
@@ -92,7 +113,7 @@ export class Outbox {
     this.#onNotice = onNotice
   }
 
-  /** Later writes go to this store. */
+  /** Sets the store for later writes. If `source` is a promise, the writes wait until it has settled. */
   use(source: StoreSource): void {
     const opened = (store: () => Store): void => {
       this.#store = store
@@ -110,7 +131,10 @@ export class Outbox {
     )
   }
 
-  /** Limits waiting and later messages to the deadline of the store, because the longer one would delay the shutdown. */
+  /**
+   * Prepares for the shutdown, which the longer deadline would delay. Later messages get the store's normal timeout.
+   * Messages that are already being retried are aborted with `reason` when that timeout has passed from now.
+   */
   beginClose(reason: Error): void {
     this.#isClosing = true
     const { clock } = systemPorts
@@ -133,8 +157,9 @@ export class Outbox {
   }
 
   /**
-   * Calls `write` at once if the store is open, so that `db.close()` waits for it. Never rejects: an error is reported with the
-   * text `failure`, and is the result.
+   * Runs `write` with the store. If the store is open, `write` is called synchronously, so that a `db.close()` right
+   * afterwards waits for it. Never rejects: on an error, it reports the error with the text `failure`, and resolves
+   * with the error.
    */
   write(failure: string, write: (db: Store) => Promise<unknown>, bytes = 0): Promise<Error | undefined> {
     const ended = (error?: Error): Error | undefined => {
@@ -159,7 +184,10 @@ export class Outbox {
     return { number, envelope: encoded && { ...encoded, from: this.id, number } }
   }
 
-  /** Publishes on a channel below the prefix. A failure is reported, and passed to `onFailure` after this call. */
+  /**
+   * Publishes a message on the channel whose name is the prefix plus `channel`. A failure is reported, and is also
+   * passed to `onFailure`, but never before `send` has returned.
+   */
   send(message: Message | Answer, channel = 'all', onFailure?: (error: Error) => void): NumberedMessage {
     void this.#startNotices()
     const isNeeded = this.#recoveryMs !== undefined && affectsSessions(message)
@@ -174,10 +202,12 @@ export class Outbox {
         ? Promise.reject(problem)
         : this.#publish(isNeeded ? this.#withRetries(db) : db, this.#prefix + channel, envelope, bytes)
     const result = this.write(`${subject} was not sent to the other servers`, publish, bytes)
-    // The server announces no loss for an event that it cannot encode: Socket.IO's parser refuses it for the local clients, too.
+    // `rooms` is set if a failure needs a loss notice. An event that cannot be encoded needs none, because no client
+    // gets it: Socket.IO's parser refuses it for the local clients too.
     const rooms = isNeeded && envelope !== undefined ? message.data.opts.rooms : undefined
     const { nsp } = message
-    // A socket that lacks a command may be banned, or in a room that it was to leave.
+    // A lost command closes connections. Otherwise a banned client could stay connected, or a socket could stay in a
+    // room that it was told to leave.
     const mustClose = isCommand(message)
     void result.then((error) => {
       if (error === undefined) return
@@ -189,7 +219,10 @@ export class Outbox {
     return sent
   }
 
-  /** Returns the notices in progress. Each message calls it, so it adds no callback to them. */
+  /**
+   * Starts sending the waiting loss notices, and returns the promises of those in progress. It attaches no callback to
+   * these promises, because it runs for every message and the callbacks would pile up.
+   */
   #startNotices(): Promise<void>[] {
     const { sessions, connections } = this.#losses
     return [sessions.announce(), connections.announce()].filter((sending) => sending !== undefined)
@@ -207,9 +240,10 @@ export class Outbox {
     }))
   }
 
-  /** Publishes the notice of a loss. Its failure is not reported, because that of the lost message was. */
+  /** Publishes a loss notice. A failure is not reported, because the failure of the lost message already was. */
   async #sendNotice(namespace: string, rooms: readonly string[], ends: LossEffect): Promise<unknown> {
-    // A closing server makes a single attempt, which would overtake the messages in progress.
+    // A closing server sends the notice with `pubsub.publish`, which would overtake the messages in progress. So wait
+    // for them first.
     if (this.#isClosing) await this.settled()
     const notice = lossNotice(this.id, namespace, rooms, ends)
     const sent = this.prepare(notice)
@@ -243,7 +277,7 @@ export class Outbox {
       if (bytes + OVERHEAD_BYTES <= valueBytes) return await db.publish(channel, envelope)
       return await this.#publishParts(db, channel, envelope, bytes)
     } catch (error) {
-      // The refusal names the store's limit, which is lower than assumed.
+      // If the store refused the size, and its error names a lower limit than we assumed, try again with that limit.
       const limit = ConcordError.is(error) && error.code === 'VALUE_TOO_LARGE' && error.details?.['maxBytes']
       if (typeof limit !== 'number' || limit >= valueBytes) throw error
       this.valueBytes = limit

@@ -1,15 +1,21 @@
 /**
- * Splits an envelope that is too large for one message of the store, and joins it again. The bytes of all parts together are a
- * line of JSON with the marker and the lengths, then the envelope's JSON, then its buffers.
+ * A Socket.IO event may be larger than the largest message that the store accepts. This file splits its envelope (the
+ * encoded message, with its sender and number) into parts, and joins the parts again. `Outbox` splits, and `Link` and
+ * `Backlog` join.
+ *
+ * The bytes of all parts, put together, consist of:
+ * 1. one line of JSON, `[marker, lengths]`, with the envelope's `marker` and the byte lengths of the pieces below;
+ * 2. the envelope's JSON;
+ * 3. the envelope's buffers, one after another.
  */
 import { systemPorts } from '../../system/system-ports.ts'
 import type { Envelope } from './protocol.ts'
 
 /** The largest event or answer. */
 export const MAX_MESSAGE_BYTES = 32 * 1024 * 1024
-/** Bound of the incomplete messages of all senders on one channel. */
+/** Limit on the bytes of incomplete messages that a `PartJoiner` holds, for all senders together. */
 const MAX_HELD_BYTES = 8 * MAX_MESSAGE_BYTES
-/** A sender whose next part takes longer has died. */
+/** If the next part of a message takes longer than this, its sender is taken to have died. */
 const PART_TIMEOUT_MS = 15_000
 
 /** A whole envelope, or one of its parts. */
@@ -17,7 +23,8 @@ export type Published = Envelope & {
   readonly part?: { readonly index: number; readonly isLast: boolean; readonly bytes: Uint8Array }
 }
 
-// COMPAT(wire, 37fcb066): such a server decodes every envelope, and ignores this message.
+// COMPAT(wire, 37fcb066): a server of that build does not know parts, and decodes everything as a whole envelope. With
+// these fields, a part decodes to a message of an unknown type, which that server ignores.
 const IGNORED = { json: '{"type":"part","nsp":""}', marker: '', buffers: [] }
 
 export function split({ from, number, json, marker, buffers }: Envelope, partBytes: number): Published[] {
@@ -46,13 +53,19 @@ interface Incomplete {
   lastMs: number
 }
 
-/** Joins the parts on one channel. A sender publishes nothing between the parts of a message. */
+/**
+ * Joins the parts that arrive on one channel. A sender publishes nothing else between the parts of a message, so each
+ * sender has at most one incomplete message. `#bytes` is the sum of the `bytes` in `#incomplete`.
+ */
 export class PartJoiner {
   /** By sender. */
   readonly #incomplete = new Map<string, Incomplete>()
   #bytes = 0
 
-  /** Undefined if more parts follow, and `lost` for the last part of a message that lacks an earlier one. */
+  /**
+   * Takes the next thing that was published on the channel. Returns the envelope once it is complete, and undefined
+   * while more parts are to come. Returns `lost` at the last part if an earlier part is missing or was discarded.
+   */
   add(published: Published): Envelope | 'lost' | undefined {
     const { from, number, part } = published
     const earlier = this.#take(from)
@@ -72,8 +85,10 @@ export class PartJoiner {
   }
 
   /**
-   * Frees the parts of senders that have died.
-   * @param caughtUpMs all that was published before this time has been added, so an outage of the receiver frees nothing.
+   * Discards the incomplete messages of senders that have died.
+   *
+   * @param caughtUpMs everything that was published before this time has been passed to `add`. Silence is measured up
+   * to this time instead of the present, so that an outage of the receiver does not make the senders look dead.
    */
   expire(caughtUpMs: number): void {
     for (const [from, { lastMs }] of this.#incomplete)

@@ -1,16 +1,29 @@
 /**
- * What Socket.IO servers tell each other. A server ignores a message whose type it does not know. Below the prefix:
+ * The messages that Socket.IO servers send each other through the store. A server ignores a message whose type it does
+ * not know.
  *
- *   channel `all`        events, requests and heartbeats, for every server
- *   channel `to/ID`      the answers for one server
- *   key `servers/ID`     exists while the server is expected to answer (roster.ts)
- *   key `started/ID`     exists until the server closes, so it outlasts an outage
+ * An event goes to clients. A command makes sockets join rooms, leave rooms or disconnect. A request, such as
+ * `fetchSockets`, expects an answer from every other server. Heartbeats and farewells tell which servers are running.
+ *
+ * "Recovery" is Socket.IO's connection state recovery: a client that reconnects gets back its session (its id, rooms
+ * and data) and the events that it has missed. A revision is a place in the store's order of writes, which includes
+ * published messages.
+ *
+ * The servers use these channels and keys. Each name begins with the adapter's prefix, and ID is the id of a server.
+ *
+ *   channel `all`        carries every message except answers, and every server reads it
+ *   channel `to/ID`      carries the answers for one server
+ *   key `servers/ID`     exists while the server is expected to answer requests (roster.ts)
+ *   key `started/ID`     has a long TTL, so it survives an outage; the server deletes it when it closes
  *   key `recent/ID`      with recovery: exists while the server's sessions can be recovered
- *   key `sessions/HASH`  with recovery: the rooms and data of a socket (sessions.ts)
+ *   key `sessions/HASH`  with recovery: holds the rooms and data of a socket (sessions.ts)
  */
 import type { Encoded } from './encoding.ts'
 
-/** The numbers of Socket.IO's `MessageType`, repeated because an emitter runs without that package. */
+/**
+ * The numbers of Socket.IO's `MessageType`. They are repeated here because `createEmitter` must work without any
+ * Socket.IO package.
+ */
 export const Type = {
   BROADCAST: 3,
   JOIN: 4,
@@ -36,7 +49,7 @@ export interface Packet {
   readonly data: unknown[]
 }
 
-/** The sockets that are in one of `rooms`, or all if that is empty, and in none of `except`. */
+/** The sockets that a message is for: those in one of `rooms` (all sockets if it is empty), and in none of `except`. */
 export interface Audience {
   readonly rooms: readonly string[]
   readonly except: readonly string[]
@@ -65,12 +78,18 @@ export type Command = MessageOf<
 >
 
 /**
- * Says that the sender has given up an event or command for this audience (losses.ts).
- * COMPAT(wire, 610fec7c): it is a command to leave no rooms, so such a server does not recover the sessions that have missed it.
+ * Says that the sender could not publish an event or a command for this audience, and has given up (losses.ts).
+ *
+ * COMPAT(wire, 610fec7c): a server of that build does not know loss notices. So the notice has the form of a command to
+ * leave an empty list of rooms. That command changes nothing, but the server refuses to recover a session that has
+ * missed a command.
  */
 export type LossNotice = Command & { readonly isLoss: true; readonly ends: LossEffect }
 
-/** What a loss ends for the sockets that lack the message: only their sessions, or their connections too. */
+/**
+ * What happens to the sockets that lack a lost message. With `sessions`, they stay connected but can no longer be
+ * recovered. With `connections`, their connections are closed too.
+ */
 export type LossEffect = 'sessions' | 'connections'
 
 /** The `nsp` of a `LossNotice` for every namespace. */
@@ -89,7 +108,7 @@ export type Answer = { readonly absent?: true } & (
   | MessageOf<'failure', { readonly reason: string }>
 )
 
-/** Says that a client is recovering its session on the sender. */
+/** Says that a client is recovering its session on the sender. A server that still has the socket `sid` closes it. */
 export interface Takeover {
   readonly type: 'takeover'
   readonly nsp: string
@@ -101,9 +120,9 @@ export interface Heartbeat {
   readonly nsp: ''
   /** The sender answers the requests after this revision. */
   readonly since: number
-  /** After so long without a heartbeat, it counts as dead. */
+  /** The sender counts as dead after this long without another heartbeat. */
   readonly ttlMs: number
-  /** It asks all others for a heartbeat now. */
+  /** If true, all other servers reply with a heartbeat at once. */
   readonly isRollCall: boolean
 }
 
@@ -116,7 +135,7 @@ interface Farewell {
 /** What the channel `all` carries. */
 export type Message = Request | Command | Takeover | Heartbeat | Farewell
 
-/** What is published. `number` rises with each message of the server or emitter `from`. */
+/** An encoded message as it is published. `from` is the id of the sender, and `number` counts its messages. */
 export type Envelope = Encoded & { readonly from: string; readonly number: number }
 
 export const isCommand = (message: Message | Answer): message is Command =>
@@ -129,7 +148,7 @@ export const isRecoverable = ({ data: { packet, opts, requestId } }: Broadcast):
   requestId === undefined &&
   opts.flags?.volatile === undefined
 
-/** Whether a session is incomplete without this message. */
+/** Whether this message matters for recovery, because it is a command or a recoverable event. */
 export const affectsSessions = (message: Message | Answer): message is Broadcast | Command =>
   isCommand(message) || (message.type === Type.BROADCAST && isRecoverable(message))
 

@@ -1,11 +1,25 @@
 /**
- * Connection state recovery for one namespace. A client that comes back names the offset of its last event, and its new server
+ * Implements Socket.IO's connection state recovery for one namespace. A client that has lost its connection may come
+ * back to any server. It should get its session back (its socket id, rooms and data), and each event that it has
+ * missed, exactly once. If the server cannot ensure that, the client gets a new session. The adapter calls this class.
+ *
+ * Sessions are saved in the store, and a server's recent events are kept in its backlog. A position says how far a
+ * server has delivered events: up to a revision (a place in the store's order of writes), and up to the number of its
+ * own last message. The number is needed because a server delivers its own events before they have a revision. An
+ * offset is a position as text. It is appended to each recoverable event.
+ *
+ * A returning client sends its last offset. Its new server then:
  * 1. loads the session;
- * 2. publishes a `Takeover`, at which the earlier server drops the socket, and reads the channel up to that message;
- * 3. takes the missed events from its backlog;
- * 4. sends them when the socket has passed the middlewares, with those that came meanwhile. Socket.IO would send them earlier, and
- *    a client whose attempt fails would keep them, and get them twice.
- * If it cannot give the client each event once, the client gets a new session.
+ * 2. publishes a `Takeover`, which makes the old server drop the socket, and reads the channel up to that message;
+ * 3. selects the missed events from its backlog;
+ * 4. sends these events once the socket has passed the middlewares, together with those that arrived meanwhile.
+ *
+ * If the events were handed to Socket.IO, it would send them before the middlewares. A client whose attempt then failed
+ * would keep them, and get them again at its next attempt.
+ *
+ * Commands (calls that make sockets join rooms, leave rooms or disconnect) are not replayed. A client that has missed
+ * one gets a new session. So does a client that has missed a loss notice, which says that a server could not publish a
+ * message.
  */
 import type { Session as RestoredSession } from 'socket.io-adapter'
 import { systemPorts } from '../../system/system-ports.ts'
@@ -28,6 +42,7 @@ export interface Socket {
   disconnect(): unknown
 }
 
+/** A session as this server keeps it in memory, while its socket is connected or is being recovered. */
 interface Tracked extends Session {
   /** Undefined until the socket has connected. */
   socket?: Socket
@@ -37,7 +52,7 @@ interface Tracked extends Session {
   isInterrupted?: true
 }
 
-/** Bounds of one recovery. Beyond them the client gets a new session. */
+/** Limits on the missed events of one client. A client that has missed more gets a new session. */
 const MAX_EVENTS = 10_000
 const MAX_BYTES = 16 * 1024 * 1024
 
@@ -50,7 +65,10 @@ export class Recovery {
   readonly #tracked = new Map<string, Tracked>()
   /** The ids of the sockets whose sessions are about to be saved. */
   readonly #changed = new Set<string>()
-  /** The number of the last message that a client got on an earlier server, by that server and the socket id. */
+  /**
+   * The clients that may be ahead of this server, see `aheadOf`. Maps the id of a server on which they were before, and
+   * then the socket id, to the number of the last message of that server that the client has got past.
+   */
   readonly #ahead = new Map<string, Map<string, number>>()
   #isClosed = false
 
@@ -61,10 +79,14 @@ export class Recovery {
     this.#sessions = new Sessions(link, namespace)
   }
 
-  /** Records the rooms, and returns the events that the socket has yet to receive. `socket` is undefined until it has connected. */
+  /**
+   * Records that a socket has joined rooms. `socket` is undefined while it has not connected yet. The first call with a
+   * recovered `socket` is step 4: it returns the missed events, which the caller sends. Other calls return none.
+   */
   joined(sid: string, rooms: Iterable<string>, socket: Socket | undefined): unknown[][] {
     if (this.#isClosed) {
-      // The client has not been told that it is connected, so it keeps its session for another server.
+      // The namespace has closed, so close the connection. The client has not yet been told that it is connected, so it
+      // keeps its session and can recover it on another server.
       socket?.conn.close()
       return []
     }
@@ -85,7 +107,8 @@ export class Recovery {
     const { replayed } = tracked
     const missed = replayed?.events.splice(0) ?? []
     if (!socket.recovered || replayed?.version === this.#backlog.version) return missed
-    // Without `replayed`, another connection has taken the session, and saves it.
+    // The backlog has changed since `restore`, so select the events that arrived meanwhile. But if `replayed` is
+    // missing, another connection has taken over the session and now saves it. Then this socket is closed.
     if (replayed === undefined) this.forget(sid)
     const events =
       replayed && this.#replay(tracked, withPosition(tracked.seen, replayed.position), () => true)
@@ -97,12 +120,17 @@ export class Recovery {
     if (this.#tracked.get(sid)?.rooms.delete(room) === true) this.#saveSoon(sid)
   }
 
+  /** Records the offset of the latest event that was sent to a socket. */
   sent(sid: string, offset: string): void {
     const tracked = this.#tracked.get(sid)
     if (tracked !== undefined) tracked.offset = offset
   }
 
-  /** The sockets that have this event already: their clients have moved here faster than it has. */
+  /**
+   * Returns the ids of the sockets that must not get this event, because their clients have it already. A server
+   * delivers its own events before it has published them. So a client can get an event on server A, and move to server
+   * B before the event arrives there.
+   */
   aheadOf({ from, number }: Envelope): Iterable<string> {
     const sockets = this.#ahead.get(from)
     if (sockets === undefined) return []
@@ -111,7 +139,7 @@ export class Recovery {
     return sockets.keys()
   }
 
-  /** Saves the session of a socket that has lost its connection, and may come back. `ended` follows. */
+  /** Saves the session of a socket that has lost its connection and may come back. The adapter calls `ended` next. */
   disconnected(sid: string): void {
     const tracked = this.#tracked.get(sid)
     if (tracked?.isInterrupted) return
@@ -125,11 +153,15 @@ export class Recovery {
     this.forget(sid)
     if (socket === undefined) return
     this.#sessions.delete(socket.pid)
-    // When Socket.IO cleans up an abandoned attempt to recover, it also removes the connected socket that has the same id.
+    // A socket that is still connected afterwards was removed by mistake, so close it. When Socket.IO cleans up an
+    // abandoned attempt to recover, it also removes the connected socket that has the same id.
     void Promise.resolve().then(() => socket.connected && socket.conn.close())
   }
 
-  /** Stops saving sessions. The namespace gets no more messages, so a later position would skip some. */
+  /**
+   * Stops saving sessions. A closed namespace gets no more messages, but the position of the server may move on. A
+   * session that was saved with a later position would skip the messages in between when it is recovered.
+   */
   close(): void {
     this.#isClosed = true
     this.#tracked.clear()
@@ -144,12 +176,16 @@ export class Recovery {
     this.#tracked.delete(sid)
   }
 
-  /** Ends the session of a connected socket that lacks a message. */
+  /**
+   * Ends the session of a connected socket for which a message was lost, so that its client cannot recover it. If
+   * `ends` is `connections`, it closes the connection too.
+   */
   missed(sid: string, ends: LossEffect): void {
     const tracked = this.#tracked.get(sid)
     if (tracked?.socket === undefined) return
     if (ends === 'connections') return interrupt(tracked)
-    // Deleted now, because later events take the client's offset past the notice, and this server may be killed.
+    // Delete the saved session now, because this server may be killed before the socket disconnects. Later events move
+    // the client's offset past the loss notice, so another server would not see that the client lacks a message.
     if (!tracked.isInterrupted) this.#sessions.delete(tracked.socket.pid)
     tracked.isInterrupted = true
   }
@@ -160,8 +196,11 @@ export class Recovery {
   }
 
   /**
-   * Loads a session, takes it over and selects its missed events. Undefined if the session has ended, or if the client would miss an event.
-   * @param dropSocket closes the client's earlier socket, if this server still has it.
+   * Does steps 1 to 3: loads a session, takes it over and selects its missed events. Returns undefined if the session
+   * has ended, or if the client would miss an event.
+   *
+   * @param pid the private id of the session, which the client has sent.
+   * @param dropSocket closes the client's old socket, if this server still has it.
    */
   async restore(
     pid: string,
@@ -176,7 +215,8 @@ export class Recovery {
     if (loaded === undefined) return undefined
     const { sid, data, rooms, savedAt } = loaded
     let seen = withPosition(loaded.seen, position)
-    // The client has the last event before the save, so it has missed none until then, however long it was idle.
+    // If the client has the last event that was sent to it before the session was saved, it has missed nothing up to
+    // that save. So a client that got no events for a long time can still recover.
     if (offset === loaded.offset) seen = withPosition(seen, savedAt)
     const { position: returnedAt } = link
     const arrival = loaded.arrival.server === link.id ? loaded.arrival : returnedAt
@@ -194,9 +234,11 @@ export class Recovery {
       if (isOwner()) await this.#backlog.extend(db, seen[0]!.revision)
       // Another connection of the client may have taken the session meanwhile.
       if (!isOwner()) return undefined
-      // A loss enters the backlog only when its notice is sent.
+      // Refuse while this server has a loss that it has not announced. The loss may concern this client, and it shows
+      // in the backlog only once its notice is being sent.
       if (link.outbox.hasWaitingLosses) return undefined
-      // A local command is only for the clients that are on the server at that time.
+      // A command counts as missed if it came after the session was saved. But a command with the flag `local` is only
+      // for the clients that are on this server at the time, so it counts only if it came after the client returned.
       const isMissed = (command: Item): boolean =>
         !covers(command.audience.flags?.local ? returnedAt : savedAt, command)
       const events = this.#replay(tracked, seen, isMissed)
@@ -212,8 +254,10 @@ export class Recovery {
   }
 
   /**
-   * The arguments of the socket's events after `seen`. Undefined if some are lost or they are too many, or if the socket has missed a
-   * command, because it would keep a room that it was to leave.
+   * Returns the events for the socket that come after the positions in `seen`, each as its arguments plus its offset.
+   *
+   * Returns undefined if some events are lost, or if they exceed the limits. It also does so if the socket has missed a
+   * command, because the socket might otherwise stay in a room that it was told to leave.
    */
   #replay(
     tracked: Tracked,
@@ -270,6 +314,7 @@ function interrupt(tracked: Tracked): void {
   tracked.socket!.conn.close()
 }
 
+/** Whether the item is addressed to a socket with these rooms. A room counts only if it was joined before the item. */
 function isFor(rooms: Session['rooms'], item: Item): boolean {
   const wasIn = (room: string): boolean => rooms.has(room) && !covers(rooms.get(room)!, item)
   const { audience } = item

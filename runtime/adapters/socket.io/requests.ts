@@ -1,13 +1,21 @@
 /**
- * The requests of one server, and their answers by server. A request is complete when each server that had subscribed before its
- * revision has answered or has closed. Socket.IO's own adapters only count answers, so one server can stand in for another.
+ * Some Socket.IO calls need an answer from every other server: `fetchSockets`, and `serverSideEmit` or a broadcast with
+ * acknowledgements. This file tracks these requests for one server, and decides when each is complete. The adapter
+ * calls `ask`. The link, which connects the server to the others, passes in the answers.
+ *
+ * Socket.IO's own adapters only count the answers. If a server starts while a request is open, its answer can then be
+ * taken for the missing answer of another server. So this file records which servers have answered.
+ *
+ * The servers that must answer are those that had subscribed before the request was published. A request is complete
+ * when each of them has answered or has closed. For a broadcast, a server first answers with the number of its
+ * recipients, and then forwards each client's acknowledgement. The request waits for these acknowledgements too.
  */
 import { CallsInProgress } from '../../../core/base/calls-in-progress.ts'
 import { systemPorts } from '../../system/system-ports.ts'
 import { type Answer, type Request, Type } from './protocol.ts'
 import type { Servers } from './roster.ts'
 
-/** What requests need of their link. */
+/** What `Requests` needs from the link. */
 export interface RequestPort {
   readonly store: Promise<unknown>
   /** Sends the request. Resolves with the servers that get it. */
@@ -22,7 +30,7 @@ interface Pending {
   readonly finished: Set<string>
   /** The servers that must answer. Undefined until they are known. */
   expected: string[] | undefined
-  /** The acknowledgements of clients that servers have announced, less those that have arrived. */
+  /** How many acknowledgements of clients the servers have announced, minus how many have arrived. */
   pendingAcks: number
   readonly onAnswer: (answer: Answer) => void
   readonly end: (error?: Error) => void
@@ -36,7 +44,10 @@ export class Requests {
   readonly #link: RequestPort
   /** By request id. */
   readonly #pending = new Map<string, Pending>()
-  /** The default timeout of `fetchSockets`. It outlasts a killed server's heartbeat, because a rejection crashes Socket.IO's admin UI. */
+  /**
+   * The default timeout of `fetchSockets`. Up to `MAX_FETCH_TIMEOUT_MS`, it is long enough for a killed server to be
+   * dropped from the request. The call then succeeds, which matters because a rejection crashes Socket.IO's admin UI.
+   */
   readonly #fetchTimeoutMs: number
   readonly #calls = new CallsInProgress()
   #lastId = 0
@@ -47,7 +58,10 @@ export class Requests {
     this.#link = link
   }
 
-  /** Resolves when `onAnswer` has got all answers. The timeout begins once the store is open. */
+  /**
+   * Sends a request, and passes each answer to `onAnswer`. Resolves when the request is complete. The timeout begins
+   * once the store is open.
+   */
   ask(request: Request, timeoutMs: number | undefined, onAnswer: Pending['onAnswer']): Promise<void> {
     const { clock } = systemPorts
     const requestId = String(++this.#lastId)
@@ -104,7 +118,8 @@ export class Requests {
     if (answer.type === Type.CLIENT_COUNT) pending.pendingAcks += answer.data.clientCount
     if (answer.type !== Type.CLIENT_ANSWER) pending.finished.add(answer.uid)
     else if (pending.finished.has(answer.uid)) pending.pendingAcks--
-    // The server's count was lost, so its acknowledgements would pass for those of another.
+    // This acknowledgement comes from a server whose count of clients was lost. Ignore it, because it would be counted
+    // in place of an acknowledgement that another server has announced.
     else return
     if (answer.absent !== true) pending.onAnswer(answer)
     endIfComplete(pending)
@@ -121,7 +136,10 @@ export class Requests {
     }
   }
 
-  /** Stops waiting for a server that has closed. Acknowledgements that it has announced are still awaited, as after a disconnect. */
+  /**
+   * Stops waiting for the answer of a server that has closed. If it has announced acknowledgements, the request still
+   * waits for them, just as it does when a client disconnects before it acknowledges.
+   */
   left(server: string): void {
     for (const pending of this.#pending.values()) {
       pending.finished.add(server)

@@ -1,10 +1,20 @@
 /**
- * Which other servers are running. Each announces itself twice, and either is enough:
- * - by a key, which tells a server that has just started;
- * - by heartbeat messages, which pass in a full store, and are remembered when an outage or a restore has removed the keys.
+ * Knows which other Socket.IO servers are running, so that a request such as `fetchSockets` waits for the right
+ * answers. Each server has one roster, which belongs to its `Link`.
  *
- * A server may not know all others if it starts in a full store, or finds a key `started/ID` without its `servers/ID`, or has had
- * a gap in which keys can have expired. It then makes a roll call, and its requests stay open until the others have had time to reply.
+ * A server shows that it is running in two ways, and either is enough:
+ * - It keeps renewing the key `servers/ID`, which has a short TTL. A server that has just started can list these keys,
+ *   without waiting for anything.
+ * - It publishes heartbeat messages. These get through even when the store is too full for new keys. The roster also
+ *   remembers them when an outage or a restore has removed the keys.
+ *
+ * Both can fail together, so a roster may be incomplete in these cases:
+ * - This server has started while the store was full.
+ * - It finds the long-lived key `started/ID` of a server whose key `servers/ID` has expired.
+ * - It has been out of touch with the store for so long that keys may have expired.
+ *
+ * The server then makes a roll call: it asks all others to send a heartbeat at once. Its requests stay open until the
+ * others have had time to reply.
  */
 import type { Store } from '../../../core/api/store.ts'
 import { sleep } from '../../../core/base/time.ts'
@@ -12,10 +22,16 @@ import { systemPorts } from '../../system/system-ports.ts'
 import { listEntries, listKeys } from '../listing.ts'
 import type { Heartbeat } from './protocol.ts'
 
-/** By the id of a server, the revision after which it answers requests. */
+/**
+ * Maps the id of a server to a revision (a place in the store's order of writes). The server answers the requests that
+ * are published after that revision.
+ */
 export type Servers = Map<string, number>
 
-/** The time for replies to a roll call, unless a heartbeat lasts less. It includes their reconnecting after an outage. */
+/**
+ * How long requests wait for the replies to a roll call, unless `#ttlMs` is shorter. It includes time for the other
+ * servers to reconnect after an outage.
+ */
 const ROLL_CALL_MS = 2000
 
 const { clock } = systemPorts
@@ -24,13 +40,15 @@ export class Roster {
   readonly #id: string
   readonly #prefix: string
   readonly #ttlMs: number
+  /** The last heartbeat of each other server, by its id. */
   readonly #heard = new Map<string, Heartbeat & { heardMs: number }>()
   #listing: Promise<Servers> | undefined
+  /** When `caughtUp` was last called. */
   #caughtUpMs: number | undefined
   #isInDoubt = false
   #rollCallEndMs = 0
 
-  /** @param ttlMs how long a heartbeat of this server lasts. */
+  /** @param ttlMs for how long this server counts as running after each of its heartbeats. */
   constructor(id: string, prefix: string, ttlMs: number) {
     this.#id = id
     this.#prefix = prefix
@@ -51,8 +69,14 @@ export class Roster {
   }
 
   /**
-   * Forgets the servers that have been silent for too long. Silence counts only while this server has heard itself.
-   * @param sentMs when it sent the message that it has just received back.
+   * Forgets the servers that have been silent for too long. The link calls it when a message of this server, such as a
+   * heartbeat, comes back from the store. At that point, all earlier heartbeats of the others have arrived too.
+   *
+   * If the previous call was more than half of `#ttlMs` ago, this server was out of touch, and the silence of the
+   * others proves nothing. Their time then starts anew, and a roll call is made. If it was more than `#ttlMs` ago, keys
+   * may have expired, so requests also wait for the replies.
+   *
+   * @param sentMs when this server sent the message that has just come back.
    * @returns whether to make a roll call.
    */
   caughtUp(sentMs: number): boolean {
@@ -79,12 +103,15 @@ export class Roster {
     return new Map(Array.from(this.#heard, ([server, { since }]) => [server, since]))
   }
 
-  /** The other servers that have a key. The requests of one tick share a listing. */
+  /** Lists the other servers that have a key `servers/ID`. Calls in the same tick share one listing. */
   byKey(store: Promise<Store>): Promise<Servers> {
     return (this.#listing ??= store.finally(() => (this.#listing = undefined)).then((db) => this.#list(db)))
   }
 
-  /** The keys `started/ID` of servers that have stopped renewing without closing: they were killed, or the store was down. */
+  /**
+   * Returns the keys `started/ID` of the other servers that have no key `servers/ID`. These servers have stopped
+   * renewing their keys without closing: they were killed, or the store was down.
+   */
   async lapsedKeys(db: Store): Promise<string[]> {
     const prefix = `${this.#prefix}started/`
     const [started, running] = await Promise.all([listKeys(db, prefix), this.#list(db)])
@@ -94,7 +121,7 @@ export class Roster {
   async #list(db: Store): Promise<Servers> {
     const servers: Servers = new Map()
     const prefix = `${this.#prefix}servers/`
-    // A server subscribes before it creates its key.
+    // A server subscribes before it creates its key, so it gets every request after the `createRevision` of that key.
     for await (const { key, createRevision } of listEntries(db, { prefix, consistency: 'leader' }))
       servers.set(key.slice(prefix.length), createRevision)
     servers.delete(this.#id)
