@@ -1,16 +1,21 @@
 /**
- * The verbs of the `concord` command other than those of plugins, with their arguments and flags. Only this is loaded to parse a
- * command line; what a verb does is imported when it is run.
+ * Declares the built-in verbs of the `concord` command to commander, with their arguments, flags and help texts. A verb
+ * is a subcommand, such as `put` in `concord put KEY VALUE`. Plugins add their own verbs elsewhere. `createProgram` in
+ * program.ts calls this file, and declares the flags that all verbs share.
+ *
+ * The code that does a verb's work is its action. Each action is imported only when its verb runs, so that parsing a
+ * command line does not load the code of all verbs.
  */
 import { type Command, Option } from 'commander'
 import type { Cli } from './cli.ts'
 import { COMMAND } from './failure.ts'
 
-/** Exit code of a verb; undefined is 0. */
+/** The exit code that an action returns. Returning nothing means 0. */
 export type Outcome = number | void
+/** Does the work of a verb. `given` is the arguments of the verb, followed by an object with its own flags. */
 export type Action = (cli: Cli, ...given: never[]) => Promise<Outcome>
 
-/** Makes the handler of a verb from its action, which is imported when the verb is run. */
+/** Takes a function that imports an action, and returns the handler that commander calls to run the verb. */
 type Run = (load: () => Promise<Action>) => (...given: unknown[]) => Promise<void>
 
 const TXN = `

@@ -1,6 +1,14 @@
 /**
- * One run of the command: its global flags, its input and its output. Data goes to stdout, everything else to
- * stderr. Flags win over environment variables, variables over the config.
+ * Makes all verbs (subcommands) of the `concord` command treat flags, input and output in the same way. A verb gets a
+ * `Cli` object. Through it, the verb reads the global flags (those that every verb accepts), reads stdin and the access
+ * token, prints its results, and asks for confirmation.
+ *
+ * Most global flags have an environment variable, such as `CONCORD_TIMEOUT` for `--timeout`. A flag wins over its
+ * variable, and the variable wins over the config.
+ *
+ * Data goes to stdout and everything else to stderr, so that the output can be piped. The output format is `table` on a
+ * terminal and `json` elsewhere, unless the user chooses one. Control characters are escaped for a terminal, which
+ * would otherwise obey the escape sequences in a stored value.
  */
 import { once } from 'node:events'
 import { escapeLine, escapeText } from '../../core/base/control-characters.ts'
@@ -19,7 +27,10 @@ const OUTPUTS: readonly string[] = ['table', 'json', 'jsonl'] satisfies Output[]
 const LEVELS: readonly string[] = ['leader', 'strong', 'eventual'] satisfies Consistency[]
 const MAX_INPUT_BYTES = 64 * 1024 * 1024
 
-/** The flags that select the node or the config, and the caller's token, for a suggested next command. */
+/**
+ * Returns the flags that select the node, the config and the token file, as text for a shell. When a message suggests a
+ * command to run next, it appends this text so that the command reaches the same node.
+ */
 export function targetFlagsOf({ data, endpoint, cacert, config, env, tokenFile }: GlobalFlags): string {
   const at = { data, endpoint: endpoint?.join(','), cacert, config, env, 'token-file': tokenFile }
   const given = Object.entries(at)
@@ -27,8 +38,9 @@ export function targetFlagsOf({ data, endpoint, cacert, config, env, tokenFile }
 }
 
 /**
- * The same flags as environment variables, for a child process: a `concord` that it calls reaches the same node. An
- * empty value hides an inherited variable that would take precedence.
+ * Returns the flags of `targetFlagsOf` as environment variables for a child process. If the child runs `concord`, it
+ * then reaches the same node. Some variables are set to an empty value, which counts as unset. For example, an
+ * inherited `CONCORD_TOKEN` would otherwise win over `CONCORD_TOKEN_FILE`.
  */
 function environmentOf({
   data,
@@ -78,12 +90,13 @@ export class Cli {
   readonly yes: boolean
   readonly timeoutMs: number | undefined
   readonly consistency: Consistency | undefined
-  /** Whether `--consistency` was given, and not only its variable. */
+  /** Whether `--consistency` was on the command line. `CONCORD_CONSISTENCY` does not count. */
   readonly isConsistencyTyped: boolean
   readonly data: string | undefined
-  /** URLs of nodes; undefined: the node is found by its data directory. */
+  /** The URLs of the nodes to connect to. If undefined, the node is found through its data directory. */
   readonly endpoints: readonly string[] | undefined
   readonly config: string | undefined
+  /** The value of `--env` or its variable, such as production. It selects a section of the config. */
   readonly mode: string | undefined
   readonly color: boolean
   readonly #flags: GlobalFlags
@@ -125,22 +138,22 @@ export class Cli {
 
   // ------------------------------------------------------------------------------------ out
 
-  /** Data: unchanged for a pipe or a file, with control characters escaped for a terminal. */
+  /** Writes data to stdout. A pipe or a file gets it unchanged. For a terminal, control characters are escaped. */
   write(data: string | Uint8Array): void {
     process.stdout.write(forStdout(data))
   }
 
-  /** Like `write`, for data of any length: waits for a slow reader. exit.ts handles errors. */
+  /** Like `write`, but waits for a slow reader, so it suits output of any length. exit.ts handles errors of stdout. */
   async text(text: string): Promise<void> {
     if (!process.stdout.write(forStdout(text))) await once(process.stdout, 'drain').catch(() => undefined)
   }
 
-  /** Text for people, or JSON. Control characters other than line feeds and tabs are escaped. */
+  /** Prints text and a line feed to stdout. Control characters other than line feeds and tabs are escaped. */
   line(text: string): void {
     process.stdout.write(`${escapeText(text)}\n`)
   }
 
-  /** A message on stderr; not printed under `--quiet`. */
+  /** Prints a message to stderr, unless `--quiet` was given. */
   hint(text: string): void {
     if (!this.quiet) process.stderr.write(`${escapeText(text)}\n`)
   }
@@ -150,19 +163,19 @@ export class Cli {
     if (!this.quiet && process.stderr.isTTY) process.stderr.write(`\r\u001b[K${escapeLine(text)}`)
   }
 
-  /** One document. Indented on a terminal. */
+  /** Prints a value as one JSON document. It is indented on a terminal, unless the format is `jsonl`. */
   json(value: unknown): void {
     const indent = process.stdout.isTTY && this.output !== 'jsonl' ? 2 : undefined
     this.line(JSON.stringify(toJson(value), undefined, indent))
   }
 
-  /** A record or a value: as text on a terminal, else as JSON. */
+  /** Prints a single result: what `text` returns if the format is `table`, and otherwise `value` as JSON. */
   show(value: unknown, text: () => string): void {
     if (this.output === 'table') this.line(text())
     else this.json(value)
   }
 
-  /** One record of a stream, printed as it arrives. */
+  /** Prints one record of a stream, without waiting for the others. */
   record(value: unknown): void {
     if (this.output === 'table') this.line(typeof value === 'string' ? inCell(value) : readable(value))
     else this.json(value)
@@ -180,14 +193,17 @@ export class Cli {
 
   // ------------------------------------------------------------------------------------ in
 
-  /** All of stdin, once. */
+  /** Reads all of stdin. Later calls return the same bytes. */
   stdin(): Promise<Buffer> {
     return (this.#stdin ??= readAll())
   }
 
-  /** The caller's token. Never taken from the arguments: all users of the machine can see those. */
+  /**
+   * Returns the user's access token, from stdin, a file or `CONCORD_TOKEN`. No flag takes the token itself, because all
+   * users of the machine can see the arguments of a process.
+   */
   token(): Promise<string | undefined> {
-    // A command may connect twice, and the file may be a pipe.
+    // Keep the result. A command may connect twice, and the file may be a pipe, which can be read only once.
     return (this.#token ??= this.#readToken())
   }
 
@@ -200,19 +216,26 @@ export class Cli {
     return tokenIn(textIn(await readInput(tokenFile), tokenFile), tokenFile)
   }
 
-  /** For verbs that work on local files. @throws `USAGE` - `--endpoint` was given. */
+  /**
+   * Refuses `--endpoint`, for a verb that works on local files. `next` is what the error suggests instead.
+   *
+   * @throws `USAGE` - `--endpoint` was given.
+   */
   mustBeHere(why = 'this verb works on the files of a node, on its machine', next = '--data DIR'): void {
     if (this.#flags.endpoint === undefined) return
     throw new CliError('USAGE', `--endpoint: ${why}`, next)
   }
 
-  /** PEM text of the authority to trust for https; undefined: those that Node.js trusts. */
+  /** Returns the certificate authority to trust for https, as PEM text. Undefined means the defaults of Node.js. */
   async ca(): Promise<string | undefined> {
     const file = this.#flags.cacert ?? variable('CONCORD_CACERT')
     return file === undefined ? undefined : pemText(await readInput(file))
   }
 
-  /** Before a destructive action: asks on a terminal; elsewhere `--yes` is required. */
+  /**
+   * Asks the user to confirm a destructive action, and throws unless the answer is yes. `--yes` or `CONCORD_YES` skips
+   * the question. Without a terminal, one of these two is required.
+   */
   async confirm(question: string): Promise<void> {
     if (this.yes) return
     const given = variable('CONCORD_YES')
@@ -243,14 +266,18 @@ function forStdout(data: string | Uint8Array): string | Uint8Array {
 /** An empty variable counts as unset: Compose files and shells set a missing one to an empty string. */
 const variable = (name: string): string | undefined => process.env[name] || undefined
 
-/** @throws `USAGE` - the path has shell syntax that nothing expands, and would name another directory. */
+/**
+ * Checks the path of a directory, and returns it unchanged.
+ *
+ * @throws `USAGE` - the path contains shell syntax that no shell has expanded, so it would name the wrong directory.
+ */
 function directoryIn(path: string | undefined, source: string): string | undefined {
   const odd = path === undefined ? undefined : oddPath(path, process.cwd())
   if (odd === undefined) return path
   throw new CliError('USAGE', `${source}: found ${JSON.stringify(path)}: ${odd}`)
 }
 
-/** `--data` wins over `CONCORD_ENDPOINTS`. */
+/** Returns the URLs from `--endpoint` or `CONCORD_ENDPOINTS`. The variable is ignored if `--data` was given. */
 function endpointsOf({ endpoint, data }: GlobalFlags): readonly string[] | undefined {
   if (endpoint !== undefined && data !== undefined) {
     throw new CliError('USAGE', '--endpoint and --data: expected one of them')
@@ -270,7 +297,12 @@ function oneOf(flag: string, found: string, allowed: readonly string[]): string 
   )
 }
 
-/** Checks that a token is a single word. No error message contains its value. @throws `USAGE` */
+/**
+ * Returns the token without surrounding whitespace, after checking that it is a single word. The error describes what
+ * was found but never quotes it, because it may be a secret.
+ *
+ * @throws `USAGE`
+ */
 function tokenIn(given: string, source: string): string {
   const text = given.trim()
   if (/^[\x21-\x7e]+$/.test(text) && !/^(?:["'{[]|[A-Z][A-Z0-9_]*=.)/.test(text)) return text
@@ -290,7 +322,7 @@ function shapeOf(text: string): string {
 
 const TOKEN_ALONE = 'the value of "token" in the output of `token create`, without anything else'
 
-/** `500ms`, `30s`, `5m`, `2h`, `7d`; without a unit: seconds. */
+/** Parses a duration such as `500ms`, `30s`, `5m`, `2h` or `7d` into seconds. A plain number is in seconds. */
 export function seconds(flag: string, text: string): number {
   const found = secondsIn(text)
   if (found !== undefined) return found
@@ -300,7 +332,7 @@ export function seconds(flag: string, text: string): number {
   )
 }
 
-/** A whole number from 0. */
+/** Parses the value of a flag as a whole number, 0 or more. */
 export function whole(flag: string, text: string): number {
   const found = /^\d+$/.test(text) ? Number(text) : Number.NaN
   if (Number.isSafeInteger(found)) return found
