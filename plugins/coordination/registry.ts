@@ -273,13 +273,13 @@ class LiveRegistration implements Registration {
           : checkTouched(await store.serviceInstances.renew({ service, id: this.id, ttl, ...call })),
       renewAtOlderNode: touch,
       onLost: (why) => {
-        if (!hasWaited) this.#log.warn(`an instance of a service is registered again: ${why}`)
+        if (!wasTooSlow) this.#log.warn(`an instance of a service is registered again: ${why}`)
         this.#backoff.reset()
         void this.#registerAgain()
       },
     })
     // A lazy client may wait longer than the TTL for its node, so a slow first write causes no warning.
-    const hasWaited = isFirst && this.#renewal.deadlineMs <= clock.monotonicMs()
+    const wasTooSlow = isFirst && this.#renewal.deadlineMs <= clock.monotonicMs()
   }
 
   async #registerAgain(): Promise<void> {
