@@ -1,6 +1,13 @@
 /**
- * Service discovery. An instance is the key `services/NAME/ID` with a TTL, which its process renews; the list of a service
- * is a mirror of these keys. The id is random, so only one process ever writes a key, and its writes need no guard.
+ * Service discovery, which lets processes find the running instances of a service. This file implements `db.register`
+ * and `db.services`, which run in the caller's process.
+ *
+ * `db.register` writes the key `services/NAME/ID` with a TTL, and keeps renewing that TTL. If the process dies, the key
+ * expires, and the instance disappears. If the key is lost while the process lives, for example during an outage, the
+ * process writes it again. The id is random, so only one process ever writes a given key, and its writes need no
+ * condition.
+ *
+ * `db.services` returns a mirror of the keys of one service: a map in memory that follows their changes.
  */
 import { addAbortListener, removeAbortListener } from '../../core/base/abort-listeners.ts'
 import {
@@ -163,14 +170,17 @@ export async function services(
   return store.mirror({ ...options, ...own })
 }
 
-/** With a slash in a name, one service would list the instances of another. */
+/**
+ * Checks the name of a service, and returns the prefix of its keys. A name must have no slash, because the service `a`
+ * would otherwise list the instances of `a/b`.
+ */
 export function prefixOf(call: string, service: unknown): string {
   const name = checkName(`${call}: service`, service)
   if (name.includes('/')) throw invalidArgument('service', name, 'a name without "/"', { prefix: call })
   return `services/${name}/`
 }
 
-/** Keeps other values that were written below the prefix out of the list. */
+/** The schema for the mirror. It keeps values that are not instances out of the list, if someone wrote any there. */
 const INSTANCE: StandardSchema<ServiceInstance> = {
   '~standard': {
     version: 1,
@@ -196,6 +206,7 @@ interface RegistrationParts {
   readonly signal: AbortSignal | undefined
 }
 
+/** Keeps one instance registered: writes its key, renews the TTL, and writes the key again whenever it is lost. */
 class LiveRegistration implements Registration {
   readonly id: string
   readonly #ctx: MethodContext
@@ -233,6 +244,7 @@ class LiveRegistration implements Registration {
         ...(signal !== undefined && { signal }),
       })
     } catch (error) {
+      // If the outcome is unknown, the key may have been written, so `close` tries to delete it.
       if ((error as ConcordError).outcome === 'unknown') void this.close()
       else this.#stop()
       throw error
@@ -251,6 +263,7 @@ class LiveRegistration implements Registration {
     return this.close()
   }
 
+  /** Writes the instance's key, and starts a new `Renewal` for it. */
   async #put(options: Pick<RegisterOptions, 'timeoutMs' | 'signal'> = {}): Promise<void> {
     const { store, clock } = this.#ctx
     const { service, key, instance, ttl } = this.#parts
@@ -266,7 +279,8 @@ class LiveRegistration implements Registration {
       sent,
       keepAlive: false,
       onRestart: this.#ctx.onRestart,
-      // A client has only the operations that a node has offered to its process.
+      // A client has only the operations that a node has offered to its process, so `serviceInstances` may be missing.
+      // A plain `touch` renews the key too, but does not overtake the client's other writes.
       renew: async (call) =>
         store.serviceInstances === undefined
           ? touch(call)
@@ -278,10 +292,12 @@ class LiveRegistration implements Registration {
         void this.#registerAgain()
       },
     })
-    // A lazy client may wait longer than the TTL for its node, so a slow first write causes no warning.
+    // A client that connects on its first call may wait longer than the TTL for its node. The key then counts as lost
+    // as soon as the first write is confirmed. `onLost` registers it again, but logs no warning for that.
     const wasTooSlow = isFirst && this.#renewal.deadlineMs <= clock.monotonicMs()
   }
 
+  /** Writes the key again after a loss. Retries with growing pauses until that succeeds or the registration stops. */
   async #registerAgain(): Promise<void> {
     const { clock, entropy } = this.#ctx
     try {
@@ -289,7 +305,7 @@ class LiveRegistration implements Registration {
       this.#failureLines.reset()
       if (!this.#isStopped) this.#log.info('the instance is listed again')
     } catch (error) {
-      // After the signal of `db.with` has aborted, no call can succeed.
+      // The store came from `db.with({ signal })`, and that signal has aborted. No later attempt could succeed.
       if (error instanceof AbortError) this.#stop()
       if (this.#isStopped) return
       const count = this.#failureLines.add()
@@ -311,6 +327,7 @@ class LiveRegistration implements Registration {
 
   readonly #onAbort = (): void => void this.close()
 
+  /** Ends the renewals and retries, without deleting the key. */
   readonly #stop = (): void => {
     this.#isStopped = true
     this.#renewal?.stop()

@@ -1,6 +1,14 @@
 /**
- * Keeps a key with a TTL alive, and tells by the caller's own clock when it may have expired. The TTL begins when the
- * leader stamps a write, which is after the write was sent: counting from the sending errs on the safe side.
+ * Keeps a key with a TTL alive, and tells its owner when the key may have expired. The callers of locks, the running
+ * jobs of schedules and the registered instances of services each use a `Renewal`, in their own process.
+ *
+ * An owner that is cut off from the cluster cannot ask whether its key still exists. Yet it has to stop its work before
+ * the key expires and another process takes over. So `Renewal` keeps a deadline by the process's own clock. With a TTL
+ * of 10 s, it sends a renewal after 3.3 s, and repeats it after temporary errors. If none is confirmed by 9 s, or if
+ * one is refused for good, the key counts as lost and `onLost` is called.
+ *
+ * These times count from the moment when the last confirmed write was sent. The real TTL begins later, when the leader
+ * puts its time on that write, so the deadline errs on the safe side.
  */
 import {
   Backoff,
@@ -11,21 +19,31 @@ import {
   type Timer,
 } from '../../core/plugin.ts'
 
+/** The fraction of the TTL after which a renewal is sent. */
 const RENEW_AT = 1 / 3
-/** The rest of the TTL is the margin for clock drift, and the holder's time to stop. */
+/**
+ * The fraction of the TTL after which the key counts as lost. The rest is a margin for clock drift, and gives the owner
+ * time to stop.
+ */
 const GIVE_UP_AT = 0.9
-/** How long a renewal may take when only the wall clock says that the TTL has ended. */
+/** If the deadline has passed by the wall clock but not by the monotonic clock, a renewal gets at most this long. */
 const WALL_GRACE_MS = 1000
+/** The timeout of the first attempt at a renewal, for TTLs from 3 to 10 s. See `#timeoutMs`. */
 const FIRST_ATTEMPT_MS = 1000
 /**
- * Failures that end when a node has restarted or taken over. All other temporary errors are marked as retryable, or have
- * an unknown outcome.
+ * The codes of failures that end once a node has restarted or another has taken over. Other temporary errors need no
+ * list, because they are marked as retryable or have an unknown outcome.
  */
 const TRANSIENT: ReadonlySet<string> = new Set(['TIMEOUT', 'STOPPED'])
-/** How a client, and a node that it has reached later, report that the node's version lacks an operation. */
+/**
+ * The codes which mean that the node's version lacks an operation. The error comes from the client itself, or from a
+ * node that the client has reached later.
+ */
 const LACKS_OPERATION: ReadonlySet<string> = new Set(['UNSUPPORTED', 'PLUGIN_NOT_ENABLED'])
 
-/** A moment on both clocks: the monotonic one stands still while the machine sleeps. */
+/**
+ * A moment on both clocks. The wall clock is needed because the monotonic one stands still while the machine sleeps.
+ */
 export interface Stamp {
   readonly monotonicMs: number
   readonly wallMs: number
@@ -47,13 +65,22 @@ export interface RenewalParts {
   readonly sent: Stamp
   /** Whether the timers keep the process alive. */
   readonly keepAlive: boolean
-  /** Sets the TTL again, by an operation that passes the other calls of its client; rejects if it has not. */
+  /**
+   * Restarts the TTL, and rejects if it could not. It should call an operation of the plugin that overtakes the
+   * client's other waiting calls, so that a busy client does not lose its key.
+   */
   readonly renew: Renew
-  /** The same by calls of the store, for a node whose version lacks that operation. */
+  /** Replaces `renew` if the node's version lacks that operation. It uses only plain calls of the store. */
   readonly renewAtOlderNode?: Renew | undefined
-  /** After a restart the store may lack renewals that it has confirmed, so the key counts as lost. */
+  /**
+   * Reports that the node in this process restarts after a failure. The key then counts as lost, because the store may
+   * come back without renewals that it had confirmed.
+   */
   readonly onRestart?: MethodContext['onRestart'] | undefined
-  /** Called at most once, and not while the renewals are stopped. `cause` is the error of the last renewal, if it failed. */
+  /**
+   * Reports that the key counts as lost. It is called at most once, and not while the renewals are stopped. `cause` is
+   * the error of the last renewal, if that has failed.
+   */
   readonly onLost: (why: string, cause: unknown) => void
 }
 
@@ -62,10 +89,12 @@ export class Renewal {
   readonly #ttlMs: number
   readonly #backoff: Backoff
   readonly #startedMs: number
+  /** When the last confirmed write was sent. The deadline and the next renewal are counted from here. */
   #confirmed: Stamp
   #deadlineMs = 0
   #deadlineTimer: Timer
   #renewTimer: Timer
+  /** The error of the latest failed attempt. A confirmed renewal clears it. */
   #lastError: unknown
   #isStopped = false
   #hasOlderNode = false
@@ -80,17 +109,20 @@ export class Renewal {
     this.resume()
   }
 
-  /** Until when the key certainly has not expired, on the monotonic clock. */
+  /** The time on the monotonic clock until which the owner may rely on the key not having expired. */
   get deadlineMs(): number {
     return this.#deadlineMs
   }
 
-  /** Reports the loss now if the deadline has passed: after a pause, other callbacks may run before the timer. */
+  /**
+   * Reports the loss now if the deadline has passed. Call it before relying on the key: after a pause of the process,
+   * other callbacks may run before the timer that would report the loss.
+   */
   check(): void {
     if (!this.#isStopped && this.#parts.clock.monotonicMs() >= this.#deadlineMs) this.#expire()
   }
 
-  /** A renewal in progress is ignored from now on. */
+  /** Stops renewing. The result of a renewal that is in progress is ignored, unless `resume` is called first. */
   stop(): void {
     this.#isStopped = true
     this.#stopListening?.()
@@ -99,7 +131,7 @@ export class Renewal {
     this.#parts.clock.cancel(this.#renewTimer)
   }
 
-  /** Continues after `stop`, from the last renewal that was confirmed. Not after a loss. */
+  /** Continues after `stop`, counting from the last confirmed renewal. Must not be called after `onLost`. */
   resume(): void {
     this.#isStopped = false
     this.#stopListening ??= this.#parts.onRestart?.((cause) => {
@@ -114,14 +146,14 @@ export class Renewal {
     this.#confirmed = sent
     this.#lastError = undefined
     this.#backoff.reset()
-    // The deadline gets its timer when the renewal begins, which most locks never reach.
+    // Set no timer for the deadline yet. `#renew` sets it, and most locks are released before their first renewal.
     this.#deadlineMs = sent.monotonicMs + GIVE_UP_AT * this.#ttlMs
     this.#parts.clock.cancel(this.#deadlineTimer)
     this.#renewAt(sent.monotonicMs + RENEW_AT * this.#ttlMs)
   }
 
   #renewAt(timeMs: number): void {
-    // After `resume`, a renewal that was in progress finds a timer set.
+    // A timer may be set already: `resume` sets one, and a renewal from before the `stop` may end after that.
     this.#parts.clock.cancel(this.#renewTimer)
     this.#renewTimer = this.#at(timeMs, () => void this.#renew())
   }
@@ -142,7 +174,8 @@ export class Renewal {
     if (this.#isStopped) return
     const { clock } = this.#parts
     const sent = stamp(clock)
-    // Either the machine has slept or its wall clock was set: only a renewal can tell which.
+    // If the deadline has passed by the wall clock alone, either the machine has slept and the key may be gone, or the
+    // wall clock was set forward. Only a renewal can tell which, so give it a short time to succeed.
     const isOverByWall = sent.wallMs - this.#confirmed.wallMs >= GIVE_UP_AT * this.#ttlMs
     this.#setDeadline(Math.min(this.#deadlineMs, isOverByWall ? sent.monotonicMs + WALL_GRACE_MS : Infinity))
     try {
@@ -170,8 +203,9 @@ export class Renewal {
   }
 
   /**
-   * A client leaves a silent node only 3 s after a call has timed out there, so the first attempt is short: that leaves
-   * time to renew at another node. Later attempts wait longer, for a cluster that is merely slow.
+   * The timeout for the next attempt. A client switches away from a silent node only 3 s after a call has timed out
+   * there. So the first attempt is short, which leaves time to renew at another node. Later attempts wait longer, in
+   * case the cluster is merely slow.
    */
   get #timeoutMs(): number {
     const longestMs = RENEW_AT * this.#ttlMs
@@ -179,11 +213,13 @@ export class Renewal {
     return Math.min(longestMs, Math.max(FIRST_ATTEMPT_MS, this.#ttlMs / 10))
   }
 
+  /** Reports that the deadline has passed, with a message that names the likely causes. */
   #expire(): void {
     const now = stamp(this.#parts.clock)
     const sinceMs = now.monotonicMs - this.#confirmed.monotonicMs
     const sleptMs = now.wallMs - this.#confirmed.wallMs - sinceMs
-    // If the first write took longer than the TTL, the deadline had passed before there was a timer that could be late.
+    // How late the deadline was noticed, which reveals a pause of the process. If the first write was so slow that the
+    // deadline had passed before this object was created, count from the creation instead.
     const lateMs = now.monotonicMs - Math.max(this.#deadlineMs, this.#startedMs)
     const reasons = [
       `no renewal was confirmed for ${Math.round(sinceMs)} ms, with a ttl of ${this.#parts.ttl} s`,

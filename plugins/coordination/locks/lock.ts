@@ -1,4 +1,13 @@
-/** `db.lock`. */
+/**
+ * Implements `db.lock`, in the caller's process. It checks the arguments, and lets `acquire` wait for the lock. If the
+ * caller has passed a function, `db.lock` runs it and then releases the lock. Otherwise it returns the lock, and the
+ * caller releases it.
+ *
+ * Each caller has a ticket, which is a key with a TTL that marks its place in the queue of the lock. A `Claim` is the
+ * object that looks after one ticket: it renews the TTL, and deletes the key at the release. The lock is lost if the
+ * key is removed, if the TTL cannot be renewed in time, or if the store closes. `claim.loss` is then the error that
+ * says why.
+ */
 import { keepAlive } from '../../../core/base/keep-alive.ts'
 import { invalidArgument, type MethodContext } from '../../../core/plugin.ts'
 import { acquire } from './acquire.ts'
@@ -8,8 +17,10 @@ import { checkLockOptions, lockRequest } from './input.ts'
 import { warnOfLongWait } from './long-waits.ts'
 import type { HeldLock, Lock, LockOptions } from './types.ts'
 
+/** The function that runs while the lock is held. */
 type Section = (lock: HeldLock) => unknown
 
+/** Takes the arguments `(name, options, fn)`, `(name, fn)` or `(name, options)`. `LockMethod` documents them. */
 export async function lock(
   ctx: MethodContext,
   name: string,
@@ -31,8 +42,10 @@ export async function lock(
   if (run === undefined) return handleOf(claim)
   const allowExit = keepAlive(ctx.clock)
   const ended = Promise.withResolvers<void>()
+  // A closing store waits a limited time for this promise before it releases the lock.
   claim.work = ended.promise
-  // A function that never ends must not keep the process alive after `close()`.
+  // The process is kept alive while the function runs, but only until the store closes. Otherwise a function that never
+  // ends would keep the process from exiting after `close()`.
   claim.onClosing = allowExit
   let result: unknown
   try {
@@ -43,11 +56,15 @@ export async function lock(
     await release(claim)
     allowExit()
   }
+  // The release found the ticket gone. So another caller may have got the lock while the function was running.
   if (claim.wasRemoved) throw lockLost(name, KEY_GONE)
   return result
 }
 
-/** The caller does not wait for the release of a lost lock: the cluster may be unreachable. */
+/**
+ * Releases the lock. If the lock is lost already, the release continues in the background and is not awaited, because
+ * the cluster may be unreachable.
+ */
 export async function release(claim: Claim): Promise<void> {
   const isLost = claim.loss !== undefined
   const releasing = claim.release()

@@ -1,6 +1,17 @@
 /**
- * The node's side of locks. Each operation can be repeated, also at another node, and none renews for its caller: a lock
- * lives exactly as long as the process that holds it.
+ * The node's side of locks. These are operations: functions that run on a node, and that a caller reaches as the
+ * methods of `db.locks`, also through a client.
+ *
+ * Each lock has a queue. A caller's entry in it is a ticket: the key `locks/NAME/ID` with a TTL. The revision at which
+ * the key was created is the ticket's fencing token, and gives its place in the queue. The first ticket holds the lock,
+ * or the first few if `permits` allows several holders. The operations look up a ticket's state in the table, which is
+ * the node's copy of all queues in memory (table.ts).
+ *
+ * `db.lock` takes four steps from the caller's process (claim.ts): `enqueue` writes the ticket, `wait` reports when it
+ * holds the lock, `renew` restarts its TTL, and `release` deletes it. The fifth operation, `list`, shows the queues.
+ *
+ * Each operation is safe to repeat, also at another node. None keeps renewing a ticket on behalf of its caller. So if
+ * the caller's process dies, its ticket expires and the lock passes on.
  */
 import {
   compareKeys,
@@ -74,12 +85,16 @@ export const FIELDS = {
   },
 } as const
 
-/** One grant for all steps: a caller that could acquire a lock but not release it would block the others. */
+/**
+ * Returns the permissions that a step of a lock needs. All steps need the same three, because a caller that could
+ * acquire a lock but not release it would block the others.
+ */
 function accessTo(method: string, name: string): Access[] {
   const prefix = prefixOf(checkName(`${method}: name`, name))
   return (['read', 'write', 'delete'] as const).map((permission) => ({ permission, prefix }))
 }
 
+/** The keys that a call uses. Concord needs them to keep the overlapping calls of one caller in order. */
 const touches = ({ name }: { readonly name: string }): Touched[] => [{ prefix: prefixOf(name) }]
 
 const keyOf = (method: string, { name, id }: { readonly name: string; readonly id: string }): Key =>
@@ -112,7 +127,8 @@ const enqueue = operation({
   touches,
   route: false,
   verb: false,
-  // Refusals after the write are results: an error would have an unknown outcome.
+  // `full` and `refused` are returned as states, not thrown. They may be found after the ticket was written, and an
+  // error after a write would have the outcome `unknown`.
   async run(call: Call, input): Promise<{ token: Revision; state: FirstState; permits: number }> {
     const { table, tries, waitersPerLock, requests } = call.service.locks
     const { name, permits } = input
@@ -120,6 +136,7 @@ const enqueue = operation({
     const ttl = checkTtl('locks.enqueue: ttl', input.ttl)
     const value = checkValue('locks.enqueue', input.value)
     const process = checkProcess('locks.enqueue', input.process)
+    // Whether `waitersPerLock` callers already wait ahead of this ticket, or ahead of a new one if it does not exist.
     const isFull = (): boolean => {
       const queue = table.queues?.get(name)
       if (queue === undefined) return false
@@ -131,16 +148,18 @@ const enqueue = operation({
     const stored: Record<string, unknown> = { permits }
     if (value !== undefined) stored['value'] = value
     if (process !== undefined) stored['process'] = process
+    // Writes the ticket, or finds it if an earlier attempt has written it. Then waits until the table knows its state.
     const place = async (): Promise<Placed> => {
       const put = await call.store.putIf(key, stored, { ifAbsent: true, ttl })
       const token = put.ok ? put.revision : put.current!.createRevision
       const find = (): TicketState | undefined => table.stateOf(key, token)
       return { token, state: find() ?? (await table.until(key, find, call)) }
     }
+    // A try is a call that does not want to wait. `tries.take` returns undefined if the lock is held.
     const placed = await (input.isTry === true ? tries.take(call, { name, key, permits }, place) : place())
     const { token, state: found } = placed ?? REFUSED
     const state = found === 'waiting' && isFull() ? 'full' : found
-    // Concurrent callers have filled the queue since the first check.
+    // Concurrent callers have filled the queue since the first check, so take the ticket back.
     if (state === 'full') await call.store.delete(key)
     requests.add(1, { result: state })
     return { token, state, permits: table.queues?.get(name)?.tickets[0]?.permits ?? permits }
@@ -153,6 +172,13 @@ const enqueue = operation({
  */
 type Turns = readonly { readonly key: Key; readonly state: TicketState }[]
 
+/**
+ * A stream that reports each of the given tickets once. Waiters use it to learn that they hold the lock. Holders pass
+ * `untilLost`, to learn that their ticket was removed.
+ *
+ * With `untilLost`, a key may also be `schedules/NAME/run`, which exists while the job of a schedule runs. The node
+ * follows these keys in a second table, `runs`.
+ */
 const wait = operation({
   summary: 'report tickets of locks as they stop waiting, or are lost',
   input: {
@@ -205,10 +231,12 @@ const wait = operation({
     const stops = keys.map((key) => tableOf(key).listen(key, () => check(key)))
     try {
       for (const key of keys) check(key)
-      // A client that waits for the first record keeps its process alive, which a holder must not.
+      // Send a first record at once, even an empty one. A client keeps its process alive until the first record of a
+      // stream arrives, and merely holding a lock must not keep a process alive.
       if (untilLost) woken.resolve()
       while (waiting.size > 0 || turns.length > 0) {
-        // An empty record shows the client that the node is alive. The stream keeps the process of its reader alive.
+        // If nothing happens for `HEARTBEAT_MS`, send an empty record, which shows the client that the node is alive.
+        // This timer need not keep the process alive, because the stream does that for the process that reads it.
         await withDeadline(clock, HEARTBEAT_MS, woken.promise, () => undefined, { signal, keepAlive: false })
         woken = Promise.withResolvers()
         yield turns.splice(0)
@@ -238,7 +266,7 @@ export const renew = operation({
       return entry && ticketIn(entry)?.token === input.fencingToken ? entry : undefined
     }
     const isRenewed = async (): Promise<boolean> => {
-      // This node nearly always has the ticket, which saves a round trip to the leader.
+      // Read this node's own copy first. It nearly always has the ticket, which saves a round trip to the leader.
       const ticket = (await findTicket('eventual')) ?? (await findTicket('strong'))
       return ticket !== undefined && renewKey(store, ticket, ttl, undefined, ticket)
     }
@@ -264,7 +292,8 @@ const release = operation({
   isStoreOnly: true,
   effect: 'write',
   passes: 'reads',
-  // A release with a fencing token reads the ticket before it writes.
+  // A release with a fencing token reads the ticket before it writes. It needs `exclusive`, because the read of a
+  // `pipelined` call may miss the caller's earlier writes.
   order: ({ fencingToken }) => (fencingToken === undefined ? 'pipelined' : 'exclusive'),
   touches,
   result: { type: 'object', required: ['released'], properties: { released: { type: 'boolean' } } },
@@ -282,13 +311,14 @@ const release = operation({
 
 type Listed = Ticket & Pick<LockCaller, 'ttl' | 'process'>
 
+/** Returns the ticket in a scanned key, with the fields that the list shows. Returns undefined if it is no ticket. */
 function listedIn(record: ScannedRecord): Listed | undefined {
   try {
     const entry = record.entry()
     const ticket = ticketIn(entry)
     return ticket && { ...ticket, ttl: entry.ttl, process: processIn((entry.value as Listed).process) }
   } catch (error) {
-    // Taps do not see tickets, so this is a key of the application.
+    // A plugin's `read` hook has thrown. Such hooks never see tickets, so this key belongs to the application.
     if (isFromReadTap(error)) return undefined
     throw error
   }
@@ -345,6 +375,8 @@ const list = operation({
       return isSelected(nameOf(record.key)) ? listedIn(record) : undefined
     })
     const queues = new Map<string, Queue<Listed>>()
+    // Keys do not sort quite like the names of their locks. So after `limit` locks have been found, the scan goes on
+    // until `endKey`, beyond which no ticket of the first `limit` names can follow.
     let endKey: string | undefined
     for await (const page of pages) {
       for (const ticket of page) queueFor(queues, ticket.key).set(ticket)

@@ -1,6 +1,16 @@
 /**
- * The queues of all locks in the memory of a node, fed by one reader of the change log. Finding a ticket's place needs no
- * scan, and a change wakes only the callers whose state it changes. The table is loaded when it is first needed.
+ * Keeps the queues of all locks in the memory of a node. So the operations of locks (operations.ts) can tell without a
+ * scan of the store whether a caller holds a lock, and can wait for that to change.
+ *
+ * A queue consists of tickets. A ticket is the key with a TTL that marks one caller's place, and its `token` is the
+ * revision at which the key was created. When the table is first needed, it loads all tickets. Then it follows the
+ * change log, the node's ordered record of the changes to keys. If that fails, it loads the tickets again.
+ *
+ * The table may lag behind the store. For example, a table at revision 100 cannot tell the state of a ticket that was
+ * created at revision 101. The caller then waits for the state with `until` or `listen`. A change calls only the
+ * listeners of the changed ticket and of that lock's holders, however many others wait.
+ *
+ * A node has a second table for the keys that mark the running jobs of schedules (see `TicketKind`).
  */
 import { StreamLoop } from '../../../core/base/stream-loop.ts'
 import { untraced, type ChangeBatch, type Context, type Key, type Revision } from '../../../core/plugin.ts'
@@ -14,14 +24,14 @@ type TableContext = Pick<Context, 'store' | 'changes' | 'clock' | 'log' | 'signa
 export const isRecoverable = (error: unknown): boolean =>
   isRepeatable(error) || (error as { code?: string }).code === 'COMPACTED'
 
-/** The keys that a table follows. */
+/** Says which keys a table follows: the tickets of locks, or the keys of running schedules (`RUN_TICKETS`). */
 export interface TicketKind {
   readonly prefix: string
-  /** For the log. */
+  /** What the table is called in the warning "cannot read …". */
   readonly subject: string
   /** The name of the key's queue. */
   readonly nameOf: (key: Key) => string
-  /** Undefined for other keys below the prefix. */
+  /** Returns the ticket in an entry, or undefined if the entry is some other key below the prefix. */
   readonly ticketIn: typeof ticketIn
 }
 
@@ -36,7 +46,10 @@ const LOCK_TICKETS: TicketKind = {
   },
 }
 
-/** Passes on each batch without a promise in between, so the table usually has a ticket before its write has resolved. */
+/**
+ * Calls `apply` with each batch of changes, until the reading ends. Unlike `for await`, it puts no promise between a
+ * batch and `apply`. So the table usually has a ticket before the write of that ticket resolves.
+ */
 async function consume(
   reading: ReturnType<Context['changes']['read']>,
   apply: (batch: ChangeBatch) => void,
@@ -62,11 +75,12 @@ export class LockTable {
   readonly #ctx: TableContext
   readonly #kind: TicketKind
   readonly #listeners = new Map<Key, Set<() => void>>()
+  /** The queues by name, as of `#revision`. None of them is empty. */
   #queues = new Map<string, Queue>()
   /** The queues have all changes up to this revision; -1 before they are loaded. */
   #revision = -1
   #isStarted = false
-  /** Why the last attempt to read the queues has failed, if that will not pass by itself. */
+  /** The error with which the last attempt to read the queues has failed. Undefined if it is only a temporary error. */
   #failure: unknown
 
   constructor(ctx: TableContext, kind = LOCK_TICKETS) {
@@ -74,25 +88,26 @@ export class LockTable {
     this.#kind = kind
   }
 
-  /** By the name of the lock; undefined until the table is loaded. */
+  /** The queues by the name of their lock, or undefined until they are loaded. The first access starts the loading. */
   get queues(): ReadonlyMap<string, Queue> | undefined {
     this.#start()
     return this.#revision < 0 ? undefined : this.#queues
   }
 
-  /** That of the last change that the table has; -1 before it is loaded. */
+  /** The table has all changes up to this revision. It is -1 until the table is loaded. */
   get revision(): Revision {
     return this.#revision
   }
 
-  /** Throws the error that keeps the table from following the store, such as the refusal of an `authorize` tap. */
+  /** Throws the error that keeps the table from following the store, if any, such as an `authorize` hook's refusal. */
   throwIfFailed(): void {
     if (this.#failure !== undefined) throw this.#failure
   }
 
   /**
-   * Resolves with the first result of `find` that is not undefined. It is asked again when the state of the ticket may have
-   * changed.
+   * Waits until `find` returns something other than undefined, and resolves with that. `find` is called at once, and
+   * again whenever the state of the ticket `key` may have changed. Rejects if the call's signal aborts, or if the table
+   * cannot be read.
    */
   until<T>(key: Key, find: () => T | undefined, call: { readonly signal: AbortSignal }): Promise<T> {
     const known = find()
@@ -120,7 +135,7 @@ export class LockTable {
     })
   }
 
-  /** Undefined while the table has not reached the ticket's creation. */
+  /** Returns the state of a ticket, or undefined if the table has not yet reached the revision that created it. */
   stateOf(key: Key, token: Revision): TicketState | undefined {
     const { queues } = this
     if (queues === undefined || this.#revision < token) return undefined
@@ -165,7 +180,8 @@ export class LockTable {
     const { store, signal } = this.#ctx
     const kind = this.#kind
     const queues = new Map<string, Queue>()
-    // An eventual read would hide a holder that is overdue by this node's estimate, although its renewal is in the log.
+    // Read with `strong`. An `eventual` read hides a ticket whose TTL has ended by this node's estimate, even if its
+    // renewal is in the log already. The table would then lack a holder.
     const entries = store.entries({ prefix: kind.prefix, consistency: 'strong', signal, ...ONLY_RECORDS })
     for await (const entry of entries) {
       const ticket = kind.ticketIn(entry)
@@ -194,6 +210,7 @@ export class LockTable {
       woken.push(key)
     }
     this.#revision = revision
+    // A change may have made holders of some waiters, so wake all holders of each changed queue.
     for (const { tickets, holding } of changed) {
       for (let at = 0; at < holding; at++) woken.push(tickets[at]!.key)
     }

@@ -1,4 +1,13 @@
-/** The public types of locks and elections. */
+/**
+ * The public types of locks and elections: `db.lock`, the result of `db.locks.list`, `db.elect`, `db.leader` and
+ * `db.observeLeader`. The docstrings are written for users. lock.ts, operations.ts, election.ts and leader.ts implement
+ * the methods.
+ *
+ * Each lock has a queue of callers. Concord stores one key with a TTL for each caller, and the caller's process renews
+ * that TTL. The callers at the front of the queue hold the lock. An election is a lock too, and its holder is the
+ * elected leader. That leader is a process of the application, and is unrelated to the Raft leader of Concord's own
+ * cluster.
+ */
 import type { CallOptions, Guard, Revision, Value } from '../../../core/plugin.ts'
 
 /** Options of `db.lock`. */

@@ -1,28 +1,47 @@
 /**
- * Tells the waiters of one process of their turn. Each stream costs the node memory and heartbeats, so waiters share them, and of each lock
- * only those that can be next are on a stream at all.
+ * Tells a caller that waits for a lock when it has got the lock, or has lost its place in the queue. This code runs in
+ * the caller's process, and claim.ts adds the waiters.
+ *
+ * A caller's place is a ticket: a key with a TTL, whose `token` is the revision at which it was created. The node
+ * reports the state of tickets on the stream `locks.wait`. Each stream costs the node memory and heartbeats, so two
+ * classes keep the number of streams small:
+ *
+ * - `TicketStream` lets up to 256 tickets share one stream. removals.ts uses it too, for the holders of locks.
+ * - `Wakeups` subscribes only the waiters that can be next. If 1,000 callers wait through one store for a lock that
+ *   allows one holder, only the first of them needs a stream. When it stops waiting, the second is subscribed.
  */
 import { type LoopPorts, StreamLoop } from '../../../core/base/stream-loop.ts'
 import { ConcordError, type Key, type Store } from '../../../core/plugin.ts'
 import { nameOf, type Queue, queueFor, type Ticket, type TicketState } from './queue.ts'
 
 export const TICKETS_PER_STREAM = 256
+/** After this long without a report, the node sends an empty record to show that it is alive. */
 export const HEARTBEAT_MS = 5000
-/** A node of an earlier version refuses `untilLost` until it is upgraded. COMPAT(wire, a02cb9ec) */
+/**
+ * The pause before another attempt after a node has refused `untilLost`. A node of an earlier version refuses that
+ * option until it is upgraded. COMPAT(wire, a02cb9ec)
+ */
 const RETRY_REFUSED_MS = 30_000
 
 export interface Subscriber extends Pick<Ticket, 'key' | 'token'> {
   readonly store: Store
-  /** Equal for stores with the same rights. A stream has its own signal and timeout, so any of them can open it. */
+  /**
+   * The `callerKey` of `store`, a text that is equal for views of a store with the same rights. Such views differ at
+   * most in their signal and timeout. A stream sets both itself, so any of these views can open it for all.
+   */
   readonly caller: string
-  /** The caller's token for auth, if it is not that of `store`. */
+  /** The access token, if the caller has passed one in place of that of `store`. Not to be confused with `token`. */
   readonly authToken: string | undefined
+  /** Called with the ticket's new state, when the node reports it. */
   readonly wake: (state: TicketState) => void
 }
 
 type Waiter = Subscriber & Ticket
 
-/** One stream, for waiters or for holders with the same rights. */
+/**
+ * One `locks.wait` stream, shared by subscribers with the same rights. It is opened again whenever it ends or fails,
+ * until `stop`. A stream serves either waiters or, with `untilLost`, holders that only want to hear of a loss.
+ */
 export class TicketStream {
   readonly subscribers = new Map<Key, Subscriber>()
   readonly #caller: Pick<Subscriber, 'store' | 'caller' | 'authToken'>
@@ -40,7 +59,7 @@ export class TicketStream {
       pausesMs: [25, 400],
       keepAlive: false,
       read: (signal) => this.#read(signal),
-      // A failure that lasts also fails the renewals, which report it to each subscriber.
+      // Errors are not reported here. A lasting failure also fails the renewals, which report it to each subscriber.
       onError(error) {
         const isRefused = input.untilLost && ConcordError.is(error) && error.code === 'INVALID_ARGUMENT'
         return isRefused ? { pauseMs: RETRY_REFUSED_MS } : {}
@@ -53,7 +72,10 @@ export class TicketStream {
     return isSameCaller && !this.subscribers.has(key) && this.subscribers.size < TICKETS_PER_STREAM
   }
 
-  /** Opens the stream again, once for all subscribers that are added together. */
+  /**
+   * Adds a subscriber. The keys of an open stream are fixed, so this opens the stream anew. Subscribers that are added
+   * in the same turn of the event loop share one reopening.
+   */
   add(subscriber: Subscriber): void {
     this.subscribers.set(subscriber.key, subscriber)
     this.#loop.restartSoon()
@@ -76,12 +98,14 @@ export class TicketStream {
       signal,
       timeoutMs: 2 * HEARTBEAT_MS,
     })
-    // The handle of a lock does not keep the process alive; `acquire` does that for waiters.
+    // The stream must not keep the process alive, because merely holding a lock does not. While a caller waits for a
+    // lock, `acquire` keeps the process alive.
     ;(stream as { unref?(): void }).unref?.()
     for await (const turns of stream) {
       this.#loop.resetPause()
       for (const { key, state } of turns) {
-        // The next run of a schedule has the same key, and a late report of the previous one must not end it.
+        // Wake only the subscriber for which this stream was opened. All runs of a schedule use the same key (see
+        // removals.ts), and a late report about one run must not end the next.
         if (this.subscribers.get(key) === asked.get(key)) asked.get(key)?.wake(state)
       }
     }
@@ -90,6 +114,10 @@ export class TicketStream {
 
 export class Wakeups {
   readonly #ports: LoopPorts
+  /**
+   * The waiters of this store, by the name of their lock. These queues lack the holders and all other callers. So here
+   * `holding` counts the waiters that would hold the lock if those others were gone: the ones that can be next.
+   */
   readonly #queues = new Map<string, Queue<Waiter>>()
   readonly #streams = new Set<TicketStream>()
   readonly #streamOf = new Map<Key, TicketStream>()
@@ -98,7 +126,7 @@ export class Wakeups {
     this.#ports = ports
   }
 
-  /** Returns the function that removes the waiter; call it after `wake`, too. */
+  /** Adds a waiter. Returns the function that removes it, which must be called even after `wake`. */
   add(waiter: Waiter): () => void {
     const { key } = waiter
     const queue = queueFor(this.#queues, key)

@@ -1,4 +1,16 @@
-/** `db.schedules`: the records of schedules, for operators. */
+/**
+ * The methods of `db.schedules`, with which operators list, trigger, pause, resume and remove schedules. They are
+ * operations, which means that they run on a node, and that callers can also reach them through a client. `renew` is
+ * not for operators: the process that runs a job calls it.
+ *
+ * A schedule has two keys. Its record, `schedules/NAME/state`, says what has run and what is waiting. The run key,
+ * `schedules/NAME/run`, has a TTL and exists while a run (one execution of the job) is in progress.
+ *
+ * No job runs here. To trigger or pause a schedule, an operation only changes the record. The processes that have
+ * called `db.schedule` read the record and act on it (runner.ts). For example, `run` adds an entry to the record's
+ * `attempts`, the list of requested runs and of runs that may be retried, and one of those processes then starts the
+ * job.
+ */
 import {
   type CallOptions,
   type Clock,
@@ -35,6 +47,7 @@ type Call = OperationCall<{ readonly clock: Clock }>
 const tag = 'Schedules'
 const NAME = { type: 'string', minLength: 1, description: 'the name of the schedule' } as const
 
+/** The keys that a call uses. Concord needs them to keep the overlapping calls of one caller in order. */
 const touches = ({ name }: { readonly name: string }): Touched[] => [
   { key: stateKey(name) },
   { key: runKey(name), isRead: true },
@@ -51,7 +64,7 @@ function entryIn(record: ScannedRecord): Entry | undefined {
   try {
     return record.entry()
   } catch (error) {
-    // Taps do not see the records of schedules, so this is a key of the application.
+    // A plugin's `read` hook has thrown. Such hooks never see the keys of schedules, so this is the application's key.
     if (isFromReadTap(error)) return undefined
     throw error
   }
@@ -100,7 +113,7 @@ const list = operation({
   async run(call: OperationCall, { prefix, after, limit }): Promise<ScheduleInfo[]> {
     const runKeys = new Set<string>()
     const pages = call.scan({ prefix: SCHEDULES + prefix }, (scanned): ScheduleInfo | undefined => {
-      // The run's key sorts before the record.
+      // `NAME/run` sorts before `NAME/state`, so when the scan reaches a record, it has seen its run key, if any.
       if (scanned.key.endsWith('/run')) runKeys.add(scanned.key)
       const name = nameOf(scanned.key)
       if (name === undefined || !name.startsWith(prefix)) return undefined
@@ -110,7 +123,7 @@ const list = operation({
       return isRecord(value) ? infoOf(name, value, hasRunKey) : undefined
     })
     let found: ScheduleInfo[] = []
-    // Names do not sort like their keys: `a-b/state` is before `a/state`.
+    // Read all pages, because keys do not sort like names: `a-b/state` comes before `a/state`, but `a` before `a-b`.
     for await (const page of pages)
       found = [...found, ...page].sort((a, b) => compareKeys(a.name, b.name)).slice(0, limit)
     return found
@@ -150,14 +163,21 @@ const remove = operation({
   },
 })
 
-/** Replaces the record, unless `change` returns it as it is. Resolves with the record before the change. */
+/**
+ * Replaces the record with the result of `change`, and starts over if someone else has written it meanwhile. Writes
+ * nothing if `change` returns the same object. Resolves with the record as it was before the change.
+ *
+ * @param change also gets `origin`, the revision at which the record's key was created. A restore changes that
+ *   revision, so a request that is marked with it can be told from a request that came out of a backup.
+ */
 async function update(
   { store, nextWriteIsLast }: Call,
   name: string,
   change: (record: ScheduleRecord, origin: Revision) => ScheduleRecord,
 ): Promise<ScheduleRecord> {
   for (;;) {
-    // The read uses `leader`, because later writes wait for it, and a `strong` read takes as long as a commit.
+    // Read with the consistency `leader`. The caller's later writes wait for this read, and a `strong` read would take
+    // as long as a commit.
     const { value: record, revision, createRevision } = await recordOf(store, name, 'leader')
     const changed = change(record, createRevision)
     nextWriteIsLast()
@@ -181,7 +201,8 @@ const run = operation({
   access: accessTo('schedules.run', 'read', 'write'),
   isStoreOnly: true,
   effect: 'write',
-  // With `wait`, the call waits for later writes to the record.
+  // With `wait`, this call waits for later writes to the record, so those writes must not wait for its end. Writes wait
+  // for an `exclusive` call for only about 1 s.
   order: 'exclusive',
   touches,
   target: ['name'],
@@ -197,15 +218,17 @@ const run = operation({
     let plannedMs = 0
     await update(call, name, (record, origin) => {
       const { attempts = [], lastManual } = record
+      // If an earlier request has not started yet, this call shares it instead of adding another.
       const waiting = attempts.find(
         (one) => one.origin === origin && one.attempt === 1 && one.runId === undefined,
       )
+      // `plannedMs` identifies the request, so a new request needs a later time than the earlier ones.
       const earlier = [lastManual, ...attempts].map((one) => (one?.isManual ? one.plannedMs : 0))
       plannedMs = waiting?.plannedMs ?? Math.max(Math.floor(service.clock.wallMs()), Math.max(...earlier) + 1)
       if (waiting !== undefined) return record
-      // Whole seconds are for the times of the expression.
+      // Avoid whole seconds, so that the time cannot equal a time that the cron expression plans.
       if (plannedMs % 1000 === 0) plannedMs++
-      // The request replaces the retries of an earlier one, so that their number stays bounded.
+      // Drop the waiting retries of earlier requests, so that the number of attempts stays bounded.
       const others = attempts.filter(({ isManual, runId }) => isManual !== true || runId !== undefined)
       return {
         ...record,
@@ -213,7 +236,8 @@ const run = operation({
       }
     })
     if (!wait) return { plannedMs }
-    // COMPAT(wire, e3792eb9): only clients of that build send `wait`; others wait by `runAndWait`.
+    // COMPAT(wire, e3792eb9): only clients of that build send `wait`. Later ones wait in their own process, with
+    // `runAndWait`.
     return { plannedMs, run: await waitForRun({ store, clock: service.clock, signal }, name, plannedMs) }
   },
 })
