@@ -197,7 +197,7 @@ const AFTER_UNKNOWN: Readonly<Record<string, (targetFlags: string, hasId: boolea
 /** A verb of a plugin may write too, but only the plugin knows what to do after an unknown outcome. */
 const isWriting = (verb: string | undefined): boolean =>
   verb === undefined || Object.hasOwn(AFTER_UNKNOWN, verb)
-const OF_NODE: ReadonlySet<string | undefined> = new Set(['start', 'fsck', 'recover'])
+const NODE_VERBS: ReadonlySet<string | undefined> = new Set(['start', 'fsck', 'recover'])
 
 const stateOf = (targetFlags: string): string =>
   `run the same command again; ${COMMAND} status${targetFlags} shows the state of the node`
@@ -231,7 +231,7 @@ const NEXT: Readonly<Record<string, string | ((targetFlags: string) => string)>>
   UNAUTHORIZED: '--token-file FILE, or the variable CONCORD_TOKEN',
 }
 
-const OF_DATABASE: ReadonlySet<string> = new Set([
+const DATABASE_CODES: ReadonlySet<string> = new Set([
   'CANNOT_CONNECT',
   'CONNECTION_LOST',
   'CORRUPTED',
@@ -244,7 +244,7 @@ const OF_DATABASE: ReadonlySet<string> = new Set([
 function nextOfNode(code: string, where: Where): string | undefined {
   const { verb, dir = 'DIR', isLoaded = false } = where
   const word = inShell(dir)
-  if (where.isOnPostgres === true && OF_DATABASE.has(code))
+  if (where.isOnPostgres === true && DATABASE_CODES.has(code))
     return `${COMMAND} doctor${where.targetFlags ?? ''}`
   switch (code) {
     case 'CONFIG_INVALID':
@@ -301,8 +301,8 @@ function nextStep(error: unknown, where: Where): string | undefined {
   const { code, outcome, retryable, details } = error
   const { verb, targetFlags = '' } = where
   // The message about lost files says what to do; another directory would hide the loss behind an empty store.
-  if (code === 'STORAGE_FAILED' && details?.['action'] === 'check' && OF_NODE.has(verb)) return undefined
-  if (OF_NODE.has(verb)) return lacksName(error) ? WITH_NAME : nextOfNode(code, where)
+  if (code === 'STORAGE_FAILED' && details?.['action'] === 'check' && NODE_VERBS.has(verb)) return undefined
+  if (NODE_VERBS.has(verb)) return lacksName(error) ? WITH_NAME : nextOfNode(code, where)
   if (verb === 'dev' && code === 'DIRECTORY_LOCKED') return '--dir PATH, for another cluster beside it'
   if (outcome === 'unknown' && code !== 'INTERNAL' && isWriting(verb)) {
     return verb === undefined
@@ -349,7 +349,7 @@ const withFlags = (message: string, { flags = [] }: Where): string =>
 export function sentenceOf(error: unknown, where: Where = {}): string {
   const code = codeOf(error)
   // Only the command itself and the config list problems line by line. In the error of a call, a line break is data.
-  const isOfCall = ConcordError.is(error) && !code.startsWith('CONFIG_') && !OF_NODE.has(where.verb)
+  const isOfCall = ConcordError.is(error) && !code.startsWith('CONFIG_') && !NODE_VERBS.has(where.verb)
   const escape = isOfCall ? escapeLine : escapeText
   const message = escape(withFlags(error instanceof Error ? error.message : String(error), where))
   const sentence = /[.!?…]$/.test(message) || message.includes('\n') ? message : `${message}.`

@@ -145,7 +145,7 @@ export class Connection implements Link {
     if (endsInSilence) this.#keepalive = this.#makeKeepalive()
     // The socket keeps the process alive only while calls are in flight.
     socket.unref()
-    socket.on('data', (chunk) => this.#take(chunk))
+    socket.on('data', (chunk) => this.#receiveChunk(chunk))
     socket.on('error', (error) => this.#dropped(error))
     socket.on('close', () => this.#dropped(new Error('the node closed the connection')))
   }
@@ -295,7 +295,7 @@ export class Connection implements Link {
   /** Closes the connection when nothing is in flight on it any more. */
   leave(): void {
     this.#isLeft = true
-    this.#rest()
+    this.#closeIfUnused()
   }
 
   /** An aborted read ends at once; for a write, the node reports whether it takes effect. */
@@ -363,24 +363,24 @@ export class Connection implements Link {
     if (pending === undefined) return undefined
     this.#pending.remove(pending)
     if (pending.request.onPage === undefined) this.countWaiting(-1)
-    this.#keepIterators(pending.request, answer)
+    this.#trackIterators(pending.request, answer)
     if (pending.request.deadlineMs === Infinity) this.#keepalive?.endEndless()
     if (pending.onAbort !== undefined) removeAbortListener(pending.request.signal, pending.onAbort)
     const { window } = pending
     window?.settled(pending.bytes)
     if (window !== undefined && window.size > 0 && !this.isLost) this.#advance(window)
-    this.#rest()
+    this.#closeIfUnused()
     return pending
   }
 
   /** After `leave`, closes the connection once no call or iterator uses it. */
-  #rest(): void {
+  #closeIfUnused(): void {
     if (this.#pending.size > 0) return
     if (this.#isLeft && this.#iterators.size === 0) this.#end(new Error('the client now uses another node'))
   }
 
   /** Updates the open iterators from the answer to a request for a page, or from its failure. */
-  #keepIterators({ head }: ClientRequest, answer: unknown): void {
+  #trackIterators({ head }: ClientRequest, answer: unknown): void {
     if (head.method === 'next' || head.method === 'close') this.#iterators.delete(head['iterator'])
     const open = iteratorIn(head.method, answer)
     if (open !== undefined) this.#iterators.add(open)
@@ -399,7 +399,7 @@ export class Connection implements Link {
     return this.#error === undefined ? this.#outbox.send(message, maxBytes, isAlone) : 0
   }
 
-  #take(chunk: Buffer): void {
+  #receiveChunk(chunk: Buffer): void {
     this.#keepalive?.received()
     this.#reader.push(chunk)
     try {

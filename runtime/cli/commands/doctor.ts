@@ -153,7 +153,7 @@ function checkResult(
 const asCheck = ({ check, result, found, expected, next }: CheckResult | Advice): Check =>
   checkResult(check, result, found, expected, next)
 
-const by = (isOk: boolean, otherwise: 'warning' | 'failed'): Check['result'] => (isOk ? 'ok' : otherwise)
+const okOr = (isOk: boolean, otherwise: 'warning' | 'failed'): Check['result'] => (isOk ? 'ok' : otherwise)
 
 // ------------------------------------------------------------------------------------------ the config
 
@@ -164,7 +164,7 @@ async function checkConfig(cli: Cli, { file, warnings: all }: ResolvedConfig): P
   const none = needsNoFile ? 'none, and the running node has read none' : 'none, and defaults'
   const found = warnings.length === 0 ? (file ?? none) : warnings.join('; ')
   const next = `${COMMAND} config validate${cli.targetFlags}`
-  return checkResult('config', by(warnings.length === 0, 'warning'), found, 'no warnings', next)
+  return checkResult('config', okOr(warnings.length === 0, 'warning'), found, 'no warnings', next)
 }
 
 /** @param isRunning the node has its packages then, perhaps in a bundle or in another installation. */
@@ -230,7 +230,7 @@ function checkNode(cli: Cli, { file }: ResolvedConfig, running: Running | Concor
   const checks = [
     checkResult(
       'node',
-      by(ready, 'failed'),
+      okOr(ready, 'failed'),
       state,
       expected,
       `${COMMAND} status --cluster${cli.targetFlags}`,
@@ -262,7 +262,7 @@ function checkMembers({ members, tookMs }: Running, { membershipPlugin }: Resolv
   const answering = voters.filter(({ reachable }) => reachable).length
   const spare = answering - (Math.floor(voters.length / 2) + 1)
   const found = `${answering} of ${voters.length} voters answer${silent.length === 0 ? '' : `; silent: ${silent.join(', ')}`}`
-  const quorum = spare < 0 ? 'failed' : by(silent.length === 0, 'warning')
+  const quorum = spare < 0 ? 'failed' : okOr(silent.length === 0, 'warning')
   const states = members.flatMap(({ state }) => state ?? [])
   const clocks = states.map(({ wallMs }) => wallMs)
   const skewMs = Math.round(Math.max(...clocks) - Math.min(...clocks))
@@ -278,7 +278,7 @@ function checkMembers({ members, tookMs }: Running, { membershipPlugin }: Resolv
     ),
     checkResult(
       'clocks',
-      by(isClose, 'warning'),
+      okOr(isClose, 'warning'),
       `${skewMs} ms apart`,
       `at most ${SKEW_MS} ms apart`,
       'run NTP on every machine',
@@ -294,7 +294,7 @@ function checkProcesses(members: readonly MemberStatus[]): Check[] {
   const found = `${members.length - silent.length} of ${members.length} report${silent.length === 0 ? '' : `; silent: ${silent.join(', ')}`}`
   const next = 'check their logs; a process that has ended leaves the list by itself'
   return [
-    checkResult('processes', by(silent.length === 0, 'warning'), found, 'all', next),
+    checkResult('processes', okOr(silent.length === 0, 'warning'), found, 'all', next),
     checkVersions(members),
     ...checkValuePlugins(members).map(asCheck),
   ]
@@ -304,7 +304,7 @@ function checkVersions(members: readonly MemberStatus[]): Check {
   const versions = [...new Set(members.flatMap(({ state }) => state?.version ?? []))]
   return checkResult(
     'versions',
-    by(versions.length < 2, 'warning'),
+    okOr(versions.length < 2, 'warning'),
     versions.join(', '),
     'one',
     `finish the upgrade; ${COMMAND} members shows the version of each`,
@@ -333,7 +333,7 @@ async function checkPort({ cluster, sources }: ResolvedConfig): Promise<Check[]>
   return [
     checkResult(
       'port',
-      problem === undefined ? by(warning === undefined, 'warning') : 'failed',
+      problem === undefined ? okOr(warning === undefined, 'warning') : 'failed',
       found,
       'an address to listen on',
       'cluster.listen',
@@ -353,7 +353,7 @@ async function checkDisk(
     const stuck = await checkSnapshotFits(dir, freeBytes, running)
     if (stuck !== undefined) return [stuck]
     const enough = SPARE_SEGMENTS * segmentBytes
-    const space = by(freeBytes >= enough, 'warning')
+    const space = okOr(freeBytes >= enough, 'warning')
     const checks = [
       checkResult(
         'disk space',
@@ -373,7 +373,7 @@ async function checkDisk(
     checks.push(
       checkResult(
         'fsync',
-        by(worst <= raft.heartbeatMs, 'warning'),
+        okOr(worst <= raft.heartbeatMs, 'warning'),
         found,
         expected,
         'use a faster disk, or a dedicated one',
