@@ -1,6 +1,16 @@
 /**
- * How the command line reports a failure: a code, a sentence and a next step on stderr, and an exit code that is part
+ * Turns an error into what the user of the command line gets: a message on stderr, and an exit code. `sentenceOf`
+ * builds the message, in the form "CODE: what happened. Try: what to do". Most of this file chooses that last part, the
+ * "next step". `exitCodeOf` and `nodeExitCodeOf` choose the exit code. Scripts rely on the exit codes, so they are part
  * of the stable interface (docs/cli.md).
+ *
+ * The errors are mainly of two classes. A `CliError` comes from the command line itself, and brings its own next step
+ * and exit code. A `ConcordError` comes from the store, the client or the config. Its `outcome` is `unknown` if a
+ * failed write may have taken effect nevertheless, for example because the connection broke before the answer came.
+ *
+ * A verb is a subcommand, such as `put` or `member add`. `targetFlags` is the text of the flags with which the user
+ * selected the node or the config, such as " --data DIR". Suggested commands repeat these flags, so that they reach the
+ * same node.
  */
 import { escapeLine, escapeText } from '../../core/base/control-characters.ts'
 import { inShell, inTurn } from '../../core/base/hints.ts'
@@ -8,8 +18,9 @@ import { AbortError, ConcordError, type ErrorCode } from '../../core/errors.ts'
 import { boundMessage } from '../../core/base/quote.ts'
 
 /**
- * The name of the command in all messages. npx finds it in a project that has the package, and among npm's global commands,
- * where the shipped images and the instructions for systemd link it. Elsewhere npx would ask the registry.
+ * How all messages spell the command. npx finds the command in a project that has the package installed. It also looks
+ * among npm's global commands, and the shipped images and the instructions for systemd link the command there. Anywhere
+ * else, npx would ask the registry for it.
  */
 export const COMMAND = 'npx concord-kv'
 
@@ -25,12 +36,13 @@ export const EXIT = {
   unknown: 8,
   checkFailed: 9,
   limit: 10,
-  // `concord lock` also exits with the code of its command, and commands rarely use these two.
+  // `concord lock` runs a command of the user and passes its exit code on. So its own failures have two codes that
+  // other commands rarely use.
   lockHeld: 75,
   lockLost: 76,
 } as const
 
-/** Exit codes of `start`, `fsck` and `recover`: they describe the node, not a call. */
+/** The exit codes of `start`, `fsck` and `recover`. They say what is wrong with the node, not why a call has failed. */
 export const NODE_EXIT = { config: 2, corrupted: 3, storage: 4, locked: 5 } as const
 
 type CliCode =
@@ -49,7 +61,8 @@ const CLI_EXIT: Readonly<Record<CliCode, number>> = {
   CHECK_FAILED: EXIT.checkFailed,
   NOT_CONFIRMED: EXIT.usage,
   ALREADY_THERE: EXIT.usage,
-  // Replaced by the exit code of the command, if there is one.
+  // A program that was run for the user has failed. If there is an exit code for that program, it replaces this
+  // default.
   COMMAND_FAILED: EXIT.unexpected,
 }
 
@@ -70,7 +83,11 @@ export class CliError extends Error {
   }
 }
 
-/** @param verb a built-in verb; undefined for a verb of a plugin. */
+/**
+ * Returns the exit code for a verb that has failed with this error.
+ *
+ * @param verb the name of a built-in verb, or undefined for a verb of a plugin.
+ */
 export function exitCodeOf(error: unknown, verb?: string): number {
   if (error instanceof CliError) return error.exitCode
   if (error instanceof AbortError) return error.outcome === 'unknown' ? EXIT.unknown : EXIT.unexpected
@@ -156,13 +173,13 @@ export interface Where {
   readonly key?: string | undefined
   /** The flags that the verb takes, such as `--all`. */
   readonly flags?: readonly string[] | undefined
-  /** The data directory, for a failure of the node or of its files and not of a call. */
+  /** The data directory. Given when the node or its files have failed, and not when a call has. */
   readonly dir?: string | undefined
   /** The node's store is in PostgreSQL: advice about directories does not apply. */
   readonly isOnPostgres?: boolean | undefined
   /** The flags that selected the node or the config, for the next command. */
   readonly targetFlags?: string | undefined
-  /** The config was loaded, so `config validate` would find nothing. */
+  /** The config was loaded without an error, so it would be useless to suggest `config validate`. */
   readonly isLoaded?: boolean | undefined
 }
 
@@ -174,8 +191,11 @@ const oneKey = (targetFlags: string, hasId: boolean, key: string): string =>
   hasId ? WITH_ID : `${COMMAND} get ${key}${targetFlags} ${WITHOUT_ID}`
 
 /**
- * The verbs that write, and what to do when the outcome of a write is unknown. The suggested command names the same
- * node: a user who looks at another one does not find the write there, and writes twice.
+ * The built-in verbs that write, each with the next step after a write whose outcome is unknown. `hasId` says whether
+ * the write had a request id, which makes it safe to repeat.
+ *
+ * A suggested command must name the same node as the failed command. A user who looked at another node might not find
+ * the write there, and would then write twice.
  */
 const AFTER_UNKNOWN: Readonly<Record<string, (targetFlags: string, hasId: boolean, key: string) => string>> =
   {
@@ -194,7 +214,10 @@ const AFTER_UNKNOWN: Readonly<Record<string, (targetFlags: string, hasId: boolea
       `${COMMAND} leader show${targetFlags} shows the leader; it is safe to run the same command again`,
   }
 
-/** A verb of a plugin may write too, but only the plugin knows what to do after an unknown outcome. */
+/**
+ * Whether the verb may write. Every verb of a plugin counts as writing. It gets no next step after an unknown outcome,
+ * because only the plugin knows what to do then.
+ */
 const isWriting = (verb: string | undefined): boolean =>
   verb === undefined || Object.hasOwn(AFTER_UNKNOWN, verb)
 const NODE_VERBS: ReadonlySet<string | undefined> = new Set(['start', 'fsck', 'recover'])
@@ -203,14 +226,15 @@ const stateOf = (targetFlags: string): string =>
   `run the same command again; ${COMMAND} status${targetFlags} shows the state of the node`
 
 /**
- * Without a leader a node cannot authorize callers: over HTTP it reports its state at /readyz only.
+ * The next step when a node that was reached with `--endpoint` is not ready. `status` with the same flags would not
+ * help, because a node without a leader cannot authorize callers. Over HTTP, it then reports its state only at /readyz.
  */
 const WITHOUT_LEADER = `run the same command again; GET /readyz?verbose=true on that node says what it waits for, and so does ${COMMAND} status on its machine, in the directory of its config`
 const isElsewhere = (targetFlags: string): boolean => targetFlags.includes(' --endpoint ')
 const pluginsOf = (targetFlags: string): string =>
   `${COMMAND} ${isElsewhere(targetFlags) ? 'status' : 'plugin list'}${targetFlags}`
 
-/** The next step by error code. `targetFlags` has the flags that selected the node or the config. */
+/** The next step for each error code, unless `nextStep` or `nextOfNode` has a more specific one. */
 const NEXT: Readonly<Record<string, string | ((targetFlags: string) => string)>> = {
   CONFIG_INVALID: (targetFlags) => `${COMMAND} config validate${targetFlags}`,
   CONFIG_NOT_FOUND: `${COMMAND} init`,
@@ -231,6 +255,7 @@ const NEXT: Readonly<Record<string, string | ((targetFlags: string) => string)>>
   UNAUTHORIZED: '--token-file FILE, or the variable CONCORD_TOKEN',
 }
 
+/** The error codes that point to the database, if the store is in PostgreSQL. */
 const DATABASE_CODES: ReadonlySet<string> = new Set([
   'CANNOT_CONNECT',
   'CONNECTION_LOST',
@@ -262,7 +287,10 @@ function nextOfNode(code: string, where: Where): string | undefined {
   }
 }
 
-/** Keeps the data that was set aside, and starts the node on an empty directory. */
+/**
+ * Returns a shell command that renames the data directory, so that its data is kept, and then starts the node on an
+ * empty directory.
+ */
 function startEmptyCommand(dir: string, { verb, targetFlags = '' }: Where): string {
   const same = verb === 'start' ? targetFlags : ` --data ${inShell(dir)}`
   const move = process.platform === 'win32' ? 'move' : 'mv'
@@ -274,17 +302,25 @@ function nextOf(code: string, { targetFlags = '' }: Where): string | undefined {
   return typeof next === 'function' ? next(targetFlags) : next
 }
 
-/** The message says how to create the first token; the flags here say for which node. */
+/**
+ * The next step when the node has no tokens yet. The error's message already says how to create the first token. If the
+ * user has selected the node with `--data`, this repeats that command with the flags for that node.
+ */
 const firstToken = ({ targetFlags = '' }: Where): string | undefined =>
   targetFlags.includes(' --data ') ? `${COMMAND} token create --bootstrap${targetFlags}` : undefined
 
-/** A node that belongs to no cluster yet has nothing else to report. */
+/**
+ * The next step when the node knows no voters, because its cluster has not been founded (first formed by its members)
+ * yet. This does not suggest `status`, because such a node has nothing else to report.
+ */
 const WHEN_FOUNDED =
   'run the same command again when the cluster is founded: the log of the node says which members it waits for'
 
 const isEmpty = (list: unknown): boolean => Array.isArray(list) && list.length === 0
 
-/** Whether the config is for several nodes, and nothing says which of them is meant. */
+/**
+ * Whether the error says that `node.id` is missing: the config is for several nodes, and nothing says which is meant.
+ */
 export function lacksName(error: unknown): boolean {
   if (!ConcordError.is(error) || error.code !== 'CONFIG_INVALID') return false
   const problems = (error.details?.['problems'] ?? []) as readonly { path: string; message: string }[]
@@ -295,12 +331,14 @@ const WITH_NAME = 'the same with the variable CONCORD_NODE_ID, set to the name o
 const WHICH_NODE =
   'run the same command with --data DIR, the data directory of the node, or set CONCORD_NODE_ID'
 
+/** Returns the text after "Try:", or undefined if there is nothing to suggest. */
 function nextStep(error: unknown, where: Where): string | undefined {
   if (error instanceof CliError) return error.next
   if (!ConcordError.is(error)) return undefined
   const { code, outcome, retryable, details } = error
   const { verb, targetFlags = '' } = where
-  // The message about lost files says what to do; another directory would hide the loss behind an empty store.
+  // The action `check` means that files of the running node were lost, and the message says what to do. The usual
+  // advice, to use another directory, would hide the loss behind an empty store.
   if (code === 'STORAGE_FAILED' && details?.['action'] === 'check' && NODE_VERBS.has(verb)) return undefined
   if (NODE_VERBS.has(verb)) return lacksName(error) ? WITH_NAME : nextOfNode(code, where)
   if (verb === 'dev' && code === 'DIRECTORY_LOCKED') return '--dir PATH, for another cluster beside it'
@@ -325,13 +363,17 @@ function nextStep(error: unknown, where: Where): string | undefined {
   return nextOf(code, where) ?? (retryable ? 'run the same command again' : undefined)
 }
 
-/** `dryRun` is `--dry-run`. */
+/** Returns the flag for an option of the API, such as `--dry-run` for `dryRun`. */
 export const flagFor = (option: string): string => `--${option.replaceAll(/[A-Z]/g, '-$&').toLowerCase()}`
 
-/** `name: true`, except in a config; or quoted text, which may be the user's and is matched only to be skipped. */
+/**
+ * Finds an option such as `force: true` in a message, and captures its name. It leaves out what looks like part of a
+ * config: a name after a dot, or `true` before a closing brace. The first alternative matches quoted text only to skip
+ * it, because that text may be the user's data.
+ */
 const TRUE_OPTION = /"(?:[^"\\]|\\.)*"|(?<![\w.])([a-z][A-Za-z]*): true\b(?! })/g
 
-/** Replaces options of the API in a message by the flags of the command line. */
+/** Rewrites a message for the command line. Messages name the options of the API, but this user needs the flags. */
 const withFlags = (message: string, { flags = [] }: Where): string =>
   message
     .replace(TRUE_OPTION, (text, option?: string) =>
@@ -345,10 +387,11 @@ const withFlags = (message: string, { flags = [] }: Where): string =>
     .replace('`force` does it', '--force does it')
     .replace('. With a requestId, a retry is applied only once', '')
 
-/** `CODE: what happened. Try: what to do.` */
+/** Returns the message for stderr: `CODE: what happened. Try: what to do.` */
 export function sentenceOf(error: unknown, where: Where = {}): string {
   const code = codeOf(error)
-  // Only the command itself and the config list problems line by line. In the error of a call, a line break is data.
+  // Errors of the command line, of the config and of the `NODE_VERBS` may list several problems, one on each line, so
+  // their line breaks are kept. In the error of a call, a line break is part of the data, and is escaped.
   const isOfCall = ConcordError.is(error) && !code.startsWith('CONFIG_') && !NODE_VERBS.has(where.verb)
   const escape = isOfCall ? escapeLine : escapeText
   const message = escape(withFlags(error instanceof Error ? error.message : String(error), where))
@@ -362,5 +405,5 @@ function codeOf(error: unknown): string {
   return error instanceof AbortError ? 'ABORTED' : 'UNEXPECTED'
 }
 
-/** An unhandled error: the stack helps more than a sentence. */
+/** Whether the error is of none of the known classes. For such an error, its stack helps more than a sentence. */
 export const isUnexpected = (error: unknown): boolean => codeOf(error) === 'UNEXPECTED'

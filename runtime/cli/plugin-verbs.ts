@@ -1,6 +1,19 @@
 /**
- * Verbs of plugins: parsed as their definitions declare, run on the node, and printed here. The result may be a value,
- * an array of records, or a stream of records.
+ * Lets plugins add verbs (subcommands, such as `backup create`) to the command line. main.ts uses this file in three
+ * steps: `verbsOfPlugins` finds the verbs, `addPluginVerb` declares each to the argument parser, commander, and
+ * `runPluginVerb` runs the verb that the user chose and prints its result. A result may be a value, an array of
+ * records, or a stream of records.
+ *
+ * This process knows a verb in one of two forms. A `VerbWithCode` comes from a plugin that was imported here. A
+ * `VerbDescription` is plain data that a running node has sent, so the verb can be used without the plugin being
+ * installed here. The test `'run' in verb` tells the two apart.
+ *
+ * A verb normally runs on the node. But a plugin can give it a function that runs in this process instead:
+ * - `runHere` reads the plugin's own files, and is used unless the user gives `--endpoint`.
+ * - `runAtClient` has a connection to the node, and can read or write the user's files.
+ * - `runStandalone` connects to a node only if it needs one.
+ *
+ * A watch is a verb whose result is a stream that can be resumed after an interruption, also on another node.
  */
 import { type Command, InvalidArgumentError, Option } from 'commander'
 import { isAsyncIterable } from '../../core/base/guards.ts'
@@ -27,12 +40,15 @@ import { type Column, inCell, readable } from './text.ts'
 import { type Parsed, addWatchFlags, runWatch } from './watch/watch.ts'
 
 /**
- * The plugins whose verbs are loaded. `built in`: all plugins that come with Concord, on or off. `reserved`: those of them
- * that no plugin can replace. `node`: those of the node that the flags select.
+ * Where to look for verbs:
+ * - `config`: in the plugins that the local config turns on.
+ * - `built in`: in all plugins that come with Concord, whether they are on or off.
+ * - `reserved`: in those built-in plugins that no other plugin can replace.
+ * - `node`: in the plugins of the running node that the flags select.
  */
 export type VerbSource = 'config' | 'reserved' | 'built in' | 'node'
 
-/** Rejects when the config cannot be loaded, or the node cannot be asked. */
+/** Returns the verbs from one source. Rejects if the config cannot be loaded, or the node cannot be asked. */
 export async function verbsOfPlugins(cli: Cli, from: VerbSource): Promise<readonly PluginVerb[]> {
   if (from === 'node') return describedVerbs(cli)
   const definitions = from === 'config' ? await inConfig(cli) : await builtIn(from)
@@ -51,7 +67,9 @@ export type PluginVerb = VerbWithCode | VerbDescription
 
 export interface VerbWithCode extends PluginCommand {
   readonly plugin: string
-  /** The result is a stream that can resume, also on another node: the verb can run a command for each batch. */
+  /**
+   * The result is a stream that can be resumed. The user can have a shell command run for each batch of its records.
+   */
   readonly isWatch: boolean
 }
 
@@ -63,7 +81,10 @@ async function inConfig(cli: Cli): Promise<readonly AnyDefinition[]> {
   return Object.values(definitions).map((definition, _, all) => withoutReplaced(definition, all))
 }
 
-/** Which plugins a remote node has enabled is not known here: the node refuses a verb that it does not have. */
+/**
+ * Imports the built-in plugins, without regard to which of them the node has turned on. That is not known here for a
+ * remote node, and the node refuses a verb that it does not have.
+ */
 async function builtIn(from: VerbSource): Promise<readonly AnyDefinition[]> {
   addWaitingMethods(builtins)
   const wanted = Object.values(builtins).filter((one) => from === 'built in' || one.isReplaceable !== true)
@@ -74,7 +95,10 @@ async function builtIn(from: VerbSource): Promise<readonly AnyDefinition[]> {
 const isDefinition = (found: unknown): found is AnyDefinition =>
   typeof found === 'object' && found !== null && 'apiVersion' in found && 'setup' in found
 
-/** Summaries of the built-in families of verbs, by plugin and first word. */
+/**
+ * The help text for each group of built-in verbs with the same first word, such as `token create` and `token revoke`. A
+ * key consists of the plugin's name and that first word.
+ */
 const FAMILIES: ReadonlyMap<string, string> = new Map([
   ['audit-log audit', 'Search, verify and maintain the audit log.'],
   ['auth token', 'Create, rotate and revoke access tokens.'],
@@ -87,7 +111,10 @@ const FAMILIES: ReadonlyMap<string, string> = new Map([
   ['query indexes', 'Create, rebuild and drop indexes for queries.'],
 ])
 
-/** Adds a verb of one word or more to the program, below `heading` in its help; an existing one is kept. */
+/**
+ * Declares a verb to commander, below `heading` in the help. A name of several words becomes nested subcommands. If the
+ * program has a command of that name already, that command is kept.
+ */
 export function addPluginVerb(
   program: Command,
   verb: PluginVerb,
@@ -141,7 +168,12 @@ function numberOf(text: string): number {
   throw new InvalidArgumentError('Expected a number.')
 }
 
-/** A verb counts as replacing or deleting in bulk if it has a `confirm` question. These built-in verbs are the exceptions. */
+/**
+ * Says whether a verb replaces or deletes data in bulk. If the config cannot be loaded, the command line can only guess
+ * which store is meant, and a bulk verb then runs only if a person confirms the guess.
+ *
+ * By default, a verb is a bulk verb if it has a `confirm` question. This map lists the built-in exceptions.
+ */
 const IS_BULK: ReadonlyMap<string, boolean> = new Map([
   ['audit cleanup', true],
   ['backup cleanup', true],
@@ -154,7 +186,9 @@ const IS_BULK: ReadonlyMap<string, boolean> = new Map([
 ])
 
 /**
- * @param behind the command after `--`, for a verb that can run one.
+ * Asks for confirmation if the verb needs it, runs the verb in this process or on the node, and prints its result.
+ *
+ * @param behind the shell command after `--`, for a verb that can run one.
  * @returns the exit code.
  */
 export async function runPluginVerb(
@@ -207,12 +241,14 @@ async function runOnNode(node: RemoteStore, verb: VerbWithCode, parsed: Parsed):
   return verb.progress !== undefined && isAsyncIterable(result) ? inDoubtWhenLost(verb.name, result) : result
 }
 
+/** Turns a verb that a node has described into a verb with code, if part of it has to run in this process. */
 async function withCodeIfNeeded(cli: Cli, verb: PluginVerb): Promise<PluginVerb> {
   if ('run' in verb || (!verb.needsCode && !isWatch(verb))) return verb
   const command = verb.needsCode ? await commandWithCode(cli, verb) : watchCommand(verb)
   return { ...command, confirm: verb.confirm, plugin: verb.plugin, isWatch: isWatch(verb) }
 }
 
+/** Runs a verb that is known only from its description. The node runs the verb, and also its formatting functions. */
 function runWithoutCode(cli: Cli, verb: VerbDescription, parsed: Parsed): Promise<number> {
   return withNode(cli, async (node) => {
     const { signal } = new AbortController()
@@ -226,7 +262,10 @@ function runWithoutCode(cli: Cli, verb: VerbDescription, parsed: Parsed): Promis
   })
 }
 
-/** What the verb does continues on the node, or has taken effect there, when only the connection was lost. */
+/**
+ * Passes on the progress records of a long-running verb. If the connection is lost before the result arrives, the work
+ * may continue on the node, or may have finished there. So the error gets the outcome `unknown`.
+ */
 async function* inDoubtWhenLost(
   verb: string,
   records: AsyncIterable<unknown>,
@@ -240,7 +279,11 @@ async function* inDoubtWhenLost(
   }
 }
 
-/** A node does not know the verbs of plugins that are off there; this command knows whose they are. */
+/**
+ * Adds the plugin's name to the error with which a node refuses an unknown verb. The node does not know the verbs of
+ * plugins that are off there, but this process knows which plugin the verb belongs to. Other errors are returned
+ * unchanged.
+ */
 function pluginOffError(error: unknown, { name, plugin }: PluginVerb): unknown {
   if (
     !ConcordError.is(error) ||
@@ -257,10 +300,11 @@ function pluginOffError(error: unknown, { name, plugin }: PluginVerb): unknown {
 }
 
 /**
- * Explains an unknown command that belongs to a plugin which the config has in `use`, but leaves off. Such a plugin is not
- * imported, so its commands are recognized by their first word: the plugin's name, or the first word of an operation.
+ * Gives a better error than "unknown command" if the command belongs to a plugin that the config lists in `use`, but
+ * does not turn on. Such a plugin is not imported, so its verbs are not known. Instead, the command's first word is
+ * compared with the plugin's name, and with the first word of each of its operations.
  *
- * @throws `PLUGIN_NOT_ENABLED` - `word` is such a first word.
+ * @throws `PLUGIN_NOT_ENABLED` - `word` matches a plugin that is off.
  */
 export async function throwIfPluginIsOff(cli: Cli, word: string): Promise<void> {
   // The caller reports an unknown command if the config cannot be loaded.
@@ -275,7 +319,7 @@ export async function throwIfPluginIsOff(cli: Cli, word: string): Promise<void> 
   throw new ConcordError('PLUGIN_NOT_ENABLED', text, { details: { plugin } })
 }
 
-/** Returns the exit code. */
+/** Prints the result of a verb, with the verb's own formatting functions if it has any. Returns the exit code. */
 async function print(
   cli: Cli,
   verb: Formatters & Pick<PluginCommand, 'confirm'>,
@@ -287,7 +331,8 @@ async function print(
     return print(cli, verb, await lastOf(cli, records, (record) => verb.progress!(record)))
   }
   if (records !== undefined) {
-    // A stream may be endless, but a destructive verb must not stop halfway.
+    // A stream may be endless, so exit when the reader of stdout has gone, as with `| head`. A verb with a `confirm`
+    // question is the exception, because it is destructive and must not stop halfway.
     if (verb.confirm === undefined) exitWhenPipeCloses()
     for await (const record of records) {
       if (isText === true) await cli.text(String(record))
@@ -301,7 +346,9 @@ async function print(
   return verb.exitCode?.(result) ?? 0
 }
 
-/** Shows the progress until the result arrives. */
+/**
+ * Shows each record as a line of progress, and returns the result: the first record for which `progress` has no text.
+ */
 async function lastOf(
   cli: Cli,
   records: AsyncIterable<unknown>,

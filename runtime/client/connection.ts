@@ -1,8 +1,19 @@
 /**
- * One connection of a client. Each call has a number, and ends by its answer, its deadline, its signal, or
- * the loss of the connection; then the error says what may have happened. A connection that is left closes
- * when nothing is in flight on it any more: neither calls, nor iterators that are read page by page. Reads, writes and
- * urgent operations have a window each, so that none waits behind a burst of the others.
+ * One connection from a client to a node, over which many requests are in flight at once. `EndpointClient` in client.ts
+ * creates it. The connection begins with a handshake, in which each side sends a hello. The node's hello tells its
+ * limits and features.
+ *
+ * Each request gets an id, which its answer repeats. A request ends with that answer, at its deadline, when its signal
+ * aborts, or when the connection is lost. If there was no answer, the error's `outcome` says whether the request may
+ * have taken effect: `unknown` for a write that was sent, and `not-applied` for a read or an unsent write.
+ *
+ * A window limits the bytes of the requests that are sent but not answered, and queues further requests until there is
+ * room. Reads, writes and urgent operations (such as the renewal of a lock) each have their own window, so that none
+ * waits behind a burst of the others.
+ *
+ * An iterator is a cursor on the node, from which the client reads a long result page by page. It can be read only over
+ * the connection that opened it. So when the client "leaves" this connection for another one, the socket stays open
+ * until no request is in flight and no iterator is open.
  */
 import type { Socket } from 'node:net'
 import { MalformedError } from '../../core/codec/bytes.ts'
@@ -48,45 +59,54 @@ import { forFormats } from './request-values.ts'
 import { SendWindow, type Unsent } from './send-window.ts'
 import { addAbortListener, removeAbortListener } from '../../core/base/abort-listeners.ts'
 
-/** After an abort, time for the node to report whether the write takes effect. */
+/** How long the client waits, after it has cancelled a write, for the node to report whether the write takes effect. */
 const ABORT_TIMEOUT_MS = 1000
 /**
- * Closes an iterator that does not exist: every node answers that at once, without a token, and it has no
- * effect.
+ * The request that serves as a ping. It closes an iterator that does not exist, which has no effect. Every node answers
+ * it at once, and demands no token for it.
  */
 const PING_REQUEST = { method: 'close', iterator: 0 }
-/** Checking the deadlines visits every call in flight, so it pauses for a millisecond for each so many of them. */
+/**
+ * Limits the cost of checking deadlines, which visits every request. The next check waits at least one millisecond for
+ * each 2,000 requests. With 100,000 requests, for example, the checks are at least 50 ms apart.
+ */
 const CHECKS_PER_MS = 2000
 
+/** A request that has been sent and has not ended yet. */
 interface Pending {
   readonly id: number
   readonly request: ClientRequest
   readonly sentAtMs: number
   readonly window: SendWindow | undefined
-  /** Of its frame. */
+  /** The size of the request's frame, the encoded message. */
   readonly bytes: number
   readonly resolve: (reply: Reply | Promise<never>) => void
   /** When the client stops waiting: at the deadline, or some time after an abort. */
   dueMs: number
   /** The listener on the caller's signal. */
   onAbort: (() => void) | undefined
-  /** See `recallWrites`. */
+  /** Set if `recallWrites` has cancelled this write. */
   isRecalled?: true
 }
 
 export interface ConnectionOptions {
   readonly clock: Clock
-  /** A silent connection is given up: for clients that can use another node. */
+  /**
+   * Whether to ping a node that seems silent, and end the connection if it stays so. For clients that can use another
+   * node.
+   */
   readonly endsInSilence: boolean
-  /** The calls of the client that have begun, sent or not. */
+  /**
+   * Counts the client's calls in progress, sent or not. The request of a lone call is written without being batched.
+   */
   readonly calls: { readonly size: number }
-  /** Called once. */
+  /** Called once, when the connection has ended for any reason. */
   readonly onLost: () => void
-  /** The connection may be dead: new calls use another one. */
+  /** Called when the connection may be dead, so that new calls can use another one. */
   readonly onSuspect: () => void
-  /** The node has reported its cluster after the handshake, and `hello` has it now. */
+  /** Called when the node has reported its cluster after the handshake. `hello` has been updated by then. */
   readonly onCluster?: (() => void) | undefined
-  /** The node starts no further requests. */
+  /** Called when the node has announced that it closes, and will start no further requests. */
   readonly onClosing?: ((notice: ClosingNotice) => void) | undefined
 }
 
@@ -104,6 +124,10 @@ export class Connection implements Link {
   readonly #reader = new ClientFrameReader(HELLO_BYTES)
   readonly #encoder = new MessageEncoder()
   readonly #outbox: Outbox
+  /**
+   * The requests in flight, by id. Only `#transmit` adds one and only `#settle` removes one. These two also update the
+   * request's window, its abort listener and `#waitingCallers`.
+   */
   readonly #pending = new RequestTable<Pending>()
   readonly #refuse = ({ resolve }: Unsent, error: Error): void => {
     this.countWaiting(-1)
@@ -115,8 +139,15 @@ export class Connection implements Link {
   readonly #windows = [this.#urgent, this.#writes, this.#reads]
   readonly #handshake = Promise.withResolvers<void>()
   #nextId = 1
+  /**
+   * The socket keeps the process alive while this is above 0. It counts the requests that wait in a window, and the
+   * requests in flight that have no `onPage`. The reader of a stream counts itself, through `countWaiting`.
+   */
   #waitingCallers = 0
-  /** One timer serves all calls. It is due no later than the first of them, and stays when that one is answered. */
+  /**
+   * One timer checks the deadlines of all requests. It is set for the earliest (but see `CHECKS_PER_MS`), and is left
+   * running when that request is answered.
+   */
   #timer: Timer | undefined
   #timerDueMs = Infinity
   /** Iterators on the node that are not read to their end. */
@@ -124,10 +155,11 @@ export class Connection implements Link {
   #isLeft = false
   /** A request has been given up since the node last sent something. */
   #hasAbandoned = false
+  /** Why the connection has ended. Set once, by `#end`. Nothing is sent from then on. */
   #error: Error | undefined
   /** Set when the node has announced that it closes. */
   #closing: Error | undefined
-  /** The node is shared: it runs in one of the application's processes. */
+  /** The client is a standby: its node runs in one of the application's own processes, the node's owner. */
   #isToOwner = false
 
   constructor(
@@ -166,8 +198,9 @@ export class Connection implements Link {
   }
 
   /**
-   * Streams continue elsewhere at once. Other calls end by their deadlines: a write must not be given up on a
-   * suspicion.
+   * Called when this process or its machine was suspended, after which the connection may be dead. Ends the streams
+   * (the reads without a deadline), so that they can resume on another connection at once. Other requests are left to
+   * their deadlines, because a write must not be given up on a mere suspicion.
    */
   #endStreams(forMs: number): void {
     this.#onSuspect()
@@ -213,15 +246,24 @@ export class Connection implements Link {
     })
   }
 
-  /** The unsent bytes that count against a new request. Those of a burst do not count against the requests that pass it. */
+  /**
+   * Returns the unsent bytes that are ahead of a new request. `send` refuses the request if they are too many. A burst
+   * must not get the requests refused that are meant to overtake it. So an urgent request counts only the queue of its
+   * own window, and a request for an iterator or a transaction's locks counts nothing.
+   */
   #bytesBefore({ head }: ClientRequest, window: SendWindow | undefined): number {
     if (window === undefined) return usesIteratorOrLocks(head.method) ? 0 : this.#outbox.unsentBytes
     return window.waitingBytes + (window === this.#urgent ? 0 : this.#outbox.unsentBytes)
   }
 
   /**
-   * A request without a deadline could keep its room for ever. A watch begins when its request arrives, so later writes must
-   * not pass it. Requests for what the client holds free what others may be waiting for on the node.
+   * Chooses the window for a request. An operation of a plugin is urgent if it declares that it `passes` all waiting
+   * calls, or that it passes reads and no write is waiting. Returns undefined for the requests that bypass the windows:
+   * - A request without a deadline, because it could keep its room in a window for ever.
+   * - A resumable stream, such as a watch. It begins when its request arrives, so it would miss later writes if they
+   *   overtook it.
+   * - A request that reads or frees an iterator or a transaction's locks. Other requests may be waiting on the node for
+   *   what it frees.
    */
   #windowOf({ head, isWrite, deadlineMs }: ClientRequest): SendWindow | undefined {
     if (deadlineMs === Infinity) return undefined
@@ -232,7 +274,11 @@ export class Connection implements Link {
     return usesIteratorOrLocks(head.method) || offered?.isResumable === true ? undefined : this.#reads
   }
 
-  /** @throws like `Outbox.send`. */
+  /**
+   * Sends a request now, and records it as pending.
+   *
+   * @throws like `Outbox.send`.
+   */
   #transmit(
     request: ClientRequest,
     resolve: Unsent['resolve'],
@@ -256,6 +302,9 @@ export class Connection implements Link {
     if (signal !== undefined) this.#listen(id, pending, signal)
   }
 
+  /**
+   * Prepares the request's values for this node. A value is encoded anew if the node does not know the format it has.
+   */
   #valuesOf({ head, values }: ClientRequest): readonly unknown[] {
     const { formats, record } = this.#encoder
     const readable = values.map((value) => forFormats(value, formats))
@@ -280,7 +329,7 @@ export class Connection implements Link {
       window.refuseAll((request) => lostConnection(request, cause, 'not-applied'))
   }
 
-  /** A client that waits for nothing does not keep its process alive. */
+  /** Counts a caller that begins or ceases to wait. A client that waits for nothing does not keep its process alive. */
   countWaiting(change: 1 | -1): void {
     if (this.#waitingCallers === 0) this.#socket.ref()
     this.#waitingCallers += change
@@ -298,7 +347,10 @@ export class Connection implements Link {
     this.#closeIfUnused()
   }
 
-  /** An aborted read ends at once; for a write, the node reports whether it takes effect. */
+  /**
+   * Listens to the caller's signal. An aborted read ends at once. An aborted write is cancelled at the node and stays
+   * pending, because only the node can report whether the write takes effect.
+   */
   #listen(id: number, pending: Pending, signal: AbortSignal): void {
     pending.onAbort = () => {
       if (!pending.request.isWrite) return this.#giveUp(id, new AbortError(signal.reason, 'not-applied'))
@@ -313,6 +365,11 @@ export class Connection implements Link {
     this.#checkBy(pending.dueMs)
   }
 
+  /**
+   * Takes back the writes on this connection. The client keeps its writes in order, so later writes cannot use another
+   * connection while earlier ones are in flight here. `SendOrder` calls this when it has held writes back for too long.
+   * The writes in the queue of `#writes` are refused, and the node is asked to cancel the ordered writes in flight.
+   */
   recallWrites(): void {
     this.#writes.refuseAll((request) => lostConnection(request, recalled(), 'not-applied'))
     for (const pending of this.#pending.all()) {
@@ -322,6 +379,7 @@ export class Connection implements Link {
     }
   }
 
+  /** Makes sure that the timer for the deadlines fires by `dueMs`. */
   #checkBy(dueMs: number): void {
     if (dueMs >= this.#timerDueMs) return
     const clock = this.#clock
@@ -329,7 +387,7 @@ export class Connection implements Link {
     this.#timerDueMs = dueMs
     this.#timer = clock.after(Math.max(0, dueMs - clock.monotonicMs()), () => {
       const nowMs = Math.max(dueMs, clock.monotonicMs())
-      // If this process was paused, the answers may wait in the socket: they are read first.
+      // If this process was paused, answers may be waiting in the socket. Let the event loop read them first.
       clock.soon(() => this.#giveUpDue(nowMs))
     })
   }
@@ -347,6 +405,7 @@ export class Connection implements Link {
     this.#checkBy(Math.max(nextMs, nowMs + calls / CHECKS_PER_MS))
   }
 
+  /** Stops waiting for the answer to a request: asks the node to cancel it, and rejects its caller with `error`. */
   #giveUp(id: number, error: Error): void {
     const pending = this.#pending.get(id)
     if (pending === undefined) return
@@ -358,6 +417,10 @@ export class Connection implements Link {
     if (this.#error === undefined) this.#keepalive?.suspect(pending.sentAtMs)
   }
 
+  /**
+   * Removes a request from `#pending`, and lets waiting requests use its room in the window. Returns the request, whose
+   * promise the caller of this method must settle, or undefined if it has ended already.
+   */
   #settle(id: number, answer?: unknown): Pending | undefined {
     const pending = this.#pending.get(id)
     if (pending === undefined) return undefined
@@ -386,7 +449,10 @@ export class Connection implements Link {
     if (open !== undefined) this.#iterators.add(open)
   }
 
-  /** The caller gave up before this answer came. Nothing else would close an iterator that it has opened. */
+  /**
+   * Handles an answer that came after its caller gave up. If it has opened an iterator, closes that, as nobody else
+   * would.
+   */
   #closeOrphan(answer: unknown): void {
     const iterator =
       iteratorIn('entries', answer ?? undefined) ?? iteratorIn('operation', answer ?? undefined)
@@ -394,7 +460,7 @@ export class Connection implements Link {
     this.#send({ kind: KIND.request, id: this.#nextId++, head: { method: 'close', iterator }, values: [] })
   }
 
-  /** Returns the size of the frame; 0 when the connection has ended. */
+  /** Writes a message to the outbox. Returns the size of its frame, or 0 if the connection has ended. */
   #send(message: Message, maxBytes = this.hello.frameBytes, isAlone = false): number {
     return this.#error === undefined ? this.#outbox.send(message, maxBytes, isAlone) : 0
   }
@@ -409,6 +475,8 @@ export class Connection implements Link {
     } catch (error) {
       this.#end(error as Error)
     }
+    // A request that was given up keeps its room in its window, because it may still be in the socket's buffer while
+    // the node hangs. The node has now sent something, so that room is freed.
     if (!this.#hasAbandoned || this.isLost) return
     this.#hasAbandoned = false
     for (const window of this.#windows) {
@@ -446,6 +514,9 @@ export class Connection implements Link {
     }
   }
 
+  /**
+   * Handles a message that the node sends unasked, as an answer with the id 0: it restarts, or it reports its cluster.
+   */
   #receiveNotice({ restart, cluster }: Partial<RestartNotice & ClusterNotice>): void {
     if (restart !== undefined) this.restartError = errorOf(restart, undefined)
     if (cluster === undefined) return
@@ -454,7 +525,10 @@ export class Connection implements Link {
     this.#onCluster?.()
   }
 
-  /** The node answers the requests that it has started. The others certainly have no effect. */
+  /**
+   * Handles the node's announcement that it closes. The node still answers the requests up to `lastId`, which it has
+   * started. Later requests certainly have no effect, so they fail now with the outcome `not-applied`.
+   */
   #receiveClosing(notice: ClosingNotice): void {
     const cause = (this.#closing = new Error('the node is closing'))
     this.#onClosing?.(notice)
@@ -465,7 +539,10 @@ export class Connection implements Link {
     this.#refuseUnsent(cause)
   }
 
-  /** The other side has ended the connection. An owner that closes its store announces that first. */
+  /**
+   * Handles a socket that has failed or that the node has closed. The owner of a shared node announces it when it
+   * closes its store. If there was no announcement, the owner has probably crashed, and the errors of the calls say so.
+   */
   #dropped(error: Error): void {
     this.#end(error, this.#isToOwner && this.#closing === undefined ? lostOwner : lostConnection)
   }
@@ -478,7 +555,7 @@ export class Connection implements Link {
     this.#onLost()
     this.#socket.destroy()
     this.#handshake.reject(cannotConnect(error))
-    // Nothing waits for it if `handshake` was not called.
+    // Avoid an unhandled rejection: nothing awaits this promise if `handshake` was not called.
     this.#handshake.promise.catch(() => undefined)
     for (const { id } of this.#pending.all()) {
       const pending = this.#settle(id)
@@ -490,7 +567,10 @@ export class Connection implements Link {
 
 const recalled = (): Error => new Error('the write has held up other writes of this client')
 
-/** A write that the node has aborted because it was recalled counts as lost: its caller has not aborted it. */
+/**
+ * Returns the error for a failure that the node has reported. If the node aborted a write because of `recallWrites`,
+ * the caller gets `CONNECTION_LOST` and not an `AbortError`, because the caller has not aborted anything.
+ */
 function failureOf({ request, isRecalled }: Pending, head: unknown): Error {
   const error = errorOf(head, request.signal?.reason)
   if (!isRecalled || !(error instanceof AbortError) || request.signal?.aborted === true) return error
@@ -500,7 +580,7 @@ function failureOf({ request, isRecalled }: Pending, head: unknown): Error {
 export function cannotConnect(error: Error): ConcordError {
   if (ConcordError.is(error)) return error
   return new ConcordError('CANNOT_CONNECT', `connected, but the handshake failed: ${error.message}`, {
-    // Another program will not become a node.
+    // A malformed answer means that some other program listens at this address, so trying again would not help.
     retryable: !(error instanceof MalformedError),
     cause: error,
   })

@@ -1,8 +1,19 @@
 /**
- * With several endpoints, a call that has failed at one of them is repeated at the next, within its own
- * deadline: if it certainly had no effect, or if it is safe to repeat (a read, or a write with a request id;
- * thesis, 6.3). The same holds for the successor of a shared node, and for the next connection of a lazy client. A write is not
- * repeated once a later one has overtaken it. No sockets here.
+ * Hides the failure of one node from the caller, by sending a failed request again, within the deadline of its call.
+ * remote-calls.ts sends most requests through here. This file has no sockets: it gets each link (a connection to a
+ * node) from `links`, which is the `EndpointClient` of client.ts.
+ *
+ * A request is repeated only if a later attempt may find a working node. That is so in three cases: the client has
+ * several endpoints, its node gets a successor at the same address (`awaitsTakeover`), or it waits for its node to come
+ * back (`isLazy`).
+ *
+ * Repeating must also be safe. It is safe if the failed attempt certainly had no effect, which the error tells by its
+ * `outcome`. If the outcome is `unknown`, only a read or a write with a request id is repeated. The cluster remembers
+ * request ids, and applies such a write only once (section 6.3 of the Raft thesis).
+ *
+ * Finally, the writes of one client must take effect in the order of their calls. `SendOrder` gives each write a turn,
+ * its place in that order. If write 1 fails and write 2 has succeeded meanwhile, write 1 has been overtaken. It is not
+ * repeated, because it might overwrite the result of write 2.
  */
 import { codesOf } from '../../core/base/temporary-errors.ts'
 import { AbortError, ConcordError, type Outcome } from '../../core/errors.ts'
@@ -15,19 +26,24 @@ import type { SendOrder } from './send-order.ts'
 /** The pause after all endpoints have failed. */
 const PAUSE_MS = 100
 /**
- * The node cannot serve calls at present; another one may, also after `UNSUPPORTED` if it has another version or config.
- * `NOT_LEADER` goes to the caller, because a node forwards to the leader whatever can be forwarded. `CANNOT_CONNECT` is
- * temporary only if the error says so: see `mayContinue`.
+ * The errors which say that this node cannot serve calls at present, while another node may. After one of them, the
+ * client leaves the connection. `UNSUPPORTED` is included, because another node may have another version or config.
+ *
+ * `NOT_LEADER` is left out and goes to the caller, because a node itself forwards to the leader whatever can be
+ * forwarded. `CANNOT_CONNECT` is left out because it is temporary only if the error says so: see `mayContinue`.
  */
 export const UNAVAILABLE = codesOf(['noLeader', 'nodeUnavailable'], {
   except: ['NOT_LEADER', 'CANNOT_CONNECT'],
   also: ['UNSUPPORTED'],
 })
-/** The call was lost, also if its node stopped in the middle of it. After a `TIMEOUT` no time is left to send it again. */
+/**
+ * The errors which say that the call was lost on its way, or that its node stopped in the middle of it. `TIMEOUT` is
+ * not among them, because it leaves no time to send the call again.
+ */
 export const LOST = codesOf(['connectionLost'], { also: ['STOPPED'] })
 
 interface FailoverLinks extends Links {
-  /** `link` waits until there is a node again. */
+  /** Whether `link` waits until there is a node again, instead of failing. */
   readonly isLazy?: boolean | undefined
   readonly sendOrder?: SendOrder | undefined
 }
@@ -35,6 +51,7 @@ interface FailoverLinks extends Links {
 export async function sendWithFailover(links: FailoverLinks, request: ClientRequest): Promise<Reply> {
   const order = request.isOrdered === true ? links.sendOrder : undefined
   const turn = order?.begin()
+  /** Whether an earlier attempt has ended with the outcome `unknown`. */
   let isUnknown = false
   let lastError: ConcordError | undefined
   /** The link over which the write may have taken effect. */
@@ -44,14 +61,16 @@ export async function sendWithFailover(links: FailoverLinks, request: ClientRequ
     for (let failures = 1; ; failures++) {
       let link: Link | undefined
       try {
-        // Always after a microtask, so that a request that is aborted in the turn of its call is never sent.
+        // This awaits even if there is a connection. So if the caller aborts synchronously after making the call, the
+        // request is never sent.
         link = await links.link(request)
         while (turn !== undefined && !order!.isDue(turn, link)) {
           link = undefined
           await order!.wait(turn, request)
           link = await links.link(request)
         }
-        // Do not repeat a write in a restored cluster: a backup may have the write, but has no request ids.
+        // Do not repeat a write that may have taken effect, if the cluster has since been restored from a backup. The
+        // backup may contain the write, but it contains no request ids, so the write could be applied twice.
         restored = written && restoredBetween(written, link)
         if (restored !== undefined) break
         if (turn === undefined) return await link.send(request)
@@ -62,7 +81,9 @@ export async function sendWithFailover(links: FailoverLinks, request: ClientRequ
         return reply
       } catch (error) {
         if (turn?.isInFlight === true) order!.answered(turn, outcomeOf(error))
-        // Only a node that lacks the plugin, or does not know the index yet, would accept a transformed value.
+        // A transform refusal is an `UNSUPPORTED` that must not be tried elsewhere. It means that a plugin transforms a
+        // value which the store needs unchanged, for example for an index. Only a node that lacks the plugin, or does
+        // not know the index yet, would accept that value.
         if (!ConcordError.is(error) || isTransformRefusal(error)) throw error
         if (link !== undefined && UNAVAILABLE.has(error.code)) links.leave(link)
         if (!mayContinue(links, request, error, failures)) throw error
@@ -71,7 +92,8 @@ export async function sendWithFailover(links: FailoverLinks, request: ClientRequ
         if (request.isWrite && error.outcome === 'unknown') written ??= link
         if (links.awaitsTakeover === true && error.code === 'CONNECTION_LOST') continue
         if (links.isLazy === true && failures === 1) continue
-        // Without a link, all endpoints have been tried.
+        // Try the next endpoint at once, and pause only after each full round. If no link was obtained, `links.link`
+        // has tried all endpoints already.
         if (link !== undefined && failures % links.alternatives !== 0) continue
         await sleep(links.clock, PAUSE_MS, { signal: request.signal, keepAlive: true })
       }
@@ -90,6 +112,7 @@ export async function sendWithFailover(links: FailoverLinks, request: ClientRequ
   })
 }
 
+/** Whether to send the request again after this error. `failures` counts its failed attempts, including this one. */
 function mayContinue(
   links: FailoverLinks,
   request: ClientRequest,
@@ -102,7 +125,7 @@ function mayContinue(
   const { code, outcome, retryable } = error
   if (outcome === 'unknown') return LOST.has(code) && (!request.isWrite || request.hasRequestId === true)
   if (code === 'CANNOT_CONNECT') return retryable
-  // Not temporary: each endpoint is tried once.
+  // Waiting does not cure this error, so each endpoint is tried only once.
   if (code === 'UNSUPPORTED') return failures < links.alternatives
   return UNAVAILABLE.has(code) || LOST.has(code)
 }
@@ -110,7 +133,10 @@ function mayContinue(
 const outcomeOf = (error: unknown): Outcome =>
   ConcordError.is(error) || error instanceof AbortError ? error.outcome : 'unknown'
 
-/** The last attempt had no effect, but an earlier one may have had. */
+/**
+ * Gives the final error the outcome `unknown`. The last attempt may have had no effect, but an earlier attempt may have
+ * been applied, and the caller must learn that.
+ */
 function inDoubt(error: unknown, { signal }: ClientRequest): unknown {
   if (error instanceof AbortError) return new AbortError(signal?.reason, 'unknown')
   if (!ConcordError.is(error) || error.outcome === 'unknown') return error

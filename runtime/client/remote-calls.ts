@@ -1,6 +1,16 @@
 /**
- * From a checked call to a request: the call's options are sent, except its deadline and its signal, which the client
- * keeps. Transactions are encoded and decoded here for all their callers.
+ * Turns a call of a remote store, such as `put`, into a request to its node, and chooses how the request is sent.
+ * remote-store.ts and remote-transactions.ts use it in two steps.
+ *
+ * First, `check` validates the caller's options and merges them with the store's defaults, which gives a `Call`. It
+ * uses the rules that the node announced in its hello, the first message of a connection. Then `send` builds the
+ * request. A request has a head, with the method, its fields and the call's options, and a list of values, the user's
+ * data. The options `timeoutMs` and `signal` are not put into the head, because the client's connection handles them.
+ *
+ * Most requests go through `sendWithFailover`, which repeats a failed request if that is safe. Reads with the
+ * consistency `eventual` may instead be spread over all of the client's nodes.
+ *
+ * This file also encodes the requests of transactions and decodes their results, for all code that sends them.
  */
 import { copyArgument } from '../../core/codec/copy-argument.ts'
 import { type Call, type CallRules, checkCall, checkDefaults } from '../../core/store/call-options.ts'
@@ -23,29 +33,38 @@ import { traceFields } from './tracing.ts'
 
 const NO_VALUES: readonly unknown[] = []
 
+/** What `send` needs to build one request. */
 export interface Sending {
   readonly method: string
   readonly fields?: Readonly<Record<string, unknown>> | undefined
   readonly values?: readonly unknown[] | undefined
   readonly call: Call
   readonly isWrite?: boolean | undefined
-  /** Sent to one node only, because it may not be safe to repeat on another. */
+  /** The request is sent once, without failover, because it may not be safe to repeat on another node. */
   readonly isBound?: boolean | undefined
-  /** See `OfferedOperation`. */
+  /** The request may overtake all waiting calls, as the renewal of a lock does. */
   readonly isUrgent?: boolean | undefined
-  /** An operation with a deadline of its own. It may run for long, so no other call waits for it. */
+  /**
+   * The request is for an operation with its own default timeout. It may run for long, so later writes do not wait for
+   * it.
+   */
   readonly isLong?: boolean | undefined
-  /** The field `guard` in the input of a plugin's operation, which the node checks. */
+  /** The field `guard` in the input of a plugin's operation. It is not validated yet, because the node does that. */
   readonly inputGuard?: unknown
 }
 
-/** The call of the user that a `txn` belongs to. */
+/**
+ * Tells the node which call of the user a `txn` request is part of: `turn` identifies a transaction of this client, and
+ * `for` names the conditional write for which the request reads.
+ */
 export interface PartOf {
   readonly turn?: ClientTransaction | undefined
   readonly for?: ReadsFor | undefined
 }
 
-/** How a client checks the options of calls, by the hello of its node. */
+/**
+ * Returns the rules by which a client checks the options of calls: the defaults and plugin options in its node's hello.
+ */
 export function rulesOf(client: EndpointClient, hello: NodeHello): CallRules {
   const { timeoutMs, consistency, callOptions, offPlugins: off } = hello
   const pluginOptions = new Map(Object.entries(callOptions))
@@ -56,10 +75,13 @@ export class RemoteCalls {
   readonly client: EndpointClient
   readonly rules: CallRules
   readonly defaults: StoreDefaults
-  /** Bound of the values of unanswered requests: what the node may queue, and as much again that waits for the connection. */
+  /**
+   * The limit on the encoded values of all unanswered requests, in bytes. It allows for as much as the node may queue,
+   * and for as much again that waits in the client to be sent.
+   */
   readonly #heldBytes: number
 
-  /** @param frameBytes see `NodeHello`. */
+  /** @param frameBytes the size of the largest message that the node accepts, from its hello. */
   constructor(client: EndpointClient, rules: CallRules, defaults: StoreDefaults, frameBytes: number) {
     this.#heldBytes = 2 * frameBytes
     this.client = client
@@ -75,7 +97,7 @@ export class RemoteCalls {
     } catch (error) {
       return this.#refuse(error)
     }
-    // A default may not apply to this call: writes have no option `consistency`.
+    // The store's defaults may have added `consistency` to a call that has no such option, such as a write. Remove it.
     return 'consistency' in call.options && !allowed.has('consistency')
       ? withoutOption(call, 'consistency')
       : call
@@ -89,14 +111,19 @@ export class RemoteCalls {
     }
   }
 
-  /** The option may belong to a plugin of the next node. A client whose calls are all refused would never connect to it. */
+  /**
+   * Throws the error about an invalid option, and starts to reconnect if the client has lost its connection. The option
+   * may belong to a plugin that only the next node has. A refused call never connects, so a client whose calls all use
+   * that option would otherwise never learn of the plugin.
+   */
   #refuse(error: unknown): never {
     this.client.learn()
     throw error
   }
 
   /**
-   * The request shares no object with `fields` and `values` once this has returned.
+   * Builds the request and sends it. `fields` and `values` are copied or encoded before this returns, so the caller may
+   * change them afterwards, even if the request is sent later or more than once.
    *
    * @throws `INVALID_VALUE`, `VALUE_TOO_LARGE`, `OVERLOADED` - synchronously.
    */
@@ -123,7 +150,8 @@ export class RemoteCalls {
       signal,
     }
     if (values.length === 0) return this.#route(request, call, isBound)
-    // A burst may have reached the bound, and exceeded it by one request.
+    // An urgent request gets twice the limit, so that a burst of other calls does not shut it out. The burst may have
+    // reached the normal limit, and exceeded it by one request.
     const heldBytes = sending.isUrgent === true ? 2 * this.#heldBytes : this.#heldBytes
     return client.values.holdDuring(values, heldBytes, () => this.#route(request, call, isBound))
   }
@@ -143,7 +171,7 @@ export class RemoteCalls {
     })
   }
 
-  /** For an answer without values. */
+  /** Sends a request whose answer has no values, and returns the head of the answer. */
   async data<R>(sending: Sending): Promise<R> {
     return (await this.send(sending)).head as R
   }
@@ -154,7 +182,7 @@ export class RemoteCalls {
     return this.txnAnswer({ method: 'txn', fields, values, call, isWrite })
   }
 
-  /** For any method that answers as a transaction does. */
+  /** Sends a request of any method whose answer has the form of a transaction's result, and decodes that result. */
   async txnAnswer(sending: Sending): Promise<TxnResult> {
     return decodeResult(txn.result, await this.send(sending)) as TxnResult
   }
@@ -165,15 +193,21 @@ function hasObject(fields: Sending['fields']): boolean {
   return false
 }
 
+/**
+ * Whether a write has more than one guard. A guard lets the write take effect only while some other key, usually a
+ * lock, is still held. There are several if the call's guard brings further ones in `outerGuards`, or if the
+ * operation's input has a different guard.
+ */
 function areSeveral(guard: Call['guard'], inputGuard: unknown): boolean {
   if (guard === undefined) return false
   const { key, createRevision } = Object(inputGuard ?? guard) as Partial<Guard>
   return guard.outerGuards !== undefined || key !== guard.key || createRevision !== guard.createRevision
 }
 
-/** Undefined if there are none. */
+/** Returns the options that go into the head of the request, or undefined if there are none. */
 function optionsToSend({ options, guard }: Call, isWrite: boolean): RequestHead['options'] {
-  // Reads ignore the guard of their store, and earlier versions refuse the option even if it is undefined. COMPAT(wire, 1d2f6fa6)
+  // Leave out `guard` if it is undefined, or if the call is a read, which ignores the guard of its store. Nodes of
+  // earlier versions refuse this option even if its value is undefined. COMPAT(wire, 1d2f6fa6)
   const isGuardUnused = options.guard === undefined || (guard !== undefined && !isWrite)
   let sent: Record<string, unknown> | undefined
   for (const name of Object.keys(options)) {
@@ -184,7 +218,10 @@ function optionsToSend({ options, guard }: Call, isWrite: boolean): RequestHead[
   return sent
 }
 
-/** The call without one of its options, which is sent in a field of the request instead. */
+/**
+ * Returns a copy of the call without one option, which the node must not get, or gets in a field of the request
+ * instead.
+ */
 export function withoutOption(call: Call, name: string): Call {
   const { [name]: _, ...options } = call.options as Record<string, unknown>
   return { ...call, options }

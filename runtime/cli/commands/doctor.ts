@@ -1,6 +1,15 @@
 /**
- * `concord doctor`: checks what a node depends on, and reports for each check what was found, what was expected
- * and what to do. Changes nothing, except that it writes and removes small files to try the disk and the services of plugins.
+ * The command `concord doctor`, which helps an operator to find out why a node does not start or is not healthy. It
+ * checks what a node depends on: the config, packages, certificates, PostgreSQL, the port, the disk and the plugins. If
+ * the node is running, the command also asks it about its own state and about the other members of its cluster.
+ *
+ * Each check reports a result, what was found, what was expected and what to do. The command fails if a check has the
+ * result `failed`, but not for a warning. It changes nothing, except that it writes and removes small files to try the
+ * disk and the services that plugins use.
+ *
+ * builtin-verbs.ts registers the command, and `checksOf` lists the checks in their order. Throughout this file,
+ * `cli.targetFlags` is the text of the flags with which the user selected the node or the config, such as `--data DIR`.
+ * Suggested commands repeat these flags, so that they reach the same node.
  */
 import { fdatasync } from 'node:fs'
 import { open, rm, stat, statfs } from 'node:fs/promises'
@@ -37,8 +46,9 @@ const FSYNCS = 20
 const FSYNC_BYTES = 4096
 /** Tolerated clock difference between members, in addition to the duration of the status call. */
 const SKEW_MS = 1000
+/** The disk check warns unless the volume has room for this many more segments, the files of the Raft log. */
 const SPARE_SEGMENTS = 4
-/** With less free space, the log of a stopped node has filled the volume, and is taken for new data. */
+/** A volume with less free space than this counts as full. See `checkSnapshotFits`. */
 const FULL_BYTES = 2 * 1024 * 1024
 
 interface Check extends Omit<CheckResult, 'result' | 'next'> {
@@ -102,7 +112,7 @@ async function checksOf(cli: Cli): Promise<Check[]> {
     await checkConfig(cli, config),
     ...checkPackages(config, isRunning),
     ...(await checkCertificates(cli, config)),
-    // Before the node, which is not ready if the database fails.
+    // The database is listed before the node, because a failing database is also the reason why the node is not ready.
     ...(await checkPostgres(config, running)).map(asCheck),
     ...checkNode(cli, config, running),
     ...(running === undefined || isAbsent(running) ? await checkPort(config) : []),
@@ -129,7 +139,11 @@ async function checksOf(cli: Cli): Promise<Check[]> {
   ]
 }
 
-/** Mode `production` demands a config file, but a node that got its options from `open({ … })` needs none. */
+/**
+ * Loads the node's config. In the mode `production`, loading fails if there is no config file. But an application may
+ * have given its node all options through `open({ … })`. If such a node is running, the config is loaded in the mode
+ * `development` instead, which needs no file.
+ */
 async function configToCheck(cli: Cli): Promise<ResolvedConfig> {
   try {
     return await configOfNode(cli)
@@ -158,7 +172,8 @@ const okOr = (isOk: boolean, otherwise: 'warning' | 'failed'): Check['result'] =
 // ------------------------------------------------------------------------------------------ the config
 
 async function checkConfig(cli: Cli, { file, warnings: all }: ResolvedConfig): Promise<Check> {
-  // Such a node may have got any options from `open`.
+  // If the running node has read no config file, it may have got its options from `open`. Do not warn about the missing
+  // file then.
   const needsNoFile = file === undefined && (await runsWithoutConfigFile(cli))
   const warnings = needsNoFile ? all.filter((text) => !text.startsWith(NO_FILE)) : all
   const none = needsNoFile ? 'none, and the running node has read none' : 'none, and defaults'
@@ -167,7 +182,12 @@ async function checkConfig(cli: Cli, { file, warnings: all }: ResolvedConfig): P
   return checkResult('config', okOr(warnings.length === 0, 'warning'), found, 'no warnings', next)
 }
 
-/** @param isRunning the node has its packages then, perhaps in a bundle or in another installation. */
+/**
+ * Reports the npm packages that the config needs and that are not installed here.
+ *
+ * @param isRunning whether the node is running. Missing packages are then only a warning, because the node has found
+ * what it needs to run, perhaps in a bundle or in another installation.
+ */
 function checkPackages(config: ResolvedConfig, isRunning: boolean): Check[] {
   const missing = missingPackages(config)
   if (missing === undefined) return []
@@ -191,6 +211,9 @@ async function checkCertificates(cli: Cli, { cluster, node }: ResolvedConfig): P
 
 // -------------------------------------------------------------------------------- the node, the others
 
+/**
+ * Asks the node for its own status and for the status of all members. Returns a `ConcordError` instead of throwing it.
+ */
 async function nodeStatus(cli: Cli): Promise<Running | ConcordError> {
   try {
     return await withNode(cli, async (node) => {
@@ -205,7 +228,7 @@ async function nodeStatus(cli: Cli): Promise<Running | ConcordError> {
   }
 }
 
-/** No node is running. One that refuses the caller is running, and holds its ports. */
+/** Whether no node is running. A node that refuses the caller is not absent: it is running, and holds its ports. */
 const isAbsent = (running: Running | ConcordError): boolean =>
   running instanceof Error && running.code === 'CANNOT_CONNECT'
 
@@ -254,6 +277,10 @@ function checkNode(cli: Cli, { file }: ResolvedConfig, running: Running | Concor
   return checks
 }
 
+/**
+ * Checks that a majority of the voters answers, and that the members agree on the time, the version of Concord and the
+ * plugins that see values.
+ */
 function checkMembers({ members, tookMs }: Running, { membershipPlugin }: ResolvedConfig): Check[] {
   const voters = members.filter(({ role }) => role === 'voter')
   if (voters.length === 0)
@@ -288,7 +315,10 @@ function checkMembers({ members, tookMs }: Running, { membershipPlugin }: Resolv
   ]
 }
 
-/** Processes on PostgreSQL need no quorum, and their clocks do not matter. */
+/**
+ * Takes the place of `checkMembers` for a store in PostgreSQL, whose members are the processes that use the database.
+ * They need no quorum, and their clocks do not matter.
+ */
 function checkProcesses(members: readonly MemberStatus[]): Check[] {
   const silent = members.filter(({ reachable }) => !reachable).map(({ name }) => name)
   const found = `${members.length - silent.length} of ${members.length} report${silent.length === 0 ? '' : `; silent: ${silent.join(', ')}`}`
@@ -313,7 +343,10 @@ function checkVersions(members: readonly MemberStatus[]): Check {
 
 // ----------------------------------------------------------------------------------------- the machine
 
-/** Without the unsafe settings that the running node has reported. */
+/**
+ * Checks the database, if the store is in PostgreSQL. Leaves out the unsafe settings that the running node has reported
+ * too, because `checkNode` lists them already.
+ */
 async function checkPostgres(
   config: ResolvedConfig,
   running: Running | ConcordError | undefined,
@@ -341,6 +374,7 @@ async function checkPort({ cluster, sources }: ResolvedConfig): Promise<Check[]>
   ]
 }
 
+/** Checks the free space for the data directory. If the directory exists, also measures how fast its disk syncs. */
 async function checkDisk(
   cli: Cli,
   dir: string,
@@ -393,18 +427,29 @@ async function checkDisk(
   }
 }
 
-/** The failed check if no snapshot fits on the volume. Nothing then frees the log, and when that is full, deletes fail too. */
+/**
+ * Returns a failed check if the next snapshot would not fit on the volume, and otherwise undefined. A node can delete
+ * old parts of its Raft log only after it has written a snapshot. Without one, the log grows until the volume is full.
+ * Then even deletes fail, because they have to be written to the log too.
+ */
 async function checkSnapshotFits(
   dir: string,
   freeBytes: number,
   running: Running | undefined,
 ): Promise<Check | undefined> {
   const { totalBytes, logBytes, snapshotBytes } = await sizesOfFiles(nodeDisk, dir)
-  // The ballast and the change log give up their space. A snapshot may have replaced another since the volume was measured.
+  // A snapshot can use the free space, and the space of the files that the node gives up for it: the ballast, which
+  // only reserves space, and the change log, the history of changes. The free space is measured a second time, because
+  // a new snapshot may have replaced an old one since the first measurement.
   const roomBytes =
     Math.max(freeBytes, (await volumeOf(dir)).freeBytes) + totalBytes - logBytes - snapshotBytes
   const memory = running?.status.memory
-  // The data may have grown or shrunk since the last snapshot. All but its values takes less than three times its part on the heap.
+  // Estimate the size of the next snapshot. The data may have grown or shrunk since the last one.
+  // Without a running node, take the size of the last snapshot. If the log has filled the volume, assume that the log
+  // holds new data, and add its size.
+  // With a running node, take the size of the last snapshot too, but at most the memory in use, and at least the size
+  // of the values. Everything except the values takes less than three times `heapUsedBytes`, so what remains of
+  // `usedBytes` after that is values.
   const neededBytes =
     memory === undefined
       ? snapshotBytes + (freeBytes < FULL_BYTES ? logBytes : 0)
@@ -421,7 +466,10 @@ async function checkSnapshotFits(
 
 const megabytes = (bytes: number): string => `${Math.floor(bytes / 1024 / 1024)} MiB`
 
-/** Free space for the directory, or for its nearest ancestor that exists. Infinity if the file system reports no sizes. */
+/**
+ * Returns the free space for the directory, or for its nearest ancestor that exists. `place` is the directory that was
+ * measured. `freeBytes` is infinite if the file system reports no sizes.
+ */
 async function volumeOf(dir: string): Promise<{ readonly place: string; readonly freeBytes: number }> {
   let place = dir
   while (!(await isDirectory(place, { stat })) && dirname(place) !== place) place = dirname(place)
@@ -430,8 +478,8 @@ async function volumeOf(dir: string): Promise<{ readonly place: string; readonly
 }
 
 /**
- * Durations of successive writes with fdatasync in the data directory, each as small as the log's smallest; in ms,
- * ascending.
+ * Times a series of writes to a temporary file in the data directory, each followed by fdatasync. Each write is as
+ * small as the smallest write of the Raft log. Returns the durations in ms, in ascending order.
  */
 async function fsyncTimes(dir: string): Promise<number[]> {
   const path = join(dir, `.doctor-${process.pid}.tmp`)

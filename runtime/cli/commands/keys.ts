@@ -1,4 +1,15 @@
-/** The verbs on keys: get, put, del, touch, ttl, list. */
+/**
+ * The commands that read and write keys from a shell: `get`, `ttl`, `list`, `put`, `del` and `touch`. builtin-verbs.ts
+ * declares their arguments and flags, and calls the function of the same name here.
+ *
+ * Each command connects to a running node with `withNode`, calls the store's methods, and prints the result through
+ * `cli`. `cli.show` takes the result and a function that describes it in words, and prints one of them, as the output
+ * format demands. With `--raw`, values are printed without formatting: see `rawBytes`. `cli.hint` writes to stderr.
+ *
+ * A revision is the number that the store gives to a write. With `--if-revision`, a write takes effect only if the key
+ * was last written at that revision. With `--guard`, it takes effect only while another key, usually a lock, is still
+ * held. With `--request-id`, a write that is sent again is applied only once.
+ */
 import { isUint8Array } from 'node:util/types'
 import { UndecodableText, decodeText } from '../../../core/base/text.ts'
 import { parseJson, toJson } from '../../../core/codec/tagged-json.ts'
@@ -62,7 +73,10 @@ export async function list(cli: Cli, prefix: string | undefined, flags: ListFlag
   })
 }
 
-/** At most `limit` entries. The node releases its consistent view when the caller stops reading. */
+/**
+ * Yields at most `limit` entries, all from one consistent view of the store. The node releases that view when the
+ * caller stops reading.
+ */
 async function* limited(
   node: RemoteStore,
   prefix: string | undefined,
@@ -107,11 +121,18 @@ async function printEntries(cli: Cli, entries: AsyncIterable<Entry>, keysOnly: b
   }
 }
 
-/** What readers of lines split at: Python's `splitlines` knows the most. */
+/**
+ * The characters at which a script may split its input into lines. This is the set of Python's `splitlines`, which
+ * knows the most.
+ */
 // oxlint-disable-next-line no-control-regex
 const LINE_BREAK = /[\n-\r\x1c-\x1e\x85\u2028\u2029]/
 
-/** A key with a line break is printed as JSON: a script would take its lines for other keys. Values are never changed. */
+/**
+ * Prints each value, or each key, unformatted and followed by a newline. A key that contains a line break is printed as
+ * JSON, because a script would otherwise take its lines for several keys. Values are never changed. In both cases a
+ * hint names the first entry with a line break.
+ */
 async function printRaw(cli: Cli, entries: AsyncIterable<Entry>, keysOnly: boolean): Promise<void> {
   let multiline: string | undefined
   for await (const { key, value } of entries) {
@@ -126,7 +147,9 @@ async function printRaw(cli: Cli, entries: AsyncIterable<Entry>, keysOnly: boole
   cli.hint(`${what}, first at ${inCell(multiline)}; -o jsonl prints every entry exactly, on one line`)
 }
 
-/** One document, written as the entries arrive: a million keys are never in memory at once. */
+/**
+ * Prints the entries as one JSON array. Each is written as it arrives, so a million keys are never in memory at once.
+ */
 async function printArray(cli: Cli, entries: AsyncIterable<Entry>, keysOnly: boolean): Promise<void> {
   let separator = '['
   for await (const entry of entries) {
@@ -211,7 +234,10 @@ export async function del(cli: Cli, keys: readonly string[], flags: DelFlags): P
   })
 }
 
-/** Deletes the keys of one consistent read, in atomic batches. */
+/**
+ * Lists the keys with the prefix in one consistent read, asks for confirmation, and deletes those keys in batches. Each
+ * batch is atomic, but the whole deletion is not.
+ */
 async function delPrefix(cli: Cli, node: RemoteStore, prefix: string, dryRun: boolean): Promise<void> {
   const keys: string[] = []
   for await (const { key } of node.entries({ prefix })) keys.push(key)
@@ -224,6 +250,7 @@ async function delPrefix(cli: Cli, node: RemoteStore, prefix: string, dryRun: bo
   }
   const what = keys.length === 1 ? '1 key that begins' : `${keys.length} keys that begin`
   const question = `delete ${what} with ${inCell(prefix)}?`
+  // If the config cannot be loaded, the command has only guessed which store is meant. A person must confirm that.
   await confirmGuessedStore(cli, question)
   if (keys.length > 0) await confirmChange(cli, question)
   let deleted = 0
@@ -242,6 +269,9 @@ const deletionOf = (keys: readonly string[]) => ({
   success: keys.map((key) => ({ op: 'delete', key }) as const),
 })
 
+/**
+ * `del --dry-run` for named keys. Lets the node check the deletion without applying it, and prints the keys that exist.
+ */
 async function dryDel(
   cli: Cli,
   node: RemoteStore,
@@ -311,7 +341,7 @@ function printConditional(cli: Cli, what: 'put' | 'delete', key: string, result:
 
 const NEWLINE = Buffer.from('\n')
 
-/** A string as UTF-8, bytes unchanged, everything else as JSON. */
+/** Converts a value for `--raw`: a string becomes UTF-8, bytes stay unchanged, and everything else becomes JSON. */
 export function rawBytes(value: unknown): Uint8Array {
   if (isUint8Array(value)) return value
   return Buffer.from(typeof value === 'string' ? value : JSON.stringify(toJson(value)))
@@ -335,9 +365,8 @@ const absent = (cli: Cli, key: string): CliError =>
   )
 
 /**
- * The value argument of `put`: inline, from a file or from stdin; as JSON, text or bytes.
- *
- * `-` is stdin, `@file` a file, anything else is the value itself.
+ * Reads the value argument of `put`. `-` stands for stdin, `@file` for the content of a file, and anything else is the
+ * value itself.
  */
 async function givenValue(cli: Cli, given: string, type: string | undefined): Promise<unknown> {
   if (given === '-') return valueOf(cli, await cli.stdin(), 'stdin', type)
@@ -345,7 +374,10 @@ async function givenValue(cli: Cli, given: string, type: string | undefined): Pr
   return valueOf(cli, Buffer.from(given), undefined, type)
 }
 
-/** Without a type: JSON if it is JSON, else text, else bytes. */
+/**
+ * Turns the input into a value of the type that `--type` names. Without that flag, valid JSON is parsed, other text
+ * becomes a string, and everything else stays bytes.
+ */
 function valueOf(cli: Cli, bytes: Buffer, source: string | undefined, type: string | undefined): unknown {
   if (type === 'bytes') return new Uint8Array(bytes)
   if (type === 'json') return jsonIn(textIn(bytes, source), source)
@@ -362,7 +394,8 @@ function valueOf(cli: Cli, bytes: Buffer, source: string | undefined, type: stri
     return new Uint8Array(bytes)
   }
   if (looksLikeJson(text)) return parseJson(text)
-  // JSON whose quotes a shell has removed is stored as text, without an error.
+  // A shell may have removed the quotes from JSON, so that {"a":1} arrives as {a:1}. That would be stored as text
+  // without an error, so warn about it.
   if (/^\s*[{["]/.test(text)) {
     cli.hint(
       'stored as text: it begins like JSON, but is not valid JSON. Use --type json to refuse such a value, --type text if text is intended',
@@ -380,7 +413,10 @@ function looksLikeJson(text: string): boolean {
   }
 }
 
-/** Text in a legacy code page, or in UTF-16 without a byte order mark. Most binary data has control characters. */
+/**
+ * Guesses whether bytes that could not be decoded are text after all, in a legacy code page or in UTF-16 without a byte
+ * order mark. The test is that they have no control characters, which most binary data has.
+ */
 const looksLikeText = (bytes: Buffer): boolean =>
   // oxlint-disable-next-line no-control-regex
   !/[\0-\x08\x0e-\x1f]/.test(bytes.toString(bytes[1] === 0 ? 'utf16le' : 'latin1'))
