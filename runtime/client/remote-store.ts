@@ -85,7 +85,7 @@ interface Served {
 
 export class RemoteStore extends StoreMethods implements Remote {
   readonly #client: EndpointClient
-  readonly #given: NodeHello
+  readonly #givenHello: NodeHello
   readonly #defaults: StoreDefaults
   readonly #methods: MethodRunner | undefined
   #current: { readonly hello: NodeHello; readonly calls: RemoteCalls } | undefined
@@ -100,7 +100,7 @@ export class RemoteStore extends StoreMethods implements Remote {
   ) {
     super()
     this.#client = client
-    this.#given = hello
+    this.#givenHello = hello
     this.#defaults = defaults
     this.#methods = methods
     if (client.knownHello === undefined) addMethodsOf(hello)
@@ -108,7 +108,7 @@ export class RemoteStore extends StoreMethods implements Remote {
   }
 
   get #hello(): NodeHello {
-    return this.#client.knownHello ?? this.#given
+    return this.#client.knownHello ?? this.#givenHello
   }
 
   get #operations(): NodeHello['operations'] {

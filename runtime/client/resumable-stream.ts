@@ -91,7 +91,7 @@ export class ResumableStream {
 
   /** Rejects when the stream cannot be opened the first time. Awaits nothing before it sends, so that later writes follow it. */
   async open(): Promise<AsyncGenerator<unknown, void, undefined>> {
-    const first = await this.#opened(this.#call)
+    const first = await this.#requestOpen(this.#call)
     this.#link = first.from
     const open = { calls: this.#calls, link: first.from, iterator: pageIn(first.head).iterator }
     return this.#records(first, closeIfUnread(open, this.#call.signal))
@@ -103,10 +103,10 @@ export class ResumableStream {
     for (;;) {
       try {
         reply ??= yield* this.#reopened(first.from)
-        yield* this.#until(reply)
+        yield* this.#readFrom(reply)
       } catch (error) {
         const restored = restoredBetween(first.from, this.#link!)
-        if (restored !== undefined) throw this.#located(restored)
+        if (restored !== undefined) throw this.#withPosition(restored)
         if (reply?.from.restartError === undefined) this.#handleFailure(error, reply !== undefined)
       }
       // The next node may know the reader's revision from another history.
@@ -123,7 +123,7 @@ export class ResumableStream {
     const call = { ...this.#call, deadlineMs: calls.client.nowMs() + this.#timeoutMs }
     const opening = calls.client.link(call).then((link) => {
       this.#use(link, first)
-      return this.#opened(call)
+      return this.#requestOpen(call)
     })
     let reply: Reply | undefined
     try {
@@ -149,7 +149,7 @@ export class ResumableStream {
     if (restored !== undefined) throw restored
   }
 
-  async #opened(call: Call): Promise<Reply> {
+  async #requestOpen(call: Call): Promise<Reply> {
     const ask = (hasHeartbeats: boolean): Promise<Reply> => {
       const beatMs = Math.min(this.#position.heartbeatMs ?? Infinity, HEARTBEAT_MS)
       this.#silenceMs = hasHeartbeats ? beatMs + SILENCE_MS : Infinity
@@ -170,7 +170,7 @@ export class ResumableStream {
    * Returns when the stream has ended without an error, which such a stream never does by itself, or when its
    * node must be left.
    */
-  async *#until(reply: Reply): AsyncGenerator<unknown, void, undefined> {
+  async *#readFrom(reply: Reply): AsyncGenerator<unknown, void, undefined> {
     const { client } = this.#calls
     const first = pageIn(reply.head)
     this.#position.begin(first.revision)
@@ -219,15 +219,15 @@ export class ResumableStream {
     const isUnknown = code === 'INVALID_ARGUMENT' && !wasOpen
     const isOtherCluster = code === 'CANNOT_CONNECT' && !retryable
     if (isMalformed || isUnknown || isOtherCluster || REFUSING.has(code)) this.#refusals++
-    else if (!retryable && !LOST.has(code)) throw this.#located(error)
-    if (this.#refusals >= MAX_REFUSALS) throw this.#located(error)
+    else if (!retryable && !LOST.has(code)) throw this.#withPosition(error)
+    if (this.#refusals >= MAX_REFUSALS) throw this.#withPosition(error)
     this.lastFailure = error
     this.#outage.note(error.message)
     if (code !== 'CONNECTION_LOST' && this.#link !== undefined) client.leave(this.#link)
   }
 
   /** Adds the position to the error, so that the caller can resume the stream. */
-  #located(error: ConcordError): ConcordError {
+  #withPosition(error: ConcordError): ConcordError {
     const { after } = this.#position
     const { code, message, outcome, retryable, details, cause } = error
     if (after === undefined || details?.['after'] !== undefined) return error

@@ -42,7 +42,7 @@ export class SendOrder {
   /** The number of the latest write that has succeeded, and of the latest that may have. */
   #applied = 0
   #perhapsApplied = 0
-  #recall: Timer | undefined
+  #recallTimer: Timer | undefined
 
   constructor(clock: Clock) {
     this.#clock = clock
@@ -82,7 +82,7 @@ export class SendOrder {
     if (this.#held >= MAX_HELD)
       throw new ConcordError('OVERLOADED', `${MAX_HELD} writes wait for earlier ones already; slow down`)
     if (turn === this.#next)
-      this.#recall ??= this.#clock.after(PATIENCE_MS, () => this.#recallWrites(), { keepAlive: false })
+      this.#recallTimer ??= this.#clock.after(PATIENCE_MS, () => this.#recallWrites(), { keepAlive: false })
     this.#held++
     try {
       const woken = new Promise<void>((resolve) => (turn.wake = resolve))
@@ -94,7 +94,7 @@ export class SendOrder {
   }
 
   #recallWrites(): void {
-    this.#recall = undefined
+    this.#recallTimer = undefined
     if (this.#held > 0) this.#link?.recallWrites?.()
   }
 
@@ -119,8 +119,8 @@ export class SendOrder {
     if (isNext) this.#next = turn
     if (--this.#inFlight > 0) return
     this.#link = undefined
-    if (this.#recall !== undefined) this.#clock.cancel(this.#recall)
-    this.#recall = undefined
+    if (this.#recallTimer !== undefined) this.#clock.cancel(this.#recallTimer)
+    this.#recallTimer = undefined
     this.#next?.wake?.()
   }
 
